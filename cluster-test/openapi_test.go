@@ -15,6 +15,8 @@ import (
 	"github.com/getkin/kin-openapi/openapi3filter"
 	"github.com/getkin/kin-openapi/routers"
 
+	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/internal/kinds/kindtest"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
@@ -28,6 +30,11 @@ func TestOpenAPI(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
 	busy(t, n)
+	stop, err := kindtest.Use(t.Context(), n.Recipes(), "used")
+	defer stop()
+	if err != nil {
+		t.Fatal(err)
+	}
 	client := &http.Client{Transport: web.Unix(n.Socket())}
 	r, err := client.Get("http://localhost/v1/openapi.json")
 	if err != nil {
@@ -49,40 +56,36 @@ func TestOpenAPI(t *testing.T) {
 
 	asked := map[string]bool{}
 	hold := "" // the last that was in an answer
-	for _, c := range []struct {
+	type question struct {
 		request string // method, path in the description, and what comes for {name}, with a query
 		body    string
 		headers string
 		want    int
-	}{
+	}
+	questions := []question{
 		{"PUT /v1/settings/{name} limits", `{"rps": 5}`, `If-None-Match: *`, 200},
 		{"PUT /v1/settings/{name} limits", `{"rps": 6}`, `If-Match: "7"`, 412},
 		{"PUT /v1/settings/{name} limits", `rps`, ``, 400},
 		{"GET /v1/settings/{name} limits", ``, ``, 200},
 		{"GET /v1/settings/{name} none", ``, ``, 200},
 		{"DELETE /v1/settings/{name} limits", ``, ``, 200},
-		{"GET /v1/settings", ``, ``, 200},
 		{"POST /v1/queues/{name}/items jobs?priority=5&delay=1h&key=a", `{"to": "a"}`, `Idempotency-Key: 7`, 201},
 		{"POST /v1/queues/{name}/items jobs", `1`, `Idempotency-Key: 7`, 201},
 		{"GET /v1/queues/{name} jobs", ``, ``, 200},
 		{"GET /v1/queues/{name}/items jobs?max=5", ``, ``, 200},
-		{"GET /v1/queues", ``, ``, 200},
 		{"POST /v1/schedules/{name}/runs report", ``, ``, 201},
 		{"POST /v1/schedules/{name}/runs none", ``, ``, 404},
 		{"GET /v1/schedules/{name} report", ``, ``, 200},
 		{"DELETE /v1/schedules/{name} report", ``, ``, 409},
 		{"DELETE /v1/schedules/{name} none", ``, ``, 404},
-		{"GET /v1/schedules", ``, ``, 200},
 		{"GET /v1/elections/{name} vip", ``, ``, 200},
 		{"GET /v1/elections/{name} none", ``, ``, 200},
-		{"GET /v1/elections", ``, ``, 200},
 		{"GET /v1/elections/{name}/leader vip", ``, ``, 200},
 		{"GET /v1/elections/{name}/leader none", ``, ``, 503},
 		{"GET /v1/elections/{name}/me vip?value=box1", ``, ``, 200},
 		{"OPTIONS /v1/elections/{name}/me vip?value=box2", ``, ``, 503},
 		{"GET /v1/locks/{name} nightly", ``, ``, 200},
 		{"GET /v1/locks/{name} " + strings.Repeat("x", 256), ``, ``, 400},
-		{"GET /v1/locks", ``, ``, 200},
 		{"POST /v1/locks/{name} nightly?wait=false", ``, ``, 409},
 		{"POST /v1/semaphores/{name} free?limit=3", ``, ``, 200},
 		{"POST /v1/locks/{name} free", ``, ``, 200},
@@ -102,10 +105,8 @@ func TestOpenAPI(t *testing.T) {
 		{"POST /v1/holds/{id}/{verdict} other", ``, ``, 410},
 		{"POST /v1/elections/{name} free?value=box1", ``, ``, 200},
 		{"GET /v1/semaphores/{name} three", ``, ``, 200},
-		{"GET /v1/semaphores", ``, ``, 200},
 		{"GET /v1/services/{name} web", ``, ``, 200},
 		{"GET /v1/services/{name} web?as=prometheus", ``, ``, 200},
-		{"GET /v1/services", ``, ``, 200},
 		{"GET /v1/members", ``, ``, 200},
 		{"GET /v1/status", ``, ``, 200},
 		{"GET /v1/events?follow=false", ``, ``, 200},
@@ -113,7 +114,13 @@ func TestOpenAPI(t *testing.T) {
 		{"GET /metrics", ``, ``, 200},
 		{"GET /livez", ``, ``, 200},
 		{"GET /readyz", ``, ``, 200},
-	} {
+	}
+	for _, k := range kinds.All() {
+		for _, rest := range []string{"", "/{name} used", "/{name} unused"} {
+			questions = append(questions, question{request: "GET /v1/" + k.Plural + rest, want: 200})
+		}
+	}
+	for _, c := range questions {
 		method, rest, _ := strings.Cut(c.request, " ")
 		template, name, _ := strings.Cut(rest, " ")
 		path, query, _ := strings.Cut(template, "?")

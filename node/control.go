@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/steady"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
@@ -51,8 +52,8 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	socket := newKept(l)
 	c := &control{socket: socket, cancel: cancel, done: make(chan struct{})}
 	mux := http.NewServeMux()
-	n.routeReads(mux)
-	n.routePage(mux)
+	n.routeReads(mux, kinds.All())
+	n.routePage(mux, kinds.All())
 	n.api(nil).RouteWrites(mux)
 	n.routeOwn(mux)
 	mux.HandleFunc("POST "+reportsPath, n.serveReport)

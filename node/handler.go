@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/page"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
@@ -35,8 +36,9 @@ type HandlerOptions struct {
 // waits for them. Each handler serves up to 192 at a time.
 func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 	mux, o := http.NewServeMux(), first(opts)
-	n.routeReads(mux)
-	n.routePage(mux)
+	shown := kinds.Mounted()
+	n.routeReads(mux, shown)
+	n.routePage(mux, shown)
 	h := api.Exact(mux)
 	if o.Write {
 		n.api(nil).RouteWrites(mux)
@@ -47,7 +49,7 @@ func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 }
 
 // routeReads adds all that changes nothing and tells no secret.
-func (n *Node) routeReads(mux api.Mux) {
+func (n *Node) routeReads(mux api.Mux, shown []kinds.Kind) {
 	streams := api.AtMost(maxStreams)
 	mux.HandleFunc("GET /v1/status", n.serveStatus)
 	mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, r *http.Request) {
@@ -58,7 +60,9 @@ func (n *Node) routeReads(mux api.Mux) {
 	mux.HandleFunc("GET /livez", n.serveLive)
 	mux.HandleFunc("GET /readyz", n.serveReady)
 	n.routeMetrics(mux)
-	n.api(streams).Route(mux)
+	a := n.api(streams)
+	a.Kinds = shown
+	a.Route(mux)
 }
 
 // started returns the node's client; nil while the node is still starting.

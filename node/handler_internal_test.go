@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/quorate/quorate/internal/kinds"
 )
 
 // patterns notes what a mux is told.
@@ -30,7 +32,7 @@ func TestRoutesAreDescribed(t *testing.T) {
 	t.Parallel()
 	mux := &patterns{ServeMux: http.NewServeMux()}
 	n := &Node{}
-	n.routeReads(mux)
+	n.routeReads(mux, kinds.All())
 	n.api(nil).RouteWrites(mux)
 	n.routeOwn(mux)
 	w := httptest.NewRecorder()

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/page"
 )
 
@@ -18,8 +19,8 @@ import (
 const eventsShown = 30
 
 // routePage adds the page for people. Its script reads /v1/events, too.
-func (n *Node) routePage(mux *http.ServeMux) {
-	mux.Handle("GET /{$}", page.Handler(n.onPage, n.memberClient))
+func (n *Node) routePage(mux *http.ServeMux, shown []kinds.Kind) {
+	mux.Handle("GET /{$}", page.Handler(n.onPage, n.memberClient, shown))
 }
 
 // onPage is this node as the page shows it.

@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 	"github.com/quorate/quorate/recipes/setting"
@@ -18,39 +19,46 @@ import (
 // readTimeout bounds each list, so that a huge one does not hide the others.
 const readTimeout = 2 * time.Second
 
-// lists are those of what the cluster coordinates, in the order of the page.
-var lists = []struct {
-	Section
-	fill func(context.Context, *recipes.Client, Section, time.Time) (Section, error)
-}{
-	{Section{ID: "elections", Title: "Elections", Heads: []string{"Name", "Leader", "Fence", "In line since", "Waiting"}}, elections},
-	{Section{ID: "locks", Title: "Locks", Heads: []string{"Name", "Holder", "Fence", "In line since", "Waiting"}}, locks},
-	{Section{ID: "semaphores", Title: "Semaphores", Heads: []string{"Name", "Used", "Holders", "Waiting"}}, semaphores},
-	{Section{ID: "queues", Title: "Queues", Heads: []string{"Name", "Ready", "Delayed", "Taken", "Dead letters", "Consumers"}}, queues},
-	{Section{ID: "services", Title: "Services", Heads: []string{"Name", "Serving", "Instances"}}, services},
-	{Section{ID: "settings", Title: "Settings", Heads: []string{"Name", "Value", "Version", "Changed", "Applied"}}, settings},
-	{Section{ID: "schedules", Title: "Schedules", Heads: []string{"Name", "Last run", "Result", "By", "Next"}}, schedules},
+// A layout is how the page shows a kind.
+type layout struct {
+	heads []string
+	fill  func(context.Context, *recipes.Client, Section, time.Time) (Section, error)
+}
+
+// layouts are by the plural of their kind. A kind without an entry gets a column for each field.
+var layouts = map[string]layout{
+	"elections":  {[]string{"Name", "Leader", "Fence", "In line since", "Waiting"}, elections},
+	"locks":      {[]string{"Name", "Holder", "Fence", "In line since", "Waiting"}, locks},
+	"semaphores": {[]string{"Name", "Used", "Holders", "Waiting"}, semaphores},
+	"queues":     {[]string{"Name", "Ready", "Delayed", "Taken", "Dead letters", "Consumers"}, queues},
+	"services":   {[]string{"Name", "Serving", "Instances"}, services},
+	"settings":   {[]string{"Name", "Value", "Version", "Changed", "Applied"}, settings},
+	"schedules":  {[]string{"Name", "Last run", "Result", "By", "Next"}, schedules},
 }
 
 // read fills the lists from the copy of the data that the node's own member has. So the
 // page also shows who held what when the majority was lost, which is when people look.
-func read(ctx context.Context, etcd *clientv3.Client, now time.Time) []Section {
+func read(ctx context.Context, etcd *clientv3.Client, shown []kinds.Kind, now time.Time) []Section {
 	if etcd == nil {
 		return nil
 	}
 	local := clientv3.NewCtxClient(ctx)
 	local.KV = copied{etcd.KV}
-	all := make([]Section, len(lists))
+	all := make([]Section, len(shown))
 	c, err := recipes.New(local)
 	if err != nil {
 		return nil // no option of ours can be refused
 	}
 	var wg sync.WaitGroup
-	for i, l := range lists {
+	for i, k := range shown {
+		l, ok := layouts[k.Plural]
+		if !ok {
+			l = byFields(k)
+		}
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, readTimeout)
 			defer cancel()
-			s, err := l.fill(ctx, c, l.Section, now)
+			s, err := l.fill(ctx, c, Section{ID: k.Plural, Title: k.Title(), Heads: l.heads}, now)
 			if err != nil {
 				s.Trouble = err.Error()
 			}
@@ -86,7 +94,7 @@ func (t copiedTxn) Then(ops ...clientv3.Op) clientv3.Txn {
 }
 
 func elections(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
-	all, err := c.Elections(ctx)
+	all, err := kinds.Elections.List(ctx, c)
 	return rows(s, all, func(e recipes.ElectionInfo) []Cell {
 		waiters := make([]recipes.Contender, len(e.Waiters))
 		for i, w := range e.Waiters {
@@ -104,7 +112,7 @@ func elections(ctx context.Context, c *recipes.Client, s Section, now time.Time)
 }
 
 func locks(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
-	all, err := c.Locks(ctx)
+	all, err := kinds.Locks.List(ctx, c)
 	return rows(s, all, func(l recipes.LockInfo) []Cell {
 		if len(l.Holders) == 0 {
 			return []Cell{Text(l.Name), Text("nobody"), {}, {}, waiting(l.Waiters)}
@@ -118,14 +126,14 @@ func locks(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Se
 }
 
 func semaphores(ctx context.Context, c *recipes.Client, s Section, _ time.Time) (Section, error) {
-	all, err := c.Semaphores(ctx)
+	all, err := kinds.Semaphores.List(ctx, c)
 	return rows(s, all, func(m recipes.SemaphoreInfo) []Cell {
 		return []Cell{Text(m.Name), Fixed(fmt.Sprintf("%d of %d", m.Used, m.Limit)), {Main: some(m.Holders)}, waiting(m.Waiters)}
 	}), err
 }
 
 func queues(ctx context.Context, c *recipes.Client, s Section, _ time.Time) (Section, error) {
-	all, err := c.Queues(ctx)
+	all, err := kinds.Queues.List(ctx, c)
 	return rows(s, all, func(q recipes.QueueInfo) []Cell {
 		name, delayed := Text(q.Name), number(q.Delayed)
 		if q.Paused {
@@ -140,7 +148,7 @@ func queues(ctx context.Context, c *recipes.Client, s Section, _ time.Time) (Sec
 }
 
 func services(ctx context.Context, c *recipes.Client, s Section, _ time.Time) (Section, error) {
-	all, err := c.Services(ctx)
+	all, err := kinds.Services.List(ctx, c)
 	return rows(s, all, func(v recipes.ServiceInfo) []Cell {
 		at, called := make([]string, len(v.Instances)), 0
 		for i, in := range v.Instances {
@@ -162,11 +170,11 @@ func services(ctx context.Context, c *recipes.Client, s Section, _ time.Time) (S
 }
 
 func settings(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
-	all, err := setting.List(ctx, c, "")
+	all, err := kinds.Settings.List(ctx, c)
 	if err != nil || len(all) == 0 {
 		return s, err
 	}
-	agents, err := c.Services(ctx)
+	agents, err := kinds.Services.List(ctx, c)
 	return rows(s, all, func(i setting.Info) []Cell {
 		value := Text(short(legible.Replace(string(i.Value))))
 		if i.Deleted {
@@ -205,7 +213,7 @@ func applied(i setting.Info, agents []recipes.ServiceInfo) Cell {
 }
 
 func schedules(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
-	all, err := schedule.List(ctx, c)
+	all, err := kinds.Schedules.List(ctx, c)
 	return rows(s, all, func(i schedule.Info) []Cell {
 		var result Cell
 		switch {

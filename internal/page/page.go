@@ -20,6 +20,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -70,13 +71,14 @@ type view struct {
 }
 
 // Handler serves the page of a node. look and etcd are called for each request; etcd is
-// the client of the member that serves the node, nil while there is none.
-func Handler(look func(context.Context) Node, etcd func() *clientv3.Client) http.Handler {
+// the client of the member that serves the node, nil while there is none. The page has a list
+// for each of the kinds shown.
+func Handler(look func(context.Context) Node, etcd func() *clientv3.Client, shown []kinds.Kind) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// The server's read timeout would end the reading, as if the caller had gone.
 		http.NewResponseController(w).SetReadDeadline(time.Time{})
 		v, lists := view{At: time.Now()}, make(chan []Section, 1)
-		go func() { lists <- read(r.Context(), etcd(), v.At) }()
+		go func() { lists <- read(r.Context(), etcd(), shown, v.At) }()
 		v.Node = look(r.Context())
 		for _, s := range append(append([]Section{v.Members}, <-lists...), v.Events) {
 			if len(s.Rows) == 0 && s.Trouble == "" {

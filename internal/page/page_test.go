@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/page"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/nodetest"
@@ -24,7 +25,7 @@ import (
 
 func get(n page.Node, etcd *clientv3.Client) (http.Header, string) {
 	w := httptest.NewRecorder()
-	page.Handler(func(context.Context) page.Node { return n }, func() *clientv3.Client { return etcd }).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+	page.Handler(func(context.Context) page.Node { return n }, func() *clientv3.Client { return etcd }, kinds.All()).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
 	return w.Header(), w.Body.String()
 }
 
@@ -144,6 +145,25 @@ func TestLists(t *testing.T) {
 		cancel()
 		v.Heal()
 		<-over
+	})
+}
+
+// A kind without a layout of its own has a column for each field.
+func TestKindWithoutLayout(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		if _, err := v.Recipes().Semaphore("<dock>", 7, recipes.LockOptions{Owner: "box1"}).Acquire(t.Context(), 2); err != nil {
+			t.Fatal(err)
+		}
+		k := kinds.Semaphores.Any()
+		k.Plural = "berths"
+		w := httptest.NewRecorder()
+		page.Handler(func(context.Context) page.Node { return page.Node{} }, v.Etcd, []kinds.Kind{k}).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+		for _, want := range []string{">Berths</h2>", "<bdi>&lt;dock&gt;</bdi>", `"Limit"><bdi>7<`, `"Used"><bdi>2<`, "<bdi>1</bdi> <small><bdi>box1<"} {
+			if !strings.Contains(w.Body.String(), want) {
+				t.Errorf("the page lacks %s", want)
+			}
+		}
 	})
 }
 

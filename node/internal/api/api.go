@@ -8,12 +8,13 @@ package api
 import (
 	"cmp"
 	"context"
-	_ "embed"
 	"net/http"
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -34,6 +35,15 @@ type API struct {
 	Ended <-chan struct{}
 	// Streams bounds how many streams are served at a time, with all others that share it.
 	Streams Slots
+	// Kinds are those that are served; if nil, all.
+	Kinds []kinds.Kind
+}
+
+func (a API) shown() []kinds.Kind {
+	if a.Kinds == nil {
+		return kinds.All()
+	}
+	return a.Kinds
 }
 
 var errStarting = &problem.Error{Problem: problem.Problem{
@@ -46,22 +56,19 @@ type Mux interface {
 	HandleFunc(pattern string, h func(http.ResponseWriter, *http.Request))
 }
 
-//go:embed openapi.json
-var description []byte
-
-// Route adds the routes to mux. openapi.json describes them all.
+// Route adds the routes that read to mux. /v1/openapi.json describes them all.
 func (a API) Route(mux Mux) {
 	mux.HandleFunc("GET /v1/openapi.json", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		w.Write(description)
+		doc, err := description()
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		web.Answer(w, http.StatusOK, doc)
 	})
-	elections.route(a, mux)
-	locks.route(a, mux)
-	semaphores.route(a, mux)
-	queues.route(a, mux)
-	services.route(a, mux)
-	settings.route(a, mux)
-	schedules.route(a, mux)
+	for _, k := range a.shown() {
+		resource{k, extras[k.Plural]}.route(a, mux)
+	}
 	mux.HandleFunc("GET /v1/queues/{name}/items", a.serveItems)
 	mux.HandleFunc("GET /v1/members", a.serveMembers)
 	mux.HandleFunc("GET /v1/elections/{name}/leader", a.serveLeader)

@@ -54,8 +54,10 @@ func (hs *Holds) Route(mux Mux) {
 	mux.HandleFunc("DELETE /v1/holds/{id}", hs.serveRelease)
 	mux.HandleFunc("/v1/holds/{rest...}", serveNoHold)
 	mux.HandleFunc("/v1/holds", serveNoHold)
-	for _, plural := range []string{"locks", "elections", "semaphores", "services"} {
-		mux.HandleFunc("POST /v1/"+plural+"/{rest...}", serveNoName)
+	for plural, e := range extras {
+		if e.held {
+			mux.HandleFunc("POST /v1/"+plural+"/{rest...}", serveNoName)
+		}
 	}
 }
 

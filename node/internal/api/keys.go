@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/duration"
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
@@ -88,7 +89,7 @@ func (a API) getKey(w http.ResponseWriter, r *http.Request, key string) error {
 	}
 	if wantsStream(r) {
 		serveStream(a, w, r, func(ctx context.Context, c *recipes.Client) iter.Seq2[keyState, error] {
-			return reread(ctx, c, key, func(ctx context.Context) (keyState, error) { return readKey(ctx, c, key) })
+			return kinds.Reread(ctx, c, key, func(ctx context.Context) (keyState, error) { return readKey(ctx, c, key) })
 		}, func(s keyState) any { return s })
 		return nil
 	}

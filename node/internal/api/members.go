@@ -34,5 +34,5 @@ func (a API) serveMembers(w http.ResponseWriter, r *http.Request) {
 				}
 			}
 		}
-	}, func(members any) any { return members })
+	}, asItIs)
 }

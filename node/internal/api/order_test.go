@@ -1,18 +1,15 @@
 package api_test
 
 import (
-	"context"
 	"encoding/json"
 	"net/http"
 	"slices"
 	"testing"
-	"time"
 
+	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/internal/kinds/kindtest"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/nodetest"
-	"github.com/quorate/quorate/recipes"
-	"github.com/quorate/quorate/recipes/schedule"
-	"github.com/quorate/quorate/recipes/setting"
 )
 
 // Every list is in the order of its names, as people read them. Keys are escaped, so theirs is
@@ -30,26 +27,14 @@ func TestListsByName(t *testing.T) {
 			}
 		}
 		for _, name := range slices.Backward(want) {
-			_, err := c.Mutex(name).Lock(ctx)
+			stop, err := kindtest.Use(ctx, c, name)
+			defer stop()
 			must(err)
-			_, err = c.Semaphore(name, 1).Acquire(ctx, 1)
-			must(err)
-			_, err = c.Election(name).Campaign(ctx, "")
-			must(err)
-			_, err = recipes.NewQueue[int](c, name).Enqueue(ctx, 1)
-			must(err)
-			_, err = c.Register(ctx, recipes.Instance{Service: name, Addr: recipes.NoAddr})
-			must(err)
-			_, err = setting.New(c, name, 0).Set(ctx, 1)
-			must(err)
-			p := v.Process(name)
-			go schedule.Run(p.Context(), p, name, schedule.Every(time.Hour), func(context.Context, *schedule.Job) error { return nil })
 		}
-		time.Sleep(time.Minute)
 		mux := http.NewServeMux()
 		api.API{Name: "box1", Client: v.Recipes}.Route(mux)
-		for _, kind := range []string{"locks", "semaphores", "elections", "queues", "services", "settings", "schedules"} {
-			_, body := get(mux, "/v1/"+kind)
+		for _, kind := range kinds.All() {
+			_, body := get(mux, "/v1/"+kind.Plural)
 			var all []struct{ Name string }
 			must(json.Unmarshal([]byte(body), &all))
 			var got []string
@@ -59,7 +44,7 @@ func TestListsByName(t *testing.T) {
 				}
 			}
 			if !slices.Equal(got, want) {
-				t.Errorf("%s: %q, want %q", kind, got, want)
+				t.Errorf("%s: %q, want %q", kind.Plural, got, want)
 			}
 		}
 	})

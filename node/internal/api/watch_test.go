@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/internal/kinds/kindtest"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
-	"github.com/quorate/quorate/recipes/schedule"
-	"github.com/quorate/quorate/recipes/setting"
 )
 
 // reader is who reads a stream.
@@ -60,12 +60,12 @@ func TestStreamsFollow(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 6, func(t *testing.T, v *nodetest.VirtualNode) {
 		mux := http.NewServeMux()
-		api.API{Name: "box1", Client: v.Recipes, Streams: api.AtMost(14)}.Route(mux)
 		ctx, cancel := context.WithCancel(t.Context())
-		paths := []string{"/v1/elections", "/v1/locks", "/v1/semaphores", "/v1/queues", "/v1/services", "/v1/settings", "/v1/schedules"}
-		for _, p := range paths {
-			paths = append(paths, p+"/x")
+		var paths []string
+		for _, k := range kinds.All() {
+			paths = append(paths, "/v1/"+k.Plural, "/v1/"+k.Plural+"/x")
 		}
+		api.API{Name: "box1", Client: v.Recipes, Streams: api.AtMost(len(paths))}.Route(mux)
 		readers := map[string]*reader{}
 		for _, p := range paths {
 			r, done := follow(ctx, mux, p)
@@ -82,24 +82,11 @@ func TestStreamsFollow(t *testing.T) {
 		v.Faults()
 		other := v.Process("other", recipes.Options{TTL: time.Hour})
 		other.Heal()
-		c := other.Recipes()
-		_, err1 := c.Election("x").Campaign(ctx, "<b>")
-		_, err2 := c.Mutex("x").Lock(ctx)
-		_, err3 := c.Semaphore("x", 2).Acquire(ctx, 1)
-		_, err4 := recipes.NewQueue[int](c, "x").Enqueue(ctx, 1)
-		_, err5 := c.Register(ctx, recipes.Instance{Service: "x", ID: "a", Addr: "10.0.0.1:25"})
-		_, err6 := setting.New(c, "x", 0).Set(ctx, 5)
-		for _, err := range []error{err1, err2, err3, err4, err5, err6} {
-			if err != nil {
-				t.Fatal(err)
-			}
+		stop, err := kindtest.Use(ctx, other.Recipes(), "x")
+		defer stop()
+		if err != nil {
+			t.Fatal(err)
 		}
-		ran := make(chan struct{})
-		go func() {
-			defer close(ran)
-			schedule.Run(ctx, c, "x", schedule.Every(1000*time.Hour), func(context.Context, *schedule.Job) error { return nil })
-		}()
-		defer func() { cancel(); <-ran }()
 		v.Elapse(time.Minute)
 		v.Heal()
 		v.Elapse(time.Minute)

@@ -1,0 +1,67 @@
+package kinds
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes"
+)
+
+// pause is the least time between two readings of a list that changes without end.
+// It grows with what a reading takes, so that a stream is idle nine tenths of the time.
+const pause = 100 * time.Millisecond
+
+// Reread yields what read returns, now and after each change of the keys under prefix. While
+// the cluster does not answer it yields nothing.
+func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read func(context.Context) (T, error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer context.AfterFunc(c.Etcd().Ctx(), cancel)() // the stream ends with the node
+		moved, done := make(chan struct{}, 1), make(chan struct{})
+		go func() {
+			defer close(done)
+			watchKeys(ctx, c.Etcd(), prefix, moved)
+		}()
+		defer func() { cancel(); <-done }()
+		for {
+			select {
+			case <-moved:
+			case <-ctx.Done():
+				return
+			}
+			began := time.Now()
+			now, err := read(ctx)
+			for err != nil && !errors.Is(err, recipes.ErrClosed) && wait.Sleep(ctx, pause) { // some reads ask only once
+				now, err = read(ctx)
+			}
+			if !yield(now, err) || err != nil || !wait.Sleep(ctx, max(pause, 9*time.Since(began))) {
+				return
+			}
+		}
+	}
+}
+
+// watchKeys signals that the keys may have changed: when a watch begins, so that a reading from then
+// on misses nothing; at each event; and when the watch ends, perhaps with the node.
+func watchKeys(ctx context.Context, etcd *clientv3.Client, prefix string, moved chan<- struct{}) {
+	say := func() {
+		select {
+		case moved <- struct{}{}:
+		default: // it is known already
+		}
+	}
+	for ctx.Err() == nil {
+		wctx, cancel := context.WithCancel(ctx)
+		for range etcd.Watch(wctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify()) {
+			say()
+		}
+		cancel()
+		say()
+		wait.Sleep(ctx, pause)
+	}
+}

@@ -1,0 +1,112 @@
+package api
+
+import (
+	"cmp"
+	_ "embed"
+	"encoding/json"
+	"reflect"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/kinds"
+)
+
+// written is the part of the description that does not follow from the table of kinds.
+//
+//go:embed openapi.json
+var written []byte
+
+type object = map[string]any
+
+// description is the OpenAPI document. Each kind gets its two GET operations and its schema, unless
+// openapi.json has them.
+var description = sync.OnceValues(func() (doc object, err error) {
+	if err := json.Unmarshal(written, &doc); err != nil {
+		return nil, err
+	}
+	paths, schemas := child(doc, "paths"), child(child(doc, "components"), "schemas")
+	for _, k := range kinds.All() {
+		name := strings.ToUpper(k.Name[:1]) + k.Name[1:]
+		fill(schemas, name, schemaOf(k.Type))
+		fill(child(paths, "/v1/"+k.Plural), "get", reading("list"+k.Title(), "all "+k.Plural, object{"type": "array", "items": ref("schemas/" + name)}))
+		one := child(paths, "/v1/"+k.Plural+"/{name}")
+		fill(one, "parameters", []any{ref("parameters/name")})
+		fill(one, "get", reading("get"+name, "what nobody uses is empty, not missing", ref("schemas/"+name)))
+	}
+	return doc, nil
+})
+
+// fill sets a key that o does not have.
+func fill(o object, key string, v any) {
+	if o[key] == nil {
+		o[key] = v
+	}
+}
+
+// child returns the object at a key, and makes it if there is none.
+func child(o object, key string) object {
+	fill(o, key, object{})
+	return o[key].(object)
+}
+
+func ref(to string) object { return object{"$ref": "#/components/" + to} }
+
+// reading describes a GET that also answers as a stream.
+func reading(id, answer string, schema object) object {
+	return object{"operationId": id, "responses": object{
+		"200": object{"description": answer, "content": object{
+			"application/json":  object{"schema": schema},
+			"text/event-stream": object{"schema": ref("schemas/Stream")},
+		}},
+		"default": ref("responses/Problem"),
+	}}
+}
+
+// schemaOf describes what encoding/json makes of a type. The type must not contain itself.
+func schemaOf(t reflect.Type) object {
+	switch kind := t.Kind(); {
+	case t == reflect.TypeFor[time.Time]():
+		return object{"type": "string", "format": "date-time"}
+	case t.Implements(reflect.TypeFor[json.Marshaler]()):
+	case kind == reflect.String:
+		return object{"type": "string"}
+	case kind == reflect.Bool:
+		return object{"type": "boolean"}
+	case kind >= reflect.Int && kind <= reflect.Uint64:
+		return object{"type": "integer", "format": "int64"}
+	case kind == reflect.Float64:
+		return object{"type": "number"}
+	case kind == reflect.Slice:
+		return object{"type": "array", "items": schemaOf(t.Elem())}
+	case kind == reflect.Map:
+		return object{"type": "object", "additionalProperties": schemaOf(t.Elem())}
+	case kind == reflect.Pointer:
+		s := schemaOf(t.Elem())
+		s["nullable"] = true
+		return s
+	case kind == reflect.Struct:
+		return structSchema(t)
+	}
+	return object{"nullable": true, "description": "any JSON"}
+}
+
+func structSchema(t reflect.Type) object {
+	properties, required := object{}, []string(nil)
+	for _, f := range reflect.VisibleFields(t) {
+		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if !f.IsExported() || name == "-" || f.Anonymous && name == "" {
+			continue
+		}
+		name = cmp.Or(name, f.Name)
+		properties[name] = schemaOf(f.Type)
+		if !strings.Contains(options, "omit") {
+			required = append(required, name)
+		}
+	}
+	s := object{"type": "object", "properties": properties}
+	if required != nil {
+		s["required"] = required
+	}
+	return s
+}

@@ -1,0 +1,33 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"strconv"
+
+	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/recipes"
+)
+
+// serveItems answers as peer queue peek -o json prints it.
+func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
+	most := 20
+	if q := r.URL.Query(); q.Has("max") {
+		var err error
+		if most, err = strconv.Atoi(q.Get("max")); err != nil || most < 1 {
+			refuse(w, requestError("?max="+q.Get("max")+" is no number of items", "it is a whole number from 1", "leave it out, and 20 come at most"))
+			return
+		}
+	}
+	var items []recipes.Item[json.RawMessage]
+	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+		items, err = recipes.NewQueue[json.RawMessage](c, r.PathValue("name")).Peek(ctx, most)
+		return err
+	})
+	if err != nil {
+		refuse(w, err)
+		return
+	}
+	web.Answer(w, http.StatusOK, items)
+}
