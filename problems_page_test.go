@@ -31,14 +31,26 @@ running node knows: names, addresses, numbers. This page is made from the source
 func TestProblemsPage(t *testing.T) {
 	var page strings.Builder
 	page.WriteString(problemsHead)
-	for _, part := range []struct{ title, dir string }{{"A node", "node"}, {"Forming and joining a cluster", "bootstrap"}} {
+	for _, part := range []struct {
+		title string
+		dirs  []string
+	}{
+		{"A node", []string{"node", "node/internal/datadir"}},
+		{"Forming and joining a cluster", []string{"bootstrap", "bootstrap/rules", "bootstrap/gossip"}},
+	} {
 		fmt.Fprintf(&page, "\n## %s\n\n| code | what is wrong | what to do |\n|---|---|---|\n", part.title)
-		rows, err := problemsOf(part.dir)
-		if err != nil {
-			t.Fatal(err)
+		var rows []string
+		for _, dir := range part.dirs {
+			found, err := problemsOf(dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			rows = append(rows, found...)
 		}
+		slices.Sort(rows)
+		rows = slices.Compact(rows)
 		if len(rows) < 10 {
-			t.Errorf("only %d problems in %s", len(rows), part.dir)
+			t.Errorf("only %d problems in %s", len(rows), part.dirs)
 		}
 		page.WriteString(strings.Join(rows, ""))
 	}
@@ -90,8 +102,7 @@ func problemsOf(dir string) ([]string, error) {
 			}
 		}
 	}
-	slices.Sort(rows)
-	return slices.Compact(rows), nil
+	return rows, nil
 }
 
 // commands sets the commands of an advice in code font, as the status page does.

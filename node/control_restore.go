@@ -41,17 +41,17 @@ func (n *Node) routeRestore(mux *http.ServeMux) {
 
 // receive writes a snapshot that somebody sends into a file.
 func (s *snapshots) receive(body io.Reader) (path string, err error) {
-	if err := os.MkdirAll(s.dir, 0o700); err != nil {
+	if err := os.MkdirAll(s.dir.Snapshots(), 0o700); err != nil {
 		return "", s.failed(err)
 	}
-	f, err := os.CreateTemp(s.dir, "sent*"+snapshotTmp)
+	f, err := s.dir.TempSnapshot()
 	if err != nil {
 		return "", s.failed(err)
 	}
 	defer f.Close()
 	for {
-		if free, err := disk.Look(s.dir); err == nil && free.Bytes < 2*minFreeBytes {
-			return f.Name(), &Error{Problem: Problem{Code: "restore-space", What: "there is no room for the snapshot", Why: "writes would be refused soon", Do: disk.Room(s.dir, nil)}, Err: ErrSnapshot}
+		if free, err := disk.Look(s.dir.Snapshots()); err == nil && free.Bytes < 2*minFreeBytes {
+			return f.Name(), &Error{Problem: Problem{Code: "restore-space", What: "there is no room for the snapshot", Why: "writes would be refused soon", Do: disk.Room(s.dir.Snapshots(), nil)}, Err: ErrSnapshot}
 		}
 		_, err := io.CopyN(f, body, 1<<20)
 		if err == io.EOF {

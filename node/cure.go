@@ -3,18 +3,20 @@ package node
 import (
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // withCure adds to an error the command that brings the node's data back: from a snapshot for a
 // single node, from the other nodes for one of several. The member itself knows of neither.
-func (n *Node) withCure(err error) error {
+func (n *Node) withCure(err error) error { return withCure(n.cfg, n.dir, err) }
+
+func withCure(cfg Config, dir datadir.Dir, err error) error {
 	var e *Error
 	if !errors.As(err, &e) {
 		return err
@@ -23,13 +25,13 @@ func (n *Node) withCure(err error) error {
 	switch {
 	case errors.Is(err, embed.ErrDamaged):
 		first, _, _ := strings.Cut(e.Do, "; ") // what follows is the member's own advice
-		told.Do = first + "; if the data is lost, " + n.cure()
+		told.Do = first + "; if the data is lost, " + cure(cfg, dir)
 	case errors.Is(err, bootstrap.ErrStateDamaged):
-		told.Do = n.cure()
+		told.Do = cure(cfg, dir)
 	case errors.Is(err, embed.ErrVersion):
-		told.Do = "install that version again; else " + n.cure()
+		told.Do = "install that version again; else " + cure(cfg, dir)
 	case errors.Is(err, embed.ErrOtherMember):
-		told.Do = "give this node its own directory; if it has no other, " + n.cure()
+		told.Do = "give this node its own directory; if it has no other, " + cure(cfg, dir)
 	default:
 		return err
 	}
@@ -49,34 +51,33 @@ func withRoom(dir string, err error) error {
 }
 
 // cure is what brings the data of this node back, in one command.
-func (n *Node) cure() string {
-	if len(n.cfg.Join) > 0 {
-		return cureOfSeveral(n.dir, n.cfg.WALDir)
+func cure(cfg Config, dir datadir.Dir) string {
+	if len(cfg.Join) > 0 {
+		return cureOfSeveral(dir)
 	}
-	return cureOfOne(n.dir, n.cfg.WALDir)
+	return cureOfOne(dir)
 }
 
 // cureOfSeveral is for a node whose data the others have.
-func cureOfSeveral(dir, walDir string) string {
-	return resetCommand(dir, walDir) + " and start it again: " + problem.AsNew
+func cureOfSeveral(dir datadir.Dir) string {
+	return resetCommand(dir) + " and start it again: " + problem.AsNew
 }
 
-func resetCommand(dir, walDir string) string {
-	reset := "peer reset --data-dir " + problem.Word(dir)
-	if walDir != "" {
-		reset += " --wal-dir " + problem.Word(walDir)
+func resetCommand(dir datadir.Dir) string {
+	reset := "peer reset --data-dir " + problem.Word(dir.Path)
+	if dir.WAL != "" {
+		reset += " --wal-dir " + problem.Word(dir.WAL)
 	}
 	return reset
 }
 
 // cureOfOne names the newest snapshot that is whole.
-func cureOfOne(dir, walDir string) string {
-	s := &snapshots{dir: filepath.Join(dir, snapshotsDir)}
-	files, _ := s.files()
+func cureOfOne(dir datadir.Dir) string {
+	files, _ := dir.ListSnapshots()
 	for _, f := range files {
-		if _, err := CheckSnapshot(filepath.Join(s.dir, f.name())); err == nil {
-			return fmt.Sprintf("restore the newest snapshot: peer snapshot restore %s --data-dir %s", f.name(), problem.Word(dir))
+		if _, err := CheckSnapshot(dir.Snapshot(f.Name())); err == nil {
+			return fmt.Sprintf("restore the newest snapshot: peer snapshot restore %s --data-dir %s", f.Name(), problem.Word(dir.Path))
 		}
 	}
-	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; to begin with nothing: %s", problem.Word(dir), resetCommand(dir, walDir))
+	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; to begin with nothing: %s", problem.Word(dir.Path), resetCommand(dir))
 }

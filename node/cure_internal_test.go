@@ -9,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // What to do about lost data depends on what the member does not know.
@@ -23,7 +24,7 @@ func TestCure(t *testing.T) {
 		{Config{Join: []string{"10.0.0.1"}, WALDir: "/fast"}, "check the disk; if the data is lost, peer reset --data-dir '/a b' --wal-dir /fast and start it again: " +
 			"the node comes back as a new one and gets a copy of the data; do so on one node at a time"},
 	} {
-		n := &Node{cfg: tt.cfg, dir: "/a b", state: bootstrap.State{ID: "0123456789abcdef", Ports: bootstrap.Ports{Raft: 7}}}
+		n := &Node{cfg: tt.cfg, dir: datadir.Dir{Path: "/a b", WAL: tt.cfg.WALDir}, state: bootstrap.State{ID: "0123456789abcdef", Ports: bootstrap.Ports{Raft: 7}}}
 		n.host = &host{n: n}
 		var got *Error
 		if err := n.withCure(lost); !errors.As(err, &got) || !errors.Is(err, embed.ErrDamaged) || got.Do != tt.want {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -33,12 +34,12 @@ var (
 	// ErrInUse: another process, or another node of this one, uses the data directory or the socket.
 	// Why: a second copy was started, or the first has not ended yet.
 	// Do: end the other one, or give this node a directory of its own.
-	ErrInUse = errors.New("node: in use")
+	ErrInUse = datadir.ErrInUse
 
 	// ErrDataDir: Start refused the data directory.
 	// Why: it cannot be written, is open to others, or is without its state file.
 	// Do: what the text says; never delete a directory to get past this, it may hold acknowledged data.
-	ErrDataDir = errors.New("node: data directory refused")
+	ErrDataDir = datadir.ErrRefused
 
 	// ErrSocket: a socket cannot be used, or nothing answers there.
 	// Why: the path is too long or taken; for Dial and Remote, no node runs on it.

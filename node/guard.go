@@ -3,21 +3,17 @@ package node
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -26,22 +22,22 @@ import (
 // over. It is for whoever knows that nothing runs any more that the process had started;
 // see peer guard, and docs/failover.md for what is never ended early.
 type Guard struct {
-	dir   string
+	dir   datadir.Dir
 	asker *bootstrap.Asker // to the cluster of told; nil before
-	told  aliveContent
+	told  datadir.Alive
 	shown *os.File // see guarded.go
 	early []byte   // the content of the file alive at Begin; nil if there was none
 }
 
 // NewGuard returns a Guard for the node with that data directory. The node may run, or
 // never have run. Close frees what the Guard has open.
-func NewGuard(dataDir string) *Guard { return &Guard{dir: dataDir} }
+func NewGuard(dataDir string) *Guard { return &Guard{dir: datadir.Dir{Path: dataDir}} }
 
 // Begin says that the program is about to start. What an earlier process has left is not the program's,
 // and the program may go into the background before it has a node: until it has one, the error of
 // Take wraps [fs.ErrNotExist]. Without Begin, Take returns what the last process left.
 func (g *Guard) Begin() {
-	f, err := os.Open(filepath.Join(g.dir, aliveName))
+	f, err := g.dir.OpenAlive()
 	if err != nil {
 		return
 	}
@@ -78,7 +74,7 @@ func (g *Guard) hangUp() {
 type Legacy struct {
 	g      *Guard
 	lock   *os.File
-	was    aliveContent
+	was    datadir.Alive
 	node   string
 	leases []int64
 	closed bool
@@ -98,10 +94,9 @@ func (l *Legacy) Drop() { l.lock.Close() }
 // Take returns what the dead process held. It does not wait: while a process has the
 // directory, the error wraps [ErrInUse].
 func (g *Guard) Take() (*Legacy, error) {
-	name := filepath.Join(g.dir, aliveName)
-	f, err := os.OpenFile(name, os.O_RDWR, 0)
-	if errors.Is(err, unix.EROFS) { // a disk that fails becomes read-only; some networks lock only what is open to write
-		f, err = os.Open(name)
+	f, err := g.dir.LockAlive()
+	if errors.Is(err, datadir.ErrOtherLives) {
+		err = fmt.Errorf("%w: a process runs on %s", ErrInUse, g.dir.Path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("look after the node: %w", err)
@@ -115,23 +110,18 @@ func (g *Guard) Take() (*Legacy, error) {
 }
 
 func (g *Guard) take(f *os.File) (*Legacy, error) {
-	if err := lockWithin(f, 0); errors.Is(err, errOtherLives) {
-		return nil, fmt.Errorf("%w: a process runs on %s", ErrInUse, g.dir)
-	} else if err != nil {
-		return nil, err
-	}
 	// Who starts on the directory takes the lock of f only when its member runs, which may last.
-	if dirlock.Held(g.dir) {
-		return nil, fmt.Errorf("%w: a process starts on %s", ErrInUse, g.dir)
+	if g.dir.Locked() {
+		return nil, fmt.Errorf("%w: a process starts on %s", ErrInUse, g.dir.Path)
 	}
 	if g.isEarly(f) {
-		return nil, fmt.Errorf("the program has had no node on %s: %w", g.dir, fs.ErrNotExist)
+		return nil, fmt.Errorf("the program has had no node on %s: %w", g.dir.Path, fs.ErrNotExist)
 	}
-	was, err := readAlive(f)
+	was, err := datadir.ReadAlive(f)
 	if err != nil {
 		return nil, err
 	}
-	list, err := readLeases(g.dir)
+	list, err := g.dir.ReadLeases()
 	if err != nil {
 		return nil, err
 	}
@@ -140,28 +130,14 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 		return l, nil
 	}
 	if list.Life != was.Life {
-		return nil, fmt.Errorf("the list of leases in %s is not of the process that ended", g.dir)
+		return nil, fmt.Errorf("the list of leases in %s is not of the process that ended", g.dir.Path)
 	}
-	s, err := bootstrap.LoadState(g.dir)
+	s, err := g.dir.LoadState()
 	if err != nil {
 		return nil, err
 	}
 	l.node, l.leases, l.closed = s.ID, list.Leases, list.Closed
 	return l, nil
-}
-
-func readAlive(f io.ReaderAt) (c aliveContent, err error) {
-	b, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<16))
-	if err == nil {
-		err = json.Unmarshal(b, &c)
-	}
-	if err == nil && c.Format != aliveFormat {
-		err = otherFormat(c.Format, aliveFormat)
-	}
-	if err != nil {
-		return c, fmt.Errorf("read the file %s: %w", aliveName, err)
-	}
-	return c, nil
 }
 
 // Release has the other nodes end it, and returns when one of them has. ctx bounds it:
@@ -175,17 +151,17 @@ func (l *Legacy) Release(ctx context.Context) error {
 // Warm opens connections to the other nodes, for Release to need no handshake. They are
 // kept for half a minute.
 func (g *Guard) Warm(ctx context.Context) error {
-	f, err := os.Open(filepath.Join(g.dir, aliveName))
+	f, err := g.dir.OpenAlive()
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	g.show()
-	is, err := readAlive(f)
+	is, err := datadir.ReadAlive(f)
 	if err != nil {
 		return err
 	}
-	s, err := bootstrap.LoadState(g.dir)
+	s, err := g.dir.LoadState()
 	if err != nil {
 		return err
 	}
@@ -193,13 +169,13 @@ func (g *Guard) Warm(ctx context.Context) error {
 }
 
 // tell tells all others at once; the first that did it is enough.
-func (g *Guard) tell(ctx context.Context, c aliveContent, e bootstrap.Ended) error {
+func (g *Guard) tell(ctx context.Context, c datadir.Alive, e bootstrap.Ended) error {
 	others, err := g.others()
 	if err != nil {
 		return err
 	}
 	if len(others) == 0 {
-		return fmt.Errorf("no other node is known in %s", g.dir)
+		return fmt.Errorf("no other node is known in %s", g.dir.Path)
 	}
 	if g.asker == nil || c.Cluster != g.told.Cluster || c.TLS.CAFile != g.told.TLS.CAFile {
 		_, client, err := (&certificates{files: c.TLS}).tlsConfigs()
@@ -226,7 +202,7 @@ func (g *Guard) tell(ctx context.Context, c aliveContent, e bootstrap.Ended) err
 
 // others are the addresses at which the node last knew the others.
 func (g *Guard) others() ([]netip.AddrPort, error) {
-	s, err := bootstrap.LoadState(g.dir)
+	s, err := g.dir.LoadState()
 	if err != nil {
 		return nil, err
 	}

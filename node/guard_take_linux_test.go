@@ -3,9 +3,9 @@ package node
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -14,14 +14,14 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/owndisk"
-	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // leave writes what a process leaves in a data directory whose list is of that life.
 func leave(t *testing.T, dir string, format int, life string, leases ...int64) {
 	t.Helper()
 	for name, content := range map[string]any{
-		aliveName: aliveContent{Format: format, Life: "one"}, leaseName: leaseContent{Format: leaseFormat, Leases: leases, Life: life},
+		"alive": datadir.Alive{Format: format, Life: "one"}, "leases.json": datadir.LeaseList{Format: 1, Leases: leases, Life: life},
 	} {
 		b, err := json.Marshal(content)
 		if err == nil {
@@ -50,7 +50,7 @@ func TestTake(t *testing.T) {
 		{"held nothing", 1, "one", nil, ""},
 		{"the list of an earlier process", 1, "another", []int64{1}, "not of the process that ended"},
 		{"the list of an earlier version", 1, "", []int64{1}, "not of the process that ended"},
-		{"a later version", aliveFormat + 1, "one", []int64{1}, "a newer version wrote it, in format 2"},
+		{"a later version", 2, "one", []int64{1}, "a newer version wrote it, in format 2"},
 	} {
 		dir := t.TempDir()
 		leave(t, dir, c.format, c.life, c.leases...)
@@ -75,19 +75,6 @@ func TestTake(t *testing.T) {
 	}
 }
 
-// A guard may run in another directory than the program.
-func TestGuardFindsCertificates(t *testing.T) {
-	here, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := absolute(pki.Files{CAFile: "ca.pem", CertFile: "/etc/member.pem", KeyFile: "keys/member.key"})
-	want := pki.Files{CAFile: filepath.Join(here, "ca.pem"), CertFile: "/etc/member.pem", KeyFile: filepath.Join(here, "keys", "member.key")}
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, not %+v", got, want)
-	}
-}
-
 // The kernel makes a disk read-only that fails, of which the process may have died. The test
 // runs itself again, where it may mount disks.
 func TestTakeFromReadOnlyDisk(t *testing.T) {
@@ -97,7 +84,7 @@ func TestTakeFromReadOnlyDisk(t *testing.T) {
 	}
 	dir := t.TempDir()
 	owndisk.Mount(t, dir, "mode=0700")
-	leave(t, dir, aliveFormat, "one", 1)
+	leave(t, dir, 1, "one", 1)
 	if err := unix.Mount("none", dir, "tmpfs", unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)
 	}
@@ -107,5 +94,23 @@ func TestTakeFromReadOnlyDisk(t *testing.T) {
 	}
 	if left.Drop(); left.Empty() {
 		t.Error("it held nothing")
+	}
+}
+
+// A guard learns whether a process that left something had closed its node.
+func TestTakeOfAClosedNode(t *testing.T) {
+	for _, closed := range []bool{false, true} {
+		dir := t.TempDir()
+		leave(t, dir, 1, "one")
+		if err := os.WriteFile(filepath.Join(dir, "leases.json"), fmt.Appendf(nil, `{"format":1,"leases":[7],"life":"one","closed":%v}`, closed), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		left, err := NewGuard(dir).Take()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if left.Drop(); left.Empty() || left.Closed() != closed {
+			t.Errorf("closed: %v, not %v", left.Closed(), closed)
+		}
 	}
 }

@@ -38,7 +38,7 @@ func (h *host) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstr
 		c.RaftID = uint64(id)
 		h.empty.Store(list != nil)
 		if list != nil {
-			if err := h.setAside(); err != nil {
+			if err := h.n.dir.Discard(); err != nil {
 				return err
 			}
 			c.InitialCluster = map[string]string{}
@@ -210,5 +210,5 @@ func (h *host) Expel(ctx context.Context) error {
 		return err
 	}
 	h.letGo()
-	return h.keep(data.EtcdCluster, time.Now())
+	return h.n.dir.Keep(data.EtcdCluster, time.Now())
 }

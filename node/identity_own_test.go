@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // Who looks between the two files of a renewed pair sees no pair. That is told for
@@ -58,7 +59,7 @@ func TestRenewalFailsQuietly(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		n := &Node{cfg: Config{CertLifetime: time.Hour}, dir: dir, log: slog.New(slog.NewTextHandler(&log, nil)), events: newEventLog()}
+		n := &Node{cfg: Config{CertLifetime: time.Hour}, dir: datadir.Dir{Path: dir}, log: slog.New(slog.NewTextHandler(&log, nil)), events: newEventLog()}
 		if err := n.mint(keys); err != nil {
 			t.Fatal(err)
 		}

@@ -8,14 +8,13 @@ import (
 	"log/slog"
 	"net/url"
 	"os"
-	"path/filepath"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // Inspection says whether this build would start on a node's data.
@@ -47,46 +46,45 @@ func (in *Inspection) look(cfg Config) error {
 	if err := cfg.check(); err != nil {
 		return err
 	}
-	n := &Node{cfg: cfg, log: slog.New(slog.DiscardHandler), dir: cfg.DataDir}
-	n.host = &host{n: n}
-	fi, err := os.Stat(n.dir)
+	dir := cfg.dataDir()
+	fi, err := os.Stat(cfg.DataDir)
 	if cfg.DataDir == "" || errors.Is(err, fs.ErrNotExist) {
 		in.Missing = cfg.DataDir != ""
 		return nil
 	}
 	if err != nil {
-		return dirProblem("the data directory "+n.dir+" cannot be read", err.Error(), "run it as the user who runs the node", err)
+		return datadir.Refuse("the data directory "+cfg.DataDir+" cannot be read", err.Error(), "run it as the user who runs the node", err)
 	}
 	if fi.Mode().Perm()&0o007 != 0 { // what is open to its group alone, Start closes
-		return n.closeDir(fi)
+		return dir.MakePrivate(slog.New(slog.DiscardHandler))
 	}
-	found, err := n.readState()
+	state, found, err := readState(cfg, dir)
 	if !found || err != nil {
 		return err
 	}
-	in.ID, in.Running = n.state.ID, dirlock.Held(n.dir) // also by a node without a member
-	if _, err := os.Stat(filepath.Join(n.dir, nextDir, noteName)); err == nil {
+	in.ID, in.Running = state.ID, dir.Locked() // also by a node without a member
+	if dir.NextReady() {
 		return nil // a restore was ordered, and the start finishes it
 	}
-	c := embed.Config{Name: n.state.ID, Dir: n.host.dir(), WALDir: cfg.WALDir}
+	c := embed.Config{Name: state.ID, Dir: dir.Member(), WALDir: cfg.WALDir}
 	if len(cfg.Join) > 0 {
-		c.RaftID = n.state.EtcdMember
+		c.RaftID = state.EtcdMember
 	}
 	in.Etcd, err = embed.Examine(c)
 	if errors.Is(err, embed.ErrDirInUse) {
 		in.Running = true
-		return in.ask(n)
+		return in.ask(cfg)
 	}
 	if err != nil {
-		return n.withCure(err)
+		return withCure(cfg, dir, err)
 	}
-	_, err = n.checkState()
+	_, err = checkState(cfg, dir, &state)
 	return err
 }
 
 // ask asks the running node's etcd of which version its data are.
-func (in *Inspection) ask(n *Node) error {
-	s, err := placeSockets(n.cfg, n.dir)
+func (in *Inspection) ask(cfg Config) error {
+	s, err := placeSockets(cfg, cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -100,8 +98,8 @@ func (in *Inspection) ask(n *Node) error {
 	defer c.Close()
 	status, err := c.Status(ctx, at)
 	if err != nil {
-		return dirProblem("the node that uses "+n.dir+" does not answer", err.Error(), "wait until it runs, or stop it: peer wait-ready", err)
+		return datadir.Refuse("the node that uses "+cfg.DataDir+" does not answer", err.Error(), "wait until it runs, or stop it: peer wait-ready", err)
 	}
 	in.Etcd = status.StorageVersion
-	return n.withCure(embed.CheckVersion(in.Etcd))
+	return withCure(cfg, cfg.dataDir(), embed.CheckVersion(in.Etcd))
 }

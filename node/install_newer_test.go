@@ -16,9 +16,9 @@ func TestStartAmidRestoreOfNewerVersion(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "n")
 	s := bootstrap.NewState()
 	s.EtcdCluster = 7
-	next := filepath.Join(dir, nextDir)
+	next := filepath.Join(dir, "etcd.next")
 	if err := errors.Join(os.Mkdir(dir, 0o700), bootstrap.SaveState(dir, s), os.Mkdir(next, 0o700),
-		os.WriteFile(filepath.Join(next, noteName), []byte(`{"format":2,"etcd_cluster":"7","kept":"kept-x"}`), 0o600)); err != nil {
+		os.WriteFile(filepath.Join(next, "restored.json"), []byte(`{"format":2,"etcd_cluster":"7","kept":"kept-x"}`), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	n, err := Start(t.Context(), Config{DataDir: dir})

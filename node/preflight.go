@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/fips"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // Preflight returns what [Start] would refuse before it begins: in the configuration, the data
@@ -25,7 +26,7 @@ func (c Config) Preflight() error {
 	}
 	for _, dir := range []string{c.DataDir, c.WALDir} {
 		if err := makeable(dir); err != nil {
-			return dirProblem("the data directory "+dir+" cannot be created", err.Error(), "set it elsewhere, or create it for this user", err)
+			return datadir.Refuse("the data directory "+dir+" cannot be created", err.Error(), "set it elsewhere, or create it for this user", err)
 		}
 	}
 	var in Inspection

@@ -7,14 +7,13 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // RestoreOptions says how data are restored.
@@ -60,7 +59,7 @@ func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions)
 	if m == nil || n.life.Err() != nil {
 		return did, ErrClosed
 	}
-	r := &restoring{storage: n.storage(), log: n.log}
+	r := &restoring{dir: n.dir, log: n.log}
 	if err := r.find(from); err != nil {
 		return did, err
 	}
@@ -104,16 +103,16 @@ func lostSince(was, now int64) int64 {
 func (n *Node) exchange(r *restoring, did *Restored) error {
 	ctx := context.WithoutCancel(n.life)
 	if died, err := n.host.stop(ctx); died || err != nil {
-		return errors.Join(fmt.Errorf("restore: %w", err), r.discardNext())
+		return errors.Join(fmt.Errorf("restore: %w", err), r.dir.DiscardNext())
 	}
 	state := n.state
 	err := n.awaitHolders(r, did, &state)
 	if err == nil {
 		n.state.EtcdCluster, n.state.EtcdMember, n.state.Starts = state.EtcdCluster, state.EtcdMember, state.Starts
-	} else if disk, lerr := bootstrap.LoadState(n.dir); lerr == nil && disk.EtcdCluster != n.state.EtcdCluster { // the order is there all the same
+	} else if disk, lerr := n.dir.LoadState(); lerr == nil && disk.EtcdCluster != n.state.EtcdCluster { // the order is there all the same
 		n.state.EtcdCluster, n.state.EtcdMember, n.state.Starts, err = disk.EtcdCluster, disk.EtcdMember, disk.Starts, nil
 	}
-	ierr := r.install(n.state)
+	ierr := r.dir.Install(n.state)
 	if n.life.Err() != nil {
 		return errors.Join(ErrClosed, ierr)
 	}
@@ -162,8 +161,6 @@ func (n *Node) awaitHolders(r *restoring, did *Restored, state *bootstrap.State)
 	return err
 }
 
-func (n *Node) storage() storage { return storage{n.dir, n.cfg.WALDir} }
-
 // Restore is [Node.Restore] on the data directory of a single node that does not run, or does not
 // start. Of cfg it uses DataDir, WALDir and Logger. If WALDir is empty, the log is where the node
 // had it. Restore must run as the owner of the directory, or as root. It also works if the old data cannot be
@@ -172,31 +169,30 @@ func Restore(ctx context.Context, cfg Config, from string, opts ...RestoreOption
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	dir, err := filepath.Abs(cfg.DataDir)
+	dir := cfg.dataDir()
+	dir.Path, err = filepath.Abs(cfg.DataDir)
 	if err != nil || cfg.DataDir == "" {
 		return did, refuse("no data directory is named", "DataDir is empty", "set it to the directory of the node")
 	}
-	if err := checkOwner(dir); err != nil {
+	if err := dir.CheckOwner(); err != nil {
 		return did, err
 	}
-	lock, err := dirlock.Lock(dir)
+	lock, err := dirlock.Lock(dir.Path)
 	if errors.Is(err, dirlock.ErrInUse) {
-		return did, &Error{Problem: Problem{Code: "in-use", What: "a node uses " + dir, Why: err.Error(), Do: "run the command without --data-dir, so that the node restores its data itself; or stop the node"}, Err: ErrInUse}
+		return did, &Error{Problem: Problem{Code: "in-use", What: "a node uses " + dir.Path, Why: err.Error(), Do: "run the command without --data-dir, so that the node restores its data itself; or stop the node"}, Err: ErrInUse}
 	}
 	if err != nil {
-		return did, dirProblem("the data directory "+dir+" cannot be written", err.Error(), problem.Writable(dir, err), err)
+		return did, datadir.Refuse("the data directory "+dir.Path+" cannot be written", err.Error(), problem.Writable(dir.Path, err), err)
 	}
 	defer lock.Unlock()
 	state, damaged, err := stateForRestore(dir)
 	if err != nil {
 		return did, err
 	}
-	r := &restoring{storage: storage{dir, cfg.WALDir}, log: cfg.Logger}
-	if r.walDir == "" {
-		r.walDir = cmp.Or(state.WALDir, r.walDirBefore())
-	}
-	state.WALDir = r.walDir
-	if err := r.install(state); err != nil { // what an earlier one has ordered
+	dir.WAL = cmp.Or(dir.WAL, state.WALDir, dir.WALBeforeReset())
+	state.WALDir = dir.WAL
+	r := &restoring{dir: dir, log: cfg.Logger}
+	if err := r.dir.Install(state); err != nil { // what an earlier one has ordered
 		return did, err
 	}
 	if err := r.find(from); err != nil {
@@ -220,23 +216,23 @@ func Restore(ctx context.Context, cfg Config, from string, opts ...RestoreOption
 	select {
 	case <-free:
 	case <-ctx.Done():
-		return did, errors.Join(context.Cause(ctx), r.discardNext())
+		return did, errors.Join(context.Cause(ctx), r.dir.DiscardNext())
 	}
 	if damaged {
-		if err := os.Rename(filepath.Join(dir, "state.json"), filepath.Join(dir, "state.json.damaged")); err != nil {
-			return did, errors.Join(err, r.discardNext())
+		if err := dir.SetStateAside(); err != nil {
+			return did, errors.Join(err, r.dir.DiscardNext())
 		}
 	}
 	if did.Kept, err = r.order(&state, known, time.Now()); err != nil {
 		return did, err // the next start sees whether there is an order
 	}
-	return did, r.install(state)
+	return did, r.dir.Install(state)
 }
 
 // stateForRestore reads the node's identity. A single node that has lost it gets a new one, since
 // no other node knew it.
-func stateForRestore(dir string) (s bootstrap.State, damaged bool, err error) {
-	s, err = bootstrap.LoadState(dir)
+func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err error) {
+	s, err = dir.LoadState()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return bootstrap.NewState(), false, nil
@@ -245,28 +241,8 @@ func stateForRestore(dir string) (s bootstrap.State, damaged bool, err error) {
 	case err != nil:
 		return s, false, err
 	case s.Pledge != nil || s.Home != (bootstrap.Hash{}):
-		return s, false, &Error{Problem: Problem{Code: "restore-cluster", What: "the node of " + dir + " is one of several", Why: "the others have its data, and would go on with theirs",
-			Do: cureOfSeveral(dir, s.WALDir)}, Err: ErrSnapshot}
+		return s, false, &Error{Problem: Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is one of several", Why: "the others have its data, and would go on with theirs",
+			Do: cureOfSeveral(datadir.Dir{Path: dir.Path, WAL: s.WALDir})}, Err: ErrSnapshot}
 	}
 	return s, false, nil
-}
-
-// checkOwner refuses to leave files that the node cannot read.
-func checkOwner(dir string) error {
-	fi, err := os.Stat(dir)
-	if err != nil {
-		return dirProblem("the data directory "+dir+" cannot be read", err.Error(), "name the directory of a node", err)
-	}
-	if st, ok := fi.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() && os.Geteuid() != 0 { // root gives it what it makes
-		return dirProblem("the data directory "+dir+" belongs to another user", fmt.Sprintf("its owner is %d, this is %d, whose files the node could not read", st.Uid, os.Geteuid()),
-			"run the same command as root", nil)
-	}
-	return nil
-}
-
-func deviceOf(fi fs.FileInfo) uint64 {
-	if st, ok := fi.Sys().(*syscall.Stat_t); ok {
-		return uint64(st.Dev) // its type differs between systems
-	}
-	return 0
 }

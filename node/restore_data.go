@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,13 +15,13 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/durable"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // restoring is one restore.
 type restoring struct {
-	storage
+	dir    datadir.Dir
 	log    *slog.Logger
 	from   origin
 	noWait bool
@@ -38,10 +37,7 @@ type origin struct {
 func (r *restoring) find(from string) error {
 	name := from
 	if !strings.ContainsRune(from, filepath.Separator) {
-		name = filepath.Join(r.dir, from)
-		if _, ok := parseSnapshotName(from); ok {
-			name = filepath.Join(r.dir, snapshotsDir, from)
-		}
+		name = r.dir.Named(from)
 	}
 	fi, err := os.Stat(name)
 	if err != nil && name != from {
@@ -53,7 +49,7 @@ func (r *restoring) find(from string) error {
 	}
 	if err != nil {
 		return &Error{Problem: Problem{Code: "snapshot-missing", What: "no snapshot " + problem.Word(from), Why: err.Error(),
-			Do: "name a file, or one of those in " + problem.Word(filepath.Join(r.dir, snapshotsDir))}, Err: errors.Join(ErrSnapshot, err)}
+			Do: "name a file, or one of those in " + problem.Word(r.dir.Snapshots())}, Err: errors.Join(ErrSnapshot, err)}
 	}
 	if fi.IsDir() {
 		return r.findKept(name, fi)
@@ -79,7 +75,7 @@ func unreadable(path string, err error) error {
 }
 
 func (r *restoring) findKept(dir string, fi fs.FileInfo) error {
-	r.from.kept = r.keptAt(dir)
+	r.from.kept = r.dir.KeptAt(dir)
 	size, err := r.from.kept.Size()
 	if _, derr := os.ReadDir(dir); errors.Is(derr, fs.ErrPermission) || errors.Is(err, fs.ErrPermission) {
 		return unreadable(dir, cmp.Or(derr, err))
@@ -104,51 +100,21 @@ func (r *restoring) check(quota int64) error {
 	if quota > 0 && r.from.kept.Dir == "" && in.Size > quota {
 		return refuse("snapshot-large", "the snapshot is too large for this node", fmt.Sprintf("it has %.1f MiB, and the quota is %.1f MiB", float64(in.Size)/(1<<20), float64(quota)/(1<<20)), "restore another one, or raise the quota")
 	}
-	if free, err := disk.Look(r.dir); err == nil && free.Bytes < 2*in.Size {
-		return refuse("restore-space", "there is no room to restore", fmt.Sprintf("%d MiB are free, and twice the data are %d MiB", free.Bytes>>20, in.Size>>19), disk.Room(r.dir, nil))
+	if free, err := disk.Look(r.dir.Path); err == nil && free.Bytes < 2*in.Size {
+		return refuse("restore-space", "there is no room to restore", fmt.Sprintf("%d MiB are free, and twice the data are %d MiB", free.Bytes>>20, in.Size>>19), disk.Room(r.dir.Path, nil))
 	}
-	places := []slot{dataPlace}
-	if r.walDir != "" {
-		places = append(places, logPlace)
-	}
-	for _, p := range places {
-		if path := r.path(p, ""); isMount(path) {
-			return refuse("restore-mount", path+" cannot be exchanged", "it is a mount point, and those cannot be renamed", "mount that disk one level higher, at "+problem.Word(filepath.Dir(path)))
-		}
+	if path := r.dir.MountPoint(); path != "" {
+		return refuse("restore-mount", path+" cannot be exchanged", "it is a mount point, and those cannot be renamed", "mount that disk one level higher, at "+problem.Word(filepath.Dir(path)))
 	}
 	return nil
 }
 
-// isMount tells whether another disk, or another part of one, is mounted at path.
-func isMount(path string) bool {
-	one, err := os.Stat(path)
-	two, perr := os.Stat(filepath.Dir(path))
-	if err == nil && perr == nil && deviceOf(one) != deviceOf(two) {
-		return true
-	}
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return false
-	}
-	real, err := filepath.EvalSymlinks(path)
-	if err != nil {
-		return false
-	}
-	escaped := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(real)
-	for line := range strings.Lines(string(mounts)) {
-		if f := strings.Fields(line); len(f) > 4 && f[4] == escaped {
-			return true
-		}
-	}
-	return false
-}
-
 // takeIn writes the new data into etcd.next, beside the data in use.
 func (r *restoring) takeIn(ctx context.Context) error {
-	if err := r.discardNext(); err != nil {
+	if err := r.dir.DiscardNext(); err != nil {
 		return err
 	}
-	next := r.path(dataNext, "")
+	next := r.dir.Next()
 	var err error
 	if r.from.kept.Dir != "" {
 		err = embed.TakeKept(ctx, next, r.from.kept)
@@ -156,59 +122,30 @@ func (r *restoring) takeIn(ctx context.Context) error {
 		err = embed.TakeSnapshot(ctx, next, r.from.info.Path)
 	}
 	if err != nil {
-		return errors.Join(err, r.discardNext())
+		return errors.Join(err, r.dir.DiscardNext())
 	}
 	return nil
 }
 
 // order founds an etcd cluster on the new data, and names it in state.json as the node's own. From
-// then on nobody may use the old data, and install does the rest.
+// then on nobody may use the old data, and Install does the rest.
 func (r *restoring) order(state *bootstrap.State, known int64, now time.Time) (kept string, err error) {
-	next := embed.Config{Name: state.ID, Dir: r.path(dataNext, ""), PeerURL: peerURL(cmp.Or(state.Ports.Raft, 1))}
+	next := embed.Config{Name: state.ID, Dir: r.dir.Next(), PeerURL: peerURL(cmp.Or(state.Ports.Raft, 1))}
 	taken, err := embed.RevisionAtRest(next.Dir)
 	if err != nil {
 		return "", err
 	}
-	files, err := (&snapshots{dir: filepath.Join(r.dir, snapshotsDir)}).files()
+	files, err := (&snapshots{dir: r.dir}).files()
 	if err != nil {
 		return "", err
 	}
 	known = max(known, taken)
 	if len(files) > 0 {
-		known = max(known, files[0].revision)
+		known = max(known, files[0].Revision)
 	}
-	log := filepath.Join(next.Dir, "member", "wal")
-	if r.walDir != "" {
-		log = r.path(logNext, "")
-	}
-	cluster, member, err := embed.Refound(next, log, embed.NextRevision(known, now))
+	cluster, member, err := embed.Refound(next, r.dir.NextLog(), embed.NextRevision(known, now))
 	if err != nil {
 		return "", err
 	}
-	kept = unusedKept(state.EtcdCluster, now, r.dir, r.walDir)
-	note, err := json.Marshal(nextNote{Format: noteFormat, Cluster: hexID(cluster), Kept: kept})
-	if err != nil {
-		return "", err
-	}
-	if err := durable.WriteOwned(filepath.Join(next.Dir, noteName), note, 0o600); err != nil {
-		return "", err
-	}
-	if err := r.giveNext(); err != nil {
-		return "", err
-	}
-	if err := durable.SyncDir(r.dir); err != nil {
-		return "", err
-	}
-	state.EtcdCluster, state.EtcdMember, state.Started, state.Member = cluster, member, true, true
-	state.Starts++
-	return kept, bootstrap.SaveState(r.dir, *state)
-}
-
-// giveNext gives the new data to the node's user, if root has written them.
-func (r *restoring) giveNext() error {
-	err := durable.GiveAll(r.dir, nextDir)
-	if err == nil && r.walDir != "" {
-		err = durable.GiveAll(r.walDir, nextLog)
-	}
-	return err
+	return r.dir.Order(state, cluster, member, now)
 }

@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 )
 
@@ -46,16 +43,13 @@ func leaseIn(key []byte) int64 {
 // the highest revision. After peer reset it reads the data that this has kept. had says that the
 // node has had data before.
 func (r *restoring) held(had bool) (time.Duration, int64) {
-	at := embed.Kept{Dir: r.path(dataPlace, "")}
-	if r.walDir != "" {
-		at.Log = r.path(logPlace, "")
-	}
-	old, err := embed.ReadAtRest(at, heldKey)
+	old, err := embed.ReadAtRest(embed.Kept{Dir: r.dir.Member(), Log: r.dir.Log()}, heldKey)
 	if errors.Is(err, fs.ErrNotExist) && !had {
-		if at = r.newestKept(); at.Dir == "" {
+		kept := r.dir.LastReset()
+		if kept == "" {
 			return 0, 0
 		}
-		old, err = embed.ReadAtRest(at, heldKey)
+		old, err = embed.ReadAtRest(r.dir.KeptAt(kept), heldKey)
 	}
 	if r.noWait {
 		return 0, old.Revision
@@ -109,48 +103,4 @@ func heldIn(ctx context.Context, c *clientv3.Client) (most time.Duration, err er
 		more = page.More
 	}
 	return most, nil
-}
-
-// walDirBefore is where the node had its log before peer reset, if that was not in the data directory.
-// If it has begun anew since then, only its new state file counts.
-func (r *restoring) walDirBefore() string {
-	if _, err := os.Lstat(filepath.Join(r.dir, "state.json")); err == nil {
-		return ""
-	}
-	kept := r.newestKept().Dir
-	if kept == "" {
-		return ""
-	}
-	s, err := bootstrap.LoadState(filepath.Dir(kept))
-	if err != nil {
-		return ""
-	}
-	return s.WALDir
-}
-
-// newestKept returns where the member's data are that peer reset kept last.
-func (r *restoring) newestKept() (newest embed.Kept) {
-	var at time.Time
-	all, _ := filepath.Glob(filepath.Join(r.dir, keptPrefix+"*", memberDir)) // as peer reset keeps them
-	for _, dir := range all {
-		if fi, err := os.Stat(filepath.Dir(dir)); err == nil && fi.ModTime().After(at) {
-			newest, at = r.keptAt(filepath.Dir(dir)), fi.ModTime()
-		}
-	}
-	return newest
-}
-
-// keptAt is where the data are that dir has, a directory kept-….
-func (r *restoring) keptAt(dir string) embed.Kept {
-	log := filepath.Join(r.walDir, filepath.Base(dir))
-	if _, err := os.Stat(filepath.Join(dir, memberDir)); err == nil { // a whole data directory was kept
-		dir = filepath.Join(dir, memberDir)
-	}
-	kept := embed.Kept{Dir: dir}
-	if r.walDir != "" {
-		if _, err := os.Stat(log); err == nil {
-			kept.Log = log
-		}
-	}
-	return kept
 }

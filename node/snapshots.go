@@ -15,6 +15,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/durable"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // SnapshotInfo is one snapshot of a node's data: a file of the form that etcdctl snapshot
@@ -69,8 +70,8 @@ func checkSnapshot(path string) (in SnapshotInfo, facts embed.SnapshotFacts, err
 		return in, facts, fmt.Errorf("resolve %s: %w", path, err)
 	}
 	in = SnapshotInfo{Name: filepath.Base(abs), Path: abs, Revision: facts.Revision, Size: facts.Size, Etcd: facts.Version}
-	if f, ok := parseSnapshotName(in.Name); ok {
-		in.Time, in.Saved = f.at, f.saved
+	if f, ok := datadir.ParseSnapshot(in.Name); ok {
+		in.Time, in.Saved = f.At, f.Saved
 	} else if fi, err := os.Stat(abs); err == nil {
 		in.Time = fi.ModTime().UTC()
 	}
@@ -82,13 +83,11 @@ func checkSnapshot(path string) (in SnapshotInfo, facts embed.SnapshotFacts, err
 type snapshots struct {
 	n        *Node
 	every    time.Duration
-	dir      string // once Start has taken the data directory
+	dir      datadir.Dir // once Start has taken the data directory
 	turn     chan struct{}
 	problems atomic.Pointer[[]Problem]
 	reads    atomic.Pointer[string] // the name of the one that a restore reads
 }
-
-const snapshotsDir = "snapshots"
 
 func newSnapshots(n *Node) *snapshots {
 	return &snapshots{n: n, every: n.cfg.Snapshots.Every, turn: make(chan struct{}, 1)}
@@ -115,18 +114,18 @@ func (s *snapshots) take(ctx context.Context, saved bool) (in SnapshotInfo, err 
 	if err != nil {
 		return in, err
 	}
-	f := snapshotFile{revision: facts.Revision, at: time.Now().UTC().Truncate(time.Minute), saved: saved}
-	in = SnapshotInfo{Name: f.name(), Path: filepath.Join(s.dir, f.name()), Time: f.at, Revision: f.revision, Size: facts.Size, Saved: saved}
+	f := datadir.Snapshot{Revision: facts.Revision, At: time.Now().UTC().Truncate(time.Minute), Saved: saved}
+	in = SnapshotInfo{Name: f.Name(), Path: s.dir.Snapshot(f.Name()), Time: f.At, Revision: f.Revision, Size: facts.Size, Saved: saved}
 	if err := os.Rename(tmp, in.Path); err != nil {
 		return in, s.failed(err)
 	}
-	if err := durable.SyncDir(s.dir); err != nil {
+	if err := durable.SyncDir(s.dir.Snapshots()); err != nil {
 		return in, s.failed(err)
 	}
 	s.tell(nil, 0)
 	s.n.events.add(Event{Type: "snapshot_taken", Name: in.Path, Text: fmt.Sprintf("a snapshot was taken: %s, %d bytes", in.Path, in.Size)})
 	if files, err := s.files(); err == nil {
-		s.drop(surplus(files))
+		s.drop(datadir.Surplus(files))
 	}
 	return in, nil
 }
@@ -141,26 +140,16 @@ func (s *snapshots) write(ctx context.Context) (tmp string, facts embed.Snapshot
 		return "", facts, &Error{Problem: Problem{Code: "no-data", What: "there is nothing to take a snapshot of", Why: "no member runs on this node",
 			Do: "see peer status, which says what it waits for"}, Err: ErrSnapshot}
 	}
-	if err := os.MkdirAll(s.dir, 0o700); err != nil {
+	if err := os.MkdirAll(s.dir.Snapshots(), 0o700); err != nil {
 		return "", facts, s.failed(err)
 	}
 	s.makeRoom(m.Status().DBInUse)
-	tmp = filepath.Join(s.dir, "new"+snapshotTmp)
+	tmp = s.dir.NewSnapshot()
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", facts, s.failed(err)
 	}
 	facts, err = m.SaveSnapshot(ctx, tmp)
 	return tmp, facts, err
-}
-
-const snapshotTmp = ".tmp"
-
-// sweep removes the temporary files of a process that ended while it wrote a snapshot.
-func (s *snapshots) sweep() {
-	left, _ := filepath.Glob(filepath.Join(s.dir, "*"+snapshotTmp))
-	for _, path := range left {
-		os.Remove(path)
-	}
 }
 
 // send writes a snapshot to w, from a file whose name is removed first: a slow reader or a crash
@@ -213,35 +202,28 @@ func (s *snapshots) makeRoom(size int64) {
 	if err != nil {
 		return
 	}
-	for _, f := range spare(files) {
-		if free, err := embed.FreeBytes(s.dir); err != nil || free >= size+2*minFreeBytes {
+	for _, f := range datadir.Spare(files) {
+		if free, err := embed.FreeBytes(s.dir.Snapshots()); err != nil || free >= size+2*minFreeBytes {
 			return
 		}
-		s.drop([]snapshotFile{f})
+		s.drop([]datadir.Snapshot{f})
 	}
 }
 
-func (s *snapshots) drop(files []snapshotFile) {
+func (s *snapshots) drop(files []datadir.Snapshot) {
 	for _, f := range files {
-		if err := os.Remove(filepath.Join(s.dir, f.name())); err != nil {
+		if err := os.Remove(s.dir.Snapshot(f.Name())); err != nil {
 			s.n.log.Warn("remove an old snapshot", "err", err)
 		}
 	}
 }
 
 // files are the snapshots that there are, newest first.
-func (s *snapshots) files() ([]snapshotFile, error) {
-	entries, err := os.ReadDir(s.dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+func (s *snapshots) files() ([]datadir.Snapshot, error) {
+	files, err := s.dir.ListSnapshots()
+	if err != nil {
 		return nil, s.failed(err)
 	}
-	var files []snapshotFile
-	for _, e := range entries {
-		if f, ok := parseSnapshotName(e.Name()); ok {
-			files = append(files, f)
-		}
-	}
-	newestFirst(files)
 	return files, nil
 }
 
@@ -252,22 +234,22 @@ func (s *snapshots) list() ([]SnapshotInfo, error) {
 	}
 	all := []SnapshotInfo{}
 	for _, f := range files {
-		path := filepath.Join(s.dir, f.name())
+		path := s.dir.Snapshot(f.Name())
 		fi, err := os.Stat(path)
 		if err != nil {
 			continue // it has just gone
 		}
-		all = append(all, SnapshotInfo{Name: f.name(), Path: path, Time: f.at, Revision: f.revision, Size: fi.Size(), Saved: f.saved})
+		all = append(all, SnapshotInfo{Name: f.Name(), Path: path, Time: f.At, Revision: f.Revision, Size: fi.Size(), Saved: f.Saved})
 	}
 	return all, nil
 }
 
 // check reads the one of that name.
 func (s *snapshots) check(name string) (SnapshotInfo, error) {
-	if _, ok := parseSnapshotName(name); !ok {
+	if _, ok := datadir.ParseSnapshot(name); !ok {
 		return SnapshotInfo{}, s.unknown(name, nil)
 	}
-	return CheckSnapshot(filepath.Join(s.dir, name))
+	return CheckSnapshot(s.dir.Snapshot(name))
 }
 
 func (s *snapshots) remove(ctx context.Context, name string) error {
@@ -279,13 +261,13 @@ func (s *snapshots) remove(ctx context.Context, name string) error {
 		return err
 	}
 	defer end()
-	if isKept(name) {
-		return s.removeKept(name)
-	}
-	if _, ok := parseSnapshotName(name); !ok {
+	if datadir.IsKept(name) {
+		err = s.dir.RemoveKept(name)
+	} else if _, ok := datadir.ParseSnapshot(name); ok {
+		err = os.Remove(s.dir.Snapshot(name))
+	} else {
 		return s.unknown(name, nil)
 	}
-	err = os.Remove(filepath.Join(s.dir, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return s.unknown(name, err)
 	}
@@ -296,7 +278,7 @@ func (s *snapshots) remove(ctx context.Context, name string) error {
 }
 
 func (s *snapshots) unknown(name string, err error) error {
-	why := "there is none of that name in " + s.dir
+	why := "there is none of that name in " + s.dir.Snapshots()
 	if strings.ContainsRune(name, filepath.Separator) {
 		why = "it takes the name of one of this node's, not a path"
 	}
@@ -304,5 +286,5 @@ func (s *snapshots) unknown(name string, err error) error {
 }
 
 func (s *snapshots) failed(err error) error {
-	return &Error{Problem: Problem{Code: "snapshot-dir", What: "the directory of snapshots cannot be used", Why: err.Error(), Do: problem.Writable(s.dir, err)}, Err: errors.Join(ErrSnapshot, err)}
+	return &Error{Problem: Problem{Code: "snapshot-dir", What: "the directory of snapshots cannot be used", Why: err.Error(), Do: problem.Writable(s.dir.Snapshots(), err)}, Err: errors.Join(ErrSnapshot, err)}
 }

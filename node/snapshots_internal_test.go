@@ -2,177 +2,22 @@ package node
 
 import (
 	"log/slog"
-	"math/rand/v2"
 	"os"
-	"path/filepath"
-	"slices"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/node/internal/datadir"
 )
-
-// takeHourly takes a snapshot at each of these hours and lets go what is to go. After each,
-// check sees what is left, newest first.
-func takeHourly(hours int, moved func(int) bool, clock func(time.Time) time.Time, check func(now time.Time, left []snapshotFile)) {
-	begin := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
-	var files []snapshotFile
-	for h := range hours {
-		if now := begin.Add(time.Duration(h) * time.Hour); moved(h) {
-			files = append(files, snapshotFile{revision: int64(h + 2), at: clock(now)})
-			newestFirst(files)
-			gone := surplus(files)
-			files = slices.DeleteFunc(files, func(f snapshotFile) bool { return slices.Contains(gone, f) })
-			check(now, slices.Clone(files))
-		}
-	}
-}
-
-func always(int) bool                  { return true }
-func rightClock(t time.Time) time.Time { return t }
-
-// Whoever notices a mistake after half a day finds a snapshot from before it that is less than
-// two days old, and there is always one of two weeks ago.
-func TestSnapshotsReachBack(t *testing.T) {
-	t.Parallel()
-	takeHourly(24*100, always, rightClock, func(now time.Time, left []snapshotFile) {
-		if now.Before(time.Date(2026, 4, 1, 0, 0, 0, 0, time.UTC)) {
-			return
-		}
-		if len(left) > 8 {
-			t.Fatalf("at %v %d are left", now, len(left))
-		}
-		if back := now.Sub(left[len(left)-1].at); back < 14*24*time.Hour || back > 22*24*time.Hour {
-			t.Fatalf("at %v they reach back %v", now, back)
-		}
-		for late := range 15 {
-			mistake := now.Add(-time.Duration(late) * time.Hour)
-			i := slices.IndexFunc(left, func(f snapshotFile) bool { return f.at.Before(mistake) })
-			if i < 0 || now.Sub(left[i].at) > 38*time.Hour {
-				t.Fatalf("at %v nothing helps against a mistake of %v: %v", now, mistake, left)
-			}
-		}
-	})
-}
-
-// Whatever the clock shows, and however seldom anything is written, at most eight are left, and
-// the two that are newest by history are among them.
-func TestSnapshotsByHistory(t *testing.T) {
-	t.Parallel()
-	for seed := range uint64(200) {
-		r := rand.New(rand.NewPCG(seed, 0))
-		some := r.IntN(50) + 1
-		moved := func(int) bool { return r.IntN(some) == 0 }
-		clock := func(now time.Time) time.Time {
-			switch r.IntN(3) {
-			case 0:
-				return now
-			case 1:
-				return time.Unix(int64(r.IntN(1e6)), 0).UTC()
-			}
-			return now.Add(time.Duration(r.IntN(2e4)-1e4) * time.Hour)
-		}
-		var before []snapshotFile
-		takeHourly(24*60, moved, clock, func(now time.Time, left []snapshotFile) {
-			if len(left) > 8 {
-				t.Fatalf("seed %d: %d are left", seed, len(left))
-			}
-			if len(before) > 0 && (left[1] != before[0] || left[0].revision <= before[0].revision) {
-				t.Fatalf("seed %d: the newest was %v, and left are %v", seed, before[0], left)
-			}
-			if again := surplus(left); len(again) > 0 {
-				t.Fatalf("seed %d: of what is left %v would go", seed, again)
-			}
-			before = left
-		})
-	}
-}
-
-// What was taken by hand is never among what goes, and makes nothing else go.
-func TestSavedSnapshotsStay(t *testing.T) {
-	var files []snapshotFile
-	begin := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
-	for h := range 24 * 30 {
-		files = append(files, snapshotFile{revision: int64(h), at: begin.Add(time.Duration(h) * time.Hour), saved: h%2 == 0})
-	}
-	newestFirst(files)
-	own := slices.DeleteFunc(slices.Clone(files), func(f snapshotFile) bool { return f.saved })
-	if got, want := surplus(files), surplus(own); !slices.Equal(got, want) || len(want) < 24*15-8 {
-		t.Errorf("%d go, without those that were saved %d", len(got), len(want))
-	}
-	if got, want := spare(files), spare(own); !slices.Equal(got, want) || len(want) != 24*15-2 {
-		t.Errorf("for space %d may go, without those that were saved %d", len(got), len(want))
-	}
-}
-
-// For space all go but two: the newest, and the last one of an earlier day. The oldest goes first.
-func TestSpareSnapshots(t *testing.T) {
-	at := func(day, hour int) snapshotFile {
-		return snapshotFile{revision: int64(day*100 + hour), at: time.Date(2026, 3, day, hour, 0, 0, 0, time.UTC)}
-	}
-	for _, tt := range []struct{ have, may []snapshotFile }{
-		{nil, nil},
-		{[]snapshotFile{at(3, 5)}, nil},
-		{[]snapshotFile{at(3, 5), at(2, 23)}, nil},
-		{[]snapshotFile{at(3, 5), at(3, 4)}, []snapshotFile{at(3, 4)}},
-		{[]snapshotFile{at(3, 5), at(3, 4), at(2, 23), at(1, 23)}, []snapshotFile{at(1, 23), at(3, 4)}},
-	} {
-		if got := spare(tt.have); !slices.Equal(got, tt.may) {
-			t.Errorf("of %v may go %v, want %v", tt.have, got, tt.may)
-		}
-	}
-}
-
-func TestSnapshotDue(t *testing.T) {
-	now := time.Date(2026, 3, 5, 12, 0, 0, 0, time.UTC)
-	one := func(rev int64, age time.Duration) []snapshotFile {
-		return []snapshotFile{{revision: rev, at: now.Add(-age)}}
-	}
-	for _, tt := range []struct {
-		what  string
-		files []snapshotFile
-		size  int64
-		want  bool
-	}{
-		{"none yet", nil, 0, true},
-		{"nothing was written since", one(9, 100*time.Hour), 0, false},
-		{"young", one(8, 59*time.Minute), 0, false},
-		{"an hour old", one(8, time.Hour), 0, true},
-		{"large data, an hour old", one(8, 11*time.Hour), 512 << 20, false},
-		{"large data, half a day old", one(8, 12*time.Hour), 512 << 20, true},
-		{"of a clock that was ahead", one(8, -time.Hour), 0, true},
-	} {
-		moved, age := snapshotAge(tt.files, 9, now, snapshotEach(0, tt.size))
-		if got := moved && age >= 1; got != tt.want {
-			t.Errorf("%s: due is %v", tt.what, got)
-		}
-	}
-	if moved, _ := snapshotAge(nil, 1, now, time.Hour); moved {
-		t.Error("a snapshot of nothing")
-	}
-	if got := snapshotEach(time.Minute, 1<<10); got != time.Minute {
-		t.Error("Every is", got)
-	}
-}
-
-func TestSnapshotNames(t *testing.T) {
-	for _, name := range []string{"0000000000003a1f-20261222T0912.db", "0000000000003a1f-20261222T0912-saved.db"} {
-		f, ok := parseSnapshotName(name)
-		if !ok || f.revision != 0x3a1f || f.name() != name {
-			t.Errorf("%s is %+v, %v", name, f, ok)
-		}
-	}
-	for _, name := range []string{"", "new.tmp", "x.db", "3a1f-20261222T0912.db", "0000000000003a1f-20261222T0912.db.tmp", "../0000000000003a1f-20261222T0912.db", "0000000000003a1f-20261399T0912.db"} {
-		if _, ok := parseSnapshotName(name); ok {
-			t.Errorf("%q is taken for a snapshot", name)
-		}
-	}
-}
 
 // However little space there is, two are left until there is another one.
 func TestRoomLeavesTwo(t *testing.T) {
-	s := &snapshots{n: &Node{log: slog.New(slog.DiscardHandler)}, dir: t.TempDir()}
+	s := &snapshots{n: &Node{log: slog.New(slog.DiscardHandler)}, dir: datadir.Dir{Path: t.TempDir()}}
+	if err := os.Mkdir(s.dir.Snapshots(), 0o700); err != nil {
+		t.Fatal(err)
+	}
 	for day := range 5 {
-		f := snapshotFile{revision: int64(day), at: time.Date(2026, 3, 1+day, 9, 0, 0, 0, time.UTC)}
-		if err := os.WriteFile(filepath.Join(s.dir, f.name()), nil, 0o600); err != nil {
+		f := datadir.Snapshot{Revision: int64(day), At: time.Date(2026, 3, 1+day, 9, 0, 0, 0, time.UTC)}
+		if err := os.WriteFile(s.dir.Snapshot(f.Name()), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -181,7 +26,15 @@ func TestRoomLeavesTwo(t *testing.T) {
 		t.Errorf("with room for all %v are left, %v", files, err)
 	}
 	s.makeRoom(1 << 60)
-	if files, err := s.files(); err != nil || len(files) != 2 || files[0].revision != 4 || files[1].revision != 3 {
+	if files, err := s.files(); err != nil || len(files) != 2 || files[0].Revision != 4 || files[1].Revision != 3 {
 		t.Errorf("without room %v are left, %v", files, err)
+	}
+}
+
+func TestLostSince(t *testing.T) {
+	for _, tt := range [][3]int64{{0, 9, 0}, {4, 9, 5}, {9, 4, 0}, {4, 4 + 1<<40, 0}} {
+		if got := lostSince(tt[0], tt[1]); got != tt[2] {
+			t.Errorf("from %d to %d were lost %d, want %d", tt[0], tt[1], got, tt[2])
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 const (
@@ -21,7 +22,7 @@ func (s *snapshots) keep(ctx context.Context) {
 	if s.n.temporary || s.every < 0 {
 		return
 	}
-	t := time.NewTicker(min(snapshotLook, max(snapshotEach(s.every, 0), 50*time.Millisecond)))
+	t := time.NewTicker(min(snapshotLook, max(datadir.SnapshotEach(s.every, 0), 50*time.Millisecond)))
 	defer t.Stop()
 	began, tried := time.Now(), time.Time{}
 	for {
@@ -39,8 +40,8 @@ func (s *snapshots) keep(ctx context.Context) {
 			s.makeRoom(0)
 		}
 		files, err := s.files()
-		each := snapshotEach(s.every, status.DBInUse)
-		moved, age := snapshotAge(files, m.Revision(), time.Now(), each)
+		each := datadir.SnapshotEach(s.every, status.DBInUse)
+		moved, age := datadir.SnapshotAge(files, m.Revision(), time.Now(), each)
 		if err == nil && (!moved || age < 1) {
 			s.tell(nil, 0)
 			continue
@@ -56,7 +57,7 @@ func (s *snapshots) keep(ctx context.Context) {
 			s.n.log.Warn("take a snapshot", "err", err)
 			old := time.Duration(0)
 			if age > snapshotOld && len(files) > 0 {
-				old = time.Since(files[0].at)
+				old = time.Since(files[0].At)
 			}
 			s.tell(err, old)
 		}
@@ -68,7 +69,7 @@ func (s *snapshots) keep(ctx context.Context) {
 func (s *snapshots) tell(err error, old time.Duration) {
 	var ps []Problem
 	if err != nil {
-		p := Problem{Code: "snapshot-failed", What: "this node could not take a snapshot of its data", Why: err.Error(), Do: "see that the disk of " + s.dir + " works and has room: df -h, dmesg; it is tried again by itself"}
+		p := Problem{Code: "snapshot-failed", What: "this node could not take a snapshot of its data", Why: err.Error(), Do: "see that the disk of " + s.dir.Snapshots() + " works and has room: df -h, dmesg; it is tried again by itself"}
 		var e *Error
 		if errors.As(err, &e) {
 			p.Why, p.Do = e.What+": "+e.Why, e.Do

@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // maxSocketPath is what fits into sockaddr_un on Linux, without the final NUL.
@@ -34,7 +35,7 @@ type sockets struct {
 func placeSockets(cfg Config, dataDir string) (sockets, error) {
 	s := sockets{control: cfg.Socket, mode: 0o600, dirMode: 0o700, gid: -1}
 	if s.control == "" {
-		s.control = filepath.Join(dataDir, "peer.sock")
+		s.control = datadir.Dir{Path: dataDir}.Socket()
 	}
 	s.etcd = filepath.Join(filepath.Dir(s.control), etcdSocketName)
 	for _, p := range []string{s.control, s.etcd} {

@@ -3,19 +3,18 @@ package node
 import (
 	"errors"
 	"io/fs"
-	"os"
-	"path/filepath"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // loadState reads the node's identity from the state file, or makes a new one. A directory with
 // data but without a state file is refused: under a new ID its data would pass for another node's.
 func (n *Node) loadState() error {
-	found, err := n.readState()
+	s, found, err := readState(n.cfg, n.dir)
 	if found || err != nil {
+		n.state = s
 		return err
 	}
 	n.state = bootstrap.NewState()
@@ -23,21 +22,20 @@ func (n *Node) loadState() error {
 }
 
 // readState reads the state file. It returns false if the node has never run.
-func (n *Node) readState() (found bool, err error) {
-	s, err := bootstrap.LoadState(n.dir)
+func readState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err error) {
+	s, err = dir.LoadState()
 	switch {
 	case err == nil:
-		n.state = s
-		return true, nil
+		return s, true, nil
 	case errors.Is(err, fs.ErrPermission): // another user has run this node, root perhaps
-		return false, dirProblem("the state file cannot be read", err.Error(), problem.Writable(n.dir, err), err)
+		return s, false, datadir.Refuse("the state file cannot be read", err.Error(), problem.Writable(dir.Path, err), err)
 	case !errors.Is(err, fs.ErrNotExist):
-		return false, n.withCure(err)
+		return s, false, withCure(cfg, dir, err)
 	}
-	if _, err := os.Stat(filepath.Join(n.dir, memberDir)); err == nil {
-		return false, dirProblem("the data directory "+n.dir+" has data but no state file", "state.json, which says whose data it is, is gone", n.cure(), nil)
+	if dir.HasMember() {
+		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which says whose data it is, is gone", cure(cfg, dir), nil)
 	}
-	return false, nil
+	return s, false, nil
 }
 
 // checkState refuses a data directory of another cluster, or of the other kind of node: its member
@@ -46,39 +44,39 @@ func (n *Node) readState() (found bool, err error) {
 // is not mounted. In a cluster the driver checks that.
 //
 // It writes nothing, since Inspect looks here too. If the data of a single node are to be those of a
-// cluster, it notes that in n.state, and returns true: Start must save that.
-func (n *Node) checkState() (grown bool, err error) {
-	s := n.state
+// cluster, it notes that in state, and returns true: Start must save that.
+func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool, err error) {
+	s := *state
 	letIn := s.Home != (bootstrap.Hash{}) // a running cluster let this node in, perhaps without any roster
 	switch {
-	case letIn && len(n.cfg.Join) == 0:
-		return false, dirProblem("the data directory "+n.dir+" is of a node of a cluster", "without Join this would be a single node",
+	case letIn && len(cfg.Join) == 0:
+		return false, datadir.Refuse("the data directory "+dir.Path+" is of a node of a cluster", "without Join this would be a single node",
 			"set Cluster, Join and Secret as they were, or give the node an empty data directory", nil)
-	case s.Pledge != nil && len(n.cfg.Join) == 0:
-		return false, dirProblem("the data directory "+n.dir+" is of a node of cluster "+s.Pledge.Cluster, "without Join this would be a single node",
+	case s.Pledge != nil && len(cfg.Join) == 0:
+		return false, datadir.Refuse("the data directory "+dir.Path+" is of a node of cluster "+s.Pledge.Cluster, "without Join this would be a single node",
 			"set Cluster, Join and Secret as they were, or give the node an empty data directory", nil)
-	case s.Started && s.Pledge != nil && s.Pledge.Cluster != n.cfg.Cluster:
-		return false, dirProblem("the data directory "+n.dir+" is of cluster "+s.Pledge.Cluster, "this node is configured for cluster "+n.cfg.Cluster,
+	case s.Started && s.Pledge != nil && s.Pledge.Cluster != cfg.Cluster:
+		return false, datadir.Refuse("the data directory "+dir.Path+" is of cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
 			"set Cluster to "+s.Pledge.Cluster+", or give the node an empty data directory: it then comes as a new node", nil)
-	case s.Pledge == nil && len(n.cfg.Join) == 0 && s.Member:
-		if _, err := os.Stat(filepath.Join(n.host.dir(), "member")); errors.Is(err, fs.ErrNotExist) {
-			return false, dirProblem("the data of this node is gone from "+n.host.dir(), "state.json says that there was some, and the node would begin with nothing",
-				"mount that directory if it has a disk of its own; if the data is lost, "+n.cure(), nil)
+	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
+		if dir.MemberEmpty() {
+			return false, datadir.Refuse("the data of this node is gone from "+dir.Member(), "state.json says that there was some, and the node would begin with nothing",
+				"mount that directory if it has a disk of its own; if the data is lost, "+cure(cfg, dir), nil)
 		}
-	case s.Pledge == nil && !letIn && len(n.cfg.Join) > 0:
-		data, err := n.host.Look()
+	case s.Pledge == nil && !letIn && len(cfg.Join) > 0:
+		data, err := lookAt(dir)
 		if err != nil {
 			return false, err
 		}
 		single := bootstrap.Begin(s, s.Boot, data.Data)
 		switch {
 		case !single.Member:
-		case !n.cfg.StartAlone:
-			return false, dirProblem("the data directory "+n.dir+" is of a single node", "Join is set, and of three former single nodes each would be a cluster of its own",
-				"to make this node's data that of the cluster, set StartAlone on all nodes; to join without them, "+resetCommand(n.dir, n.cfg.WALDir)+"; to run it as it was, drop Cluster, Join and Secret", nil)
+		case !cfg.StartAlone:
+			return false, datadir.Refuse("the data directory "+dir.Path+" is of a single node", "Join is set, and of three former single nodes each would be a cluster of its own",
+				"to make this node's data that of the cluster, set StartAlone on all nodes; to join without them, "+resetCommand(dir)+"; to run it as it was, drop Cluster, Join and Secret", nil)
 		default:
-			n.state.Started, n.state.Member = true, true // files of format 1 do not say so
-			n.state = bootstrap.Grow(n.state)
+			s.Started, s.Member = true, true // files of format 1 do not say so
+			*state = bootstrap.Grow(s)
 			return true, nil
 		}
 	}
@@ -97,17 +95,9 @@ func (n *Node) noteSingle() error {
 	return n.saveState()
 }
 
-// roomOrRight is what a person does about a file that cannot be written in dir.
-func roomOrRight(dir string, err error) string {
-	if disk.IsFull(err) {
-		return disk.Room(dir, err)
-	}
-	return problem.Writable(dir, err)
-}
-
 func (n *Node) saveState() error {
-	if err := bootstrap.SaveState(n.dir, n.state); err != nil {
-		return dirProblem("the state file cannot be written", err.Error(), roomOrRight(n.dir, err), err)
+	if err := n.dir.SaveState(n.state); err != nil {
+		return datadir.Refuse("the state file cannot be written", err.Error(), n.dir.Advice(err), err)
 	}
 	return nil
 }

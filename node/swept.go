@@ -51,7 +51,7 @@ func (n *Node) watchFiles(ctx context.Context) {
 func (n *Node) keepSockets() *Problem {
 	l := n.control.socket
 	if !l.found() {
-		if filepath.Dir(n.sockets.control) == n.dir && !exists(n.dir) {
+		if filepath.Dir(n.sockets.control) == n.dir.Path && !exists(n.dir.Path) {
 			return socketGone(n.sockets.control, errors.New("it was in the data directory, which is gone")) // a new one would be in the way of the person who puts it back
 		}
 		again, err := n.sockets.listen()
@@ -97,10 +97,10 @@ func socketGone(path string, err error) *Problem {
 func (n *Node) lookForData() *Problem {
 	err := n.lock.Keep()
 	if errors.Is(err, dirlock.ErrInUse) {
-		return &Problem{Code: "data-shared", What: "another process uses the data directory " + n.dir, Why: "its lock file was removed while this node ran: " + err.Error(),
-			Do: "stop that process, and leave the file " + problem.Word(filepath.Join(n.dir, "lock")) + " alone: it is never stale"}
+		return &Problem{Code: "data-shared", What: "another process uses the data directory " + n.dir.Path, Why: "its lock file was removed while this node ran: " + err.Error(),
+			Do: "stop that process, and leave the file " + problem.Word(n.dir.LockFile()) + " alone: it is never stale"}
 	}
-	gone := n.dir
+	gone := n.dir.Path
 	if !errors.Is(err, dirlock.ErrGone) {
 		m, _ := n.host.current()
 		if m == nil || m.Err() != nil {

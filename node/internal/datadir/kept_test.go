@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"os"
@@ -11,7 +11,7 @@ import (
 // tree makes these files, and returns how to list all that is there.
 func tree(t *testing.T, files ...string) (dir string, list func() []string) {
 	t.Helper()
-	dir = t.TempDir()
+	dir = filepath.Join(t.TempDir(), "node[1]") // a path is no pattern
 	for _, f := range files {
 		if err := os.MkdirAll(filepath.Join(dir, filepath.Dir(f)), 0o700); err != nil {
 			t.Fatal(err)
@@ -43,20 +43,20 @@ func wants(t *testing.T, what string, got []string, want ...string) {
 func TestKeep(t *testing.T) {
 	now := time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
 	const name = "kept-ab-20261222T090000Z"
-	dir, list := tree(t, "data/etcd/member/snap/db", "data/state.json", "fast/wal/0.wal", "data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json")
-	h := &host{n: &Node{dir: filepath.Join(dir, "data"), cfg: Config{WALDir: filepath.Join(dir, "fast")}}}
-	other := []string{"data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json", "data/state.json"}
+	dir, list := tree(t, "data/etcd/member/snap/db", "data/state.json", "fast/wal/0.wal", "data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json", "fast/kept-ab-20200101T000000Z/0.wal")
+	d := Dir{Path: filepath.Join(dir, "data"), WAL: filepath.Join(dir, "fast")}
+	other := []string{"data/kept-cd-20200101T000000Z/member/snap/db", "data/kept-ab-20200101T000000Z/state.json", "fast/kept-ab-20200101T000000Z/0.wal", "data/state.json"}
 
-	if err := moveTo(h.dir(), filepath.Join(h.n.dir, name)); err != nil { // as far as a killed process got
+	if err := moveTo(d.Member(), d.join(name)); err != nil { // as far as a killed process got
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := h.keep(0xab, now.Add(time.Hour)); err != nil {
+		if err := d.Keep(0xab, now.Add(time.Hour)); err != nil {
 			t.Fatal(err)
 		}
 		wants(t, "kept", list(), append([]string{"data/" + name + "/member/snap/db", "fast/" + name + "/0.wal"}, other...)...)
 	}
-	if err := h.forgetKept(0xab); err != nil {
+	if err := d.ForgetKept(0xab); err != nil {
 		t.Fatal(err)
 	}
 	wants(t, "what is of another cluster, or was put aside by a person, stays", list(), other...)
@@ -65,24 +65,24 @@ func TestKeep(t *testing.T) {
 // Reset moves what is the node's, and goes on where it was cut short.
 func TestReset(t *testing.T) {
 	dir, list := tree(t, "data/etcd/member/snap/db", "data/leases.json", "data/state.json", "data/lock", "data/snapshots/1.db", "data/notes", "fast/wal/0.wal")
-	cfg := Config{DataDir: filepath.Join(dir, "data"), WALDir: filepath.Join(dir, "fast")}
-	kept, err := Reset(cfg)
+	d := Dir{Path: filepath.Join(dir, "data"), WAL: filepath.Join(dir, "fast")}
+	kept, err := d.Reset(time.Now())
 	name := filepath.Base(kept)
-	if err != nil || filepath.Dir(kept) != cfg.DataDir {
+	if err != nil || filepath.Dir(kept) != d.Path {
 		t.Fatal(kept, err)
 	}
 	stay := []string{"data/lock", "data/snapshots/1.db", "data/notes"}
 	moved := []string{"data/" + name + "/etcd/member/snap/db", "data/" + name + "/leases.json", "data/" + name + "/state.json", "fast/" + name + "/0.wal"}
 	wants(t, "reset", list(), append(moved, stay...)...)
-	if kept, err := Reset(cfg); kept != "" || err != nil {
+	if kept, err := d.Reset(time.Now()); kept != "" || err != nil {
 		t.Errorf("again: %q, %v", kept, err)
 	}
 
 	// Killed after the data was moved and before the state file was.
-	if err := os.Rename(filepath.Join(kept, "state.json"), filepath.Join(cfg.DataDir, "state.json")); err != nil {
+	if err := os.Rename(filepath.Join(kept, "state.json"), filepath.Join(d.Path, "state.json")); err != nil {
 		t.Fatal(err)
 	}
-	if again, err := Reset(cfg); again != kept || err != nil {
+	if again, err := d.Reset(time.Now()); again != kept || err != nil {
 		t.Errorf("it went on in %q, %v", again, err)
 	}
 	wants(t, "reset in two steps", list(), append(moved, stay...)...)
@@ -93,18 +93,10 @@ func TestKeptNamesDiffer(t *testing.T) {
 	dir, now := t.TempDir(), time.Date(2026, 12, 22, 13, 52, 28, 0, time.UTC)
 	seen := map[string]bool{}
 	for range 3 {
-		name := unusedKept(0, now, dir, "")
+		name := Dir{Path: dir}.unusedKept(0, now)
 		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil || seen[name] {
 			t.Fatalf("%s was used before: %v", name, err)
 		}
 		seen[name] = true
-	}
-}
-
-func TestLostSince(t *testing.T) {
-	for _, tt := range [][3]int64{{0, 9, 0}, {4, 9, 5}, {9, 4, 0}, {4, 4 + 1<<40, 0}} {
-		if got := lostSince(tt[0], tt[1]); got != tt[2] {
-			t.Errorf("from %d to %d were lost %d, want %d", tt[0], tt[1], got, tt[2])
-		}
 	}
 }

@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"maps"
@@ -56,7 +56,7 @@ func TestInstallAfterCrash(t *testing.T) {
 // Without an order the old data stay, however far a restore had come.
 func TestInstallNeedsOrder(t *testing.T) {
 	for what, note := range map[string]string{"half a copy": "", "a copy that is whole": `{"format": 1, "etcd_cluster": "7", "kept": "kept-5-x"}`} {
-		s := storage{dir: t.TempDir(), walDir: t.TempDir()}
+		s := Dir{Path: t.TempDir(), WAL: t.TempDir()}
 		for p, text := range map[slot]string{dataPlace: "old", dataNext: "new", logPlace: "old", logNext: "new"} {
 			if err := os.Mkdir(s.path(p, ""), 0o700); err != nil {
 				t.Fatal(err)
@@ -70,7 +70,7 @@ func TestInstallNeedsOrder(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := s.install(bootstrap.State{EtcdCluster: 5}); err != nil {
+		if err := s.Install(bootstrap.State{EtcdCluster: 5}); err != nil {
 			t.Fatal(err)
 		}
 		for _, p := range []slot{dataPlace, logPlace} {

@@ -1,24 +1,23 @@
-package node
+package datadir
 
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 
 	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/pki"
 )
 
-// leaseFile remembers the leases of this node in its data directory, so that
+// Leases remembers the leases of this node in its data directory, so that
 // the next start can revoke what a killed process left, and its locks are free
 // at once. It is a hint: a lease that is missing here ends by its TTL, one that
 // is gone already is no error.
-type leaseFile struct {
+type Leases struct {
 	path string
 	life string // of this process, if the end of that can be proven
 	log  *slog.Logger
@@ -33,28 +32,40 @@ type leaseFile struct {
 // leaseFormat is the version of leases.json.
 const leaseFormat = 1
 
-type leaseContent struct {
+// LeaseList is the content of leases.json.
+type LeaseList struct {
 	Format int     `json:"format"`
 	Leases []int64 `json:"leases"`
 	Life   string  `json:"life,omitempty"`   // of the process that wrote it; see alive.go
 	Closed bool    `json:"closed,omitempty"` // the node was closed, and could not give these back
 }
 
-func openLeaseFile(dir, life string, log *slog.Logger) *leaseFile {
-	l := &leaseFile{path: filepath.Join(dir, leaseName), life: life, log: log}
-	c, err := readLeases(dir)
+// OpenLeases reads the leases that the previous process left. While that process lives, one of its
+// callbacks may still run under a lease: then they are not revoked, and end with their TTL. A guard
+// needs cluster and tls to reach the other nodes.
+func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases {
+	life, lifeErr := d.stayAlive(cluster, tls)
+	if lifeErr != nil {
+		log.Warn("the end of this process cannot be proven: what it holds then lasts for its TTL", "dir", d.Path, "err", lifeErr)
+	}
+	l := d.NewLeases(log)
+	l.life = life
+	c, err := d.ReadLeases()
 	if err != nil {
 		log.Warn("ignore the list of leases: they end by themselves within their TTL", "file", l.path, "err", err)
 	}
-	l.old = c.Leases
+	if !errors.Is(lifeErr, ErrOtherLives) {
+		l.old = c.Leases
+	}
 	return l
 }
 
-const leaseName = "leases.json"
+// NewLeases returns an empty list, for a temporary directory: no process comes back to that.
+func (d Dir) NewLeases(log *slog.Logger) *Leases { return &Leases{path: d.join(leaseName), log: log} }
 
-// readLeases reads the list of a directory, which may have none.
-func readLeases(dir string) (c leaseContent, err error) {
-	b, err := os.ReadFile(filepath.Join(dir, leaseName))
+// ReadLeases reads the list of a directory, which may have none.
+func (d Dir) ReadLeases() (c LeaseList, err error) {
+	b, err := os.ReadFile(d.join(leaseName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return c, nil
 	}
@@ -65,43 +76,37 @@ func readLeases(dir string) (c leaseContent, err error) {
 		err = otherFormat(c.Format, leaseFormat)
 	}
 	if err != nil {
-		return leaseContent{}, err
+		return LeaseList{}, err
 	}
 	return c, nil
 }
 
-// otherFormat is why a small file of the data directory is not read.
-func otherFormat(has, known int) error {
-	if has > known {
-		return fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d: update this program", has, known)
-	}
-	return fmt.Errorf("its format is %d", has)
-}
-
-// record is recipes.Options.Record: it is called with the whole live set before a
+// Record is recipes.Options.Record: it is called with the whole live set before a
 // new lease carries a key, and before somebody is told until when one lasts.
-func (l *leaseFile) record(live []int64) error {
+func (l *Leases) Record(live []int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.live = slices.Clone(live)
 	return l.write()
 }
 
-func (l *leaseFile) inherited() []int64 {
+// Inherited returns the leases of the previous process that are not revoked yet.
+func (l *Leases) Inherited() []int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.old)
 }
 
-func (l *leaseFile) forgetInherited() {
+// ForgetInherited notes that they are revoked.
+func (l *Leases) ForgetInherited() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.old = nil
 	_ = l.write() // to revoke them again does no harm
 }
 
-// close notes that the node was closed, if anything is left on the list.
-func (l *leaseFile) close() {
+// Close notes that the node was closed, if anything is left on the list.
+func (l *Leases) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed = true; len(l.old)+len(l.live) > 0 {
@@ -109,8 +114,8 @@ func (l *leaseFile) close() {
 	}
 }
 
-// freeze keeps the file as a killed process leaves it.
-func (l *leaseFile) freeze() {
+// Freeze keeps the file as a killed process leaves it.
+func (l *Leases) Freeze() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.frozen = true
@@ -118,13 +123,13 @@ func (l *leaseFile) freeze() {
 
 // write replaces the list. Where that fails it removes the old one, which may name a
 // lease that must not end early any more; an error says that the old one is still there.
-func (l *leaseFile) write() error {
+func (l *Leases) write() error {
 	if l.frozen {
 		return nil
 	}
 	all := slices.Concat(l.old, l.live)
 	slices.Sort(all)
-	b, err := json.Marshal(leaseContent{Format: leaseFormat, Leases: slices.Compact(all), Life: l.life, Closed: l.closed})
+	b, err := json.Marshal(LeaseList{Format: leaseFormat, Leases: slices.Compact(all), Life: l.life, Closed: l.closed})
 	if err == nil {
 		err = durable.WriteOwned(l.path, append(b, '\n'), 0o600)
 	}

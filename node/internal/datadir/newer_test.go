@@ -1,27 +1,29 @@
-package node
+package datadir
 
 import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/pki"
 )
 
 // What a newer build wrote into the small files of a data directory: fields that are not known
 // do no harm, and a format that is not known is refused with what to do.
 func TestFilesOfNewerBuilds(t *testing.T) {
-	leases := func(dir string) error { c, err := readLeases(dir); return known(len(c.Leases) == 1, err) }
+	leases := func(dir string) error { c, err := Dir{Path: dir}.ReadLeases(); return known(len(c.Leases) == 1, err) }
 	alive := func(dir string) error {
 		f, err := os.Open(filepath.Join(dir, aliveName))
 		if err != nil {
 			return err
 		}
 		defer f.Close()
-		c, err := readAlive(f)
+		c, err := ReadAlive(f)
 		return known(c.Cluster == "c", err)
 	}
 	restored := func(dir string) error {
@@ -29,7 +31,7 @@ func TestFilesOfNewerBuilds(t *testing.T) {
 		if err := errors.Join(os.Mkdir(next, 0o700), os.Rename(filepath.Join(dir, noteName), filepath.Join(next, noteName))); err != nil {
 			return err
 		}
-		err := storage{dir: dir}.install(bootstrap.State{EtcdCluster: 7})
+		err := Dir{Path: dir}.Install(bootstrap.State{EtcdCluster: 7})
 		if _, serr := os.Stat(next); err != nil && serr != nil {
 			t.Error("restored data were removed that a newer version had ordered")
 		}
@@ -66,4 +68,17 @@ func known(ok bool, err error) error {
 		return errors.New("what is known was not read")
 	}
 	return err
+}
+
+// A guard may run in another directory than the program.
+func TestGuardFindsCertificates(t *testing.T) {
+	here, err := os.Getwd()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := absolute(pki.Files{CAFile: "ca.pem", CertFile: "/etc/member.pem", KeyFile: "keys/member.key"})
+	want := pki.Files{CAFile: filepath.Join(here, "ca.pem"), CertFile: "/etc/member.pem", KeyFile: filepath.Join(here, "keys", "member.key")}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v, not %+v", got, want)
+	}
 }

@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"encoding/json"
@@ -18,10 +18,9 @@ import (
 // A process locks the file "alive" in the data directory at its first start there. Only the end
 // of the process frees it: the kernel drops the lock when no thread can run any more. The lock of
 // the directory proves less, since Close frees that one even while a callback still runs.
-const aliveName = "alive"
 
-// aliveContent is what a [Guard] needs and the other files do not say.
-type aliveContent struct {
+// Alive is what a guard needs and the other files do not say.
+type Alive struct {
 	Format  int       `json:"format"`
 	Life    string    `json:"life"` // of the process: the same is in its list of leases
 	Cluster string    `json:"cluster"`
@@ -41,14 +40,12 @@ var alive = struct {
 // aliveWait is how long a start waits for a guard that reads the previous process's leases.
 const aliveWait = time.Second
 
-var errOtherLives = errors.New("an earlier process on the directory has not ended")
+// ErrOtherLives says that a process has the lock of the file alive.
+var ErrOtherLives = errors.New("an earlier process on the directory has not ended")
 
 // stayAlive takes the lock, and returns the random name of this process's life. Without the lock
 // nobody can prove the end of this process, and what it holds then lasts for its TTL.
-func (n *Node) stayAlive() (life string, err error) {
-	if n.temporary {
-		return "", nil // nobody comes back to it
-	}
+func (d Dir) stayAlive(cluster string, tls pki.Files) (life string, err error) {
 	alive.Lock()
 	defer alive.Unlock()
 	for dir, f := range alive.files { // a removed directory needs no lock
@@ -57,18 +54,18 @@ func (n *Node) stayAlive() (life string, err error) {
 			delete(alive.files, dir)
 		}
 	}
-	f := alive.files[n.dir]
+	f := alive.files[d.Path]
 	if f == nil {
-		if f, err = os.OpenFile(filepath.Join(n.dir, aliveName), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+		if f, err = os.OpenFile(d.join(aliveName), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 			return "", err
 		}
 		if err := lockWithin(f, aliveWait); err != nil {
 			f.Close()
 			return "", err
 		}
-		alive.files[n.dir] = f
+		alive.files[d.Path] = f
 	}
-	b, err := json.Marshal(aliveContent{Format: aliveFormat, Life: alive.life, Cluster: n.cfg.Cluster, TLS: absolute(n.identity.load().files)})
+	b, err := json.Marshal(Alive{Format: aliveFormat, Life: alive.life, Cluster: cluster, TLS: absolute(tls)})
 	if err == nil {
 		err = f.Truncate(0)
 	}
@@ -105,21 +102,7 @@ func lockWithin(f *os.File, most time.Duration) error {
 			return err
 		}
 		if !time.Now().Before(end) {
-			return errOtherLives
+			return ErrOtherLives
 		}
 	}
-}
-
-// openLeases reads the leases that the previous process left. While that process lives, one of its
-// callbacks may still run under a lease: then they are not revoked, and end with their TTL.
-func (n *Node) openLeases() *leaseFile {
-	life, err := n.stayAlive()
-	if err != nil {
-		n.log.Warn("the end of this process cannot be proven: what it holds then lasts for its TTL", "dir", n.dir, "err", err)
-	}
-	l := openLeaseFile(n.dir, life, n.log)
-	if errors.Is(err, errOtherLives) {
-		l.old = nil
-	}
-	return l
 }

@@ -1,0 +1,172 @@
+// Package datadir owns a node's data directory. It knows each name in it, takes its lock, keeps it
+// private, and does every rename in it. No other package builds a path in the directory.
+//
+//	state.json          who the node is; see package bootstrap
+//	etcd/               the member's data; its log is in WAL/wal if the node has a directory for that
+//	etcd.discarded/     data that were never part of a quorum
+//	etcd.next/          data that a restore is about to put in place
+//	kept-…/             data that the node no longer uses
+//	snapshots/          copies of the data
+//	tls/                derived certificates
+//	cluster.secret      the secret of a single node
+//	leases.json         leases that the next start may end
+//	lock, alive, guard  files that are locked by the node, its process, and its guard
+//	peer.sock           the control socket, unless it is elsewhere
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// Package node exports these errors, and documents them.
+var (
+	ErrRefused = errors.New("node: data directory refused")
+	ErrInUse   = errors.New("node: in use")
+)
+
+const (
+	stateName     = "state.json"
+	memberName    = "etcd"
+	logName       = "wal"
+	discardedEnd  = ".discarded"
+	snapshotsName = "snapshots"
+	tlsName       = "tls"
+	secretName    = "cluster.secret"
+	leaseName     = "leases.json"
+	aliveName     = "alive"
+	guardName     = "guard"
+)
+
+// A Dir is where a node keeps its data.
+type Dir struct {
+	Path string // the data directory
+	WAL  string // the directory for the member's log; empty if the log is in Path
+}
+
+func (d Dir) join(names ...string) string {
+	return filepath.Join(append([]string{d.Path}, names...)...)
+}
+
+// Member is the member's directory.
+func (d Dir) Member() string { return d.join(memberName) }
+
+// Log is the member's log if that is outside its directory, else "".
+func (d Dir) Log() string {
+	if d.WAL == "" {
+		return ""
+	}
+	return filepath.Join(d.WAL, logName)
+}
+
+// TLS is the directory of derived certificates.
+func (d Dir) TLS() string { return d.join(tlsName) }
+
+// Secret is the file with the secret of a single node.
+func (d Dir) Secret() string { return d.join(secretName) }
+
+// Socket is the default place of the control socket.
+func (d Dir) Socket() string { return d.join("peer.sock") }
+
+// LockFile is the file that Lock locks.
+func (d Dir) LockFile() string { return d.join("lock") }
+
+// HasState reports whether a node has run here.
+func (d Dir) HasState() bool { return there(d.join(stateName)) }
+
+// HasMember reports whether the member's directory exists.
+func (d Dir) HasMember() bool {
+	_, err := os.Stat(d.Member())
+	return err == nil
+}
+
+// MemberEmpty reports whether the member's directory is missing or has no data, as the mount point
+// of a disk that is not mounted.
+func (d Dir) MemberEmpty() bool {
+	_, err := os.Stat(d.join(memberName, "member"))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// LoadState reads the state file.
+func (d Dir) LoadState() (bootstrap.State, error) { return bootstrap.LoadState(d.Path) }
+
+// SaveState replaces the state file.
+func (d Dir) SaveState(s bootstrap.State) error { return bootstrap.SaveState(d.Path, s) }
+
+// SetStateAside renames a damaged state file. It stays for people who look for the cause.
+func (d Dir) SetStateAside() error {
+	return os.Rename(d.join(stateName), d.join(stateName+".damaged"))
+}
+
+// Create makes the directory if it is missing.
+func (d Dir) Create() error {
+	err := os.MkdirAll(d.Path, 0o700)
+	if err == nil {
+		return nil
+	}
+	do := fmt.Sprintf("create it for this user: install -d -o %d -m 0700 %s", os.Geteuid(), problem.Word(d.Path))
+	if errors.Is(err, syscall.EROFS) {
+		do += ", and " + problem.Writable(d.Path, err)
+	}
+	return Refuse("the data directory "+d.Path+" cannot be created", err.Error(), do+", or set DataDir elsewhere", err)
+}
+
+// Lock locks the directory against other nodes. The error wraps ErrInUse if one has it.
+func (d Dir) Lock() (*dirlock.Dir, error) {
+	lock, err := dirlock.Lock(d.Path)
+	if errors.Is(err, dirlock.ErrInUse) {
+		p := problem.Problem{Code: "in-use", What: "the data directory " + d.Path + " is in use", Why: err.Error(), Do: "stop the process that uses it, or set DataDir elsewhere"}
+		var held *problem.Error
+		if errors.As(err, &held) {
+			p.Why, p.Do = held.Why, held.Do
+		}
+		return nil, &problem.Error{Problem: p, Err: ErrInUse}
+	}
+	if err != nil {
+		return nil, Refuse("the data directory "+d.Path+" cannot be written", err.Error(), problem.Writable(d.Path, err)+", or set DataDir elsewhere", err)
+	}
+	return lock, nil
+}
+
+// Locked reports whether a node has the directory.
+func (d Dir) Locked() bool { return dirlock.Held(d.Path) }
+
+// Advice is what a person does about a file in the directory that cannot be written.
+func (d Dir) Advice(err error) string {
+	if disk.IsFull(err) {
+		return disk.Room(d.Path, err)
+	}
+	return problem.Writable(d.Path, err)
+}
+
+// Refuse returns an error that wraps ErrRefused and err, which may be nil.
+func Refuse(what, why, do string, err error) error {
+	return &problem.Error{Problem: problem.Problem{Code: "data-dir", What: what, Why: why, Do: do}, Err: errors.Join(ErrRefused, err)}
+}
+
+func there(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+func missing(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// otherFormat is why a small file of the data directory is not read.
+func otherFormat(has, known int) error {
+	if has > known {
+		return fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d: update this program", has, known)
+	}
+	return fmt.Errorf("its format is %d", has)
+}

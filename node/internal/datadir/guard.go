@@ -1,0 +1,76 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// A guard keeps the file "guard" locked. So the node notices when its guard was killed. The lock has
+// no other use.
+
+// ShowGuard takes that lock, until the file is closed. It returns nil if another guard has it.
+func (d Dir) ShowGuard() *os.File {
+	f, err := os.OpenFile(d.join(guardName), os.O_RDONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil
+	}
+	if lockWithin(f, aliveWait) != nil {
+		f.Close()
+		return nil
+	}
+	return f
+}
+
+// Guarded reports whether a guard has the lock. The error says that this is not known.
+func (d Dir) Guarded() (bool, error) {
+	f, err := os.Open(d.join(guardName))
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	err = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB)
+	if errors.Is(err, unix.EWOULDBLOCK) {
+		return true, nil
+	}
+	return false, err
+}
+
+// OpenAlive opens the file alive to read it.
+func (d Dir) OpenAlive() (*os.File, error) { return os.Open(d.join(aliveName)) }
+
+// LockAlive opens and locks the file alive, which proves that its process has ended. It does not wait:
+// the error is ErrOtherLives while a process has the lock.
+func (d Dir) LockAlive() (*os.File, error) {
+	f, err := os.OpenFile(d.join(aliveName), os.O_RDWR, 0)
+	if errors.Is(err, unix.EROFS) { // a disk that fails becomes read-only; some networks lock only what is open to write
+		f, err = d.OpenAlive()
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := lockWithin(f, 0); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+// ReadAlive reads the file alive.
+func ReadAlive(f io.ReaderAt) (c Alive, err error) {
+	b, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<16))
+	if err == nil {
+		err = json.Unmarshal(b, &c)
+	}
+	if err == nil && c.Format != aliveFormat {
+		err = otherFormat(c.Format, aliveFormat)
+	}
+	if err != nil {
+		return c, fmt.Errorf("read the file %s: %w", aliveName, err)
+	}
+	return c, nil
+}

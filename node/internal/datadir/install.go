@@ -1,0 +1,176 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A restore replaces a node's data in three steps. A crash at any moment leaves the old or the new
+// data, whole:
+//
+//  1. The new data is written into etcd.next. Last comes a note that names its etcd cluster.
+//  2. The order: state.json names that cluster as the node's own.
+//  3. The old data is renamed, then the new. Each start finishes these renames, or, without an
+//     order, removes etcd.next.
+const (
+	nextDir  = "etcd.next"
+	nextLog  = "wal.next" // in WALDir
+	noteName = "restored.json"
+)
+
+const noteFormat = 1
+
+// nextNote says what is in etcd.next.
+type nextNote struct {
+	Format  int    `json:"format"`       // noteFormat
+	Cluster string `json:"etcd_cluster"` // the ID of its etcd cluster, in hexadecimal digits
+	Kept    string `json:"kept"`         // the name under which the data before are kept
+}
+
+// A slot is a directory that a restore renames.
+type slot int
+
+const (
+	dataPlace slot = iota
+	dataNext
+	dataKept
+	logPlace // these three only if the log is in WALDir
+	logNext
+	logKept
+)
+
+type move struct{ from, to slot }
+
+// installing returns the renames that are left to do after the order. etcd.next comes last: while
+// it exists, some are missing. It is pure.
+func installing(there func(slot) bool) (moves []move) {
+	if !there(dataNext) {
+		return nil
+	}
+	if there(logNext) {
+		if there(logPlace) {
+			moves = append(moves, move{logPlace, logKept})
+		}
+		moves = append(moves, move{logNext, logPlace})
+	}
+	if there(dataPlace) {
+		moves = append(moves, move{dataPlace, dataKept})
+	}
+	return append(moves, move{dataNext, dataPlace})
+}
+
+func (d Dir) path(p slot, kept string) string {
+	switch p {
+	case dataPlace:
+		return d.Member()
+	case dataNext:
+		return filepath.Join(d.Path, nextDir)
+	case dataKept:
+		return filepath.Join(d.Path, kept)
+	case logPlace:
+		return d.Log()
+	case logNext:
+		return filepath.Join(d.WAL, nextLog)
+	}
+	return filepath.Join(d.WAL, kept)
+}
+
+// Install finishes what a restore has ordered, and removes what one has begun.
+func (d Dir) Install(state bootstrap.State) error {
+	next := d.path(dataNext, "")
+	var note nextNote
+	text, err := os.ReadFile(filepath.Join(next, noteName))
+	if err == nil {
+		err = json.Unmarshal(text, &note)
+	}
+	if err != nil || note.Cluster != strconv.FormatUint(state.EtcdCluster, 16) {
+		return d.DiscardNext()
+	}
+	if note.Format > noteFormat {
+		return &problem.Error{Err: embed.ErrVersion, Problem: problem.Problem{Code: "data-newer", What: "a newer version has begun to restore the data in " + d.Path,
+			Why: fmt.Sprintf("its note has format %d, and this program knows %d", note.Format, noteFormat), Do: "start that version, which ends it"}}
+	}
+	exists := func(p slot) bool { return (p < logPlace || d.WAL != "") && there(d.path(p, note.Kept)) }
+	for _, m := range installing(exists) {
+		from, to := d.path(m.from, note.Kept), d.path(m.to, note.Kept)
+		if err := os.Rename(from, to); err != nil {
+			return fmt.Errorf("put the restored data in place: %w", err)
+		}
+		if err := durable.SyncDir(filepath.Dir(to)); err != nil {
+			return fmt.Errorf("put the restored data in place: %w", err)
+		}
+	}
+	// Of no more use, and no harm if it stays.
+	os.Remove(filepath.Join(d.path(dataPlace, ""), noteName))
+	return nil
+}
+
+// DiscardNext removes data that were never ordered.
+func (d Dir) DiscardNext() error {
+	paths := []string{d.path(dataNext, "")}
+	if d.WAL != "" {
+		paths = append(paths, d.path(logNext, ""))
+	}
+	for _, path := range paths {
+		if err := os.RemoveAll(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("remove what a restore has begun: %w", err)
+		}
+	}
+	return nil
+}
+
+// Next is the member's directory into which a restore writes the new data.
+func (d Dir) Next() string { return d.path(dataNext, "") }
+
+// NextLog is where a restore writes the log of the new data.
+func (d Dir) NextLog() string {
+	if d.WAL != "" {
+		return d.path(logNext, "")
+	}
+	return filepath.Join(d.Next(), "member", logName)
+}
+
+// NextReady reports whether the new data of a restore are whole.
+func (d Dir) NextReady() bool { return there(filepath.Join(d.Next(), noteName)) }
+
+// Order makes the new data the node's own. cluster and member are their IDs in etcd. From then on
+// nobody may use the old data, and Install does the rest. It returns the name that the old data get.
+func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time) (kept string, err error) {
+	kept = d.unusedKept(state.EtcdCluster, now)
+	note, err := json.Marshal(nextNote{Format: noteFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: kept})
+	if err != nil {
+		return "", err
+	}
+	if err := durable.WriteOwned(filepath.Join(d.Next(), noteName), note, 0o600); err != nil {
+		return "", err
+	}
+	if err := d.giveNext(); err != nil {
+		return "", err
+	}
+	if err := durable.SyncDir(d.Path); err != nil {
+		return "", err
+	}
+	state.EtcdCluster, state.EtcdMember, state.Started, state.Member = cluster, member, true, true
+	state.Starts++
+	return kept, d.SaveState(*state)
+}
+
+// giveNext gives the new data to the node's user, if root has written them.
+func (d Dir) giveNext() error {
+	err := durable.GiveAll(d.Path, nextDir)
+	if err == nil && d.WAL != "" {
+		err = durable.GiveAll(d.WAL, nextLog)
+	}
+	return err
+}

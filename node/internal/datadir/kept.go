@@ -1,0 +1,154 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/durable"
+)
+
+// keptPrefix begins the names of data that a node no longer uses: kept-<etcd's cluster ID>-<UTC time>.
+// The node deletes only the data of a removed member, once it has a full copy again; see ForgetKept.
+const keptPrefix = "kept-"
+
+// keptTime is the time in such a name.
+const keptTime = "20060102T150405Z"
+
+func keptOf(cluster uint64) string { return fmt.Sprintf("%s%x-", keptPrefix, cluster) }
+
+func keptName(cluster uint64, now time.Time) string {
+	return keptOf(cluster) + now.UTC().Format(keptTime)
+}
+
+// unusedKept returns such a name that is free. If the cluster is not known, two names within one
+// second would be the same.
+func (d Dir) unusedKept(cluster uint64, now time.Time) string {
+	for ; ; now = now.Add(time.Second) {
+		name := keptName(cluster, now)
+		if !there(d.path(dataKept, name)) && (d.WAL == "" || !there(d.path(logKept, name))) {
+			return name
+		}
+	}
+}
+
+// named returns the names in dir that begin with prefix, sorted. It is no glob: the path of a
+// directory may have brackets in it.
+func named(dir, prefix string) (names []string) {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), prefix) {
+			names = append(names, e.Name())
+		}
+	}
+	return names
+}
+
+// IsKept reports whether name has the form of kept data.
+func IsKept(name string) bool {
+	return strings.HasPrefix(name, keptPrefix) && filepath.Base(name) == name
+}
+
+// Keep renames the member's directory, then its log if that is elsewhere. The log goes last: while
+// it is in place the node has data, so Keep is called again after a crash.
+func (d Dir) Keep(cluster uint64, now time.Time) error {
+	name := keptName(cluster, now)
+	if missing(d.Member()) && d.WAL != "" {
+		name = d.halfKept(cluster, name)
+	}
+	if err := moveTo(d.Member(), d.path(dataKept, name)); err != nil || d.WAL == "" {
+		return err
+	}
+	return moveTo(d.Log(), d.path(logKept, name))
+}
+
+// halfKept returns the name that the directory of this log already has, if a process was killed
+// between the two renames of Keep; else name.
+func (d Dir) halfKept(cluster uint64, name string) string {
+	for _, kept := range slices.Backward(named(d.Path, keptOf(cluster))) { // by age
+		if missing(d.path(logKept, kept)) {
+			return kept
+		}
+	}
+	return name
+}
+
+func moveTo(from, to string) error {
+	if err := os.Rename(from, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("keep the member's data: %w", err)
+	}
+	return durable.SyncDir(filepath.Dir(to))
+}
+
+// ForgetKept deletes the data that removed members of this cluster left on this machine. The
+// member that runs now has a copy of all that was ever acknowledged.
+func (d Dir) ForgetKept(cluster uint64) error {
+	var errs []error
+	for _, dir := range []string{d.Path, d.WAL} {
+		if dir == "" {
+			continue
+		}
+		for _, name := range named(dir, keptOf(cluster)) {
+			if there(d.join(name, stateName)) {
+				continue // Reset kept it, and only a person deletes that
+			}
+			errs = append(errs, os.RemoveAll(filepath.Join(dir, name)))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// RemoveKept removes kept data, and their log if that is elsewhere. The error is fs.ErrNotExist if
+// there are none of that name.
+func (d Dir) RemoveKept(name string) error {
+	if _, err := os.Lstat(d.path(dataKept, name)); errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if d.WAL != "" {
+		if err := os.RemoveAll(d.path(logKept, name)); err != nil {
+			return err
+		}
+	}
+	return os.RemoveAll(d.path(dataKept, name))
+}
+
+// Discard adds .discarded to the name of the member's directory, and deletes the one that was
+// discarded before. The caller knows that neither was ever part of a quorum, so neither holds
+// anything that was acknowledged. The last one stays for people who look for a cause.
+func (d Dir) Discard() error {
+	dirs := []string{d.Member()}
+	if d.WAL != "" {
+		dirs = append(dirs, d.Log()) // not WAL itself, which may be a mount point
+	}
+	for _, dir := range dirs {
+		aside := dir + discardedEnd
+		if err := os.RemoveAll(aside); err != nil {
+			return fmt.Errorf("remove %s: %w", aside, err)
+		}
+		if err := os.Rename(dir, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("move the member directory aside: %w", err)
+		}
+	}
+	return nil
+}
+
+// KeptAt returns where the member's data and log are in dir, a directory kept-….
+func (d Dir) KeptAt(dir string) embed.Kept {
+	kept := embed.Kept{Dir: dir}
+	if whole := (Dir{Path: dir}); whole.HasMember() { // Reset kept a whole data directory
+		kept.Dir = whole.Member()
+	}
+	if d.WAL != "" {
+		log := d.path(logKept, filepath.Base(dir))
+		if _, err := os.Stat(log); err == nil {
+			kept.Log = log
+		}
+	}
+	return kept
+}

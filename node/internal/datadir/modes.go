@@ -1,0 +1,121 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// MakePrivate refuses a data directory that others can enter, since it holds keys. One that
+// this node has made is closed to its group again: Kubernetes opens a volume to the fsGroup
+// of a pod at each of its starts, with all that is in it.
+func (d Dir) MakePrivate(log *slog.Logger) error {
+	fi, err := os.Stat(d.Path)
+	if err != nil {
+		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), "set DataDir elsewhere", err)
+	}
+	mode := fi.Mode().Perm()
+	if mode&0o077 == 0 {
+		return nil
+	}
+	owner := os.Geteuid()
+	if s, ok := fi.Sys().(*syscall.Stat_t); ok {
+		owner = int(s.Uid)
+	}
+	made := d.HasState()
+	open, err := d.openFiles()
+	if err != nil {
+		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), problem.Writable(d.Path, err), err)
+	}
+	if made && mode&0o007 == 0 {
+		err := closeFiles(append(open, d.Path))
+		if err == nil {
+			log.Warn("the data directory was open to its group, and is closed again", "dir", d.Path, "mode", fmt.Sprintf("%#o", mode), "files", len(open),
+				"why", "Kubernetes does that to the volumes of a pod with fsGroup; fsGroupChangePolicy: OnRootMismatch keeps it from what is in them")
+			return nil
+		}
+		return Refuse("the data directory "+d.Path+" is open to its group, and cannot be closed", err.Error(), problem.Writable(d.Path, err), err)
+	}
+	do := "chmod 0700 " + problem.Word(d.Path)
+	switch {
+	case owner != os.Geteuid() && !made: // a mount point, perhaps, whose mode is not this user's to change
+		do = "set DataDir to a directory in it, such as " + problem.Word(filepath.Join(d.Path, "peer")) + ": the node makes that for itself"
+	case owner != os.Geteuid():
+		do = problem.Writable(d.Path, nil)
+	case len(open) > 0:
+		do = "chmod -R go= " + problem.Word(d.Path)
+	}
+	return Refuse("the data directory "+d.Path+" is open to others", fmt.Sprintf("its mode is %#o, and it holds keys", mode), do, nil)
+}
+
+// openFiles are the files and directories in the data directory that its group or others
+// can use.
+func (d Dir) openFiles() (open []string, err error) {
+	err = filepath.WalkDir(d.Path, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || path == d.Path || !e.IsDir() && !e.Type().IsRegular() {
+			return unlessGone(err)
+		}
+		fi, err := e.Info()
+		if err != nil {
+			return unlessGone(err)
+		}
+		if fi.Mode().Perm()&0o077 != 0 {
+			open = append(open, path)
+		}
+		return nil
+	})
+	return open, err
+}
+
+func unlessGone(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+func closeFiles(paths []string) error {
+	for _, p := range paths {
+		fi, err := os.Lstat(p)
+		if err == nil && fi.Mode()&fs.ModeSymlink == 0 {
+			err = os.Chmod(p, fi.Mode()&^0o077)
+		}
+		if unlessGone(err) != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// GiveFiles gives the files that root has made in a directory of another user to that user, whose
+// node could not start else. A person may have run the node once by hand.
+func (d Dir) GiveFiles(log *slog.Logger) {
+	for _, dir := range []string{d.Path, d.WAL} {
+		if dir == "" {
+			continue
+		}
+		if err := durable.GiveAll(dir, "."); err != nil {
+			log.Warn("files in the data directory belong to root", "dir", dir, "err", err)
+		}
+	}
+}
+
+// CheckOwner refuses to leave files that the node cannot read.
+func (d Dir) CheckOwner() error {
+	fi, err := os.Stat(d.Path)
+	if err != nil {
+		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), "name the directory of a node", err)
+	}
+	if st, ok := fi.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() && os.Geteuid() != 0 { // root gives it what it makes
+		return Refuse("the data directory "+d.Path+" belongs to another user", fmt.Sprintf("its owner is %d, this is %d, whose files the node could not read", st.Uid, os.Geteuid()),
+			"run the same command as root", nil)
+	}
+	return nil
+}

@@ -1,0 +1,51 @@
+package datadir
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+)
+
+// MountPoint returns the member's directory or its log if a disk is mounted there, else "". A
+// restore cannot rename such a directory.
+func (d Dir) MountPoint() string {
+	for _, path := range []string{d.Member(), d.Log()} {
+		if path != "" && isMount(path) {
+			return path
+		}
+	}
+	return ""
+}
+
+// isMount tells whether another disk, or another part of one, is mounted at path.
+func isMount(path string) bool {
+	one, err := os.Stat(path)
+	two, perr := os.Stat(filepath.Dir(path))
+	if err == nil && perr == nil && deviceOf(one) != deviceOf(two) {
+		return true
+	}
+	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return false
+	}
+	real, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return false
+	}
+	escaped := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(real)
+	for line := range strings.Lines(string(mounts)) {
+		if f := strings.Fields(line); len(f) > 4 && f[4] == escaped {
+			return true
+		}
+	}
+	return false
+}
+
+func deviceOf(fi fs.FileInfo) uint64 {
+	if st, ok := fi.Sys().(*syscall.Stat_t); ok {
+		return uint64(st.Dev) // its type differs between systems
+	}
+	return 0
+}

@@ -1,0 +1,97 @@
+package datadir
+
+import (
+	"os"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/durable"
+)
+
+// ownFiles are what a node keeps in its data directory, in the order in which Reset moves them. The
+// state file goes last: it says whose data the rest is.
+var ownFiles = []string{memberName, memberName + discardedEnd, leaseName, tlsName, secretName, stateName}
+
+// Reset moves all that makes the node itself into a directory kept-…, and returns its path; "" if
+// there was nothing. The caller has the lock. A Reset that was cut short goes on under the same name.
+func (d Dir) Reset(now time.Time) (kept string, err error) {
+	files := slices.DeleteFunc(slices.Clone(ownFiles), func(f string) bool { return missing(d.join(f)) })
+	hasLog := d.WAL != "" && there(d.Log())
+	if len(files) == 0 && !hasLog {
+		return "", nil
+	}
+	name := d.halfReset()
+	if name == "" {
+		name = d.unusedKept(d.clusterID(), now)
+	}
+	kept = d.path(dataKept, name)
+	if err := os.MkdirAll(kept, 0o700); err != nil {
+		return "", Refuse("nothing can be kept in "+d.Path, err.Error(), "make it writable for this user", err)
+	}
+	if err := durable.GiveAll(d.Path, name); err != nil { // to the node's user, if root does this
+		return "", err
+	}
+	if hasLog {
+		if err := moveTo(d.Log(), d.path(logKept, name)); err != nil {
+			return "", err
+		}
+	}
+	for _, f := range files {
+		if err := moveTo(d.join(f), d.join(name, f)); err != nil {
+			return "", err
+		}
+	}
+	return kept, durable.SyncDir(d.Path)
+}
+
+// halfReset returns the name under which a Reset that was cut short has kept a part, or "".
+func (d Dir) halfReset() string {
+	if there(d.Member()) {
+		return ""
+	}
+	for _, name := range slices.Backward(named(d.Path, keptPrefix)) {
+		if there(d.join(name, memberName)) && missing(d.join(name, stateName)) {
+			return name
+		}
+	}
+	return ""
+}
+
+// clusterID is etcd's ID of the cluster whose data is here; 0 if that is not known.
+func (d Dir) clusterID() uint64 {
+	if s, err := d.LoadState(); err == nil && s.EtcdCluster != 0 {
+		return s.EtcdCluster
+	}
+	data, _ := embed.Look(embed.Config{Dir: d.Member(), WALDir: d.WAL})
+	return data.ClusterID
+}
+
+// LastReset returns the directory that Reset made last, or "".
+func (d Dir) LastReset() (newest string) {
+	var at time.Time
+	for _, name := range named(d.Path, keptPrefix) {
+		fi, err := os.Stat(d.join(name))
+		if err == nil && there(d.join(name, memberName)) && fi.ModTime().After(at) {
+			newest, at = d.join(name), fi.ModTime()
+		}
+	}
+	return newest
+}
+
+// WALBeforeReset is the directory for the log that the node had before Reset, or "". If the node has
+// begun anew since then, only its new state file counts.
+func (d Dir) WALBeforeReset() string {
+	if d.HasState() {
+		return ""
+	}
+	kept := d.LastReset()
+	if kept == "" {
+		return ""
+	}
+	s, err := Dir{Path: kept}.LoadState()
+	if err != nil {
+		return ""
+	}
+	return s.WALDir
+}

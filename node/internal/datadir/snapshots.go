@@ -1,0 +1,182 @@
+package datadir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// When to take a snapshot and which ones to delete, as pure functions of the file names.
+
+// A Snapshot is a snapshot in the directory of snapshots, as its name tells.
+type Snapshot struct {
+	Revision int64 // the highest that its data knows; it grows over restores too, so it sorts them by history though clocks lie
+	At       time.Time
+	Saved    bool // by hand: it stays until a person removes it
+}
+
+const (
+	snapshotTime  = "20060102T1504"
+	snapshotEnd   = ".db"
+	snapshotSaved = "-saved"
+)
+
+// Name is the name of its file.
+func (f Snapshot) Name() string {
+	saved := ""
+	if f.Saved {
+		saved = snapshotSaved
+	}
+	return fmt.Sprintf("%016x-%s%s%s", f.Revision, f.At.UTC().Format(snapshotTime), saved, snapshotEnd)
+}
+
+// ParseSnapshot reads the name of a file, and reports whether it is that of a snapshot.
+func ParseSnapshot(name string) (f Snapshot, ok bool) {
+	stem, ok := strings.CutSuffix(name, snapshotEnd)
+	if !ok {
+		return f, false
+	}
+	stem, f.Saved = strings.CutSuffix(stem, snapshotSaved)
+	rev, at, _ := strings.Cut(stem, "-")
+	var err, terr error
+	f.Revision, err = strconv.ParseInt(rev, 16, 64)
+	f.At, terr = time.Parse(snapshotTime, at)
+	return f, err == nil && terr == nil && f.Name() == name
+}
+
+// newestFirst sorts by history.
+func newestFirst(files []Snapshot) {
+	slices.SortFunc(files, func(a, b Snapshot) int {
+		return cmp.Or(cmp.Compare(b.Revision, a.Revision), b.At.Compare(a.At), cmp.Compare(a.Name(), b.Name()))
+	})
+}
+
+// Of those that a node took by itself stay the newest two, and the last one of each of the
+// latest dates and weeks. That is at most eight, and reaches back two to three weeks.
+const (
+	keptNewest = 2
+	keptDates  = 4
+	keptWeeks  = 4
+)
+
+// Surplus are the snapshots that are to go, of all that there are, newest first.
+func Surplus(files []Snapshot) (gone []Snapshot) {
+	dates, weeks, seen := map[string]bool{}, map[string]bool{}, 0
+	first := func(have map[string]bool, what string, most int) bool {
+		if have[what] || len(have) == most {
+			return false
+		}
+		have[what] = true
+		return true
+	}
+	for _, f := range files {
+		if f.Saved {
+			continue
+		}
+		year, week := f.At.ISOWeek()
+		ofDate := first(dates, f.At.Format(time.DateOnly), keptDates)
+		ofWeek := first(weeks, fmt.Sprint(year, week), keptWeeks)
+		if !ofDate && !ofWeek && seen >= keptNewest {
+			gone = append(gone, f)
+		}
+		seen++
+	}
+	return gone
+}
+
+// Spare are the snapshots that may go for lack of space, in this order. Two stay: the newest,
+// and the last one of an earlier date, since the newest may hold the mistake already.
+func Spare(files []Snapshot) (may []Snapshot) {
+	var newest, earlier *Snapshot
+	for i, f := range files {
+		switch {
+		case f.Saved:
+		case newest == nil:
+			newest = &files[i]
+		case earlier == nil && f.At.Format(time.DateOnly) != newest.At.Format(time.DateOnly):
+			earlier = &files[i]
+		default:
+			may = append(may, f)
+		}
+	}
+	slices.Reverse(may) // the oldest first
+	return may
+}
+
+const (
+	snapshotEvery = time.Hour
+	flashPerDay   = 1 << 30 // bytes that snapshots write at most
+)
+
+// SnapshotEach is the time between two snapshots of so many bytes.
+func SnapshotEach(every time.Duration, size int64) time.Duration {
+	return max(cmp.Or(every, snapshotEvery), time.Duration(float64(size)/flashPerDay*float64(24*time.Hour)))
+}
+
+// SnapshotAge reports whether the data has changed since the newest snapshot, and the age of that
+// as a multiple of each. A snapshot dated in the future counts as very old.
+func SnapshotAge(files []Snapshot, revision int64, now time.Time, each time.Duration) (moved bool, age float64) {
+	const oldest = 1e9
+	if len(files) == 0 {
+		return revision > 1, oldest
+	}
+	if age = float64(now.Sub(files[0].At)) / float64(each); age < 0 {
+		age = oldest
+	}
+	return revision > files[0].Revision, age
+}
+
+// Snapshots is the directory of snapshots.
+func (d Dir) Snapshots() string { return d.join(snapshotsName) }
+
+// Snapshot is the path of the snapshot of that name.
+func (d Dir) Snapshot(name string) string { return d.join(snapshotsName, name) }
+
+// Named is the path of a name that a person gave: that of a snapshot, or of kept data.
+func (d Dir) Named(name string) string {
+	if _, ok := ParseSnapshot(name); ok {
+		return d.Snapshot(name)
+	}
+	return d.join(name)
+}
+
+const snapshotTmp = ".tmp"
+
+// NewSnapshot is where a snapshot is written before it gets its name.
+func (d Dir) NewSnapshot() string { return d.Snapshot("new" + snapshotTmp) }
+
+// TempSnapshot creates a file for a snapshot that somebody sends.
+func (d Dir) TempSnapshot() (*os.File, error) {
+	return os.CreateTemp(d.Snapshots(), "sent*"+snapshotTmp)
+}
+
+// SweepSnapshots removes the temporary files of a process that ended while it wrote a snapshot.
+func (d Dir) SweepSnapshots() {
+	for _, name := range named(d.Snapshots(), "") {
+		if strings.HasSuffix(name, snapshotTmp) {
+			os.Remove(d.Snapshot(name))
+		}
+	}
+}
+
+// ListSnapshots returns the snapshots, newest first.
+func (d Dir) ListSnapshots() ([]Snapshot, error) {
+	entries, err := os.ReadDir(d.Snapshots())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	var files []Snapshot
+	for _, e := range entries {
+		if f, ok := ParseSnapshot(e.Name()); ok {
+			files = append(files, f)
+		}
+	}
+	newestFirst(files)
+	return files, nil
+}
