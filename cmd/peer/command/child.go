@@ -39,7 +39,7 @@ func (c *call) runJob(ctx context.Context, j job) error {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case err != nil && code < 0:
-		return execError(c.line.cmd[0], err)
+		return execError(c.line.Cmd[0], err)
 	case err != nil:
 		return err
 	case code == 0:
@@ -50,7 +50,7 @@ func (c *call) runJob(ctx context.Context, j job) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-time.After(sameMoment):
-		return fmt.Errorf("%s: %w", problem.Word(c.line.cmd[0]), &exec.ExitError{ProcessState: cmd.ProcessState})
+		return fmt.Errorf("%s: %w", problem.Word(c.line.Cmd[0]), &exec.ExitError{ProcessState: cmd.ProcessState})
 	}
 }
 

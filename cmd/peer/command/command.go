@@ -30,6 +30,8 @@ import (
 	"os"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
 // DefaultSocket is where peer looks for a node when it is told nothing else.
@@ -92,7 +94,7 @@ func App() *cli.App {
 			"with the code of its command.",
 		Version:              moduleVersion(),
 		Commands:             peerCommands(),
-		Flags:                []cli.Flag{mark{}},
+		Flags:                []cli.Flag{cmdline.Mark{}},
 		HideHelpCommand:      true,
 		EnableBashCompletion: true,
 		OnUsageError:         libraryUsage,
@@ -122,8 +124,8 @@ type call struct {
 
 // arg returns the argument of that index, or "".
 func (c *call) arg(i int) string {
-	if i < len(c.line.operands) {
-		return c.line.operands[i]
+	if i < len(c.line.Operands) {
+		return c.line.Operands[i]
 	}
 	return ""
 }
@@ -133,7 +135,7 @@ type callKey struct{}
 // command makes a command of ours.
 func command(c *cli.Command, run func(*call) error) *cli.Command {
 	c.HideHelpCommand = true
-	c.Flags = append(timeFlags(c.Flags), mark{})
+	c.Flags = append(timeFlags(c.Flags), cmdline.Mark{})
 	c.OnUsageError = libraryUsage
 	c.Action = func(lib *cli.Context) error {
 		in, ok := lib.Context.Value(callKey{}).(*call)
@@ -150,7 +152,7 @@ func command(c *cli.Command, run func(*call) error) *cli.Command {
 // acting makes a command of ours that does something by itself and also has subcommands.
 func acting(c *cli.Command, run func(*call) error, commands ...*cli.Command) *cli.Command {
 	c = command(c, run)
-	c.Flags[len(c.Flags)-1] = mark{acts: true}
+	c.Flags[len(c.Flags)-1] = cmdline.Mark{Acts: true}
 	c.Subcommands = commands
 	return c
 }
@@ -158,7 +160,7 @@ func acting(c *cli.Command, run func(*call) error, commands ...*cli.Command) *cl
 // group makes a command of ours that only has subcommands.
 func group(c *cli.Command, commands ...*cli.Command) *cli.Command {
 	c.HideHelpCommand = true
-	c.Flags = append(c.Flags, mark{})
+	c.Flags = append(c.Flags, cmdline.Mark{})
 	c.Subcommands = commands
 	return c
 }

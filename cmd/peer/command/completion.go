@@ -1,108 +1,10 @@
 package command
 
 import (
-	"context"
-	"fmt"
-	"slices"
-	"strings"
-
 	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
-
-// completeFlag at the end of a command line asks for the words that may follow. The
-// scripts below ask so; the name is the library's.
-const completeFlag = "--generate-bash-completion"
-
-// What stands behind -- is another program's command line, which the shell completes by itself.
-var completions = map[string]string{
-	"bash": `_PROG_complete() {
-	local cur="${COMP_WORDS[COMP_CWORD]}" words=("${COMP_WORDS[@]:0:COMP_CWORD}")
-	if [[ " ${words[*]} " == *" -- "* ]]; then
-		[[ "${words[COMP_CWORD-1]}" == -- ]] && COMPREPLY=($(compgen -c -- "$cur" | sort -u))
-		return
-	fi
-	[[ "$cur" == -* ]] && words+=("$cur")
-	COMPREPLY=($(compgen -W "$("${words[@]}" --generate-bash-completion 2>/dev/null)" -- "$cur"))
-}
-complete -o default -F _PROG_complete PROG
-`,
-	"zsh": `#compdef PROG
-_PROG() {
-	local -a opts ask
-	local -i dashes=${words[(i)--]}
-	if (( dashes < CURRENT )); then
-		shift $dashes words
-		(( CURRENT -= dashes ))
-		_normal
-		return
-	fi
-	ask=("${(@)words[1,CURRENT-1]}")
-	[[ "${words[CURRENT]}" == -* ]] && ask+=("${words[CURRENT]}")
-	opts=("${(@f)$("${ask[@]}" --generate-bash-completion 2>/dev/null)}")
-	[[ -n "${opts[1]}" ]] && compadd -a opts || _files
-}
-if [[ "${funcstack[1]}" == _PROG ]]; then # a file of the fpath
-	_PROG "$@"
-else
-	(( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i; }
-	compdef _PROG PROG
-fi
-`,
-	"fish": `function __PROG_complete
-	set -l words (commandline -opc)
-	set -l cur (commandline -ct)
-	if contains -- -- $words
-		while test "$words[1]" != --
-			set -e words[1]
-		end
-		complete -C (string join ' ' -- $words[2..-1] $cur)
-		return
-	end
-	string match -q -- '-*' "$cur"; and set -a words $cur
-	$words --generate-bash-completion 2>/dev/null
-end
-complete -c PROG -f -a '(__PROG_complete)'
-`,
-}
-
-// complete prints the words that may come next in args, whose last one is being
-// typed if it begins with -.
-func complete(ctx context.Context, app *cli.App, args []string) error {
-	before, typed := args, ""
-	if last := args[len(args)-1]; len(args) > 1 && strings.HasPrefix(last, "-") {
-		before, typed = args[:len(args)-1], last
-	}
-	l, _ := parse(appLevel(app), before)
-	if l.foreign {
-		if typed == "--" { // at which the library would run the command
-			args = before
-		}
-		return runLibrary(ctx, app, append(slices.Clone(args), completeFlag))
-	}
-	var next []string
-	switch f := flagOf(l.last().flags, strings.TrimLeft(typed, "-")); {
-	case typed == "" && len(l.operands) == 0:
-		next = commandNames(l.last())
-	case typed == "" || f != nil && takesValue(f): // a value comes, perhaps a file
-	default:
-		for i := len(l.path) - 1; i >= 0; i-- {
-			for _, f := range l.path[i].flags {
-				if v, ok := f.(cli.VisibleFlag); ok && v.IsVisible() && (i == len(l.path)-1 || f != cli.VersionFlag) {
-					next = append(next, flagNames([]cli.Flag{f})...)
-				}
-			}
-		}
-		next = append(next, "--help", "-h")
-	}
-	told := map[string]bool{}
-	for _, word := range next {
-		if strings.HasPrefix(word, typed) && !told[word] && !slices.Contains(before, word) {
-			told[word] = true
-			fmt.Fprintln(app.Writer, word)
-		}
-	}
-	return nil
-}
 
 func completionCommand() *cli.Command {
 	return command(&cli.Command{
@@ -110,10 +12,10 @@ func completionCommand() *cli.Command {
 		Usage: "print a completion script", ArgsUsage: "SHELL",
 		Description: "SHELL is bash, zsh or fish. In bash and zsh, source <(...) takes it at once.",
 	}, func(c *call) error {
-		script, ok := completions[c.arg(0)]
+		script, ok := cmdline.Script(c.arg(0), c.app.Name)
 		if !ok {
-			return c.usage("unknown shell "+quote(c.arg(0)), "the nearest is "+nearest(c.arg(0), []string{"bash", "zsh", "fish"}))
+			return c.usage("unknown shell "+quote(c.arg(0)), "the nearest is "+cmdline.Nearest(c.arg(0), []string{"bash", "zsh", "fish"}))
 		}
-		return c.printf("%s", strings.ReplaceAll(script, "PROG", c.app.Name))
+		return c.printf("%s", script)
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -116,7 +117,7 @@ func (r fileReader) key(prefix string, word, value *yaml.Node) error {
 }
 
 func (r fileReader) unknown(prefix string, word *yaml.Node) error {
-	why := "the nearest is " + nearest(word.Value, names(prefix))
+	why := "the nearest is " + cmdline.Nearest(word.Value, names(prefix))
 	if text, ok := notKeys[prefix+word.Value]; ok {
 		why = text
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node"
 )
@@ -160,7 +161,7 @@ func (s *settings) readEnv(environ []string) error {
 		return nil
 	}
 	name := slices.Min(unknown)
-	why := "the nearest is " + nearest(name, names)
+	why := "the nearest is " + cmdline.Nearest(name, names)
 	if text, ok := notKeys[strings.ToLower(strings.TrimPrefix(name, envPrefix))]; ok {
 		why = text
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node"
 )
@@ -160,7 +161,7 @@ func (c *call) logger() (*slog.Logger, error) {
 	var level slog.Level
 	name := c.flags.String("log-level")
 	if err := level.UnmarshalText([]byte(name)); err != nil {
-		return nil, c.usage("unknown log level "+quote(name), "the nearest is "+nearest(strings.ToLower(name), []string{"debug", "info", "warn", "error"}))
+		return nil, c.usage("unknown log level "+quote(name), "the nearest is "+cmdline.Nearest(strings.ToLower(name), []string{"debug", "info", "warn", "error"}))
 	}
 	opts := &slog.HandlerOptions{Level: level}
 	if _, ok := c.app.ErrWriter.(*journal); ok {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/web"
 )
 
@@ -71,7 +72,7 @@ func (f *fleet) do(a ask) error {
 	}
 	switch {
 	case n == nil:
-		return fmt.Errorf("there is no node %s: the nearest is %s", quote(a.node), nearest(a.node, names))
+		return fmt.Errorf("there is no node %s: the nearest is %s", quote(a.node), cmdline.Nearest(a.node, names))
 	case f.ending:
 		return errStopping
 	case n.state == "stopping":

@@ -127,10 +127,10 @@ func loadPlan(dir string, n int) (plan, error) {
 // the program in which the command is mounted, and drops the command's own.
 func (c *call) again(word string) []string {
 	last := 0
-	for i, w := range c.line.argv {
+	for i, w := range c.line.Argv {
 		if !strings.HasPrefix(w, "-") {
 			last = i
 		}
 	}
-	return append(slices.Clone(c.line.argv[:last+1]), word)
+	return append(slices.Clone(c.line.Argv[:last+1]), word)
 }

@@ -41,7 +41,7 @@ func runElectionTransfer(c *call) error {
 		return err
 	}
 	to := c.arg(1)
-	if len(c.line.operands) > 1 && to == "" {
+	if len(c.line.Operands) > 1 && to == "" {
 		return c.usage("TO is empty", "an unset variable, perhaps")
 	}
 	return c.withClient("change the leader of "+quote(name), func(ctx context.Context, client *recipes.Client) error {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -50,44 +51,27 @@ func failure(code int, what, why, do string) error {
 // exit is a code without a message: CMD's own, say.
 func exit(code int) error { return &coded{code, nil} }
 
-// usageError is a command line that cannot be read.
-type usageError struct {
-	path      []level
-	what, why string
-}
-
-func (e *usageError) Error() string {
-	if e.why == "" {
-		return e.what
-	}
-	return e.what + ": " + e.why
-}
-
-func usage(path []level, what, why string) error {
-	return &usageError{append([]level(nil), path...), what, why}
-}
-
 // usage is a usage error of a command that is already running.
-func (c *call) usage(what, why string) error { return usage(c.line.path, what, why) }
+func (c *call) usage(what, why string) error { return cmdline.Usage(c.line.Path, what, why) }
 
 // libraryUsage turns the library's error about a flag's value into one of ours.
 func libraryUsage(lib *cli.Context, err error, _ bool) error {
-	var path []level
+	var path []cmdline.Level
 	if in, ok := lib.Context.Value(callKey{}).(*call); ok {
-		path = in.line.path
+		path = in.line.Path
 	}
 	text := err.Error()
 	if i := strings.LastIndex(text, " for flag -"); i >= 0 {
 		name, why, _ := strings.Cut(text[i+len(" for flag -"):], ": ")
 		text = text[:i] + " for --" + name + ": " + cmp.Or(form(path, name), why)
 	}
-	return usage(path, text, "")
+	return cmdline.Usage(path, text, "")
 }
 
 // form says how the value of a flag is written. The library says only that it could not read it.
-func form(path []level, name string) string {
+func form(path []cmdline.Level, name string) string {
 	for _, l := range path {
-		switch flagOf(l.flags, name).(type) {
+		switch cmdline.FlagOf(l.Flags, name).(type) {
 		case *cli.IntFlag:
 			return "it is a whole number"
 		}
@@ -111,7 +95,7 @@ func (e signalError) code() int {
 func codeOf(err error) int {
 	var (
 		own    *coded
-		bad    *usageError
+		bad    *cmdline.UsageError
 		sig    signalError
 		theirs cli.ExitCoder
 	)
@@ -144,7 +128,7 @@ func codeOf(err error) int {
 func report(w io.Writer, program string, err error) {
 	var (
 		own *coded
-		bad *usageError
+		bad *cmdline.UsageError
 		p   *problem.Error
 	)
 	if errors.As(err, &own) && (own.err == nil || own == errDeaf) {
@@ -154,9 +138,9 @@ func report(w io.Writer, program string, err error) {
 	switch {
 	case errors.As(err, &bad):
 		say("%s", bad)
-		if len(bad.path) > 0 {
-			say("usage: %s", usageLine(bad.path))
-			say("help: %s -h", pathName(bad.path))
+		if len(bad.Path) > 0 {
+			say("usage: %s", cmdline.UsageLine(bad.Path))
+			say("help: %s -h", cmdline.PathName(bad.Path))
 		}
 	case errors.As(err, &p):
 		say("%s", p.What)
@@ -174,7 +158,7 @@ func report(w io.Writer, program string, err error) {
 // inProduct removes from err advice that holds for the peer binary only.
 func inProduct(app *cli.App, err error) error {
 	var p *problem.Error
-	if marked(app.Flags) || !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) || !errors.As(err, &p) {
+	if cmdline.Marked(app.Flags) || !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) || !errors.As(err, &p) {
 		return err
 	}
 	return failure(codeOf(err), p.What, p.Why, "see that "+app.Name+" runs, or name its socket with --socket or PEER_SOCKET")

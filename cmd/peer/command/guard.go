@@ -44,9 +44,9 @@ func runGuard(c *call) error {
 	switch {
 	case dir == "":
 		return c.usage("--data-dir is missing", "it says which node to look after")
-	case ended && len(c.line.cmd) > 0:
+	case ended && len(c.line.Cmd) > 0:
 		return c.usage("--ended takes no CMD", "it is for a program that has ended")
-	case !ended && len(c.line.cmd) == 0:
+	case !ended && len(c.line.Cmd) == 0:
 		return c.usage("there is no CMD", "write -- and the program that has the node inside, or --ended after its end")
 	}
 	g := node.NewGuard(dir)

@@ -26,18 +26,18 @@ const warmEvery = 20 * time.Second
 // guard runs CMD. Whatever CMD starts becomes a child of this process when its own parent
 // ends, also a daemon, so wait(2) knows when nothing of it runs any more.
 func (c *call) guard(g *node.Guard) error {
-	path, err := exec.LookPath(c.line.cmd[0])
+	path, err := exec.LookPath(c.line.Cmd[0])
 	if err != nil {
-		return execError(c.line.cmd[0], err)
+		return execError(c.line.Cmd[0], err)
 	}
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return failure(1, "CMD cannot be looked after", err.Error(), "run it without peer guard")
 	}
 	g.Begin()
-	path, args := helper.TakeOver(path, c.line.cmd, os.Environ())
+	path, args := helper.TakeOver(path, c.line.Cmd, os.Environ())
 	cmd, err := syscall.ForkExec(path, args, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
 	if err != nil {
-		return execError(c.line.cmd[0], err)
+		return execError(c.line.Cmd[0], err)
 	}
 	c.signals.take(func(s os.Signal) {
 		n, ok := s.(syscall.Signal)

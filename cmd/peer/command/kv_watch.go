@@ -13,7 +13,7 @@ type change struct {
 }
 
 func runKVWatch(c *call) error {
-	key, all := c.arg(0), len(c.line.operands) == 0
+	key, all := c.arg(0), len(c.line.Operands) == 0
 	prefix := c.flags.Bool("prefix") || all
 	if key == "" && !prefix {
 		return c.usage("KEY is empty", "leave it away to watch all keys")

@@ -43,7 +43,7 @@ func (c *call) runHolding(held *recipes.Held, cmd *exec.Cmd) error {
 	case code < 0 && c.ctx.Err() != nil:
 		return err
 	case code < 0:
-		return execError(c.line.cmd[0], err)
+		return execError(c.line.Cmd[0], err)
 	case err != nil && c.ctx.Err() == nil:
 		c.note("%v", err) // CMD ended by itself under the lock, so its code counts
 	}

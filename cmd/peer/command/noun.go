@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/recipes"
 )
@@ -171,7 +172,7 @@ func (c *call) withClient(what string, do func(context.Context, *recipes.Client)
 	err = do(ctx, client)
 	var (
 		own *coded
-		bad *usageError
+		bad *cmdline.UsageError
 		p   *problem.Error
 	)
 	switch {

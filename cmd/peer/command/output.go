@@ -17,6 +17,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
 // outputFlag is -o with these formats, of which the first is the default.
@@ -30,7 +32,7 @@ func outputFlag(formats ...string) cli.Flag {
 					return nil
 				}
 			}
-			return libraryUsage(lib, fmt.Errorf("unknown format %q: the nearest is %s", format, nearest(format, formats)), true)
+			return libraryUsage(lib, fmt.Errorf("unknown format %q: the nearest is %s", format, cmdline.Nearest(format, formats)), true)
 		},
 	}
 }

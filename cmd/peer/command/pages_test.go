@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
 var update = flag.Bool("update", false, "rewrite the pages that are made from this package")
@@ -59,28 +61,28 @@ func commandsPage() string {
 
 What each command says with --help. This page is made from the source.
 `)
-	top := []level{appLevel(App())}
+	top := []cmdline.Level{cmdline.AppLevel(App())}
 	writeHelp(&b, top)
 	writeCommands(&b, top)
 	return b.String()
 }
 
-func writeCommands(b *strings.Builder, path []level) {
-	for _, c := range path[len(path)-1].commands {
+func writeCommands(b *strings.Builder, path []cmdline.Level) {
+	for _, c := range path[len(path)-1].Commands {
 		if c.Hidden {
 			continue
 		}
-		next := append(path[:len(path):len(path)], commandLevel(c))
+		next := append(path[:len(path):len(path)], cmdline.CommandLevel(c))
 		if len(path) == 1 || len(c.Subcommands) == 0 {
-			fmt.Fprintf(b, "\n%s %s\n", strings.Repeat("#", len(path)+1), pathName(next))
+			fmt.Fprintf(b, "\n%s %s\n", strings.Repeat("#", len(path)+1), cmdline.PathName(next))
 			writeHelp(b, next)
 		}
 		writeCommands(b, next)
 	}
 }
 
-func writeHelp(b *strings.Builder, path []level) {
+func writeHelp(b *strings.Builder, path []cmdline.Level) {
 	var help bytes.Buffer
-	showHelp(&help, path)
+	cmdline.ShowHelp(&help, path)
 	fmt.Fprintf(b, "\n```text\n%s\n```\n", strings.TrimSpace(help.String()))
 }

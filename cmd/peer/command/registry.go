@@ -150,7 +150,7 @@ func runResolve(c *call) error {
 }
 
 func runAssign(c *call) error {
-	if c.arg(1) == "" && len(c.line.operands) > 1 {
+	if c.arg(1) == "" && len(c.line.Operands) > 1 {
 		return c.usage("KEY is empty", "an unset variable, perhaps")
 	}
 	return c.withService(func(s *recipes.Service) error {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
 type signalsKey struct{}
@@ -33,7 +35,7 @@ func WithSignals(ctx context.Context, signals <-chan os.Signal) context.Context 
 // also not for the app's own commands. Several may run at a time, each with an
 // app of its own.
 func Run(ctx context.Context, app *cli.App, args []string) int {
-	defer restHere()()
+	defer cmdline.RestHere()()
 	if len(args) == 0 {
 		args = []string{app.Name}
 	}
@@ -79,20 +81,21 @@ func run(ctx context.Context, app *cli.App, args []string, r *relay) error {
 		app.ExitErrHandler = func(*cli.Context, error) {}
 		defer func() { app.ExitErrHandler = nil }()
 	}
-	if i := slices.Index(args, "--"); app.EnableBashCompletion && args[len(args)-1] == completeFlag && (i < 0 || i == len(args)-2) {
-		return complete(ctx, app, args[:len(args)-1])
+	if i := slices.Index(args, "--"); app.EnableBashCompletion && args[len(args)-1] == cmdline.CompleteFlag && (i < 0 || i == len(args)-2) {
+		return cmdline.Complete(ctx, app, args[:len(args)-1])
 	}
-	l, err := parse(appLevel(app), args)
+	parsed, err := cmdline.Parse(cmdline.AppLevel(app), args)
+	l := line{parsed}
 	switch {
 	case err != nil:
 		return err
-	case l.help:
-		showHelp(app.Writer, l.path)
+	case l.Help:
+		cmdline.ShowHelp(app.Writer, l.Path)
 		return nil
-	case l.foreign:
-		return runLibrary(ctx, app, args)
+	case l.Foreign:
+		return cmdline.RunLibrary(ctx, app, args)
 	}
-	err = runLibrary(context.WithValue(ctx, callKey{}, &call{line: l, signals: r}), app, l.argv)
+	err = cmdline.RunLibrary(context.WithValue(ctx, callKey{}, &call{line: l, signals: r}), app, l.Argv)
 	var sig signalError
 	var own *coded
 	if err != nil && errors.As(context.Cause(ctx), &sig) && !errors.As(err, &own) {

@@ -17,7 +17,7 @@ import (
 
 // settingValue reads VALUE, stdin or --file.
 func (c *call) settingValue() (json.RawMessage, error) {
-	given, from := len(c.line.operands) > 1, io.Reader(nil)
+	given, from := len(c.line.Operands) > 1, io.Reader(nil)
 	switch {
 	case c.flags.IsSet("file") && given:
 		return nil, c.usage("VALUE and --file are both there", "one of them says what to set")

@@ -36,7 +36,7 @@ func settingWatchCommand(o Options, look *cli.Command) *cli.Command {
 			outputFlag("table", "json", "yaml"), socketFlag(o),
 		},
 	}, func(c *call) error {
-		acts := c.flags.IsSet("file") || len(c.line.cmd) > 0
+		acts := c.flags.IsSet("file") || len(c.line.Cmd) > 0
 		switch {
 		case acts && c.flags.IsSet("output"):
 			return c.usage("--output does not go with --file or CMD", "it is for printing the changes")
@@ -63,7 +63,7 @@ func (c *call) applySetting() error {
 	if a.name, err = c.name(); err != nil {
 		return err
 	}
-	if len(c.line.cmd) > 0 {
+	if len(c.line.Cmd) > 0 {
 		if a.cmd, err = c.findCommand(); err != nil {
 			return err
 		}

@@ -134,4 +134,4 @@ func whyNoQuorum(s node.Status, known string) string {
 }
 
 // self is how to call a command beside this one: "acme cluster status".
-func (c *call) self(words string) string { return c.line.beside(words) }
+func (c *call) self(words string) string { return c.line.Beside(words) }

@@ -84,7 +84,7 @@ func (c *call) ttl() (time.Duration, error) {
 // child is CMD, to be started once.
 func (c *call) child(path string) *exec.Cmd {
 	env := append(os.Environ(), "PEER_SOCKET="+c.socket()) // lockexec adds the rest
-	path, args := helper.TakeOver(path, c.line.cmd, env)
+	path, args := helper.TakeOver(path, c.line.Cmd, env)
 	return &exec.Cmd{Path: path, Args: args, Env: env, Stdin: c.app.Reader, Stdout: c.app.Writer, Stderr: c.app.ErrWriter}
 }
 
@@ -141,9 +141,9 @@ func (c *call) toRun() (name string, ttl time.Duration, path string, err error) 
 // findCommand looks for CMD before the lock is taken. Otherwise a mistyped name might be reported
 // only after hours of waiting.
 func (c *call) findCommand() (string, error) {
-	path, err := exec.LookPath(c.line.cmd[0])
+	path, err := exec.LookPath(c.line.Cmd[0])
 	if err != nil {
-		return "", execError(c.line.cmd[0], err)
+		return "", execError(c.line.Cmd[0], err)
 	}
 	return filepath.Abs(path)
 }

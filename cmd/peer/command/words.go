@@ -10,20 +10,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// beside is how to call a command beside this one: "acme cluster status".
-func (l line) beside(words string) string { return pathName(l.mounted()) + " " + words }
-
-// mounted is the path without our own commands.
-func (l line) mounted() []level {
-	path := l.path
-	for len(path) > 1 && path[len(path)-1].ours {
-		path = path[:len(path)-1]
-	}
-	return path
-}
+// A line is the command line of a call. It words advice as commands are called here.
+type line struct{ cmdline.Line }
 
 // here rewrites the commands in a text to how they are called here: the library names those of the
 // peer binary, and a product may have mounted them elsewhere. flags are added to commands that talk
@@ -31,7 +23,7 @@ func (l line) mounted() []level {
 func (l line) here(text, flags string) string {
 	commands := Commands()
 	text = docPages.ReplaceAllStringFunc(text, installed)
-	names := regexp.MustCompile(`\b(?:peer|` + regexp.QuoteMeta(pathName(l.mounted())) + `) [a-z-]+( --socket)?`)
+	names := regexp.MustCompile(`\b(?:peer|` + regexp.QuoteMeta(cmdline.PathName(l.Mounted())) + `) [a-z-]+( --socket)?`)
 	return names.ReplaceAllStringFunc(text, func(found string) string {
 		words, has := strings.CutSuffix(found, " --socket")
 		word := words[strings.LastIndexByte(words, ' ')+1:]
@@ -40,11 +32,11 @@ func (l line) here(text, flags string) string {
 		case i < 0:
 			return found
 		case has:
-			return l.beside(word) + " --socket"
-		case flags != "" && word != "dev" && commandLevel(commands[i]).knows("socket"):
-			return l.beside(flags + " " + word)
+			return l.Beside(word) + " --socket"
+		case flags != "" && word != "dev" && cmdline.CommandLevel(commands[i]).Knows("socket"):
+			return l.Beside(flags + " " + word)
 		}
-		return l.beside(word)
+		return l.Beside(word)
 	})
 }
 
@@ -63,9 +55,6 @@ func installed(page string) string {
 	return path
 }
 
-// knows says whether the level, or a command below it, has that flag.
-func (l level) knows(flag string) bool { return flagOf(l.flags, flag) != nil || l.below(flag) != nil }
-
 // tell rewrites the commands in an error's advice, so that they ask the node that was named.
 func (l line) tell(err error) error {
 	var p *problem.Error
@@ -73,8 +62,8 @@ func (l line) tell(err error) error {
 		return err
 	}
 	flags := ""
-	for i := len(l.argv) - 1; i > 0 && isFlag(l.argv[i]); i-- { // before the last word they are the product's
-		if socket, ok := strings.CutPrefix(l.argv[i], "--socket="); ok && socket != "" {
+	for i := len(l.Argv) - 1; i > 0 && cmdline.IsFlag(l.Argv[i]); i-- { // before the last word they are the product's
+		if socket, ok := strings.CutPrefix(l.Argv[i], "--socket="); ok && socket != "" {
 			flags = "--socket " + problem.Word(socket)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
 // A page that a message names is found where the package has put it.
@@ -17,7 +19,7 @@ func TestInstalledPages(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(docDir, "docs/operations.md"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	l := line{path: []level{{name: "peer"}}}
+	l := line{cmdline.Line{Path: []cmdline.Level{{Name: "peer"}}}}
 	want := "see " + docDir + "/docs/operations.md, and docs/recipes.md"
 	if got := l.here("see docs/operations.md, and docs/recipes.md", ""); got != want {
 		t.Errorf("got %q, want %q", got, want)

@@ -1,4 +1,4 @@
-package command
+package cmdline
 
 import (
 	"io"
@@ -22,35 +22,35 @@ flags:
 {{range .Flags}}   {{.}}
 {{end}}{{end}}`
 
-// showHelp prints the help of the last command of the path.
-func showHelp(w io.Writer, path []level) {
+// ShowHelp prints the help of the last command of the path.
+func ShowHelp(w io.Writer, path []Level) {
 	at := path[len(path)-1]
 	var commands []*cli.Command
-	for _, c := range at.commands {
+	for _, c := range at.Commands {
 		if !c.Hidden {
 			commands = append(commands, c)
 		}
 	}
 	cli.HelpPrinter(w, helpTemplate, map[string]any{
-		"Name": pathName(path), "About": at.about, "Usage": usageLine(path), "Text": at.text,
-		"Commands": commands, "Flags": append(flagLines(at.flags), "--help, -h\tshow this"),
+		"Name": PathName(path), "About": at.about, "Usage": UsageLine(path), "Text": at.text,
+		"Commands": commands, "Flags": append(flagLines(at.Flags), "--help, -h\tshow this"),
 	})
 }
 
-// usageLine is the command line in one line.
-func usageLine(path []level) string {
+// UsageLine is the command line in one line.
+func UsageLine(path []Level) string {
 	at := path[len(path)-1]
-	words := []string{pathName(path)}
+	words := []string{PathName(path)}
 	switch {
-	case at.runs && at.takes == "":
+	case at.runs && at.Takes == "":
 		words = append(words, "[FLAGS] [COMMAND]")
-	case len(at.commands) > 0 && !at.runs:
+	case len(at.Commands) > 0 && !at.runs:
 		words = append(words, "COMMAND")
-	case len(flagLines(at.flags)) > 0:
+	case len(flagLines(at.Flags)) > 0:
 		words = append(words, "[FLAGS]")
 	}
-	if at.takes != "" {
-		words = append(words, at.takes)
+	if at.Takes != "" {
+		words = append(words, at.Takes)
 	}
 	return strings.Join(words, " ")
 }

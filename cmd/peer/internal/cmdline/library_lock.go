@@ -1,4 +1,4 @@
-package command
+package cmdline
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 
 // reading is held while the library reads a command line, because it then writes to flags and a
 // command that all apps of the process share. It is not held while Before, Action or After of the
-// product runs, since that may last. Nor is it held during a [Run] that a function of the product
+// product runs, since that may last. Nor is it held during a command.Run that a function of the product
 // calls, or that one would wait for ever.
 var reading sync.Mutex
 
@@ -19,8 +19,8 @@ var reading sync.Mutex
 // holds reading.
 var holder *bool
 
-// runLibrary is app.RunContext for several apps at a time.
-func runLibrary(ctx context.Context, app *cli.App, args []string) error {
+// RunLibrary is app.RunContext for several apps at a time.
+func RunLibrary(ctx context.Context, app *cli.App, args []string) error {
 	held := new(bool)
 	read(held)
 	defer reading.Unlock()
@@ -50,16 +50,16 @@ func outside(held *bool, f func() error) error {
 	return f()
 }
 
-// restHere lets other lines be read if the library, while it reads one, has called the function that
+// RestHere lets other lines be read if the library, while it reads one, has called the function that
 // this goroutine is in: the Action of a flag, OnUsageError, CommandNotFound, or the Set of a value.
-func restHere() (resume func()) {
+func RestHere() (resume func()) {
 	if !readsHere() {
 		return func() {}
 	}
 	return rest(holder)
 }
 
-// readsHere reports whether this goroutine holds reading: it is in runLibrary, and not in a
+// readsHere reports whether this goroutine holds reading: it is in RunLibrary, and not in a
 // function that runs outside. Only the stack says so, since the product may pass any context.
 func readsHere() bool {
 	var pcs [64]uintptr
@@ -77,7 +77,7 @@ func readsHere() bool {
 				own = strings.TrimSuffix(f.Function, "readsHere")
 			}
 			switch name, ours := strings.CutPrefix(f.Function, own); {
-			case ours && name == "runLibrary":
+			case ours && name == "RunLibrary":
 				return true
 			case ours && name == "outside":
 				return false

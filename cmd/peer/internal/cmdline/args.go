@@ -1,7 +1,10 @@
-package command
+// Package cmdline reads a command line for commands of urfave/cli, and prints its help and
+// completions. It knows no command.
+package cmdline
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -29,20 +32,18 @@ import (
 //   - -h and --help work everywhere before CMD. The word help means the same where
 //     nothing but a command can stand: peer help lock, but not peer kv get help.
 
-// A line is a command line as it was understood.
-type line struct {
-	argv     []string // the program, command words and flags: what the library sees
-	operands []string // the arguments
-	cmd      []string // CMD and its arguments, where one is taken
-	path     []level  // the app and the commands, in order
-	help     bool     // -h was given
-	foreign  bool     // leads to a command that is not ours: the library reads it as it came
+// A Line is a command line as it was understood.
+type Line struct {
+	Argv     []string // the program, command words and flags: what the library sees
+	Operands []string // the arguments
+	Cmd      []string // CMD and its arguments, where one is taken
+	Path     []Level  // the app and the commands, in order
+	Help     bool     // -h was given
+	Foreign  bool     // leads to a command that is not ours: the library reads it as it came
 }
 
-// self is the command as it was called: "acme cluster lock".
-func (l line) self() string { return pathName(l.path) }
-
-func (l line) last() level { return l.path[len(l.path)-1] }
+// Last is the command that runs.
+func (l Line) Last() Level { return l.Path[len(l.Path)-1] }
 
 // A given flag, before it is known which command it belongs to.
 type given struct {
@@ -55,53 +56,53 @@ type given struct {
 }
 
 type reader struct {
-	line
+	Line
 	flags []given
 	err   error // the first; reported only if the command is ours
 	asked bool  // help was asked for by the word help
 }
 
-// parse reads args, of which args[0] is the program. The error is a usage
+// Parse reads args, of which args[0] is the program. The error is a usage
 // error. It is a pure function.
-func parse(root level, args []string) (line, error) {
-	r := &reader{line: line{path: []level{root}}}
+func Parse(root Level, args []string) (Line, error) {
+	r := &reader{Line: Line{Path: []Level{root}}}
 	rest := args[1:]
 	for len(rest) > 0 {
 		word := rest[0]
 		rest = rest[1:]
-		at := r.last()
-		group := len(at.commands) > 0 && !(shapeOf(at.takes).cmd && r.isName(word, rest))
+		at := r.Last()
+		group := len(at.Commands) > 0 && !(shapeOf(at.Takes).cmd && r.isName(word, rest))
 		switch {
 		case word == "--" && group && !at.ours:
-			return line{argv: args, foreign: true}, nil
+			return Line{Argv: args, Foreign: true}, nil
 		case word == "--" && group:
 			r.fail("a command must come before --", "")
 			rest = nil
 		case word == "--":
 			rest = r.dashes(rest)
-		case isFlag(word):
+		case IsFlag(word):
 			rest = r.flag(word, rest)
 		case group:
 			c := at.command(word)
 			switch {
 			case c != nil:
-				r.path = append(r.path, commandLevel(c))
+				r.Path = append(r.Path, CommandLevel(c))
 			case !at.ours && (at.acts || at.helps && (word == "help" || word == "h")):
-				return line{argv: args, foreign: true}, nil
+				return Line{Argv: args, Foreign: true}, nil
 			case word == "help" && r.err == nil:
-				r.help, r.asked = true, true
+				r.Help, r.asked = true, true
 			case r.stray() != "": // in dev --node 3, the flag is wrong and not the 3
-				r.fail(unknownFlag(r.path, r.stray()))
+				r.fail(unknownFlag(r.Path, r.stray()))
 				rest = nil
 			default:
 				r.fail(unknownCommand(at, word))
 				rest = nil
 			}
-			if !r.last().leads() {
-				return line{argv: args, foreign: true}, nil
+			if !r.Last().leads() {
+				return Line{Argv: args, Foreign: true}, nil
 			}
 		default:
-			r.operands = append(r.operands, word)
+			r.Operands = append(r.Operands, word)
 		}
 	}
 	return r.finish(args)
@@ -110,14 +111,14 @@ func parse(root level, args []string) (line, error) {
 // isName reports whether word is an argument, and not a command, where both can stand before CMD.
 func (r *reader) isName(word string, rest []string) bool {
 	i := slices.Index(rest, "--")
-	cmd := i >= 0 && (i+1 == len(rest) || !isFlag(rest[i+1]))
-	return word == "--" || cmd || len(r.operands) > 0 || r.last().command(word) == nil
+	cmd := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
+	return word == "--" || cmd || len(r.Operands) > 0 || r.Last().command(word) == nil
 }
 
 // stray returns the first flag that neither the commands so far nor any below them know, or "".
 func (r *reader) stray() string {
 	for _, g := range r.flags {
-		if r.find(g) == nil && r.last().below(g.name) == nil {
+		if r.find(g) == nil && r.Last().below(g.name) == nil {
 			return g.word
 		}
 	}
@@ -126,14 +127,14 @@ func (r *reader) stray() string {
 
 // dashes reads what follows a -- after a command.
 func (r *reader) dashes(rest []string) []string {
-	s := shapeOf(r.last().takes)
+	s := shapeOf(r.Last().Takes)
 	switch {
 	case !s.cmd:
-		r.operands = append(r.operands, rest...)
-	case len(r.operands) >= s.min:
-		r.cmd = rest
+		r.Operands = append(r.Operands, rest...)
+	case len(r.Operands) >= s.min:
+		r.Cmd = rest
 	case len(rest) > 0: // the next word is the name, whatever it looks like
-		r.operands = append(r.operands, rest[0])
+		r.Operands = append(r.Operands, rest[0])
 		return rest[1:]
 	}
 	return nil
@@ -141,25 +142,25 @@ func (r *reader) dashes(rest []string) []string {
 
 // flag reads one flag and, where it takes one, its value.
 func (r *reader) flag(word string, rest []string) []string {
-	g := given{at: len(r.path) - 1}
+	g := given{at: len(r.Path) - 1}
 	g.word, g.value, g.has = strings.Cut(word, "=")
 	g.name = strings.TrimPrefix(strings.TrimPrefix(g.word, "-"), "-")
 
 	f := r.find(g)
 	if f == nil {
-		f = r.last().below(g.name)
+		f = r.Last().below(g.name)
 	}
 	switch {
 	case (f == nil || f == cli.HelpFlag) && (g.name == "h" || g.name == "help") && !g.has:
-		r.help = true
+		r.Help = true
 		return rest
-	case f == nil || !takesValue(f): // finish reports unknown flags, since it knows the whole command
+	case f == nil || !TakesValue(f): // finish reports unknown flags, since it knows the whole command
 	case g.has:
 		g.takes = true
 	case len(rest) == 0 || rest[0] == "--":
 		r.fail(g.word+" needs a value", "")
 		return rest
-	case isFlag(rest[0]):
+	case IsFlag(rest[0]):
 		r.fail(g.word+" needs a value", "one that begins with - is written "+g.word+"="+rest[0])
 		return rest
 	default:
@@ -177,10 +178,10 @@ func (r *reader) find(g given) cli.Flag {
 }
 
 func (r *reader) bind(g given) (cli.Flag, int) {
-	for i := g.at; i < len(r.path); i++ {
-		if f := flagOf(r.path[i].flags, g.name); f != nil {
-			if last := len(r.path) - 1; r.path[i].runs && i < last {
-				if under := flagOf(r.path[last].flags, g.name); under != nil {
+	for i := g.at; i < len(r.Path); i++ {
+		if f := FlagOf(r.Path[i].Flags, g.name); f != nil {
+			if last := len(r.Path) - 1; r.Path[i].runs && i < last {
+				if under := FlagOf(r.Path[last].Flags, g.name); under != nil {
 					return under, last // the last command is the one that runs
 				}
 			}
@@ -188,7 +189,7 @@ func (r *reader) bind(g given) (cli.Flag, int) {
 		}
 	}
 	for i := g.at - 1; i >= 0; i-- {
-		if f := flagOf(r.path[i].flags, g.name); f != nil {
+		if f := FlagOf(r.Path[i].Flags, g.name); f != nil {
 			return f, i
 		}
 	}
@@ -198,34 +199,34 @@ func (r *reader) bind(g given) (cli.Flag, int) {
 // fail keeps the first fault.
 func (r *reader) fail(what, why string) {
 	if r.err == nil {
-		r.err = usage(r.path, what, why)
+		r.err = Usage(r.Path, what, why)
 	}
 }
 
 // finish gives every flag to its command and checks the arguments.
-func (r *reader) finish(args []string) (line, error) {
-	if r.help {
-		if !r.last().ours { // the host's help for the host's commands
-			return line{argv: args, foreign: true}, nil
+func (r *reader) finish(args []string) (Line, error) {
+	if r.Help {
+		if !r.Last().ours { // the host's help for the host's commands
+			return Line{Argv: args, Foreign: true}, nil
 		}
 		if r.asked {
-			return r.line, r.err
+			return r.Line, r.err
 		}
-		return r.line, nil
+		return r.Line, nil
 	}
-	if r.err == nil && len(r.last().commands) > 0 && !r.last().ours {
-		return line{argv: args, foreign: true}, nil
+	if r.err == nil && len(r.Last().Commands) > 0 && !r.Last().ours {
+		return Line{Argv: args, Foreign: true}, nil
 	}
-	words := make([][]string, len(r.path))
+	words := make([][]string, len(r.Path))
 	version := false
 	for _, g := range r.flags {
 		f, i := r.bind(g)
 		if f == nil {
-			r.fail(unknownFlag(r.path, g.word))
+			r.fail(unknownFlag(r.Path, g.word))
 			break
 		}
-		if takesValue(f) != g.takes {
-			r.fail(g.word+" stands before the command it belongs to", "write it after "+pathName(r.path))
+		if TakesValue(f) != g.takes {
+			r.fail(g.word+" stands before the command it belongs to", "write it after "+PathName(r.Path))
 		}
 		version = version || f == cli.VersionFlag
 		word := "--" + f.Names()[0]
@@ -237,34 +238,47 @@ func (r *reader) finish(args []string) (line, error) {
 	if !version {
 		r.check()
 	}
-	r.argv = []string{args[0]}
-	for i, l := range r.path {
+	r.Argv = []string{args[0]}
+	for i, l := range r.Path {
 		if i > 0 {
-			r.argv = append(r.argv, l.name)
+			r.Argv = append(r.Argv, l.Name)
 		}
-		r.argv = append(r.argv, words[i]...)
+		r.Argv = append(r.Argv, words[i]...)
 	}
-	return r.line, r.err
+	return r.Line, r.err
 }
 
 // check compares the arguments with what the command takes.
 func (r *reader) check() {
-	at := r.last()
-	if len(at.commands) > 0 && !at.runs {
+	at := r.Last()
+	if len(at.Commands) > 0 && !at.runs {
 		r.fail("a command is missing", "it is one of "+strings.Join(commandNames(at), ", "))
 		return
 	}
-	s := shapeOf(at.takes)
-	switch n := len(r.operands); {
+	s := shapeOf(at.Takes)
+	switch n := len(r.Operands); {
 	case n < s.min:
 		r.fail(s.names[n]+" is missing", "")
-	case n > s.max && s.cmd && r.cmd == nil:
-		r.fail("CMD must come after --", "nothing else tells its flags from those of "+pathName(r.path))
+	case n > s.max && s.cmd && r.Cmd == nil:
+		r.fail("CMD must come after --", "nothing else tells its flags from those of "+PathName(r.Path))
 	case n > s.max:
-		r.fail("one argument too many: "+quote(r.operands[s.max]), "")
-	case s.cmd && len(r.cmd) == 0 && !s.noCmd:
+		r.fail("one argument too many: "+strconv.Quote(r.Operands[s.max]), "")
+	case s.cmd && len(r.Cmd) == 0 && !s.noCmd:
 		r.fail("CMD is missing", "it comes after --")
 	}
 }
 
-func isFlag(word string) bool { return len(word) > 1 && word[0] == '-' && word != "--" }
+// IsFlag reports whether a word of a command line is a flag.
+func IsFlag(word string) bool { return len(word) > 1 && word[0] == '-' && word != "--" }
+
+// Mounted is the path without our own commands.
+func (l Line) Mounted() []Level {
+	path := l.Path
+	for len(path) > 1 && path[len(path)-1].ours {
+		path = path[:len(path)-1]
+	}
+	return path
+}
+
+// Beside is how to call a command beside this one: "acme cluster status".
+func (l Line) Beside(words string) string { return PathName(l.Mounted()) + " " + words }

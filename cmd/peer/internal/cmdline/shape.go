@@ -1,4 +1,4 @@
-package command
+package cmdline
 
 import (
 	"flag"
@@ -35,27 +35,28 @@ func shapeOf(takes string) shape {
 	return s
 }
 
-// mark says that a command is ours. It stands among the flags, since a cli.Command has no other
+// Mark says that a command is ours. It stands among the flags, since a cli.Command has no other
 // place for it, and has no name, so nobody can give it.
-type mark struct {
-	acts bool // the command does something by itself though it holds others
+type Mark struct {
+	Acts bool // the command does something by itself though it holds others
 }
 
-func (mark) String() string            { return "" }
-func (mark) Apply(*flag.FlagSet) error { return nil }
-func (mark) Names() []string           { return nil }
-func (mark) IsSet() bool               { return false }
+func (Mark) String() string            { return "" }
+func (Mark) Apply(*flag.FlagSet) error { return nil }
+func (Mark) Names() []string           { return nil }
+func (Mark) IsSet() bool               { return false }
 
-func marked(flags []cli.Flag) bool {
+// Marked reports whether the flags are those of a command of ours.
+func Marked(flags []cli.Flag) bool {
 	_, ok := markOf(flags)
 	return ok
 }
 
-func markOf(flags []cli.Flag) (mark, bool) {
+func markOf(flags []cli.Flag) (Mark, bool) {
 	for _, f := range flags {
-		if m, ok := f.(mark); ok {
+		if m, ok := f.(Mark); ok {
 			return m, true
 		}
 	}
-	return mark{}, false
+	return Mark{}, false
 }

@@ -1,33 +1,37 @@
-package command
+package cmdline_test
 
 import (
 	"errors"
+	"io"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/cmd/peer/command"
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
 // peerLevel is the tree of the peer binary, as Run reads it.
-func peerLevel() level {
-	app := App()
+func peerLevel() cmdline.Level {
+	app := command.App()
 	app.Setup()
-	return appLevel(app)
+	return cmdline.AppLevel(app)
 }
 
 // acmeLevel is the tree of a product that has flags and commands of its own.
-func acmeLevel() level {
+func acmeLevel() cmdline.Level {
 	app := &cli.App{
 		Name:  "acme",
 		Flags: []cli.Flag{&cli.StringFlag{Name: "config", Aliases: []string{"o"}}, &cli.BoolFlag{Name: "loud"}},
 		Commands: []*cli.Command{
-			{Name: "cluster", Subcommands: Commands()},
+			{Name: "cluster", Subcommands: command.Commands()},
 			{Name: "serve", Flags: []cli.Flag{&cli.StringFlag{Name: "listen"}}, Action: func(*cli.Context) error { return nil }},
 		},
 	}
 	app.Setup()
-	return appLevel(app)
+	return cmdline.AppLevel(app)
 }
 
 func words(s string) []string { return strings.Fields(s) }
@@ -113,21 +117,21 @@ func TestParse(t *testing.T) {
 		{"peer -v", "peer --version", "", ""},
 	} {
 		t.Run(tt.in, func(t *testing.T) {
-			l, err := parse(peerLevel(), words(tt.in))
+			l, err := cmdline.Parse(peerLevel(), words(tt.in))
 			if err != nil {
 				t.Fatalf("parse: %v", err)
 			}
-			if l.foreign || l.help {
-				t.Errorf("foreign %v, help %v, want neither", l.foreign, l.help)
+			if l.Foreign || l.Help {
+				t.Errorf("foreign %v, help %v, want neither", l.Foreign, l.Help)
 			}
 			check := func(what string, got []string, want string) {
 				if !slices.Equal(got, words(want)) {
 					t.Errorf("%s is %q, want %q", what, got, words(want))
 				}
 			}
-			check("argv", l.argv, tt.argv)
-			check("operands", l.operands, tt.operands)
-			check("cmd", l.cmd, tt.cmd)
+			check("argv", l.Argv, tt.argv)
+			check("operands", l.Operands, tt.operands)
+			check("cmd", l.Cmd, tt.cmd)
 		})
 	}
 }
@@ -164,15 +168,15 @@ func TestParseMounted(t *testing.T) {
 		{"acme --bogus serve", true, "acme --bogus serve", "", ""},
 	} {
 		t.Run(tt.in, func(t *testing.T) {
-			l, err := parse(acmeLevel(), words(tt.in))
+			l, err := cmdline.Parse(acmeLevel(), words(tt.in))
 			if err != nil {
 				t.Fatalf("parse: %v", err)
 			}
-			if l.foreign != tt.foreign {
-				t.Errorf("foreign is %v, want %v", l.foreign, tt.foreign)
+			if l.Foreign != tt.foreign {
+				t.Errorf("foreign is %v, want %v", l.Foreign, tt.foreign)
 			}
-			if !slices.Equal(l.argv, words(tt.argv)) || !slices.Equal(l.operands, words(tt.operands)) || !slices.Equal(l.cmd, words(tt.cmd)) {
-				t.Errorf("got %q %q %q", l.argv, l.operands, l.cmd)
+			if !slices.Equal(l.Argv, words(tt.argv)) || !slices.Equal(l.Operands, words(tt.operands)) || !slices.Equal(l.Cmd, words(tt.cmd)) {
+				t.Errorf("got %q %q %q", l.Argv, l.Operands, l.Cmd)
 			}
 		})
 	}
@@ -196,13 +200,13 @@ func TestParseHelp(t *testing.T) {
 		"peer kv help":               "peer kv",
 		"peer dev help":              "peer dev",
 	} {
-		l, err := parse(peerLevel(), words(in))
-		if err != nil || !l.help || l.self() != want {
-			t.Errorf("%s: help %v for %q, error %v; want the help of %q", in, l.help, l.self(), err, want)
+		l, err := cmdline.Parse(peerLevel(), words(in))
+		if err != nil || !l.Help || cmdline.PathName(l.Path) != want {
+			t.Errorf("%s: help %v for %q, error %v; want the help of %q", in, l.Help, cmdline.PathName(l.Path), err, want)
 		}
 	}
-	if l, err := parse(acmeLevel(), words("acme cluster lock -h")); err != nil || !l.help || l.self() != "acme cluster lock" {
-		t.Errorf("mounted: help %v for %q, error %v", l.help, l.self(), err)
+	if l, err := cmdline.Parse(acmeLevel(), words("acme cluster lock -h")); err != nil || !l.Help || cmdline.PathName(l.Path) != "acme cluster lock" {
+		t.Errorf("mounted: help %v for %q, error %v", l.Help, cmdline.PathName(l.Path), err)
 	}
 }
 
@@ -250,18 +254,20 @@ func TestParseRefuses(t *testing.T) {
 		{"peer kv get k --socket -s", "--socket needs a value"},
 	} {
 		t.Run(tt.in, func(t *testing.T) {
-			l, err := parse(peerLevel(), words(tt.in))
-			var bad *usageError
+			l, err := cmdline.Parse(peerLevel(), words(tt.in))
+			var bad *cmdline.UsageError
 			if !errors.As(err, &bad) || !strings.Contains(bad.Error(), tt.what) {
-				t.Fatalf("got %+v, %v; want %q", l.argv, err, tt.what)
+				t.Fatalf("got %+v, %v; want %q", l.Argv, err, tt.what)
 			}
-			if codeOf(err) != codeUsage {
-				t.Errorf("exit code is %d, want %d", codeOf(err), codeUsage)
+			app := command.App()
+			app.ErrWriter = io.Discard
+			if code := command.Run(t.Context(), app, words(tt.in)); code != 2 {
+				t.Errorf("exit code is %d, want 2", code)
 			}
 		})
 	}
 	for _, in := range []string{"acme cluster stauts", "acme --bogus cluster status", "acme cluster status --bogus"} {
-		if _, err := parse(acmeLevel(), words(in)); err == nil {
+		if _, err := cmdline.Parse(acmeLevel(), words(in)); err == nil {
 			t.Errorf("%s: no error", in)
 		}
 	}
@@ -271,18 +277,18 @@ func TestParseRefuses(t *testing.T) {
 // has it, so all commands must agree on which flags take values.
 func TestFlagsAgree(t *testing.T) {
 	seen := map[string]bool{}
-	var walk func(l level)
-	walk = func(l level) {
-		for _, f := range l.flags {
+	var walk func(l cmdline.Level)
+	walk = func(l cmdline.Level) {
+		for _, f := range l.Flags {
 			for _, n := range f.Names() {
-				if takes, ok := seen[n]; ok && takes != takesValue(f) {
+				if takes, ok := seen[n]; ok && takes != cmdline.TakesValue(f) {
 					t.Errorf("flag %s takes a value in one command and none in another", n)
 				}
-				seen[n] = takesValue(f)
+				seen[n] = cmdline.TakesValue(f)
 			}
 		}
-		for _, c := range l.commands {
-			walk(commandLevel(c))
+		for _, c := range l.Commands {
+			walk(cmdline.CommandLevel(c))
 		}
 	}
 	walk(peerLevel())
@@ -308,40 +314,40 @@ func FuzzParse(f *testing.F) {
 		if plain {
 			root = peer
 		}
-		args := append([]string{root.name}, strings.Split(s, " ")...)
-		l, err := parse(root, args)
-		if err != nil || l.help {
+		args := append([]string{root.Name}, strings.Split(s, " ")...)
+		l, err := cmdline.Parse(root, args)
+		if err != nil || l.Help {
 			return
 		}
-		if l.foreign {
-			if !slices.Equal(l.argv, args) {
-				t.Fatalf("the library gets %q of %q", l.argv, args)
+		if l.Foreign {
+			if !slices.Equal(l.Argv, args) {
+				t.Fatalf("the library gets %q of %q", l.Argv, args)
 			}
 			return
 		}
-		if want := append(slices.Clone(l.operands), l.cmd...); !subsequence(want, args) {
+		if want := append(slices.Clone(l.Operands), l.Cmd...); !subsequence(want, args) {
 			t.Fatalf("arguments %q are not in the order of %q", want, args)
 		}
-		if n := len(l.cmd); n > 0 && !slices.Equal(l.cmd, args[len(args)-n:]) {
-			t.Fatalf("CMD %q is not the end of %q", l.cmd, args)
+		if n := len(l.Cmd); n > 0 && !slices.Equal(l.Cmd, args[len(args)-n:]) {
+			t.Fatalf("CMD %q is not the end of %q", l.Cmd, args)
 		}
-		canonical := slices.Clone(l.argv)
-		if above := l.path[max(0, len(l.path)-2)]; !shapeOf(above.takes).cmd { // lock ls -- x runs x
+		canonical := slices.Clone(l.Argv)
+		if above := l.Path[max(0, len(l.Path)-2)]; !strings.Contains(above.Takes, "-- ") { // lock ls -- x runs x
 			canonical = append(canonical, "--")
 		}
-		canonical = append(canonical, l.operands...)
-		if l.cmd != nil {
-			canonical = append(append(canonical, "--"), l.cmd...)
+		canonical = append(canonical, l.Operands...)
+		if l.Cmd != nil {
+			canonical = append(append(canonical, "--"), l.Cmd...)
 		}
-		if len(l.last().commands) > 0 { // --version
+		if len(l.Last().Commands) > 0 { // --version
 			return
 		}
-		again, err := parse(root, canonical)
+		again, err := cmdline.Parse(root, canonical)
 		if err != nil {
 			t.Fatalf("%q became %q: %v", args, canonical, err)
 		}
-		if !slices.Equal(again.argv, l.argv) || !slices.Equal(again.operands, l.operands) || !slices.Equal(again.cmd, l.cmd) {
-			t.Fatalf("%q became %q, then %q %q %q", args, canonical, again.argv, again.operands, again.cmd)
+		if !slices.Equal(again.Argv, l.Argv) || !slices.Equal(again.Operands, l.Operands) || !slices.Equal(again.Cmd, l.Cmd) {
+			t.Fatalf("%q became %q, then %q %q %q", args, canonical, again.Argv, again.Operands, again.Cmd)
 		}
 	})
 }
@@ -354,18 +360,4 @@ func subsequence(a, b []string) bool {
 		}
 	}
 	return len(a) == 0
-}
-
-func TestNearest(t *testing.T) {
-	commands := []string{"dev", "status", "wait-ready", "events", "kv", "lock", "secret", "version"}
-	for word, want := range map[string]string{
-		"statsu": "status", "stat": "status", "lokc": "lock", "evnets": "events", "ev": "dev", "waitready": "wait-ready", "": "kv", "versoin": "version", "sercet": "secret",
-	} {
-		if got := nearest(word, commands); got != want {
-			t.Errorf("nearest to %q is %q, want %q", word, got, want)
-		}
-	}
-	if d := edits("ca", "abc"); d != 3 {
-		t.Errorf("edits of ca, abc is %d, want 3", d)
-	}
 }

@@ -1,7 +1,8 @@
-package command
+package cmdline
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 
@@ -9,14 +10,14 @@ import (
 )
 
 // unknownCommand says what was typed and what was probably meant.
-func unknownCommand(at level, word string) (what, why string) {
+func unknownCommand(at Level, word string) (what, why string) {
 	names := commandNames(at)
 	for _, meant := range elsewhere[word] {
 		if slices.Contains(names, meant) {
-			return "unknown command " + quote(word), "here it is " + meant
+			return "unknown command " + strconv.Quote(word), "here it is " + meant
 		}
 	}
-	return "unknown command " + quote(word), "the nearest is " + nearest(word, names)
+	return "unknown command " + strconv.Quote(word), "the nearest is " + Nearest(word, names)
 }
 
 // elsewhere has what commands are called in other tools, and here. The nearest by letters may do the
@@ -35,24 +36,24 @@ var elsewhere = map[string][]string{
 }
 
 // unknownFlag does the same for a flag, among all that this command line may have.
-func unknownFlag(path []level, word string) (what, why string) {
+func unknownFlag(path []Level, word string) (what, why string) {
 	names := []string{"--help"}
 	for _, l := range path {
-		names = append(names, flagNames(l.flags)...)
+		names = append(names, flagNames(l.Flags)...)
 	}
 	if last := path[len(path)-1]; last.ours && !last.runs {
-		for _, c := range last.commands { // one of them was to come
+		for _, c := range last.Commands { // one of them was to come
 			names = append(names, flagNames(c.Flags)...)
 		}
 	}
-	near := nearest(word, names)
+	near := Nearest(word, names)
 	if len(word) == 2 && len(near) == 2 { // another letter is as far as any
 		if i := slices.IndexFunc(names, func(n string) bool { return strings.HasPrefix(n, "-"+word) }); i >= 0 {
 			near = names[i]
 		}
 	}
 	why = "the nearest is " + near
-	if shapeOf(path[len(path)-1].takes).max > 0 {
+	if shapeOf(path[len(path)-1].Takes).max > 0 {
 		why += ", and an argument that begins with - comes after --"
 	}
 	return "unknown flag " + word, why
@@ -74,9 +75,9 @@ func dashed(name string) string {
 	return "--" + name
 }
 
-func commandNames(at level) []string {
+func commandNames(at Level) []string {
 	var names []string
-	for _, c := range at.commands {
+	for _, c := range at.Commands {
 		if !c.Hidden {
 			names = append(names, c.Name)
 		}
@@ -84,9 +85,9 @@ func commandNames(at level) []string {
 	return names
 }
 
-// nearest returns the name with the fewest edits to word, whatever the case of its
+// Nearest returns the name with the fewest edits to word, whatever the case of its
 // letters; of equals the one that shares the longer beginning, then the first.
-func nearest(word string, names []string) string {
+func Nearest(word string, names []string) string {
 	best, least, shared := "", 0, 0
 	word = spoken(word)
 	for _, n := range names {

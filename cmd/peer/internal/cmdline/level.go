@@ -1,0 +1,103 @@
+package cmdline
+
+import (
+	"strings"
+
+	"github.com/urfave/cli/v2"
+)
+
+// A Level is the app, a group, or a command.
+type Level struct {
+	Name     string
+	about    string // one line
+	text     string // the long description
+	Takes    string // the arguments: "NAME -- CMD [ARG…]"
+	Flags    []cli.Flag
+	Commands []*cli.Command
+	ours     bool // made by this package, so read by its rules
+	runs     bool // of ours, holds others and does something by itself too
+	acts     bool // a level of the host's that may do something with an unknown word
+	helps    bool // a level to which the library adds help and h
+}
+
+// AppLevel is the top of the commands of a.
+func AppLevel(a *cli.App) Level {
+	return Level{Name: a.Name, about: a.Usage, text: a.Description, Takes: a.ArgsUsage, Flags: a.Flags, Commands: a.Commands, ours: Marked(a.Flags), acts: true}
+}
+
+// CommandLevel is the level of c.
+func CommandLevel(c *cli.Command) Level {
+	own, ours := markOf(c.Flags)
+	return Level{
+		Name: c.Name, about: c.Usage, text: c.Description, Takes: c.ArgsUsage, Flags: c.Flags, Commands: c.Subcommands,
+		ours: ours, runs: own.Acts, acts: c.Action != nil, helps: !c.HideHelp && !c.HideHelpCommand,
+	}
+}
+
+func (l Level) command(word string) *cli.Command {
+	for _, c := range l.Commands {
+		if c.HasName(word) {
+			return c
+		}
+	}
+	return nil
+}
+
+// leads reports whether the level is, or contains, a command of ours.
+func (l Level) leads() bool {
+	if l.ours {
+		return true
+	}
+	for _, c := range l.Commands {
+		if CommandLevel(c).leads() {
+			return true
+		}
+	}
+	return false
+}
+
+// below returns a flag of ours somewhere under the level.
+func (l Level) below(name string) cli.Flag {
+	for _, c := range l.Commands {
+		next := CommandLevel(c)
+		if next.ours {
+			if f := FlagOf(next.Flags, name); f != nil {
+				return f
+			}
+		}
+		if f := next.below(name); f != nil {
+			return f
+		}
+	}
+	return nil
+}
+
+// FlagOf returns the flag of that name, or nil.
+func FlagOf(flags []cli.Flag, name string) cli.Flag {
+	for _, f := range flags {
+		for _, n := range f.Names() {
+			if n == name {
+				return f
+			}
+		}
+	}
+	return nil
+}
+
+// TakesValue reports whether a value follows the flag.
+func TakesValue(f cli.Flag) bool {
+	d, ok := f.(cli.DocGenerationFlag)
+	return !ok || d.TakesValue()
+}
+
+// PathName is the command as it is called: "acme cluster lock".
+func PathName(path []Level) string {
+	names := make([]string, len(path))
+	for i, l := range path {
+		names[i] = l.Name
+	}
+	return strings.Join(names, " ")
+}
+
+// Knows says whether the level, or a command below it, has that flag.
+func (l Level) Knows(flag string) bool { return FlagOf(l.Flags, flag) != nil || l.below(flag) != nil }
