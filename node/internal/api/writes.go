@@ -134,7 +134,7 @@ func (a API) serveEnqueue(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	web.Answer(w, http.StatusCreated, receipt(got))
+	web.Answer(w, http.StatusCreated, receipt{ID: got.ID, Duplicate: got.Duplicate})
 }
 
 // itemOptions reads the options of an item. They have the names of the flags of peer queue enqueue;
