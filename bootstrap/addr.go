@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -77,7 +78,7 @@ func parseSeed(text string, port int) (netip.AddrPort, error) {
 	if p < 1 || p > 65535 {
 		return netip.AddrPort{}, joinError(fmt.Sprintf("the join address %q has no usable port", text), "a port that others are to reach is 1 to 65535", "write the gossip port of that machine, by default "+strconv.Itoa(BasePort))
 	}
-	if why, do := unusable(a); why != "" {
+	if why, do := rules.Unusable(a); why != "" {
 		return netip.AddrPort{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), why, do)
 	}
 	return netip.AddrPortFrom(a, uint16(p)), nil
@@ -131,21 +132,6 @@ func parsePort(text string) (int, error) {
 		return 0, fmt.Errorf("its port %q is not a number from 1 to 65535", text)
 	}
 	return int(p), nil
-}
-
-// unusable says why others cannot reach a machine by that address, and what to
-// do; why is empty if they can.
-func unusable(a netip.Addr) (why, do string) {
-	const look = "write the address under which the other machines reach this one (ip -brief address)"
-	switch {
-	case a.Zone() != "" || a.IsLinkLocalUnicast():
-		return "a link-local address means something on one link only, and its zone nothing on another host", "give the machine a static, DHCP or unique local (fd00::/8) address and write that"
-	case a.IsUnspecified():
-		return "the unspecified address is every machine and none", look
-	case a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-		return "it is the address of many machines", look
-	}
-	return "", ""
 }
 
 func joinError(what, why, do string) error {

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -105,14 +106,14 @@ func (o OwnAddr) given() (netip.Addr, error) {
 		if err != nil {
 			return netip.Addr{}, advertiseError(fmt.Sprintf("the own address %q cannot be used", o.Explicit), err.Error(), "set advertise to an IP address of this machine (ip -brief address)")
 		}
-		if why, do := unusable(a); why != "" {
+		if why, do := rules.Unusable(a); why != "" {
 			return netip.Addr{}, advertiseError(fmt.Sprintf("the own address %q cannot be used", o.Explicit), why, do)
 		}
 		return a, nil
 	}
 	if o.Listen.IsValid() && !o.Listen.IsUnspecified() {
 		a := o.Listen.Unmap()
-		if why, do := unusable(a); why != "" {
+		if why, do := rules.Unusable(a); why != "" {
 			return netip.Addr{}, advertiseError(fmt.Sprintf("the listen address %s cannot be told to others", a), why, do)
 		}
 		return a, nil
@@ -134,7 +135,7 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 			why = fmt.Sprintf("no way to %s: %v", s, err)
 			continue
 		}
-		if bad, _ := unusable(a); bad != "" {
+		if bad, _ := rules.Unusable(a); bad != "" {
 			why = fmt.Sprintf("packets to %s would leave from %s, but %s", s, a, bad)
 			continue
 		}

@@ -13,9 +13,6 @@ import (
 	"github.com/quorate/quorate/internal/rebind"
 )
 
-// ErrPort is wrapped by the errors about a port that cannot be opened.
-var ErrPort = errors.New("bootstrap: port not available")
-
 // Free ports are chosen below the range from which the kernel takes the ports of
 // outgoing connections (32768 on Linux), so that none of those takes a node's
 // port while the node is down.
@@ -132,24 +129,6 @@ func choosePort(what string, port int, open func(port int) error) (int, error) {
 		}
 	}
 	return 0, portProblem(what, 0, last)
-}
-
-// Check refuses ports that there are not, and one for two uses.
-func (p Ports) Check() error {
-	seen := map[int]string{}
-	for _, e := range []struct {
-		what string
-		port int
-	}{{"gossip", p.Gossip}, {"cluster RPC", p.RPC}, {"raft", p.Raft}, {"client", p.Client}} {
-		if e.port < 0 || e.port > 65535 {
-			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port cannot be %d", e.what, e.port), Why: "ports are 1 to 65535; 0 is a free one, chosen once", Do: "correct base_port or ports"}, Err: ErrPort}
-		}
-		if other, ok := seen[e.port]; ok && e.port != 0 {
-			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port and the %s port are both %d", other, e.what, e.port), Why: "each needs one of its own", Do: "correct base_port or ports"}, Err: ErrPort}
-		}
-		seen[e.port] = e.what
-	}
-	return nil
 }
 
 func portProblem(what string, port int, err error) error {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // fleet is nodes with drivers on a network and disks of the test's, in virtual
@@ -52,7 +53,7 @@ type vnode struct {
 	crashed bool
 	refuse  error // of Member.Start
 	starts  int
-	dir     bootstrap.Data
+	dir     rules.Data
 	began   *bootstrap.Roster // of the member in the directory
 	ready   chan struct{}     // not nil while the member runs
 	events  []string
@@ -120,7 +121,7 @@ func (w *fleet) addAll(n int) []*vnode {
 func (n *vnode) wipe() {
 	n.state = bootstrap.NewState()
 	n.own.Advertise.ID = n.state.ID
-	n.dir, n.began, n.saves, n.crashed = bootstrap.DataNone, nil, 0, false
+	n.dir, n.began, n.saves, n.crashed = rules.DataNone, nil, 0, false
 }
 
 func (n *vnode) start() *vnode {
@@ -220,7 +221,7 @@ func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Cal
 		return bootstrap.Answer{}, err
 	}
 	time.Sleep(time.Millisecond)
-	return bootstrap.ParseAnswer(b)
+	return rules.ParseAnswer(b)
 }
 
 func (n *vnode) dead() bool {
@@ -265,7 +266,7 @@ func (w *fleet) one() {
 	defer w.mu.Unlock()
 	clusters := 0
 	for _, ids := range w.live {
-		if len(ids) >= bootstrap.Quorum(w.all[0].own.Voters) {
+		if len(ids) >= rules.Quorum(w.all[0].own.Voters) {
 			clusters++
 		}
 	}

@@ -8,11 +8,12 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 const (
 	changeWait  = 5 * time.Second // for one step of Govern, and for what it is decided from
-	countEvery  = 5 * time.Second // rounds closer to each other count as one
 	restLearner = time.Hour       // for who held up the cluster as a learner
 	lonelyAfter = 120             // rounds without a cluster that has a leader
 	idBits      = 44              // random bits between two raft IDs of one node: 2²⁰ IDs for a node's life
@@ -25,8 +26,8 @@ type reign struct {
 	committed uint64 // when the last round began
 	counted   time.Time
 	members   map[RaftID]*standing
-	why       []Reason // what keeps Govern from more
-	busy      bool     // somebody comes, or is to come
+	why       []rules.Reason // what keeps Govern from more
+	busy      bool           // somebody comes, or is to come
 }
 
 // standing is how a member did in the rounds of a reign.
@@ -43,7 +44,7 @@ func (d *Driver) leads() (Raft, bool) {
 
 // govern makes one step of [Govern], if the own member leads raft. heard is what
 // the last round brought.
-func (d *Driver) govern(heard []Seen) {
+func (d *Driver) govern(heard []rules.Seen) {
 	r, leads := d.leads()
 	if !leads {
 		if d.reign != nil {
@@ -66,15 +67,15 @@ func (d *Driver) govern(heard []Seen) {
 	v.Nodes = heard
 	d.reign.count(d.state, v, r, &l)
 	l.Resting = d.resters()
-	step, why := Govern(d.state, v, l)
+	step, why := rules.Govern(d.state, v, l)
 	d.reign.why = why
-	d.reign.busy = step.Kind != StepNone || d.reign.settling() || slices.ContainsFunc(l.List, func(e ListEntry) bool { return e.Learner && !e.Near && e.Silent == 0 })
+	d.reign.busy = step.Kind != rules.StepNone || d.reign.settling() || slices.ContainsFunc(l.List, func(e ListEntry) bool { return e.Learner && !e.Near && e.Silent == 0 })
 	list := slices.Clone(l.List)
 	for i := range list {
 		list[i].RPC = d.rpcOf(list[i].Node)
 	}
 	d.ruled.Store(&list)
-	if step.Kind != StepNone {
+	if step.Kind != rules.StepNone {
 		d.change(ctx, step)
 	}
 	d.show()
@@ -85,7 +86,7 @@ func (d *Driver) rpcOf(node string) netip.AddrPort {
 	if node == d.state.ID {
 		return d.cfg.Own.Advertise.RPC
 	}
-	if at, known := find(d.state.Peers, node); known {
+	if at, known := rules.Find(d.state.Peers, node); known {
 		return d.state.Peers[at].RPC
 	}
 	return netip.AddrPort{}
@@ -93,8 +94,7 @@ func (d *Driver) rpcOf(node string) netip.AddrPort {
 
 // count takes a round into what is known of each member, and writes that into the
 // list.
-func (r *reign) count(s State, v View, raft Raft, l *Leading) {
-	g := governing{decision: decision{s: &s, v: &v}, l: l, home: s.MemberOf()}
+func (r *reign) count(s State, v rules.View, raft Raft, l *Leading) {
 	voters, answered := 0, 0
 	for _, e := range l.List {
 		m := r.members[e.ID]
@@ -102,11 +102,11 @@ func (r *reign) count(s State, v View, raft Raft, l *Leading) {
 			m = &standing{}
 			r.members[e.ID] = m
 		}
-		a := g.of(e.Node)
+		a, alive := rules.Alive(s, v, e)
 		switch {
 		case e.ID == raft.ID:
 			m.near = 2
-		case a == nil || !g.alive(e):
+		case a == nil || !alive:
 			m.near = 0
 		case a.Changes && (a.Leader != raft.ID || a.Term != raft.Term || a.Applied < r.committed):
 			m.near = 0
@@ -121,7 +121,7 @@ func (r *reign) count(s State, v View, raft Raft, l *Leading) {
 		}
 	}
 	r.committed = raft.Committed
-	counts := !l.Paused && answered >= Quorum(voters) && time.Since(r.counted) >= countEvery
+	counts := !l.Paused && answered >= rules.Quorum(voters) && time.Since(r.counted) >= rules.CountEvery
 	if counts {
 		r.counted = time.Now()
 	}
@@ -129,10 +129,11 @@ func (r *reign) count(s State, v View, raft Raft, l *Leading) {
 		e := &l.List[i]
 		m := r.members[e.ID]
 		e.Near = m.near >= 2
+		_, alive := rules.Alive(s, v, *e)
 		switch {
 		case e.Near:
 			m.late, m.silent = 0, 0
-		case g.alive(*e):
+		case alive:
 			m.silent = 0
 		case counts:
 			m.silent++
@@ -158,7 +159,7 @@ func (r *reign) settling() bool {
 // change makes one step. Whatever comes of it, the next round begins with the list
 // as it is then.
 func (d *Driver) change(ctx context.Context, s Step) {
-	who := NodeRef{ID: s.Node, Name: d.nameOf(s.Node)}.String()
+	who := rules.NodeRef{ID: s.Node, Name: d.nameOf(s.Node)}.String()
 	if s.Kind == StepAdmit {
 		s.ID += 1 + RaftID(rand.Uint64N(1<<idBits))
 	}
@@ -184,7 +185,7 @@ func (d *Driver) nameOf(node string) string {
 	if node == d.state.ID {
 		return d.cfg.Own.Name
 	}
-	if at, known := find(d.state.Peers, node); known {
+	if at, known := rules.Find(d.state.Peers, node); known {
 		return d.state.Peers[at].Name
 	}
 	return ""
@@ -225,7 +226,7 @@ func (d *Driver) resters() []string {
 }
 
 // enter begins a member under the plan's ID, or runs one that was let in before.
-func (d *Driver) enter(p Plan) error {
+func (d *Driver) enter(p rules.Plan) error {
 	if d.running {
 		return nil
 	}
@@ -253,9 +254,9 @@ func (d *Driver) expel() error {
 
 // solitude counts the rounds in which no member of a cluster with a leader answered.
 func (d *Driver) solitude() {
-	if slices.ContainsFunc(d.view.Nodes, func(n Seen) bool { return n.Fresh && n.Answer != nil && n.Answer.led() }) {
+	if slices.ContainsFunc(d.view.Nodes, func(n rules.Seen) bool { return n.Fresh && n.Answer != nil && n.Answer.Led() }) {
 		d.lonely = 0
-	} else if time.Since(d.alone) >= countEvery {
+	} else if time.Since(d.alone) >= rules.CountEvery {
 		d.lonely++
 		d.alone = time.Now()
 	}

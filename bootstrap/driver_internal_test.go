@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 type noMember struct{ Member }
@@ -32,9 +34,9 @@ func bareDriver(t *testing.T, ask func() (Answer, error)) *Driver {
 // TestAnswersServeOneDecision holds that nothing is decided twice on one fresh
 // answer: not by a second step, and not by one that came late.
 func TestAnswersServeOneDecision(t *testing.T) {
-	other := Begin(NewState(), NewBoot(), DataNone)
+	other := Begin(NewState(), NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("10.0.0.2:4780")
-	a := Attest(other, Own{Cluster: "acme", Voters: 2, Join: []string{"10.0.0.1:4780", "10.0.0.2:4780"}, Advertise: Founder{ID: other.ID, Gossip: at, RPC: netip.MustParseAddrPort("10.0.0.2:4781"), PeerURL: "https://10.0.0.2:4782"}})
+	a := rules.Attest(other, Own{Cluster: "acme", Voters: 2, Join: []string{"10.0.0.1:4780", "10.0.0.2:4780"}, Advertise: Founder{ID: other.ID, Gossip: at, RPC: netip.MustParseAddrPort("10.0.0.2:4781"), PeerURL: "https://10.0.0.2:4782"}})
 	d := bareDriver(t, func() (Answer, error) { return a, nil })
 	for end := time.Now().Add(time.Minute); (len(d.view.Nodes) == 0 || !d.view.Nodes[0].Fresh) && time.Now().Before(end); {
 		d.ask() // which does not wait long for who never answered, and a busy machine may take longer
@@ -81,7 +83,7 @@ func TestStableNeedsTwoLooks(t *testing.T) {
 func TestTwins(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
-	hear := func(id, boot string) []Seen {
+	hear := func(id, boot string) []rules.Seen {
 		return d.hear(&result{addr: at, answer: &Answer{ID: id, Boot: boot, Advertise: Founder{ID: id, RPC: at}}}, time.Now())
 	}
 	if s := hear("1111111111111111", "a"); s != nil {

@@ -2,7 +2,8 @@ package bootstrap
 
 import (
 	"slices"
-	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // SafeToStop tells whether the cluster goes on without the member id: the other
@@ -21,17 +22,7 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 		}
 		voters++
 	}
-	return voters > 0 && well >= Quorum(voters)
-}
-
-// GoneIn is how long the member must still be silent until its silence alone lets
-// another one take its place.
-func (e ListEntry) GoneIn() time.Duration {
-	rounds := goneVoter
-	if e.Learner {
-		rounds = goneLearner
-	}
-	return time.Duration(max(0, rounds-e.Silent)) * countEvery
+	return voters > 0 && well >= rules.Quorum(voters)
 }
 
 // marked is the list with what the leader's last round found of each member. Who was let in since is
@@ -57,7 +48,7 @@ func (d *Driver) members() ([]ListEntry, RaftID) {
 		return r.List, r.ID
 	}
 	var best *Answer
-	home := d.state.home()
+	home := d.state.Cluster()
 	for _, n := range d.nodes {
 		if a := n.answer; n.fresh && a.Member == home && a.Runs != 0 && a.Leader == a.Runs && (best == nil || a.Term > best.Term) {
 			best = a
@@ -71,4 +62,21 @@ func (d *Driver) members() ([]ListEntry, RaftID) {
 		return r.List, r.Leader
 	}
 	return nil, 0
+}
+
+// redirect tells the own member where others are now.
+func (d *Driver) redirect(heard []rules.Seen) {
+	if d.changing == nil || !d.running {
+		return
+	}
+	for _, e := range rules.Astray(d.state, d.changing.Raft().List, heard, d.told) {
+		if err := d.changing.Redirect(e.ID, e.URL); err != nil {
+			d.log.Warn("look for a member at its new address", "node", e.Node, "url", e.URL, "err", err)
+			continue
+		}
+		if d.told == nil {
+			d.told = map[RaftID]string{}
+		}
+		d.told[e.ID] = e.URL
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // Look and what follows make a vnode its own member.
@@ -51,7 +52,7 @@ func (w *fleet) started(n *vnode, r *bootstrap.Roster) {
 		}
 		m.mu.Unlock()
 	}
-	if len(ready) >= bootstrap.Quorum(r.Voters) {
+	if len(ready) >= rules.Quorum(r.Voters) {
 		time.AfterFunc(20*time.Millisecond, func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -89,7 +90,7 @@ func (n *vnode) Stop(context.Context) error {
 func (n *vnode) Discard(context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.ready, n.dir, n.began = nil, bootstrap.DataNone, nil
+	n.ready, n.dir, n.began = nil, rules.DataNone, nil
 	return nil
 }
 

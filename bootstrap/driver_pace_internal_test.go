@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/gossip"
 )
 
 // news is gossip that meets another node whenever it is told so.
@@ -17,7 +19,7 @@ func (n *news) Peers() []Peer                { return n.met }
 func (n *news) Changed() <-chan struct{}     { return n.changed }
 func (n *news) SetPhase(string, string)      {}
 func (n *news) AddTargets(...netip.AddrPort) {}
-func (n *news) Conflicts() []Conflict        { return nil }
+func (n *news) Conflicts() []gossip.Conflict { return nil }
 func (n *news) tell() {
 	n.met = append(n.met, Peer{ID: NewState().ID, Alive: true})
 	close(n.changed)

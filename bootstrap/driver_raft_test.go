@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // raftCluster stands for raft and etcd in virtual time: one member list, and a leader
@@ -78,7 +79,7 @@ func (c *raftCluster) elect() {
 		}
 	}
 	switch {
-	case voters == 0 || len(up) < bootstrap.Quorum(voters):
+	case voters == 0 || len(up) < rules.Quorum(voters):
 		c.leader = 0
 	case !slices.Contains(up, c.leader):
 		c.leader, c.term = up[0], c.term+1

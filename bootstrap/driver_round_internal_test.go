@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // Machines that come under another address with each start leave many behind at
@@ -14,7 +16,7 @@ import (
 func TestManyDeadAddresses(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
 	at := func(a, b int) netip.AddrPort { return netip.MustParseAddrPort(fmt.Sprintf("9.0.%d.%d:4781", a, b)) }
-	for i := range maxKnown {
+	for i := range rules.MaxKnown {
 		d.state.Peers = append(d.state.Peers, KnownNode{ID: fmt.Sprintf("%016x", i), Gossip: at(1, i), RPC: at(1, i)})
 	}
 	for i := range nodesMax - 1 {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -23,12 +25,12 @@ const conflictFor = 30 * time.Second
 type DriverStatus struct {
 	State    State  // on disk
 	Phase    string // "waiting", "pledged", "started", "member", "joining", [Served], "left", "blocked"
-	Plan     Kind
+	Plan     rules.Kind
 	Running  bool              // the member was started
 	Guest    bool              // the cluster has no place for this node: other nodes' members may serve it
 	Problems []problem.Problem // what is waited for, then what should be mended
 	Nodes    []NodeStatus      // others, by ID
-	Seeds    []Seed
+	Seeds    []rules.Seed
 	Asked    time.Time // when the questions were asked on which the plan stands
 
 	// List is who is a member, by the leader's answer. Without one Leader is not near:
@@ -53,7 +55,7 @@ type NodeStatus struct {
 	RPC      bool // answered in the last round
 	Unasked  bool // this node does not ask it: only gossip tells how it is
 	RPCAddr  netip.AddrPort
-	RPCFault Fault // why not
+	RPCFault rules.Fault // why not
 	RPCText  string
 	RPCFor   time.Duration // how long it has not answered
 	Stable   bool
@@ -76,7 +78,7 @@ func (d *Driver) show() {
 	if d.cfg.Gossip != nil {
 		member := ""
 		if d.state.Member {
-			member = d.state.MemberOf().String()[:hashLen]
+			member = d.state.MemberOf().String()[:gossip.HashLen]
 		}
 		d.cfg.Gossip.SetPhase(d.phase(), member)
 	}
@@ -94,12 +96,12 @@ func (d *Driver) show() {
 		delete(peers, v.ID)
 	}
 	for id, p := range peers {
-		s.Nodes = append(s.Nodes, d.nodeStatus(Seen{ID: id, Addr: p.RPC}, p))
+		s.Nodes = append(s.Nodes, d.nodeStatus(rules.Seen{ID: id, Addr: p.RPC}, p))
 	}
 	s.List, s.Leader = d.members()
 	slices.SortStableFunc(s.Nodes, func(a, b NodeStatus) int { return strings.Compare(a.ID, b.ID) })
 	s.Problems = append(d.refusals(), d.plan.Problems()...)
-	if p, ok := offList(d.state, d.view, s.List); ok {
+	if p, ok := rules.OffList(d.state, d.view, s.List); ok {
 		s.Problems = append(s.Problems, p)
 	}
 	if d.reign != nil {
@@ -122,30 +124,30 @@ func (d *Driver) show() {
 	d.changed.Tell()
 }
 
-func (d *Driver) nodeStatus(v Seen, p Peer) NodeStatus {
+func (d *Driver) nodeStatus(v rules.Seen, p Peer) NodeStatus {
 	n := NodeStatus{ID: v.ID, Name: p.Name, Version: p.Version, Boot: p.Boot, Phase: p.Phase, Gossip: p.Alive, GossipSince: p.Since, UDP: p.UDP, Foreign: p.Foreign,
 		RPCAddr: v.Addr, RPCFault: v.Fault, RPCText: v.Text, RPCFor: v.For, Stable: v.Stable}
 	n.Founder = Founder{ID: v.ID, Gossip: p.Gossip, RPC: p.RPC}
-	if at, known := find(d.state.Peers, v.ID); known && p.ID == "" {
+	if at, known := rules.Find(d.state.Peers, v.ID); known && p.ID == "" {
 		n.Name, n.Founder.Gossip, n.Founder.RPC = d.state.Peers[at].Name, d.state.Peers[at].Gossip, d.state.Peers[at].RPC
 	}
 	if m := d.nodes[v.ID]; m != nil {
 		n.RPC = m.fresh
 	}
 	if n.Unasked = !n.RPC && d.round > 0 && d.addrs[v.Addr] == nil; n.Unasked {
-		n.RPCFault, n.RPCText, n.RPCFor = FaultNone, "", 0
+		n.RPCFault, n.RPCText, n.RPCFor = rules.FaultNone, "", 0
 	}
 	if a := v.Answer; a != nil {
 		n.Name, n.Version, n.Boot, n.Starts, n.Member, n.Voters, n.Founder = a.Name, a.Version, a.Boot, a.Starts, a.Member, a.Voters, a.Advertise
 		n.Leaderless = a.Leaderless
 		if n.Phase != Served || a.Member != (Hash{}) {
-			n.Phase = a.phase()
+			n.Phase = attestedPhase(a)
 		}
 	}
 	return n
 }
 
-func (a *Answer) phase() string {
+func attestedPhase(a *Answer) string {
 	switch {
 	case a.Member != (Hash{}):
 		return "member"
@@ -161,20 +163,20 @@ func (a *Answer) phase() string {
 // bound to a roster asks for the others on it; before that, the plan's reasons
 // tell the same of the join list.
 func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
-	if !bound || n.RPC || n.RPCFault == FaultNone || n.RPCFault == FaultSilent {
+	if !bound || n.RPC || n.RPCFault == rules.FaultNone || n.RPCFault == FaultSilent {
 		return problem.Problem{}, false
 	}
 	at := n.Founder.Gossip
 	if !at.IsValid() {
 		at = n.RPCAddr
 	}
-	return Reason{Code: "seed-" + string(n.RPCFault), Addr: at, Theirs: n.RPCText, For: n.RPCFor}.Problem(), true
+	return rules.Reason{Code: "seed-" + string(n.RPCFault), Addr: at, Theirs: n.RPCText, For: n.RPCFor}.Problem(), true
 }
 
 // gossipProblem is where gossip and the cluster RPC disagree on whether a node
 // is there, for longer than that.
 func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (problem.Problem, bool) {
-	who := NodeRef{n.ID, n.Name, n.Founder.Gossip}.String()
+	who := rules.NodeRef{ID: n.ID, Name: n.Name, Addr: n.Founder.Gossip}.String()
 	switch {
 	case n.Foreign || n.GossipSince.IsZero() || now.Sub(n.GossipSince) < silence || !n.RPC:
 		return problem.Problem{}, false
@@ -224,7 +226,7 @@ func (d *Driver) conflicts() []problem.Problem {
 	return ps
 }
 
-func reasonsText(p Plan) string {
+func reasonsText(p rules.Plan) string {
 	var texts []string
 	for _, r := range p.Waiting {
 		texts = append(texts, r.Problem().String())

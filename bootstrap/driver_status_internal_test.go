@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/gossip"
 )
 
 // TestGossipProblem holds when gossip and the cluster RPC disagree so much that
@@ -37,11 +39,11 @@ func TestGossipProblem(t *testing.T) {
 
 func TestConflictsAreShown(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
-	g := bareGossip("")
+	g := &conflicting{}
 	d.cfg.Gossip = g
 	own, other := d.cfg.Own.Advertise.Gossip, netip.MustParseAddrPort("10.0.0.9:4780")
-	g.conflict(Conflict{ID: d.state.ID, Have: own, Other: other, Seen: time.Now()})
-	g.conflict(Conflict{ID: "1111111111111111", Have: own, Other: other, Seen: time.Now().Add(-time.Hour)})
+	g.all = append(g.all, gossip.Conflict{ID: d.state.ID, Have: own, Other: other, Seen: time.Now()})
+	g.all = append(g.all, gossip.Conflict{ID: "1111111111111111", Have: own, Other: other, Seen: time.Now().Add(-time.Hour)})
 	if p := d.conflicts(); len(p) != 1 || p[0].Code != "gossip-conflict" {
 		t.Errorf("problems = %v", p)
 	}
@@ -50,19 +52,10 @@ func TestConflictsAreShown(t *testing.T) {
 	}
 }
 
-// A node that is started again before anybody misses it has not been silent by UDP since
-// its last start.
-func TestNoUDPFaultOfARestart(t *testing.T) {
-	g := &Gossip{peers: map[string]Peer{}}
-	g.note(Peer{ID: "b", Boot: "1"}, true)
-	g.ping("b")
-	old := g.peers["b"]
-	old.Since = time.Now().Add(-time.Hour)
-	g.peers["b"] = old
-	g.note(Peer{ID: "b", Boot: "2"}, true)
-	p := g.peers["b"]
-	n := NodeStatus{ID: "b", RPC: true, Gossip: p.Alive, GossipSince: p.Since, UDP: p.UDP}
-	if p, ok := n.gossipProblem(time.Now(), udpSilence); ok {
-		t.Errorf("it was just started again, and the problem is %+v", p)
-	}
+// conflicting is gossip that has seen only conflicts.
+type conflicting struct {
+	Finder
+	all []gossip.Conflict
 }
+
+func (g *conflicting) Conflicts() []gossip.Conflict { return g.all }

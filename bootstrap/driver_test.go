@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 func virtual(t *testing.T, f func(t *testing.T, w *fleet)) {
@@ -146,7 +147,7 @@ func TestDriverCrashes(t *testing.T) {
 // TestDriverCrashLeavesTheStart loses the process inside etcd's first start: the
 // directory is empty or has a log that says nothing.
 func TestDriverCrashInStart(t *testing.T) {
-	for _, left := range []bootstrap.Data{bootstrap.DataNone, bootstrap.DataEmpty} {
+	for _, left := range []rules.Data{rules.DataNone, bootstrap.DataEmpty} {
 		t.Run(fmt.Sprint(left), func(t *testing.T) {
 			virtual(t, func(t *testing.T, w *fleet) {
 				w.addAll(3)

@@ -16,6 +16,9 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 var (
@@ -127,13 +130,13 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	case status == http.StatusUpgradeRequired:
 		return Answer{}, fmt.Errorf("%w: it speaks version %d and does not understand version %d", ErrVersion, r.Format, RPCFormat)
 	case r.Cluster != cluster:
-		return Answer{}, fmt.Errorf("%w: it is of cluster %q", ErrStranger, tidy(r.Cluster, nameMax))
+		return Answer{}, fmt.Errorf("%w: it is of cluster %q", ErrStranger, rules.Tidy(r.Cluster, gossip.NameMax))
 	case status != http.StatusOK:
 		return Answer{}, fmt.Errorf("%w: it answers with status %d", ErrStranger, status)
 	case r.Nonce != nonce:
 		return Answer{}, fmt.Errorf("%w: its answer is not to this question", ErrStranger)
 	}
-	ans, err := ParseAnswer(r.Answer)
+	ans, err := rules.ParseAnswer(r.Answer)
 	if err != nil {
 		return Answer{}, fmt.Errorf("%w: %w", ErrStranger, err)
 	}
@@ -170,7 +173,7 @@ func classify(err error) error {
 
 func (a *Asker) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	if a.cfg.Gate.IsShut() {
-		return nil, errCut
+		return nil, gossip.ErrCut
 	}
 	d := net.Dialer{Timeout: rpcWait, KeepAlive: 15 * time.Second}
 	c, err := d.DialContext(ctx, network, addr)
@@ -184,7 +187,7 @@ func (a *Asker) dial(ctx context.Context, network, addr string) (net.Conn, error
 		a.conns[ac] = struct{}{}
 	}
 	a.mu.Unlock()
-	if !ok || !a.cfg.Gate.add(c) {
+	if !ok || !a.cfg.Gate.Add(c) {
 		ac.Close()
 		return nil, net.ErrClosed
 	}
@@ -197,7 +200,7 @@ type askConn struct {
 }
 
 func (c *askConn) Close() error {
-	c.a.cfg.Gate.forget(c.Conn)
+	c.a.cfg.Gate.Forget(c.Conn)
 	c.a.mu.Lock()
 	delete(c.a.conns, c)
 	c.a.mu.Unlock()

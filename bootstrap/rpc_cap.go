@@ -25,7 +25,7 @@ func (l *capListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		if leave, ok := l.places.Take(c); ok {
-			if l.gate.add(c) {
+			if l.gate.Add(c) {
 				return &capConn{Conn: c, gate: l.gate, leave: leave}, nil
 			}
 			leave()
@@ -41,7 +41,7 @@ type capConn struct {
 }
 
 func (c *capConn) Close() error {
-	c.gate.forget(c.Conn)
+	c.gate.Forget(c.Conn)
 	c.leave()
 	return c.Conn.Close()
 }

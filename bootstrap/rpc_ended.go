@@ -9,6 +9,8 @@ import (
 	"io"
 	"net/http"
 	"net/netip"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // endedPath is where a node is told that the process of another has ended. Nodes of
@@ -52,7 +54,7 @@ func (r *RPC) ended(w http.ResponseWriter, q *http.Request) {
 func readEnded(body []byte, cluster string) (Ended, int) {
 	var q endedRequest
 	switch err := json.Unmarshal(body, &q); {
-	case err != nil || q.Format < 1 || q.Since < 1 || q.Since > q.Format || !idPattern.MatchString(q.Node):
+	case err != nil || q.Format < 1 || q.Since < 1 || q.Since > q.Format || !rules.ValidID(q.Node):
 		return Ended{}, http.StatusBadRequest
 	case q.Since > RPCFormat:
 		return Ended{}, http.StatusUpgradeRequired
@@ -89,6 +91,6 @@ func (a *Asker) TellEnded(ctx context.Context, addr netip.AddrPort, e Ended) err
 	case http.StatusNotFound:
 		return fmt.Errorf("tell %s: %w: its version cannot", addr, ErrVersion)
 	default:
-		return fmt.Errorf("tell %s: %w: %s", addr, ErrNotEnded, tidy(string(bytes.TrimSpace(why)), 200))
+		return fmt.Errorf("tell %s: %w: %s", addr, ErrNotEnded, rules.Tidy(string(bytes.TrimSpace(why)), 200))
 	}
 }

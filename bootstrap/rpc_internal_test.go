@@ -6,13 +6,15 @@ import (
 	"net/http"
 	"net/netip"
 	"testing"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // FuzzRPC feeds both sides of the cluster RPC with what the other may send.
 func FuzzRPC(f *testing.F) {
-	own := Begin(NewState(), NewBoot(), DataNone)
+	own := Begin(NewState(), NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("127.0.0.1:1")
-	answer := Attest(own, Own{Cluster: "acme", Voters: 3, Join: []string{"127.0.0.1:1"}, Advertise: Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
+	answer := rules.Attest(own, Own{Cluster: "acme", Voters: 3, Join: []string{"127.0.0.1:1"}, Advertise: Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
 	text, err := json.Marshal(answer)
 	if err != nil {
 		f.Fatal(err)
@@ -33,7 +35,7 @@ func FuzzRPC(f *testing.F) {
 		if (code == http.StatusOK) != (resp.Answer != nil) {
 			t.Errorf("status %d with answer %s", code, resp.Answer)
 		}
-		if from.ID != "" && (!idPattern.MatchString(from.ID) || !reachable(from.RPC)) {
+		if from.ID != "" && (!rules.ValidID(from.ID) || !rules.Reachable(from.RPC)) {
 			t.Errorf("caller = %+v", from)
 		}
 		a, err := readResponse(status, b, "acme", "n")
@@ -42,7 +44,7 @@ func FuzzRPC(f *testing.F) {
 			if !errors.Is(err, ErrStranger) && !errors.Is(err, ErrVersion) {
 				t.Errorf("untyped error %v", err)
 			}
-		case status != http.StatusOK || !idPattern.MatchString(a.ID):
+		case status != http.StatusOK || !rules.ValidID(a.ID):
 			t.Errorf("status %d is answered by %+v", status, a)
 		}
 	})
@@ -50,14 +52,14 @@ func FuzzRPC(f *testing.F) {
 
 // TestRPCRoundTrip reads what the server writes, and nothing else's.
 func TestRPCRoundTrip(t *testing.T) {
-	own := Begin(NewState(), NewBoot(), DataNone)
+	own := Begin(NewState(), NewBoot(), rules.DataNone)
 	at := netip.MustParseAddrPort("127.0.0.1:1")
 	q, err := json.Marshal(request{RPCFormat, RPCFormat, "acme", "n1", Caller{own.ID, own.Boot, at, 7}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	code, resp, from := respond(q, "acme", func() Answer {
-		return Attest(own, Own{Cluster: "acme", Voters: 3, Advertise: Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
+		return rules.Attest(own, Own{Cluster: "acme", Voters: 3, Advertise: Founder{ID: own.ID, Gossip: at, RPC: at, PeerURL: "https://127.0.0.1:3"}})
 	})
 	if code != http.StatusOK || from != (Caller{own.ID, own.Boot, at, 7}) {
 		t.Fatalf("status %d, from %+v", code, from)

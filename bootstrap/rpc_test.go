@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/pki"
 )
 
@@ -62,9 +63,9 @@ func acme(t testing.TB) identity {
 
 // attest is the least that a node can attest.
 func attest() bootstrap.Answer {
-	s := bootstrap.Begin(bootstrap.NewState(), bootstrap.NewBoot(), bootstrap.DataNone)
+	s := bootstrap.Begin(bootstrap.NewState(), bootstrap.NewBoot(), rules.DataNone)
 	at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(loopback, port) }
-	return bootstrap.Attest(s, bootstrap.Own{Cluster: "acme", Voters: 3, Join: []string{"127.0.0.1:1"}, Version: "0.0.1",
+	return rules.Attest(s, bootstrap.Own{Cluster: "acme", Voters: 3, Join: []string{"127.0.0.1:1"}, Version: "0.0.1",
 		Advertise: bootstrap.Founder{ID: s.ID, Gossip: at(1), RPC: at(2), PeerURL: "https://127.0.0.1:3"}})
 }
 

@@ -1,0 +1,142 @@
+package gossip
+
+import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/rand"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// A member that has data and sees no majority of the join list may have been given
+// another address, and the others too. So it calls out on its own network where it
+// is, with each try to reach the others. The call is sealed with the gossip key. Who
+// hears it tries that address by gossip, as it does with a seed: a call that is
+// heard again later does no more than that.
+
+// callMagic begins each call. No packet of memberlist's begins so: with a label their first
+// byte is 244.
+var callMagic = []byte("quorate call 1\n")
+
+// sealCall is the packet that says where this node is.
+func sealCall(key []byte, cluster string, at netip.AddrPort) []byte {
+	nonce := make([]byte, 12)
+	rand.Read(nonce)
+	packet := append(bytes.Clone(callMagic), nonce...)
+	return callCipher(key).Seal(packet, nonce, []byte(at.String()), append(bytes.Clone(callMagic), cluster...))
+}
+
+// openCall reads a call of this cluster.
+func openCall(key []byte, cluster string, packet []byte) (netip.AddrPort, bool) {
+	b, ok := bytes.CutPrefix(packet, callMagic)
+	if !ok || len(b) < 12 {
+		return netip.AddrPort{}, false
+	}
+	text, err := callCipher(key).Open(nil, b[:12], b[12:], append(bytes.Clone(callMagic), cluster...))
+	if err != nil {
+		return netip.AddrPort{}, false
+	}
+	at, err := netip.ParseAddrPort(string(text))
+	return at, err == nil && rules.Reachable(at)
+}
+
+func callCipher(key []byte) cipher.AEAD {
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		panic(err) // Config.check has seen its length
+	}
+	aead, err := cipher.NewGCM(block)
+	if err != nil {
+		panic(err) // not with AES
+	}
+	return aead
+}
+
+// called takes a packet that is a call, and says whether it is one.
+func (g *Gossip) called(packet []byte) bool {
+	if !bytes.HasPrefix(packet, callMagic) {
+		return false
+	}
+	if at, ok := openCall(g.cfg.Key, g.cfg.Cluster, packet); ok && at != g.cfg.Self.Gossip {
+		g.AddTargets(at)
+	}
+	return true
+}
+
+// astray tells whether this node has data and sees no majority of the join list.
+func (g *Gossip) astray() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	there := 1
+	for _, p := range g.peers {
+		if p.Alive {
+			there++
+		}
+	}
+	return (g.self.Phase == "member" || g.self.Phase == "started") && there < rules.Quorum(len(g.cfg.Seeds))
+}
+
+// call says on the own network where this node is, to the ports of the join list.
+func (g *Gossip) call() {
+	own := g.cfg.Self.Gossip
+	if own.Addr().IsLoopback() {
+		return
+	}
+	packet := sealCall(g.cfg.Key, g.cfg.Cluster, own)
+	var ports []uint16
+	for _, s := range g.cfg.Seeds {
+		if !slices.Contains(ports, s.Port()) {
+			ports = append(ports, s.Port())
+		}
+	}
+	for _, all := range neighbours(own.Addr()) {
+		for _, port := range ports {
+			if err := g.transport.send(packet, netip.AddrPortFrom(all, port)); err != nil {
+				g.log.Debug("call the other nodes", "to", all, "err", err)
+			}
+		}
+	}
+}
+
+// neighbours are the addresses at which all on the network of that one are reached.
+func neighbours(own netip.Addr) []netip.Addr {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return nil
+	}
+	var all []netip.Addr
+	for _, i := range interfaces {
+		addrs, _ := i.Addrs()
+		for _, a := range addrs {
+			if n, ok := a.(*net.IPNet); ok && n.IP.Equal(own.AsSlice()) {
+				if to := everybody(n, i.Name); to.IsValid() {
+					all = append(all, to)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// everybody is the broadcast address of a network, or what IPv6 has in its place; the zero
+// Addr for a link between two.
+func everybody(n *net.IPNet, zone string) netip.Addr {
+	ip := n.IP.To4()
+	if ip == nil {
+		return netip.IPv6LinkLocalAllNodes().WithZone(zone)
+	}
+	ones, bits := n.Mask.Size()
+	if bits-ones < 2 {
+		return netip.Addr{}
+	}
+	mask := n.Mask[len(n.Mask)-4:]
+	all := [4]byte{}
+	for i := range all {
+		all[i] = ip[i] | ^mask[i]
+	}
+	return netip.AddrFrom4(all)
+}

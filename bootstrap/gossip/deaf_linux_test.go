@@ -1,0 +1,51 @@
+package gossip
+
+import (
+	"net"
+	"net/netip"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// deaf is an address that swallows packets, as that of a machine without power does:
+// the one connection for which it has room is taken. Linux does so; others refuse.
+func deaf(t *testing.T) netip.AddrPort {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	raw, err := l.(*net.TCPListener).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	raw.Control(func(fd uintptr) { err = syscall.Listen(int(fd), 0) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	if c, err := net.DialTimeout("tcp", l.Addr().String(), 100*time.Millisecond); err == nil {
+		c.Close()
+		t.Fatal("it answers")
+	}
+	return l.Addr().(*net.TCPAddr).AddrPort()
+}
+
+// TestGossipCloseEndsCalls closes while an address is called that does not answer.
+func TestGossipCloseEndsCalls(t *testing.T) {
+	t.Parallel()
+	a := deaf(t)
+	n := startTuned(t, patient, a)
+	for called := false; !called; time.Sleep(time.Millisecond) {
+		n.joiner.mu.Lock()
+		called = n.joiner.busy[a]
+		n.joiner.mu.Unlock()
+	}
+	closes(t, n)
+}

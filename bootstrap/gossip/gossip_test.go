@@ -1,0 +1,306 @@
+package gossip_test
+
+import (
+	"crypto/rand"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// gossiper is one node's gossip in a test.
+type gossiper struct {
+	*gossip.Gossip
+	addr netip.AddrPort
+	id   string
+	gate *gossip.Gate
+}
+
+type gossipOptions struct {
+	cluster string
+	key     []byte
+	id      string
+	member  string
+	seeds   []netip.AddrPort
+	sockets *bootstrap.Sockets
+	log     *slog.Logger
+	quick   bool
+
+	advertise netip.Addr // loopback if it is zero
+}
+
+func startGossip(t *testing.T, o gossipOptions) *gossiper {
+	t.Helper()
+	if o.sockets == nil {
+		o.sockets = bind(t)
+	}
+	if o.id == "" {
+		o.id = bootstrap.NewState().ID
+	}
+	if o.cluster == "" {
+		o.cluster = "acme"
+	}
+	p := o.sockets.Ports
+	if !o.advertise.IsValid() {
+		o.advertise = loopback
+	}
+	at := func(port int) netip.AddrPort { return netip.AddrPortFrom(o.advertise, uint16(port)) }
+	g := &gossiper{addr: at(p.Gossip), id: o.id, gate: &gossip.Gate{}}
+	c := gossip.Config{
+		Cluster: o.cluster, Key: o.key, Seeds: o.seeds, TCP: o.sockets.TCP, UDP: o.sockets.UDP, Gate: g.gate, Logger: o.log,
+		Self: gossip.Peer{ID: o.id, Name: "n-" + o.id[:2], Boot: bootstrap.NewBoot(), Phase: "waiting", Member: o.member, Version: "0.0.1", Gossip: at(p.Gossip), RPC: at(p.RPC), Raft: at(p.Raft)},
+	}
+	if o.quick {
+		c.Quick()
+	}
+	var err error
+	if g.Gossip, err = gossip.Start(c); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := g.Close(); err != nil {
+			t.Errorf("close gossip: %v", err)
+		}
+	})
+	return g
+}
+
+func gossipKey() []byte {
+	b := make([]byte, 32)
+	rand.Read(b)
+	return b
+}
+
+// patience is for what takes milliseconds, and seconds where memberlist must hold
+// a node for dead first.
+const patience = 2 * time.Minute
+
+// until waits for a condition on what gossip shows.
+func (g *gossiper) until(t *testing.T, what string, ok func([]gossip.Peer) bool) []gossip.Peer {
+	t.Helper()
+	deadline := time.NewTimer(patience)
+	defer deadline.Stop()
+	for {
+		changed := g.Changed()
+		peers := g.Peers()
+		if ok(peers) {
+			return peers
+		}
+		select {
+		case <-changed:
+		case <-deadline.C:
+			t.Fatalf("%s: not within %v: %+v, tries %+v", what, patience, peers, g.Tries())
+		}
+	}
+}
+
+func alive(n int) func([]gossip.Peer) bool {
+	return func(peers []gossip.Peer) bool {
+		have := 0
+		for _, p := range peers {
+			if p.Alive {
+				have++
+			}
+		}
+		return have == n
+	}
+}
+
+// TestGossipFinds starts three nodes that know one of them, and looks whether
+// each sees what the others say.
+func TestGossipFinds(t *testing.T) {
+	t.Parallel()
+	key := gossipKey()
+	a := startGossip(t, gossipOptions{key: key})
+	seeds := []netip.AddrPort{a.addr}
+	b := startGossip(t, gossipOptions{key: key, seeds: seeds})
+	c := startGossip(t, gossipOptions{key: key, seeds: seeds})
+	for _, g := range []*gossiper{a, b, c} {
+		for _, p := range g.until(t, "all find all", alive(2)) {
+			if p.Name != "n-"+p.ID[:2] || p.Phase != "waiting" || p.Version != "0.0.1" || p.Boot == "" || !p.RPC.IsValid() || !p.Raft.IsValid() || p.Since.IsZero() || p.Foreign {
+				t.Errorf("peer = %+v", p)
+			}
+		}
+	}
+	a.SetPhase("member", strings.Repeat("a", 16))
+	c.until(t, "a change is heard", func(peers []gossip.Peer) bool {
+		return slices.ContainsFunc(peers, func(p gossip.Peer) bool { return p.ID == a.id && p.Phase == "member" && p.Member != "" })
+	})
+	if err := b.Close(); err != nil {
+		t.Fatal(err)
+	}
+	a.until(t, "a goodbye is heard", alive(1))
+	if err := b.Close(); err != nil {
+		t.Errorf("a second Close: %v", err)
+	}
+}
+
+// TestGossipManyTargets hands in an address after so many at which nobody is any
+// more that not all are kept.
+func TestGossipManyTargets(t *testing.T) {
+	t.Parallel()
+	key := gossipKey()
+	a, b := startGossip(t, gossipOptions{key: key}), startGossip(t, gossipOptions{key: key})
+	for i := range byte(100) {
+		a.AddTargets(netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 1, i}), 1))
+	}
+	a.AddTargets(b.addr)
+	a.until(t, "the other node is found", alive(1))
+}
+
+// TestGossipComesBack restarts a node with its ID: another boot, another port.
+// Its goodbye lets go of the old one.
+func TestGossipComesBack(t *testing.T) {
+	t.Parallel()
+	key := gossipKey()
+	a := startGossip(t, gossipOptions{key: key})
+	b := startGossip(t, gossipOptions{key: key, seeds: []netip.AddrPort{a.addr}})
+	first := a.until(t, "b is there", alive(1))[0]
+	b.until(t, "a is there", alive(1)) // or there is nobody to say goodbye to
+	b.Close()
+	a.until(t, "b is gone", alive(0))
+	startGossip(t, gossipOptions{key: key, id: b.id, seeds: []netip.AddrPort{a.addr}})
+	now := a.until(t, "b is back", func(p []gossip.Peer) bool { return p[0].Alive && p[0].Boot != first.Boot })[0]
+	if now.Gossip == first.Gossip {
+		t.Errorf("still at %v", now.Gossip)
+	}
+}
+
+// TestGossipMoves restarts a node under another address after a crash: without a
+// goodbye its name is tied to the old one until that is dead for a while.
+func TestGossipMoves(t *testing.T) {
+	t.Parallel()
+	key := gossipKey()
+	a := startGossip(t, gossipOptions{key: key, quick: true})
+	b := startGossip(t, gossipOptions{key: key, quick: true, seeds: []netip.AddrPort{a.addr}})
+	a.until(t, "b is there", alive(1))
+	b.gate.Shut()
+	b.Close()
+	moved := startGossip(t, gossipOptions{key: key, quick: true, id: b.id, seeds: []netip.AddrPort{a.addr}})
+	a.until(t, "b is at its new address", func(p []gossip.Peer) bool { return p[0].Alive && p[0].Gossip == moved.addr })
+}
+
+// TestGossipStrangers shows who is not let in: another key, another cluster
+// name under the same key.
+func TestGossipStrangers(t *testing.T) {
+	t.Parallel()
+	key := gossipKey()
+	a := startGossip(t, gossipOptions{key: key})
+	seeds := []netip.AddrPort{a.addr}
+	for _, g := range []*gossiper{
+		startGossip(t, gossipOptions{key: gossipKey(), seeds: seeds}),
+		startGossip(t, gossipOptions{key: key, cluster: "other", seeds: seeds}),
+	} {
+		tries := g.untilTried(t, a.addr)
+		if tries.Err == nil {
+			t.Errorf("a stranger joined")
+		}
+		if len(g.Peers()) != 0 {
+			t.Errorf("a stranger sees %+v", g.Peers())
+		}
+	}
+	if len(a.Peers()) != 0 {
+		t.Errorf("the node sees strangers: %+v", a.Peers())
+	}
+}
+
+func (g *gossiper) untilTried(t *testing.T, addr netip.AddrPort) gossip.JoinTry {
+	t.Helper()
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+		for _, try := range g.Tries() {
+			if try.Addr == addr {
+				return try
+			}
+		}
+	}
+	t.Fatalf("never tried %v", addr)
+	return gossip.JoinTry{}
+}
+
+// TestGossipForeign lets two clusters of one name and secret meet: each sees the
+// other, marked, and neither takes the other in.
+func TestGossipForeign(t *testing.T) {
+	t.Parallel()
+	key := gossipKey()
+	a := startGossip(t, gossipOptions{key: key, member: strings.Repeat("a", 16)})
+	b := startGossip(t, gossipOptions{key: key, member: strings.Repeat("b", 16), seeds: []netip.AddrPort{a.addr}})
+	for _, g := range []*gossiper{a, b} {
+		g.until(t, "the foreign member is seen", func(p []gossip.Peer) bool {
+			return len(p) == 1 && p[0].Foreign && !p[0].Alive
+		})
+	}
+	b.untilTried(t, a.addr) // the lists were exchanged
+	if p := b.Peers()[0]; p.Alive {
+		t.Errorf("a foreign member was let in: %+v", p)
+	}
+}
+
+// TestGossipUDP shows the mark of a firewall that knows TCP only: a peer stays
+// alive, and its last answer by UDP grows old.
+func TestGossipUDP(t *testing.T) {
+	t.Parallel()
+	key := gossipKey()
+	a := startGossip(t, gossipOptions{key: key, quick: true})
+	b := startGossip(t, gossipOptions{key: key, quick: true, seeds: []netip.AddrPort{a.addr}})
+	peer := a.until(t, "b is there", alive(1))[0]
+	for deadline := time.Now().Add(patience); peer.UDP.IsZero(); time.Sleep(20 * time.Millisecond) {
+		if peer = a.Peers()[0]; time.Now().After(deadline) {
+			t.Fatal("no answer by UDP was noted")
+		}
+	}
+	b.gate.ShutUDP()
+	// A busy machine may miss a probe, and then a peer is dead until it is joined
+	// anew, also where TCP works. Where it did not, none would live for four seconds.
+	const long = 4 * time.Second
+	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
+		if peer = a.Peers()[0]; peer.Alive && time.Since(peer.Since) > long && time.Since(peer.UDP) > long {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("a peer that answers by TCP is held for dead, or answers by UDP are noted while there are none: %+v", peer)
+		}
+	}
+}
+
+// TestGossipConflict runs one node ID twice.
+func TestGossipConflict(t *testing.T) {
+	t.Parallel()
+	key, id := gossipKey(), bootstrap.NewState().ID
+	a := startGossip(t, gossipOptions{key: key})
+	seeds := []netip.AddrPort{a.addr}
+	first := startGossip(t, gossipOptions{key: key, id: id, seeds: seeds})
+	a.until(t, "the first is there", alive(1))
+	second := startGossip(t, gossipOptions{key: key, id: id, seeds: seeds})
+	a.until(t, "the second is noticed", func([]gossip.Peer) bool { return len(a.Conflicts()) > 0 })
+	got := a.Conflicts()[0]
+	if pair := []netip.AddrPort{got.Have, got.Other}; got.ID != id || !slices.Contains(pair, first.addr) || !slices.Contains(pair, second.addr) {
+		t.Errorf("conflict = %+v, want %v and %v", got, first.addr, second.addr)
+	}
+}
+
+var loopback = netip.MustParseAddr("127.0.0.1")
+
+func bind(t *testing.T) *bootstrap.Sockets {
+	t.Helper()
+	s, err := bootstrap.Bind(loopback, bootstrap.Ports{}, bootstrap.Ports{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.Close)
+	return s
+}
+
+// Tests inside the package cannot import bootstrap, which imports it.
+func init() {
+	gossip.BindForTest = func(t *testing.T) (net.Listener, *net.UDPConn, rules.Ports) {
+		s := bind(t)
+		return s.TCP, s.UDP, s.Ports
+	}
+}

@@ -1,0 +1,148 @@
+package gossip
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// quick makes memberlist live ten times as fast.
+func quick(c *memberlist.Config) {
+	c.ProbeInterval, c.ProbeTimeout = 100*time.Millisecond, 50*time.Millisecond
+	c.GossipInterval = 20 * time.Millisecond
+	c.SuspicionMaxTimeoutMult = 2
+	c.GossipToTheDeadTime = 500 * time.Millisecond
+	c.TCPTimeout = 500 * time.Millisecond
+	c.PushPullInterval /= 10
+	c.DeadNodeReclaimTime /= 10 // never stays never
+}
+
+// Quick lets the gossip of this configuration live several times as fast, and forget
+// nobody. An answer by TCP has the time that it needs on a busy machine.
+func (c *Config) Quick() {
+	c.period = 300 * time.Millisecond
+	c.tune = func(m *memberlist.Config) {
+		quick(m)
+		m.ProbeInterval, m.ProbeTimeout = 300*time.Millisecond, 100*time.Millisecond
+		m.GossipToTheDeadTime = time.Hour
+	}
+}
+
+// tuned is a node whose gossip is tuned, and what cuts it off.
+type tuned struct {
+	*Gossip
+	gate Gate
+}
+
+func startTuned(t *testing.T, tune func(*memberlist.Config), seeds ...netip.AddrPort) *tuned {
+	t.Helper()
+	lo := netip.MustParseAddr("127.0.0.1")
+	tcp, udp, ports := BindForTest(t)
+	var err error
+	at := func(port int) netip.AddrPort { return netip.AddrPortFrom(lo, uint16(port)) }
+	n := &tuned{}
+	n.Gossip, err = Start(Config{Cluster: "acme", Key: bytes.Repeat([]byte{7}, 32), TCP: tcp, UDP: udp, Seeds: seeds, Gate: &n.gate, tune: tune, period: 300 * time.Millisecond,
+		Self: Peer{ID: rules.NewState().ID, Boot: rules.NewBoot(), Gossip: at(ports.Gossip), RPC: at(ports.RPC), Raft: at(ports.Raft)}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.Close() })
+	return n
+}
+
+// patient lets memberlist wait for an address for longer than a test does.
+func patient(c *memberlist.Config) { c.TCPTimeout = time.Hour }
+
+func closes(t *testing.T, n *tuned) {
+	t.Helper()
+	closed := make(chan error, 1)
+	go func() { closed <- n.Close() }()
+	select {
+	case err := <-closed:
+		if err != nil {
+			t.Error(err)
+		}
+	case <-time.After(time.Minute):
+		t.Fatal("Close waits")
+	}
+}
+
+// TestGossipClose closes with nobody there, and with addresses that refuse, or
+// accept and say nothing under way. What they are given is not waited for.
+func TestGossipClose(t *testing.T) {
+	t.Parallel()
+	mute, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mute.Close()
+	refuses := netip.MustParseAddrPort("127.0.0.1:1")
+	silent := mute.Addr().(*net.TCPAddr).AddrPort()
+	for _, seeds := range [][]netip.AddrPort{nil, {refuses}, {silent}} {
+		t.Run(fmt.Sprint(seeds), func(t *testing.T) {
+			n := startTuned(t, patient, seeds...)
+			if slices.Contains(seeds, silent) {
+				c, err := mute.Accept() // it is under way
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer c.Close()
+			}
+			closes(t, n)
+		})
+	}
+}
+
+// TestGossipHeals cuts one of three off until both sides have forgotten each
+// other, which memberlist never mends, and lets it back.
+func TestGossipHeals(t *testing.T) {
+	t.Parallel()
+	all := []*tuned{startTuned(t, quick)}
+	for range 2 {
+		all = append(all, startTuned(t, quick, all[0].cfg.Self.Gossip))
+	}
+	until := func(n *tuned, what string, alive int) {
+		t.Helper()
+		deadline := time.After(2 * time.Minute)
+		for {
+			changed, have := n.Changed(), 0
+			for _, p := range n.Peers() {
+				if p.Alive {
+					have++
+				}
+			}
+			if have == alive {
+				return
+			}
+			select {
+			case <-changed:
+			case <-deadline:
+				t.Fatalf("%s: %+v", what, n.Peers())
+			}
+		}
+	}
+	for _, n := range all {
+		until(n, "all find all", 2)
+	}
+	lost := all[2]
+	lost.gate.Shut()
+	until(all[0], "the lost one is dead", 1)
+	until(all[1], "the lost one is dead", 1)
+	until(lost, "the others are dead", 0)
+	time.Sleep(2 * time.Second) // the cut lasts: now they are forgotten too
+	lost.gate.Open()
+	for _, n := range all {
+		until(n, "all find all again", 2)
+	}
+}
+
+// BindForTest opens the ports of a node on loopback; gossip_test.go sets it.
+var BindForTest func(*testing.T) (net.Listener, *net.UDPConn, rules.Ports)

@@ -1,0 +1,51 @@
+package rules
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// ErrPort is wrapped by the errors about a port that cannot be opened.
+var ErrPort = errors.New("bootstrap: port not available")
+
+// Check refuses ports that there are not, and one for two uses.
+func (p Ports) Check() error {
+	seen := map[int]string{}
+	for _, e := range []struct {
+		what string
+		port int
+	}{{"gossip", p.Gossip}, {"cluster RPC", p.RPC}, {"raft", p.Raft}, {"client", p.Client}} {
+		if e.port < 0 || e.port > 65535 {
+			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port cannot be %d", e.what, e.port), Why: "ports are 1 to 65535; 0 is a free one, chosen once", Do: "correct base_port or ports"}, Err: ErrPort}
+		}
+		if other, ok := seen[e.port]; ok && e.port != 0 {
+			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port and the %s port are both %d", other, e.what, e.port), Why: "each needs one of its own", Do: "correct base_port or ports"}, Err: ErrPort}
+		}
+		seen[e.port] = e.what
+	}
+	return nil
+}
+
+// Unusable says why others cannot reach a machine by that address, and what to
+// do; why is empty if they can.
+func Unusable(a netip.Addr) (why, do string) {
+	const look = "write the address under which the other machines reach this one (ip -brief address)"
+	switch {
+	case a.Zone() != "" || a.IsLinkLocalUnicast():
+		return "a link-local address means something on one link only, and its zone nothing on another host", "give the machine a static, DHCP or unique local (fd00::/8) address and write that"
+	case a.IsUnspecified():
+		return "the unspecified address is every machine and none", look
+	case a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
+		return "it is the address of many machines", look
+	}
+	return "", ""
+}
+
+// Reachable says that a node may have told that address; see Unusable.
+func Reachable(a netip.AddrPort) bool {
+	why, _ := Unusable(a.Addr().Unmap())
+	return a.IsValid() && a.Port() != 0 && why == ""
+}

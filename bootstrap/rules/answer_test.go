@@ -1,0 +1,81 @@
+package rules_test
+
+import (
+	"encoding/json"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// The answer of a member that leads, as it goes over the wire: other builds read it,
+// so nothing in it may get another name or meaning.
+func TestAnswerGolden(t *testing.T) {
+	r := goldenRoster()
+	s := rules.Apply(rules.State{ID: "00c0ffee12345678"}, rules.Plan{Kind: rules.Pledge, Roster: &r})
+	s.Starts, s.Boot, s.Started, s.Member, s.Home, s.RaftID, s.Born = 7, "b7", true, true, r.Hash(), 0x10000030390, "https://10.0.0.1:4782"
+	a := rules.Attest(s, rules.Own{Cluster: "acme", Voters: 3, Name: "n1", Version: "1", Advertise: founder(s.ID, "10.0.0.1")})
+	a.Changes, a.Runs, a.Leader, a.Term, a.Applied = true, s.RaftID, s.RaftID, 7, 48213
+	a.List = []rules.ListEntry{{ID: s.RaftID, Node: s.ID, URL: "https://10.0.0.1:4782", Near: true}, {ID: 0x8e9e05c52164694d, Node: "bbbbbbbbbbbbbbbb", URL: "https://10.0.0.2:4782", Learner: true, Silent: 3, Late: 4}}
+	b, err := json.MarshalIndent(a, "", "  ")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const file = "testdata/answer-v1.json"
+	if *update {
+		if err := os.WriteFile(file, append(b, '\n'), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if string(b)+"\n" != string(want) {
+		t.Errorf("answer = %s\nwant %s", b, want)
+	}
+	if _, err := rules.ParseAnswer(want); err != nil {
+		t.Error(err)
+	}
+}
+
+// What a node says that was let in, or is to be, as older builds must read it: they
+// refuse a start without a roster, start on another's word that it started theirs,
+// and found a second cluster unless they are told that there is one.
+func TestAnswerToOlderBuilds(t *testing.T) {
+	r := goldenRoster()
+	founding := rules.Apply(rules.State{ID: "00c0ffee12345678"}, rules.Plan{Kind: rules.Pledge, Roster: &r})
+	own := rules.Own{Cluster: "acme", Voters: 3, Advertise: founder(founding.ID, "10.0.0.1")}
+	home := rules.HashSeeds([]string{"another"})
+	enter := rules.Plan{Kind: rules.Enter, ID: 5}
+	for _, tt := range []struct {
+		name             string
+		s                rules.State
+		started, applies bool
+		evidence         bool
+	}{
+		{"a new node", rules.State{ID: founding.ID}, false, false, false},
+		{"it wants in", rules.Apply(rules.State{ID: founding.ID}, rules.Plan{Kind: rules.Join, Home: home}), false, true, true},
+		{"it was let in", rules.Apply(rules.State{ID: founding.ID, Home: home}, enter), false, false, true},
+		{"a founder that never started", rules.Apply(founding, rules.Plan{Kind: rules.Join, Home: home}), false, true, true},
+		{"and was let in", rules.Apply(rules.Apply(founding, rules.Plan{Kind: rules.Join, Home: home}), enter), false, false, true},
+		{"a founder that was removed", rules.Apply(rules.Apply(founding, rules.Plan{Kind: rules.Start}), rules.Plan{Kind: rules.Expel}), false, true, true},
+	} {
+		tt.s.Boot = "b"
+		b, err := json.Marshal(rules.Attest(tt.s, own))
+		if err != nil {
+			t.Fatal(err)
+		}
+		a, err := rules.ParseAnswer(b)
+		if err != nil {
+			t.Errorf("%s: %v", tt.name, err)
+		}
+		if a.Started != tt.started || a.Applies != tt.applies || (a.Evidence != nil) != tt.evidence {
+			t.Errorf("%s: started %v, applies %v, evidence %v", tt.name, a.Started, a.Applies, a.Evidence)
+		}
+		if strings.Contains(tt.name, "removed") && (a.Pledge == nil || len(a.Aborted) > 0) {
+			t.Errorf("%s: it says that its roster never became a cluster", tt.name)
+		}
+	}
+}

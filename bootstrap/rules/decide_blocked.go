@@ -1,0 +1,61 @@
+package rules
+
+// blocked tells why this node must not act at all: its disk is not the one that its
+// state describes, or another process has the same node ID.
+func (d *decision) blocked() []Reason {
+	s, v := d.s, d.v
+	differ := func(a, b uint64) bool { return a != 0 && b != 0 && a != b }
+	switch {
+	case v.Voters < 1 || v.Voters > MaxVoters:
+		return []Reason{{Code: "voters-range", Have: v.Voters, Want: MaxVoters}}
+	case s.Member && v.Data != DataWhole:
+		return []Reason{{Code: "data-lost"}}
+	case v.Data == DataWhole && !s.Started && !s.Discard:
+		return []Reason{{Code: "data-unknown"}}
+	case differ(s.EtcdCluster, v.EtcdCluster) || differ(s.EtcdMember, v.EtcdMember):
+		return []Reason{{Code: "data-other"}}
+	}
+	var r []Reason
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		if n.Answer == nil || !n.Fresh {
+			continue
+		}
+		if n.ID == s.ID && n.Answer.Boot != s.Boot {
+			r = append(r, Reason{Code: "id-twice", Nodes: []NodeRef{{s.ID, n.Answer.Name, n.Addr}}, Addr: n.Addr, Ours: v.LogEnd})
+		}
+		for j := range n.Answer.Known {
+			k := &n.Answer.Known[j]
+			if why, bad := s.contradicts(k); bad {
+				why.Nodes, why.Ours = []NodeRef{d.ref(n.ID)}, v.LogEnd
+				if k.Starts > s.Starts {
+					d.plan.doubt = max(d.plan.doubt, k.Starts)
+				}
+				r = append(r, why)
+			}
+		}
+	}
+	if r == nil && s.Doubt > s.Starts { // another node once knew of a higher counter, and only a person can settle that
+		r = []Reason{{Code: "disk-old", Have: int(s.Starts), Want: int(s.Doubt), Ours: v.LogEnd}}
+	}
+	return r
+}
+
+// contradicts tells whether another node's record of our start counter shows that our
+// disk is an old copy, or that two copies run. The counter grows on disk before
+// anything is started. So if another process was seen with our number, or a higher
+// one, this process is not the only one that came from this disk.
+func (s State) contradicts(k *Counter) (Reason, bool) {
+	if k.ID != s.ID || k.Starts < s.Starts {
+		return Reason{}, false
+	}
+	if k.Starts > s.Starts {
+		return Reason{Code: "disk-old", Have: int(s.Starts), Want: int(k.Starts)}, true
+	}
+	for _, b := range k.Boots {
+		if b != s.Boot {
+			return Reason{Code: "disk-copied", Have: int(s.Starts)}, true
+		}
+	}
+	return Reason{}, false
+}

@@ -1,0 +1,255 @@
+package rules
+
+import "slices"
+
+// changes decides for a node whose cluster exists: the node was let in, wants to be,
+// or was taken off the member list. For all others it returns no kind, and the rules
+// for forming a cluster apply.
+func (d *decision) changes() (Kind, []Reason) {
+	s, v := d.s, d.v
+	switch {
+	case s.Home != (Hash{}) && s.Discard && v.Data != DataNone: // it died between leaving and tidying up
+		return Expel, nil
+	case s.Started && (v.Removed || d.unlisted() || d.dropped()):
+		return Expel, []Reason{{Code: "removed", Roster: d.home()}}
+	case s.Left && !s.Started:
+		return Wait, []Reason{{Code: "left", Roster: d.home()}}
+	case s.Home != (Hash{}):
+		return d.homeward()
+	case s.Started:
+		return "", nil
+	}
+	return d.late()
+}
+
+// home returns this node's cluster, or the one that it wants to join.
+func (d *decision) home() Hash {
+	if d.s.Home != (Hash{}) {
+		return d.s.Home
+	}
+	return d.h
+}
+
+// homeward decides for a node that a cluster has let in, or is to let in.
+func (d *decision) homeward() (Kind, []Reason) {
+	s, v := d.s, d.v
+	d.plan.Home, d.plan.Evidence = s.Home, s.Evidence
+	switch {
+	case s.Member: // its data is there: without it the node would be blocked
+		return Restart, nil
+	case s.Started && v.Data == DataWhole && v.Ready:
+		d.plan.etcdCluster, d.plan.etcdMember = v.EtcdCluster, v.EtcdMember
+		return Settle, nil
+	case s.Started && v.Data == DataWhole:
+		return Restart, []Reason{{Code: "copying", Roster: s.Home}}
+	case s.Started && v.Data == DataNone && !v.Refused:
+		// The member directory is gone, or was never made. The member may have voted, so no
+		// member may start empty under this ID again.
+		return Expel, []Reason{{Code: "id-spent", Roster: s.Home}}
+	}
+	least := s.RaftID + 1
+	if s.Started { // etcd's first start failed before it sent anything: the same ID serves
+		least = s.RaftID
+	}
+	if a := d.listed(least); a != nil {
+		e, _ := a.entry(s.ID)
+		d.plan.ID, d.plan.List = e.ID, a.List
+		return Enter, nil
+	}
+	if s.Started && d.leader() != nil {
+		return Expel, []Reason{{Code: "id-spent", Roster: s.Home}}
+	}
+	return Join, d.joining()
+}
+
+// listed returns the answer by whose member list this node enters: one that lists it as
+// a learner, under the ID least or a higher one. Under a lower one it may have voted. Any
+// such list is safe. For speed it is that of the member with the longest log.
+func (d *decision) listed(least RaftID) *Answer {
+	var best *Answer
+	for i := range d.v.Nodes {
+		a := d.fresh(i)
+		if a == nil || a.Member != d.s.Home {
+			continue
+		}
+		e, on := a.entry(d.s.ID)
+		if !on || !e.Learner || e.ID < least || e.URL != d.v.Advertise.PeerURL {
+			continue
+		}
+		if best == nil || best.Leader == 0 && a.Leader != 0 || (best.Leader == 0) == (a.Leader == 0) && a.Applied > best.Applied {
+			best = a
+		}
+	}
+	return best
+}
+
+// leader is the answer of the node whose member leads the cluster's raft, or nil.
+func (d *decision) leader() *Answer {
+	var best *Answer
+	for i := range d.v.Nodes {
+		a := d.fresh(i)
+		if a != nil && a.Member == d.home() && a.Runs != 0 && a.Leader == a.Runs && (best == nil || a.Term > best.Term) {
+			best = a
+		}
+	}
+	return best
+}
+
+// unlisted reports whether the cluster has removed this founder before it was part of a
+// quorum. A member list begins with all founders, so one that is missing on a member's
+// list was removed, and that is final.
+func (d *decision) unlisted() bool {
+	return !d.s.Member && d.s.RaftID == 0 && d.s.Home == (Hash{}) && d.s.Pledge != nil && d.removed()
+}
+
+// dropped reports whether the cluster has removed this node before it had the data. raft never tells
+// it that: its log is still empty, so its member knows no other one, and the leader does not call it
+// any more. The leader's node tells its list. That may be a moment old, so no other node may still
+// list this one.
+func (d *decision) dropped() bool {
+	if d.s.RaftID == 0 || d.s.Member || d.v.Ready || d.v.Data == DataNone {
+		return false
+	}
+	lists := func(a *Answer) bool {
+		e, on := a.entry(d.s.ID)
+		return on && e.ID == d.s.RaftID
+	}
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.Member == d.s.Home && lists(a) {
+			return false
+		}
+	}
+	lead := d.leader()
+	return lead != nil && len(lead.List) > 0
+}
+
+// removed tells whether a member of our pledge's cluster lists us no more.
+func (d *decision) removed() bool {
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.Member == d.h && len(a.List) > 0 {
+			if _, on := a.entry(d.s.ID); !on {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// late decides for a node that never started and hears of a cluster: another one than
+// that of its pledge, or that one, which may have gone on without this node.
+func (d *decision) late() (Kind, []Reason) {
+	switch {
+	case d.plan.Evidence != nil:
+		d.plan.Home = d.plan.Evidence.Roster
+		switch home, by := d.clusters(); {
+		case len(by) > 1: // none of them yields, so that a person chooses
+			return Wait, []Reason{{Code: "two-clusters", Roster: home, Nodes: by}}
+		case len(by) == 1:
+			d.plan.Home = home
+		}
+	case d.s.Pledge == nil:
+		return "", nil
+	case d.removed():
+		d.plan.Home = d.h
+	case d.votes():
+		d.plan.Roster = d.s.Pledge
+		return Start, nil
+	default:
+		return "", nil
+	}
+	return Join, d.joining()
+}
+
+// clusters returns one node of each cluster that answers, except the pledge's, and the
+// first of these clusters.
+func (d *decision) clusters() (home Hash, by []NodeRef) {
+	var seen []Hash
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.Member != (Hash{}) && a.Member != d.h && !slices.Contains(seen, a.Member) {
+			seen, by = append(seen, a.Member), append(by, d.ref(a.ID))
+		}
+	}
+	if seen != nil {
+		home = seen[0]
+	}
+	return home, by
+}
+
+// votes tells whether a member of our pledge's cluster lists this node, which never
+// started, as the voter that it was to be.
+func (d *decision) votes() bool {
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.Member == d.h {
+			if e, on := a.entry(d.s.ID); on && !e.Learner {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// joining says what a node waits for that wants to join a cluster.
+func (d *decision) joining() []Reason {
+	home := d.plan.Home
+	var members, old []NodeRef
+	var lead *Answer
+	led := false
+	for i := range d.v.Nodes {
+		a := d.fresh(i)
+		if a == nil || a.Member != home {
+			continue
+		}
+		members = append(members, d.ref(a.ID))
+		if !a.Changes {
+			old = append(old, d.ref(a.ID))
+		}
+		led = led || a.Led()
+		if a.Runs != 0 && a.Leader == a.Runs && (lead == nil || a.Term > lead.Term) {
+			lead = a
+		}
+	}
+	switch {
+	case !led && d.v.Lonely:
+		return append([]Reason{d.gone(home)}, d.seedsMissing()...)
+	case members == nil:
+		return append([]Reason{{Code: "members-silent", Roster: home}}, d.seedsMissing()...)
+	case !led:
+		return []Reason{{Code: "leader-missing", Roster: home, Nodes: members}}
+	case lead == nil && old != nil:
+		return []Reason{{Code: "leader-old", Roster: home, Nodes: old}}
+	case lead == nil: // for a moment, or it cannot be reached from here
+		return []Reason{{Code: "leader-silent", Roster: home, Nodes: members}}
+	}
+	return []Reason{d.place(lead)}
+}
+
+// place says where this node stands in the queue of the leader's node.
+func (d *decision) place(lead *Answer) Reason {
+	r := Reason{Code: "applies", Roster: d.plan.Home, Nodes: []NodeRef{d.ref(lead.ID)}}
+	for _, e := range lead.List {
+		switch {
+		case !e.Learner && (e.URL == d.v.Advertise.PeerURL || e.Node == d.s.ID):
+			return Reason{Code: "place-taken", Roster: r.Roster, Nodes: []NodeRef{d.ref(e.Node)}, Addr: d.v.Advertise.RPC}
+		case !e.Learner:
+			r.Have++
+		case e.Node != d.s.ID && e.Near:
+			r.Code, r.Nodes = "copy-taken", []NodeRef{d.ref(e.Node)}
+		}
+	}
+	if r.Code == "copy-taken" && r.Have < d.v.Voters { // that one gets a vote in a moment
+		r.Code = "applies"
+	}
+	return r
+}
+
+// gone is the reason for a cluster that has had no leader for long. It names the nodes
+// that remember the cluster: while one of them answers, no other cluster forms.
+func (d *decision) gone(home Hash) Reason {
+	r := Reason{Code: "cluster-lost", Roster: home}
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && (a.Home == home || a.Evidence != nil && a.Evidence.Roster == home) {
+			r.Nodes = append(r.Nodes, d.ref(a.ID))
+		}
+	}
+	return r
+}

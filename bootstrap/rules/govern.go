@@ -1,0 +1,304 @@
+package rules
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// CountEvery is the length of a round of [ListEntry.Silent] and Late: rounds closer to each other count as one.
+const CountEvery = 5 * time.Second
+
+// How many rounds of [ListEntry.Silent] and Late mean what. A round is 5 s.
+const (
+	goneVoter    = 120 // 10 minutes: longer than an upgrade that goes well
+	goneLearner  = 60
+	goneStranger = 24      // a new node is at its address, under another name
+	lateLearner  = 120     // and one more for each lateBytes of the database
+	lateBytes    = 5 << 20 //
+)
+
+// Govern returns the next change of the member list, and the reasons why others have to
+// wait. The node whose member leads raft calls it. It is pure, like [Decide]: s and v are
+// this node's state and view, and l is what its member read, with what the Driver knows
+// of each member. A new leader goes on from the same list.
+//
+// One node beyond the voters has a copy of the data, as etcd's only learner. When it
+// replaces a voter, it gets its vote before that voter is removed.
+func Govern(s State, v View, l Leading) (Step, []Reason) {
+	g := governing{decision: decision{s: &s, v: &v}, l: &l, home: s.MemberOf()}
+	for _, e := range l.List {
+		if e.Learner {
+			g.learners = append(g.learners, e)
+		} else {
+			g.voters = append(g.voters, e)
+		}
+	}
+	g.waiting = g.applicants()
+	step := g.choose()
+	return step, g.why
+}
+
+// governing is one call of Govern at work.
+type governing struct {
+	decision
+	l                *Leading
+	home             Hash
+	voters, learners []ListEntry
+	waiting          []*Answer // who wants in, in the order in which they are taken
+	want             int       // voters
+	why              []Reason
+}
+
+func (g *governing) choose() Step {
+	for _, node := range g.l.Gone {
+		if e, on := onList(g.l.List, node); g.of(node) != nil && (!on || g.alive(e)) {
+			return Step{Kind: StepReturned, Node: node, Why: "returned"}
+		}
+	}
+	if step := g.count(); step.Kind != StepNone {
+		return step
+	}
+	n := len(g.voters)
+	out, goes := g.out()
+	if goes && n > g.want {
+		return g.remove(out, "surplus")
+	}
+	if len(g.learners) > 0 { // etcd has one at most
+		e := g.learners[0]
+		if why := g.useless(e, len(g.waiting) > 0 || goes); why != "" {
+			return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
+		}
+		if e.Near && g.alive(e) && (goes || grows(n, g.want, len(g.waiting) > 0)) { // who leads has a quorum, and this is one more
+			return Step{Kind: StepPromote, ID: e.ID, Node: e.Node, URL: e.URL, Why: "caught-up"}
+		}
+		return Step{}
+	}
+	for _, a := range g.waiting {
+		if !slices.ContainsFunc(g.l.List, a.stands) {
+			if g.full() {
+				g.why = append(g.why, Reason{Code: "copy-too-big", Nodes: []NodeRef{g.ref(a.ID)}})
+				break
+			}
+			return Step{Kind: StepAdmit, ID: a.RaftID, Node: a.ID, URL: a.Advertise.PeerURL, Why: "applies"}
+		}
+	}
+	for _, e := range g.voters { // a successor stands where it stood, and etcd takes no address or name twice
+		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return a.stands(e) }) {
+			return g.remove(e, "makes-room")
+		}
+		if g.atOnce(e) && len(g.waiting) == 0 {
+			return g.remove(e, "leaves")
+		}
+	}
+	return Step{}
+}
+
+// count decides how many voters are wanted: as many as the cluster was formed with, or as
+// the key says. The number changes once all nodes that run and stay are configured for the
+// same other one, and not while they differ.
+func (g *governing) count() Step {
+	g.want = g.l.Voters
+	if g.want == 0 && g.s.Pledge != nil && g.s.Pledged() == g.home {
+		g.want = g.s.Pledge.Voters
+	}
+	say, differ := 0, false
+	for _, e := range g.l.List {
+		n := g.v.Voters
+		if a := g.of(e.Node); a != nil {
+			n = a.Voters
+		}
+		if g.leaves(e) || !g.alive(e) {
+			continue
+		}
+		differ = differ || say != 0 && n != say
+		say = n
+	}
+	if differ {
+		say = 0
+	}
+	switch {
+	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0: // write the key before a node can lead that knows no roster
+		return Step{Kind: StepVoters, Voters: cmp.Or(say, g.want), Why: "configured"}
+	case g.want == 0: // no roster, no key, and files that differ
+		g.want = len(g.voters)
+	}
+	return Step{}
+}
+
+// remove returns the removal of a voter, if the others are a quorum of the rest. If the
+// voter leads, it returns the step that lets another one lead first.
+func (g *governing) remove(e ListEntry, why string) Step {
+	var well []ListEntry
+	for _, o := range g.voters {
+		if o.ID != e.ID && (o.Node == g.s.ID || o.Near && g.alive(o)) {
+			well = append(well, o)
+		}
+	}
+	if rest := len(g.voters) - 1; rest == 0 || len(well) < Quorum(rest) {
+		g.why = append(g.why, Reason{Code: "removal-waits", Nodes: []NodeRef{g.ref(e.Node)}, Have: len(well), Want: Quorum(rest)})
+		return Step{}
+	}
+	if e.Node == g.s.ID {
+		return Step{Kind: StepHandOn, ID: well[0].ID, Node: well[0].Node, URL: well[0].URL, Why: why}
+	}
+	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
+}
+
+// out returns the voter that goes next: a dead one, one that leaves, or, if there are too
+// many, the one with the highest node ID that does not lead.
+func (g *governing) out() (out ListEntry, goes bool) {
+	rank := 0
+	for _, e := range g.voters {
+		k := 0
+		switch {
+		case g.dead(e):
+			k = 3
+		case g.leaves(e):
+			k = 2
+		case len(g.voters) > g.want && e.Node != g.s.ID:
+			k = 1
+		}
+		if k > rank || k > 0 && k == rank && e.Node > out.Node {
+			out, rank = e, k
+		}
+	}
+	return out, rank > 0
+}
+
+// useless tells why a learner is to go, or "". needed says that its place is.
+func (g *governing) useless(e ListEntry, needed bool) string {
+	a := g.of(e.Node)
+	switch {
+	case slices.Contains(g.l.Corrupt, e.ID):
+		return "corrupt"
+	case g.leaves(e):
+		return "leaves"
+	case e.Near:
+		return ""
+	case g.full(): // sending it a snapshot makes the leader's file grow, until nobody can write
+		return "copy-too-big"
+	case !g.alive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL): // one that was just let in still applies
+		return "id-spent"
+	case !g.alive(e) && (needed && g.silent(e) >= goneLearner || g.displaced(e)):
+		return "silent"
+	case len(g.waiting) > 0 && !g.l.Paused && e.Late >= lateLearner+int(g.l.Used/lateBytes):
+		return "late"
+	}
+	return ""
+}
+
+// dead reports that this voter will not come back, as far as can be known.
+func (g *governing) dead(e ListEntry) bool {
+	if e.Node == g.s.ID || e.Near || g.alive(e) {
+		return false
+	}
+	if a := g.of(e.Node); a != nil && a.Applies {
+		return true
+	}
+	return g.silent(e) >= goneVoter || slices.Contains(g.l.Gone, e.Node) || g.displaced(e)
+}
+
+// displaced reports that this member does not answer and a new node waits at its address: one
+// with the same name, or, after goneStranger rounds, any. Before that the network may just have
+// given the address of a machine that is switched off to another one.
+func (g *governing) displaced(e ListEntry) bool {
+	if g.of(e.Node) != nil {
+		return false
+	}
+	name := g.name(e.Node)
+	return slices.ContainsFunc(g.waiting, func(a *Answer) bool {
+		return a.Advertise.PeerURL == e.URL && a.New && (name != "" && a.Name == name || g.silent(e) >= goneStranger)
+	})
+}
+
+func (g *governing) silent(e ListEntry) int {
+	if g.l.Paused {
+		return 0
+	}
+	return e.Silent
+}
+
+func (g *governing) leaves(e ListEntry) bool {
+	a := g.of(e.Node)
+	return e.Node == g.s.ID && g.s.Left || a != nil && a.Leaving || e.Learner && slices.Contains(g.l.Gone, e.Node) && !e.Near && !g.alive(e)
+}
+
+// atOnce reports that a person wants this voter to go without a successor.
+func (g *governing) atOnce(e ListEntry) bool {
+	a := g.of(e.Node)
+	return a != nil && a.Leaving && a.AtOnce || e.Node == g.s.ID && g.s.Left && g.v.AtOnce || slices.Contains(g.l.Gone, e.Node) && g.dead(e)
+}
+
+// alive reports that the member's node says that it runs. A node that only answers may be
+// blocked, or have no disk. Older builds do not say which member runs.
+func (g *governing) alive(e ListEntry) bool {
+	a := g.of(e.Node)
+	if a == nil || a.Changes {
+		return e.Node == g.s.ID || a != nil && a.Runs == e.ID
+	}
+	return a.Member == g.home && !a.Leaderless
+}
+
+// of is what that node answered in this round, or nil.
+func (g *governing) of(node string) *Answer {
+	for i := range g.v.Nodes {
+		if g.v.Nodes[i].ID == node {
+			return g.fresh(i)
+		}
+	}
+	return nil
+}
+
+// name is how people call that node, as it last said.
+func (g *governing) name(node string) string {
+	for i := range g.v.Nodes {
+		if a := g.answer(i); a != nil && a.ID == node {
+			return a.Name
+		}
+	}
+	if at, known := Find(g.s.Peers, node); known {
+		return g.s.Peers[at].Name
+	}
+	return ""
+}
+
+// full reports that the leader's database file is too large to grow for another copy.
+func (g *governing) full() bool { return g.l.Quota > 0 && g.l.Used > g.l.Quota/8*7 }
+
+// stands tells whether that member has this node's ID or address.
+func (a *Answer) stands(e ListEntry) bool { return a.ID == e.Node || a.Advertise.PeerURL == e.URL }
+
+// applicants returns the nodes that want to join, in the order in which they are let in:
+// first those that never had a raft ID, so that one which fails again and again holds up
+// no other.
+func (g *governing) applicants() []*Answer {
+	var l []*Answer
+	for i := range g.v.Nodes {
+		a := g.fresh(i)
+		if a == nil || !g.v.Nodes[i].Stable || !a.Applies || a.Home != g.home || slices.Contains(g.l.Resting, a.ID) ||
+			slices.ContainsFunc(g.learners, func(e ListEntry) bool { return e.Node == a.ID }) {
+			continue
+		}
+		l = append(l, a)
+	}
+	slices.SortFunc(l, func(a, b *Answer) int { return cmp.Or(cmp.Compare(a.RaftID, b.RaftID), strings.Compare(a.ID, b.ID)) })
+	return l
+}
+
+// GoneIn is how long the member must still be silent until its silence alone lets
+// another one take its place.
+func (e ListEntry) GoneIn() time.Duration {
+	rounds := goneVoter
+	if e.Learner {
+		rounds = goneLearner
+	}
+	return time.Duration(max(0, rounds-e.Silent)) * CountEvery
+}
+
+// Alive returns what the node of the member e answered in this round, or nil, and whether that member runs.
+func Alive(s State, v View, e ListEntry) (*Answer, bool) {
+	g := governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}
+	return g.of(e.Node), g.alive(e)
+}

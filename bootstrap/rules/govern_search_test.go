@@ -1,0 +1,236 @@
+package rules_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// formed is a world of n machines, the first of which formed the cluster. The
+// others know of it, and want in.
+func formedOf(n, founders int, want uint8) realm {
+	w := realm{n: n, want: want}
+	var l []entry
+	for i := range n {
+		b := box{up: true, node: uint8(i + 1), addr: uint8(i + 1), home: true}
+		if i < founders {
+			b.home, b.founder, b.started, b.member, b.data, b.id = false, true, true, true, 2, founding+b.node
+			l = append(l, entry{b.id, b.node, b.addr, false})
+		}
+		w.box[i] = b
+	}
+	w.lists = [][]entry{l}
+	boxes.form(founders)
+	return w
+}
+
+// spent is a cluster of five in which e was let in twice: as 5, with which it voted
+// for a while, and as 7. Both are spent. c and d come back after long, c from when 5
+// voted, d, which is still a voter, from when that was a learner. The lists between
+// these four are left out, for nobody has them any more.
+func spent() realm {
+	w := formedOf(6, 4, 5)
+	w.key = 5
+	in := func(i int, id uint8) { w.box[i].data, w.box[i].id, w.box[i].high = 2, id, id }
+	for i := range 6 {
+		w.box[i].ver = 3
+	}
+	in(5, 6)
+	w.box[5].started, w.box[5].member = true, true
+	w.box[2].ver, w.box[3].ver = 1, 0
+	w.box[4].high, w.box[4].ver = 7, 0
+	const a, b, c, d, e, f = 1, 2, 3, 4, 5, 6
+	old := []entry{{founding + a, a, a, false}, {founding + b, b, b, false}, {founding + c, c, c, false}, {founding + d, d, d, false}}
+	now := []entry{old[0], old[1], {6, f, f, false}, old[3]}
+	w.lists = [][]entry{append(slices.Clip(old), entry{5, e, e, true}), append(slices.Clip(old), entry{5, e, e, false}), now, append(slices.Clip(now), entry{7, e, e, true})}
+	w.next = 7
+	return w
+}
+
+// lateFounder is a cluster of three of which c never started: it holds the pledge.
+func lateFounder(n int) realm {
+	w := formedOf(n, 3, 3)
+	w.box[2].started, w.box[2].member, w.box[2].data, w.box[2].id = false, false, 0, 0
+	return w
+}
+
+// grown is a node that was alone, with data, and now has others beside it, which begin
+// with nothing.
+func grown(n int) realm {
+	w := formedOf(n, 1, uint8(n))
+	w.box[0].founder, w.box[0].home = false, true
+	for i := range n {
+		w.box[i].joins = true
+	}
+	for i := 1; i < n; i++ {
+		w.box[i].home = false
+	}
+	return w
+}
+
+// shrinking is a cluster of three of which two are to stay, with one voter; the file of the
+// third is as it was.
+func shrinking() realm {
+	w := formedOf(3, 3, 1)
+	w.box[2].want = 3
+	return w
+}
+
+var changingWorlds = []struct {
+	name  string
+	begin func() realm
+	events
+}{
+	{"1 of 2 boxes", func() realm { return formedOf(2, 1, 3) }, events{wipes: 1, lists: 7, late: true, links: true}},
+	{"2 boxes formed it, 1 is to vote", func() realm { return formedOf(2, 2, 1) }, events{wipes: 1, lists: 7, late: true, links: true, torn: true}},
+	{"3 of 5 formed it, 1 is to vote", func() realm { return formedOf(5, 3, 1) }, events{lists: 5, late: true}},
+	{"1 grows to 3", func() realm { return formedOf(3, 1, 3) }, events{lists: 6, late: true, torn: true}},
+	{"3, one disk lost", func() realm { return formedOf(3, 3, 3) }, events{wipes: 1, lists: 6, links: true, torn: true}},
+	{"3, two disks lost, late steps", func() realm { return formedOf(3, 3, 3) }, events{wipes: 2, lists: 6, late: true}},
+	{"3 and a spare, one disk lost", func() realm { return formedOf(4, 3, 3) }, events{wipes: 1, lists: 6, late: true}},
+	{"3 and a spare, links", func() realm { return formedOf(4, 3, 3) }, events{lists: 5, links: true}},
+	{"3 and a spare, addresses change", func() realm { return formedOf(4, 3, 3) }, events{moves: 2, lists: 6}},
+	{"3 and a spare, one cannot run", func() realm { return formedOf(4, 3, 3) }, events{stuck: true, lists: 6}},
+	{"3, one leaves", func() realm { return formedOf(3, 3, 3) }, events{leave: true, lists: 6, late: true}},
+	{"3 and a spare, one leaves", func() realm { return formedOf(4, 3, 3) }, events{leave: true, lists: 5, late: true}},
+	{"voters 3, 1, 3", func() realm { return formedOf(3, 3, 3) }, events{turns: 2, wants: []uint8{1, 3}, lists: 8}},
+	{"3, one gives its data up", func() realm { return formedOf(3, 3, 3) }, events{gives: true, lists: 6, torn: true}},
+	{"3 and a spare, one gives its data up", func() realm { return formedOf(4, 3, 3) }, events{gives: true, lists: 5, links: true}},
+	{"old disks, two IDs spent", spent, events{lists: 6, torn: true}},
+	{"voters 3, 5, 3", func() realm { return formedOf(5, 3, 3) }, events{turns: 2, wants: []uint8{5, 3}, lists: 7}},
+	{"a single node grows to 3", func() realm { return grown(3) }, events{lists: 6, late: true, torn: true}},
+	{"3 become 2", shrinking, events{leave: true, lists: 6, late: true}},
+	{"a founder comes late", func() realm { return lateFounder(3) }, events{lists: 6, torn: true, late: true}},
+	{"a founder comes late, and a spare", func() realm { return lateFounder(4) }, events{lists: 5, wipes: 1, torn: true}},
+}
+
+// TestSearchMembers tries, breadth first, what may happen to clusters whose members
+// change, on the real Decide, Apply and Govern. Wrong is: two lists that can both
+// lead; a step that stops or loses the cluster; an end, with everybody up, at which
+// not exactly the wanted voters vote. QUORATE_SEARCH bounds the states of each world;
+// "all" has no bound.
+func TestSearchMembers(t *testing.T) {
+	t.Parallel()
+	limit := bound(t, 4000)
+	for _, w := range changingWorlds {
+		t.Run(w.name, func(t *testing.T) {
+			w.limit = limit
+			x := explore(w.begin(), &w.events)
+			t.Logf("%d states, %d calls, plans %v, steps %v", x.states, boxes.calls, boxes.kinds, boxes.steps)
+			boxes.calls = 0
+			for _, bad := range x.bad {
+				t.Error(bad)
+			}
+		})
+	}
+}
+
+type explored struct {
+	states int
+	bad    map[string]string // by kind
+}
+
+func explore(start realm, r *events) explored {
+	type node struct {
+		w    realm
+		from int
+		what string
+	}
+	list := []node{{start.norm(), -1, "begins"}}
+	seen := map[string]bool{list[0].w.text(): true}
+	x := explored{bad: map[string]string{}}
+	report := func(kind string, at int, what string) {
+		if x.bad[kind] != "" {
+			return
+		}
+		end := list[at].w.String()
+		var l []string
+		for ; at >= 0; at = list[at].from {
+			l = append(l, list[at].what)
+		}
+		slices.Reverse(l)
+		x.bad[kind] = fmt.Sprintf("%s:\n   %s\n   %s\n%s", kind, strings.Join(l, "\n   "), what, end)
+	}
+	ended := map[string]bool{}
+	for at := 0; at < len(list) && (r.limit == 0 || len(list) < r.limit); at++ {
+		w := list[at].w
+		if w.rival() {
+			report("two leaders", at, "")
+		}
+		e := w.rest()
+		if k := e.text(); !ended[k] {
+			ended[k] = true
+			if why := e.end(); why != "" {
+				report("no end", at, why)
+			}
+		}
+		for _, f := range boxes.nexts(&w, r) {
+			switch {
+			case f.own && w.lives() && !f.w.lives():
+				report("own step loses the cluster", at, f.what)
+			case f.own && w.serves() && !f.w.serves():
+				report("own step stops the cluster", at, f.what)
+			case !f.own && strings.Contains(f.what, "takes effect") && w.lives() && !f.w.lives():
+				report("late step loses the cluster", at, f.what)
+			}
+			n := f.w.norm()
+			if k := n.text(); !seen[k] {
+				seen[k] = true
+				list = append(list, node{n, at, f.what})
+			}
+		}
+	}
+	x.states = len(list)
+	return x
+}
+
+// rest is the world from now on, with everybody up, nobody leaving and nothing more
+// that happens to them.
+func (w realm) rest() realm {
+	w.late, w.wipes, w.turns, w.moves = nil, 0, 0, 0
+	for i := range w.n {
+		w.box[i].up, w.box[i].left, w.box[i].want = true, false, 0
+	}
+	return w
+}
+
+// end lets everybody act until nothing changes, and tells what is wrong with that.
+func (w realm) end() string {
+	if !w.lives() {
+		return ""
+	}
+	calm := events{lists: 1 << 20, calm: true}
+	var last []string
+	for range 200 {
+		l := boxes.nexts(&w, &calm)
+		if len(l) == 0 {
+			return w.finished()
+		}
+		w = l[0].w.norm()
+		last = append(last, l[0].what)
+	}
+	return "never ends: " + strings.Join(last[len(last)-12:], "; ")
+}
+
+func (w *realm) finished() string {
+	v := votersOf(w.list())
+	learners := len(w.list()) - v
+	want := min(int(w.want), w.n)
+	run := w.whole(true)
+	if slices.ContainsFunc(w.box[:], func(b box) bool { return b.stuck }) {
+		if run != min(int(w.want), w.n-1) {
+			return fmt.Sprintf("ends with %d voters that run\n%s", run, w)
+		}
+		return ""
+	}
+	switch {
+	case run < v:
+		return "ends with a voter that is none\n" + w.String()
+	case v == want && learners == int(b2u(w.n > v)): // one more has a copy
+	case want%2 == 0 && int(w.want) > w.n && (v == want-1 && learners == 1 || v == want): // two boxes: a voter and a copy, or two that once were of three
+	default:
+		return fmt.Sprintf("ends with %d voters and %d learners\n%s", v, learners, w)
+	}
+	return ""
+}

@@ -1,0 +1,390 @@
+package rules_test
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// events is what may happen in a world beside nodes that stop and start.
+type events struct {
+	wipes, moves, turns int  // disks lost, pairs of addresses exchanged, changes of voters in the files
+	lists               int  // member lists that anybody still knows, at most
+	late                bool // a leader's step may take effect later, or never
+	links               bool // a leader may not see everybody
+	leave               bool
+	gives               bool // one gives its data up, while the others have all that was acknowledged
+	torn                bool // a node may die after it saved its state and before it acts
+	stuck               bool // a member may be unable to run, while its node answers
+	calm                bool // everybody is well and nobody is held for gone
+	wants               []uint8
+	limit               int // states
+}
+
+// follow is one state that may follow, and how.
+type follow struct {
+	w    realm
+	what string
+	own  bool // done by Govern on what was true then
+}
+
+// nodeset is the nodes of all worlds: their identities, and what was made of them
+// before, since Decide is asked millions of times.
+type nodeset struct {
+	ids     [32]string
+	urls    [32]string
+	nodes   map[string]uint8
+	addrs   map[string]uint8
+	roster  rules.Roster
+	hash    rules.Hash
+	bound   [32]rules.State // pledged
+	peers   []rules.KnownNode
+	said    map[said]*rules.Answer
+	calls   int
+	kinds   map[rules.Kind]int
+	steps   map[rules.StepKind]int
+	decided map[string]rules.Plan
+}
+
+// said is what an answer depends on, beside what its member knows.
+type said struct {
+	box  box
+	want uint8
+}
+
+var boxes = newNodeset()
+
+func nodeOf(id string) uint8  { return boxes.nodes[id] }
+func addrOf(url string) uint8 { return boxes.addrs[url] }
+
+func newNodeset() *nodeset {
+	m := &nodeset{nodes: map[string]uint8{}, addrs: map[string]uint8{}}
+	for i := 1; i < 32; i++ {
+		m.ids[i] = fmt.Sprintf("%016x", i)
+		m.urls[i] = founder("", fmt.Sprint("10.0.0.", i)).PeerURL
+		m.nodes[m.ids[i]], m.addrs[m.urls[i]] = uint8(i), uint8(i)
+		m.peers = append(m.peers, rules.KnownNode{ID: m.ids[i], Name: machineName(uint8(i))})
+	}
+	return m
+}
+
+// machineName is the same before and after a wipe.
+func machineName(node uint8) string { return fmt.Sprint("n", node%heirOf) }
+
+// form begins a world whose cluster was formed by the first n machines.
+func (m *nodeset) form(n int) {
+	var f []rules.Founder
+	for i := 1; i <= n; i++ {
+		f = append(f, founder(m.ids[i], fmt.Sprint("10.0.0.", i)))
+	}
+	m.roster = rules.NewRoster("acme", rules.HashSeeds(nil), 1, f...)
+	m.hash = m.roster.Hash()
+	for i := 1; i <= n; i++ {
+		m.bound[i] = rules.Apply(rules.State{ID: m.ids[i]}, rules.Plan{Kind: rules.Pledge, Roster: &m.roster})
+	}
+	m.said, m.kinds, m.steps, m.decided = map[said]*rules.Answer{}, map[rules.Kind]int{}, map[rules.StepKind]int{}, map[string]rules.Plan{}
+}
+
+func (m *nodeset) state(b *box) rules.State {
+	s := rules.State{ID: m.ids[b.node]}
+	if b.founder {
+		s = m.bound[b.node]
+	}
+	s.Starts, s.Boot = 1, "b"
+	s.Started, s.Member, s.Discard, s.Left, s.RaftID = b.started, b.member, b.discard, b.left, rules.RaftID(b.high)
+	if b.home {
+		s.Home = m.hash
+	}
+	if b.aborted {
+		s.Aborted = []rules.Hash{m.hash}
+	}
+	if !b.moved {
+		s.Born = m.urls[b.addr]
+	}
+	s.Peers = m.peers
+	return s
+}
+
+// keep puts a state on the machine's disk.
+func (b *box) keep(s *rules.State) {
+	b.started, b.member, b.discard, b.left, b.high = s.Started, s.Member, s.Discard, s.Left, uint8(s.RaftID)
+	b.home, b.aborted = s.Home != (rules.Hash{}), len(s.Aborted) > 0
+}
+
+func (m *nodeset) own(b *box, want uint8) rules.Own {
+	if b.want != 0 {
+		want = b.want
+	}
+	return rules.Own{JoinOnly: b.joins, Cluster: "acme", Voters: int(want), Name: machineName(b.node), Version: "1", Advertise: founder(m.ids[b.node], fmt.Sprint("10.0.0.", b.addr))}
+}
+
+// answer is what a machine attests, with the list that its member knows.
+func (m *nodeset) answer(w *realm, j int, leader rules.RaftID) *rules.Answer {
+	b := w.box[j]
+	k := said{b, w.want}
+	k.box.up, k.box.stuck, k.box.data, k.box.id, k.box.ver = false, false, 0, 0, 0
+	base := m.said[k]
+	if base == nil {
+		a := rules.Attest(m.state(&b), m.own(&b, w.want))
+		a.Changes, a.AtOnce = true, b.left
+		base = &a
+		m.said[k] = base
+	}
+	a := *base
+	if b.data > 0 && !b.stuck && w.at(b.id) >= 0 {
+		a.Runs, a.Leader = rules.RaftID(b.id), leader
+	}
+	if b.data == 2 {
+		a.List = m.list(w.lists[b.ver])
+	}
+	return &a
+}
+
+func (m *nodeset) list(l []entry) []rules.ListEntry {
+	out := make([]rules.ListEntry, len(l))
+	for i, e := range l {
+		out[i] = rules.ListEntry{ID: rules.RaftID(e.id), Node: m.ids[e.node], URL: m.urls[e.addr], Learner: e.learner}
+	}
+	return out
+}
+
+// view is what machine i sees: fresh answers of those in hear, old ones of others.
+func (m *nodeset) view(w *realm, i int, hear uint8) rules.View {
+	b := &w.box[i]
+	v := rules.View{Own: m.own(b, w.want), AtOnce: b.left}
+	if b.data > 0 {
+		v.Data = rules.DataWhole
+	}
+	var leader rules.RaftID
+	for j := range w.n {
+		if leader == 0 && w.leads(j) {
+			leader = rules.RaftID(w.box[j].id)
+		}
+	}
+	for j := range w.n {
+		if j == i || !w.box[j].up || hear>>j&1 == 0 {
+			continue
+		}
+		v.Nodes = append(v.Nodes, rules.Seen{ID: m.ids[w.box[j].node], Answer: m.answer(w, j, leader), Fresh: true, Stable: true})
+	}
+	return v
+}
+
+// act lets machine i decide with that view. It returns the worlds in which it may
+// be then: more than one if it may die on the way.
+func (m *nodeset) act(w *realm, i int, v rules.View, torn bool) (out []realm, kind rules.Kind) {
+	m.calls++
+	s := m.state(&w.box[i])
+	p := rules.Decide(s, v)
+	next := rules.Apply(s, p)
+	x := w.clone()
+	b := &x.box[i]
+	b.keep(&next)
+	if torn && (p.Kind == rules.Enter || p.Kind == rules.Expel || p.Kind == rules.Start) {
+		out = append(out, x)
+	}
+	x = x.clone()
+	b = &x.box[i]
+	switch p.Kind {
+	case rules.Enter:
+		b.data, b.id, b.ver = 1, uint8(p.ID), 0
+	case rules.Start:
+		b.data, b.id, b.ver = 1, founding+b.node, 0
+	case rules.Expel:
+		b.data, b.id, b.ver = 0, 0, 0
+	}
+	if x.box[i] != w.box[i] {
+		out = append(out, x)
+		m.kinds[p.Kind]++
+	}
+	return out, p.Kind
+}
+
+// nexts is every state that may follow.
+func (m *nodeset) nexts(w *realm, r *events) (out []follow) {
+	add := func(x realm, own bool, f string, a ...any) { out = append(out, follow{x, fmt.Sprintf(f, a...), own}) }
+	stuck := slices.ContainsFunc(w.box[:], func(b box) bool { return b.stuck })
+	for i := range w.n {
+		b := w.box[i]
+		if !r.calm {
+			x := *w
+			x.box[i].up = !b.up
+			add(x, false, "%c %s", 'a'+i, map[bool]string{true: "stops", false: "starts"}[b.up])
+		}
+		if r.stuck && b.up && b.data == 2 && !stuck {
+			x := *w
+			x.box[i].stuck = true
+			add(x, false, "%c cannot run any more", 'a'+i)
+		}
+		if !b.up && int(w.wipes) < r.wipes && b.data > 0 {
+			x := *w
+			x.wipes++
+			x.box[i] = box{node: b.node + heirOf, addr: b.addr, home: !b.joins, joins: b.joins}
+			add(x, false, "%c loses its disk", 'a'+i)
+		}
+		for j := range i {
+			if o := w.box[j]; !b.up && !o.up && int(w.moves) < r.moves {
+				x := *w
+				x.moves++
+				x.box[i].addr, x.box[j].addr = o.addr, b.addr
+				x.box[i].moved, x.box[j].moved = true, true
+				add(x, false, "%c and %c change addresses", 'a'+j, 'a'+i)
+			}
+		}
+		if r.leave && b.up && !b.left && b.member {
+			x := *w
+			x.box[i].left = true
+			add(x, false, "%c wants to leave", 'a'+i)
+		}
+		if r.gives && w.wipes == 0 && b.up && b.member && b.data == 2 && w.without(i) {
+			x := *w
+			x.wipes++
+			v := m.view(&x, i, 0xff)
+			v.GiveUp = m.hash
+			l, _ := m.act(&x, i, v, r.torn)
+			for _, y := range l {
+				add(y, false, "%c gives its data up", 'a'+i)
+			}
+		}
+		if b.up && !b.stuck {
+			out = append(out, m.live(w, i, r)...)
+		}
+		if b.up && w.leads(i) && len(w.lists) < r.lists {
+			out = append(out, m.lead(w, i, r)...)
+		}
+	}
+	if w.late != nil {
+		x := *w
+		x.late = nil
+		add(x, false, "what was late is lost")
+		if w.serves() && len(w.lists) < r.lists {
+			for _, y := range x.commit(w.late.step, int(w.late.by)) {
+				add(y, false, "what was late takes effect: %v", w.late.step)
+			}
+		}
+	}
+	for _, v := range r.wants {
+		if int(w.turns) < r.turns && v != w.want {
+			x := *w
+			x.want, x.turns = v, w.turns+1
+			add(x, false, "voters: %d", v)
+		}
+	}
+	return out
+}
+
+// live is what a node that runs does next, and its member.
+func (m *nodeset) live(w *realm, i int, r *events) (out []follow) {
+	b := &w.box[i]
+	add := func(l []realm, f string, a ...any) {
+		for _, x := range l {
+			out = append(out, follow{x, fmt.Sprintf(f, a...), false})
+		}
+	}
+	last := uint8(len(w.lists) - 1)
+	at := w.at(b.id)
+	heard := false // of the present list, from who has it
+	for j := range w.n {
+		o := &w.box[j]
+		heard = heard || j != i && o.up && o.data == 2 && o.ver == last
+	}
+	switch {
+	case b.data == 2 && b.started && at < 0 && heard: // an empty log names nobody whom its member could ask
+		v := m.view(w, i, 0xff)
+		v.Removed = true
+		l, _ := m.act(w, i, v, r.torn)
+		add(l, "%c learns that it was removed", 'a'+i)
+	case b.data == 1 && at >= 0 && w.serves():
+		x := w.clone()
+		x.box[i].data, x.box[i].ver = 2, last
+		v := m.view(&x, i, 0xff)
+		v.Ready = true
+		l, _ := m.act(&x, i, v, r.torn)
+		add(l, "%c has caught up", 'a'+i)
+	case b.data == 2 && at >= 0 && b.ver < last && w.serves():
+		x := w.clone()
+		x.box[i].ver = last
+		add([]realm{x}, "%c hears of the list", 'a'+i)
+	}
+	if b.data < 2 || b.discard {
+		done := map[box]bool{}
+		for _, hear := range []uint8{0xff, 1, 2, 4, 8, 16, 32} { // everybody, or one alone, whose list may be an old one
+			l, kind := m.act(w, i, m.view(w, i, hear), r.torn)
+			if len(l) > 0 && !done[l[len(l)-1].box[i]] {
+				done[l[len(l)-1].box[i]] = true
+				add(l, "%c: %s, it hears %b", 'a'+i, kind, hear)
+			}
+		}
+	}
+	if at >= 0 && b.data == 2 && w.serves() && w.list()[at].addr != b.addr && !slices.ContainsFunc(w.list(), func(e entry) bool { return e.addr == b.addr }) {
+		add(w.commit(rules.Step{Kind: stepMoved, ID: rules.RaftID(b.id), URL: m.urls[b.addr]}, i), "%c tells its address", 'a'+i)
+	}
+	return out
+}
+
+// lead is every step to which Govern may come on machine i, over all that it may see.
+func (m *nodeset) lead(w *realm, i int, r *events) (out []follow) {
+	var seen []rules.Step
+	for _, gone := range []bool{false, true} {
+		if gone && r.calm {
+			break
+		}
+		m.links(w, i, r, func(hear, reach uint8) {
+			s := m.govern(w, i, hear, reach, gone)
+			if s.Kind == rules.StepNone || s.Kind == rules.StepHandOn || slices.Contains(seen, s) {
+				return
+			}
+			seen = append(seen, s)
+			for _, x := range w.commit(s, i) {
+				out = append(out, follow{x, fmt.Sprintf("%c leads: %v", 'a'+i, s), true})
+			}
+			if r.late && w.late == nil {
+				x := *w
+				x.late = &late{s, uint8(i)}
+				out = append(out, follow{x, fmt.Sprintf("%c leads and sends, late: %v", 'a'+i, s), false})
+			}
+		})
+	}
+	return out
+}
+
+// links calls yield with whom the cluster RPC reaches, and whom raft does.
+func (m *nodeset) links(w *realm, i int, r *events, yield func(hear, reach uint8)) {
+	yield(0xff, 0xff)
+	if !r.links {
+		return
+	}
+	var up []int
+	for j := range w.n {
+		if j != i && w.box[j].up {
+			up = append(up, j)
+		}
+	}
+	for k := 1; k < 1<<(2*len(up)); k++ {
+		hear, reach := uint8(0xff), uint8(0xff)
+		for n, j := range up {
+			hear &^= uint8(k>>(2*n)&1) << j
+			reach &^= uint8(k>>(2*n+1)&1) << j
+		}
+		yield(hear, reach)
+	}
+}
+
+func (m *nodeset) govern(w *realm, i int, hear, reach uint8, gone bool) rules.Step {
+	m.calls++
+	l := rules.Leading{List: m.list(w.list()), Voters: int(w.key)}
+	for k, e := range w.list() {
+		j := w.holder(e.id)
+		l.List[k].Near = j >= 0 && w.box[j].up && !w.box[j].stuck && w.box[j].data == 2 && (j == i || reach>>j&1 != 0)
+		if !l.List[k].Near && (gone || j >= 0 && w.box[j].stuck || j < 0 && !e.learner) {
+			l.List[k].Silent, l.List[k].Late = 120, 120
+		}
+	}
+	s, _ := rules.Govern(m.state(&w.box[i]), m.view(w, i, hear), l)
+	if s.Kind != rules.StepNone {
+		m.steps[s.Kind]++
+	}
+	s.Why = ""
+	return s
+}

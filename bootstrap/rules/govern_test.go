@@ -1,0 +1,160 @@
+package rules_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// council is three voters, a, b and c, of which a leads, and what a test makes of them.
+type council struct {
+	s rules.State
+	v rules.View
+	l rules.Leading
+}
+
+func newCouncil() *council {
+	roster := rules.NewRoster("acme", rules.HashSeeds(nil), 1, founder(nodeID('a'), hostOf('a')), founder(nodeID('b'), hostOf('b')), founder(nodeID('c'), hostOf('c')))
+	c := &council{s: rules.Apply(rules.State{ID: nodeID('a')}, rules.Plan{Kind: rules.Pledge, Roster: &roster})}
+	c.s.Started, c.s.Member = true, true
+	c.v.Own = rules.Own{Cluster: "acme", Voters: 3, Name: "a", Advertise: founder(nodeID('a'), hostOf('a'))}
+	c.l.Voters = 3
+	for _, n := range "abc" {
+		c.member(byte(n), rules.RaftID(n))
+	}
+	return c
+}
+
+// member is on the list, runs and is near.
+func (c *council) member(n byte, id rules.RaftID) (*rules.ListEntry, *rules.Answer) {
+	c.l.List = append(c.l.List, rules.ListEntry{ID: id, Node: nodeID(n), URL: founder("", hostOf(n)).PeerURL, Near: true})
+	a := c.answer(n)
+	a.Member, a.Runs = c.s.MemberOf(), id
+	return &c.l.List[len(c.l.List)-1], a
+}
+
+func (c *council) answer(n byte) *rules.Answer {
+	a := &rules.Answer{ID: nodeID(n), Cluster: "acme", Voters: 3, Name: "n" + string(n), Advertise: founder(nodeID(n), hostOf(n)), Changes: true}
+	if n != 'a' {
+		c.v.Nodes = append(c.v.Nodes, rules.Seen{ID: a.ID, Answer: a, Fresh: true, Stable: true})
+	}
+	return a
+}
+
+// applies wants in.
+func (c *council) applies(n byte) *rules.Answer {
+	a := c.answer(n)
+	a.Applies, a.New, a.Home = true, true, c.s.MemberOf()
+	return a
+}
+
+// silent: b has not answered for so many rounds, and did before.
+func (c *council) silent(rounds int) {
+	c.v.Nodes[0].Fresh = false
+	c.l.List[1].Near, c.l.List[1].Silent, c.l.List[1].Late = false, rounds, rounds
+}
+
+func (c *council) learner(n byte, near bool) *rules.ListEntry {
+	e, _ := c.member(n, 7)
+	e.Learner, e.Near = true, near
+	return e
+}
+
+// What counts as gone, and who may hold up the cluster for how long: all that the
+// search has as yes or no.
+func TestGovern(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		do   func(c *council)
+		want string // kind and node
+	}{
+		{"nothing to do", func(c *council) {}, ""},
+		{"one applies", func(c *council) { c.applies('d') }, "admit d"},
+		{"into another cluster", func(c *council) { c.applies('d').Home = rules.Hash{1} }, ""},
+		{"it has just begun", func(c *council) { c.applies('d'); c.v.Nodes[2].Stable = false }, ""},
+		{"two apply: who never was in comes first", func(c *council) { c.applies('d').RaftID = 5; c.applies('e') }, "admit e"},
+		{"it must rest", func(c *council) { c.applies('d'); c.l.Resting = []string{nodeID('d')} }, ""},
+		{"the file is nearly full", func(c *council) { c.applies('d'); c.l.Used, c.l.Quota = 90, 100 }, ""},
+		{"no number is in etcd yet", func(c *council) { c.applies('d'); c.l.Voters = 0 }, "voters 3"},
+		{"all say five", func(c *council) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, "voters 5"},
+		{"one says three still", func(c *council) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5 }, ""},
+
+		{"a copy, and a voter silent for 119 rounds", func(c *council) { c.silent(119); c.learner('d', true) }, ""},
+		{"for 120", func(c *council) { c.silent(120); c.learner('d', true) }, "promote d"},
+		{"for 120, while somebody works there", func(c *council) { c.silent(120); c.learner('d', true); c.l.Paused = true }, ""},
+		{"for 120, and it answers again", func(c *council) { c.silent(120); c.v.Nodes[0].Fresh = true; c.learner('d', true) }, ""},
+		{"it answers, and its member does not run", func(c *council) {
+			c.silent(120)
+			c.v.Nodes[0].Fresh = true
+			c.v.Nodes[0].Answer.Runs = 0
+			c.learner('d', true)
+		}, "promote d"},
+		{"a person says that it is gone", func(c *council) { c.silent(1); c.l.Gone = []string{nodeID('b')}; c.learner('d', true) }, "promote d"},
+		{"and it runs", func(c *council) { c.l.Gone = []string{nodeID('b')}; c.learner('d', true) }, "returned b"},
+		{"and after its removal it applies", func(c *council) { c.l.Gone = []string{nodeID('d')}; c.applies('d') }, "returned d"},
+		{"silent for ever, and nobody to take its place", func(c *council) { c.silent(10000) }, ""},
+
+		{"a new node of the same name at its address", func(c *council) { c.silent(1); c.at('b', 'd').Name = "nb" }, "remove b"},
+		{"of another name", func(c *council) { c.silent(23); c.at('b', 'd') }, ""},
+		{"of another name, for 24 rounds", func(c *council) { c.silent(24); c.at('b', 'd') }, "remove b"},
+		{"that had another address before", func(c *council) { c.silent(100); c.at('b', 'd').New = false }, ""},
+		{"while the third is not near", func(c *council) { c.silent(1); c.at('b', 'd').Name = "nb"; c.l.List[2].Near = false }, ""},
+
+		{"a damaged learner", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{7} }, "remove d"},
+		{"a damaged voter", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{'b'} }, ""},
+		{"a copy that fills the leader's file", func(c *council) { c.learner('d', false); c.l.Used, c.l.Quota = 90, 100 }, "remove d"},
+		{"a copy that is there, and a full file", func(c *council) { c.learner('d', true); c.l.Used, c.l.Quota = 90, 100 }, ""},
+		{"a slow learner, and nobody waits", func(c *council) { c.learner('d', false).Late = 10000 }, ""},
+		{"a slow learner, and one waits", func(c *council) { c.learner('d', false).Late = 120; c.applies('e') }, "remove d"},
+		{"a slow learner of 500 MiB", func(c *council) { c.learner('d', false).Late = 219; c.l.Used = 500 << 20; c.applies('e') }, ""},
+		{"too slow for 500 MiB", func(c *council) { c.learner('d', false).Late = 220; c.l.Used = 500 << 20; c.applies('e') }, "remove d"},
+		{"a silent learner, and one waits", func(c *council) { c.learner('d', false).Silent = 60; c.v.Nodes[2].Fresh = false; c.applies('e') }, "remove d"},
+		{"its address changed before its start", func(c *council) {
+			c.learner('d', false)
+			c.v.Nodes = c.v.Nodes[:2]
+			c.applies('d').Advertise.PeerURL = "https://10.0.0.9:4782"
+		}, "remove d"},
+
+		{"an older build that runs", func(c *council) {
+			c.old(false)
+			c.l.List[1].Near = false
+			c.l.List[1].Silent = 200
+			c.learner('d', true)
+		}, ""},
+		{"an older build without a leader", func(c *council) {
+			c.old(true)
+			c.l.List[1].Near = false
+			c.l.List[1].Silent = 200
+			c.learner('d', true)
+		}, "promote d"},
+	} {
+		c := newCouncil()
+		tt.do(c)
+		s, _ := rules.Govern(c.s, c.v, c.l)
+		got := ""
+		switch s.Kind {
+		case rules.StepNone:
+		case rules.StepVoters:
+			got = fmt.Sprint("voters ", s.Voters)
+		default:
+			got = string(s.Kind) + " " + letterOf(s.Node)
+		}
+		if got != tt.want {
+			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+// at is a new node at another one's address.
+func (c *council) at(where, n byte) *rules.Answer {
+	a := c.applies(n)
+	a.Advertise = founder(a.ID, hostOf(where))
+	return a
+}
+
+// old makes b a node of a build that lets nobody in.
+func (c *council) old(leaderless bool) {
+	a := c.v.Nodes[0].Answer
+	a.Changes, a.Runs, a.Leaderless = false, 0, leaderless
+}

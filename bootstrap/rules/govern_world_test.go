@@ -1,0 +1,308 @@
+package rules_test
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// The search of members plays a cluster that changes: machines crash, come back,
+// lose their disks, move, and cannot see each other; leaders act late. What a node
+// does is what the real Decide and Apply say, and what a leader does is the real
+// Govern. raft and etcd's member list are played by the world, as they promise.
+
+const (
+	maxBoxes = 6
+	founding = 100 // raft IDs of founders begin here, above all that are given later
+	heirOf   = 8   // a wiped machine is another node
+)
+
+// box is one machine and what is on its disk.
+type box struct {
+	up, stuck  bool // stuck: it answers, and its member cannot run
+	moved      bool // it had another address before
+	joins      bool // start_alone: without data it forms nothing
+	node, addr uint8
+	want       uint8 // voters in its file, if not those of realm.want
+
+	// The node's state, as far as it matters here; see state.
+	founder, started, member, home, discard, left, aborted bool
+	high                                                   uint8 // State.RaftID
+
+	// The member directory.
+	data uint8 // 0 none, 1 begun empty, so that it votes for anybody, 2 whole
+	id   uint8 // raft ID of the member in it
+	ver  uint8 // the newest list that is in its log
+}
+
+type entry struct {
+	id, node, addr uint8
+	learner        bool
+}
+
+type late struct {
+	step rules.Step
+	by   uint8
+}
+
+// realm is a state of the world.
+type realm struct {
+	box   [maxBoxes]box
+	n     int
+	lists [][]entry // of the cluster, oldest first; the last one holds
+	next  uint8     // the last raft ID that was given
+	key   uint8     // voters, as the key in etcd says; 0: no key
+	want  uint8     // voters, as configured everywhere
+	wipes uint8
+	moves uint8
+	turns uint8 // changes of want
+	late  *late // a step of a leader that may still take effect
+}
+
+func (w *realm) list() []entry { return w.lists[len(w.lists)-1] }
+
+func (w realm) clone() realm {
+	w.lists = slices.Clone(w.lists)
+	return w
+}
+
+func votersOf(l []entry) int {
+	n := 0
+	for _, e := range l {
+		if !e.learner {
+			n++
+		}
+	}
+	return n
+}
+
+// holder is the machine that has the member of that ID on its disk, or -1.
+func (w *realm) holder(id uint8) int {
+	for i := range w.n {
+		if w.box[i].id == id && w.box[i].data > 0 {
+			return i
+		}
+	}
+	return -1
+}
+
+func (w *realm) at(id uint8) int {
+	return slices.IndexFunc(w.list(), func(e entry) bool { return e.id == id })
+}
+
+// whole is how many voters of the present list have their data, and run if up.
+func (w *realm) whole(up bool) int {
+	n := 0
+	for _, e := range w.list() {
+		if i := w.holder(e.id); !e.learner && i >= 0 && w.box[i].data == 2 && (w.box[i].up && !w.box[i].stuck || !up) {
+			n++
+		}
+	}
+	return n
+}
+
+// without tells whether a majority of all voters runs beside machine i.
+func (w *realm) without(i int) bool {
+	x := *w
+	x.box[i].up = false
+	return x.serves()
+}
+
+func (w *realm) serves() bool { return w.whole(true) >= rules.Quorum(votersOf(w.list())) }
+func (w *realm) lives() bool  { return w.whole(false) >= rules.Quorum(votersOf(w.list())) }
+
+// rival: members that do not know the present list could elect a leader by the one
+// that they know, beside the true one.
+func (w *realm) rival() bool {
+	for v, l := range w.lists[:len(w.lists)-1] {
+		leads, votes := false, 0
+		for _, e := range l {
+			i := w.holder(e.id)
+			if e.learner || i < 0 || int(w.box[i].ver) > v {
+				continue // lost, or its log is newer, so that it refuses
+			}
+			votes++
+			leads = leads || w.box[i].data == 2 && int(w.box[i].ver) == v
+		}
+		if leads && votes >= rules.Quorum(votersOf(l)) {
+			return true
+		}
+	}
+	return false
+}
+
+func (w *realm) leads(i int) bool {
+	b := &w.box[i]
+	at := w.at(b.id)
+	return b.up && !b.stuck && b.data == 2 && int(b.ver) == len(w.lists)-1 && at >= 0 && !w.list()[at].learner && w.serves()
+}
+
+// commit is every way in which a step may take effect, as etcd validates it: a
+// quorum of the old voters has it in its log, the others perhaps not.
+func (w realm) commit(s rules.Step, by int) []realm {
+	w = w.clone()
+	l := slices.Clone(w.list())
+	node, at := nodeOf(s.Node), w.at(uint8(s.ID))
+	switch s.Kind {
+	case rules.StepVoters:
+		w.key, w.late = uint8(s.Voters), nil
+		return []realm{w}
+	case rules.StepAdmit:
+		w.next++
+		to := entry{w.next, node, addrOf(s.URL), true}
+		if slices.ContainsFunc(l, func(e entry) bool { return e.learner || e.addr == to.addr || e.node == node }) {
+			return nil
+		}
+		l = append(l, to)
+	case rules.StepPromote:
+		if at < 0 || !l[at].learner {
+			return nil
+		}
+		l[at].learner = false
+	case rules.StepRemove:
+		if at < 0 {
+			return nil
+		}
+		l = slices.Delete(l, at, at+1)
+	case stepMoved:
+		if at < 0 {
+			return nil
+		}
+		l[at].addr = addrOf(s.URL)
+	}
+	var can []int
+	for _, e := range w.list() {
+		if i := w.holder(e.id); !e.learner && i >= 0 && w.box[i].up && !w.box[i].stuck && w.box[i].data == 2 {
+			can = append(can, i)
+		}
+	}
+	var out []realm
+	for set := range 1 << len(can) {
+		n, has := 0, false
+		for k, i := range can {
+			if set>>k&1 != 0 {
+				n++
+				has = has || i == by
+			}
+		}
+		if n < rules.Quorum(votersOf(w.list())) || !has && slices.Contains(can, by) {
+			continue
+		}
+		x := w
+		x.late = nil
+		x.lists = append(slices.Clone(w.lists), l)
+		for k, i := range can {
+			if set>>k&1 != 0 {
+				x.box[i].ver = uint8(len(x.lists) - 1)
+			}
+		}
+		out = append(out, x)
+	}
+	return out
+}
+
+// stepMoved is a member that tells its own new address.
+const stepMoved rules.StepKind = "moved"
+
+// norm forgets lists by which nobody can go any more, and renames the raft IDs that
+// were given, by rank, since who comes later has a higher one.
+func (w realm) norm() realm {
+	w = w.clone()
+	least := len(w.lists) - 1
+	for i := range w.n {
+		if w.box[i].data == 2 {
+			least = min(least, int(w.box[i].ver))
+		}
+	}
+	w.lists = w.lists[least:]
+	var there [256]bool
+	for i := range w.n {
+		b := &w.box[i]
+		if b.data == 2 {
+			b.ver -= uint8(least)
+		} else {
+			b.ver = 0
+		}
+		if b.data == 0 {
+			b.id = 0
+		}
+		there[b.high], there[b.id] = true, true
+	}
+	for _, l := range w.lists {
+		for _, e := range l {
+			there[e.id] = true
+		}
+	}
+	if w.late != nil {
+		there[w.late.step.ID] = true
+	}
+	var name [256]uint8
+	w.next = 0
+	for id := 1; id < founding; id++ {
+		if there[id] {
+			w.next++
+			name[id] = w.next
+		}
+	}
+	for id := founding; id < 256; id++ {
+		name[id] = uint8(id)
+	}
+	for i := range w.n {
+		w.box[i].high, w.box[i].id = name[w.box[i].high], name[w.box[i].id]
+	}
+	for v, l := range w.lists {
+		l = slices.Clone(l)
+		for k := range l {
+			l[k].id = name[l[k].id]
+		}
+		slices.SortFunc(l, func(a, b entry) int { return int(a.node) - int(b.node) })
+		w.lists[v] = l
+	}
+	if w.late != nil {
+		l := *w.late
+		l.step.ID, l.step.Why = rules.RaftID(name[l.step.ID]), ""
+		w.late = &l
+	}
+	return w
+}
+
+// text is the state in bytes: what differs is different.
+func (w *realm) text() string {
+	b := make([]byte, 0, 160)
+	bit := func(l ...bool) {
+		n := byte(0)
+		for _, x := range l {
+			n = n<<1 | byte(b2u(x))
+		}
+		b = append(b, n)
+	}
+	for _, m := range w.box[:w.n] {
+		bit(m.up, m.stuck, m.moved, m.founder, m.started, m.member, m.home, m.discard)
+		bit(m.left, m.aborted, m.joins)
+		b = append(b, m.want, m.node, m.addr, m.high, m.data, m.id, m.ver)
+	}
+	for _, l := range w.lists {
+		b = append(b, byte(len(l)))
+		for _, e := range l {
+			b = append(b, e.id, e.node, e.addr)
+			bit(e.learner)
+		}
+	}
+	b = append(b, w.key, w.want, w.wipes, w.moves, w.turns)
+	if w.late != nil {
+		b = fmt.Append(b, w.late.step, w.late.by)
+	}
+	return string(b)
+}
+
+func (w *realm) String() string {
+	t := fmt.Sprintf("voters: %d, in etcd %d\n", w.want, w.key)
+	for i, m := range w.box[:w.n] {
+		t += fmt.Sprintf("      %c %+v\n", 'a'+i, m)
+	}
+	for v, l := range w.lists {
+		t += fmt.Sprintf("      list %d %+v\n", v, l)
+	}
+	return t
+}

@@ -1,0 +1,83 @@
+package rules_test
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// A machine that loses its disk with each start is another node each time. It fills
+// nobody's memory: of the one that stays the start counter is known, and so an old
+// copy of its disk is found out.
+func TestLearnAfterManyLives(t *testing.T) {
+	at := func(i byte) netip.AddrPort { return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, i}), 4781) }
+	s := rules.NewState()
+	meet := func(id string, addr netip.AddrPort) {
+		a := rules.Answer{ID: id, Boot: "b" + id, Starts: 7, Advertise: rules.Founder{ID: id, RPC: addr}}
+		s = rules.Learn(s, []rules.Seen{{ID: id, Answer: &a, Fresh: true}})
+	}
+	meet("00000000000000aa", at(2))
+	for i := range 200 {
+		meet(fmt.Sprintf("%016x", i<<8), at(3))
+	}
+	known := map[string]uint64{}
+	for i, p := range s.Peers {
+		known[p.ID] = p.Starts
+		if i > 0 && s.Peers[i-1].ID >= p.ID {
+			t.Errorf("%s comes before %s", s.Peers[i-1].ID, p.ID)
+		}
+	}
+	for _, id := range []string{"00000000000000aa", fmt.Sprintf("%016x", 199<<8)} {
+		if known[id] != 7 {
+			t.Errorf("the counter of %s is %d", id, known[id])
+		}
+	}
+	if len(known) > 64 {
+		t.Errorf("%d nodes are known", len(known))
+	}
+}
+
+// Likewise where it comes under another address each time: who is silent makes room.
+func TestLearnAfterManyAddresses(t *testing.T) {
+	s := rules.NewState()
+	var gone []rules.Seen
+	id := ""
+	for i := range 200 {
+		id = fmt.Sprintf("%016x", i<<8)
+		addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 4781)
+		a := rules.Answer{ID: id, Boot: "b" + id, Starts: 7, Advertise: rules.Founder{ID: id, RPC: addr}}
+		s = rules.Learn(s, append(gone, rules.Seen{ID: id, Answer: &a, Fresh: true}))
+		gone = append(gone, rules.Seen{ID: id, Answer: &a, Silent: true})
+	}
+	if len(s.Peers) != 64 || s.Peers[63].ID != id {
+		t.Errorf("%d are known, the last is %s and not %s", len(s.Peers), s.Peers[len(s.Peers)-1].ID, id)
+	}
+}
+
+// Sixty-four guests that answer keep no voter out of the memory: an old copy of its disk is found out.
+func TestLearnMemberAmongGuests(t *testing.T) {
+	for _, asked := range []bool{true, false} {
+		s := rules.NewState()
+		var guests []rules.Seen
+		for i := range 64 {
+			id := fmt.Sprintf("%016x", i<<8)
+			a := rules.Answer{ID: id, Boot: "b", Starts: 7, Advertise: rules.Founder{ID: id, RPC: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 4781)}}
+			guests = append(guests, rules.Seen{ID: id, Answer: &a, Fresh: true})
+		}
+		s = rules.Learn(s, guests)
+		if !asked {
+			guests = nil
+		}
+		voter := rules.Answer{ID: "00000000000000aa", Boot: "b", Starts: 9, Member: rules.HashSeeds([]string{"a"}), Advertise: rules.Founder{ID: "00000000000000aa", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}}
+		s = rules.Learn(s, append(guests, rules.Seen{ID: voter.ID, Answer: &voter, Fresh: true}))
+		known := false
+		for _, p := range s.Peers {
+			known = known || p.ID == voter.ID && p.Starts == 9
+		}
+		if !known || len(s.Peers) != 64 {
+			t.Errorf("guests asked %v: the voter is known: %v, among %d", asked, known, len(s.Peers))
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package rules
+
+import "net/netip"
+
+// A RaftID is the ID under which raft knows a member. A machine gets another one
+// each time that it is let in, and starts it with an empty directory once at most.
+// As text it is hexadecimal, as in etcd's own tools.
+type RaftID uint64
+
+// MarshalText returns the ID in hexadecimal digits.
+func (r RaftID) MarshalText() ([]byte, error) { return hexID(r).MarshalText() }
+
+// UnmarshalText reads hexadecimal digits.
+func (r *RaftID) UnmarshalText(b []byte) error { return (*hexID)(r).UnmarshalText(b) }
+
+// A ListEntry is one member on etcd's member list, which alone says who is one.
+type ListEntry struct {
+	ID      RaftID `json:"id"`
+	Node    string `json:"node"` // node ID, which is the member's name
+	URL     string `json:"url"`  // where its raft is reached
+	Learner bool   `json:"learner,omitempty"`
+
+	// Near and Silent are what the node says whose member leads raft; others
+	// leave them out, and a [Member] never fills them in.
+	Near   bool `json:"near,omitempty"`   // in two rounds in a row it ran, followed this leader, and had what was committed a round before
+	Silent int  `json:"silent,omitempty"` // rounds of 5 s in a row in which it was not, nor said that it runs, while most voters answered
+	Late   int  `json:"late,omitempty"`   // the same, whatever it said
+
+	RPC netip.AddrPort `json:"rpc,omitzero"` // where its node answers the cluster RPC, likewise; not valid if that never answered
+}
+
+// Raft is what a running member knows of its cluster from its own log. It may lag
+// behind.
+type Raft struct {
+	ID        RaftID      // of this member; 0 if none runs
+	Leader    RaftID      // 0 if it knows none
+	Term      uint64      //
+	Applied   uint64      // index of the last log entry that it applied
+	Committed uint64      // of the last that it knows to be committed
+	List      []ListEntry // by ascending ID; nobody changes it later
+
+	// Removed says that the member which ran last in this process ended because its
+	// cluster had taken it off the list. The node goes on, and calls [Driver.Hurry].
+	Removed bool
+}
+
+// Leading is what the leader's member reads before it changes anything.
+type Leading struct {
+	List    []ListEntry // as of now
+	Voters  int         // how many are wanted, by /quorate/v1/members/voters; 0 if that key is not there
+	Paused  bool        // /quorate/v1/members/pause exists: nobody is gone by silence
+	Gone    []string    // node IDs below /quorate/v1/members/gone/: a person's word that they do not come back
+	Corrupt []RaftID    // whom an alarm of etcd names as corrupt
+	Used    int64       // bytes of the database file
+	Quota   int64       // bytes that it may have; 0 if there is no limit
+	Resting []string    // filled in by the Driver: node IDs that must wait, since as learners they held up the cluster
+}
+
+// StepKind is what a [Step] does.
+type StepKind string
+
+const (
+	// StepNone changes nothing.
+	StepNone StepKind = ""
+	// StepAdmit puts a node on the list as a learner, under the new ID of the step.
+	StepAdmit StepKind = "admit"
+	// StepPromote lets a learner vote.
+	StepPromote StepKind = "promote"
+	// StepRemove takes a member off the list, and lifts an alarm that names it.
+	StepRemove StepKind = "remove"
+	// StepHandOn makes the voter of the step lead raft, since this one is to go.
+	StepHandOn StepKind = "hand-on"
+	// StepVoters writes how many voters are wanted: Voters, in decimal digits, to
+	// /quorate/v1/members/voters.
+	StepVoters StepKind = "voters"
+	// StepReturned deletes the key below /quorate/v1/members/gone/ of a node that has
+	// come back all the same: else its next restart would cost it its place.
+	StepReturned StepKind = "returned"
+)
+
+// A Step is one change of who is a member.
+type Step struct {
+	Kind   StepKind
+	ID     RaftID // whom it is about. [Govern] names the highest that a new one had, the [Driver] draws another above it
+	Node   string // its node ID, which must be the member's name from the beginning
+	URL    string // where its raft is reached
+	Voters int    // of StepVoters
+	Why    string // a code, kebab-case
+}

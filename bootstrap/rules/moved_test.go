@@ -1,0 +1,49 @@
+package rules_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// Raft looks for a member where that member itself says that it is, and nowhere else.
+func TestMoved(t *testing.T) {
+	t.Parallel()
+	const there = "https://10.60.0.2:4782"
+	for name, c := range map[string]struct {
+		change func(*council, *rules.Answer)
+		moved  bool
+	}{
+		"has another address":         {func(*council, *rules.Answer) {}, true},
+		"was let in, is no voter yet": {func(c *council, a *rules.Answer) { a.Member, a.Home = rules.Hash{}, c.s.MemberOf() }, true},
+		"never saw a quorum, nor did this node": {func(c *council, a *rules.Answer) {
+			a.Member, a.Started, a.Pledge, c.s.Member = rules.Hash{}, true, c.s.Pledge, false
+		}, true},
+		"is where the list says":           {func(c *council, a *rules.Answer) { a.Advertise.PeerURL = c.l.List[1].URL }, false},
+		"answered in an earlier round":     {func(c *council, _ *rules.Answer) { c.v.Nodes[0].Fresh = false }, false},
+		"runs under another raft ID":       {func(_ *council, a *rules.Answer) { a.Runs++ }, false},
+		"does not run":                     {func(_ *council, a *rules.Answer) { a.Runs = 0 }, false},
+		"is in another cluster":            {func(_ *council, a *rules.Answer) { a.Member = rules.Hash{1} }, false},
+		"is another node with its raft ID": {func(_ *council, a *rules.Answer) { a.ID = nodeID('x') }, false},
+		"answers from two disks": {func(c *council, a *rules.Answer) {
+			b := *a
+			b.Advertise.PeerURL = "https://10.60.0.9:4782"
+			c.v.Nodes = append(c.v.Nodes, rules.Seen{ID: b.ID, Answer: &b, Fresh: true})
+		}, false},
+	} {
+		k := newCouncil()
+		a := k.v.Nodes[0].Answer
+		a.Advertise.PeerURL = there
+		c.change(k, a)
+		var want []rules.ListEntry
+		if c.moved {
+			e := k.l.List[1]
+			e.URL = there
+			want = append(want, e)
+		}
+		if got := rules.Moved(k.s, k.l.List, k.v.Nodes); !slices.Equal(got, want) {
+			t.Errorf("b %s: %+v, want %+v", name, got, want)
+		}
+	}
+}

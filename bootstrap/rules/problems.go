@@ -1,0 +1,305 @@
+package rules
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// Problems tells a plan's reasons to a person: what is waited for first, then
+// what should be mended although nothing waits for it.
+func (p Plan) Problems() []problem.Problem {
+	out := make([]problem.Problem, 0, len(p.Waiting)+len(p.Notices))
+	for _, l := range [][]Reason{p.Waiting, p.Notices} {
+		for _, r := range l {
+			out = append(out, r.Problem())
+		}
+	}
+	return out
+}
+
+// Problem tells the reason to a person. Its code is the reason's.
+func (r Reason) Problem() problem.Problem {
+	if tell, ok := texts[r.Code]; ok {
+		p := tell(r)
+		p.Code = r.Code
+		return p
+	}
+	return problem.Problem{Code: r.Code, What: r.Code, Do: "peer status"}
+}
+
+// String is the node as people know it: its name if it has told one, and where
+// it is.
+func (n NodeRef) String() string {
+	s := n.Name
+	if s == "" {
+		s = n.ID
+	}
+	if n.Addr.IsValid() {
+		s += " (" + n.Addr.Addr().String() + ")"
+	}
+	return s
+}
+
+func (r Reason) who() string {
+	if len(r.Nodes) == 0 {
+		return "another node"
+	}
+	l := make([]string, len(r.Nodes))
+	for i, n := range r.Nodes {
+		l[i] = n.String()
+	}
+	return strings.Join(l, ", ")
+}
+
+func (r Reason) since() string {
+	if r.For < time.Second {
+		return ""
+	}
+	return " for " + r.For.Round(time.Second).String()
+}
+
+func (r Reason) because() string {
+	if r.Theirs == "" {
+		return ""
+	}
+	return ": " + r.Theirs
+}
+
+// keepLast is what to do about two disks of one node. Each may have acknowledged
+// in the node's name what the other does not have; both logs are beginnings of
+// one, so the longer has everything.
+func (r Reason) keepLast() string {
+	return "stop both; keep the data directory whose log ends last, by term, then by entry" + r.logEnd() + ": only that one surely has all that was acknowledged; empty the other, and start the node on the one you kept"
+}
+
+func (r Reason) logEnd() string {
+	if r.Ours == "" {
+		return ""
+	}
+	return " (this one's: " + r.Ours + "; peer status shows the other's)"
+}
+
+const startThem = "start the missing ones, or see why they cannot be reached: peer status there"
+
+// texts has every reason that Decide gives. The test of problems.go demands one
+// for each code in the source.
+var texts = map[string]func(Reason) problem.Problem{
+	// Waiting for others.
+	"voters-missing": func(r Reason) problem.Problem {
+		return problem.Problem{What: fmt.Sprintf("waiting for %d of %d nodes", r.Want-r.Have, r.Want),
+			Why: "a cluster is formed once all are there; here are " + r.who(), Do: startThem}
+	},
+	"seeds-few": func(r Reason) problem.Problem {
+		return problem.Problem{What: fmt.Sprintf("only %d nodes answer at the join addresses, %d are needed", r.Have, r.Want),
+			Why: "nodes that are not in the join list are there (" + r.who() + "), but only a majority of the list makes sure that no second cluster forms",
+			Do:  "start the nodes of the join list"}
+	},
+	"spare": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node is not needed to form the cluster", Why: fmt.Sprintf("%d nodes form it: %s", r.Want, r.who()),
+			Do: "nothing: it waits for the cluster"}
+	},
+	"bound-elsewhere": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " agreed on a roster without this node", Why: "they cannot agree on another while that one may still become a cluster",
+			Do: "nothing: they start the cluster, or leave the roster once enough of its nodes have aborted it"}
+	},
+	"settling": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " has just started", Why: "it is taken in once it was seen twice", Do: "nothing; if this stays, see there why the process restarts: journalctl -u peer"}
+	},
+	"node-twice": func(r Reason) problem.Problem {
+		return problem.Problem{What: "two nodes call " + r.Addr.String() + " their own, or have one ID", Why: "one is " + r.who(),
+			Do: "give each its own address: advertise in its configuration"}
+	},
+	"pledges-missing": func(r Reason) problem.Problem {
+		return problem.Problem{What: fmt.Sprintf("agreed on roster %s, waiting for %s to agree too", r.Roster.Short(), r.who()),
+			Why: fmt.Sprintf("%d of %d have", r.Have, r.Want), Do: "nothing; if this stays, see there what it waits for: peer status"}
+	},
+	"aborts-missing": func(r Reason) problem.Problem {
+		return problem.Problem{What: fmt.Sprintf("roster %s failed, waiting until enough of its nodes have aborted it", r.Roster.Short()),
+			Why: fmt.Sprintf("%d nodes of it must say that they do not start it, %d did; not yet: %s", r.Want, r.Have, r.who()),
+			Do:  "start those nodes; if their disks are lost for good, no cluster came of this roster: empty the data directory of this node"}
+	},
+	"quorum-missing": func(r Reason) problem.Problem {
+		if r.Have >= r.Want {
+			return problem.Problem{What: "started, the members are finding each other",
+				Why: fmt.Sprintf("%d started, a quorum is %d, and they have not elected a leader yet", r.Have, r.Want), Do: "wait; if it lasts, see that the nodes reach each other's raft port"}
+		}
+		return problem.Problem{What: fmt.Sprintf("started, waiting for a quorum: %d of %d", r.Have, r.Want),
+			Why: "not running: " + r.who(), Do: startThem}
+	},
+	"no-cluster": func(r Reason) problem.Problem {
+		return problem.Problem{What: "no cluster answers yet", Why: "with start_alone a node without data never forms one: it joins the one that has data", Do: "start the node that has the data, or the cluster; if there is none yet, drop start_alone from the configuration of all nodes and restart them"}
+	},
+	// The cluster exists, and this node is not of it.
+	"applies": func(r Reason) problem.Problem {
+		return problem.Problem{What: "waiting to be let into cluster " + r.Roster.Short(), Why: "nodes are let in one after the other, by " + r.who(), Do: "nothing: it takes seconds, or as long as the data needs"}
+	},
+	"copy-taken": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node has no member: the cluster needs no more",
+			Why: fmt.Sprintf("%d nodes vote, and %s keeps a copy to take the place of one", r.Have, r.who()),
+			Do:  "nothing: the members of other nodes serve it"}
+	},
+	"place-taken": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the cluster still has a member at " + r.Addr.Addr().String() + ", " + r.who(), Why: "this node takes its place once the others are a quorum without it, and are sure that it is gone",
+			Do: "nothing, if this machine was wiped or replaced; else give it an address of its own"}
+	},
+	"copying": func(r Reason) problem.Problem {
+		return problem.Problem{What: "let into cluster " + r.Roster.Short() + ", the data is being copied", Why: "a node serves once it has all that was acknowledged", Do: "nothing"}
+	},
+	"members-silent": func(r Reason) problem.Problem {
+		return problem.Problem{What: "waiting for a member of cluster " + r.Roster.Short(), Why: "this node wants into that cluster, and none of its members answers", Do: startThem}
+	},
+	"leader-missing": func(r Reason) problem.Problem {
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no leader, so it lets nobody in", Why: "too few of its voters run or reach each other; here are " + r.who(), Do: startThem}
+	},
+	"leader-old": func(r Reason) problem.Problem {
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " lets nobody in while an older version leads it", Why: "it runs on " + r.who(), Do: "update that node, or restart it, so that another one leads"}
+	},
+	"leader-silent": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the leader of cluster " + r.Roster.Short() + " does not answer this node", Why: "only a leader lets nodes in; here are " + r.who(),
+			Do: "wait a moment; if it stays, open the gossip, cluster RPC and raft ports between this node and all others"}
+	},
+	"cluster-lost": func(r Reason) problem.Problem {
+		do := "start its voters; if the disks of most are lost for good, begin anew: peer reset here"
+		if r.Nodes != nil {
+			do = "start its voters; if the disks of most are lost for good, begin anew: peer reset on " + r.who() + ", then here"
+		}
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " has had no leader for 10 minutes", Why: "this node wants into it, and forms no other one while somebody remembers it", Do: do}
+	},
+	"removed": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node was removed from cluster " + r.Roster.Short(), Why: "it was silent for long, another one took its place, or a person removed it",
+			Do: "nothing: it keeps its old data aside and asks to be let in again"}
+	},
+	"id-spent": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node begins once more to join cluster " + r.Roster.Short(), Why: "its first start there was cut off, and nobody starts twice with an empty directory under one ID", Do: "nothing"}
+	},
+	"left": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node has left its cluster", Why: "a person took it out: peer leave", Do: "peer join, if it is to come back"}
+	},
+	// The node that leads.
+	"removal-waits": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " is to be removed and stays for now", Why: fmt.Sprintf("without it %d voters run and are up to date, and %d are needed", r.Have, r.Want), Do: startThem}
+	},
+	"copy-too-big": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " is not let in", Why: "the database is near its limit, and copying it makes the file grow: all writes would stop", Do: "delete keys that nobody needs, or raise the limit"}
+	},
+	// Configuration.
+	"voters-differ": func(r Reason) problem.Problem {
+		return problem.Problem{What: fmt.Sprintf("voters differs: %d here, %d at %s", r.Have, r.Want, r.who()), Why: "a cluster needs one number on all nodes",
+			Do: "set the same voters on all nodes and restart them"}
+	},
+	"join-differs": func(r Reason) problem.Problem {
+		return problem.Problem{What: "join lists differ: [" + r.Ours + "] here, [" + r.Theirs + "] at " + r.who(),
+			Why: "only with one list on all nodes no second cluster can form", Do: "set the same join list on all nodes and restart them"}
+	},
+	"voters-few": func(r Reason) problem.Problem {
+		return problem.Problem{What: fmt.Sprintf("%d voters, the most that there can be, are no majority of the join list", r.Have),
+			Why: fmt.Sprintf("%d nodes would have to form the cluster, or two could form of one list", r.Want), Do: "shorten the join list on all nodes; machines that are not on it find the others by those that are"}
+	},
+	"voters-range": func(r Reason) problem.Problem {
+		return problem.Problem{What: fmt.Sprintf("voters is %d", r.Have), Why: fmt.Sprintf("1 to %d are possible", r.Want), Do: "set voters to 3 or 5; all other nodes are served by these"}
+	},
+	"voters-even": func(r Reason) problem.Problem {
+		do := fmt.Sprintf("set voters to %d or %d on all nodes", r.Have-1, r.Have+1)
+		switch few := r.Have-1 < r.Want; { // fewer are no majority of the join list
+		case few && r.Roster != (Hash{}):
+			do = fmt.Sprintf("start another machine with the same file, then set voters to %d on all nodes and restart them one by one", r.Have+1)
+		case few:
+			do = fmt.Sprintf("set voters to %d on all nodes, and add a machine to the join list", r.Have+1)
+		case r.Roster != (Hash{}):
+			do += " and restart them one by one"
+		}
+		return problem.Problem{What: fmt.Sprintf("%d voters survive no more failures than %d", r.Have, r.Have-1), Why: "a majority of an even number is one more", Do: do}
+	},
+	"name-twice": func(r Reason) problem.Problem {
+		return problem.Problem{What: "two nodes have the name " + r.Ours, Why: "the other one is " + r.who(), Do: "give one of them another name: name in its configuration"}
+	},
+	// The join list.
+	"seed-silent": func(r Reason) problem.Problem {
+		return problem.Problem{What: "no answer from " + r.Addr.String() + r.since(), Why: "the machine is off, its node is not running, or a firewall is between" + r.because(),
+			Do: fmt.Sprintf("start it, or open its gossip, cluster RPC and raft ports (%d to %d, if they follow each other)", r.Addr.Port(), r.Addr.Port()+2)}
+	},
+	"seed-other-secret": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.Addr.String() + " has another cluster secret or cluster name", Why: "its certificate is not from our secret" + r.because(),
+			Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file with certificates of your own"}
+	},
+	"seed-stranger": func(r Reason) problem.Problem {
+		return problem.Problem{What: "something that is no node answers at " + r.Addr.String(), Why: "another program has that port" + r.because(), Do: "see what listens there: ss -ltnp"}
+	},
+	"seed-version": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.Addr.String() + " runs a version that this one does not understand", Why: strings.TrimPrefix(r.because(), ": "), Do: "run the same version on all nodes"}
+	},
+	"seed-dates": func(r Reason) problem.Problem {
+		return problem.Problem{What: "a certificate is expired or not valid yet between this node and " + r.Addr.String(), Why: "a clock is wrong, or the certificate ran out" + r.because(), Do: "compare the clocks: date; then see peer status on both for the certificates"}
+	},
+	"seed-not-own": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " answers at " + r.Addr.String() + " but calls " + r.Theirs + " its own address", Why: "a virtual address, a balancer or a NAT is not one node, so it counts for none",
+			Do: "put the nodes' own addresses in the join list, or set advertise on that node"}
+	},
+	// The roster fell apart.
+	"pledge-outdated": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the configuration changed since roster " + r.Roster.Short() + " was agreed on", Why: "cluster, voters or join are others", Do: "nothing, if it is so on all nodes"}
+	},
+	"pledge-moved": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node's address changed since roster " + r.Roster.Short() + " was agreed on", Why: "it was " + r.Ours + " and is " + r.Theirs, Do: "nothing; if it changes often, set advertise or a fixed address"}
+	},
+	"founder-replaced": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " of roster " + r.Roster.Short() + " is gone: another node answers at " + r.Addr.String(), Why: "its disk was replaced or wiped (the new one is " + r.Theirs + ")",
+			Do: "nothing: the next roster has the new node; if none comes within minutes, and no node of this one is a member, empty the data directories of all its nodes"}
+	},
+	"founder-silent": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " agreed on a roster and does not answer" + r.since(), Why: "a cluster starts only when all its nodes are there", Do: "start it; the others agree anew without or with it"}
+	},
+	"founder-aborted": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " gave up roster " + r.Roster.Short(), Why: "it missed a node, or found another roster first", Do: "nothing: the nodes agree anew"}
+	},
+	"founder-elsewhere": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " agreed on another roster than " + r.Roster.Short(), Why: "nodes that start together may not see the same ones at first", Do: "nothing: the nodes agree anew"}
+	},
+	"founder-changed": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " is not what roster " + r.Roster.Short() + " says", Why: "its address or configuration changed: " + r.Ours + ", now " + r.Theirs, Do: "nothing: the nodes agree anew"}
+	},
+	// Two clusters.
+	"foreign-cluster": func(r Reason) problem.Problem {
+		return problem.Problem{What: "another cluster with this name and secret exists: " + r.Roster.Short() + " at " + r.who(), Why: "this node is of " + nothingIf(r.Ours) + "; clusters never merge",
+			Do: "decide which one stays; then, on each node of the other: peer join --give-up-data"}
+	},
+	"two-clusters": func(r Reason) problem.Problem {
+		return problem.Problem{What: "two clusters with this name and secret exist, at " + r.who(), Why: "this node has no data, and cannot know which of them is to stay",
+			Do: "decide which one stays; then, on each node of the other: peer join --give-up-data"}
+	},
+	// Blocked.
+	"id-twice": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node runs a second time at " + r.Addr.String(), Why: "that process has our node ID: its data directory is a copy of ours, or ours of it",
+			Do: r.keepLast()}
+	},
+	"disk-copied": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node runs twice", Why: r.who() + " has seen another process with our node ID and start " + fmt.Sprint(r.Have) + ": its data directory is a copy of ours, or ours of it",
+			Do: r.keepLast()}
+	},
+	"disk-old": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node's disk is an old copy", Why: fmt.Sprintf("%s has seen its start %d, the disk says %d: a snapshot or backup was restored, or a copy runs elsewhere", r.who(), r.Want, r.Have),
+			// The copy first: what ran last may have the shorter log of the two.
+			Do: fmt.Sprintf("if a copy of this disk ran elsewhere, stop both and keep the one whose log ends last, by term, then by entry%s; if that is this one, set \"starts\" to %d in its state.json. If none did, put back the data directory that this node ran on last; if that is lost, empty the data directory: "+problem.AsNew,
+				r.logEnd(), r.Want)}
+	},
+	"data-lost": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the member's directory is gone", Why: "state.json says that this node is a member; with an empty directory it would forget what it promised the others",
+			Do: "mount the directory, and that of wal_dir if its log has one; set wal_dir as it was; or restore what is gone. If it is lost for good: peer join --give-up-data; the node gets a copy of the data"}
+	},
+	"data-unknown": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the member's directory is not this node's", Why: "there is data, but state.json knows of no member", Do: "restore state.json that belongs to it, or empty the data directory, and wal_dir too if it is set"}
+	},
+	"data-other": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the member's directory is of another node or cluster", Why: "its IDs are not those in state.json", Do: "restore the directory that belongs to this node; if it is lost: peer join --give-up-data, which keeps this one aside"}
+	},
+}
+
+func nothingIf(roster string) string {
+	if roster == "" {
+		return "none"
+	}
+	return roster
+}

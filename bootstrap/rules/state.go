@@ -1,0 +1,196 @@
+package rules
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"regexp"
+	"slices"
+)
+
+// StateFormat is the newest version of the state file. A build reads every
+// version from 1 to this one. It writes the oldest that holds what there is to
+// say, so that a cluster which never changed can go back to an older build.
+const StateFormat = 3
+
+// formedFormat is the version for nodes that have formed a cluster, or will.
+const formedFormat = 2
+
+var (
+	// ErrStateDamaged is returned when the state file exists but cannot be
+	// understood.
+	ErrStateDamaged = errors.New("bootstrap: state file damaged")
+	// ErrStateNewer is returned when the state file was written by a newer
+	// build than this one.
+	ErrStateNewer = errors.New("bootstrap: state file written by a newer version")
+)
+
+// Ports are the ports of a node. In [State] they are those that were chosen for
+// it, 0 where none was chosen yet.
+type Ports struct {
+	Gossip int `json:"gossip,omitempty"` // TCP and UDP
+	RPC    int `json:"rpc,omitempty"`    // cluster RPC
+	Raft   int `json:"raft,omitempty"`   // etcd's peer port
+	Client int `json:"client,omitempty"` // etcd over TLS for clients, only if enabled
+}
+
+// A KnownNode is another node as this one remembers it: where it was reached
+// last, and its start counter (see [Counter]).
+type KnownNode struct {
+	ID     string         `json:"id"`
+	Name   string         `json:"name,omitempty"` // for people
+	Gossip netip.AddrPort `json:"gossip"`
+	RPC    netip.AddrPort `json:"rpc"`
+	Starts uint64         `json:"starts,omitempty"`
+	Boots  []string       `json:"boots,omitempty"`
+}
+
+// State is what a node must remember across restarts, kept in one small file
+// in its data directory. [Decide] reads it, [Apply] and [Begin] change it, and
+// [SaveState] makes a change last before anything is done or said because of it.
+//
+// The file is a promise: JSON with a format number; a build reads its
+// predecessors' files and writes back fields that it does not know.
+type State struct {
+	// ID is the node ID: 16 lower-case hexadecimal digits, random, chosen once.
+	// It is also the etcd member's name. It is never an address or host name,
+	// so a re-addressed machine is the same node and a wiped one is another.
+	ID string
+
+	Starts uint64 // start counter: how often a process began on this directory
+	Boot   string // boot ID of the last of them
+	Doubt  uint64 // above Starts: the counter that another node knew of this one, so the disk is an old copy and blocked until a person raises Starts to it
+
+	// Ports are the ports that were chosen for this node where it was left to it.
+	Ports Ports
+
+	Attempt  int       // the highest attempt of any roster that this node pledged itself to or aborted
+	Pledge   *Roster   // the one roster to which this node has pledged itself
+	Started  bool      // it was allowed to start a member on Pledge, and perhaps has
+	Member   bool      // its member has taken part in a quorum: the cluster exists
+	Aborted  []Hash    // rosters that it never starts by itself; never undone
+	Floor    int       // likewise all rosters up to this attempt, but Pledge: Aborted keeps the last 128
+	Evidence *Evidence // of a cluster other than that of Pledge; never undone
+	Discard  bool      // the member directory is of a roster that was released
+
+	EtcdCluster uint64 // etcd's cluster ID once it is a member, else 0
+	EtcdMember  uint64 // etcd's member ID, likewise
+
+	WALDir string // where the log is, if not in the data directory: what repairs the data knows no configuration
+
+	// What follows is of nodes that were not there when their cluster formed, or
+	// were taken off its list since. One of the first three makes the file format 3.
+
+	Home   Hash   // the cluster that it wants into or was let into, by the roster with which that began. Who has one never forms another
+	RaftID RaftID // the highest ID with which it was let in. It starts no learner with an empty directory but under a higher one
+	Left   bool   // a person took it out: it leaves its cluster, and does not apply again until a person says so
+	Born   string // its first peer URL; empty if it had another one since, or if nobody knows
+
+	Peers []KnownNode // other nodes by ID, at most 64
+
+	format  int // of the file it was read from; 0 for a new one
+	pledged struct {
+		of   *Roster // whose hash it is: Pledge, or it is out of date
+		hash Hash
+	}
+	unknown map[string]json.RawMessage
+}
+
+// NewState returns the state of a node that has never run, with a fresh ID.
+func NewState() State { return State{ID: randomID()} }
+
+// NewBoot returns a boot ID for a process that begins.
+func NewBoot() string { return randomID() }
+
+func randomID() string {
+	var b [8]byte
+	rand.Read(b[:]) // never fails since Go 1.24
+	return hex.EncodeToString(b[:])
+}
+
+var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
+
+// Begin is the change of state with which a process begins: the start counter
+// grows and the boot ID is its own. The result must be saved before anything is
+// started or told. d is what the member directory holds.
+//
+// Nodes of format 1 kept no notes: all of them were single voters, and one that
+// has data is a member.
+func Begin(s State, boot string, d Data) State {
+	if s.Doubt <= s.Starts { // an old disk does not become a new one by starting often
+		s.Starts++
+	}
+	s.Boot = boot
+	if s.format == 1 && d == DataWhole {
+		s.Started, s.Member = true, true
+	}
+	s.format = s.writes()
+	return s
+}
+
+// applies tells whether the node wants to be let in. It never starts again under
+// an ID that it had: Decide enters only under a higher one.
+func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
+
+// writes is the format in which the state is written.
+func (s State) writes() int {
+	if s.Home != (Hash{}) || s.RaftID != 0 || s.Left {
+		return StateFormat
+	}
+	return formedFormat
+}
+
+// MemberOf is the roster with which the cluster began of which the node is a
+// member, or the zero hash. A single voter of format 1 had no roster; it gets a
+// name nobody else has.
+func (s State) MemberOf() Hash {
+	switch {
+	case !s.Member:
+		return Hash{}
+	case s.Home != (Hash{}):
+		return s.Home
+	case s.Pledge != nil:
+		return s.Pledged()
+	default:
+		return sha256.Sum256([]byte("quorate single v1\n" + s.ID))
+	}
+}
+
+// Grow is the state of a node that was alone, once it may have others beside it: the
+// cluster of which it is the only member is its home for good. Any other state stays as it is.
+func Grow(s State) State {
+	if s.Member && s.Pledge == nil && s.Home == (Hash{}) {
+		s.Home = s.MemberOf()
+	}
+	return s
+}
+
+// Cluster is the cluster of which the node is, or into which it wants.
+func (s State) Cluster() Hash {
+	if s.Home != (Hash{}) {
+		return s.Home
+	}
+	return s.MemberOf()
+}
+
+// Pledged is the hash of the roster to which the node is pledged, or zero.
+func (s State) Pledged() Hash {
+	if s.Pledge == nil {
+		return Hash{}
+	}
+	if s.pledged.of == s.Pledge {
+		return s.pledged.hash
+	}
+	return s.Pledge.Hash()
+}
+
+// bind sets the pledge.
+func (s *State) bind(r *Roster) {
+	s.Pledge, s.pledged.of, s.pledged.hash = r, r, r.Hash()
+}
+
+// HasAborted tells whether the node has aborted that roster.
+func (s State) HasAborted(h Hash) bool { return slices.Contains(s.Aborted, h) }
