@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
 	"strconv"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/kinds"
 )
 
 // heldUnknown is how long a restore waits at least where the old data cannot say for how long
@@ -23,10 +23,8 @@ const heldUnknown = time.Minute
 // to a lock, a leadership, or items of a queue. The locks and elections of etcd's own clients may
 // stand anywhere; the last part of their keys is the lease.
 func heldKey(key []byte, lease int64) bool {
-	return heldKeys.Match(key) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
+	return kinds.IsClaim(key) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
 }
-
-var heldKeys = regexp.MustCompile(`^/quorate/v1/((lock|election|sem)/|(queue|cond)/[^/]+/q/c/)`)
 
 // leaseIn is the lease that a key names in its last part, as all do that heldKey is about: it is
 // <lease> or <lease>.<n>. It is 0 if there is none.

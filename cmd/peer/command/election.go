@@ -3,13 +3,13 @@ package command
 import (
 	"context"
 	"fmt"
-	"iter"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -58,14 +58,10 @@ var electionNoun = noun[recipes.ElectionInfo]{
 		l := e.Leader
 		return []string{plain(e.Name), owner(l.Contender), strconv.FormatInt(l.Fence, 10), since(l.Since, now), strconv.Itoa(len(e.Waiters)), plain(l.Value)}
 	},
-	text: electionText,
-	list: func(ctx context.Context, c *recipes.Client) ([]recipes.ElectionInfo, error) { return c.Elections(ctx) },
-	get: func(ctx context.Context, c *recipes.Client, name string) (recipes.ElectionInfo, error) {
-		return c.Election(name).Info(ctx)
-	},
-	watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.ElectionInfo, error] {
-		return c.Election(name).Watch(ctx)
-	},
+	text:  electionText,
+	list:  kinds.Elections.List,
+	get:   kinds.Elections.Get,
+	watch: kinds.Elections.Watch,
 }
 
 func electionText(e recipes.ElectionInfo, now time.Time) string {

@@ -3,7 +3,6 @@ package command
 import (
 	"context"
 	"fmt"
-	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/recipes"
 )
@@ -28,14 +28,10 @@ var lockNoun = noun[recipes.LockInfo]{
 		}
 		return []string{plain(l.Name), holder, strconv.FormatInt(first.Fence, 10), since(first.Since, now), strconv.Itoa(len(l.Waiters))}
 	},
-	text: lockText,
-	list: func(ctx context.Context, c *recipes.Client) ([]recipes.LockInfo, error) { return c.Locks(ctx) },
-	get: func(ctx context.Context, c *recipes.Client, name string) (recipes.LockInfo, error) {
-		return c.Mutex(name).Info(ctx)
-	},
-	watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.LockInfo, error] {
-		return c.Mutex(name).Watch(ctx)
-	},
+	text:  lockText,
+	list:  kinds.Locks.List,
+	get:   kinds.Locks.Get,
+	watch: kinds.Locks.Watch,
 }
 
 func lockText(l recipes.LockInfo, now time.Time) string {

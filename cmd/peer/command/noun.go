@@ -30,6 +30,7 @@ type noun[T any] struct {
 	// that. It ends without a newline.
 	text func(t T, now time.Time) string
 
+	// These come from the table in package kinds.
 	list  func(context.Context, *recipes.Client) ([]T, error)
 	get   func(ctx context.Context, c *recipes.Client, name string) (T, error)
 	watch func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[T, error]

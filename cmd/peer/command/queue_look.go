@@ -1,15 +1,14 @@
 package command
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
-	"iter"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -25,14 +24,10 @@ var queueNoun = noun[recipes.QueueInfo]{
 		}
 		return []string{name, strconv.Itoa(q.Ready), strconv.Itoa(q.Delayed), strconv.Itoa(q.Taken), strconv.Itoa(q.Dead), strconv.Itoa(len(q.Consumers))}
 	},
-	text: queueText,
-	list: func(ctx context.Context, c *recipes.Client) ([]recipes.QueueInfo, error) { return c.Queues(ctx) },
-	get: func(ctx context.Context, c *recipes.Client, name string) (recipes.QueueInfo, error) {
-		return recipes.NewQueue[json.RawMessage](c, name).Info(ctx)
-	},
-	watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.QueueInfo, error] {
-		return recipes.NewQueue[json.RawMessage](c, name).Watch(ctx)
-	},
+	text:  queueText,
+	list:  kinds.Queues.List,
+	get:   kinds.Queues.Get,
+	watch: kinds.Queues.Watch,
 }
 
 func queueText(q recipes.QueueInfo, now time.Time) string {

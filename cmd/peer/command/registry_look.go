@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -23,10 +24,8 @@ var serviceNoun = noun[recipes.ServiceInfo]{
 		return []string{plain(s.Name), strconv.Itoa(len(s.Instances)), strconv.Itoa(s.Serving())}
 	},
 	text: serviceText,
-	list: func(ctx context.Context, c *recipes.Client) ([]recipes.ServiceInfo, error) { return c.Services(ctx) },
-	get: func(ctx context.Context, c *recipes.Client, name string) (recipes.ServiceInfo, error) {
-		return c.Service(name).Info(ctx)
-	},
+	list: kinds.Services.List,
+	get:  kinds.Services.Get,
 	watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.ServiceInfo, error] {
 		return func(yield func(recipes.ServiceInfo, error) bool) {
 			revision, known := int64(-1), 0

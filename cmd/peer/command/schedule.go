@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/internal/duration"
 	"github.com/quorate/quorate/internal/helper"
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 )
@@ -48,7 +49,7 @@ func scheduleCommand(o Options) *cli.Command {
 			Name: "ls", Usage: "list the schedules, with their last run and the next", Flags: askFlags(o, outputFlag("table", "json", "yaml")),
 		}, func(c *call) error {
 			return c.withClient("list the schedules", func(ctx context.Context, client *recipes.Client) error {
-				all, err := schedule.List(ctx, client)
+				all, err := kinds.Schedules.List(ctx, client)
 				if err != nil {
 					return err
 				}

@@ -3,7 +3,6 @@ package command
 import (
 	"context"
 	"fmt"
-	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -84,13 +84,7 @@ var semaphoreNoun = noun[recipes.SemaphoreInfo]{
 		contenderTable(&b, s.Holders, s.Waiters, now)
 		return b.String()
 	},
-	list: func(ctx context.Context, c *recipes.Client) ([]recipes.SemaphoreInfo, error) {
-		return c.Semaphores(ctx)
-	},
-	get: func(ctx context.Context, c *recipes.Client, name string) (recipes.SemaphoreInfo, error) {
-		return c.Semaphore(name, 1).Info(ctx)
-	},
-	watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.SemaphoreInfo, error] {
-		return c.Semaphore(name, 1).Watch(ctx)
-	},
+	list:  kinds.Semaphores.List,
+	get:   kinds.Semaphores.Get,
+	watch: kinds.Semaphores.Watch,
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
@@ -25,10 +26,8 @@ var settingNoun = noun[setting.Info]{
 		return []string{plain(s.Name), strconv.FormatInt(s.Number, 10), since(s.At, now), dash(plain(s.By)), valueCell(s.Version)}
 	},
 	text: settingText,
-	list: func(ctx context.Context, c *recipes.Client) ([]setting.Info, error) { return setting.List(ctx, c, "") },
-	get: func(ctx context.Context, c *recipes.Client, name string) (setting.Info, error) {
-		return setting.Get(ctx, c, name)
-	},
+	list: kinds.Settings.List,
+	get:  kinds.Settings.Get,
 	watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[setting.Info, error] {
 		return func(yield func(setting.Info, error) bool) {
 			told := int64(-1)
