@@ -19,13 +19,13 @@ func classify(msg string, cause error, dir string) error {
 	}
 	switch {
 	case disk.IsFull(cause):
-		return refuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
+		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
 			disk.Room(dir, cause)+", then restart the process")
 	case isNoFiles(cause): // before the log's messages: its data is well
-		return refuseCause(ErrFatal, cause, "too-many-files", "the member died because its process may open no more files", why,
+		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process may open no more files", why,
 			moreFiles+", then restart the process")
 	case errors.Is(cause, syscall.ENOMEM):
-		return refuseCause(ErrFatal, cause, "no-memory", "the member died because its process gets no more memory", why,
+		return problem.RefuseCause(ErrFatal, cause, "no-memory", "the member died because its process gets no more memory", why,
 			"raise its limit (MemoryMax= of the unit, that of the container, or ulimit -v), then restart the process")
 	case strings.Contains(msg, "WAL") && !errors.Is(cause, syscall.EACCES),
 		strings.Contains(msg, "failed to open database"),
@@ -36,42 +36,8 @@ func classify(msg string, cause error, dir string) error {
 	case strings.Contains(msg, "invalid downgrade"):
 		return newerVersion(why, cause)
 	}
-	return refuseCause(ErrFatal, cause, "member-died", "the member died", why,
+	return problem.RefuseCause(ErrFatal, cause, "member-died", "the member died", why,
 		"restart the process; if it happens again, keep the data directory and the log and report it")
-}
-
-// moreFiles is what helps where isNoFiles.
-const moreFiles = "raise the limit of open files (LimitNOFILE= of the unit, or ulimit -n)"
-
-func isNoFiles(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
-}
-
-// isScarce says that the process had not enough of something, which says nothing of its data.
-func isScarce(err error) bool { return isNoFiles(err) || errors.Is(err, syscall.ENOMEM) }
-
-// scarce is the refusal where isScarce.
-func scarce(err error) error {
-	if errors.Is(err, syscall.ENOMEM) {
-		return refuseCause(ErrConfig, err, "no-memory", "the member cannot start because its process gets no more memory", err.Error(),
-			"raise its limit (MemoryMax= of the unit, that of the container, or ulimit -v), then start again")
-	}
-	return refuseCause(ErrConfig, err, "too-many-files", "the member cannot start because its process may open no more files", err.Error(),
-		moreFiles+", then start again")
-}
-
-func damaged(why string, cause error) error {
-	return damagedSo(why, cause, "check the disk (dmesg, smartctl -a); move the data directory aside and restore a snapshot, or let this node join anew")
-}
-
-// damagedSo is damage for which there may be another cure than the usual one.
-func damagedSo(why string, cause error, do string) error {
-	return refuseCause(ErrDamaged, cause, "data-damaged", "the member's data is damaged", why, do)
-}
-
-func newerVersion(why string, cause error) error {
-	return refuseCause(ErrVersion, cause, "data-newer", "the data was written by a newer version", why,
-		"install that version again, or restore a snapshot made with this one")
 }
 
 // classifyStart turns what etcd returned from its start into our error.
@@ -80,13 +46,13 @@ func classifyStart(err error, c Config) error {
 	var listen *net.OpError
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return refuseCause(ErrPortInUse, err, "port-in-use", fmt.Sprintf("the address of %s is in use", c.PeerURL), msg,
+		return problem.RefuseCause(ErrPortInUse, err, "port-in-use", fmt.Sprintf("the address of %s is in use", c.PeerURL), msg,
 			"stop what listens there (see: ss -lptn), or choose another port")
 	case errors.As(err, &listen) && listen.Op == "listen" && !isNoFiles(err):
-		return refuseCause(ErrConfig, err, "listen-refused", fmt.Sprintf("the address of %s cannot be listened on", c.PeerURL), msg,
+		return problem.RefuseCause(ErrConfig, err, "listen-refused", fmt.Sprintf("the address of %s cannot be listened on", c.PeerURL), msg,
 			"use an address of this machine (see: ip addr) and a port above 1023")
 	case disk.IsFull(err):
-		return refuseCause(ErrNoSpace, err, "disk-full", "the member cannot start because the disk is full", msg,
+		return problem.RefuseCause(ErrNoSpace, err, "disk-full", "the member cannot start because the disk is full", msg,
 			disk.Room(c.Dir, err)+", then start again")
 	case isScarce(err):
 		return scarce(err)
@@ -97,9 +63,5 @@ func classifyStart(err error, c Config) error {
 	case strings.Contains(msg, "database file"), strings.Contains(msg, "wal: "), strings.Contains(msg, "snap: "):
 		return damaged(msg, err)
 	}
-	return refuseCause(ErrConfig, err, "start-refused", "etcd refused to start the member", msg, "correct the configuration and start again")
-}
-
-func notWritable(dir string, err error) error {
-	return refuseCause(ErrDir, err, "dir-not-writable", fmt.Sprintf("the directory %s cannot be used", dir), err.Error(), problem.Writable(dir, err))
+	return problem.RefuseCause(ErrConfig, err, "start-refused", "etcd refused to start the member", msg, "correct the configuration and start again")
 }

@@ -128,7 +128,7 @@ func (m *Member) compact() {
 		// Followers compact when the leader does, and do not know it before.
 		soon := !l.leader && l.rev != read.rev && l.at.Sub(read.at) >= compactEach(l.inUse)
 		if soon || at != 0 && l.at.Sub(read.at) >= pressedHistory {
-			m.readAhead(m.life, nil)
+			m.cfg.dir().ReadAhead(m.life, nil)
 			read = revisionAt{time.Now(), l.rev}
 		}
 		if at == 0 {

@@ -164,7 +164,7 @@ func (c Config) check(virtual bool) error {
 	if err := fips.Check(); err != nil {
 		return &problem.Error{Problem: err.(*problem.Error).Problem, Err: errors.Join(ErrConfig, err)}
 	}
-	bad := func(what, why, do string) error { return refuse(ErrConfig, "config", what, why, do) }
+	bad := func(what, why, do string) error { return problem.Refuse(ErrConfig, "config", what, why, do) }
 	switch {
 	case c.Name == "":
 		return bad("the member has no name", "Config.Name is empty", "set a name that is unique in the cluster")
@@ -207,3 +207,5 @@ func (c *Config) absolute() error {
 	}
 	return nil
 }
+
+func (c Config) dir() Dir { return Dir{Data: c.Dir, Log: c.WALDir} }

@@ -5,12 +5,9 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"reflect"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
 
@@ -18,31 +15,12 @@ import (
 // that were away for so long that the log does not reach back. Each keeps the file open until its
 // reader has taken the last byte, so all are made known to rewrites.
 
-// cutOff is err, or why the copy under ctx was ended.
-func cutOff(ctx context.Context, err error) error {
-	if err != nil && context.Cause(ctx) == errCutOff {
-		return status.Error(codes.Aborted, errCutOff.Error())
-	}
-	return err
-}
-
-// takenParts is a snapshot for a reader in this process.
-type takenParts struct {
-	grpc.ServerStreamingServer[pb.SnapshotResponse]
-	of *fileCopy
-}
-
-func (s takenParts) Send(r *pb.SnapshotResponse) error {
-	defer s.of.goesOn()
-	return s.ServerStreamingServer.Send(r)
-}
-
 // sendCopy answers a process that asks for a snapshot on the socket.
 func (m *Member) sendCopy(next grpc.StreamHandler) grpc.StreamHandler {
 	return func(srv any, ss grpc.ServerStream) error {
 		ctx, cut := context.WithCancelCause(ss.Context())
 		defer cut(nil)
-		c, err := m.rewrites.copying(ctx, func() { cut(errCutOff) })
+		c, err := m.gates.rewrites.copying(ctx, func() { cut(errCutOff) })
 		if err != nil {
 			return status.FromContextError(err).Err()
 		}
@@ -78,16 +56,8 @@ type memberCopies struct {
 // watchCopies makes the copies for other members known. With an etcd that keeps its client elsewhere
 // a rewrite of the file does not know of them, and all wait for it.
 func (m *Member) watchCopies() {
-	t, ok := transportOf(m.srv).(*rafthttp.Transport)
-	if !ok {
-		return
-	}
-	via := fieldOf[http.RoundTripper](reflect.ValueOf(t).Elem(), "pipelineRt")
-	if via == nil {
-		return
-	}
-	if t, ok := (*via).(*http.Transport); ok {
-		c := &memberCopies{&m.rewrites, t}
+	if t := m.private.pipeline; t != nil {
+		c := &memberCopies{&m.gates.rewrites, t}
 		t.RegisterProtocol("https", c)
 		t.RegisterProtocol("http", c)
 	}

@@ -5,6 +5,8 @@ import (
 	"os"
 	"sync"
 	"syscall"
+
+	"github.com/quorate/quorate/internal/problem"
 )
 
 // dead holds the directories of members that died in this process. What is left
@@ -56,7 +58,7 @@ func checkDead(dir string) error {
 	if !ok {
 		return nil
 	}
-	return refuse(ErrRestartProcess, "restart-process", "a member died on this directory, and this process cannot start it again",
+	return problem.Refuse(ErrRestartProcess, "restart-process", "a member died on this directory, and this process cannot start it again",
 		fmt.Sprintf("parts of it still hold %s (%v)", dir, g.cause), "restart the process")
 }
 

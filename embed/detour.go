@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"net/url"
-	"reflect"
 	"slices"
 	"sync"
 
@@ -35,7 +34,7 @@ func (d *detours) known(id types.ID, to string) bool {
 	return ok && x.to.String() == to
 }
 
-func (d *detours) add(srv *etcdserver.EtcdServer, id types.ID, to url.URL) {
+func (d *detours) add(srv *etcdserver.EtcdServer, via *http.Transport, id types.ID, to url.URL) {
 	x := srv.Cluster().Member(id)
 	if x == nil {
 		return
@@ -44,12 +43,10 @@ func (d *detours) add(srv *etcdserver.EtcdServer, id types.ID, to url.URL) {
 	defer d.mu.Unlock()
 	if d.srv == nil {
 		d.srv, d.members = srv, map[types.ID]detour{}
-		if via := fieldOf[http.RoundTripper](reflect.ValueOf(srv).Elem(), "peerRt"); via != nil {
-			if t, ok := (*via).(*http.Transport); ok { // a later etcd may have another kind
-				d.via = t
-				t.RegisterProtocol("https", d)
-				t.RegisterProtocol("http", d)
-			}
+		if via != nil { // a later etcd may have another kind
+			d.via = via
+			via.RegisterProtocol("https", d)
+			via.RegisterProtocol("http", d)
 		}
 	}
 	d.members[id] = detour{listed: x.PeerURLs, to: to}

@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/internal/dirlock"
-	"github.com/quorate/quorate/internal/problem"
 )
 
 // What errors.Is finds in the errors of this package. Each of them travels in a
@@ -34,16 +33,3 @@ var (
 	// error for a full database, so that code which handles one handles both.
 	ErrNoSpace = fmt.Errorf("no space: %w", rpctypes.ErrNoSpace)
 )
-
-// refuse builds the error a person sees.
-func refuse(sentinel error, code, what, why, do string) error {
-	return &problem.Error{
-		Problem: problem.Problem{Code: code, What: what, Why: why, Do: do},
-		Err:     sentinel,
-	}
-}
-
-// causeError carries a problem, its sentinel, and the error underneath.
-func refuseCause(sentinel, cause error, code, what, why, do string) error {
-	return refuse(errors.Join(sentinel, cause), code, what, why, do)
-}

@@ -33,7 +33,7 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	e.Name = c.Name // never etcd's "default": equal names merge into one member (etcd#13757)
 	e.Dir = c.Dir
 	if c.WALDir != "" {
-		e.WalDir = walDir(c)
+		e.WalDir = c.dir().WAL()
 	}
 	listen := peer
 	if c.ListenURL != "" {

@@ -3,15 +3,14 @@ package embed
 import (
 	"context"
 	"math"
-	"net"
 	"net/http/httptest"
-	"reflect"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sys/unix"
 )
 
-func init() { callSilence = answerSilence } // tests have less time, and no slow disks
+func init() { callSilence = 3 * time.Second } // tests have less time, and no slow disks
 
 // EndLease is what the server does by itself with a lease that it finds overdue.
 func (m *Member) EndLease(ctx context.Context, lease int64) error {
@@ -22,21 +21,8 @@ func (m *Member) EndLease(ctx context.Context, lease int64) error {
 // AnswerPeer answers a request of another member, also when the raft port is closed.
 func (m *Member) AnswerPeer(path string) (status int) {
 	w := httptest.NewRecorder()
-	m.port.srv.Handler.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
+	m.peerHandler().ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 	return w.Code
-}
-
-// BreakPort makes the kernel refuse to accept any more at the raft port, as ss -K does.
-func (m *Member) BreakPort() error {
-	c, err := m.port.listeners[0].(*raftListener).Listener.(*net.TCPListener).SyscallConn()
-	if err != nil {
-		return err
-	}
-	var broken error
-	if err := c.Control(func(fd uintptr) { broken = unix.Shutdown(int(fd), unix.SHUT_RDWR) }); err != nil {
-		return err
-	}
-	return broken
 }
 
 // TakeForDead has the member do what it does when the process of that one has ended.
@@ -50,7 +36,7 @@ func (m *Member) BoundLog(most int) { m.tasks.Go(func() { m.boundLog(most) }) }
 
 // LogSize is how many bytes of raft's log are in memory.
 func (m *Member) LogSize() (size int) {
-	log := logOf(reflect.ValueOf(m.srv).Elem())
+	log := m.private.log
 	first, _ := log.FirstIndex()
 	last, _ := log.LastIndex()
 	entries, _ := log.Entries(first, last+1, math.MaxUint64)
@@ -58,4 +44,17 @@ func (m *Member) LogSize() (size int) {
 		size += len(e.GetData())
 	}
 	return size
+}
+
+// BreakPort makes the kernel refuse to accept any more at the raft port, as ss -K does.
+func (m *Member) BreakPort() error {
+	c, err := m.port.tcp().SyscallConn()
+	if err != nil {
+		return err
+	}
+	var broken error
+	if err := c.Control(func(fd uintptr) { broken = unix.Shutdown(int(fd), unix.SHUT_RDWR) }); err != nil {
+		return err
+	}
+	return broken
 }

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -17,7 +16,6 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	etcdembed "go.etcd.io/etcd/server/v3/embed"
-	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -176,7 +174,7 @@ func (m *Member) inherit(dead uint64) {
 	self := uint64(m.srv.MemberID())
 	s := succession{dead: dead, turn: turnOf(self, dead, m.Members()), election: m.cfg.Election}
 	var handed, settled uint64 // see ask
-	doom := sync.OnceFunc(func() { m.reigns.doom(dead) })
+	doom := sync.OnceFunc(func() { m.gates.reigns.doom(dead) })
 	select {
 	case <-m.heirs.refused: // of an earlier time
 	default:
@@ -196,7 +194,7 @@ func (m *Member) inherit(dead uint64) {
 		doom() // before it is forgotten: the next leader may be known at once
 		err := m.srv.Process(m.life, forget(self, term))
 		if err == nil {
-			m.reigns.orphan(m.life)
+			m.gates.reigns.orphan(m.life)
 		}
 		if err == nil && do.ask {
 			var asked bool
@@ -248,11 +246,11 @@ func (m *Member) ask(term, settled uint64) (asked bool, err error) {
 	default:
 		return false, nil
 	}
-	node := raftOf(m.srv)
+	node := m.private.raft
 	if node == nil {
 		return false, nil // a later etcd keeps it elsewhere: raft's own clock decides
 	}
-	return reading(&m.store, func() (bool, error) {
+	return reading(&m.gates.store, func() (bool, error) {
 		tx := m.srv.Backend().BatchTx()
 		tx.LockOutsideApply()
 		defer tx.Unlock()
@@ -263,14 +261,4 @@ func (m *Member) ask(term, settled uint64) (asked bool, err error) {
 		// database's while it holds that one.
 		return true, node.Step(m.life, hup(uint64(m.srv.MemberID()), term))
 	})
-}
-
-// raftOf is the server's raft, which takes no lock of etcd's; nil if this etcd keeps it elsewhere.
-func raftOf(srv *etcdserver.EtcdServer) raft.Node {
-	if r := reflect.ValueOf(srv).Elem().FieldByName("r"); r.Kind() == reflect.Struct {
-		if n := fieldOf[raft.Node](r, "Node"); n != nil {
-			return *n
-		}
-	}
-	return nil
 }

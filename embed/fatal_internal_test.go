@@ -162,3 +162,22 @@ func TestClassifyStart(t *testing.T) {
 		}
 	}
 }
+
+// What a process lacks is no damage: nobody must take a sound disk for a broken one.
+func TestScarceIsNoDamage(t *testing.T) {
+	for _, cause := range []error{syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE} {
+		cause := fmt.Errorf("open the database file: %w", cause)
+		m := newMember(Config{Dir: t.TempDir()}.withDefaults())
+		m.fresh = false
+		for what, err := range map[string]error{
+			"a start":        classifyStart(cause, Config{Dir: "/d"}),
+			"a panic":        m.panicked(cause),
+			"etcd's own end": classify("failed to open database", cause, "/d"),
+		} {
+			var p *problem.Error
+			if errors.Is(err, ErrDamaged) || !errors.As(err, &p) || !strings.Contains(p.Do, "raise ") {
+				t.Errorf("%s, %v: %v", what, cause, err)
+			}
+		}
+	}
+}

@@ -7,6 +7,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"google.golang.org/grpc"
+
+	"github.com/quorate/quorate/internal/problem"
 )
 
 // governed is etcd's service of members where the program decides who is one; see
@@ -26,7 +28,7 @@ func (m *Member) askRemoval(ctx context.Context, in *pb.MemberRemoveRequest) (*p
 		if err := m.cfg.Governed(ctx, in.GetID()); err != nil {
 			return nil, err
 		}
-		srv := m.quota.srv.Load() // not m.srv: the socket serves a moment before that is set
+		srv := m.gates.quota.srv.Load() // not m.srv: the socket serves a moment before that is set
 		if srv == nil {
 			return nil, rpctypes.ErrGRPCNoLeader
 		}
@@ -54,7 +56,7 @@ func (governed) MemberPromote(context.Context, *pb.MemberPromoteRequest, ...grpc
 // others.
 func errGoverned(req any) error {
 	refused := func(what, do string) error {
-		return refuse(ErrGoverned, "members-governed", what, "the nodes see to that by themselves", do)
+		return problem.Refuse(ErrGoverned, "members-governed", what, "the nodes see to that by themselves", do)
 	}
 	switch req.(type) {
 	case *pb.MemberAddRequest:

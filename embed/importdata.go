@@ -9,17 +9,16 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// TakeSnapshot writes the data of the snapshot file into the new directory dir, for Refound. The
+// TakeSnapshot writes the data of the snapshot file into the new directory dir, for NewCluster. The
 // file must have been checked.
 func TakeSnapshot(ctx context.Context, dir, file string) error {
-	to := dbPath(Config{Dir: dir})
+	to := Dir{Data: dir}.DB()
 	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
 		return err
 	}
@@ -38,7 +37,7 @@ type Kept struct {
 
 // Size is that of the database, in bytes.
 func (k Kept) Size() (int64, error) {
-	fi, err := os.Stat(dbPath(Config{Dir: k.Dir}))
+	fi, err := os.Stat(Dir{Data: k.Dir}.DB())
 	if err != nil {
 		return 0, err
 	}
@@ -47,15 +46,17 @@ func (k Kept) Size() (int64, error) {
 
 // HasLog says whether the log is where k says.
 func (k Kept) HasLog() bool {
-	there, err := isLog(cmp.Or(k.Log, walDir(Config{Dir: k.Dir})))
+	there, err := isLog(cmp.Or(k.Log, Dir{Data: k.Dir}.WAL()))
 	return there || err != nil
 }
 
-// TakeKept writes the data of kept into the new directory dir, for Refound. They are played to the end of the log, which has what was acknowledged last:
-// after a kill most of it is in no database. kept stays as it is.
-func TakeKept(ctx context.Context, dir string, kept Kept) error {
-	log := cmp.Or(kept.Log, walDir(Config{Dir: kept.Dir}))
-	for from, to := range map[string]string{filepath.Dir(dbPath(Config{Dir: kept.Dir})): "snap", log: "wal"} {
+// importKept writes the data of kept into the new directory dir, for NewCluster. They are played to the
+// end of the log, which has what was acknowledged last:
+// after a kill most of it is in no database. kept stays as it is. play has a
+// member with that quota apply the log in dir up to entry end.
+func importKept(ctx context.Context, dir string, kept Kept, play func(quota int64, end uint64) error) error {
+	log := cmp.Or(kept.Log, Dir{Data: kept.Dir}.WAL())
+	for from, to := range map[string]string{filepath.Dir(Dir{Data: kept.Dir}.DB()): "snap", log: "wal"} {
 		if err := copyDir(ctx, from, filepath.Join(dir, "member", to)); err != nil {
 			return fmt.Errorf("copy %s: %w", from, err)
 		}
@@ -64,15 +65,15 @@ func TakeKept(ctx context.Context, dir string, kept Kept) error {
 	if err != nil {
 		return err
 	}
-	c := Config{Name: "kept", Dir: dir, QuotaBytes: room, MinFreeBytes: -1, Tick: virtualTick}.withDefaults()
-	if _, err := Look(c); err != nil {
+	at := Dir{Data: dir}
+	if _, err := lookAt(at); err != nil {
 		return err
 	}
-	end, err := commitAll(walDir(c))
+	end, err := commitAll(at.WAL())
 	if err != nil {
 		return unreadable("the log in", log, err)
 	}
-	if err := play(ctx, c, end); err != nil {
+	if err := play(room, end); err != nil {
 		return err
 	}
 	// What belongs to the log goes with it.
@@ -80,7 +81,7 @@ func TakeKept(ctx context.Context, dir string, kept Kept) error {
 	if err != nil {
 		return err
 	}
-	for _, path := range append(left, walDir(c)) {
+	for _, path := range append(left, at.WAL()) {
 		if err := os.RemoveAll(path); err != nil {
 			return err
 		}
@@ -131,7 +132,8 @@ func commitAll(dir string) (end uint64, err error) {
 // than that, since etcd reserves as much address space at once: some boards have 512 GiB of it for
 // a process, and systemd can give it less.
 func playRoom(dir string) (int64, error) {
-	sum := int64(defaultQuota)
+	const playSpare = 512 << 20
+	sum := int64(playSpare)
 	err := filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -143,53 +145,6 @@ func playRoom(dir string) (int64, error) {
 		return err
 	})
 	return sum, err
-}
-
-// playMost is how long nothing may move while a log is played.
-const playMost = time.Minute
-
-// play has a member without a network apply its log up to end.
-func play(ctx context.Context, c Config, end uint64) error {
-	m := newMember(c)
-	started := make(chan error, 1)
-	go func() { // which etcd may hold for ever
-		defer func() {
-			if p := recover(); p != nil {
-				started <- m.panicked(p)
-			}
-		}()
-		started <- m.startVirtual()
-	}()
-	select {
-	case err := <-started:
-		if err != nil {
-			return err
-		}
-	case <-m.last.said:
-		return m.last.err
-	}
-	defer m.Stop(context.WithoutCancel(ctx))
-	for moved, was := time.Now(), uint64(0); ; {
-		now := m.Status().Applied
-		if now >= end {
-			break
-		}
-		if now > was {
-			moved, was = time.Now(), now
-		}
-		select {
-		case <-m.Done():
-			return m.Err()
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(time.Millisecond):
-		}
-		if time.Since(moved) > playMost {
-			return refuse(ErrFatal, "kept-unplayed", "the log of the kept data was not played to its end", fmt.Sprintf("it is played up to entry %d of %d, and nothing moved for %v", now, end, playMost),
-				"see whether the disk and the processors are busy (iostat, top), then try again; if it stops at the same entry, restore a snapshot")
-		}
-	}
-	return m.Stop(ctx)
 }
 
 // copyDir copies the files of a directory, which has no others below it.

@@ -16,34 +16,28 @@ func TestLogOfAnotherDatabase(t *testing.T) {
 	for _, tt := range []struct {
 		what  string
 		db    dbFacts
-		c     Config
+		came  bool
 		wrong bool
 	}{
 		{what: "of one member", db: dbFacts{names: map[string]string{"a": "n", "b": ""}}},
 		{what: "of two", db: dbFacts{names: map[string]string{"b": "n"}}, wrong: true},
 		{what: "new", db: dbFacts{}},
 		{what: "of a member that was removed", db: dbFacts{names: map[string]string{"b": "m"}, removed: map[string]bool{"a": true}}},
-		{what: "of one that has just come", db: dbFacts{names: map[string]string{"b": "m"}}, c: Config{RaftID: 0xa}},
-		{what: "of a founder among others", db: dbFacts{names: map[string]string{"b": "m"}}, c: Config{InitialCluster: map[string]string{"n": ""}}},
+		{what: "of one that has just come, or founds among others", db: dbFacts{names: map[string]string{"b": "m"}}, came: true},
 	} {
-		if err := tt.db.checkFounder(tt.c, log); (err != nil) != tt.wrong {
+		if err := tt.db.checkFounder(Dir{}, Owner{Alone: !tt.came}, log); (err != nil) != tt.wrong {
 			t.Errorf("%s: %v", tt.what, err)
 		}
 	}
 }
 
 // What a process lacks is no damage: nobody must take a sound disk for a broken one.
-func TestScarceIsNoDamage(t *testing.T) {
+func TestScarceIsNoDamageOfFiles(t *testing.T) {
 	for _, cause := range []error{syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE} {
 		cause := fmt.Errorf("open the database file: %w", cause)
-		m := newMember(Config{Dir: t.TempDir()}.withDefaults())
-		m.fresh = false
 		for what, err := range map[string]error{
-			"an inspection":  unreadable("the database", "/d", cause),
-			"a start":        classifyStart(cause, Config{Dir: "/d"}),
-			"a panic":        m.panicked(cause),
-			"etcd's own end": classify("failed to open database", cause, "/d"),
-			"a snapshot":     noSnapshot("/d/s.db", cause),
+			"an inspection": unreadable("the database", "/d", cause),
+			"a snapshot":    noSnapshot("/d/s.db", cause),
 		} {
 			var p *problem.Error
 			if errors.Is(err, ErrDamaged) || !errors.As(err, &p) || !strings.Contains(p.Do, "raise ") {

@@ -43,17 +43,8 @@ func (c *comers) came(id string) {
 	asked := c.of(id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !isClosed(asked) {
+	if !closed(asked) {
 		close(asked)
-	}
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
 	}
 }
 
@@ -62,13 +53,14 @@ func isClosed(c <-chan struct{}) bool {
 const comerMost = 5 * time.Second
 
 // afterData stands before the handler of the raft port.
-func afterData(h http.Handler, c *comers) http.Handler {
+func afterData(h http.Handler) http.Handler {
+	c := &comers{}
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		from := q.Header.Get("X-Server-From")
 		switch {
 		case strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/message/"):
 			c.came(from)
-		case q.URL.Path == rafthttp.RaftPrefix && !isClosed(c.of(from)):
+		case q.URL.Path == rafthttp.RaftPrefix && !closed(c.of(from)):
 			body, err := io.ReadAll(q.Body)
 			if err != nil {
 				http.Error(w, "read raft message", http.StatusBadRequest)

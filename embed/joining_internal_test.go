@@ -44,7 +44,6 @@ func TestComerIsKnownAfterItsData(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var c comers
 				began, took := time.Now(), time.Duration(-1)
 				h := afterData(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
 					if q.URL.Path == rafthttp.RaftPrefix {
@@ -54,7 +53,7 @@ func TestComerIsKnownAfterItsData(t *testing.T) {
 							t.Errorf("the message came as %q", got.Bytes())
 						}
 					}
-				}), &c)
+				}))
 				call := func(from, method, path string, body []byte) {
 					q := httptest.NewRequest(method, path, bytes.NewReader(body))
 					q.Header.Set("X-Server-From", from)

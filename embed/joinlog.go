@@ -10,11 +10,10 @@ import (
 	"slices"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
-	"go.etcd.io/etcd/server/v3/storage/wal"
-	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/internal/problem"
 )
 
 // enterWait bounds the question for the cluster's ID.
@@ -33,41 +32,16 @@ func enter(ctx context.Context, c Config) error {
 	if c.RaftID == 0 {
 		return nil
 	}
-	if has, err := isLog(walDir(c)); err != nil {
+	if has, err := c.dir().HasLog(); err != nil {
 		return err
 	} else if has {
-		return checkID(c)
+		return c.dir().CheckID(c.RaftID)
 	}
 	cluster, err := askCluster(ctx, c)
 	if err != nil {
 		return err
 	}
-	id, cid := c.RaftID, uint64(cluster)
-	head, err := proto.Marshal(&pb.Metadata{NodeID: &id, ClusterID: &cid})
-	if err != nil {
-		return fmt.Errorf("encode the log's head: %w", err)
-	}
-	w, err := wal.Create(nil, walDir(c), head)
-	if err != nil {
-		return dirError(walDir(c), err)
-	}
-	if err := w.Close(); err != nil {
-		return dirError(walDir(c), err)
-	}
-	return nil
-}
-
-// checkID refuses the data of a member with another raft ID.
-func checkID(c Config) error {
-	log, err := readLog(walDir(c))
-	if err != nil {
-		return unreadable("the log in", walDir(c), err)
-	}
-	if uint64(log.member) == c.RaftID {
-		return nil
-	}
-	return refuse(ErrOtherMember, "other-raft-id", fmt.Sprintf("the directory %s belongs to another member", c.Dir),
-		fmt.Sprintf("it is of the one with raft ID %s, this is %x", log.member, c.RaftID), "give this member its own directory")
+	return c.dir().CreateLog(c.RaftID, uint64(cluster))
 }
 
 // askCluster returns the cluster's ID as the first member says it that answers. All
@@ -112,7 +86,7 @@ func askCluster(ctx context.Context, c Config) (types.ID, error) {
 		return 0, fmt.Errorf("ask the cluster for its ID: %w", err)
 	}
 	cause := errors.Join(errs...)
-	return 0, refuseCause(ErrNoAnswer, cause, "no-member-answers", "no member of the cluster answers on its raft port", cause.Error(),
+	return 0, problem.RefuseCause(ErrNoAnswer, cause, "no-member-answers", "no member of the cluster answers on its raft port", cause.Error(),
 		"open the raft port (4782 by default) for TCP between the nodes; it is tried again")
 }
 

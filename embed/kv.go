@@ -192,7 +192,7 @@ func needsSpace(t *pb.TxnRequest) bool {
 // store does so while that is open.
 type guardKV struct {
 	pb.KVClient
-	guard *spaceGuard
+	space func() error
 	quota *quotaGate
 	store *store
 }
@@ -206,14 +206,14 @@ func (g *guardKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...gr
 }
 
 func (g *guardKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
-	if err := g.guard.refusal(); err != nil {
+	if err := g.space(); err != nil {
 		return nil, err
 	}
 	return spend(ctx, g.quota, in, func(ctx context.Context) (*pb.PutResponse, error) { return g.KVClient.Put(ctx, in, o...) })
 }
 
 func (g *guardKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
-	if err := g.guard.refusal(); err != nil && needsSpace(in) {
+	if err := g.space(); err != nil && needsSpace(in) {
 		return nil, err
 	}
 	return spend(ctx, g.quota, in, func(ctx context.Context) (*pb.TxnResponse, error) {

@@ -76,3 +76,8 @@ func (a *absences) bound(ctx context.Context) context.Context {
 	context.AfterFunc(ctx, func() { forget() })
 	return ctx
 }
+
+func incomingRequiresLeader(ctx context.Context) bool {
+	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
+	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
+}

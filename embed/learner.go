@@ -78,7 +78,7 @@ func (m *Member) led(ss grpc.ServerStream) grpc.ServerStream {
 		return ss
 	}
 	md, _ := metadata.FromIncomingContext(ss.Context())
-	return &boundStream{ServerStream: ss, ctx: ledContext{m.absences.bound(metadata.NewOutgoingContext(ss.Context(), md))}}
+	return &boundStream{ServerStream: ss, ctx: ledContext{m.gates.absences.bound(metadata.NewOutgoingContext(ss.Context(), md))}}
 }
 
 // ledContext says by Err that it ended for want of a leader, as etcd's does for a stream.
@@ -89,9 +89,4 @@ func (c ledContext) Err() error {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return c.Context.Err()
-}
-
-func incomingRequiresLeader(ctx context.Context) bool {
-	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
-	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }

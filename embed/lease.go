@@ -93,13 +93,13 @@ func (s *livingStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 type directLease struct {
 	pb.LeaseClient
 	s     *etcdserver.EtcdServer
-	guard *spaceGuard
+	space func() error
 	quota *quotaGate
 	*revocations
 }
 
 func (l *directLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-	if err := l.guard.refusal(); err != nil {
+	if err := l.space(); err != nil {
 		return nil, err
 	}
 	return spend(ctx, l.quota, in, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {

@@ -29,14 +29,14 @@ type AtRest struct {
 func ReadAtRest(k Kept, asked func(key []byte, lease int64) bool) (AtRest, error) {
 	l := leases{asked: asked, ttl: map[int64]int64{}, keys: map[string][]int64{}}
 	applied := uint64(0)
-	err := viewDB(dbPath(Config{Dir: k.Dir}), func(tx *bolt.Tx) error {
+	err := viewDB(Dir{Data: k.Dir}.DB(), func(tx *bolt.Tx) error {
 		l.revision = knownRevision(tx)
 		if applied = appliedIndex(tx); tx.Bucket(schema.Key.Name()) == nil {
 			return nil
 		}
 		return l.read(tx)
 	})
-	log := cmp.Or(k.Log, walDir(Config{Dir: k.Dir}))
+	log := cmp.Or(k.Log, Dir{Data: k.Dir}.WAL())
 	if hasLog, _ := isLog(log); !hasLog && (errors.Is(err, fs.ErrNotExist) || err == nil && applied == 0) { // nothing was ever written
 		return AtRest{Revision: l.revision}, err
 	}
@@ -48,7 +48,7 @@ func ReadAtRest(k Kept, asked func(key []byte, lease int64) bool) (AtRest, error
 
 // RevisionAtRest is the highest revision in the database in dir, which no member uses.
 func RevisionAtRest(dir string) (at int64, err error) {
-	err = viewDB(dbPath(Config{Dir: dir}), func(tx *bolt.Tx) error { at = knownRevision(tx); return nil })
+	err = viewDB(Dir{Data: dir}.DB(), func(tx *bolt.Tx) error { at = knownRevision(tx); return nil })
 	return at, err
 }
 

@@ -5,8 +5,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 )
 
 // A process that was served by the members of others gets a member of its own. That one has to copy
@@ -19,7 +17,7 @@ func (m *Member) meanwhile() *Seat {
 	if s == nil || m.hadQuorum() {
 		return nil
 	}
-	if o := s.now(); o == nil || !o.far {
+	if !s.Remote() {
 		return nil
 	}
 	return s
@@ -30,22 +28,11 @@ func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServe
 	if s == nil {
 		return m.learnerUnary(ctx, req, info, next)
 	}
-	method := methodOf(info.FullMethod)
-	if method == nil {
-		return nil, status.Error(codes.Unimplemented, info.FullMethod)
-	}
-	_, out, err := messagesOf(method)
-	if err != nil {
-		return nil, status.Error(codes.Unimplemented, err.Error())
-	}
-	resp = out()
-	err = m.whileAlive(ctx, func(ctx context.Context) error {
-		return seatConn{s}.Invoke(passed(ctx), info.FullMethod, req, resp)
+	err = m.whileAlive(ctx, func(ctx context.Context) (err error) {
+		resp, err = s.RelayCall(ctx, info.FullMethod, req)
+		return err
 	})
-	if err != nil {
-		return nil, coded(err)
-	}
-	return resp, nil
+	return resp, err
 }
 
 func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
@@ -54,7 +41,7 @@ func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 		return m.learnerStream(srv, ss, info, next)
 	}
 	return m.whileAlive(ss.Context(), func(ctx context.Context) error {
-		return relay(&boundStream{ServerStream: ss, ctx: ctx}, seatConn{s})
+		return s.Relay(&boundStream{ServerStream: ss, ctx: ctx})
 	})
 }
 

@@ -43,25 +43,28 @@ func NextRevision(known int64, now time.Time) int64 {
 	return known + 1<<40
 }
 
-// Refound makes the database in c.Dir, which no member uses, the beginning of a new cluster in
+// Founder is the one member of a new cluster.
+type Founder struct{ Name, PeerURL, Token string }
+
+// newCluster makes the database in data, which no member uses, the beginning of a new cluster in
 // which this member is alone. It goes on at revision at; watches from before are told that it was
 // compacted. Leases are gone, and the keys that hung on them are deleted. log is the directory
-// to be made for the log, which belongs where c says before the member starts.
+// to be made for the log, which belongs where the member has its log before the member starts.
 //
-// The cluster and the member get new IDs, whatever c says: with the old ones etcd would replay
+// The cluster and the member get new IDs, whatever f says: with the old ones etcd would replay
 // a log of theirs over the data.
-func Refound(c Config, log string, at int64) (clusterID, memberID uint64, err error) {
+func newCluster(data string, f Founder, log string, at int64) (clusterID, memberID uint64, err error) {
 	defer func() {
 		if p := recover(); p != nil { // etcd's logger where it knows no other way
-			err = fmt.Errorf("found a cluster on %s: %v", c.Dir, p)
+			err = fmt.Errorf("found a cluster on %s: %v", data, p)
 		}
 	}()
-	c = c.withDefaults()
-	self, cluster, err := newIdentity(c)
+	path := Dir{Data: data}.DB()
+	self, cluster, err := newIdentity(f)
 	if err != nil {
 		return 0, 0, err
 	}
-	db, err := bolt.Open(dbPath(c), 0o600, &bolt.Options{Timeout: time.Second, NoFreelistSync: true})
+	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: time.Second, NoFreelistSync: true})
 	if err != nil {
 		return 0, 0, fmt.Errorf("open database: %w", err)
 	}
@@ -75,20 +78,20 @@ func Refound(c Config, log string, at int64) (clusterID, memberID uint64, err er
 		return tx.Bucket(schema.Meta.Name()).Put(schema.ScheduledCompactKeyName, mvcc.RevToBytes(mvcc.Revision{Main: at}, mvcc.NewRevBytes()))
 	})
 	if err := errors.Join(err, db.Close()); err != nil {
-		return 0, 0, fmt.Errorf("found a cluster on %s: %w", dbPath(c), err)
+		return 0, 0, fmt.Errorf("found a cluster on %s: %w", path, err)
 	}
 	if err := beginLog(log, self, cluster); err != nil {
 		return 0, 0, fmt.Errorf("begin the log %s: %w", log, err)
 	}
-	for dir := filepath.Dir(dbPath(c)); ; dir = filepath.Dir(dir) {
-		if err := durable.SyncDir(dir); err != nil || dir == filepath.Clean(c.Dir) {
+	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) {
+		if err := durable.SyncDir(dir); err != nil || dir == filepath.Clean(data) {
 			return uint64(cluster), uint64(self.ID), err
 		}
 	}
 }
 
 // newIdentity is this member in a cluster that never was.
-func newIdentity(c Config) (*membership.Member, types.ID, error) {
+func newIdentity(c Founder) (*membership.Member, types.ID, error) {
 	urls, err := types.NewURLsMap(c.Name + "=" + c.PeerURL)
 	if err != nil {
 		return nil, 0, fmt.Errorf("parse peer URL: %w", err)

@@ -78,17 +78,17 @@ const (
 
 // openPort listens where ec says, and takes that out of it. Who calls waits
 // until serve, but see founding.
-func openPort(c Config, ec *etcdembed.Config, founds bool) (*raftPort, error) {
-	p := &raftPort{log: c.Logger, failed: make(chan error, len(ec.ListenPeerUrls))}
+func openPort(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds bool) (*raftPort, error) {
+	p := &raftPort{log: log, failed: make(chan error, len(ec.ListenPeerUrls))}
 	p.srv = &http.Server{
 		ReadHeaderTimeout: handshakeWait, // bounds the handshake too; a body may be a whole database and has no bound
 		IdleTimeout:       rafthttp.ConnReadTimeout,
-		ErrorLog:          slog.NewLogLogger(c.Logger.Handler(), slog.LevelDebug), // strangers can make it speak at will
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug), // strangers can make it speak at will
 		ConnState:         p.connState,
 	}
 	lc := net.ListenConfig{
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: probeEvery, Interval: probeEvery, Count: 3},
-		Control:         giveUpAfter(max(answerSilence, c.Election)),
+		Control:         giveUpAfter(max(answerSilence, election)),
 	}
 	lc.SetMultipathTCP(false) // the kernel has no bound of silence for it
 	for _, u := range ec.ListenPeerUrls {
@@ -101,7 +101,7 @@ func openPort(c Config, ec *etcdembed.Config, founds bool) (*raftPort, error) {
 			p.close()
 			return nil, err
 		}
-		l = &raftListener{Listener: l, log: c.Logger, places: places.Places{Total: unproven, PerHost: unprovenPerHost}}
+		l = &raftListener{Listener: l, log: log, places: places.Places{Total: unproven, PerHost: unprovenPerHost}}
 		p.listeners = append(p.listeners, l)
 		if u.Scheme != "https" {
 			continue
@@ -231,4 +231,18 @@ func (c *raftConn) Write(b []byte) (int, error) {
 func (c *raftConn) Close() error {
 	c.leave()
 	return c.Conn.Close()
+}
+
+func closed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// tcp is the first listener of a port without TLS. It is for tests that break it.
+func (p *raftPort) tcp() *net.TCPListener {
+	return p.listeners[0].(*raftListener).Listener.(*net.TCPListener)
 }

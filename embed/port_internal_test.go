@@ -122,7 +122,7 @@ func foundingPort(t *testing.T) *raftPort {
 	t.Helper()
 	ec := etcdembed.NewConfig()
 	ec.ListenPeerUrls = []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
-	p, err := openPort(Config{Logger: slog.New(slog.DiscardHandler)}, ec, true)
+	p, err := openPort(ec, slog.New(slog.DiscardHandler), 0, true)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,11 +3,7 @@ package embed
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/disk"
@@ -73,7 +69,7 @@ func prepare(c Config) (held locks, err error) {
 	if err := inspect(c); err != nil {
 		return held, err
 	}
-	forgetRepairs(c)
+	c.dir().ForgetRepairs(c.Logger)
 	if c.Socket == "" {
 		return held, nil
 	}
@@ -84,20 +80,6 @@ func prepare(c Config) (held locks, err error) {
 	return append(held, unlock), nil
 }
 
-// forgetRepairs removes copies of segments. etcd makes one, of 64 MB, each time that
-// it cuts the torn end off a log, and never removes any: they would fill the disk of a
-// machine that is switched off at the wall each night. Nothing reads them; the last is
-// kept for people who wonder.
-func forgetRepairs(c Config) {
-	files, _ := os.ReadDir(walDir(c)) // sorted, and so by age
-	copies := slices.DeleteFunc(files, func(e fs.DirEntry) bool { return !strings.HasSuffix(e.Name(), ".wal.broken") })
-	for _, e := range copies[:max(0, len(copies)-1)] {
-		if err := os.Remove(filepath.Join(walDir(c), e.Name())); err != nil {
-			c.Logger.Warn("remove an old copy of the log", "error", err)
-		}
-	}
-}
-
 func tryWrite(dir string) error {
 	f, err := os.CreateTemp(dir, ".try-*")
 	if err != nil {
@@ -105,21 +87,6 @@ func tryWrite(dir string) error {
 	}
 	f.Close()
 	return os.Remove(f.Name())
-}
-
-func dirError(dir string, err error) error {
-	switch {
-	case disk.IsFull(err):
-		return fullFor(dir, err.Error(), err)
-	case isNoFiles(err):
-		return scarce(err)
-	}
-	return notWritable(dir, err)
-}
-
-func fullFor(dir, why string, cause error) error {
-	return refuseCause(ErrNoSpace, cause, "disk-full", "the member cannot start because the disk is full", why,
-		disk.Room(dir, cause)+", then start again")
 }
 
 // checkFresh refuses to found a member that would die at once.
@@ -143,13 +110,36 @@ func checkFresh(c Config) error {
 	return nil
 }
 
-// walDir is where the log is. etcd replaces the directory it is given, which a
-// mount point and our lock do not survive, so it gets one inside.
-func walDir(c Config) string {
-	if c.WALDir != "" {
-		return filepath.Join(c.WALDir, "wal")
+// inspect reads the data before etcd does. What it refuses costs nothing: the
+// directory is untouched and can be tried again. etcd would panic on much of
+// it, partly on goroutines of its own where nobody can recover; and it would
+// run another member's data under our name, and write that name into it.
+func inspect(c Config) error {
+	switch found, err := examine(c.dir(), c.owner()); {
+	case err != nil:
+		return err
+	case found.unborn:
+		if err := c.dir().Clear(); err != nil {
+			return err
+		}
+		return checkFresh(c)
+	case found.fresh:
+		return checkFresh(c)
 	}
-	return filepath.Join(c.Dir, "member", "wal")
+	return nil
 }
 
-func dbPath(c Config) string { return filepath.Join(c.Dir, "member", "snap", "db") }
+// Examine says what Start would refuse of the data in the directories of c, and of which etcd
+// version they are, as "3.7.0"; empty where there are none yet. It changes nothing. Data that a
+// running member uses wrap [ErrDirInUse].
+func Examine(c Config) (version string, err error) {
+	found, err := examine(c.dir(), c.owner())
+	return found.version, err
+}
+
+func (c Config) owner() Owner {
+	return Owner{Name: c.Name, Alone: c.InitialCluster == nil && c.RaftID == 0}
+}
+
+// Look reads what is in the directories of c without changing them; see [memberdir.Look].
+func Look(c Config) (Directory, error) { return lookAt(c.dir()) }

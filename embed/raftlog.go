@@ -2,9 +2,7 @@ package embed
 
 import (
 	"math"
-	"reflect"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -18,8 +16,7 @@ const logMost = 64 << 20
 // boundLog drops from memory what is beyond most. Who needs it gets a copy of the database, as
 // who is behind etcd's own bound.
 func (m *Member) boundLog(most int) {
-	srv := reflect.ValueOf(m.srv).Elem()
-	log, copies := logOf(srv), fieldOf[atomic.Int64](srv, "inflightSnapshots")
+	log, copies := m.private.log, m.private.copies
 	if log == nil || copies == nil {
 		return // a later etcd keeps its own bound
 	}
@@ -66,13 +63,4 @@ func beyond(log *raft.MemoryStorage, most int) uint64 {
 		}
 	}
 	return 0
-}
-
-func logOf(srv reflect.Value) *raft.MemoryStorage {
-	if r := srv.FieldByName("r"); r.Kind() == reflect.Struct {
-		if log := fieldOf[*raft.MemoryStorage](r, "raftStorage"); log != nil {
-			return *log
-		}
-	}
-	return nil
 }

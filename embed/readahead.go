@@ -8,13 +8,13 @@ import (
 // smallDB is read in no time, wherever it is.
 const smallDB = 4 << 20
 
-// readAhead has the kernel keep the file of the database in memory, as far as there is room,
+// ReadAhead has the kernel keep the file of the database in memory, as far as there is room,
 // for who is about to read all of it. bolt maps the file, and has the kernel read nothing but
 // what is touched: a page of 4 KiB at a time, which takes minutes for a large database that
 // was not used for a while. A compaction does so while it holds up all writes. Who is in no
 // hurry has a pace.
-func (m *Member) readAhead(ctx context.Context, p *pace) {
-	f, err := os.Open(dbPath(m.cfg))
+func (at Dir) ReadAhead(ctx context.Context, p *pace) {
+	f, err := os.Open(at.DB())
 	if err != nil {
 		return
 	}

@@ -3,12 +3,8 @@ package embed
 import (
 	"errors"
 	"fmt"
-	"reflect"
-	"unsafe"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
-	"go.etcd.io/etcd/server/v3/etcdserver"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 )
 
 // Redirect has this member look for another one at url, whatever the member list says,
@@ -21,7 +17,7 @@ func (m *Member) Redirect(id uint64, url string) error {
 	if err != nil {
 		return fmt.Errorf("parse peer URL: %w", err)
 	}
-	t := transportOf(m.srv)
+	t := m.private.transport
 	if t == nil {
 		return errNoTransport
 	}
@@ -30,35 +26,12 @@ func (m *Member) Redirect(id uint64, url string) error {
 		return nil
 	}
 	t.UpdatePeer(peer, urls.StringSlice())
-	m.detours.add(m.srv, peer, urls[0])
+	m.detours.add(m.srv, m.private.requests, peer, urls[0])
 	return nil
 }
 
 // CanRedirect tells whether [Member.Redirect] works with the etcd that this program is
 // linked with.
-func (m *Member) CanRedirect() bool { return transportOf(m.srv) != nil }
+func (m *Member) CanRedirect() bool { return m.private.transport != nil }
 
 var errNoTransport = errors.New("embed: this version of etcd does not let its transport be told of another address")
-
-// transportOf is what the server speaks to the other members with; nil if this etcd keeps
-// it elsewhere.
-func transportOf(srv *etcdserver.EtcdServer) rafthttp.Transporter {
-	r := reflect.ValueOf(srv).Elem().FieldByName("r")
-	if r.Kind() != reflect.Struct {
-		return nil
-	}
-	if t := fieldOf[rafthttp.Transporter](r, "transport"); t != nil {
-		return *t
-	}
-	return nil
-}
-
-// fieldOf is a field that etcd gives no other way to; nil if this etcd has none of that name and
-// type. It must be one that is set before the server starts and never again, or an atomic one.
-func fieldOf[T any](of reflect.Value, name string) *T {
-	f := of.FieldByName(name)
-	if !f.IsValid() || f.Type() != reflect.TypeFor[T]() {
-		return nil
-	}
-	return (*T)(unsafe.Pointer(f.UnsafeAddr()))
-}

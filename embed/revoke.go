@@ -2,63 +2,18 @@ package embed
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"io"
 	"log/slog"
 	"net/http"
 	"strings"
-	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
-
-// Only the raft leader ends leases that nobody renewed. But one that was stopped for
-// longer than a lease lasts finds them all overdue when it goes on, and asks whether it
-// still leads only if its clock has not ticked lately (isActive in etcd's server.go;
-// etcd#15247). By the time it proposes to end them it may follow the next leader, who has
-// renewed them all, and raft hands the proposals on to that one.
-//
-// So a member that hands a proposal on has no business ending leases, unless a client
-// asked it to: revocations remember who was asked for, and keeps others from leaving.
-type revocations struct {
-	sent  func(message []byte) // told of what leaves by the others' requests; nil: nobody
-	mu    sync.Mutex
-	asked map[int64]int // by lease: the calls that are under way
-}
-
-// ask notes a client's call to end a lease, until done.
-func (r *revocations) ask(lease int64) (done func()) {
-	r.add(lease, 1)
-	return func() { r.add(lease, -1) }
-}
-
-func (r *revocations) add(lease int64, n int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.asked == nil {
-		r.asked = map[int64]int{}
-	}
-	if r.asked[lease] += n; r.asked[lease] == 0 {
-		delete(r.asked, lease)
-	}
-}
-
-func (r *revocations) isAsked(lease int64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.asked[lease] > 0
-}
-
-func (l *directLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-	defer l.revocations.ask(in.ID)()
-	return l.LeaseClient.LeaseRevoke(ctx, in, o...)
-}
 
 // revokes returns the leases that a raft message wants the leader to end.
 func revokes(message []byte) (leases []int64) {
@@ -128,11 +83,14 @@ func messageType(message []byte) (raftpb.MessageType, bool) {
 // not open. In the second case the receiver has to judge, who cannot know what was asked
 // for there: then each revocation is lost, as any message may be, and the lease ends when
 // its time is over.
-func keepLeases(h http.Handler, r *revocations, log *slog.Logger) http.Handler {
+//
+// isAsked reports whether a client wants that lease ended. sent, if not nil, is told of each
+// message that leaves by an answer.
+func keepLeases(h http.Handler, isAsked func(lease int64) bool, sent func(message []byte), log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		switch {
 		case strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/message/"):
-			w = &outgoing{ResponseWriter: w, revocations: r, log: log}
+			w = &outgoing{ResponseWriter: w, isAsked: isAsked, sent: sent, log: log}
 		case q.URL.Path == rafthttp.RaftPrefix:
 			body, err := io.ReadAll(q.Body)
 			if err != nil {
@@ -154,7 +112,8 @@ func keepLeases(h http.Handler, r *revocations, log *slog.Logger) http.Handler {
 // bytes that say how long a message is, and the message.
 type outgoing struct {
 	http.ResponseWriter
-	*revocations
+	isAsked func(lease int64) bool
+	sent    func(message []byte)
 	log     *slog.Logger
 	refused bool   // what is written says why there are no messages
 	begun   []byte // a frame that is not whole yet

@@ -108,9 +108,7 @@ func TestOutgoing(t *testing.T) {
 			want = append(want, m.bytes...)
 		}
 	}
-	var r revocations
-	r.ask(1)()
-	defer r.ask(2)()
+	asked := func(lease int64) bool { return lease == 2 }
 	for _, size := range []int{1, 7, 8, 100, len(sent)} {
 		answer := func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusOK)
@@ -121,7 +119,7 @@ func TestOutgoing(t *testing.T) {
 			}
 		}
 		w := httptest.NewRecorder()
-		keepLeases(http.HandlerFunc(answer), &r, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
+		keepLeases(http.HandlerFunc(answer), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
 		if !bytes.Equal(w.Body.Bytes(), want) {
 			t.Errorf("written %d bytes at a time: %d bytes go out, want %d", size, w.Body.Len(), len(want))
 		}
@@ -129,7 +127,7 @@ func TestOutgoing(t *testing.T) {
 
 	refuse := func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "removed member", http.StatusGone) }
 	w := httptest.NewRecorder()
-	keepLeases(http.HandlerFunc(refuse), &r, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
+	keepLeases(http.HandlerFunc(refuse), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
 	if w.Code != http.StatusGone || w.Body.String() != "removed member\n" {
 		t.Errorf("a refusal comes as %d %q", w.Code, w.Body)
 	}
@@ -148,7 +146,7 @@ func TestOutgoing(t *testing.T) {
 				t.Errorf("%d bytes arrive of %d", got.Len(), len(body))
 			}
 			w.WriteHeader(http.StatusTeapot)
-		}), &r, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("POST", rafthttp.RaftPrefix, bytes.NewReader(body)))
+		}), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("POST", rafthttp.RaftPrefix, bytes.NewReader(body)))
 		if w.Code != want {
 			t.Errorf("a post that ends lease %d: %d, want %d", lease, w.Code, want)
 		}

@@ -8,7 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 const (
@@ -166,53 +169,24 @@ func (r *rewrites) excuse(ended int64) bool {
 	return r.begun.Load() > ended && since != nil && time.Since(*since) < rewriteMost
 }
 
-// pulse is the reads by which is seen whether a member answers: one at a time, on a
-// goroutine of its own, since a read that waits for the disk heeds no context.
-type pulse struct {
-	mu   sync.Mutex
-	last *beat
+// cutOff is err, or why the copy under ctx was ended.
+func cutOff(ctx context.Context, err error) error {
+	if err != nil && context.Cause(ctx) == errCutOff {
+		return status.Error(codes.Aborted, errCutOff.Error())
+	}
+	return err
 }
 
-type beat struct {
-	done chan struct{}
-	err  error // once done is closed
+// takenParts is a snapshot for a reader in this process.
+type takenParts struct {
+	grpc.ServerStreamingServer[pb.SnapshotResponse]
+	of *fileCopy
 }
 
-func (p *pulse) take(read func() error) *beat {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.last != nil {
-		select {
-		case <-p.last.done:
-		default:
-			return p.last
-		}
-	}
-	b := &beat{done: make(chan struct{})}
-	p.last = b
-	go func() {
-		defer close(b.done)
-		b.err = read()
-	}()
-	return b
+func (s takenParts) Send(r *pb.SnapshotResponse) error {
+	defer s.of.goesOn()
+	return s.ServerStreamingServer.Send(r)
 }
 
-// Answers returns nil if the member answers a read from its own disk within ctx, or
-// cannot because it rewrites the file of its database, which takes a slow disk a
-// minute. It asks no other member.
-func (m *Member) Answers(ctx context.Context) error {
-	ended := m.rewrites.ended.Load()
-	b := m.pulse.take(func() error {
-		_, err := m.client.Get(m.life, "\x00", clientv3.WithCountOnly(), clientv3.WithSerializable())
-		return err
-	})
-	select {
-	case <-b.done:
-		return b.err
-	case <-ctx.Done():
-	}
-	if m.rewrites.excuse(ended) {
-		return nil
-	}
-	return fmt.Errorf("no answer: %w", context.Cause(ctx))
-}
+// count is how many rewrites have ended.
+func (r *rewrites) count() int64 { return r.ended.Load() }

@@ -1,53 +1,25 @@
 package embed
 
 import (
-	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
-// A member that rewrites its database's file answers nobody, and is well: a
-// watchdog that took it for stuck would end it in the middle, again and again.
-func TestAnswersWhileRewriting(t *testing.T) {
-	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer m.Stop(context.Background())
-	<-m.Ready()
-	if err := m.Answers(t.Context()); err != nil {
-		t.Errorf("a member that is well: %v", err)
-	}
-	began := m.rewrites.ended.Load()
-	if _, err := m.client.Defragment(t.Context(), ""); err != nil {
-		t.Fatal(err)
-	}
-	if !m.rewrites.excuse(began) {
-		t.Error("a rewriting excuses nothing")
-	}
-
-	held := make(chan struct{})
-	m.pulse.take(func() error { <-held; return nil }) // a read that the disk holds
-	defer close(held)
-	look := func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-		defer cancel()
-		return m.Answers(ctx)
-	}
-	if look() == nil {
-		t.Error("a member that does not answer is well")
-	}
-	end, err := m.rewrites.begin(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer end()
-	if err := look(); err != nil {
-		t.Errorf("while it rewrites: %v", err)
-	}
-	long := time.Now().Add(-2 * rewriteMost)
-	m.rewrites.since.Store(&long)
-	if look() == nil {
-		t.Error("a rewriting that does not end excuses all")
-	}
+// A rewrite that does not end excuses no read for ever: a watchdog must find such a member.
+func TestRewriteExcuses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r rewrites
+		end, err := r.begin(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer end()
+		if !r.excuse(r.count()) {
+			t.Error("a rewrite excuses nothing")
+		}
+		if time.Sleep(rewriteMost); r.excuse(r.count()) {
+			t.Error("a rewrite that does not end excuses all")
+		}
+	})
 }

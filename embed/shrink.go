@@ -43,7 +43,7 @@ func (m *Member) shrink() {
 		if m.cfg.QuotaBytes <= 0 || !slices.Contains(m.clocks.last.Load().alarms, pb.AlarmType_NOSPACE.String()) || time.Since(failed) < shrinkAgain {
 			continue
 		}
-		m.quota.reached.Store(true) // who wants to write need not ask the database, which has no time
+		m.gates.quota.reached.Store(true) // who wants to write need not ask the database, which has no time
 		done := make(chan error, 1)
 		// Attached to the server, which therefore does not close the file meanwhile.
 		m.srv.GoAttach(func() { done <- m.relieve() })
@@ -76,7 +76,7 @@ func (m *Member) relieve() error {
 	if free := m.guard.free.Load(); free >= 0 && free < be.SizeInUse()+max(0, m.guard.min) {
 		return m.guard.tooLittle()
 	}
-	end, err := m.rewrites.begin(m.life)
+	end, err := m.gates.rewrites.begin(m.life)
 	if err != nil {
 		return err
 	}

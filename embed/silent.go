@@ -16,8 +16,3 @@ const (
 	// says while all is well.
 	answerSilence = 3 * time.Second
 )
-
-// callSilence bounds what this member sends by calling others: databases,
-// among other things. It is longer, because the kernel counts the time that
-// a receiver waits for its disk as silence.
-var callSilence = 10 * time.Second

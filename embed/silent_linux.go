@@ -1,6 +1,7 @@
 package embed
 
 import (
+	"context"
 	"net/netip"
 	"net/url"
 	"os"
@@ -30,18 +31,18 @@ func setGiveUp(fd int, d time.Duration) error {
 // boundCalls looks each second for connections that this member made to others,
 // and bounds their silence. etcd has no hook for them, so they are found among
 // the files of the process.
-func (m *Member) boundCalls() {
+func boundCalls(life context.Context, peerURLs func() []string, silence time.Duration) {
 	t := time.NewTimer(probeEvery)
 	defer t.Stop()
 	for {
 		select {
-		case <-m.life.Done():
+		case <-life.Done():
 			return
 		case <-t.C:
 		}
 		began := time.Now()
-		if others := m.otherAddrs(); len(others) > 0 {
-			boundCallsTo(others, max(callSilence, m.cfg.Election))
+		if others := addrsOf(peerURLs()); len(others) > 0 {
+			boundCallsTo(others, silence)
 		}
 		// A process with very many files does not spend more than a hundredth of
 		// a core on this.
@@ -49,23 +50,14 @@ func (m *Member) boundCalls() {
 	}
 }
 
-// otherAddrs are the addresses of the other members. One that is a name is left
+// addrsOf are the addresses of the other members. One that is a name is left
 // out: what it stands for when it is called is not known here.
-func (m *Member) otherAddrs() map[netip.AddrPort]bool {
-	at := m.clocks.last.Load()
-	if at == nil {
-		return nil
-	}
+func addrsOf(peerURLs []string) map[netip.AddrPort]bool {
 	others := map[netip.AddrPort]bool{}
-	for _, x := range at.members {
-		if x.ID == uint64(m.srv.MemberID()) {
-			continue
-		}
-		for _, s := range x.PeerURLs {
-			if u, err := url.Parse(s); err == nil {
-				if a, err := netip.ParseAddrPort(u.Host); err == nil {
-					others[netip.AddrPortFrom(a.Addr().Unmap(), a.Port())] = true
-				}
+	for _, s := range peerURLs {
+		if u, err := url.Parse(s); err == nil {
+			if a, err := netip.ParseAddrPort(u.Host); err == nil {
+				others[netip.AddrPortFrom(a.Addr().Unmap(), a.Port())] = true
 			}
 		}
 	}

@@ -3,6 +3,7 @@
 package embed
 
 import (
+	"context"
 	"syscall"
 	"time"
 )
@@ -12,5 +13,5 @@ import (
 // gives them up.
 func giveUpAfter(time.Duration) func(network, address string, c syscall.RawConn) error { return nil }
 
-// boundCalls has no way here to find the connections.
-func (m *Member) boundCalls() {}
+// BoundCalls has no way here to find the connections.
+func BoundCalls(context.Context, func() []string, time.Duration) {}

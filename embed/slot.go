@@ -37,9 +37,8 @@ type Seat struct {
 
 // An occupant serves the calls of a seat: the member of this process, or an [Uplink].
 type occupant struct {
-	calls    *remotes
-	endpoint string
-	far      bool // an Uplink: its watches go on with the next occupant
+	calls *remotes
+	far   bool // an Uplink: its watches go on with the next occupant
 }
 
 // NewSeat returns an empty seat. The caller closes it.
@@ -90,12 +89,15 @@ func (s *Seat) Client() *clientv3.Client {
 // tell has the client name the member's socket.
 func (s *Seat) tell() {
 	if s.served != nil {
-		s.client.SetEndpoints(s.served.endpoint)
+		s.client.SetEndpoints(s.served.calls.endpoint)
 	}
 }
 
+// A LocalMember is the member of this process: an *embed.Member.
+type LocalMember interface{ Calls() *remotes }
+
 // Put lets m take the seat. Calls that wait go on.
-func (s *Seat) Put(m *Member) { s.put(&occupant{calls: m.calls, endpoint: m.view.endpoint}) }
+func (s *Seat) Put(m LocalMember) { s.put(&occupant{calls: m.Calls()}) }
 
 func (s *Seat) put(o *occupant) {
 	s.mu.Lock()
@@ -162,4 +164,10 @@ func on[T any](ctx context.Context, s *Seat, f func(m *occupant) (T, error)) (T,
 		return zero, err
 	}
 	return f(m)
+}
+
+// Remote reports whether an [Uplink] is in the seat.
+func (s *Seat) Remote() bool {
+	o := s.now()
+	return o != nil && o.far
 }

@@ -3,10 +3,7 @@ package embed
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,7 +20,7 @@ func TestCopyAndRewriteWait(t *testing.T) {
 		}
 		<-m.Ready()
 		ctx := t.Context()
-		c, err := m.rewrites.copying(ctx, nil)
+		c, err := m.gates.rewrites.copying(ctx, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +42,7 @@ func TestCopyAndRewriteWait(t *testing.T) {
 		if err := <-rewritten; err != nil {
 			t.Error(err)
 		}
-		end, err := m.rewrites.begin(ctx)
+		end, err := m.gates.rewrites.begin(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,60 +61,24 @@ func TestCopyAndRewriteWait(t *testing.T) {
 	})
 }
 
-// Each part of a snapshot heeds its pace: where it may end it may also rest.
-func TestSnapshotIsPaced(t *testing.T) {
-	dir := t.TempDir()
-	m, err := StartVirtual(t.Context(), Config{Name: "v", Dir: dir})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer m.Stop(context.Background())
-	<-m.Ready()
-	put := func(v string) {
-		for i := range 3 {
-			if _, err := m.client.Put(t.Context(), fmt.Sprint("k", i), v); err != nil {
-				t.Fatal(err)
-			}
+// A copy of the database rests no longer once that grows: it would reach its quota.
+func TestGrown(t *testing.T) {
+	const mib = 1 << 20
+	for _, c := range []struct {
+		was, now, quota int64
+		want            bool
+	}{
+		{100 * mib, 100 * mib, 512 * mib, false},
+		{100 * mib, 120 * mib, 512 * mib, false},
+		{100 * mib, 130 * mib, 512 * mib, true},
+		{500 * mib, 502 * mib, 512 * mib, true},
+		{500 * mib, 510 * mib, 4096 * mib, false},
+		{100 * mib, 90 * mib, 512 * mib, false},
+		{100 * mib, 101 * mib, -1, false},
+		{100 * mib, 110 * mib, -1, true},
+	} {
+		if got := grown(c.was, c.now, c.quota); got != c.want {
+			t.Errorf("from %d to %d MiB of %d: %v", c.was/mib, c.now/mib, c.quota/mib, got)
 		}
-	}
-	put("v") // less than one step
-	over := errors.New("over")
-	ctx, end := context.WithCancelCause(t.Context())
-	end(over)
-	ended := &pace{ctx: ctx}
-	room := func(int64) error { return nil }
-	path := filepath.Join(dir, "s")
-	copied := func(p *pace) error {
-		return m.reading(t.Context(), nil, func(tx reader) error { _, err := copyDB(tx, path, room, p); return err })
-	}
-	if err := copied(ended); !errors.Is(err, over) {
-		t.Error("copied:", err)
-	}
-	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	if err := (&copier{file: f, pace: ended}).writeOut(); !errors.Is(err, over) {
-		t.Error("written to the disk:", err)
-	}
-	put(strings.Repeat("x", copyStep)) // more than one
-	if err := os.Remove(path); err != nil {
-		t.Fatal(err)
-	}
-	if err := copied(nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := sealSnapshot(path, ended); !errors.Is(err, over) {
-		t.Error("sealed:", err)
-	}
-	if err := sealSnapshot(path, nil); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := checkSnapshot(path, ended); !errors.Is(err, over) {
-		t.Error("checked:", err)
-	}
-	if _, err := checkSnapshot(path, nil); err != nil {
-		t.Error(err)
 	}
 }

@@ -10,12 +10,10 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 
-	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -155,7 +153,7 @@ func readContent(tx interface {
 }
 
 func badSnapshot(path, why string, cause error) error {
-	return refuseCause(ErrSnapshot, cause, "snapshot-damaged", "the file "+path+" is no whole snapshot", why,
+	return problem.RefuseCause(ErrSnapshot, cause, "snapshot-damaged", "the file "+path+" is no whole snapshot", why,
 		"take another one: peer snapshot ls lists those of a node")
 }
 
@@ -167,15 +165,5 @@ func noSnapshot(path string, err error) error {
 	if p, ok := scarce(err).(*problem.Error); ok && isScarce(err) {
 		do = p.Do
 	}
-	return refuseCause(ErrSnapshot, err, code, "the snapshot "+path+" cannot be read", err.Error(), do)
-}
-
-// FreeBytes is what this user may still write on the disk of path, or of the directory it
-// is to be in.
-func FreeBytes(path string) (int64, error) {
-	free, err := disk.Look(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		free, err = disk.Look(filepath.Dir(path))
-	}
-	return free.Bytes, err
+	return problem.RefuseCause(ErrSnapshot, err, code, "the snapshot "+path+" cannot be read", err.Error(), do)
 }

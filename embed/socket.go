@@ -19,7 +19,7 @@ import (
 // would remove either, and whatever is there when it stops.
 func prepareSocket(path string) (unlock func(), err error) {
 	if len(path) > maxSocketPath {
-		return nil, refuse(ErrSocket, "socket-path-long", fmt.Sprintf("the socket path %s is too long", path),
+		return nil, problem.Refuse(ErrSocket, "socket-path-long", fmt.Sprintf("the socket path %s is too long", path),
 			fmt.Sprintf("it has %d bytes, and the kernel binds at most %d", len(path), maxSocketPath),
 			"choose a shorter path, say under /run")
 	}
@@ -48,7 +48,7 @@ func clearSocket(path string) error {
 	case err != nil:
 		return socketError(path, err)
 	case fi.Mode()&fs.ModeSocket == 0:
-		return refuse(ErrSocket, "socket-path-taken", fmt.Sprintf("the socket %s cannot be made", path),
+		return problem.Refuse(ErrSocket, "socket-path-taken", fmt.Sprintf("the socket %s cannot be made", path),
 			"there is a file of that name which is not a socket", "remove it (rm "+problem.Word(path)+"), or choose another path")
 	}
 	conn, err := net.DialTimeout("unix", path, time.Second)
@@ -70,18 +70,18 @@ func clearSocket(path string) error {
 func checkSocketDir(path string) error {
 	dir := filepath.Dir(path)
 	if _, err := os.Stat(dir); err != nil {
-		return refuseCause(ErrSocket, err, "socket-dir", fmt.Sprintf("the socket %s cannot be made", path), err.Error(),
+		return problem.RefuseCause(ErrSocket, err, "socket-dir", fmt.Sprintf("the socket %s cannot be made", path), err.Error(),
 			"make its directory: mkdir -m 0700 "+problem.Word(dir))
 	}
 	return nil
 }
 
 func socketInUse(path, why string) error {
-	return refuse(ErrSocket, "socket-in-use", fmt.Sprintf("the socket %s is in use", path), why,
+	return problem.Refuse(ErrSocket, "socket-in-use", fmt.Sprintf("the socket %s is in use", path), why,
 		"stop that process (see: ss -lxp), or choose a path in another directory")
 }
 
 func socketError(path string, err error) error {
-	return refuseCause(ErrSocket, err, "socket-path", fmt.Sprintf("the socket %s cannot be made", path), err.Error(),
+	return problem.RefuseCause(ErrSocket, err, "socket-path", fmt.Sprintf("the socket %s cannot be made", path), err.Error(),
 		"choose a path in a directory that this user may write")
 }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/problem"
 )
 
 // spaceGuard refuses writes before the disk is full, because a full disk is a
@@ -79,6 +80,6 @@ func (g *spaceGuard) tooLittle() error {
 	if g.noFiles.Load() {
 		why = fmt.Sprintf("only %d more files can be made there: its inodes are nearly used up", g.files.Load())
 	}
-	return refuse(ErrNoSpace, "space-low", "writes are refused because the disk is nearly full", why,
+	return problem.Refuse(ErrNoSpace, "space-low", "writes are refused because the disk is nearly full", why,
 		disk.Room(dir, nil)+"; deletes are still accepted, writes resume by themselves")
 }

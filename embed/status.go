@@ -189,3 +189,8 @@ func (m *Member) sample() {
 		m.clocks.look()
 	}
 }
+
+// Misplaced returns what a next start would look for and not find: the log or the
+// database, if somebody removed or moved it while the member runs, which goes on with the
+// files that it has open. It returns "" while all is in its place. It reads directories.
+func (m *Member) Misplaced() string { return m.cfg.dir().Misplaced() }

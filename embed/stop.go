@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"time"
+
+	"github.com/quorate/quorate/internal/problem"
 )
 
 // watchFate waits for whatever ends the member.
@@ -30,7 +32,7 @@ func (m *Member) watchFate() {
 			m.stoppedItself()
 			return
 		case err := <-port:
-			m.fail(refuseCause(ErrFatal, err, "raft-port", "the other members cannot connect to this one any more", err.Error(), "restart the process"))
+			m.fail(problem.RefuseCause(ErrFatal, err, "raft-port", "the other members cannot connect to this one any more", err.Error(), "restart the process"))
 			return
 		case err, ok := <-listeners:
 			if !ok {
@@ -40,7 +42,7 @@ func (m *Member) watchFate() {
 			if err == nil || m.isStopping() { // a listener that we close complains
 				continue
 			}
-			m.fail(refuseCause(ErrFatal, err, "member-died", "the member stopped serving", err.Error(), "restart the process"))
+			m.fail(problem.RefuseCause(ErrFatal, err, "member-died", "the member stopped serving", err.Error(), "restart the process"))
 			return
 		}
 	}
@@ -56,9 +58,9 @@ func (m *Member) stoppedItself() {
 		m.die(m.last.err)
 		return
 	}
-	err := refuse(ErrFatal, "member-died", "the member stopped by itself", "etcd's server ended", "restart the process; etcd's log has the reason")
+	err := problem.Refuse(ErrFatal, "member-died", "the member stopped by itself", "etcd's server ended", "restart the process; etcd's log has the reason")
 	if m.removed.Load() || m.srv.IsIDRemoved(uint64(m.srv.MemberID())) {
-		err = refuse(ErrRemoved, "member-removed", "this member was removed from the cluster",
+		err = problem.Refuse(ErrRemoved, "member-removed", "this member was removed from the cluster",
 			"another node or person removed it", "let it in again under a new raft ID, with an empty directory")
 	}
 	m.fail(err)
@@ -157,10 +159,6 @@ func (m *Member) stopServer() {
 	<-handed
 }
 
-// deadPatience is how long Stop waits for a member that died: most likely, what
-// has not ended by then never will.
-const deadPatience = time.Second
-
 // Stop stops the member and keeps its membership and data. It ends calls in
 // flight with ErrStopped, hands leadership to another member if there is one,
 // and returns when everything has ended, or when ctx does. Further calls wait
@@ -216,21 +214,7 @@ func (m *Member) closeAll() {
 	})
 }
 
-func (m *Member) isStopping() bool {
-	select {
-	case <-m.stopping:
-		return true
-	default:
-		return false
-	}
-}
+func (m *Member) isStopping() bool { return isClosed(m.stopping) }
 
 // isDead reports whether a goroutine of etcd's is held.
-func (m *Member) isDead() bool {
-	select {
-	case <-m.last.said:
-		return true
-	default:
-		return false
-	}
-}
+func (m *Member) isDead() bool { return isClosed(m.last.said) }

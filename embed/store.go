@@ -100,3 +100,7 @@ func (s *store) whileOpen(h http.Handler) http.Handler {
 		h.ServeHTTP(w, q)
 	})
 }
+
+// deadPatience is how long Stop waits for a member that died: most likely, what
+// has not ended by then never will.
+const deadPatience = time.Second

@@ -28,9 +28,9 @@ const (
 	quietAfter = time.Second
 )
 
-// pace is for work that ends with ctx.
-func (m *Member) pace(ctx context.Context) *pace {
-	return &pace{ctx: ctx, writes: m.srv.AppliedIndex, seen: m.srv.AppliedIndex(), since: time.Now()}
+// newPace is for work that ends with ctx. The result of writes grows with each write of others.
+func newPace(ctx context.Context, writes func() uint64) *pace {
+	return &pace{ctx: ctx, writes: writes, seen: writes(), since: time.Now()}
 }
 
 // rest is to be called again and again during the work, which ends if it returns an error. A

@@ -52,25 +52,3 @@ func TestPaceEnds(t *testing.T) {
 		}
 	})
 }
-
-// A copy of the database rests no longer once that grows: it would reach its quota.
-func TestGrown(t *testing.T) {
-	const mib = 1 << 20
-	for _, c := range []struct {
-		was, now, quota int64
-		want            bool
-	}{
-		{100 * mib, 100 * mib, 512 * mib, false},
-		{100 * mib, 120 * mib, 512 * mib, false},
-		{100 * mib, 130 * mib, 512 * mib, true},
-		{500 * mib, 502 * mib, 512 * mib, true},
-		{500 * mib, 510 * mib, 4096 * mib, false},
-		{100 * mib, 90 * mib, 512 * mib, false},
-		{100 * mib, 101 * mib, -1, false},
-		{100 * mib, 110 * mib, -1, true},
-	} {
-		if got := grown(c.was, c.now, c.quota); got != c.want {
-			t.Errorf("from %d to %d MiB of %d: %v", c.was/mib, c.now/mib, c.quota/mib, got)
-		}
-	}
-}

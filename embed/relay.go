@@ -21,7 +21,7 @@ import (
 // the same call of the seat's client goes, with the same rules. So other processes of this machine
 // need no member here, and no connection to one.
 func (s *Seat) Serve(l net.Listener) (stop func()) {
-	srv := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, from grpc.ServerStream) error { return relay(from, seatConn{s}) }), grpc.MaxRecvMsgSize(math.MaxInt32))
+	srv := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, from grpc.ServerStream) error { return s.Relay(from) }), grpc.MaxRecvMsgSize(math.MaxInt32))
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
@@ -33,7 +33,26 @@ func (s *Seat) Serve(l net.Listener) (stop func()) {
 	}
 }
 
-// relay makes one call of another process by to.
+// RelayCall makes one call of another process by the seat, for a gRPC server that has decoded req.
+func (s *Seat) RelayCall(ctx context.Context, name string, req any) (any, error) {
+	method := methodOf(name)
+	if method == nil {
+		return nil, status.Error(codes.Unimplemented, name)
+	}
+	_, out, err := messagesOf(method)
+	if err != nil {
+		return nil, status.Error(codes.Unimplemented, err.Error())
+	}
+	resp := out()
+	if err := (seatConn{s}).Invoke(passed(ctx), name, req, resp); err != nil {
+		return nil, coded(err)
+	}
+	return resp, nil
+}
+
+// Relay makes one call of another process by the seat, and passes on all that either side sends.
+func (s *Seat) Relay(from grpc.ServerStream) error { return relay(from, seatConn{s}) }
+
 func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 	name, _ := grpc.MethodFromServerStream(from)
 	method := methodOf(name)

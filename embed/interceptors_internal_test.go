@@ -1,0 +1,29 @@
+package embed
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+// A write that came by the socket ends with the reign of its leader too.
+func TestSocketWriteEndsWithItsReign(t *testing.T) {
+	m := newMember(Config{Dir: t.TempDir(), MinFreeBytes: -1})
+	defer m.end(ErrStopped)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	leads, depose := context.WithCancelCause(m.life)
+	m.gates = newGates(leads)
+	_, err := m.admit(ctx, &pb.PutRequest{}, nil, func(ctx context.Context, _ any) (any, error) {
+		depose(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
+		<-ctx.Done()
+		return nil, ctx.Err()
+	})
+	if !errors.Is(err, rpctypes.ErrGRPCTimeoutDueToLeaderFail) {
+		t.Errorf("it ended with %v", err)
+	}
+}

@@ -1,0 +1,30 @@
+package embed
+
+import (
+	"net/http"
+	"time"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/etcdhttp"
+)
+
+// peerHandler answers the other members: it is etcd's handler behind ours.
+func (m *Member) peerHandler() http.Handler {
+	h := m.gates.store.whileOpen(comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
+	h = keepLeases(h, m.gates.revocations.isAsked, m.heirs.sent, m.log)
+	return afterData(m.heirs.watch(h))
+}
+
+// otherPeerURLs are the addresses of the other members.
+func (m *Member) otherPeerURLs() (urls []string) {
+	for _, x := range m.Members() {
+		if x.ID != uint64(m.srv.MemberID()) {
+			urls = append(urls, x.PeerURLs...)
+		}
+	}
+	return urls
+}
+
+// callSilence bounds what this member sends by calling others: databases,
+// among other things. It is longer, because the kernel counts the time that
+// a receiver waits for its disk as silence.
+var callSilence = 10 * time.Second

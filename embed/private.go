@@ -1,0 +1,71 @@
+package embed
+
+import (
+	"net/http"
+	"reflect"
+	"sync/atomic"
+	"unsafe"
+
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/raft/v3"
+)
+
+// private is all that this package reads of etcd's private fields. etcd gives no other way to
+// them. A field is nil where this etcd has none of that name and type, and the member then runs
+// without what needs it. Each is set before the server starts and never again, or is atomic.
+type private struct {
+	raft      raft.Node            // takes no lock of etcd's; for the quick failover
+	log       *raft.MemoryStorage  // for the bound of the log in memory
+	copies    *atomic.Int64        // of the database, on their way to members; for the same
+	transport rafthttp.Transporter // to the other members; for Redirect
+	pipeline  *http.Transport      // sends the copies; for rewrites, which must know of them
+	requests  *http.Transport      // sends renewals of leases to the leader; for detours
+}
+
+// privateOf reads the fields of srv. missing names those that it has not.
+func privateOf(srv *etcdserver.EtcdServer) (p private, missing []string) {
+	lacks := func(name string, is bool) {
+		if is {
+			missing = append(missing, name)
+		}
+	}
+	server := reflect.ValueOf(srv).Elem()
+	node := server.FieldByName("r")
+
+	p.raft = valueOf[raft.Node](node, "Node")
+	lacks("EtcdServer.r.Node, a raft.Node", p.raft == nil)
+	p.log = valueOf[*raft.MemoryStorage](node, "raftStorage")
+	lacks("EtcdServer.r.raftStorage, a *raft.MemoryStorage", p.log == nil)
+	p.copies = fieldOf[atomic.Int64](server, "inflightSnapshots")
+	lacks("EtcdServer.inflightSnapshots, an atomic.Int64", p.copies == nil)
+	p.transport = valueOf[rafthttp.Transporter](node, "transport")
+	lacks("EtcdServer.r.transport, a rafthttp.Transporter", p.transport == nil)
+	if t, ok := p.transport.(*rafthttp.Transport); ok {
+		p.pipeline, _ = valueOf[http.RoundTripper](reflect.ValueOf(t).Elem(), "pipelineRt").(*http.Transport)
+	}
+	lacks("rafthttp.Transport.pipelineRt, an *http.Transport", p.pipeline == nil)
+	p.requests, _ = valueOf[http.RoundTripper](server, "peerRt").(*http.Transport)
+	lacks("EtcdServer.peerRt, an *http.Transport", p.requests == nil)
+	return p, missing
+}
+
+// fieldOf points to a field of a struct. It is nil if there is none of that name and type.
+func fieldOf[T any](of reflect.Value, name string) *T {
+	if of.Kind() != reflect.Struct {
+		return nil
+	}
+	f := of.FieldByName(name)
+	if !f.IsValid() || f.Type() != reflect.TypeFor[T]() {
+		return nil
+	}
+	return (*T)(unsafe.Pointer(f.UnsafeAddr()))
+}
+
+// valueOf is the value of such a field, or the zero value.
+func valueOf[T any](of reflect.Value, name string) (v T) {
+	if p := fieldOf[T](of, name); p != nil {
+		return *p
+	}
+	return v
+}

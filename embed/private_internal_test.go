@@ -1,0 +1,48 @@
+package embed
+
+import (
+	"bytes"
+	"context"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/version"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+)
+
+// After an update of etcd this test names each private field that has another name or type now.
+func TestPrivateFields(t *testing.T) {
+	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Stop(context.Background())
+	_, missing := privateOf(m.srv)
+	for _, name := range missing {
+		t.Errorf("etcd %s has no %s; see private.go for what needs it", version.Version, name)
+	}
+	if p, missing := privateOf(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField()-1 { // the counter is no pointer
+		t.Errorf("a server whose fields are empty lacks only %q", missing)
+	}
+}
+
+// No other file may read private fields, or TestPrivateFields would not know of them.
+func TestPrivateFieldsAreInOneFile(t *testing.T) {
+	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || path == "private.go" {
+			return err
+		}
+		src, err := os.ReadFile(path)
+		if bytes.Contains(src, []byte(`"unsafe"`)) || bytes.Contains(src, []byte(`"reflect"`)) {
+			t.Errorf("%s imports unsafe or reflect: that belongs into private.go", path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}

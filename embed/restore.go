@@ -1,0 +1,71 @@
+package embed
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// Refound makes the database in c.Dir the beginning of a new cluster in which the member of c is
+// alone; see [memberdir.NewCluster].
+func Refound(c Config, log string, at int64) (clusterID, memberID uint64, err error) {
+	c = c.withDefaults()
+	return newCluster(c.Dir, Founder{Name: c.Name, PeerURL: c.PeerURL, Token: c.Token}, log, at)
+}
+
+// TakeKept writes the data of kept into the new directory dir, for [Refound]; see
+// [memberdir.ImportKept]. A member without a network plays their log.
+func TakeKept(ctx context.Context, dir string, kept Kept) error {
+	return importKept(ctx, dir, kept, func(quota int64, end uint64) error {
+		return play(ctx, Config{Name: "kept", Dir: dir, QuotaBytes: quota, MinFreeBytes: -1, Tick: virtualTick}.withDefaults(), end)
+	})
+}
+
+// playMost is how long nothing may move while a log is played.
+const playMost = time.Minute
+
+// play has a member without a network apply its log up to end.
+func play(ctx context.Context, c Config, end uint64) error {
+	m := newMember(c)
+	started := make(chan error, 1)
+	go func() { // which etcd may hold for ever
+		defer func() {
+			if p := recover(); p != nil {
+				started <- m.panicked(p)
+			}
+		}()
+		started <- m.startVirtual()
+	}()
+	select {
+	case err := <-started:
+		if err != nil {
+			return err
+		}
+	case <-m.last.said:
+		return m.last.err
+	}
+	defer m.Stop(context.WithoutCancel(ctx))
+	for moved, was := time.Now(), uint64(0); ; {
+		now := m.Status().Applied
+		if now >= end {
+			break
+		}
+		if now > was {
+			moved, was = time.Now(), now
+		}
+		select {
+		case <-m.Done():
+			return m.Err()
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(time.Millisecond):
+		}
+		if time.Since(moved) > playMost {
+			return problem.Refuse(ErrFatal, "kept-unplayed", "the log of the kept data was not played to its end", fmt.Sprintf("it is played up to entry %d of %d, and nothing moved for %v", now, end, playMost),
+				"see whether the disk and the processors are busy (iostat, top), then try again; if it stops at the same entry, restore a snapshot")
+		}
+	}
+	return m.Stop(ctx)
+}
