@@ -32,7 +32,7 @@ func (m *Member) awaitQuorum(ctx context.Context, req any) error {
 		defer cancel()
 	}
 	select {
-	case <-m.gates.quota.srv.Load().ReadyNotify():
+	case <-m.gates.Quota.Srv.Load().ReadyNotify():
 		return nil
 	case <-m.life.Done():
 		return rpctypes.ErrGRPCStopped
@@ -59,7 +59,7 @@ func (s awaiting) RecvMsg(req any) error {
 
 // hadQuorum is true where etcd itself serves: it does so only then.
 func (m *Member) hadQuorum() bool {
-	s := m.gates.quota.srv.Load()
+	s := m.gates.Quota.Srv.Load()
 	return s == nil || isClosed(s.ReadyNotify())
 }
 

@@ -43,7 +43,7 @@ func (p *pulse) take(read func() error) *beat {
 // cannot because it rewrites the file of its database, which takes a slow disk a
 // minute. It asks no other member.
 func (m *Member) Answers(ctx context.Context) error {
-	ended := m.gates.rewrites.count()
+	ended := m.gates.Rewrites.Count()
 	b := m.pulse.take(func() error {
 		_, err := m.client.Get(m.life, "\x00", clientv3.WithCountOnly(), clientv3.WithSerializable())
 		return err
@@ -53,7 +53,7 @@ func (m *Member) Answers(ctx context.Context) error {
 		return b.err
 	case <-ctx.Done():
 	}
-	if m.gates.rewrites.excuse(ended) {
+	if m.gates.Rewrites.Excuse(ended) {
 		return nil
 	}
 	return fmt.Errorf("no answer: %w", context.Cause(ctx))

@@ -18,11 +18,11 @@ func TestAnswersWhileRewriting(t *testing.T) {
 	if err := m.Answers(t.Context()); err != nil {
 		t.Errorf("a member that is well: %v", err)
 	}
-	began := m.gates.rewrites.count()
+	began := m.gates.Rewrites.Count()
 	if _, err := m.client.Defragment(t.Context(), ""); err != nil {
 		t.Fatal(err)
 	}
-	if !m.gates.rewrites.excuse(began) {
+	if !m.gates.Rewrites.Excuse(began) {
 		t.Error("a rewriting excuses nothing")
 	}
 
@@ -37,7 +37,7 @@ func TestAnswersWhileRewriting(t *testing.T) {
 	if look() == nil {
 		t.Error("a member that does not answer is well")
 	}
-	end, err := m.gates.rewrites.begin(t.Context())
+	end, err := m.gates.Rewrites.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

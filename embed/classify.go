@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -21,9 +22,9 @@ func classify(msg string, cause error, dir string) error {
 	case disk.IsFull(cause):
 		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
 			disk.Room(dir, cause)+", then restart the process")
-	case isNoFiles(cause): // before the log's messages: its data is well
+	case failure.IsNoFiles(cause): // before the log's messages: its data is well
 		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process may open no more files", why,
-			moreFiles+", then restart the process")
+			failure.MoreFiles+", then restart the process")
 	case errors.Is(cause, syscall.ENOMEM):
 		return problem.RefuseCause(ErrFatal, cause, "no-memory", "the member died because its process gets no more memory", why,
 			"raise its limit (MemoryMax= of the unit, that of the container, or ulimit -v), then restart the process")
@@ -32,9 +33,9 @@ func classify(msg string, cause error, dir string) error {
 		strings.Contains(msg, "recover v3 backend from snapshot"),
 		strings.Contains(msg, "unmarshal"),
 		strings.Contains(msg, "out of range"): // raft: tocommit(n) is out of range: the log lost entries
-		return damaged(why, cause)
+		return failure.Damaged(why, cause)
 	case strings.Contains(msg, "invalid downgrade"):
-		return newerVersion(why, cause)
+		return failure.NewerVersion(why, cause)
 	}
 	return problem.RefuseCause(ErrFatal, cause, "member-died", "the member died", why,
 		"restart the process; if it happens again, keep the data directory and the log and report it")
@@ -48,20 +49,20 @@ func classifyStart(err error, c Config) error {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return problem.RefuseCause(ErrPortInUse, err, "port-in-use", fmt.Sprintf("the address of %s is in use", c.PeerURL), msg,
 			"stop what listens there (see: ss -lptn), or choose another port")
-	case errors.As(err, &listen) && listen.Op == "listen" && !isNoFiles(err):
+	case errors.As(err, &listen) && listen.Op == "listen" && !failure.IsNoFiles(err):
 		return problem.RefuseCause(ErrConfig, err, "listen-refused", fmt.Sprintf("the address of %s cannot be listened on", c.PeerURL), msg,
 			"use an address of this machine (see: ip addr) and a port above 1023")
 	case disk.IsFull(err):
 		return problem.RefuseCause(ErrNoSpace, err, "disk-full", "the member cannot start because the disk is full", msg,
 			disk.Room(c.Dir, err)+", then start again")
-	case isScarce(err):
-		return scarce(err)
+	case failure.IsScarce(err):
+		return failure.Scarce(err)
 	case errors.Is(err, syscall.EACCES) || errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EROFS):
-		return notWritable(c.Dir, err)
+		return failure.NotWritable(c.Dir, err)
 	case strings.Contains(msg, "version") && strings.Contains(msg, "is not supported"):
-		return newerVersion(msg, err)
+		return failure.NewerVersion(msg, err)
 	case strings.Contains(msg, "database file"), strings.Contains(msg, "wal: "), strings.Contains(msg, "snap: "):
-		return damaged(msg, err)
+		return failure.Damaged(msg, err)
 	}
 	return problem.RefuseCause(ErrConfig, err, "start-refused", "etcd refused to start the member", msg, "correct the configuration and start again")
 }

@@ -12,6 +12,8 @@ import (
 
 	etcdembed "go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/fips"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -70,8 +72,8 @@ type Config struct {
 	SocketMode fs.FileMode
 
 	// Meanwhile answers on Socket until the member has had its first quorum, if an [Uplink] has the
-	// seat. Else, and if nil, callers wait for the quorum.
-	Meanwhile *Seat
+	// slot. Else, and if nil, callers wait for the quorum.
+	Meanwhile *clientslot.Slot
 
 	// Tick is raft's clock and heartbeat, Election the time without a heartbeat
 	// after which a new leader is sought. If zero, 100 ms and 1 s. Election is
@@ -208,4 +210,4 @@ func (c *Config) absolute() error {
 	return nil
 }
 
-func (c Config) dir() Dir { return Dir{Data: c.Dir, Log: c.WALDir} }
+func (c Config) dir() memberdir.Dir { return memberdir.Dir{Data: c.Dir, Log: c.WALDir} }

@@ -13,12 +13,13 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 // What clientv3 makes of a client in process does what the client itself does.
 func TestMadeOfClient(t *testing.T) {
 	t.Parallel()
-	seat := embed.NewSeat()
+	seat := clientslot.New()
 	t.Cleanup(seat.Close)
 	m := startReady(t, fast(t))
 	seat.Put(m)
@@ -141,7 +142,7 @@ func TestGetStream(t *testing.T) {
 // Who closes the client that all of a process share ends nothing of the others'.
 func TestSharedClientIsClosed(t *testing.T) {
 	t.Parallel()
-	seat := embed.NewSeat()
+	seat := clientslot.New()
 	t.Cleanup(seat.Close)
 	seat.Put(startReady(t, fast(t)))
 	mine, ctx := seat.Client(), t.Context()

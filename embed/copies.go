@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
 // etcd sends copies of its database by itself: to clients that ask for a snapshot, and to members
@@ -20,19 +22,19 @@ func (m *Member) sendCopy(next grpc.StreamHandler) grpc.StreamHandler {
 	return func(srv any, ss grpc.ServerStream) error {
 		ctx, cut := context.WithCancelCause(ss.Context())
 		defer cut(nil)
-		c, err := m.gates.rewrites.copying(ctx, func() { cut(errCutOff) })
+		c, err := m.gates.Rewrites.Copying(ctx, func() { cut(inprocess.ErrCutOff) })
 		if err != nil {
 			return status.FromContextError(err).Err()
 		}
-		defer c.end()
-		return cutOff(ctx, next(srv, &copyStream{&boundStream{ServerStream: ss, ctx: ctx}, c}))
+		defer c.End()
+		return inprocess.CutOff(ctx, next(srv, &copyStream{&boundStream{ServerStream: ss, ctx: ctx}, c}))
 	}
 }
 
 // copyStream ends with its context also while the other process takes nothing: gRPC would wait.
 type copyStream struct {
 	*boundStream
-	of *fileCopy
+	of *inprocess.FileCopy
 }
 
 func (s *copyStream) SendMsg(m any) error {
@@ -40,7 +42,7 @@ func (s *copyStream) SendMsg(m any) error {
 	go func() { sent <- s.boundStream.SendMsg(m) }() // ends at the latest when the stream does
 	select {
 	case err := <-sent:
-		s.of.goesOn()
+		s.of.GoesOn()
 		return err
 	case <-s.ctx.Done():
 		return s.ctx.Err()
@@ -49,7 +51,7 @@ func (s *copyStream) SendMsg(m any) error {
 
 // memberCopies stands before the client by which etcd sends to other members.
 type memberCopies struct {
-	of  *rewrites
+	of  *inprocess.Rewrites
 	via http.RoundTripper
 }
 
@@ -57,7 +59,7 @@ type memberCopies struct {
 // a rewrite of the file does not know of them, and all wait for it.
 func (m *Member) watchCopies() {
 	if t := m.private.pipeline; t != nil {
-		c := &memberCopies{&m.gates.rewrites, t}
+		c := &memberCopies{&m.gates.Rewrites, t}
 		t.RegisterProtocol("https", c)
 		t.RegisterProtocol("http", c)
 	}
@@ -75,13 +77,13 @@ func (c *memberCopies) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, http.ErrSkipAltProtocol
 	}
 	ctx, cut := context.WithCancelCause(context.WithValue(req.Context(), sending{}, true))
-	of, ok := c.of.copiedAlready(func() { cut(errCutOff) })
+	of, ok := c.of.CopiedAlready(func() { cut(inprocess.ErrCutOff) })
 	if !ok {
 		cut(nil)
 		req.Body.Close()
 		return nil, errRewriting
 	}
-	defer of.end()
+	defer of.End()
 	there := req.Clone(ctx)
 	there.Body = takenBody{req.Body, of}
 	resp, err := c.via.RoundTrip(there)
@@ -97,11 +99,11 @@ var errRewriting = errors.New("the database's file is being rewritten: the copy 
 
 type takenBody struct {
 	io.ReadCloser
-	of *fileCopy
+	of *inprocess.FileCopy
 }
 
 func (b takenBody) Read(p []byte) (int, error) {
-	b.of.goesOn()
+	b.of.GoesOn()
 	return b.ReadCloser.Read(p)
 }
 

@@ -17,22 +17,22 @@ import (
 // removed one would soon be that of another.
 var dead struct {
 	mu   sync.Mutex
-	dirs map[inode]grave
+	dirs map[inode]deadDir
 }
 
-type grave struct {
+type deadDir struct {
 	cause error
 	dir   *os.File
 }
 
 type inode struct{ dev, ino uint64 }
 
-// bury keeps the member's directory from being used again in this process, and
+// markDead keeps the member's directory from being used again in this process, and
 // the others from talking to what is left. The directory's lock is never given
 // back.
-func (m *Member) bury(cause error) {
+func (m *Member) markDead(cause error) {
 	if m.port != nil {
-		go m.port.cut()
+		go m.port.Cut()
 	}
 	id, ok := inodeOf(m.cfg.Dir)
 	if !ok {
@@ -41,10 +41,10 @@ func (m *Member) bury(cause error) {
 	dead.mu.Lock()
 	defer dead.mu.Unlock()
 	if dead.dirs == nil {
-		dead.dirs = map[inode]grave{}
+		dead.dirs = map[inode]deadDir{}
 	}
 	dir, _ := os.Open(m.cfg.Dir)
-	dead.dirs[id] = grave{cause, dir}
+	dead.dirs[id] = deadDir{cause, dir}
 }
 
 func checkDead(dir string) error {

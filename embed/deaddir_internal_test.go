@@ -14,7 +14,7 @@ func TestNewDirectoryAfterADeath(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := &Member{cfg: Config{Dir: dir}}
-	m.bury(errors.New("the disk was full"))
+	m.markDead(errors.New("the disk was full"))
 	if err := checkDead(dir); !errors.Is(err, ErrRestartProcess) {
 		t.Errorf("the old one: %v, want ErrRestartProcess", err)
 	}

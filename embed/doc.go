@@ -11,7 +11,10 @@
 //   - A virtual member ([StartVirtual]) is the real server without listeners,
 //     for testing/synctest.
 //
-// This package alone imports etcd's server. It may be imported, and promises no
+// Package memberdir has the files of a member that does not run, and package clientslot
+// the client that outlives a member.
+//
+// Only these packages import etcd's server. They may be imported, and promise no
 // compatibility; most programs want package node.
 //
 // # What ends a member

@@ -1,35 +1,35 @@
 package embed
 
 import (
-	"errors"
-	"fmt"
-
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/internal/failure"
 )
 
 // What errors.Is finds in the errors of this package. Each of them travels in a
 // *problem.Error that says what is wrong, why, and what to do next.
 var (
-	ErrConfig         = errors.New("configuration is refused")
-	ErrStopped        = errors.New("member is stopped")
-	ErrRestartProcess = errors.New("member died in this process")
-	ErrDirInUse       = dirlock.ErrInUse
-	ErrDir            = errors.New("data directory cannot be used")
-	ErrDamaged        = errors.New("data is damaged")
-	ErrOtherMember    = errors.New("data belongs to another member")
-	ErrVersion        = errors.New("data is of a newer version")
-	ErrPortInUse      = errors.New("address is in use")
-	ErrSocket         = errors.New("socket path cannot be used")
-	ErrAuthRefused    = errors.New("etcd's own users and roles are not supported")
-	ErrRemoved        = errors.New("member was removed from the cluster")
-	ErrFatal          = errors.New("member died")
-	ErrNoAnswer       = errors.New("no member of the cluster answers")
-	ErrGoverned       = errors.New("etcd clients do not change who is a member")
-	ErrSnapshot       = errors.New("snapshot cannot be used")
+	ErrConfig         = failure.ErrConfig         // configuration is refused
+	ErrStopped        = failure.ErrStopped        // the member is stopped
+	ErrRestartProcess = failure.ErrRestartProcess // member died in this process
+	ErrDirInUse       = failure.ErrDirInUse       // another process has the directory
+	ErrDir            = failure.ErrDir            // data directory cannot be used
+	ErrDamaged        = failure.ErrDamaged        // data is damaged
+	ErrOtherMember    = failure.ErrOtherMember    // data belongs to another member
+	ErrVersion        = failure.ErrVersion        // data is of a newer version
+	ErrPortInUse      = failure.ErrPortInUse      // address is in use
+	ErrSocket         = failure.ErrSocket         // socket path cannot be used
+	ErrAuthRefused    = failure.ErrAuthRefused    // etcd's own users and roles are not supported
+	ErrRemoved        = failure.ErrRemoved        // member was removed from the cluster
+	ErrFatal          = failure.ErrFatal          // member died
+	ErrNoAnswer       = failure.ErrNoAnswer       // no member of the cluster answers
+	ErrGoverned       = failure.ErrGoverned       // etcd clients do not change who is a member
+	ErrSnapshot       = failure.ErrSnapshot       // snapshot cannot be used
 
 	// ErrNoSpace means that a disk is full or nearly so. It wraps etcd's own
 	// error for a full database, so that code which handles one handles both.
-	ErrNoSpace = fmt.Errorf("no space: %w", rpctypes.ErrNoSpace)
+	ErrNoSpace = failure.ErrNoSpace
+
+	// ErrNoMember is wrapped by calls on the client of a [clientslot.Slot] whose context ended before
+	// a member took the slot.
+	ErrNoMember = clientslot.ErrNoMember
 )

@@ -58,7 +58,7 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	e.ZapLoggerBuilder = etcdembed.NewZapLoggerBuilder(lg) // never etcd's own, whose Fatal ends the process
 	e.GRPCAdditionalServerOptions = opts                   // guards the socket like the in-process client
 
-	// No client port: this package serves Socket itself, see door. etcd's check against founding
+	// No client port: this package serves Socket itself, see etcdSocket. etcd's check against founding
 	// twice needs a client URL.
 	e.ListenClientUrls, e.AdvertiseClientUrls = nil, nil
 	if c.Socket != "" {

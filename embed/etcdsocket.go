@@ -19,12 +19,13 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"google.golang.org/grpc"
 
+	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/steady"
 )
 
-// door is where etcd's socket is served. etcd itself would open it after the first quorum only, and
+// etcdSocket is where etcd's socket is served. etcd itself would open it after the first quorum only, and
 // go on to listen where nobody finds it if its file was taken away, as when /run is tidied up.
-type door struct {
+type etcdSocket struct {
 	mu     sync.Mutex
 	now    net.Listener // nil if there is none
 	file   fs.FileInfo  // of now
@@ -33,7 +34,7 @@ type door struct {
 }
 
 // open listens at the member's socket. Who calls waits until it is served.
-func (d *door) open(c Config) error {
+func (d *etcdSocket) open(c Config) error {
 	l, err := net.Listen("unix", c.Socket)
 	if err != nil {
 		return socketError(c.Socket, err)
@@ -52,7 +53,7 @@ func (d *door) open(c Config) error {
 }
 
 // found says whether others find the socket at its path. One that cannot be looked for counts as found.
-func (d *door) found(path string) bool {
+func (d *etcdSocket) found(path string) bool {
 	now, err := os.Lstat(path)
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
@@ -61,7 +62,7 @@ func (d *door) found(path string) bool {
 }
 
 // shut listens no more. What another process has put in the socket's place stays.
-func (d *door) shut() {
+func (d *etcdSocket) shut() {
 	if d.now == nil {
 		return
 	}
@@ -71,8 +72,8 @@ func (d *door) shut() {
 	d.now.Close()
 }
 
-// close ends the door for good.
-func (d *door) close() {
+// close ends the socket for good.
+func (d *etcdSocket) close() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.closed = true
@@ -80,11 +81,11 @@ func (d *door) close() {
 }
 
 // hangUp ends the connections. The server has ended before, and so have all calls.
-func (d *door) hangUp() {
+func (d *etcdSocket) hangUp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.calls != nil {
-		t := time.AfterFunc(deadPatience, d.calls.Stop) // for a process that takes no answer
+		t := time.AfterFunc(inprocess.DeadPatience, d.calls.Stop) // for a process that takes no answer
 		defer t.Stop()
 		d.calls.GracefulStop()
 	}
@@ -94,7 +95,7 @@ func (d *door) hangUp() {
 // whether it did. It returns ErrSocket if it cannot, say because the directory is gone
 // too or another process has the path. Who has a Socket should call it now and then.
 func (m *Member) KeepSocket() (again bool, err error) {
-	d := &m.door
+	d := &m.socket
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed || d.now == nil || m.life.Err() != nil || d.found(m.cfg.Socket) {
@@ -112,19 +113,19 @@ func (m *Member) KeepSocket() (again bool, err error) {
 	return true, nil
 }
 
-// serveSocket answers on the socket from now on, also without a quorum: see quorate.
+// serveSocket answers on the socket from now on, also without a quorum: see awaitQuorum.
 func (m *Member) serveSocket() {
-	m.door.mu.Lock()
-	defer m.door.mu.Unlock()
-	if m.door.now == nil || m.door.closed {
+	m.socket.mu.Lock()
+	defer m.socket.mu.Unlock()
+	if m.socket.now == nil || m.socket.closed {
 		return
 	}
 	g := v3rpc.Server(m.srv, nil, nil, m.socketOptions...)
-	v3electionpb.RegisterElectionServer(g, m.calls.elections)
-	v3lockpb.RegisterLockServer(g, m.calls.locks)
+	v3electionpb.RegisterElectionServer(g, m.calls.Elections)
+	v3lockpb.RegisterLockServer(g, m.calls.Locks)
 	m.register(g)
-	m.door.calls = g
-	m.answer(m.door.now)
+	m.socket.calls = g
+	m.answer(m.socket.now)
 }
 
 // answer serves l as etcd serves its own socket: gRPC, and health, version and metrics by HTTP.
@@ -140,7 +141,7 @@ func (m *Member) answer(l net.Listener) {
 	web := &http.Server{Handler: pages, ReadHeaderTimeout: time.Minute}
 	split := cmux.New(in)
 	http1, http2 := split.Match(cmux.HTTP1()), split.Match(cmux.HTTP2())
-	calls := m.door.calls
+	calls := m.socket.calls
 	m.tasks.Go(func() { web.Serve(http1) })
 	m.tasks.Go(func() { calls.Serve(http2) })
 	m.tasks.Go(func() {

@@ -48,7 +48,7 @@ func (m *Member) LogSize() (size int) {
 
 // BreakPort makes the kernel refuse to accept any more at the raft port, as ss -K does.
 func (m *Member) BreakPort() error {
-	c, err := m.port.tcp().SyscallConn()
+	c, err := m.port.TCP().SyscallConn()
 	if err != nil {
 		return err
 	}

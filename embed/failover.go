@@ -21,15 +21,17 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/embed/internal/raftport"
 	"github.com/quorate/quorate/internal/wait"
 )
 
 // When a process dies and its machine lives on, the kernel ends its connections and
 // refuses new ones, at once. A member that sees both of its raft leader does not wait for
 // an election timeout: it forgets the leader, and asks for votes when its turn comes
-// (succession). It asks whether it would be voted for, which those refuse who still hear
+// (failoverRule). It asks whether it would be voted for, which those refuse who still hear
 // from the leader: a wrong guess deposes nobody.
-type heirs struct {
+type failover struct {
 	off  bool
 	kept uint64 // so many log entries stay in memory behind those that took effect
 
@@ -39,18 +41,18 @@ type heirs struct {
 	refused chan struct{}  // this member refused a vote before the vote
 }
 
-func newHeirs() *heirs {
-	return &heirs{streams: map[uint64]int{}, ended: make(chan struct{}, 1), refused: make(chan struct{}, 1)}
+func newFailover() *failover {
+	return &failover{streams: map[uint64]int{}, ended: make(chan struct{}, 1), refused: make(chan struct{}, 1)}
 }
 
 // follow takes what matters here out of etcd's configuration. Without pre-votes who asks
 // would depose a leader that lives.
-func (h *heirs) follow(c *etcdembed.Config) {
+func (h *failover) follow(c *etcdembed.Config) {
 	h.off, h.kept = !c.PreVote, c.SnapshotCatchUpEntries
 }
 
 // watch stands before the handler of the raft port and counts each member's streams.
-func (h *heirs) watch(next http.Handler) http.Handler {
+func (h *failover) watch(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/") {
 			if id, err := types.IDFromString(q.Header.Get("X-Server-From")); err == nil {
@@ -62,7 +64,7 @@ func (h *heirs) watch(next http.Handler) http.Handler {
 	})
 }
 
-func (h *heirs) count(id uint64, n int) {
+func (h *failover) count(id uint64, n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.streams[id] += n; h.streams[id] == 0 {
@@ -71,8 +73,8 @@ func (h *heirs) count(id uint64, n int) {
 }
 
 // sent is told of each message that leaves this member.
-func (h *heirs) sent(message []byte) {
-	if kind, ok := messageType(message); !ok || kind != raftpb.MsgPreVoteResp {
+func (h *failover) sent(message []byte) {
+	if kind, ok := raftport.MessageType(message); !ok || kind != raftpb.MsgPreVoteResp {
 		return
 	}
 	var m raftpb.Message
@@ -89,7 +91,7 @@ func signal(c chan struct{}) {
 }
 
 // lost says whether a member had streams and has none any more.
-func (h *heirs) lost(id uint64) bool {
+func (h *failover) lost(id uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	n, ok := h.streams[id]
@@ -100,12 +102,12 @@ func (h *heirs) lost(id uint64) bool {
 func (m *Member) succeed() {
 	for {
 		select {
-		case <-m.heirs.ended:
+		case <-m.failover.ended:
 		case <-m.life.Done():
 			return
 		}
 		leader := uint64(m.srv.Leader())
-		if leader != uint64(m.srv.MemberID()) && m.heirs.lost(leader) && m.isGone(leader) {
+		if leader != uint64(m.srv.MemberID()) && m.failover.lost(leader) && m.isGone(leader) {
 			m.log.Info("the raft leader's process has ended: looking for the next leader", "leader", types.ID(leader))
 			m.inherit(leader)
 		}
@@ -128,7 +130,7 @@ func (m *Member) isGone(id uint64) bool {
 		if gone, unsure := proof(answers); !unsure {
 			return gone
 		}
-		if !wait.Sleep(m.life, m.cfg.Election/1000<<try) || !m.heirs.lost(id) {
+		if !wait.Sleep(m.life, m.cfg.Election/1000<<try) || !m.failover.lost(id) {
 			return false
 		}
 	}
@@ -172,11 +174,11 @@ func (m *Member) knock(peerURL string) error {
 // inherit forgets the dead leader, and sees to that there is another one.
 func (m *Member) inherit(dead uint64) {
 	self := uint64(m.srv.MemberID())
-	s := succession{dead: dead, turn: turnOf(self, dead, m.Members()), election: m.cfg.Election}
+	s := failoverRule{dead: dead, turn: turnOf(self, dead, m.Members()), election: m.cfg.Election}
 	var handed, settled uint64 // see ask
-	doom := sync.OnceFunc(func() { m.gates.reigns.doom(dead) })
+	doom := sync.OnceFunc(func() { m.gates.Leaderships.Doom(dead) })
 	select {
-	case <-m.heirs.refused: // of an earlier time
+	case <-m.failover.refused: // of an earlier time
 	default:
 	}
 	for began := time.Now(); ; {
@@ -194,7 +196,7 @@ func (m *Member) inherit(dead uint64) {
 		doom() // before it is forgotten: the next leader may be known at once
 		err := m.srv.Process(m.life, forget(self, term))
 		if err == nil {
-			m.gates.reigns.orphan(m.life)
+			m.gates.Leaderships.Orphan(m.life)
 		}
 		if err == nil && do.ask {
 			var asked bool
@@ -208,7 +210,7 @@ func (m *Member) inherit(dead uint64) {
 		t := time.NewTimer(do.wait)
 		select {
 		case <-t.C:
-		case <-m.heirs.refused:
+		case <-m.failover.refused:
 			s.prefer()
 		case <-m.life.Done():
 		}
@@ -250,11 +252,11 @@ func (m *Member) ask(term, settled uint64) (asked bool, err error) {
 	if node == nil {
 		return false, nil // a later etcd keeps it elsewhere: raft's own clock decides
 	}
-	return reading(&m.gates.store, func() (bool, error) {
+	return inprocess.Reading(&m.gates.Store, func() (bool, error) {
 		tx := m.srv.Backend().BatchTx()
 		tx.LockOutsideApply()
 		defer tx.Unlock()
-		if !mayStand(settled, m.srv.AppliedIndex(), m.heirs.kept) {
+		if !mayStand(settled, m.srv.AppliedIndex(), m.failover.kept) {
 			return false, nil
 		}
 		// Not by srv.Process: that takes the lock of the member list first, and etcd takes the

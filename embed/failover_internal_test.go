@@ -24,7 +24,7 @@ import (
 
 // moves plays a succession in which a leader is known as leaders says.
 func moves(turn int, election time.Duration, luck float64, leader func(at time.Duration) uint64) (asks, looks []time.Duration, end time.Duration) {
-	s := succession{dead: 1, turn: turn, election: election}
+	s := failoverRule{dead: 1, turn: turn, election: election}
 	for at := time.Duration(0); ; {
 		do := s.next(at, leader(at), luck)
 		if do.over {
@@ -138,7 +138,7 @@ func TestProof(t *testing.T) {
 
 // A member is lost when the last of its streams has ended, and not before.
 func TestStreams(t *testing.T) {
-	h := newHeirs()
+	h := newFailover()
 	open, release := make(chan struct{}), make(chan struct{})
 	s := httptest.NewServer(h.watch(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		open <- struct{}{}
@@ -182,7 +182,7 @@ func TestStreams(t *testing.T) {
 
 // Who cannot ask yet, for the disk is slow, tries again after the shortest pause.
 func TestSuccessionUnable(t *testing.T) {
-	s := succession{dead: 1, election: time.Second}
+	s := failoverRule{dead: 1, election: time.Second}
 	at := time.Duration(0)
 	for range 20 {
 		at += s.next(at, 0, 0).wait
@@ -194,7 +194,7 @@ func TestSuccessionUnable(t *testing.T) {
 
 // Who refuses another its vote has the better log, and does not wait for its turn.
 func TestBetterLogStandsAtOnce(t *testing.T) {
-	h := newHeirs()
+	h := newFailover()
 	message := func(kind raftpb.MessageType, reject bool) []byte {
 		b, err := proto.Marshal(&raftpb.Message{Type: kind.Enum(), To: new(uint64(1)), Reject: &reject})
 		if err != nil {
@@ -213,7 +213,7 @@ func TestBetterLogStandsAtOnce(t *testing.T) {
 		t.Error("it has refused a vote, and does not know")
 	}
 	for turn, asks := range map[int]bool{3: true, 0: true, -1: false} {
-		s := succession{dead: 1, turn: turn, election: time.Second}
+		s := failoverRule{dead: 1, turn: turn, election: time.Second}
 		s.next(0, 1, 0)
 		s.prefer()
 		if do := s.next(10*time.Millisecond, 0, 0); do.ask != asks {
@@ -227,7 +227,7 @@ func TestHeirsFollowEtcd(t *testing.T) {
 	for _, preVote := range []bool{true, false} {
 		c := etcdembed.NewConfig()
 		c.PreVote = preVote
-		h := newHeirs()
+		h := newFailover()
 		if h.follow(c); h.off == preVote {
 			t.Errorf("with pre-votes %t they are off: %t", preVote, h.off)
 		}

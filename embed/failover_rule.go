@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// A succession says what a member does, and when, after its raft leader's process has
+// A failoverRule says what a member does, and when, after its raft leader's process has
 // ended. All its times follow the election timeout, which people set by how long a
 // message takes: with fixed ones two members that are far apart would stand in one term
 // again and again.
-type succession struct {
+type failoverRule struct {
 	dead     uint64
 	turn     int // 0 asks first; below 0: never
 	election time.Duration
@@ -27,7 +27,7 @@ type move struct {
 
 // next is the move so long after the end was proven, with that leader known, 0 for
 // none. luck is from 0 to 1, and other for each member.
-func (s *succession) next(at time.Duration, leader uint64, luck float64) move {
+func (s *failoverRule) next(at time.Duration, leader uint64, luck float64) move {
 	switch {
 	case at >= s.election: // raft's own clock takes over
 		return move{over: true}
@@ -52,14 +52,14 @@ func (s *succession) next(at time.Duration, leader uint64, luck float64) move {
 
 // unable is called when this member could not ask yet, which is soon over. It returns when to
 // try again: no pause has begun.
-func (s *succession) unable() (wait time.Duration) {
+func (s *failoverRule) unable() (wait time.Duration) {
 	s.pause = 0
 	return s.election / 200
 }
 
 // prefer is called when this member has refused somebody its vote: its own log is the
 // better one, so it need not wait for its turn.
-func (s *succession) prefer() { s.turn = min(s.turn, 0) }
+func (s *failoverRule) prefer() { s.turn = min(s.turn, 0) }
 
 // turnOf is when a member asks for votes: all voters but the dead one do, by their IDs.
 func turnOf(self, dead uint64, members []MemberInfo) int {

@@ -125,7 +125,7 @@ func TestStandWhileTheLogIsRead(t *testing.T) {
 	times, _ := strconv.Atoi(cmp.Or(os.Getenv("QUORATE_HEIR"), "1"))
 	configs := map[string]embed.Config{}
 	ms := startCluster(t, 3, func(c *embed.Config) {
-		if !embed.RaceDetector { // which finds etcd's own, between a copy of the leader's data and the alarms
+		if !raceDetector { // which finds etcd's own, between a copy of the leader's data and the alarms
 			c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCatchUpEntries = 5 }
 		}
 		configs[c.Name] = *c

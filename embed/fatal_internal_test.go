@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/quorate/quorate/embed/internal/etcdlog"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -27,7 +28,7 @@ func TestLastWordHolds(t *testing.T) {
 			held, release := make(chan struct{}), make(chan struct{})
 			w.hold = func() { close(held); <-release; runtime.Goexit() } // the test itself must not leak
 			defer close(release)
-			lg := newZap(slog.New(slog.DiscardHandler), w)
+			lg := etcdlog.New(slog.New(slog.DiscardHandler), w)
 			ran := make(chan string, 2)
 			go func() {
 				defer func() { ran <- "deferred call" }()
@@ -58,7 +59,7 @@ func TestLastWordLetsPanicsGoOn(t *testing.T) {
 	w := newLastWord()
 	told := make(chan error, 1)
 	w.doomed = func(err error) { told <- err }
-	lg := newZap(slog.New(slog.DiscardHandler), w)
+	lg := etcdlog.New(slog.New(slog.DiscardHandler), w)
 	func() {
 		defer func() {
 			if recover() == nil {

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"google.golang.org/grpc"
 
+	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -24,11 +25,11 @@ func (g governed) MemberRemove(ctx context.Context, in *pb.MemberRemoveRequest, 
 
 // askRemoval has the program remove a member, and answers as etcd would.
 func (m *Member) askRemoval(ctx context.Context, in *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	return once(ctx, m.caller(), func(ctx context.Context) (*pb.MemberRemoveResponse, error) {
+	return inprocess.Once(ctx, m.caller(), func(ctx context.Context) (*pb.MemberRemoveResponse, error) {
 		if err := m.cfg.Governed(ctx, in.GetID()); err != nil {
 			return nil, err
 		}
-		srv := m.gates.quota.srv.Load() // not m.srv: the socket serves a moment before that is set
+		srv := m.gates.Quota.Srv.Load() // not m.srv: the socket serves a moment before that is set
 		if srv == nil {
 			return nil, rpctypes.ErrGRPCNoLeader
 		}

@@ -11,6 +11,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"google.golang.org/grpc"
+
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 // guests are the nodes without a member that this member serves, on connections which the caller
@@ -58,8 +60,8 @@ func (g *guests) listener(m *Member) chan<- net.Conn {
 	if g.conns == nil {
 		g.conns = make(chan net.Conn)
 		s := v3rpc.Server(m.srv, nil, nil, append(m.chained(), grpc.UnaryInterceptor(m.fromGuest), grpc.StreamInterceptor(m.learnerStream))...)
-		v3lockpb.RegisterLockServer(s, m.calls.locks)
-		v3electionpb.RegisterElectionServer(s, m.calls.elections)
+		v3lockpb.RegisterLockServer(s, m.calls.Locks)
+		v3electionpb.RegisterElectionServer(s, m.calls.Elections)
 		g.steps.began = time.Now().Add(-time.Minute) // so that the process stood still until the first step
 		g.steps.most = min(stoodFor, m.cfg.Election/3)
 		m.tasks.Go(func() { s.Serve(&handedListener{g.conns, m.life}) })
@@ -78,7 +80,7 @@ func (m *Member) fromGuest(ctx context.Context, req any, info *grpc.UnaryServerI
 		// A process that stood still takes itself for the leader for a moment, and raft would hand
 		// on what it takes then, after what others have written meanwhile. Only a majority knows.
 		if m.guests.steps.stood() && m.srv.LinearizableReadNotify(ctx) != nil || m.srv.Leader() != m.srv.MemberID() {
-			return nil, errNotLeading
+			return nil, clientslot.ErrNotLeading
 		}
 	}
 	return m.learnerUnary(ctx, req, info, next)

@@ -13,6 +13,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver"
+
+	"github.com/quorate/quorate/embed/internal/raftport"
 )
 
 // Members with equal data never seem to differ to the comparison that would stop their
@@ -88,7 +90,7 @@ func TestHashesOfEqualData(t *testing.T) {
 func askHash(t *testing.T, m *Member, rev int64) *pb.HashKVResponse {
 	t.Helper()
 	w := httptest.NewRecorder()
-	comparable(m.srv.HashKVHandler(), m.srv.KV).ServeHTTP(w, httptest.NewRequest(http.MethodGet, etcdserver.PeerHashKVPath, strings.NewReader(fmt.Sprintf(`{"revision":%d}`, rev))))
+	raftport.Comparable(m.srv.HashKVHandler(), m.srv.KV).ServeHTTP(w, httptest.NewRequest(http.MethodGet, etcdserver.PeerHashKVPath, strings.NewReader(fmt.Sprintf(`{"revision":%d}`, rev))))
 	if w.Code == http.StatusBadRequest {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 )
 
 // What cannot be read is not taken for nothing: a node would begin anew on it.
@@ -35,7 +36,7 @@ func TestLookWithoutLog(t *testing.T) {
 func TestLook(t *testing.T) {
 	cfg := fast(t)
 	d, err := embed.Look(cfg)
-	if err != nil || d != (embed.Directory{}) {
+	if err != nil || d != (memberdir.Directory{}) {
 		t.Errorf("an empty directory: %+v, %v", d, err)
 	}
 	m := startReady(t, cfg)

@@ -8,16 +8,18 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// A write that came by the socket ends with the reign of its leader too.
+// A write that came by the socket ends with the leadership of its leader too.
 func TestSocketWriteEndsWithItsReign(t *testing.T) {
 	m := newMember(Config{Dir: t.TempDir(), MinFreeBytes: -1})
 	defer m.end(ErrStopped)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	leads, depose := context.WithCancelCause(m.life)
-	m.gates = newGates(leads)
+	m.gates = inprocess.NewGates(leads)
 	_, err := m.admit(ctx, &pb.PutRequest{}, nil, func(ctx context.Context, _ any) (any, error) {
 		depose(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 		<-ctx.Done()

@@ -16,10 +16,10 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// enterWait bounds the question for the cluster's ID.
-const enterWait = 5 * time.Second
+// joinWait bounds the question for the cluster's ID.
+const joinWait = 5 * time.Second
 
-// enter makes the log of a member that was let into a cluster which runs, if it has
+// joinLog makes the log of a member that was let into a cluster which runs, if it has
 // none: the log's head says which member of which cluster this is, and the leader
 // sends the rest.
 //
@@ -28,7 +28,7 @@ const enterWait = 5 * time.Second
 // votes again with an empty log breaks what its first vote was for. Here the caller
 // says which ID it is, and the others are only asked for the cluster's, which never
 // changes.
-func enter(ctx context.Context, c Config) error {
+func joinLog(ctx context.Context, c Config) error {
 	if c.RaftID == 0 {
 		return nil
 	}
@@ -47,9 +47,9 @@ func enter(ctx context.Context, c Config) error {
 // askCluster returns the cluster's ID as the first member says it that answers. All
 // are asked at the same time: one that swallows packets holds nobody up.
 func askCluster(ctx context.Context, c Config) (types.ID, error) {
-	ctx, cancel := context.WithTimeout(ctx, enterWait)
+	ctx, cancel := context.WithTimeout(ctx, joinWait)
 	defer cancel()
-	rt, err := rafthttp.NewRoundTripper(c.peerTLS(), enterWait)
+	rt, err := rafthttp.NewRoundTripper(c.peerTLS(), joinWait)
 	if err != nil {
 		return 0, fmt.Errorf("read peer certificates: %w", err)
 	}

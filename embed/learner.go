@@ -10,6 +10,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
 // etcd has a learner refuse all callers on its socket who want more than to read its copy.
@@ -27,11 +29,11 @@ func (m *Member) learnerUnary(ctx context.Context, req any, info *grpc.UnaryServ
 				if method.MethodName != name {
 					continue
 				}
-				if incomingRequiresLeader(ctx) && m.srv.Leader() == 0 {
+				if inprocess.IncomingRequiresLeader(ctx) && m.srv.Leader() == 0 {
 					return nil, rpctypes.ErrGRPCNoLeader
 				}
 				return m.admit(ctx, req, info, func(ctx context.Context, req any) (any, error) {
-					return method.Handler(info.Server, ctx, func(to any) error { return hand(to, req) }, nil)
+					return method.Handler(info.Server, ctx, func(to any) error { return inprocess.Hand(to, req) }, nil)
 				})
 			}
 		}
@@ -74,11 +76,11 @@ func (m *Member) learns() bool {
 
 // led returns the stream, which also ends for want of a leader if it requires one.
 func (m *Member) led(ss grpc.ServerStream) grpc.ServerStream {
-	if !incomingRequiresLeader(ss.Context()) {
+	if !inprocess.IncomingRequiresLeader(ss.Context()) {
 		return ss
 	}
 	md, _ := metadata.FromIncomingContext(ss.Context())
-	return &boundStream{ServerStream: ss, ctx: ledContext{m.gates.absences.bound(metadata.NewOutgoingContext(ss.Context(), md))}}
+	return &boundStream{ServerStream: ss, ctx: ledContext{m.gates.Absences.Bound(metadata.NewOutgoingContext(ss.Context(), md))}}
 }
 
 // ledContext says by Err that it ended for want of a leader, as etcd's does for a stream.

@@ -7,23 +7,23 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// ear listens to etcd's log for what etcd says nowhere else: that it stops because
+// logWatch listens to etcd's log for what etcd says nowhere else: that it stops because
 // this member was removed from the cluster, and that the connection to another broke. A
 // member that was away when it was removed learns it from its peers' refusals, and its
 // own list still has it.
-type ear struct {
+type logWatch struct {
 	zapcore.LevelEnabler
 	removed *atomic.Bool
 	lost    chan struct{} // gets a value when a connection broke, unless it has one
 }
 
-func newEar(removed *atomic.Bool, lost chan struct{}) zapcore.Core {
-	return &ear{LevelEnabler: zapcore.WarnLevel, removed: removed, lost: lost}
+func newLogWatch(removed *atomic.Bool, lost chan struct{}) zapcore.Core {
+	return &logWatch{LevelEnabler: zapcore.WarnLevel, removed: removed, lost: lost}
 }
 
-func (e *ear) With([]zapcore.Field) zapcore.Core { return e }
+func (e *logWatch) With([]zapcore.Field) zapcore.Core { return e }
 
-func (e *ear) Check(x zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+func (e *logWatch) Check(x zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
 	switch x.Message {
 	case "server error":
 		return ce.AddCore(x, e)
@@ -36,11 +36,11 @@ func (e *ear) Check(x zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedE
 	return ce
 }
 
-func (e *ear) Write(_ zapcore.Entry, fields []zapcore.Field) error {
+func (e *logWatch) Write(_ zapcore.Entry, fields []zapcore.Field) error {
 	if err := errorField(fields); err != nil && strings.Contains(err.Error(), "permanently removed") {
 		e.removed.Store(true)
 	}
 	return nil
 }
 
-func (e *ear) Sync() error { return nil }
+func (e *logWatch) Sync() error { return nil }

@@ -5,14 +5,16 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 // A process that was served by the members of others gets a member of its own. That one has to copy
 // the data first, which may take minutes. Until then the others go on answering on the socket, or
 // the locks of its callers would be lost.
 
-// meanwhile returns the seat that answers on the socket, nil if this member does.
-func (m *Member) meanwhile() *Seat {
+// meanwhile returns the slot that answers on the socket, nil if this member does.
+func (m *Member) meanwhile() *clientslot.Slot {
 	s := m.cfg.Meanwhile
 	if s == nil || m.hadQuorum() {
 		return nil

@@ -8,18 +8,18 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 // Other processes of a machine that gets a member of its own go on by the members of others, with
 // their leases, until that one has had a quorum.
 func TestSocketMeanwhile(t *testing.T) {
 	t.Parallel()
-	u, err := embed.NewUplink(&one{dial: doorOf(t, startReady(t, fast(t)))})
+	u, err := clientslot.NewUplink(&one{dial: doorOf(t, startReady(t, fast(t)))})
 	if err != nil {
 		t.Fatal(err)
 	}
-	seat := embed.NewSeat()
+	seat := clientslot.New()
 	t.Cleanup(func() { seat.Close(); u.Close() })
 	seat.PutUplink(u)
 	own := fast(t)

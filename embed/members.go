@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 
+	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -23,13 +24,13 @@ import (
 // List is the cluster's list of members as a quorum has it, by ID.
 func (m *Member) List(ctx context.Context) ([]MemberInfo, error) {
 	for {
-		l, err := once(ctx, m.caller(), func(ctx context.Context) ([]*membership.Member, error) {
+		l, err := inprocess.Once(ctx, m.caller(), func(ctx context.Context) ([]*membership.Member, error) {
 			return m.srv.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 		})
 		if err == nil {
 			return infos(l), nil
 		}
-		if ctx.Err() != nil || !wait.Sleep(m.life, firstPause) { // between two leaders it may go on at once
+		if ctx.Err() != nil || !wait.Sleep(m.life, inprocess.FirstPause) { // between two leaders it may go on at once
 			return nil, fmt.Errorf("read the member list: %w", err)
 		}
 	}
@@ -71,7 +72,7 @@ func (m *Member) Remove(ctx context.Context, id uint64) error {
 func (m *Member) HandOn(ctx context.Context, to uint64) error {
 	self := uint64(m.srv.MemberID())
 	for {
-		gaveUp, err := once(ctx, m.caller(), func(ctx context.Context) (bool, error) {
+		gaveUp, err := inprocess.Once(ctx, m.caller(), func(ctx context.Context) (bool, error) {
 			try, cancel := context.WithTimeout(ctx, m.cfg.Election)
 			defer cancel()
 			err := m.srv.MoveLeader(try, self, to)
@@ -93,7 +94,7 @@ func (m *Member) change(ctx context.Context, what string, propose func(context.C
 		try, cancel = context.WithTimeout(ctx, time.Until(end)*2/3)
 	}
 	defer cancel()
-	_, err := write(try, m.caller(), propose)
+	_, err := inprocess.Write(try, m.caller(), propose)
 	if err != nil {
 		l, lerr := m.List(ctx)
 		if lerr != nil {
@@ -103,7 +104,7 @@ func (m *Member) change(ctx context.Context, what string, propose func(context.C
 			return fmt.Errorf("%s: %w", what, err)
 		}
 	}
-	m.clocks.look()
+	m.samples.look()
 	return nil
 }
 

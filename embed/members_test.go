@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 // nobody refuses what an etcd client wants removed.
@@ -210,7 +211,7 @@ func TestGoverned(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer outside.Close()
-	seat := embed.NewSeat()
+	seat := clientslot.New()
 	defer seat.Close()
 	seat.Put(m)
 	for name, cl := range map[string]*clientv3.Client{"in process": m.Client(), "on the socket": outside, "in the seat": seat.Client()} {

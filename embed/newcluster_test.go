@@ -16,13 +16,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 )
 
 // refound makes a member directory of a snapshot, as a restore does.
 func refound(t *testing.T, c embed.Config, file string, at int64) embed.Config {
 	t.Helper()
 	c.Dir = filepath.Join(t.TempDir(), "next")
-	if err := embed.TakeSnapshot(t.Context(), c.Dir, file); err != nil {
+	if err := memberdir.ImportSnapshot(t.Context(), c.Dir, file); err != nil {
 		t.Fatal(err)
 	}
 	cluster, member, err := embed.Refound(c, filepath.Join(c.Dir, "member", "wal"), at)
@@ -70,7 +71,7 @@ func TestRefound(t *testing.T) {
 	was := m.Status()
 	stop(t, m)
 
-	at := embed.NextRevision(last, time.Now())
+	at := memberdir.NextRevision(last, time.Now())
 	c = refound(t, c, file, at)
 	for _, begun := range []string{"at once", "after a restart"} {
 		m = startReady(t, c)
@@ -152,7 +153,7 @@ func TestTakeKept(t *testing.T) {
 			if err := os.WriteFile(db, early.Bytes()[:early.Len()-32], 0o600); err != nil {
 				t.Fatal(err)
 			}
-			kept := embed.Kept{Dir: c.Dir}
+			kept := memberdir.Kept{Dir: c.Dir}
 			if apart {
 				kept.Log = filepath.Join(c.WALDir, "wal")
 			}
@@ -164,11 +165,11 @@ func TestTakeKept(t *testing.T) {
 			if b, err := os.ReadFile(db); err != nil || !bytes.Equal(b, early.Bytes()[:early.Len()-32]) {
 				t.Error("what was kept is changed", err)
 			}
-			at := embed.NextRevision(400, time.Now())
+			at := memberdir.NextRevision(400, time.Now())
 			if _, _, err := embed.Refound(next, filepath.Join(next.Dir, "member", "wal"), at); err != nil {
 				t.Fatal(err)
 			}
-			if rest, err := embed.RevisionAtRest(next.Dir); err != nil || rest != at {
+			if rest, err := memberdir.RevisionAtRest(next.Dir); err != nil || rest != at {
 				t.Errorf("it goes on at %d, and knows %d, %v", at, rest, err)
 			}
 			m = startReady(t, next)
@@ -184,7 +185,7 @@ func TestTakeKept(t *testing.T) {
 // in 8 GiB, which is more than the program and a small database need.
 func TestTakeKeptInLittleSpace(t *testing.T) {
 	t.Parallel()
-	if embed.RaceDetector {
+	if raceDetector {
 		t.Skip("the race detector reserves terabytes")
 	}
 	if runtime.GOOS != "linux" {
@@ -198,18 +199,18 @@ func TestTakeKeptInLittleSpace(t *testing.T) {
 
 func TestNextRevision(t *testing.T) {
 	now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
-	first := embed.NextRevision(1000, now)
+	first := memberdir.NextRevision(1000, now)
 	for what, next := range map[string]int64{
-		"again in the same second": embed.NextRevision(first+5, now),
-		"a minute later":           embed.NextRevision(first+5, now.Add(time.Minute)),
-		"with a clock set back":    embed.NextRevision(first+5, now.Add(-24*time.Hour)),
-		"without a clock":          embed.NextRevision(first+5, time.Unix(0, 0)),
+		"again in the same second": memberdir.NextRevision(first+5, now),
+		"a minute later":           memberdir.NextRevision(first+5, now.Add(time.Minute)),
+		"with a clock set back":    memberdir.NextRevision(first+5, now.Add(-24*time.Hour)),
+		"without a clock":          memberdir.NextRevision(first+5, time.Unix(0, 0)),
 	} {
 		if next <= first+5 || next > 1<<53 { // which JSON still has as numbers
 			t.Errorf("%s: %d after %d", what, next, first+5)
 		}
 	}
-	if other := embed.NextRevision(1001, now.Add(time.Second)); other <= first+1000 {
+	if other := memberdir.NextRevision(1001, now.Add(time.Second)); other <= first+1000 {
 		t.Errorf("another copy goes on at %d, close to %d", other, first)
 	}
 }
@@ -251,7 +252,7 @@ func TestReadAtRest(t *testing.T) {
 	asked := func(key []byte, _ int64) bool { return !bytes.HasPrefix(key, []byte("not")) }
 	at := func(what string, want time.Duration, whole bool) {
 		t.Helper()
-		got, err := embed.ReadAtRest(embed.Kept{Dir: c.Dir}, asked)
+		got, err := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, asked)
 		if got.Held != want || (err == nil) != whole {
 			t.Errorf("%s: held for %v, want %v; %v", what, got.Held, want, err)
 		}
@@ -272,7 +273,7 @@ func TestReadAtRest(t *testing.T) {
 	} {
 		do(step.ops...)
 		stop(t, m)
-		end, err := embed.RevisionAtRest(c.Dir)
+		end, err := memberdir.RevisionAtRest(c.Dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -285,7 +286,7 @@ func TestReadAtRest(t *testing.T) {
 			t.Fatal(err)
 		}
 		at(step.what+", after a kill", step.want*time.Second, true)
-		if rest, _ := embed.ReadAtRest(embed.Kept{Dir: c.Dir}, asked); rest.Revision < end {
+		if rest, _ := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, asked); rest.Revision < end {
 			t.Errorf("%s: clients were told of revision %d, and it knows %d", step.what, end, rest.Revision)
 		}
 		if err := os.WriteFile(db, whole, 0o600); err != nil {
@@ -310,7 +311,7 @@ func TestReadAtRest(t *testing.T) {
 	if err := os.RemoveAll(c.Dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := embed.ReadAtRest(embed.Kept{Dir: c.Dir}, asked); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := memberdir.ReadAtRest(memberdir.Kept{Dir: c.Dir}, asked); !errors.Is(err, fs.ErrNotExist) {
 		t.Error("without any data:", err)
 	}
 }

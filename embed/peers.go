@@ -5,13 +5,15 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/etcdhttp"
+
+	"github.com/quorate/quorate/embed/internal/raftport"
 )
 
 // peerHandler answers the other members: it is etcd's handler behind ours.
 func (m *Member) peerHandler() http.Handler {
-	h := m.gates.store.whileOpen(comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
-	h = keepLeases(h, m.gates.revocations.isAsked, m.heirs.sent, m.log)
-	return afterData(m.heirs.watch(h))
+	h := m.gates.Store.WhileOpen(raftport.Comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
+	h = raftport.KeepLeases(h, m.gates.Revocations.IsAsked, m.failover.sent, m.log)
+	return raftport.AfterData(m.failover.watch(h))
 }
 
 // otherPeerURLs are the addresses of the other members.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/rebind"
@@ -47,7 +49,7 @@ func prepare(c Config) (held locks, err error) {
 	}
 	for _, d := range dirs {
 		if err := os.MkdirAll(d, 0o700); err != nil {
-			return held, dirError(d, err)
+			return held, failure.DirError(d, err)
 		}
 	}
 	if err := checkDead(c.Dir); err != nil {
@@ -59,14 +61,14 @@ func prepare(c Config) (held locks, err error) {
 			return held, err
 		}
 		if err != nil {
-			return held, dirError(d, err)
+			return held, failure.DirError(d, err)
 		}
 		held = append(held, func() { lock.Unlock() })
 		if err := tryWrite(d); err != nil {
-			return held, dirError(d, err)
+			return held, failure.DirError(d, err)
 		}
 	}
-	if err := inspect(c); err != nil {
+	if err := checkData(c); err != nil {
 		return held, err
 	}
 	c.dir().ForgetRepairs(c.Logger)
@@ -103,27 +105,27 @@ func checkFresh(c Config) error {
 	case err != nil:
 		return nil
 	case free.Files < freshFiles:
-		return fullFor(dir, fmt.Sprintf("only %d more files can be made there, a new member makes %d at once", free.Files, freshFiles), nil)
+		return failure.FullFor(dir, fmt.Sprintf("only %d more files can be made there, a new member makes %d at once", free.Files, freshFiles), nil)
 	case free.Bytes < freshBytes:
-		return fullFor(dir, fmt.Sprintf("%d MiB are free, a new member writes %d MiB at once", free.Bytes>>20, freshBytes>>20), nil)
+		return failure.FullFor(dir, fmt.Sprintf("%d MiB are free, a new member writes %d MiB at once", free.Bytes>>20, freshBytes>>20), nil)
 	}
 	return nil
 }
 
-// inspect reads the data before etcd does. What it refuses costs nothing: the
+// checkData reads the data before etcd does. What it refuses costs nothing: the
 // directory is untouched and can be tried again. etcd would panic on much of
 // it, partly on goroutines of its own where nobody can recover; and it would
 // run another member's data under our name, and write that name into it.
-func inspect(c Config) error {
-	switch found, err := examine(c.dir(), c.owner()); {
+func checkData(c Config) error {
+	switch found, err := memberdir.Inspect(c.dir(), c.owner()); {
 	case err != nil:
 		return err
-	case found.unborn:
+	case found.Unborn:
 		if err := c.dir().Clear(); err != nil {
 			return err
 		}
 		return checkFresh(c)
-	case found.fresh:
+	case found.Fresh:
 		return checkFresh(c)
 	}
 	return nil
@@ -133,13 +135,13 @@ func inspect(c Config) error {
 // version they are, as "3.7.0"; empty where there are none yet. It changes nothing. Data that a
 // running member uses wrap [ErrDirInUse].
 func Examine(c Config) (version string, err error) {
-	found, err := examine(c.dir(), c.owner())
-	return found.version, err
+	found, err := memberdir.Inspect(c.dir(), c.owner())
+	return found.Version, err
 }
 
-func (c Config) owner() Owner {
-	return Owner{Name: c.Name, Alone: c.InitialCluster == nil && c.RaftID == 0}
+func (c Config) owner() memberdir.Owner {
+	return memberdir.Owner{Name: c.Name, Alone: c.InitialCluster == nil && c.RaftID == 0}
 }
 
 // Look reads what is in the directories of c without changing them; see [memberdir.Look].
-func Look(c Config) (Directory, error) { return lookAt(c.dir()) }
+func Look(c Config) (memberdir.Directory, error) { return memberdir.Look(c.dir()) }

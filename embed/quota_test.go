@@ -47,7 +47,7 @@ func TestQuotaRefuses(t *testing.T) {
 // A member whose file was full when it was cut off gets a copy of the leader's, which is
 // not, and goes by that.
 func TestQuotaAfterCopy(t *testing.T) {
-	if embed.RaceDetector {
+	if raceDetector {
 		t.Skip("etcd exchanges its list of alarms without a lock when it gets a copy, and reads it as we do")
 	}
 	t.Parallel()

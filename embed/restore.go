@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -12,13 +13,13 @@ import (
 // alone; see [memberdir.NewCluster].
 func Refound(c Config, log string, at int64) (clusterID, memberID uint64, err error) {
 	c = c.withDefaults()
-	return newCluster(c.Dir, Founder{Name: c.Name, PeerURL: c.PeerURL, Token: c.Token}, log, at)
+	return memberdir.NewCluster(c.Dir, memberdir.Founder{Name: c.Name, PeerURL: c.PeerURL, Token: c.Token}, log, at)
 }
 
 // TakeKept writes the data of kept into the new directory dir, for [Refound]; see
 // [memberdir.ImportKept]. A member without a network plays their log.
-func TakeKept(ctx context.Context, dir string, kept Kept) error {
-	return importKept(ctx, dir, kept, func(quota int64, end uint64) error {
+func TakeKept(ctx context.Context, dir string, kept memberdir.Kept) error {
+	return memberdir.ImportKept(ctx, dir, kept, func(quota int64, end uint64) error {
 		return play(ctx, Config{Name: "kept", Dir: dir, QuotaBytes: quota, MinFreeBytes: -1, Tick: virtualTick}.withDefaults(), end)
 	})
 }

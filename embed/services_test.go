@@ -14,7 +14,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 // The services of etcd's that write by themselves are held to the guard for free
@@ -39,7 +39,7 @@ func TestGuardOfServices(t *testing.T) {
 // What etcd serves beside keys and watches is there in process too.
 func TestServicesInProcess(t *testing.T) {
 	t.Parallel()
-	seat := embed.NewSeat()
+	seat := clientslot.New()
 	t.Cleanup(seat.Close)
 	m := startReady(t, fast(t))
 	seat.Put(m)
@@ -78,7 +78,7 @@ func TestHealthService(t *testing.T) {
 	t.Parallel()
 	cfg := fast(t)
 	cfg.Socket = filepath.Join(shortDir(t), "s")
-	seat := embed.NewSeat()
+	seat := clientslot.New()
 	t.Cleanup(seat.Close)
 	m := startReady(t, cfg)
 	seat.Put(m)

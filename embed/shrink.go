@@ -40,10 +40,10 @@ func (m *Member) shrink() {
 			return
 		case <-t.C:
 		}
-		if m.cfg.QuotaBytes <= 0 || !slices.Contains(m.clocks.last.Load().alarms, pb.AlarmType_NOSPACE.String()) || time.Since(failed) < shrinkAgain {
+		if m.cfg.QuotaBytes <= 0 || !slices.Contains(m.samples.last.Load().alarms, pb.AlarmType_NOSPACE.String()) || time.Since(failed) < shrinkAgain {
 			continue
 		}
-		m.gates.quota.reached.Store(true) // who wants to write need not ask the database, which has no time
+		m.gates.Quota.Reached.Store(true) // who wants to write need not ask the database, which has no time
 		done := make(chan error, 1)
 		// Attached to the server, which therefore does not close the file meanwhile.
 		m.srv.GoAttach(func() { done <- m.relieve() })
@@ -76,7 +76,7 @@ func (m *Member) relieve() error {
 	if free := m.guard.free.Load(); free >= 0 && free < be.SizeInUse()+max(0, m.guard.min) {
 		return m.guard.tooLittle()
 	}
-	end, err := m.gates.rewrites.begin(m.life)
+	end, err := m.gates.Rewrites.Begin(m.life)
 	if err != nil {
 		return err
 	}

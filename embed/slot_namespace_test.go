@@ -7,14 +7,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/namespace"
 
-	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 // Closing a namespace's watcher ends its own watches, whether somebody reads them or not, and
 // nobody else's.
 func TestNamespaceWatcherCloses(t *testing.T) {
 	t.Parallel()
-	seat := embed.NewSeat()
+	seat := clientslot.New()
 	t.Cleanup(seat.Close)
 	seat.Put(startReady(t, fast(t)))
 	c, ctx := seat.Client(), t.Context()

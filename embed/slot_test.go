@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 func TestSeatWaitsForAMember(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		seat := embed.NewSeat()
+		seat := clientslot.New()
 		c, ctx := seat.Client(), t.Context()
 
 		short, cancel := context.WithTimeout(ctx, time.Minute)

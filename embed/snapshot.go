@@ -10,6 +10,8 @@ import (
 
 	"go.etcd.io/etcd/server/v3/storage/backend"
 
+	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -22,37 +24,37 @@ import (
 // It is refused with [ErrNoSpace] if twice [Config.MinFreeBytes] would not stay free
 // beside it. It ends with ctx and with the member. It gives way to writes: while somebody
 // writes all the time, 500 MiB take a minute or two.
-func (m *Member) SaveSnapshot(ctx context.Context, path string) (SnapshotFacts, error) {
+func (m *Member) SaveSnapshot(ctx context.Context, path string) (memberdir.SnapshotFacts, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return SnapshotFacts{}, fmt.Errorf("write snapshot: %w", err)
+		return memberdir.SnapshotFacts{}, fmt.Errorf("write snapshot: %w", err)
 	}
 	f.Close()
 	facts, err := m.saveSnapshot(ctx, path)
 	if err != nil {
 		os.Remove(path)
-		return SnapshotFacts{}, err
+		return memberdir.SnapshotFacts{}, err
 	}
 	return facts, nil
 }
 
-func (m *Member) saveSnapshot(ctx context.Context, path string) (facts SnapshotFacts, err error) {
+func (m *Member) saveSnapshot(ctx context.Context, path string) (facts memberdir.SnapshotFacts, err error) {
 	ctx, cancel := m.within(ctx)
 	defer cancel()
-	p := newPace(ctx, m.srv.AppliedIndex)
-	var was content
+	p := memberdir.NewThrottle(ctx, m.srv.AppliedIndex)
+	var was memberdir.Content
 	m.cfg.dir().ReadAhead(ctx, p)
 	err = m.reading(ctx, nil, func(tx reader) error {
 		inUse := tx.db.SizeInUse()
-		p.hurry = func() bool { return grown(inUse, tx.db.SizeInUse(), m.cfg.QuotaBytes) }
-		was, err = copyDB(tx, path, m.roomFor(path, inUse), p)
+		p.Hurry = func() bool { return grown(inUse, tx.db.SizeInUse(), m.cfg.QuotaBytes) }
+		was, err = memberdir.CopyDB(tx, path, m.roomFor(path, inUse), p)
 		return err
 	})
-	p.hurry = nil
+	p.Hurry = nil
 	if err != nil {
 		return facts, fmt.Errorf("write snapshot: %w", err)
 	}
-	return finishSnapshot(ctx, path, was, p)
+	return memberdir.FinishSnapshot(ctx, path, was, p)
 }
 
 // grown tells whether the database, which had was bytes in use when a copy of it began, has grown so
@@ -79,7 +81,7 @@ func (m *Member) SendSnapshot(ctx context.Context, w io.Writer) error {
 	}
 	return m.reading(ctx, cut, func(tx reader) error {
 		sum := sha256.New()
-		if _, err := tx.WriteTo(io.MultiWriter(endingWriter{ctx, w, tx.goesOn}, sum)); err != nil {
+		if _, err := tx.WriteTo(io.MultiWriter(endingWriter{ctx, w, tx.GoesOn}, sum)); err != nil {
 			return fmt.Errorf("send snapshot: %w", err)
 		}
 		if _, err := w.Write(sum.Sum(nil)); err != nil {
@@ -116,27 +118,27 @@ func (m *Member) within(ctx context.Context) (_ context.Context, cancel func()) 
 
 // reader is a read transaction on a database, whose file is not rewritten meanwhile.
 type reader struct {
-	dbTx
-	*fileCopy
+	memberdir.Tx
+	*inprocess.FileCopy
 	db backend.Backend
 }
 
 // reading opens a read transaction that nothing waits for. do must end with ctx, which must end
 // with the member. For cut see copying.
 func (m *Member) reading(ctx context.Context, cut func(), do func(reader) error) error {
-	c, err := m.gates.rewrites.copying(ctx, cut)
+	c, err := m.gates.Rewrites.Copying(ctx, cut)
 	if err != nil {
 		return err
 	}
-	defer c.end()
-	if !m.gates.store.enter() {
+	defer c.End()
+	if !m.gates.Store.Enter() {
 		return ErrStopped
 	}
-	defer m.gates.store.leave()
+	defer m.gates.Store.Leave()
 	db := m.srv.Backend()
 	snap := db.Snapshot()
 	defer snap.Close()
-	tx, ok := snap.(dbTx)
+	tx, ok := snap.(memberdir.Tx)
 	if !ok {
 		return fmt.Errorf("etcd's snapshot is a %T, which cannot be read", snap)
 	}
@@ -149,7 +151,7 @@ func (m *Member) roomFor(path string, size int64) func(written int64) error {
 		return func(int64) error { return nil }
 	}
 	return func(written int64) error {
-		free, err := FreeBytes(path)
+		free, err := memberdir.FreeBytes(path)
 		if need := max(0, size-written) + 2*m.guard.min; err == nil && free < need {
 			return problem.Refuse(ErrNoSpace, "snapshot-space", "there is no room for a snapshot",
 				fmt.Sprintf("%d MiB are free, and it asks for %d MiB, so that writes go on", free>>20, need>>20),

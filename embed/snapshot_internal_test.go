@@ -20,7 +20,7 @@ func TestCopyAndRewriteWait(t *testing.T) {
 		}
 		<-m.Ready()
 		ctx := t.Context()
-		c, err := m.gates.rewrites.copying(ctx, nil)
+		c, err := m.gates.Rewrites.Copying(ctx, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,11 +38,11 @@ func TestCopyAndRewriteWait(t *testing.T) {
 		if _, err := m.client.Put(ctx, "k", "v"); err != nil {
 			t.Error("a write beside a copy for which a rewrite waits:", err)
 		}
-		c.end()
+		c.End()
 		if err := <-rewritten; err != nil {
 			t.Error(err)
 		}
-		end, err := m.gates.rewrites.begin(ctx)
+		end, err := m.gates.Rewrites.Begin(ctx)
 		if err != nil {
 			t.Fatal(err)
 		}

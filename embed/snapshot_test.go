@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 )
 
 func TestSnapshot(t *testing.T) {
@@ -41,7 +42,7 @@ func TestSnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := embed.CheckSnapshot(path)
+	again, err := memberdir.CheckSnapshot(path)
 	if err != nil || again != saved {
 		t.Errorf("saved %+v, read back %+v: %v", saved, again, err)
 	}
@@ -66,7 +67,7 @@ func TestSnapshot(t *testing.T) {
 	if err := os.WriteFile(sent, b.Bytes(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := embed.CheckSnapshot(sent); err != nil || got.Revision != saved.Revision {
+	if got, err := memberdir.CheckSnapshot(sent); err != nil || got.Revision != saved.Revision {
 		t.Errorf("sent: %+v, %v", got, err)
 	}
 
@@ -104,7 +105,7 @@ func TestCheckSnapshotDamaged(t *testing.T) {
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := embed.CheckSnapshot(path); !errors.Is(err, embed.ErrSnapshot) {
+		if _, err := memberdir.CheckSnapshot(path); !errors.Is(err, embed.ErrSnapshot) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -118,7 +119,7 @@ func TestCheckSnapshotDamaged(t *testing.T) {
 	}
 	try("text", []byte(strings.Repeat("hello\n", 1000)))
 	for what, path := range map[string]string{"a directory": t.TempDir(), "nothing": filepath.Join(t.TempDir(), "x")} {
-		if _, err := embed.CheckSnapshot(path); !errors.Is(err, embed.ErrSnapshot) {
+		if _, err := memberdir.CheckSnapshot(path); !errors.Is(err, embed.ErrSnapshot) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -127,7 +128,7 @@ func TestCheckSnapshotDamaged(t *testing.T) {
 // A snapshot leaves room for writes, also one that grows past what it asked for.
 func TestSnapshotLeavesRoom(t *testing.T) {
 	c := fast(t)
-	free, err := embed.FreeBytes(c.Dir)
+	free, err := memberdir.FreeBytes(c.Dir)
 	if err != nil {
 		t.Fatal(err)
 	}

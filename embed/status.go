@@ -12,6 +12,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
 // Status is how a member is. Sizes are in bytes. What etcd keeps behind a lock
@@ -51,7 +54,7 @@ func (m *Member) Status() Status {
 		Quota: max(0, m.cfg.QuotaBytes), FreeBytes: m.guard.free.Load(), FreeFiles: m.guard.files.Load(), SpaceLow: m.guard.low.Load(),
 		Version: version.Version,
 	}
-	if at := m.clocks.last.Load(); at != nil {
+	if at := m.samples.last.Load(); at != nil {
 		s.DBSize, s.DBInUse, s.Learner, s.Alarms = at.dbSize, at.dbInUse, at.learner, slices.Clone(at.alarms)
 	}
 	return s
@@ -60,7 +63,7 @@ func (m *Member) Status() Status {
 // Members are the members of the cluster as this one knows them, by ID. It
 // never blocks.
 func (m *Member) Members() []MemberInfo {
-	at := m.clocks.last.Load()
+	at := m.samples.last.Load()
 	if at == nil {
 		return nil
 	}
@@ -91,7 +94,7 @@ func (m *Member) CheckCorruption() error {
 	select {
 	case err := <-result:
 		if err != nil {
-			return damaged("a comparison with the other members failed: "+err.Error(), err)
+			return failure.Damaged("a comparison with the other members failed: "+err.Error(), err)
 		}
 		return nil
 	case <-m.life.Done():
@@ -106,7 +109,7 @@ func (m *Member) SetPeerURL(ctx context.Context, url string) error {
 	if err != nil {
 		return fmt.Errorf("parse peer URL: %w", err)
 	}
-	_, err = once(ctx, m.caller(), func(ctx context.Context) ([]*membership.Member, error) {
+	_, err = inprocess.Once(ctx, m.caller(), func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.UpdateMember(ctx, membership.Member{
 			ID:             m.srv.MemberID(),
 			RaftAttributes: membership.RaftAttributes{PeerURLs: urls.StringSlice()},
@@ -115,7 +118,7 @@ func (m *Member) SetPeerURL(ctx context.Context, url string) error {
 	if err != nil {
 		return fmt.Errorf("set peer URL: %w", err)
 	}
-	m.clocks.look()
+	m.samples.look()
 	return nil
 }
 
@@ -186,7 +189,7 @@ func (m *Member) sample() {
 		case <-t.C:
 			m.guard.look()
 		}
-		m.clocks.look()
+		m.samples.look()
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -14,7 +15,7 @@ import (
 func (m *Member) watchFate() {
 	var listeners, port <-chan error
 	if m.etcd != nil {
-		listeners, port = m.etcd.Err(), m.port.failed
+		listeners, port = m.etcd.Err(), m.port.Failed
 	}
 	for {
 		select {
@@ -74,13 +75,13 @@ func (m *Member) fail(err error) {
 	select {
 	case <-m.closed:
 	case <-m.last.said: // etcd gave up on the way
-		m.bury(m.last.err)
+		m.markDead(m.last.err)
 	}
 }
 
 // die ends a member of which a goroutine is held.
 func (m *Member) die(err error) {
-	m.bury(err)
+	m.markDead(err)
 	m.finish(err)
 	// Cut it off: a leader whose apply loop is held would otherwise keep its
 	// followers content with heartbeats and serve nobody.
@@ -109,9 +110,9 @@ func (m *Member) tellFatal(err error) {
 	}
 }
 
-// lastRites says the last word of a process that a panic of etcd's is about to
+// reportEnd says the last word of a process that a panic of etcd's is about to
 // end.
-func (m *Member) lastRites(err error) {
+func (m *Member) reportEnd(err error) {
 	m.finish(err)
 	m.tellFatal(err)
 }
@@ -123,11 +124,11 @@ func (m *Member) closeEtcd() {
 	m.closeEtcdOne.Do(func() {
 		go func() {
 			defer close(m.closed)
-			m.door.close()
+			m.socket.close()
 			m.stopServer()
-			m.door.hangUp()
+			m.socket.hangUp()
 			if m.etcd != nil {
-				m.port.close()
+				m.port.Close()
 				m.etcd.Close()
 			}
 		}()
@@ -179,7 +180,7 @@ func (m *Member) Stop(ctx context.Context) error {
 			return m.Err()
 		case <-said:
 			said = nil
-			t := time.NewTimer(deadPatience)
+			t := time.NewTimer(inprocess.DeadPatience)
 			defer t.Stop()
 			patience = t.C
 		case <-patience:
@@ -202,7 +203,7 @@ func (m *Member) Abandon(ctx context.Context) error {
 func (m *Member) closeAll() {
 	m.closeOne.Do(func() {
 		m.client.Close()
-		m.door.close()
+		m.socket.close()
 		m.closeEtcd()
 		m.tasks.Wait()
 		<-m.closed

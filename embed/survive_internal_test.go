@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 	"testing"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
 // A request at which etcd panics ends neither the process nor what else the member does.
@@ -14,7 +16,7 @@ func TestCallSurvivesPanic(t *testing.T) {
 	}
 	defer m.Stop(context.Background())
 	<-m.Ready()
-	_, err = call(t.Context(), m.caller(), func(context.Context) (int, error) { panic("at this request") })
+	_, err = inprocess.Call(t.Context(), m.caller(), func(context.Context) (int, error) { panic("at this request") })
 	if err == nil || !strings.Contains(err.Error(), "at this request") {
 		t.Errorf("the caller hears %v", err)
 	}
@@ -26,7 +28,7 @@ func TestCallSurvivesPanic(t *testing.T) {
 			t.Error("a panic in the store was survived, whose locks may be held")
 		}
 	}()
-	call(t.Context(), m.caller(), func(context.Context) (int, error) {
+	inprocess.Call(t.Context(), m.caller(), func(context.Context) (int, error) {
 		m.srv.Backend().ReadTx().UnsafeRange(nil, nil, nil, 0)
 		return 0, nil
 	})

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 // doorOf serves a member's guests at a socket, and returns how to connect to it.
@@ -125,12 +126,12 @@ func (h *hanging) Look(context.Context, bool) {
 func TestUplinkRenewal(t *testing.T) {
 	m := startReady(t, fast(t))
 	way := &hanging{one: one{dial: doorOf(t, m)}, looked: make(chan struct{}, 1)}
-	u, err := embed.NewUplink(way)
+	u, err := clientslot.NewUplink(way)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer u.Close()
-	seat := embed.NewSeat()
+	seat := clientslot.New()
 	defer seat.Close()
 	seat.PutUplink(u)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -156,11 +157,11 @@ func TestUplinkRenewal(t *testing.T) {
 func TestUplinkWatch(t *testing.T) {
 	m := startReady(t, fast(t))
 	way := &one{dial: doorOf(t, m)}
-	u, err := embed.NewUplink(way)
+	u, err := clientslot.NewUplink(way)
 	if err != nil {
 		t.Fatal(err)
 	}
-	seat := embed.NewSeat()
+	seat := clientslot.New()
 	defer seat.Close()
 	seat.PutUplink(u)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -292,11 +293,11 @@ func TestUplinkRefusal(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for i := range 50 {
-		u, err := embed.NewUplink(&misled{one: one{dial: to(true)}, follower: to(false), leader: to(true)})
+		u, err := clientslot.NewUplink(&misled{one: one{dial: to(true)}, follower: to(false), leader: to(true)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		seat := embed.NewSeat()
+		seat := clientslot.New()
 		seat.PutUplink(u)
 		if _, err := seat.Client().Put(ctx, "k", strconv.Itoa(i)); err != nil {
 			t.Errorf("write %d: %v", i, err)
@@ -311,7 +312,7 @@ func TestUplinkRefusal(t *testing.T) {
 // A process that asks nothing is connected all the same, so that its status says who serves it.
 func TestUplinkConnects(t *testing.T) {
 	dialed := make(chan struct{}, 1)
-	u, err := embed.NewUplink(&one{dial: func(context.Context) (net.Conn, error) {
+	u, err := clientslot.NewUplink(&one{dial: func(context.Context) (net.Conn, error) {
 		select {
 		case dialed <- struct{}{}:
 		default:

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
 )
 
 // A guest is a node without a member. The members of other nodes serve it: its seat has an
-// [embed.Uplink] instead of a member. A node is a guest once the node whose member leads has said
+// [clientslot.Uplink] instead of a member. A node is a guest once the node whose member leads has said
 // that it has no place for it. It stays one until its own member serves.
 
 const (
@@ -37,7 +37,7 @@ func (n *Node) beServed(ctx context.Context) {
 	w := n.fellows.way
 	t := time.NewTicker(guestTick)
 	defer t.Stop()
-	var up *embed.Uplink
+	var up *clientslot.Uplink
 	var waits time.Time // since when this node waits for a place
 	for ctx.Err() == nil {
 		m, exchanged := n.host.current()
@@ -58,7 +58,7 @@ func (n *Node) beServed(ctx context.Context) {
 		}
 		switch {
 		case up == nil && (m == nil && (d.Guest || !waits.IsZero() && time.Since(waits) >= placeWait) || cutOff) && w.answers(ctx):
-			u, err := embed.NewUplink(w)
+			u, err := clientslot.NewUplink(w)
 			if err != nil {
 				n.log.Warn("use the members of other nodes", "err", err)
 				break
@@ -157,7 +157,7 @@ func (n *Node) seated() []seatedAt {
 
 // lend has u serve this process in place of its own member. That takes the seat again when u is
 // nil, and when it serves, unless it is cut off.
-func (h *host) lend(u *embed.Uplink, cutOff bool) {
+func (h *host) lend(u *clientslot.Uplink, cutOff bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lent, h.cutOff = u, cutOff

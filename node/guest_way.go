@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// way is how this node's calls reach the members of other nodes. It is an [embed.Members].
+// way is how this node's calls reach the members of other nodes. It is an [clientslot.Members].
 type way struct {
 	self  string // this node's ID
 	asker *bootstrap.Asker

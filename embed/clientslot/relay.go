@@ -1,0 +1,169 @@
+package clientslot
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"net"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/embed/internal/inprocess"
+)
+
+// Serve answers etcd's protocol on l until the returned function is called. Each call goes where
+// the same call of the slot's client goes, with the same rules. So other processes of this machine
+// need no member here, and no connection to one.
+func (s *Slot) Serve(l net.Listener) (stop func()) {
+	srv := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, from grpc.ServerStream) error { return s.Relay(from) }), grpc.MaxRecvMsgSize(math.MaxInt32))
+	served := make(chan struct{})
+	go func() {
+		defer close(served)
+		srv.Serve(l)
+	}()
+	return func() {
+		srv.Stop()
+		<-served
+	}
+}
+
+// RelayCall makes one call of another process by the slot, for a gRPC server that has decoded req.
+func (s *Slot) RelayCall(ctx context.Context, name string, req any) (any, error) {
+	method := methodOf(name)
+	if method == nil {
+		return nil, status.Error(codes.Unimplemented, name)
+	}
+	_, out, err := messagesOf(method)
+	if err != nil {
+		return nil, status.Error(codes.Unimplemented, err.Error())
+	}
+	resp := out()
+	if err := (slotConn{s}).Invoke(passed(ctx), name, req, resp); err != nil {
+		return nil, coded(err)
+	}
+	return resp, nil
+}
+
+// Relay makes one call of another process by the slot, and passes on all that either side sends.
+func (s *Slot) Relay(from grpc.ServerStream) error { return relay(from, slotConn{s}) }
+
+func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
+	name, _ := grpc.MethodFromServerStream(from)
+	method := methodOf(name)
+	if method == nil {
+		return status.Error(codes.Unimplemented, name)
+	}
+	in, out, err := messagesOf(method)
+	if err != nil {
+		return status.Error(codes.Unimplemented, err.Error())
+	}
+	ctx, cancel := context.WithCancel(passed(from.Context()))
+	defer cancel()
+	if !method.IsStreamingClient() && !method.IsStreamingServer() {
+		req, resp := in(), out()
+		if err := from.RecvMsg(req); err != nil {
+			return err
+		}
+		if err := to.Invoke(ctx, name, req, resp); err != nil {
+			return coded(err)
+		}
+		return from.SendMsg(resp)
+	}
+	s, err := to.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, name)
+	if err != nil {
+		return coded(err)
+	}
+	if !method.IsStreamingClient() {
+		req := in()
+		if err := from.RecvMsg(req); err != nil {
+			return err
+		}
+		if err := s.SendMsg(req); err != nil {
+			return coded(err)
+		}
+	} else {
+		go func() { // it ends with from
+			for {
+				req := in()
+				if from.RecvMsg(req) != nil {
+					s.CloseSend()
+					return
+				}
+				if s.SendMsg(req) != nil {
+					return
+				}
+			}
+		}()
+	}
+	for {
+		resp := out()
+		if err := s.RecvMsg(resp); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return coded(err)
+		}
+		if err := from.SendMsg(resp); err != nil {
+			return err
+		}
+	}
+}
+
+// passed is the context of a call with what its caller demands of the next one.
+func passed(ctx context.Context) context.Context {
+	if !inprocess.IncomingRequiresLeader(ctx) {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+}
+
+// coded is an error as a connection carries it.
+func coded(err error) error {
+	if _, ok := status.FromError(err); ok {
+		return err
+	}
+	var e rpctypes.EtcdError
+	switch {
+	case errors.As(err, &e):
+		return status.Error(e.Code(), e.Error())
+	case errors.Is(err, failure.ErrStopped):
+		return rpctypes.ErrGRPCStopped
+	}
+	return status.FromContextError(err).Err()
+}
+
+// methodOf returns what is known of a method of etcd's, nil if that is nothing.
+func methodOf(name string) protoreflect.MethodDescriptor {
+	if name == "" {
+		return nil
+	}
+	dotted := []byte(name[1:])
+	for i, b := range dotted {
+		if b == '/' {
+			dotted[i] = '.'
+		}
+	}
+	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(dotted))
+	if err != nil {
+		return nil
+	}
+	method, _ := d.(protoreflect.MethodDescriptor)
+	return method
+}
+
+func messagesOf(m protoreflect.MethodDescriptor) (in, out func() proto.Message, err error) {
+	a, err := protoregistry.GlobalTypes.FindMessageByName(m.Input().FullName())
+	if err != nil {
+		return nil, nil, err
+	}
+	b, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName())
+	return func() proto.Message { return a.New().Interface() }, func() proto.Message { return b.New().Interface() }, err
+}

@@ -1,0 +1,176 @@
+package clientslot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/embed/internal/inprocess"
+)
+
+// ErrNoMember is wrapped by calls on a slot's client whose context ended before
+// a member took the slot.
+var ErrNoMember = errors.New("embed: no member yet")
+
+// A Slot is where the member of this process will be: it has a client from the
+// start, while it is still being found out which cluster the member is in. Calls
+// wait for a member under their own context; the member may be exchanged, which
+// happens when a formation is given up before it had a quorum.
+//
+// mu owns the fields below it.
+type Slot struct {
+	watcher *slotWatcher
+	lease   clientv3.Lease
+	life    context.Context
+	end     context.CancelCauseFunc
+
+	mu     sync.Mutex
+	client *clientv3.Client
+	served *occupant
+	taken  chan struct{} // closed while somebody serves
+
+	namespaceClosed chan struct{} // closed when somebody next closes a namespace's watcher
+}
+
+// An occupant serves the calls of a slot: the member of this process, or an [Uplink].
+type occupant struct {
+	calls *inprocess.Calls
+	far   bool // an Uplink: its watches go on with the next occupant
+}
+
+// New returns an empty slot. The caller closes it.
+func New() *Slot {
+	s := &Slot{taken: make(chan struct{}), namespaceClosed: make(chan struct{})}
+	s.life, s.end = context.WithCancelCause(context.Background())
+	s.watcher = &slotWatcher{slot: s, closing: make(chan struct{})}
+	s.client = s.newClient()
+	s.lease = clientv3.NewLeaseFromLeaseClient(&slotLease{s}, s.client, inprocess.FirstKeepAlive)
+	s.client.Lease = kept{s.lease}
+	return s
+}
+
+func (s *Slot) newClient() *clientv3.Client {
+	c := inprocess.Connected(s.life, zap.NewNop(), slotConn{s})
+	c.KV = clientv3.NewKVFromKVClient(&slotKV{s}, c)
+	c.Lease = kept{s.lease}
+	c.Watcher = keptWatcher{s.watcher, s}
+	c.Cluster = clientv3.NewClusterFromClusterClient(pb.NewClusterClient(slotConn{s}), c)
+	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(pb.NewMaintenanceClient(slotConn{s}), c)
+	c.Auth = clientv3.NewAuthFromAuthClient(inprocess.NoAuth{AuthClient: pb.NewAuthClient(slotConn{s})}, c)
+	return c
+}
+
+// kept and keptWatcher are what all users of the slot's client share: who closes the
+// client, as is the habit with those on a connection, ends nothing of the others'.
+type kept struct{ clientv3.Lease }
+
+func (kept) Close() error { return nil }
+
+type keptWatcher struct {
+	clientv3.Watcher
+	slot *Slot
+}
+
+// Client is the slot's client, which Close ends. If somebody has closed it, the next call
+// returns another: some helpers of clientv3 refuse a closed one.
+func (s *Slot) Client() *clientv3.Client {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.client.Ctx().Err() != nil && s.life.Err() == nil {
+		s.client = s.newClient()
+		s.tell()
+	}
+	return s.client
+}
+
+// tell has the client name the member's socket.
+func (s *Slot) tell() {
+	if s.served != nil {
+		s.client.SetEndpoints(s.served.calls.Endpoint)
+	}
+}
+
+// A LocalMember is the member of this process: an *embed.Member.
+type LocalMember interface{ Calls() *inprocess.Calls }
+
+// Put lets m take the slot. Calls that wait go on.
+func (s *Slot) Put(m LocalMember) { s.put(&occupant{calls: m.Calls()}) }
+
+func (s *Slot) put(o *occupant) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.served == nil {
+		close(s.taken)
+	}
+	s.served = o
+	s.tell()
+}
+
+// Clear empties the slot: calls wait again. Calls in flight end with their
+// member.
+func (s *Slot) Clear() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.served != nil {
+		s.served, s.taken = nil, make(chan struct{})
+	}
+}
+
+// Close ends the client; calls that wait return ErrStopped. The member, if there
+// is one, must have stopped.
+func (s *Slot) Close() {
+	s.end(failure.ErrStopped)
+	s.watcher.Close()
+	s.lease.Close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.client.Close()
+}
+
+// now returns who is in the slot, nil if nobody is.
+func (s *Slot) now() *occupant {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.served
+}
+
+// wait returns who is in the slot as soon as somebody is.
+func (s *Slot) wait(ctx context.Context) (*occupant, error) {
+	for {
+		s.mu.Lock()
+		m, taken := s.served, s.taken
+		s.mu.Unlock()
+		if m != nil {
+			return m, nil
+		}
+		select {
+		case <-taken:
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for a member: %w: %w", ErrNoMember, context.Cause(ctx))
+		case <-s.life.Done():
+			return nil, failure.ErrStopped
+		}
+	}
+}
+
+// on makes one call on whatever is in the slot.
+func on[T any](ctx context.Context, s *Slot, f func(m *occupant) (T, error)) (T, error) {
+	m, err := s.wait(ctx)
+	if err != nil {
+		var zero T
+		return zero, err
+	}
+	return f(m)
+}
+
+// Remote reports whether an [Uplink] is in the slot.
+func (s *Slot) Remote() bool {
+	o := s.now()
+	return o != nil && o.far
+}

@@ -1,0 +1,155 @@
+package clientslot
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// slotWatcher watches on whatever is in the slot when Watch is called. A watch that was
+// opened while nobody was there is registered when somebody comes. One on the member of
+// this process ends with it. One on an [Uplink] goes on with the next occupant, behind the
+// last event that it told.
+type slotWatcher struct {
+	slot     *Slot
+	closing  chan struct{}
+	once     sync.Once
+	waiting  sync.WaitGroup // goroutines of watches that are not on this process's own member
+	progress atomic.Bool    // somebody has asked for progress
+}
+
+// Watch is clientv3.Watcher's.
+func (w *slotWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	if w.isClosing() {
+		return closedWatch()
+	}
+	o := w.slot.now()
+	if o != nil && !o.far {
+		return o.calls.Watcher.Watch(ctx, key, opts...)
+	}
+	op := clientv3.OpWatch(key, opts...)
+	f := &following{w: w, out: make(chan clientv3.WatchResponse), next: op.Rev(), created: op.IsCreatedNotify(), progress: op.IsProgressNotify()}
+	opts = append(slices.Clip(opts), clientv3.WithCreatedNotify())
+	var in clientv3.WatchChan
+	if o != nil {
+		in = o.calls.Watcher.Watch(ctx, key, opts...) // it is registered when this returns
+	}
+	w.waiting.Go(func() {
+		defer close(f.out)
+		for {
+			if in == nil {
+				var err error
+				if o, err = w.slot.wait(ctx); err != nil || w.isClosing() {
+					return
+				}
+				in = o.calls.Watcher.Watch(ctx, key, append(slices.Clip(opts), clientv3.WithRev(f.next))...)
+			}
+			if !f.follow(ctx, o, in) || !o.far || o.calls.Life.Err() == nil {
+				return
+			}
+			in = nil
+		}
+	})
+	return f.out
+}
+
+func (w *slotWatcher) isClosing() bool {
+	select {
+	case <-w.closing:
+		return true
+	default:
+		return false
+	}
+}
+
+// following is a watch that may go on elsewhere.
+type following struct {
+	w        *slotWatcher
+	out      chan clientv3.WatchResponse
+	next     int64 // the first revision that was not told; 0: from now on
+	created  bool  // the caller is still to hear that it was created
+	progress bool  // the caller wants to hear of progress
+}
+
+// follow tells what comes from by until that ends, and reports whether the watch may go on after it.
+func (f *following) follow(ctx context.Context, by *occupant, in clientv3.WatchChan) bool {
+	for {
+		var r clientv3.WatchResponse
+		var open bool
+		select {
+		case r, open = <-in:
+		case <-f.w.closing:
+			return false
+		}
+		if !open || by.far && r.Err() != nil && by.calls.Life.Err() != nil { // the uplink was closed
+			return ctx.Err() == nil
+		}
+		if !f.wanted(&r) {
+			continue
+		}
+		select {
+		case f.out <- r:
+		case <-ctx.Done():
+			return false
+		case <-f.w.closing:
+			return false
+		}
+		if r.Err() != nil {
+			return false
+		}
+	}
+}
+
+// wanted notes how far the watch has come, and reports whether the caller is to hear of r. A
+// client that connects anew may begin before the last event that it told.
+func (f *following) wanted(r *clientv3.WatchResponse) bool {
+	if r.Err() != nil {
+		return true
+	}
+	told := slices.IndexFunc(r.Events, func(e *clientv3.Event) bool { return e.Kv.ModRevision >= f.next })
+	switch {
+	case told >= 0:
+		r.Events = r.Events[told:]
+		f.next = r.Events[len(r.Events)-1].Kv.ModRevision + 1
+		return true
+	case len(r.Events) > 0:
+		return false
+	case r.Created:
+		if f.next == 0 {
+			f.next = r.Header.Revision + 1
+		}
+		tell := f.created
+		f.created = false
+		return tell
+	}
+	f.next = max(f.next, r.Header.Revision+1)
+	return f.progress || f.w.progress.Load()
+}
+
+// RequestProgress is clientv3.Watcher's. Without a member there is nothing to
+// report.
+func (w *slotWatcher) RequestProgress(ctx context.Context) error {
+	o, err := w.slot.wait(ctx)
+	if err != nil {
+		return err
+	}
+	w.progress.Store(true)
+	return o.calls.Watcher.RequestProgress(ctx)
+}
+
+// Close joins the watches that are not on this process's own member. That ends the
+// others, so it must stop before.
+func (w *slotWatcher) Close() error {
+	w.once.Do(func() { close(w.closing) })
+	w.waiting.Wait()
+	return nil
+}
+
+func closedWatch() clientv3.WatchChan {
+	c := make(chan clientv3.WatchResponse)
+	close(c)
+	return c
+}

@@ -1,0 +1,229 @@
+package clientslot
+
+import (
+	"context"
+	"errors"
+	"math"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/embed/internal/inprocess"
+)
+
+// Members is how an [Uplink] reaches the members of other processes. On each connection that it
+// returns a member has begun to speak, which proves that this member serves.
+type Members interface {
+	Dial(context.Context) (net.Conn, error)  // for reads and watches, from now on
+	Other(context.Context) (net.Conn, error) // to another member than that, for a second opinion
+	Leave()                                  // ends the connection of Dial, and avoids its member for a while
+
+	Lead(context.Context) (net.Conn, error) // to the member that leads raft, for writes
+	Look(ctx context.Context, anew bool)    // ends that connection if another member leads, or anew
+}
+
+// An Uplink serves a process that has no member by those of other processes. Reads and watches
+// go to one member, and are repeated on another one if that fails. Writes go to the member that
+// leads raft, and are sent once: a follower would hand them on, perhaps after a pause or a
+// partition, when their sender has long written more.
+type Uplink struct {
+	to    Members
+	life  context.Context
+	end   context.CancelCauseFunc
+	calls *inprocess.Calls
+	far   *clientv3.Client // reads and watches, on one connection
+	lead  *grpc.ClientConn // writes
+	tasks sync.WaitGroup
+
+	dialed  atomic.Int64 // how often the leader was dialed
+	heard   atomic.Int64 // when a read was last answered, since uplinkEpoch
+	doubted atomic.Bool  // another member is being asked for a second opinion
+}
+
+const (
+	anyMember    = "http://members" // the endpoint's name; the connection is made by Members
+	redialFirst  = 10 * time.Millisecond
+	redialMost   = 500 * time.Millisecond
+	dialPatience = 5 * time.Second
+	leadIdle     = time.Minute      // after which the connection to the leader is closed
+	leadMissing  = 7 * time.Second  // how long a write waits for a leader, as on a member
+	askEvery     = 10 * time.Second // so that a watch on a member that hangs is not taken for a quiet one
+)
+
+var uplinkEpoch = time.Now()
+
+// NewUplink makes the way to the members that to reaches. The caller closes it.
+func NewUplink(to Members) (*Uplink, error) {
+	u := &Uplink{to: to}
+	u.life, u.end = context.WithCancelCause(context.Background())
+	options := []grpc.DialOption{
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: redialFirst, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMost}, MinConnectTimeout: dialPatience}),
+		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+	}
+	by := func(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
+		return append(options[:len(options):len(options)], grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
+	}
+	var err error
+	if u.far, err = clientv3.New(clientv3.Config{Context: u.life, Endpoints: []string{anyMember}, Logger: zap.NewNop(), DialOptions: by(to.Dial)}); err != nil {
+		return nil, err
+	}
+	lead := func(ctx context.Context) (net.Conn, error) {
+		u.dialed.Add(1)
+		return to.Lead(ctx)
+	}
+	u.lead, err = grpc.NewClient("passthrough:///leader", append(by(lead), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leadIdle))...)
+	if err != nil {
+		return nil, errors.Join(err, u.far.Close())
+	}
+	conn := u.far.ActiveConnection()
+	conn.Connect() // a process that asks nothing yet also wants to know whether it is served
+	u.calls = &inprocess.Calls{
+		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.far.Watcher, Auth: conn, Cluster: pb.NewClusterClient(conn), Maintenance: pb.NewMaintenanceClient(conn),
+		Kv: &farKV{pb.NewKVClient(conn), pb.NewKVClient(u.lead), u}, Lease: &farLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.lead), u},
+	}
+	u.calls.Client(zap.NewNop()) // for etcd's lock and election services
+	u.tasks.Go(u.tend)
+	return u, nil
+}
+
+// Close ends the calls under way, with [ErrStopped], and the connections.
+func (u *Uplink) Close() error {
+	u.end(failure.ErrStopped)
+	err := errors.Join(u.far.Close(), u.lead.Close())
+	u.tasks.Wait()
+	if errors.Is(err, context.Canceled) {
+		return nil
+	}
+	return err
+}
+
+// PutUplink lets calls go by u until another one takes the slot. Watches go on there, once u is
+// closed.
+func (s *Slot) PutUplink(u *Uplink) { s.put(&occupant{calls: u.calls, far: true}) }
+
+// proofKey is read, never written: a read of an absent key takes the same way through a majority.
+var proofKey = []byte("/quorate/v1/sys/proof")
+
+// tend asks a question now and then. Without one nobody would notice that the member hangs which
+// serves the watches. It also has each watch hear how far the store has come, so that the watch can
+// go on from there when older history is gone.
+func (u *Uplink) tend() {
+	t := time.NewTicker(askEvery)
+	defer t.Stop()
+	for {
+		select {
+		case <-u.life.Done():
+			return
+		case <-t.C:
+		}
+		if _, err := u.calls.Kv.Range(u.life, &pb.RangeRequest{Key: proofKey, CountOnly: true}); err != nil {
+			continue
+		}
+		for _, ctx := range []context.Context{u.life, clientv3.WithRequireLeader(u.life)} { // each has a stream of its own
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			u.far.Watcher.RequestProgress(ctx)
+			cancel()
+		}
+	}
+}
+
+// repeated makes one read, and repeats it until ctx ends: a connection that breaks is no answer.
+func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
+	defer u.whenLate(u.compare)()
+	for pause := time.Millisecond; ; pause = min(2*pause, inprocess.MaxPause) {
+		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.life}, f)
+		if err == nil {
+			u.heard.Store(int64(time.Since(uplinkEpoch)))
+			return v, nil
+		}
+		if ctx.Err() != nil || u.life.Err() != nil || status.Code(err) != codes.Unavailable && !inprocess.Passing(err) {
+			return v, err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return v, err
+		case <-u.life.Done():
+			return v, context.Cause(u.life)
+		}
+	}
+}
+
+// led makes one write on the member that leads raft. One that refuses it, since another member
+// leads, has done nothing.
+func led[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
+	defer u.whenLate(u.lookForLeader)()
+	for {
+		if err := u.awaitLeader(ctx); err != nil {
+			var zero T
+			return zero, err
+		}
+		dialed := u.dialed.Load()
+		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.life}, f)
+		if !isNotLeading(err) || ctx.Err() != nil {
+			return v, err
+		}
+		if u.dialed.Load() == dialed { // else another write has seen to it
+			u.leaveFollower(ctx)
+		}
+	}
+}
+
+// leaveFollower ends the connection to a member that does not lead. It waits until gRPC has noticed:
+// a write that was sent there before would fail, and nobody would know whether it took effect.
+func (u *Uplink) leaveFollower(ctx context.Context) {
+	u.to.Look(ctx, true)
+	ctx, cancel := context.WithTimeout(ctx, inprocess.MaxPause)
+	defer cancel()
+	u.lead.WaitForStateChange(ctx, connectivity.Ready)
+}
+
+func (u *Uplink) lookForLeader(time.Time) { u.to.Look(u.life, false) }
+
+// awaitLeader waits until there is a connection to the leader. Nothing has been sent when it fails.
+func (u *Uplink) awaitLeader(ctx context.Context) error {
+	if u.lead.GetState() == connectivity.Ready {
+		return nil
+	}
+	wait, cancel := context.WithTimeout(ctx, leadMissing)
+	defer cancel()
+	defer context.AfterFunc(u.life, cancel)()
+	for {
+		s := u.lead.GetState()
+		if s == connectivity.Ready {
+			return nil
+		}
+		u.lead.Connect()
+		if !u.lead.WaitForStateChange(wait, s) {
+			switch {
+			case u.life.Err() != nil:
+				return context.Cause(u.life)
+			case ctx.Err() != nil:
+				return ctx.Err()
+			}
+			return rpctypes.ErrGRPCTimeout
+		}
+	}
+}
+
+// ErrNotLeading refuses another node's write before anything has happened.
+var ErrNotLeading = status.Error(codes.FailedPrecondition, "quorate: this member does not lead")
+
+func isNotLeading(err error) bool {
+	s := status.Convert(err)
+	return err != nil && s.Code() == codes.FailedPrecondition && s.Message() == status.Convert(ErrNotLeading).Message()
+}

@@ -1,0 +1,117 @@
+package clientslot
+
+import (
+	"context"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
+)
+
+// farKV is the keys by an uplink. The embedded client is for reads.
+type farKV struct {
+	pb.KVClient
+	leader pb.KVClient
+	u      *Uplink
+}
+
+func (k *farKV) Range(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOption) (*pb.RangeResponse, error) {
+	return repeated(ctx, k.u, func(ctx context.Context) (*pb.RangeResponse, error) { return k.KVClient.Range(ctx, in) })
+}
+
+// RangeStream is not repeated once it has begun.
+func (k *farKV) RangeStream(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
+	return k.KVClient.RangeStream(ctx, in)
+}
+
+func (k *farKV) Put(ctx context.Context, in *pb.PutRequest, _ ...grpc.CallOption) (*pb.PutResponse, error) {
+	return led(ctx, k.u, func(ctx context.Context) (*pb.PutResponse, error) { return k.leader.Put(ctx, in) })
+}
+
+func (k *farKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, _ ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
+	return led(ctx, k.u, func(ctx context.Context) (*pb.DeleteRangeResponse, error) { return k.leader.DeleteRange(ctx, in) })
+}
+
+func (k *farKV) Txn(ctx context.Context, in *pb.TxnRequest, _ ...grpc.CallOption) (*pb.TxnResponse, error) {
+	if inprocess.OnlyReads(in) {
+		return repeated(ctx, k.u, func(ctx context.Context) (*pb.TxnResponse, error) { return k.KVClient.Txn(ctx, in) })
+	}
+	return led(ctx, k.u, func(ctx context.Context) (*pb.TxnResponse, error) { return k.leader.Txn(ctx, in) })
+}
+
+func (k *farKV) Compact(ctx context.Context, in *pb.CompactionRequest, _ ...grpc.CallOption) (*pb.CompactionResponse, error) {
+	return led(ctx, k.u, func(ctx context.Context) (*pb.CompactionResponse, error) { return k.leader.Compact(ctx, in) })
+}
+
+// farLease is the leases by an uplink. The embedded client is for reads. A follower would have to
+// ask the leader for a renewal by HTTP.
+type farLease struct {
+	pb.LeaseClient
+	leader pb.LeaseClient
+	u      *Uplink
+}
+
+func (l *farLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, _ ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
+	return led(ctx, l.u, func(ctx context.Context) (*pb.LeaseGrantResponse, error) { return l.leader.LeaseGrant(ctx, in) })
+}
+
+func (l *farLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, _ ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
+	return led(ctx, l.u, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) { return l.leader.LeaseRevoke(ctx, in) })
+}
+
+func (l *farLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLiveRequest, _ ...grpc.CallOption) (*pb.LeaseTimeToLiveResponse, error) {
+	return repeated(ctx, l.u, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
+		return l.LeaseClient.LeaseTimeToLive(ctx, in)
+	})
+}
+
+func (l *farLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, _ ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
+	return repeated(ctx, l.u, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) { return l.LeaseClient.LeaseLeases(ctx, in) })
+}
+
+func (l *farLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
+	if l.u.life.Err() != nil {
+		return nil, context.Cause(l.u.life)
+	}
+	s, err := l.leader.LeaseKeepAlive(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := &leadStream{LivingStream: inprocess.LivingStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, Life: l.u.life}, u: l.u}
+	context.AfterFunc(ctx, r.answered)
+	return r, nil
+}
+
+// leadStream renews leases on the leader. A renewal that is late is a doubt whether that one still
+// leads: a process that only holds a lock asks nothing else.
+type leadStream struct {
+	inprocess.LivingStream
+	u    *Uplink
+	mu   sync.Mutex
+	done func() // ends the doubt; nil if nothing is asked
+}
+
+func (s *leadStream) Send(in *pb.LeaseKeepAliveRequest) error {
+	s.mu.Lock()
+	if s.done == nil && s.Ctx.Err() == nil {
+		s.done = s.u.whenLate(s.u.lookForLeader)
+	}
+	s.mu.Unlock()
+	return s.LivingStream.Send(in)
+}
+
+func (s *leadStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
+	defer s.answered()
+	return s.LivingStream.Recv()
+}
+
+func (s *leadStream) answered() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.done != nil {
+		s.done()
+		s.done = nil
+	}
+}

@@ -1,0 +1,53 @@
+package etcdlog
+
+import (
+	"sync"
+	"time"
+
+	"go.uber.org/zap/zapcore"
+)
+
+// lasting are warnings that etcd repeats, some with every heartbeat, for as long as
+// something is as it is: a machine that is off for a weekend would fill the log of
+// the others. Each is logged once an hour for each other member, and as debug
+// between.
+var lasting = map[string]bool{
+	"dropped internal Raft message since sending buffer is full":                     true, // if its network swallows packets
+	"timed out waiting for read index response (local node might have slow network)": true,
+	"prober detected unhealthy status":                                               true,
+	"failed to reach the peer URL":                                                   true,
+	"failed to get version":                                                          true,
+	"prober found high clock drift":                                                  true, // for ever, where no time service runs
+}
+
+const lastingAgain = time.Hour
+
+// repeats is when each lasting warning was logged. There are as few as members.
+type repeats struct {
+	mu     sync.Mutex
+	logged map[string]time.Time
+}
+
+// again says whether a warning is a lasting one that was logged of late.
+func (r *repeats) again(e zapcore.Entry, fields []zapcore.Field) bool {
+	if e.Level != zapcore.WarnLevel || !lasting[e.Message] {
+		return false
+	}
+	kind := e.Message
+	for _, f := range fields {
+		switch f.Key {
+		case "remote-peer-id", "remote-member-id", "remote-peer-endpoint":
+			kind += " " + f.String
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if at, ok := r.logged[kind]; ok && e.Time.Sub(at) < lastingAgain {
+		return true
+	}
+	if r.logged == nil {
+		r.logged = map[string]time.Time{}
+	}
+	r.logged[kind] = e.Time
+	return false
+}

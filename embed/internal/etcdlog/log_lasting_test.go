@@ -1,0 +1,39 @@
+package etcdlog
+
+import (
+	"bytes"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// What etcd says again and again of a machine that is off is in the log once an
+// hour, for each machine; all else is there as often as it is said.
+func TestLastingWarnings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b bytes.Buffer
+		l := New(slog.New(slog.NewTextHandler(&b, nil)), noHook{})
+		for end := time.Now().Add(24 * time.Hour); time.Now().Before(end); time.Sleep(5 * time.Second) {
+			for message := range lasting {
+				for _, peer := range []string{"a", "b"} {
+					l.Warn(message, zap.String("remote-peer-id", peer))
+				}
+			}
+		}
+		if got, want := strings.Count(b.String(), "\n"), 2*24*len(lasting); got != want {
+			t.Errorf("a day has %d lines, want %d", got, want)
+		}
+		b.Reset()
+		for range 3 {
+			l.Warn("slow fdatasync")
+			l.Error("prober detected unhealthy status")
+		}
+		if got := strings.Count(b.String(), "\n"); got != 6 {
+			t.Errorf("of 6 other lines %d are there", got)
+		}
+	})
+}

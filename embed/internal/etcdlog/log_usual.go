@@ -1,0 +1,57 @@
+package etcdlog
+
+import (
+	"slices"
+	"strings"
+
+	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.uber.org/zap/zapcore"
+)
+
+// usual are warnings and errors of etcd's about what is normal in a member like
+// ours. They are logged as debug: a log that cries at every start and stop is
+// not read when it matters. An entry stands here only if what goes wrong under
+// the same words is seen elsewhere too.
+var usual = map[string]string{
+	"Running http and grpc server on single port. This is not recommended for production.": "one unix socket is what we want; its clients are few",
+	"simple token is not cryptographically signed":                                         "auth is refused, so no token is ever made",
+	"Failed to detect schema version":                                                      "a new database has no term yet",
+	"failed to update storage version":                                                     "likewise; etcd tries again after the first snapshot",
+	"setting up serving from embedded etcd failed.":                                        "said at every stop; a listener that fails ends the member, through Etcd.Err",
+	"stopping insecure grpc server due to error":                                           "said at every stop, since the listener is closed first",
+	"stopped insecure grpc server due to error":                                            "likewise",
+	"failed to publish local member to cluster through raft":                               "no quorum, which Status says, or a stop",
+	"stopped publish because server is stopping":                                           "it is, and was asked to",
+	"closed TCP streaming connection with remote peer":                                     "said four times of each peer that stops; that it is inactive is said too",
+	"lost TCP streaming connection with remote peer":                                       "likewise",
+	"failed hash kv request":                                                               "a member that is behind, away, or without a key; hashes are compared again in a minute",
+	"Skipped peer's hash":                                                                  "likewise",
+	"skipped revision in compaction hash check; was not able to check all peers":           "likewise",
+	"snapshotting taking too long to transfer":                                             "it gives way to writes; one that fails is a problem that Status has",
+	"waiting for ReadIndex response took too long, retrying":                               "said twice a second while there is no leader, which Status says",
+	"ignored out-of-date read index response; local node read indexes queueing up and waiting to be in sync with leader": "the answer to a question that was asked again, as above",
+	"failed to find remote peer in cluster": "said by a member that stops, of those it has just let go",
+}
+
+// stillApplying ends a warning of raft's, whose beginning differs: a member that
+// starts has not applied its first entries when its first election is due. If
+// that lasts there is no quorum, which Status says.
+const stillApplying = " since there are still pending configuration changes to apply"
+
+// waited reports whether a slow request only waited for a leader: those who read while the first one is
+// elected do. If that lasts there is no quorum, which Status says.
+func waited(e zapcore.Entry, fields []zapcore.Field) bool {
+	return e.Message == "apply request took too long" && slices.ContainsFunc(fields, func(f zapcore.Field) bool {
+		err, ok := f.Interface.(error)
+		return f.Key == "error" && ok && err.Error() == etcderrors.ErrLeaderChanged.Error()
+	})
+}
+
+// calm is the level of a message.
+func calm(e zapcore.Entry) zapcore.Level {
+	_, ok := usual[e.Message]
+	if (ok || strings.HasSuffix(e.Message, stillApplying)) && (e.Level == zapcore.WarnLevel || e.Level == zapcore.ErrorLevel) {
+		return zapcore.DebugLevel
+	}
+	return e.Level
+}

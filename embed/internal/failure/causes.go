@@ -1,0 +1,63 @@
+package failure
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// MoreFiles is what helps where isNoFiles.
+const MoreFiles = "raise the limit of open files (LimitNOFILE= of the unit, or ulimit -n)"
+
+func IsNoFiles(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+}
+
+// IsScarce says that the process had not enough of something, which says nothing of its data.
+func IsScarce(err error) bool { return IsNoFiles(err) || errors.Is(err, syscall.ENOMEM) }
+
+// Scarce is the refusal where isScarce.
+func Scarce(err error) error {
+	if errors.Is(err, syscall.ENOMEM) {
+		return problem.RefuseCause(ErrConfig, err, "no-memory", "the member cannot start because its process gets no more memory", err.Error(),
+			"raise its limit (MemoryMax= of the unit, that of the container, or ulimit -v), then start again")
+	}
+	return problem.RefuseCause(ErrConfig, err, "too-many-files", "the member cannot start because its process may open no more files", err.Error(),
+		MoreFiles+", then start again")
+}
+
+func Damaged(why string, cause error) error {
+	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); move the data directory aside and restore a snapshot, or let this node join anew")
+}
+
+// DamagedSo is damage for which there may be another cure than the usual one.
+func DamagedSo(why string, cause error, do string) error {
+	return problem.RefuseCause(ErrDamaged, cause, "data-damaged", "the member's data is damaged", why, do)
+}
+
+func NewerVersion(why string, cause error) error {
+	return problem.RefuseCause(ErrVersion, cause, "data-newer", "the data was written by a newer version", why,
+		"install that version again, or restore a snapshot made with this one")
+}
+
+func NotWritable(dir string, err error) error {
+	return problem.RefuseCause(ErrDir, err, "dir-not-writable", fmt.Sprintf("the directory %s cannot be used", dir), err.Error(), problem.Writable(dir, err))
+}
+
+func DirError(dir string, err error) error {
+	switch {
+	case disk.IsFull(err):
+		return FullFor(dir, err.Error(), err)
+	case IsNoFiles(err):
+		return Scarce(err)
+	}
+	return NotWritable(dir, err)
+}
+
+func FullFor(dir, why string, cause error) error {
+	return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member cannot start because the disk is full", why,
+		disk.Room(dir, cause)+", then start again")
+}

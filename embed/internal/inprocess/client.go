@@ -1,0 +1,207 @@
+package inprocess
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
+	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A Seam puts something between an in-process client and the server, for tests
+// that inject faults. Each function gets what it stands in front of; nil means
+// nothing in between. What a KV seam returns is subject to the client's own
+// read-retry, like an answer of the server.
+type Seam struct {
+	KV      func(pb.KVClient) pb.KVClient
+	Lease   func(pb.LeaseClient) pb.LeaseClient
+	Watcher func(clientv3.Watcher) clientv3.Watcher
+}
+
+// Gates are what each call into one member passes, in process and on its sockets alike.
+type Gates struct {
+	Store       store
+	Quota       quotaGate
+	Rewrites    Rewrites
+	Revocations revocations
+	Absences    absences
+	Leaderships *leaderships
+}
+
+// NewGates makes the gates of a member that ends with life.
+func NewGates(life context.Context) *Gates {
+	g := &Gates{Leaderships: newLeaderships(life)}
+	g.Absences.next(life)
+	return g
+}
+
+// ServerConfig is what the clients of a member need to know of it.
+type ServerConfig struct {
+	Etcd     *etcdserver.EtcdServer
+	Gates    *Gates
+	Life     context.Context // ends with the member
+	Log      *slog.Logger
+	Election time.Duration
+	Socket   string // its path, which clients name as their endpoint; may be empty
+	Virtual  bool   // it runs in virtual time
+
+	// Space returns the refusal of a write that needs space on the disk, or nil.
+	Space func() error
+	// Cluster, if not nil, stands in front of etcd's service of members.
+	Cluster func(pb.ClusterClient) pb.ClusterClient
+}
+
+// Server is one etcd server as clients see it: the shared half of them all.
+type Server struct {
+	s     *etcdserver.EtcdServer
+	kv    pb.KVClient
+	lease pb.LeaseClient
+	Caller
+	*Gates
+	election time.Duration
+	endpoint string
+	health   *health.Server
+	virtual  bool
+	cluster  func(pb.ClusterClient) pb.ClusterClient
+}
+
+// NewServer builds what all in-process clients of a member share.
+func NewServer(c ServerConfig) *Server {
+	kv, g := v3rpc.NewKVServer(c.Etcd), c.Gates
+	v := &Server{
+		s: c.Etcd, Caller: Caller{Life: c.Life, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd}, Gates: g,
+		election: c.Election, endpoint: inProcess, virtual: c.Virtual, cluster: c.Cluster, health: health.NewServer(),
+		kv: &guardKV{KVClient: copyAnswers{adapter.KvServerToKvClient(kv), kv, c.Life, &g.Store}, space: c.Space, quota: &g.Quota, store: &g.Store},
+		lease: &directLease{LeaseClient: adapter.LeaseServerToLeaseClient(v3rpc.NewLeaseServer(c.Etcd)), s: c.Etcd, space: c.Space, quota: &g.Quota,
+			revocations: &g.Revocations},
+	}
+	v.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
+	if c.Socket != "" {
+		v.endpoint = "unix://" + c.Socket
+	}
+	return v
+}
+
+// ReportHealth waits until the member is ready, and then has gRPC's health service say so.
+func (v *Server) ReportHealth() {
+	select {
+	case <-v.s.ReadyNotify():
+		v.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING)
+	case <-v.Life.Done():
+	}
+}
+
+// Calls are the server's services as a client calls them.
+type Calls struct {
+	Kv          pb.KVClient
+	Lease       pb.LeaseClient
+	Cluster     pb.ClusterClient
+	Maintenance pb.MaintenanceClient
+	Auth        grpc.ClientConnInterface // and whatever is not known here
+	Watcher     clientv3.Watcher
+	Locks       v3lockpb.LockServer
+	Elections   v3electionpb.ElectionServer
+	Health      *health.Server
+	Life        context.Context
+	Endpoint    string // what clients name as theirs
+}
+
+// calls puts what a client needs around the server: the seam inside, then
+// reads that outlive a change of leader, no write that is sent twice, no call
+// that outlives the member.
+func (v *Server) calls(seam Seam) *Calls {
+	kv, lease := v.kv, v.lease
+	if seam.KV != nil {
+		kv = seam.KV(kv)
+	}
+	if seam.Lease != nil {
+		lease = seam.Lease(lease)
+	}
+	m := v3rpc.NewMaintenanceServer(v.s, nil)
+	cluster := pb.NewClusterClient(service{v.Caller, &v.Store, v.s, &pb.Cluster_ServiceDesc, v3rpc.NewClusterServer(v.s)})
+	if v.cluster != nil {
+		cluster = v.cluster(cluster)
+	}
+	r := &Calls{
+		Life:     v.Life,
+		Health:   v.health,
+		Endpoint: v.endpoint,
+		Kv:       &retryKV{KVClient: kv, Caller: v.Caller},
+		Lease:    &retryLease{LeaseClient: lease, Caller: v.Caller, absences: &v.Absences},
+		Cluster:  cluster,
+		Maintenance: &maintenance{
+			MaintenanceClient: pb.NewMaintenanceClient(service{v.Caller, &v.Store, v.s, &pb.Maintenance_ServiceDesc, m}),
+			Caller:            v.Caller, store: &v.Store, s: v.s, rewrites: &v.Rewrites, server: m,
+		},
+		Auth: service{v.Caller, &v.Store, v.s, &pb.Auth_ServiceDesc, v3rpc.NewAuthServer(v.s)},
+	}
+	w := newWatcher(v.s, v.Life.Done(), v.election)
+	w.virtual = v.virtual
+	r.Watcher = w
+	if seam.Watcher != nil {
+		r.Watcher = seam.Watcher(w)
+	}
+	return r
+}
+
+// FirstKeepAlive is clientv3's "answer to the first keep-alive"; one second
+// stands for its default of five.
+const FirstKeepAlive = time.Second
+
+// NewClient is v3client.New with its faults mended: see calls, and a watcher
+// that cannot deadlock, and lease renewals without goroutines.
+func (v *Server) NewClient(seam Seam) (*clientv3.Client, *Calls) {
+	r := v.calls(seam)
+	return r.Client(v.s.Logger().Named("client")), r
+}
+
+// Client returns a client that makes its calls by r.
+func (r *Calls) Client(log *zap.Logger) *clientv3.Client {
+	c := Connected(r.Life, log, r)
+	c.SetEndpoints(r.Endpoint)
+	c.KV = clientv3.NewKVFromKVClient(r.Kv, c)
+	c.Lease = clientv3.NewLeaseFromLeaseClient(r.Lease, c, FirstKeepAlive)
+	c.Watcher = r.Watcher
+	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(r.Maintenance, c)
+	c.Cluster = clientv3.NewClusterFromClusterClient(r.Cluster, c)
+	c.Auth = clientv3.NewAuthFromAuthClient(NoAuth{pb.NewAuthClient(r.Auth)}, c)
+	r.Locks, r.Elections = v3lock.NewLockServer(c), v3election.NewElectionServer(c)
+
+	// What the client opened must not outlive the member, even if its owner
+	// never closes it: a keep-alive would spin on a stopped server.
+	watcher, lease, conn := c.Watcher, c.Lease, c.ActiveConnection()
+	context.AfterFunc(c.Ctx(), func() {
+		watcher.Close()
+		lease.Close()
+		conn.Close()
+	})
+	return c
+}
+
+// NoAuth refuses to turn on etcd's users and roles. In process there is no
+// token to check, so a member with them on would refuse its own host.
+type NoAuth struct{ pb.AuthClient }
+
+func (NoAuth) AuthEnable(context.Context, *pb.AuthEnableRequest, ...grpc.CallOption) (*pb.AuthEnableResponse, error) {
+	return nil, AuthRefused()
+}
+
+func AuthRefused() error {
+	return problem.Refuse(failure.ErrAuthRefused, "auth-refused", "etcd's users and roles cannot be turned on",
+		"the member is used in process, where there is no user", "protect the socket by its mode and its directory's, and the peer port by certificates")
+}

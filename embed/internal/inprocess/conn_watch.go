@@ -1,0 +1,171 @@
+package inprocess
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"google.golang.org/grpc/status"
+)
+
+// watches is a stream of watches as a connection has it, on the client's own watcher:
+// what clientv3.NewWatcher makes of a client in process watches by it. Sending never
+// waits for who reads, or the two could wait for each other (etcd#18879).
+type watches struct {
+	local
+	to  clientv3.Watcher
+	out chan watched
+
+	// Of the one goroutine that sends.
+	open    map[int64]context.CancelFunc
+	nextID  int64
+	created chan struct{} // closed once the last watch has said that it was created
+}
+
+// watched is an answer, or the error that ends the stream.
+type watched struct {
+	answer *pb.WatchResponse
+	err    error
+}
+
+func NewWatches(ctx context.Context, to clientv3.Watcher) *watches {
+	w := &watches{local: local{ctx: ctx}, to: to, out: make(chan watched), open: map[int64]context.CancelFunc{}, created: make(chan struct{})}
+	close(w.created)
+	return w
+}
+
+func (w *watches) SendMsg(m any) error {
+	if w.ctx.Err() != nil {
+		return status.FromContextError(w.ctx.Err()).Err()
+	}
+	switch r := m.(*pb.WatchRequest).GetRequestUnion().(type) {
+	case *pb.WatchRequest_CreateRequest:
+		w.create(r.CreateRequest)
+	case *pb.WatchRequest_CancelRequest:
+		if end := w.open[r.CancelRequest.GetWatchId()]; end != nil {
+			end()
+			delete(w.open, r.CancelRequest.GetWatchId())
+		}
+	case *pb.WatchRequest_ProgressRequest:
+		return w.to.RequestProgress(w.ctx)
+	}
+	return nil
+}
+
+func (w *watches) RecvMsg(m any) error {
+	select {
+	case r := <-w.out:
+		if r.err != nil {
+			return r.err
+		}
+		return Hand(m, r.answer)
+	case <-w.ctx.Done():
+		return status.FromContextError(w.ctx.Err()).Err()
+	}
+}
+
+func (w *watches) create(r *pb.WatchCreateRequest) {
+	id := r.WatchId
+	if id == clientv3.AutoWatchID {
+		for w.nextID++; w.open[w.nextID] != nil; w.nextID++ {
+		}
+		id = w.nextID
+	}
+	after, created := w.created, make(chan struct{})
+	w.created = created
+	if w.open[id] != nil {
+		go func() {
+			<-after
+			w.say(&pb.WatchResponse{WatchId: clientv3.InvalidWatchID, Created: true, Canceled: true, CancelReason: mvcc.ErrWatcherDuplicateID.Error()})
+			close(created)
+		}()
+		return
+	}
+	ctx, end := context.WithCancel(w.ctx)
+	w.open[id] = end
+	from := w.to.Watch(ctx, string(r.Key), watchOptions(r)...)
+	go func() {
+		defer end()
+		<-after
+		w.begin(id, from)
+		close(created)
+		w.follow(id, from)
+	}()
+}
+
+// follow passes on what a watch says. What ends one for a reason other than a compaction
+// ends all of the stream, as on a connection: the member has stopped, or has no leader.
+func (w *watches) follow(id int64, from clientv3.WatchChan) {
+	compacted := false
+	for e := range from {
+		if e.Canceled && e.CompactRevision == 0 {
+			w.send(watched{err: e.Err()})
+			return
+		}
+		compacted = e.Canceled
+		w.say(answerOf(id, e))
+	}
+	if !compacted {
+		w.say(&pb.WatchResponse{WatchId: id, Canceled: true})
+	}
+}
+
+// begin says that a watch was created, or why not: clients go by the order of these answers.
+func (w *watches) begin(id int64, from clientv3.WatchChan) {
+	first, ok := <-from
+	switch {
+	case !ok: // its client is closed
+		first = clientv3.WatchResponse{Canceled: true, CancelReason: rpctypes.ErrStopped.Error()}
+		fallthrough
+	case first.Canceled:
+		id = clientv3.InvalidWatchID
+	}
+	a := answerOf(id, first)
+	a.Created = true
+	w.say(a)
+}
+
+func (w *watches) say(r *pb.WatchResponse) { w.send(watched{answer: r}) }
+
+func (w *watches) send(r watched) {
+	select {
+	case w.out <- r:
+	case <-w.ctx.Done():
+	}
+}
+
+func answerOf(id int64, r clientv3.WatchResponse) *pb.WatchResponse {
+	a := &pb.WatchResponse{
+		Header: r.Header, WatchId: id, Created: r.Created, Canceled: r.Canceled,
+		CompactRevision: r.CompactRevision, CancelReason: r.CancelReason,
+	}
+	for _, e := range r.Events {
+		a.Events = append(a.Events, (*mvccpb.Event)(e))
+	}
+	return a
+}
+
+func watchOptions(r *pb.WatchCreateRequest) []clientv3.OpOption {
+	o := []clientv3.OpOption{clientv3.WithCreatedNotify(), clientv3.WithRev(r.StartRevision)}
+	if len(r.RangeEnd) > 0 {
+		o = append(o, clientv3.WithRange(string(r.RangeEnd)))
+	}
+	if r.PrevKv {
+		o = append(o, clientv3.WithPrevKV())
+	}
+	if r.ProgressNotify {
+		o = append(o, clientv3.WithProgressNotify())
+	}
+	for _, f := range r.Filters {
+		switch f {
+		case pb.WatchCreateRequest_NOPUT:
+			o = append(o, clientv3.WithFilterPut())
+		case pb.WatchCreateRequest_NODELETE:
+			o = append(o, clientv3.WithFilterDelete())
+		}
+	}
+	return o
+}

@@ -1,0 +1,90 @@
+package inprocess
+
+import (
+	"bytes"
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+)
+
+// copyAnswers gives callers answers that are theirs to write into. A connection copies each
+// answer; in process, etcd hands out its own memory in two places:
+//   - a read of keys only has the keys of the store's index. A program that edits one in
+//     place, as for where the next page begins, would rename it on this member alone;
+//   - a put that keeps the value and returns what was there has the bytes that all
+//     watches of the key are given.
+//
+// Whatever else an answer holds was decoded or made for it.
+type copyAnswers struct {
+	pb.KVClient
+	server pb.KVServer
+	life   context.Context
+	store  *store
+}
+
+func (k copyAnswers) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+	r, err := k.KVClient.Range(ctx, in, o...)
+	if in.KeysOnly {
+		ownKeys(r.GetKvs())
+	}
+	return r, err
+}
+
+// RangeStream is what etcd's adapter lacks. The service changes the request.
+func (k copyAnswers) RangeStream(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
+	return stream(ctx, k.life, k.store, func(out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
+		return k.server.RangeStream(proto.Clone(in).(*pb.RangeRequest), ownParts{out})
+	})
+}
+
+type ownParts struct {
+	grpc.ServerStreamingServer[pb.RangeStreamResponse]
+}
+
+func (s ownParts) Send(r *pb.RangeStreamResponse) error {
+	ownKeys(r.GetRangeResponse().GetKvs())
+	return s.ServerStreamingServer.Send(r)
+}
+
+func (k copyAnswers) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
+	r, err := k.KVClient.Put(ctx, in, o...)
+	ownValue(r.GetPrevKv())
+	return r, err
+}
+
+func (k copyAnswers) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+	r, err := k.KVClient.Txn(ctx, in, o...)
+	ownAll(r.GetResponses())
+	return r, err
+}
+
+func ownAll(ops []*pb.ResponseOp) {
+	for _, op := range ops {
+		switch r := op.GetResponse().(type) {
+		case *pb.ResponseOp_ResponseRange:
+			ownKeys(r.ResponseRange.GetKvs())
+		case *pb.ResponseOp_ResponsePut:
+			ownValue(r.ResponsePut.GetPrevKv())
+		case *pb.ResponseOp_ResponseTxn:
+			ownAll(r.ResponseTxn.GetResponses())
+		}
+	}
+}
+
+// ownKeys copies the keys that came without a value, as all do from the index.
+func ownKeys(kvs []*mvccpb.KeyValue) {
+	for _, kv := range kvs {
+		if kv.Value == nil {
+			kv.Key = bytes.Clone(kv.Key)
+		}
+	}
+}
+
+func ownValue(kv *mvccpb.KeyValue) {
+	if kv != nil {
+		kv.Value = bytes.Clone(kv.Value)
+	}
+}

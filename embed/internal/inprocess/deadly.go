@@ -1,0 +1,59 @@
+package inprocess
+
+import (
+	"cmp"
+
+	bolt "go.etcd.io/bbolt"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// Deadly refuses requests that etcd takes and then dies of. Those that are written into the log end
+// all members, and again at each start. TestEveryRPC looks for more of them.
+func Deadly(s *etcdserver.EtcdServer, req any) error {
+	switch r := req.(type) {
+	case *pb.StatusRequest:
+		if !s.IsMemberExist(s.MemberID()) { // it has not read its log yet
+			return rpctypes.ErrGRPCNoLeader
+		}
+	case *pb.DowngradeRequest:
+		if s.ClusterVersion() == nil {
+			return rpctypes.ErrGRPCClusterVersionUnavailable
+		}
+	case *pb.AlarmRequest:
+		return cmp.Or(isValue(r.Action), isValue(r.Alarm))
+	case *pb.AuthRoleGrantPermissionRequest:
+		return isValue(r.GetPerm().GetPermType())
+	case *pb.MemberUpdateRequest:
+		if _, err := types.NewURLs(r.PeerURLs); err != nil {
+			return rpctypes.ErrGRPCMemberBadURLs
+		}
+	case *pb.AuthUserAddRequest:
+		return isKey("user", r.Name)
+	case *pb.AuthRoleAddRequest:
+		return isKey("role", r.Name)
+	}
+	return nil
+}
+
+// isValue refuses numbers that stand for nothing. etcd reads its log for them when it changes the
+// version of its database, and panics at one.
+func isValue(e protoreflect.Enum) error {
+	if d := e.Descriptor(); d.Values().ByNumber(e.Number()) == nil {
+		return status.Errorf(codes.InvalidArgument, "%d is no %s", e.Number(), d.Name())
+	}
+	return nil
+}
+
+// isKey refuses names that the database cannot take as a key.
+func isKey(what, name string) error {
+	if len(name) > bolt.MaxKeySize {
+		return status.Errorf(codes.InvalidArgument, "the name of this %s is too long: it has %d bytes, and may have %d", what, len(name), bolt.MaxKeySize)
+	}
+	return nil
+}

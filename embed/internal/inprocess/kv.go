@@ -1,0 +1,222 @@
+package inprocess
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+)
+
+// retryKV repeats reads over a change of leader until their context ends, and
+// sends every write exactly once. A guarded write that is sent again reports
+// "not acquired" while its first sending holds, so only the caller, who knows
+// what its key means, may try again.
+type retryKV struct {
+	pb.KVClient
+	Caller
+}
+
+func (r *retryKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+	return read(ctx, r.Caller, func(ctx context.Context) (*pb.RangeResponse, error) { return r.KVClient.Range(ctx, in, o...) })
+}
+
+// RangeStream reads what a majority has by a read of its own, which is repeated; the rest
+// needs this member alone.
+func (r *retryKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
+	return &lazy[pb.RangeStreamResponse]{open: func() (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
+		if _, err := r.Range(ctx, &pb.RangeRequest{Key: in.Key, CountOnly: true, Serializable: in.Serializable}, o...); err != nil {
+			return nil, err
+		}
+		own := proto.Clone(in).(*pb.RangeRequest)
+		own.Serializable = true
+		return r.KVClient.RangeStream(ctx, own, o...)
+	}}, nil
+}
+
+func (r *retryKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
+	return Write(ctx, r.Caller, func(ctx context.Context) (*pb.PutResponse, error) { return r.KVClient.Put(ctx, in, o...) })
+}
+
+func (r *retryKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
+	return Write(ctx, r.Caller, func(ctx context.Context) (*pb.DeleteRangeResponse, error) {
+		return r.KVClient.DeleteRange(ctx, in, o...)
+	})
+}
+
+func (r *retryKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+	f := func(ctx context.Context) (*pb.TxnResponse, error) { return r.KVClient.Txn(ctx, in, o...) }
+	if OnlyReads(in) {
+		return read(ctx, r.Caller, f)
+	}
+	return Write(ctx, r.Caller, f)
+}
+
+func (r *retryKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...grpc.CallOption) (*pb.CompactionResponse, error) {
+	return Once(ctx, r.Caller, func(ctx context.Context) (*pb.CompactionResponse, error) {
+		return r.KVClient.Compact(ctx, in, o...)
+	})
+}
+
+// Caller bounds calls by the member's life: after a Fatal, etcd may never
+// answer again. Writes are bounded by the leadership of their leader too.
+type Caller struct {
+	Life        context.Context
+	Leaderships *leaderships
+	Log         *slog.Logger
+	server      *etcdserver.EtcdServer // asked for its leader; nil where etcd has asked it
+}
+
+// Once makes one call that ends when ctx or the member does.
+func Once[T any](ctx context.Context, c Caller, f func(context.Context) (T, error)) (T, error) {
+	if err := c.awaitLeader(ctx); err != nil {
+		var zero T
+		return zero, err
+	}
+	return Call(ctx, c, f)
+}
+
+// Call is once for calls that are known to have a leader if they require one.
+func Call[T any](ctx context.Context, c Caller, f func(context.Context) (T, error)) (v T, err error) {
+	var zero T
+	if c.Life.Err() != nil {
+		return zero, context.Cause(c.Life)
+	}
+	cctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(c.Life, cancel)()
+	defer c.Survive(&err)
+	v, err = f(cctx)
+	if err != nil && c.Life.Err() != nil && ctx.Err() == nil {
+		return zero, context.Cause(c.Life)
+	}
+	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
+		err = rpctypes.ErrGRPCTimeout // etcd's own time was over, not the caller's
+	}
+	return v, err
+}
+
+// Write makes one call that changes something. It ends when its leader's leadership
+// does, too.
+func Write[T any](ctx context.Context, c Caller, f func(context.Context) (T, error)) (T, error) {
+	if err := c.leader(ctx); err != nil {
+		var zero T
+		return zero, err
+	}
+	return Call(ctx, Caller{Life: c.Leaderships.now.Load().ctx, Log: c.Log}, f)
+}
+
+const (
+	FirstPause = 10 * time.Millisecond
+	MaxPause   = 200 * time.Millisecond
+)
+
+// read repeats a call without effects while the cluster is between leaders.
+func read[T any](ctx context.Context, c Caller, f func(context.Context) (T, error)) (T, error) {
+	var zero T
+	for pause := FirstPause; ; pause = min(2*pause, MaxPause) {
+		if err := c.awaitLeader(ctx); err != nil {
+			return zero, err
+		}
+		v, err := Call(ctx, c, f)
+		if err == nil || !Passing(err) {
+			return v, err
+		}
+		t := time.NewTimer(pause)
+		select {
+		case <-t.C:
+		case <-ctx.Done():
+			t.Stop()
+			return zero, fmt.Errorf("read: %w (the member last said: %v)", ctx.Err(), err)
+		case <-c.Life.Done():
+			t.Stop()
+			return zero, context.Cause(c.Life)
+		}
+	}
+}
+
+// Passing reports whether an error is one that a later try may not meet.
+func Passing(err error) bool {
+	switch rpctypes.Error(err) {
+	case rpctypes.ErrNoLeader, rpctypes.ErrNotLeader, rpctypes.ErrLeaderChanged,
+		rpctypes.ErrTimeout, rpctypes.ErrTimeoutDueToLeaderFail, rpctypes.ErrTimeoutDueToConnectionLost,
+		rpctypes.ErrTimeoutWaitAppliedIndex, rpctypes.ErrTooManyRequests:
+		return true
+	}
+	return false
+}
+
+// OnlyReads reports whether neither branch of a txn, at any depth, writes.
+func OnlyReads(t *pb.TxnRequest) bool {
+	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
+		for _, op := range ops {
+			switch r := op.GetRequest().(type) {
+			case *pb.RequestOp_RequestRange:
+			case *pb.RequestOp_RequestTxn:
+				if !OnlyReads(r.RequestTxn) {
+					return false
+				}
+			default:
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// NeedsSpace reports whether either branch of a txn, at any depth, puts.
+func NeedsSpace(t *pb.TxnRequest) bool {
+	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
+		for _, op := range ops {
+			switch r := op.GetRequest().(type) {
+			case *pb.RequestOp_RequestPut:
+				return true
+			case *pb.RequestOp_RequestTxn:
+				if NeedsSpace(r.RequestTxn) {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// guardKV refuses what needs space while the disk is nearly full, or the database at
+// its quota. Deletes and compaction pass: they are how space is made. What reads the
+// store does so while that is open.
+type guardKV struct {
+	pb.KVClient
+	space func() error
+	quota *quotaGate
+	store *store
+}
+
+func (g *guardKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+	return Reading(g.store, func() (*pb.RangeResponse, error) { return g.KVClient.Range(ctx, in, o...) })
+}
+
+func (g *guardKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...grpc.CallOption) (*pb.CompactionResponse, error) {
+	return Reading(g.store, func() (*pb.CompactionResponse, error) { return g.KVClient.Compact(ctx, in, o...) })
+}
+
+func (g *guardKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
+	if err := g.space(); err != nil {
+		return nil, err
+	}
+	return Spend(ctx, g.quota, in, func(ctx context.Context) (*pb.PutResponse, error) { return g.KVClient.Put(ctx, in, o...) })
+}
+
+func (g *guardKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+	if err := g.space(); err != nil && NeedsSpace(in) {
+		return nil, err
+	}
+	return Spend(ctx, g.quota, in, func(ctx context.Context) (*pb.TxnResponse, error) {
+		return Reading(g.store, func() (*pb.TxnResponse, error) { return g.KVClient.Txn(ctx, in, o...) })
+	})
+}

@@ -1,0 +1,83 @@
+package inprocess
+
+import (
+	"context"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// clientv3.WithRequireLeader has a call fail with ErrNoLeader, rather than wait, while its
+// member knows of no raft leader. etcd's server sees to that for calls on the socket; these
+// are its rules, and clientv3's, for those in process.
+
+// leaderPatience is how long clientv3 repeats a refused call that it may repeat.
+const leaderPatience = 2500 * time.Millisecond
+
+func requiresLeader(ctx context.Context) bool {
+	md, ok := metadata.FromOutgoingContext(ctx)
+	if !ok {
+		return false
+	}
+	v := md.Get(rpctypes.MetadataRequireLeaderKey)
+	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
+}
+
+// leader refuses a call that requires a leader while there is none.
+func (c Caller) leader(ctx context.Context) error {
+	if c.server == nil || c.server.Leader() != 0 || !requiresLeader(ctx) {
+		return nil
+	}
+	return rpctypes.ErrGRPCNoLeader
+}
+
+// awaitLeader does so after some patience.
+func (c Caller) awaitLeader(ctx context.Context) error {
+	for end := time.Now().Add(leaderPatience); ; {
+		err := c.leader(ctx)
+		if err == nil || time.Now().After(end) {
+			return err
+		}
+		if !wait.Sleep(ctx, FirstPause) {
+			return ctx.Err()
+		}
+	}
+}
+
+// absences end the streams that require a leader once there was none for some elections.
+type absences struct{ leaderships }
+
+// Follow looks for a leader as etcd does for the streams on the socket.
+func (a *absences) Follow(life context.Context, s *etcdserver.EtcdServer, election time.Duration) {
+	for absent := 0; wait.Sleep(life, election); {
+		if s.Leader() != 0 {
+			absent = 0
+			continue
+		}
+		if absent++; absent%leaderlessElections == 0 {
+			a.next(life).end(rpctypes.ErrGRPCNoLeader)
+		}
+	}
+}
+
+// Bound returns ctx, which also ends, with ErrNoLeader as its cause, for want of a leader
+// if it requires one.
+func (a *absences) Bound(ctx context.Context) context.Context {
+	if a == nil || !requiresLeader(ctx) {
+		return ctx
+	}
+	ctx, end := context.WithCancelCause(ctx)
+	absence := a.now.Load().ctx
+	forget := context.AfterFunc(absence, func() { end(context.Cause(absence)) })
+	context.AfterFunc(ctx, func() { forget() })
+	return ctx
+}
+
+func IncomingRequiresLeader(ctx context.Context) bool {
+	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey)
+	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
+}

@@ -1,0 +1,121 @@
+package inprocess
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// A write goes to the raft leader. If that one dies or steps down, the write may
+// get lost on the way, and etcd waits for its answer until the caller's time is
+// over. So a write belongs to a leadership, which ends when there is another leader and
+// this member has done all that was passed on to that one, and a little later.
+//
+// Where the leader's process is known to have ended, nobody passes on any more what that
+// one had: its leadership ends sooner. What is written from then on waits for the next leader.
+//
+// Whoever is told that a leadership ended knows no more than after any other error of
+// a write: it may have taken effect, and still may.
+type leaderships struct {
+	now atomic.Pointer[leadership]
+
+	mu       sync.Mutex
+	orphaned []orphaned
+}
+
+// orphaned is a leadership whose leader's process seems to have ended.
+type orphaned struct {
+	*leadership
+	leader uint64
+}
+
+type leadership struct {
+	ctx context.Context // of the member's life
+	end context.CancelCauseFunc
+}
+
+func newLeaderships(life context.Context) *leaderships {
+	r := &leaderships{}
+	r.next(life)
+	return r
+}
+
+// next begins a leadership and returns the one before.
+func (r *leaderships) next(life context.Context) *leadership {
+	ctx, end := context.WithCancelCause(life)
+	return r.now.Swap(&leadership{ctx, end})
+}
+
+// Doom notes that the leader of this leadership seems to have ended.
+func (r *leaderships) Doom(leader uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.orphaned = append(r.orphaned, orphaned{r.now.Load(), leader})
+}
+
+// Orphan begins a leadership after the leader was forgotten, unless it has done so or another leader
+// has begun one.
+func (r *leaderships) Orphan(life context.Context) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.orphaned) == 0 {
+		return
+	}
+	ctx, end := context.WithCancelCause(life)
+	if !r.now.CompareAndSwap(r.orphaned[len(r.orphaned)-1].leadership, &leadership{ctx, end}) {
+		end(nil)
+	}
+}
+
+func (r *leaderships) takeOrphaned() []orphaned {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	o := r.orphaned
+	r.orphaned = nil
+	return o
+}
+
+// Follow ends leaderships for as long as the member lives.
+func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, grace time.Duration) {
+	changed := s.LeaderChangedNotify()
+	for led := s.Leader() != 0; ; led = true {
+		select {
+		case <-changed:
+		case <-life.Done():
+			return
+		}
+		changed = s.LeaderChangedNotify()
+		if !led {
+			continue // the first leader: what was written before has waited for it
+		}
+		old, dead := r.next(life), r.takeOrphaned()
+		// A new leader answers no read before it has committed what it took over,
+		// and a read waits until this member has done that too.
+		for s.LinearizableReadNotify(life) != nil && wait.Sleep(life, MaxPause) {
+		}
+		end(life, grace, uint64(s.Leader()), old, dead)
+	}
+}
+
+// end ends the leadership before this leader's, and earlier those of leaders that are dead.
+func end(life context.Context, grace time.Duration, leader uint64, old *leadership, dead []orphaned) {
+	wait.Sleep(life, grace/10) // for what began as the leader was forgotten
+	late := []*leadership{old}
+	for _, o := range dead {
+		if o.leader == leader { // it lives, and may still answer
+			late = append(late, o.leadership)
+		} else {
+			o.end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
+		}
+	}
+	wait.Sleep(life, grace-grace/10)
+	for _, l := range late {
+		l.end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
+	}
+}

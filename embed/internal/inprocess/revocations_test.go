@@ -1,0 +1,17 @@
+package inprocess
+
+import "testing"
+
+// A lease is asked for as long as any call to end it is under way.
+func TestRevocations(t *testing.T) {
+	var r revocations
+	r.Ask(1)()
+	first, second := r.Ask(2), r.Ask(2)
+	first()
+	if r.IsAsked(1) || !r.IsAsked(2) {
+		t.Errorf("asked for: lease 1 %t, lease 2 %t", r.IsAsked(1), r.IsAsked(2))
+	}
+	if second(); r.IsAsked(2) {
+		t.Error("a lease is asked for after its last call")
+	}
+}

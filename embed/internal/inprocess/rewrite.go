@@ -1,0 +1,192 @@
+package inprocess
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	// rewriteMost is the longest time that a slow disk is given to rewrite the file of
+	// a database: one of the default quota, at a megabyte a second.
+	rewriteMost = 10 * time.Minute
+
+	// copyStill is how long nothing of a copy may be taken while somebody waits to rewrite the file.
+	copyStill = 10 * time.Second
+)
+
+// Rewrites keeps apart who rewrites (defragments) the file of the database and who copies it. bolt
+// closes no file that is being read, and etcd takes all its locks before it asks bolt to: all reads
+// and writes would wait for the reader, who may be a process that somebody has paused. So a rewrite
+// waits here, before any lock of etcd's is taken.
+type Rewrites struct {
+	mu      sync.Mutex
+	copies  map[*FileCopy]struct{} // under way
+	busy    bool                   // the file is being rewritten
+	waiting int                    // rewrites: no copy begins before them
+	changed chan struct{}          // closed when one of these changes; nil if nobody waits
+
+	begun, ended atomic.Int64              // how often the file was rewritten; nothing is read meanwhile, however healthy the disk
+	since        atomic.Pointer[time.Time] // the last one
+}
+
+// A FileCopy is a copy of the database under way.
+type FileCopy struct {
+	of    *Rewrites
+	taken atomic.Int64 // when some of it was last taken, in nanoseconds
+	cut   func()       // ends a copy that waits for its reader; nil for one that waits for nobody
+}
+
+var (
+	errFileRead = errors.New("the database's file cannot be rewritten: it is still being copied, by a snapshot or for a member that was away; try again when that has ended")
+	ErrCutOff   = fmt.Errorf("this copy of the database was ended: nothing of it was taken for %v, and its file is to be rewritten", copyStill)
+)
+
+// Begin waits until nobody copies the file, and keeps copies out until end is called. Of the time of
+// ctx it leaves some, so that the caller hears what it waited for.
+func (r *Rewrites) Begin(ctx context.Context) (end func(), err error) {
+	if last, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, time.Until(last)*3/4, errFileRead)
+		defer cancel()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.waiting++
+	defer func() {
+		r.waiting--
+		r.tell()
+	}()
+	for r.busy || len(r.copies) > 0 {
+		r.cutStill()
+		if err := r.wait(ctx); err != nil {
+			return nil, err
+		}
+	}
+	r.busy = true
+	now := time.Now()
+	r.since.Store(&now)
+	r.begun.Add(1)
+	return func() {
+		r.ended.Add(1)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.busy = false
+		r.tell()
+	}, nil
+}
+
+// Copying waits until nobody rewrites the file, and keeps it from being rewritten until the copy has
+// ended. cut is called if the copy stands still while a rewrite waits.
+func (r *Rewrites) Copying(ctx context.Context, cut func()) (*FileCopy, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for r.busy || r.waiting > 0 {
+		if err := r.wait(ctx); err != nil {
+			return nil, fmt.Errorf("wait until the database's file is free: %w", err)
+		}
+	}
+	return r.add(cut), nil
+}
+
+// CopiedAlready is copying for a copy that reads the file already. It is refused while the file is
+// being rewritten, which waits for it then.
+func (r *Rewrites) CopiedAlready(cut func()) (c *FileCopy, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.busy {
+		return nil, false
+	}
+	return r.add(cut), true
+}
+
+func (r *Rewrites) add(cut func()) *FileCopy {
+	c := &FileCopy{of: r, cut: cut}
+	c.GoesOn()
+	if r.copies == nil {
+		r.copies = map[*FileCopy]struct{}{}
+	}
+	r.copies[c] = struct{}{}
+	return c
+}
+
+// GoesOn is called whenever the reader has taken some of the copy.
+func (c *FileCopy) GoesOn() { c.taken.Store(time.Now().UnixNano()) }
+
+func (c *FileCopy) End() {
+	c.of.mu.Lock()
+	defer c.of.mu.Unlock()
+	delete(c.of.copies, c)
+	c.of.tell()
+}
+
+// wait gives up the lock until something changes, for a second at most.
+func (r *Rewrites) wait(ctx context.Context) error {
+	if r.changed == nil {
+		r.changed = make(chan struct{})
+	}
+	changed := r.changed
+	r.mu.Unlock()
+	defer r.mu.Lock()
+	t := time.NewTimer(time.Second)
+	defer t.Stop()
+	select {
+	case <-changed:
+	case <-t.C:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	return nil
+}
+
+func (r *Rewrites) tell() {
+	if r.changed != nil {
+		close(r.changed)
+		r.changed = nil
+	}
+}
+
+// cutStill ends copies whose reader takes nothing any more.
+func (r *Rewrites) cutStill() {
+	for c := range r.copies {
+		if c.cut != nil && time.Since(time.Unix(0, c.taken.Load())) >= copyStill {
+			c.cut()
+		}
+	}
+}
+
+// Excuse tells whether a read had to wait that began when so many had ended.
+func (r *Rewrites) Excuse(ended int64) bool {
+	since := r.since.Load()
+	return r.begun.Load() > ended && since != nil && time.Since(*since) < rewriteMost
+}
+
+// CutOff is err, or why the copy under ctx was ended.
+func CutOff(ctx context.Context, err error) error {
+	if err != nil && context.Cause(ctx) == ErrCutOff {
+		return status.Error(codes.Aborted, ErrCutOff.Error())
+	}
+	return err
+}
+
+// takenParts is a snapshot for a reader in this process.
+type takenParts struct {
+	grpc.ServerStreamingServer[pb.SnapshotResponse]
+	of *FileCopy
+}
+
+func (s takenParts) Send(r *pb.SnapshotResponse) error {
+	defer s.of.GoesOn()
+	return s.ServerStreamingServer.Send(r)
+}
+
+// Count is how many rewrites have ended.
+func (r *Rewrites) Count() int64 { return r.ended.Load() }

@@ -1,0 +1,25 @@
+package inprocess
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A rewrite that does not end excuses no read for ever: a watchdog must find such a member.
+func TestRewriteExcuses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r Rewrites
+		end, err := r.Begin(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer end()
+		if !r.Excuse(r.Count()) {
+			t.Error("a rewrite excuses nothing")
+		}
+		if time.Sleep(rewriteMost); r.Excuse(r.Count()) {
+			t.Error("a rewrite that does not end excuses all")
+		}
+	})
+}

@@ -1,0 +1,109 @@
+package inprocess
+
+import (
+	"context"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+// service is one of etcd's services beside keys, leases and watches, in the place of
+// a connection to it: each call is made once, and ends with the member.
+type service struct {
+	Caller
+	store  *store
+	s      *etcdserver.EtcdServer
+	desc   *grpc.ServiceDesc
+	server any
+}
+
+// Invoke is grpc.ClientConnInterface's.
+func (s service) Invoke(ctx context.Context, method string, in, out any, _ ...grpc.CallOption) error {
+	for _, m := range s.desc.Methods {
+		if !strings.HasSuffix(method, "/"+m.MethodName) {
+			continue
+		}
+		if err := Deadly(s.s, in); err != nil {
+			return err
+		}
+		_, err := Once(ctx, s.Caller, func(ctx context.Context) (any, error) {
+			r, err := Reading(s.store, func() (any, error) {
+				return m.Handler(s.server, ctx, func(req any) error { return Hand(req, in) }, nil)
+			})
+			if err != nil {
+				return nil, err
+			}
+			return nil, Hand(out, r)
+		})
+		return err
+	}
+	return status.Error(codes.Unimplemented, method)
+}
+
+// NewStream is grpc.ClientConnInterface's.
+func (service) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
+	return nil, status.Error(codes.Unimplemented, method)
+}
+
+// Hand copies a message, which a connection would write and read.
+func Hand(to, from any) error {
+	proto.Merge(to.(proto.Message), from.(proto.Message))
+	return nil
+}
+
+// maintenance differs from etcd's service in what that cannot do in process.
+type maintenance struct {
+	pb.MaintenanceClient
+	Caller
+	store    *store
+	s        *etcdserver.EtcdServer
+	rewrites *Rewrites
+	server   pb.MaintenanceServer
+}
+
+// Status is answered only while the member is in its own list: before, etcd panics.
+func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grpc.CallOption) (*pb.StatusResponse, error) {
+	return read(ctx, m.Caller, func(ctx context.Context) (*pb.StatusResponse, error) {
+		if !m.s.IsMemberExist(m.s.MemberID()) {
+			return nil, rpctypes.ErrGRPCNoLeader
+		}
+		return m.MaintenanceClient.Status(ctx, in, o...)
+	})
+}
+
+// Defragment does not tell gRPC's health service, as etcd's does: there is none, and
+// etcd panics.
+func (m *maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest, _ ...grpc.CallOption) (*pb.DefragmentResponse, error) {
+	return Once(ctx, m.Caller, func(ctx context.Context) (*pb.DefragmentResponse, error) {
+		end, err := m.rewrites.Begin(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer end()
+		return Reading(m.store, func() (*pb.DefragmentResponse, error) { return &pb.DefragmentResponse{}, m.s.Defragment() })
+	})
+}
+
+// Snapshot ends with the member, which cannot close a database that is being read.
+func (m *maintenance) Snapshot(ctx context.Context, in *pb.SnapshotRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.SnapshotResponse], error) {
+	ctx, cut := context.WithCancelCause(ctx)
+	f, err := stream(ctx, m.Life, m.store, func(out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
+		defer cut(nil)
+		c, err := m.rewrites.Copying(out.Context(), func() { cut(ErrCutOff) })
+		if err != nil {
+			return err
+		}
+		defer c.End()
+		return CutOff(ctx, m.server.Snapshot(in, takenParts{out, c}))
+	})
+	if err != nil {
+		cut(nil)
+	}
+	return f, err
+}

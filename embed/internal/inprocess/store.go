@@ -1,0 +1,106 @@
+package inprocess
+
+import (
+	"net/http"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"google.golang.org/grpc"
+)
+
+// store keeps etcd's database open for as long as it is read. A read of a closed one is a
+// panic, which ends the process, or waits for ever. etcd does not see to that: it means to
+// have no more calls when it stops.
+type store struct {
+	mu      sync.RWMutex
+	closing bool
+	readers sync.WaitGroup
+
+	services []*grpc.Server // on the socket
+}
+
+// Enter is to be called before a read that may come while the server stops, and leave after
+// it. Without ok the store is being closed. A nil store is left to itself.
+func (s *store) Enter() (ok bool) {
+	if s == nil {
+		return true
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if !s.closing {
+		s.readers.Add(1)
+	}
+	return !s.closing
+}
+
+func (s *store) Leave() {
+	if s != nil {
+		s.readers.Done()
+	}
+}
+
+// Reading makes a call that may read the store, if that is open.
+func Reading[T any](s *store, f func() (T, error)) (T, error) {
+	if !s.Enter() {
+		var zero T
+		return zero, rpctypes.ErrGRPCStopped
+	}
+	defer s.Leave()
+	return f()
+}
+
+// Keep has the server wait for the readers before it closes its store. They end with the
+// member, which has ended by then or is about to; but not one who sends to another process
+// that takes nothing, until it is cut off.
+func (s *store) Keep(e *etcdserver.EtcdServer) {
+	wait := sync.OnceFunc(func() {
+		<-e.StoppingNotify()
+		s.mu.Lock()
+		s.closing = true
+		s.mu.Unlock()
+		t := time.AfterFunc(DeadPatience, s.cut)
+		defer t.Stop()
+		s.readers.Wait()
+	})
+	e.GoAttach(wait)
+	select {
+	case <-e.StoppingNotify():
+		wait() // GoAttach refuses once the server stops
+	default:
+	}
+}
+
+func (s *store) Serve(g *grpc.Server) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.services = append(s.services, g)
+}
+
+func (s *store) cut() {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, g := range s.services {
+		go g.Stop()
+	}
+}
+
+// WhileOpen answers other members' requests that read the store only while it is open.
+// Messages of raft do not, and go on until the server has ended.
+func (s *store) WhileOpen(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if q.URL.Path == "/version" || q.URL.Path == etcdserver.PeerHashKVPath {
+			if !s.Enter() {
+				http.Error(w, "this member is stopping", http.StatusServiceUnavailable)
+				return
+			}
+			defer s.Leave()
+		}
+		h.ServeHTTP(w, q)
+	})
+}
+
+// DeadPatience is how long Stop waits for a member that died: most likely, what
+// has not ended by then never will.
+const DeadPatience = time.Second

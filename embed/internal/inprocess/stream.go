@@ -1,0 +1,96 @@
+package inprocess
+
+import (
+	"context"
+	"io"
+
+	"google.golang.org/grpc"
+)
+
+// stream returns an answer in parts that serve sends. It ends with ctx, with the member,
+// and when serve returns; it keeps the store open meanwhile. A part waits until it is
+// taken, so no more than one is in memory.
+func stream[T any](ctx context.Context, life context.Context, store *store, serve func(grpc.ServerStreamingServer[T]) error) (grpc.ServerStreamingClient[T], error) {
+	if life.Err() != nil {
+		return nil, context.Cause(life)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	f := &taker[T]{local: local{ctx: ctx}, parts: make(chan *T)}
+	forget := context.AfterFunc(life, cancel)
+	go func() {
+		defer cancel()
+		defer forget()
+		_, err := Reading(store, func() (_ any, err error) {
+			defer Caller{}.Survive(&err)
+			return nil, serve(&sender[T]{ctx: ctx, parts: f.parts})
+		})
+		switch {
+		case err == nil:
+			err = io.EOF
+		case life.Err() != nil:
+			err = context.Cause(life)
+		}
+		f.err = err
+		close(f.parts)
+	}()
+	return f, nil
+}
+
+// taker is the caller's end.
+type taker[T any] struct {
+	local
+	parts chan *T
+	err   error // of the end; written before parts is closed
+}
+
+func (f *taker[T]) Recv() (*T, error) {
+	if p, ok := <-f.parts; ok {
+		return p, nil
+	}
+	return nil, f.err
+}
+
+func (f *taker[T]) SendMsg(any) error { return nil }
+
+func (f *taker[T]) RecvMsg(m any) error {
+	p, err := f.Recv()
+	if err != nil {
+		return err
+	}
+	return Hand(m, p)
+}
+
+// sender is the service's end.
+type sender[T any] struct {
+	grpc.ServerStream // only for the methods nobody calls in process
+	ctx               context.Context
+	parts             chan<- *T
+}
+
+func (s *sender[T]) Context() context.Context { return s.ctx }
+
+func (s *sender[T]) Send(p *T) error {
+	select {
+	case s.parts <- p:
+		return nil
+	case <-s.ctx.Done():
+		return s.ctx.Err()
+	}
+}
+
+// lazy is an answer in parts that is asked for when the first is wanted: on a connection,
+// too, errors come with the parts.
+type lazy[T any] struct {
+	grpc.ServerStreamingClient[T]
+	open func() (grpc.ServerStreamingClient[T], error)
+}
+
+func (l *lazy[T]) Recv() (_ *T, err error) {
+	if l.ServerStreamingClient == nil {
+		if l.ServerStreamingClient, err = l.open(); err != nil {
+			l.ServerStreamingClient = nil
+			return nil, err
+		}
+	}
+	return l.ServerStreamingClient.Recv()
+}

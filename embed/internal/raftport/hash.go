@@ -1,0 +1,56 @@
+package raftport
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+)
+
+// Comparable answers other members' requests for a hash of the data only where equal data
+// have equal hashes. The leader compares them each minute; where they differ, the cluster
+// refuses all writes until a person has looked.
+//
+// etcd leaves out of a hash what a compaction drops, by the set of revisions that it keeps.
+// An empty set means to it that there was no compaction, so then it takes in whatever is
+// still there. That differs between members: one that has made the compaction at the end of
+// the last key has its tombstone in that set, one that is about to has an empty one. So a
+// revision at which there is no key is not compared.
+func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if q.URL.Path != etcdserver.PeerHashKVPath {
+			h.ServeHTTP(w, q)
+			return
+		}
+		body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, 1<<10))
+		var in pb.HashKVRequest
+		if err == nil {
+			err = json.Unmarshal(body, &in)
+		}
+		if err == nil {
+			err = hasKeys(q.Context(), kv(), in.Revision)
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest) // the one who asks knows etcd's errors, and passes over this member
+			return
+		}
+		q.Body = io.NopCloser(bytes.NewReader(body))
+		h.ServeHTTP(w, q)
+	})
+}
+
+var errNoKeys = errors.New("there is no key at this revision, and hashes of that are not compared")
+
+func hasKeys(ctx context.Context, kv mvcc.ReadView, rev int64) error {
+	r, err := kv.Range(ctx, []byte{0}, []byte{}, mvcc.RangeOptions{Rev: rev, Limit: 1})
+	if err == nil && len(r.KVs) == 0 {
+		err = errNoKeys
+	}
+	return err
+}

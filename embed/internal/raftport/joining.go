@@ -1,0 +1,98 @@
+package raftport
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// A member answers on its socket once it has met an entry in the log in which it makes itself
+// known. One that comes to a running cluster proposes that entry as soon as it hears the leader.
+// If the leader then sends it a copy of the data, the entry may be in there already. The member
+// never meets it, and etcd proposes it again after seven seconds, for which nobody is answered.
+//
+// So the leader takes that entry when the member has the data: only then does it know the others,
+// and ask them for their messages.
+type joining struct {
+	mu    sync.Mutex
+	asked map[string]chan struct{} // by the member's ID; closed once it has asked this one for messages
+}
+
+// of returns what closes once that member has asked for messages.
+func (c *joining) of(id string) chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.asked[id] == nil {
+		if c.asked == nil {
+			c.asked = map[string]chan struct{}{}
+		}
+		c.asked[id] = make(chan struct{})
+	}
+	return c.asked[id]
+}
+
+func (c *joining) came(id string) {
+	asked := c.of(id)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !closed(asked) {
+		close(asked)
+	}
+}
+
+// joiningMost is below the time after which etcd takes its proposal for lost. Waiting holds up one of
+// the four connections by which the member sends until it is asked for messages itself.
+const joiningMost = 5 * time.Second
+
+// AfterData stands before the handler of the raft port.
+func AfterData(h http.Handler) http.Handler {
+	c := &joining{}
+	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		from := q.Header.Get("X-Server-From")
+		switch {
+		case strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/message/"):
+			c.came(from)
+		case q.URL.Path == rafthttp.RaftPrefix && !closed(c.of(from)):
+			body, err := io.ReadAll(q.Body)
+			if err != nil {
+				http.Error(w, "read raft message", http.StatusBadRequest)
+				return
+			}
+			if makesKnown(body) {
+				select {
+				case <-c.of(from):
+				case <-time.After(joiningMost):
+				case <-q.Context().Done():
+				}
+			}
+			q.Body = io.NopCloser(bytes.NewReader(body))
+		}
+		h.ServeHTTP(w, q)
+	})
+}
+
+// makesKnown tells whether a member makes itself known by a raft message.
+func makesKnown(message []byte) bool {
+	if kind, ok := MessageType(message); ok && kind != raftpb.MsgProp {
+		return false
+	}
+	var m raftpb.Message
+	if proto.Unmarshal(message, &m) != nil {
+		return false // not ours to judge
+	}
+	for _, e := range m.GetEntries() {
+		var r pb.InternalRaftRequest
+		if proto.Unmarshal(e.GetData(), &r) == nil && r.ClusterMemberAttrSet != nil {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,248 @@
+package raftport
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"syscall"
+	"time"
+
+	etcdembed "go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/quorate/quorate/internal/places"
+	"github.com/quorate/quorate/internal/rebind"
+	"github.com/quorate/quorate/internal/steady"
+)
+
+// Port is where the other members reach this one. It stands in for etcd's
+// own listener, whose TLS side ends for good at the first connection that it
+// cannot accept, say because the process may open no more files: the member
+// would be deaf from then on, one core busy, and nobody told. This one waits and
+// goes on.
+type Port struct {
+	log       *slog.Logger
+	srv       *http.Server
+	listeners []net.Listener
+	loops     sync.WaitGroup
+	conns     sync.WaitGroup
+	Failed    chan error // gets what ended a listener that nobody closed
+	founding  *founding  // nil unless the member founds its cluster
+}
+
+// founding answers for a member that founds its cluster with others, until it has started. Each
+// founder asks the others for their member lists during its start, and waits a second for each. All
+// start at the same time, so one that has no list yet says so at once. Raft's own calls wait.
+type founding struct {
+	member  http.Handler
+	started chan struct{} // member is there
+	end     func()        // of the port
+	ended   chan struct{}
+}
+
+func newFounding() *founding {
+	f := &founding{started: make(chan struct{}), ended: make(chan struct{})}
+	f.end = sync.OnceFunc(func() { close(f.ended) })
+	return f
+}
+
+func (f *founding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	select {
+	case <-f.started:
+	default:
+		if r.URL.Path == "/members" {
+			http.Error(w, "this member founds its cluster and has not started yet", http.StatusServiceUnavailable)
+			return
+		}
+		select {
+		case <-f.started:
+		case <-f.ended: // the request's context does not end while its body is unread
+			return
+		}
+	}
+	f.member.ServeHTTP(w, r)
+}
+
+// handshakeWait is how long a caller may take to prove who it is, and unproven how
+// many may be at that, in all and from one address.
+const (
+	handshakeWait   = 10 * time.Second
+	unproven        = 256
+	unprovenPerHost = 64
+)
+
+// Open listens where ec says, and takes that out of it. Who calls waits
+// until serve, but see founding.
+func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds bool) (*Port, error) {
+	p := &Port{log: log, Failed: make(chan error, len(ec.ListenPeerUrls))}
+	p.srv = &http.Server{
+		ReadHeaderTimeout: handshakeWait, // bounds the handshake too; a body may be a whole database and has no bound
+		IdleTimeout:       rafthttp.ConnReadTimeout,
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug), // strangers can make it speak at will
+		ConnState:         p.connState,
+	}
+	lc := net.ListenConfig{
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: probeEvery, Interval: probeEvery, Count: 3},
+		Control:         giveUpAfter(max(answerSilence, election)),
+	}
+	lc.SetMultipathTCP(false) // the kernel has no bound of silence for it
+	for _, u := range ec.ListenPeerUrls {
+		var l net.Listener
+		err := rebind.Open(func() (err error) {
+			l, err = lc.Listen(context.Background(), "tcp", u.Host)
+			return err
+		})
+		if err != nil {
+			p.Close()
+			return nil, err
+		}
+		l = &raftListener{Listener: l, log: log, places: places.Places{Total: unproven, PerHost: unprovenPerHost}}
+		p.listeners = append(p.listeners, l)
+		if u.Scheme != "https" {
+			continue
+		}
+		t, err := ec.PeerTLSInfo.ServerConfig()
+		if err != nil {
+			p.Close()
+			return nil, fmt.Errorf("read peer certificates: %w", err)
+		}
+		ec.PeerTLSInfo.ConfigureCRLVerification(t)
+		t.NextProtos = nil // members speak HTTP/1 to each other
+		p.listeners[len(p.listeners)-1] = tls.NewListener(l, t)
+	}
+	ec.ListenPeerUrls = nil
+	if founds {
+		p.founding = newFounding()
+		p.accept(p.founding)
+	}
+	return p, nil
+}
+
+// Serve lets callers in to h.
+func (p *Port) Serve(h http.Handler) {
+	if p.founding == nil {
+		p.accept(h)
+		return
+	}
+	p.founding.member = h
+	close(p.founding.started)
+}
+
+func (p *Port) accept(h http.Handler) {
+	p.srv.Handler = h
+	for _, l := range p.listeners {
+		p.loops.Go(func() {
+			if err := p.srv.Serve(l); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+				p.Failed <- err
+			}
+		})
+	}
+}
+
+func (p *Port) connState(c net.Conn, s http.ConnState) {
+	switch s {
+	case http.StateNew:
+		p.conns.Add(1)
+	case http.StateActive: // it has asked for something, so it is a member
+		if t, ok := c.(*tls.Conn); ok {
+			c = t.NetConn()
+		}
+		c.(*raftConn).leave()
+	case http.StateClosed:
+		p.conns.Done()
+	}
+}
+
+// Cut ends all connections and lets nobody in any more.
+func (p *Port) Cut() {
+	for _, l := range p.listeners {
+		l.Close() // first, so that no connection comes in behind the sweep below
+	}
+	p.loops.Wait()
+	if p.founding != nil {
+		p.founding.end()
+	}
+	p.srv.Close()
+}
+
+// Close is cut, and waits until everything that served has ended.
+func (p *Port) Close() {
+	p.Cut()
+	p.conns.Wait()
+}
+
+// raftListener lets only so many in who have not proven who they are, says when
+// nobody gets in, and bounds how long a write may wait for a member that does not
+// read.
+type raftListener struct {
+	net.Listener
+	log    *slog.Logger
+	said   time.Time // when nobody got in; of the one goroutine that accepts
+	places places.Places
+}
+
+func (l *raftListener) Accept() (net.Conn, error) {
+	for {
+		c, err := l.Listener.Accept()
+		if err != nil {
+			if !errors.Is(err, net.ErrClosed) {
+				if time.Since(l.said) >= steady.Again {
+					l.log.Warn("no other member can connect to this one for the moment", "error", err)
+					l.said = time.Now()
+				}
+				if !errors.Is(err, syscall.EINVAL) { // which says that the port does not listen any more
+					err = refusal{err}
+				}
+			}
+			return nil, err
+		}
+		if leave, ok := l.places.Take(c); ok {
+			return &raftConn{c, leave}, nil
+		}
+		c.Close()
+	}
+}
+
+// refusal has http.Server wait a moment and go on, whatever the kernel had not for one
+// connection: files or memory.
+type refusal struct{ error }
+
+func (refusal) Timeout() bool   { return false }
+func (refusal) Temporary() bool { return true }
+func (r refusal) Unwrap() error { return r.error }
+
+type raftConn struct {
+	net.Conn
+	leave func() // the places of those who have not proven who they are
+}
+
+func (c *raftConn) Write(b []byte) (int, error) {
+	if err := c.SetWriteDeadline(time.Now().Add(rafthttp.ConnWriteTimeout)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Write(b)
+}
+
+func (c *raftConn) Close() error {
+	c.leave()
+	return c.Conn.Close()
+}
+
+func closed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// TCP is the first listener of a port without TLS. It is for tests that break it.
+func (p *Port) TCP() *net.TCPListener {
+	return p.listeners[0].(*raftListener).Listener.(*net.TCPListener)
+}

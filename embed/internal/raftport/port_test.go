@@ -1,0 +1,196 @@
+package raftport
+
+import (
+	"bytes"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	etcdembed "go.etcd.io/etcd/server/v3/embed"
+
+	"github.com/quorate/quorate/internal/places"
+)
+
+// short is a listener of a kernel that has no memory for the first connection.
+type short struct {
+	net.Listener
+	had atomic.Bool
+}
+
+func (s *short) Accept() (net.Conn, error) {
+	if s.had.CompareAndSwap(false, true) {
+		return nil, &net.OpError{Op: "accept", Net: "tcp", Err: os.NewSyscallError("accept4", syscall.ENOMEM)}
+	}
+	return s.Listener.Accept()
+}
+
+// A connection for which the kernel has no memory is lost, and neither the next one nor the
+// member.
+func TestRaftPortGoesOn(t *testing.T) {
+	inner, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	log := slog.New(slog.DiscardHandler)
+	p := &Port{log: log, srv: &http.Server{}, Failed: make(chan error, 1)}
+	p.listeners = []net.Listener{&raftListener{Listener: &short{Listener: inner}, log: log, places: places.Places{Total: 9, PerHost: 9}}}
+	p.Serve(http.NotFoundHandler())
+	defer p.Close()
+	answered := make(chan error, 1)
+	go func() {
+		c, err := net.Dial("tcp", inner.Addr().String())
+		if err == nil {
+			defer c.Close()
+			io.WriteString(c, "GET / HTTP/1.0\r\n\r\n")
+			_, err = io.ReadAll(c)
+		}
+		answered <- err
+	}()
+	select {
+	case err := <-p.Failed:
+		t.Error("the port has ended:", err)
+	case err := <-answered:
+		if err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// Founders start at the same time and ask each other for their member lists: none waits for
+// another's start. What raft says to one that starts waits for it.
+func TestFoundersDoNotWait(t *testing.T) {
+	p := foundingPort(t)
+	defer p.Close()
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
+	at := "http://" + p.listeners[0].Addr().String()
+	r, err := client.Get(at + "/members")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Body.Close()
+	if r.StatusCode != http.StatusServiceUnavailable {
+		t.Errorf("before the start its member list is %s", r.Status)
+	}
+	said := make(chan string)
+	go func() {
+		defer close(said)
+		r, err := client.Post(at+"/raft", "", strings.NewReader("a vote"))
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer r.Body.Close()
+		b, _ := io.ReadAll(r.Body)
+		said <- string(b)
+	}()
+	p.Serve(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.Copy(w, r.Body)
+		io.WriteString(w, " for the member")
+	}))
+	if got := <-said; got != "a vote for the member" {
+		t.Errorf("the member was told %q", got)
+	}
+}
+
+// What waits for a founder whose start fails ends with its port.
+func TestFounderThatNeverStarts(t *testing.T) {
+	p := foundingPort(t)
+	answered := make(chan struct{})
+	go func() {
+		defer close(answered)
+		p.founding.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/raft", nil))
+	}()
+	p.Close()
+	p.Close()
+	select {
+	case <-answered:
+	case <-time.After(time.Minute):
+		t.Error("it waits on")
+	}
+}
+
+func foundingPort(t *testing.T) *Port {
+	t.Helper()
+	ec := etcdembed.NewConfig()
+	ec.ListenPeerUrls = []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
+	p, err := Open(ec, slog.New(slog.DiscardHandler), 0, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// Strangers take only so many places; who has proven who it is leaves its own.
+func TestRaftListener(t *testing.T) {
+	inner, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := &raftListener{Listener: inner, log: slog.New(slog.DiscardHandler), places: places.Places{Total: 9, PerHost: 2}}
+	let := make(chan net.Conn)
+	go func() {
+		defer close(let)
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			let <- c
+		}
+	}()
+	call := func() net.Conn {
+		c, err := net.Dial("tcp", inner.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		c.SetReadDeadline(time.Now().Add(30 * time.Second))
+		return c
+	}
+	first := []net.Conn{call(), call()}
+	in := []net.Conn{<-let, <-let}
+	if _, err := io.ReadAll(call()); err != nil { // it ends, since it is closed
+		t.Error(err)
+	}
+	in[0].(*raftConn).leave()
+	call()
+	in = append(in, <-let)
+	in[0].Close() // its place is free already
+	if _, err := io.ReadAll(call()); err != nil {
+		t.Error(err)
+	}
+	in[1].Close()
+	call()
+	in = append(in, <-let)
+	for _, c := range append(in, first...) {
+		c.Close()
+	}
+	inner.Close()
+	<-let
+}
+
+// A process that may open no more files says of the raft port once that nobody gets in,
+// though http.Server asks again each second.
+func TestRaftPortComplainsOnce(t *testing.T) {
+	var b bytes.Buffer
+	l := &raftListener{Listener: full{}, log: slog.New(slog.NewTextHandler(&b, nil))}
+	for range 9 {
+		l.Accept()
+	}
+	if n := strings.Count(b.String(), "\n"); n != 1 {
+		t.Errorf("it said so %d times", n)
+	}
+}
+
+type full struct{ net.Listener }
+
+func (full) Accept() (net.Conn, error) { return nil, syscall.EMFILE }

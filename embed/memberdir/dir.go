@@ -1,0 +1,115 @@
+package memberdir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// Dir is where a member keeps its files.
+type Dir struct {
+	Data string // holds the database and, without Log, the log
+	Log  string // a directory for the log; may be empty
+}
+
+// WAL is where the log is. etcd replaces the directory it is given, which a
+// mount point and our lock do not survive, so it gets one inside.
+func (at Dir) WAL() string {
+	if at.Log != "" {
+		return filepath.Join(at.Log, "wal")
+	}
+	return filepath.Join(at.Data, "member", "wal")
+}
+
+// DB is the file of the database.
+func (at Dir) DB() string { return filepath.Join(at.Data, "member", "snap", "db") }
+
+// HasLog reports whether the log has a file.
+func (at Dir) HasLog() (bool, error) { return isLog(at.WAL()) }
+
+// Misplaced returns the path of the log or of the database if that is not there, else "".
+func (at Dir) Misplaced() string {
+	if there, err := at.HasLog(); err == nil && !there {
+		return at.WAL()
+	}
+	if _, err := os.Stat(at.DB()); errors.Is(err, fs.ErrNotExist) {
+		return at.DB()
+	}
+	return ""
+}
+
+// Clear removes the log and the database. It is for a member that [Inspect] found unborn.
+func (at Dir) Clear() error {
+	for _, d := range []string{at.WAL(), filepath.Join(at.Data, "member")} {
+		if err := os.RemoveAll(d); err != nil {
+			return failure.DirError(d, err)
+		}
+	}
+	return nil
+}
+
+// CreateLog makes a log with nothing but its head, which says whose it is.
+func (at Dir) CreateLog(member, cluster uint64) error {
+	head, err := proto.Marshal(&pb.Metadata{NodeID: &member, ClusterID: &cluster})
+	if err != nil {
+		return fmt.Errorf("encode the log's head: %w", err)
+	}
+	w, err := wal.Create(nil, at.WAL(), head)
+	if err != nil {
+		return failure.DirError(at.WAL(), err)
+	}
+	if err := w.Close(); err != nil {
+		return failure.DirError(at.WAL(), err)
+	}
+	return nil
+}
+
+// CheckID refuses the data of a member with another raft ID.
+func (at Dir) CheckID(id uint64) error {
+	log, err := readLog(at.WAL())
+	if err != nil {
+		return unreadable("the log in", at.WAL(), err)
+	}
+	if uint64(log.member) == id {
+		return nil
+	}
+	return problem.Refuse(failure.ErrOtherMember, "other-raft-id", fmt.Sprintf("the directory %s belongs to another member", at.Data),
+		fmt.Sprintf("it is of the one with raft ID %s, this is %x", log.member, id), "give this member its own directory")
+}
+
+// ForgetRepairs removes copies of segments. etcd makes one, of 64 MB, each time that
+// it cuts the torn end off a log, and never removes any: they would fill the disk of a
+// machine that is switched off at the wall each night. Nothing reads them; the last is
+// kept for people who wonder.
+func (at Dir) ForgetRepairs(log *slog.Logger) {
+	files, _ := os.ReadDir(at.WAL()) // sorted, and so by age
+	copies := slices.DeleteFunc(files, func(e fs.DirEntry) bool { return !strings.HasSuffix(e.Name(), ".wal.broken") })
+	for _, e := range copies[:max(0, len(copies)-1)] {
+		if err := os.Remove(filepath.Join(at.WAL(), e.Name())); err != nil {
+			log.Warn("remove an old copy of the log", "error", err)
+		}
+	}
+}
+
+// FreeBytes is what this user may still write on the disk of path, or of the directory it
+// is to be in.
+func FreeBytes(path string) (int64, error) {
+	free, err := disk.Look(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		free, err = disk.Look(filepath.Dir(path))
+	}
+	return free.Bytes, err
+}

@@ -1,0 +1,201 @@
+package memberdir
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// ImportSnapshot writes the data of the snapshot file into the new directory dir, for NewCluster. The
+// file must have been checked.
+func ImportSnapshot(ctx context.Context, dir, file string) error {
+	to := Dir{Data: dir}.DB()
+	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
+		return err
+	}
+	fi, err := os.Stat(file)
+	if err != nil {
+		return err
+	}
+	return copyFile(ctx, file, to, fi.Size()-fi.Size()%512) // without the checksum
+}
+
+// Kept is where the data are that a member left behind.
+type Kept struct {
+	Dir string // as Config.Dir was
+	Log string // the directory of the log's files; if empty, in Dir
+}
+
+// Size is that of the database, in bytes.
+func (k Kept) Size() (int64, error) {
+	fi, err := os.Stat(Dir{Data: k.Dir}.DB())
+	if err != nil {
+		return 0, err
+	}
+	return fi.Size(), nil
+}
+
+// HasLog says whether the log is where k says.
+func (k Kept) HasLog() bool {
+	there, err := isLog(cmp.Or(k.Log, Dir{Data: k.Dir}.WAL()))
+	return there || err != nil
+}
+
+// ImportKept writes the data of kept into the new directory dir, for NewCluster. They are played to the
+// end of the log, which has what was acknowledged last:
+// after a kill most of it is in no database. kept stays as it is. play has a
+// member with that quota apply the log in dir up to entry end.
+func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int64, end uint64) error) error {
+	log := cmp.Or(kept.Log, Dir{Data: kept.Dir}.WAL())
+	for from, to := range map[string]string{filepath.Dir(Dir{Data: kept.Dir}.DB()): "snap", log: "wal"} {
+		if err := copyDir(ctx, from, filepath.Join(dir, "member", to)); err != nil {
+			return fmt.Errorf("copy %s: %w", from, err)
+		}
+	}
+	room, err := playRoom(dir)
+	if err != nil {
+		return err
+	}
+	at := Dir{Data: dir}
+	if _, err := Look(at); err != nil {
+		return err
+	}
+	end, err := commitAll(at.WAL())
+	if err != nil {
+		return unreadable("the log in", log, err)
+	}
+	if err := play(room, end); err != nil {
+		return err
+	}
+	// What belongs to the log goes with it.
+	left, err := filepath.Glob(filepath.Join(dir, "member", "snap", "*.snap*"))
+	if err != nil {
+		return err
+	}
+	for _, path := range append(left, at.WAL()) {
+		if err := os.RemoveAll(path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// commitAll marks all that is in a log as committed, and returns the index of its last entry.
+func commitAll(dir string) (end uint64, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("read log: %v", p)
+		}
+	}()
+	lg := strictLogger()
+	for repaired := false; ; repaired = true {
+		snaps, err := wal.ValidSnapshotEntries(lg, dir)
+		if err != nil {
+			return 0, err
+		}
+		at := &walpb.Snapshot{}
+		if len(snaps) > 0 {
+			last := snaps[len(snaps)-1]
+			at = &walpb.Snapshot{Index: new(last.GetIndex()), Term: new(last.GetTerm())}
+		}
+		w, err := wal.Open(lg, dir, at)
+		if err != nil {
+			return 0, err
+		}
+		_, state, entries, err := w.ReadAll()
+		if err != nil {
+			w.Close()
+			if errors.Is(err, io.ErrUnexpectedEOF) && !repaired && wal.Repair(lg, dir) { // a torn write, as etcd's start takes it
+				continue
+			}
+			return 0, err
+		}
+		end = max(state.GetCommit(), at.GetIndex())
+		if n := len(entries); n > 0 {
+			end = max(end, entries[n-1].GetIndex())
+		}
+		err = w.Save(&raftpb.HardState{Term: new(state.GetTerm()), Vote: new(state.GetVote()), Commit: new(end)}, nil)
+		return end, errors.Join(err, w.Close())
+	}
+}
+
+// playRoom is a quota that the data in dir cannot reach while their log is played. It is no larger
+// than that, since etcd reserves as much address space at once: some boards have 512 GiB of it for
+// a process, and systemd can give it less.
+func playRoom(dir string) (int64, error) {
+	const playSpare = 512 << 20
+	sum := int64(playSpare)
+	err := filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		fi, err := e.Info()
+		if err == nil && !e.IsDir() {
+			sum += 2 * fi.Size() // what the log has takes more room in the database
+		}
+		return err
+	})
+	return sum, err
+}
+
+// copyDir copies the files of a directory, which has no others below it.
+func copyDir(ctx context.Context, from, to string) error {
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(from)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		fi, err := e.Info()
+		if errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if err := copyFile(ctx, filepath.Join(from, e.Name()), filepath.Join(to, e.Name()), fi.Size()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyFile copies so many bytes in steps that are synced, so that a member on the same disk
+// goes on.
+func copyFile(ctx context.Context, from, to string, size int64) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	defer out.Close()
+	for size > 0 {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		n, err := io.CopyN(out, in, min(size, copyStep))
+		if err == nil {
+			err = out.Sync()
+		}
+		if err != nil {
+			return err
+		}
+		size -= n
+	}
+	return out.Close()
+}

@@ -1,0 +1,197 @@
+package memberdir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// Owner is the member that is to run on a directory.
+type Owner struct {
+	Name  string
+	Alone bool // it founds its cluster alone, or has founded it so
+}
+
+// Found is what was found in directories that a member can be started on.
+type Found struct {
+	Version string // of etcd, as in "3.7.0"; empty where there are no data yet
+	Fresh   bool   // nothing that a member needs
+	Unborn  bool   // what a member left that never was one
+}
+
+// Inspect reads the data without changing them, and refuses what owner must not be started on.
+// Data that a running member uses wrap embed.ErrDirInUse.
+func Inspect(at Dir, owner Owner) (found Found, err error) {
+	hasLog, hasDB, err := present(at)
+	switch {
+	case err != nil:
+		return found, err
+	case !hasDB && !hasLog:
+		return Found{Fresh: true}, nil
+	case !hasDB:
+		if log, err := readLog(at.WAL()); err == nil && log.unborn() { // killed in enter, or right after
+			return Found{Unborn: true}, nil
+		}
+		return found, dbGone(at)
+	}
+	db, err := readDB(at.DB())
+	if err != nil {
+		return found, unreadable("the database", at.DB(), err)
+	}
+	found.Version = db.cluster
+	if err := db.checkVersion(); err != nil {
+		return found, err
+	}
+	if !hasLog {
+		found.Fresh = true
+		return found, db.checkLogless(at)
+	}
+	log, err := readLog(at.WAL())
+	if err != nil {
+		return found, unreadable("the log in", at.WAL(), err)
+	}
+	if err := db.checkName(at, owner, log); err != nil {
+		return found, err
+	}
+	if found.Unborn = unborn(db, log); found.Unborn {
+		return found, nil
+	}
+	if err := db.checkFounder(at, owner, log); err != nil {
+		return found, err
+	}
+	return found, db.checkIndex(log)
+}
+
+// CheckVersion refuses data of that version of etcd, if it is newer than this program's.
+func CheckVersion(version string) error { return (&dbFacts{cluster: version}).checkVersion() }
+
+// present says whether there is a log, and a database. A database of no bytes is none: a
+// process was killed when it had just made the file.
+func present(at Dir) (hasLog, hasDB bool, err error) {
+	if hasLog, err = isLog(at.WAL()); err == nil && !hasLog {
+		err = checkLogPlace(at)
+	}
+	if err != nil {
+		return false, false, err
+	}
+	fi, err := os.Stat(at.DB())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, false, unreadable("the database", at.DB(), err)
+	}
+	return hasLog, err == nil && fi.Size() > 0, nil
+}
+
+func isLog(dir string) (bool, error) {
+	names, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, unreadable("the log in", dir, err)
+	}
+	return slices.ContainsFunc(names, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") }), nil
+}
+
+// checkLogPlace refuses to look for the log where it never was: WALDir is set,
+// and the member began without it. Taken for a member whose log is lost, it
+// would be said to be damaged, and a person might empty a sound directory.
+func checkLogPlace(at Dir) error {
+	inside := Dir{Data: at.Data}.WAL()
+	if at.Log == "" {
+		return nil
+	}
+	if there, err := isLog(inside); err != nil || !there {
+		return err
+	}
+	return problem.Refuse(failure.ErrConfig, "wal-dir", "WALDir is "+at.Log+", and the member's log is not there",
+		"the member began without WALDir, and its log is still in "+inside,
+		fmt.Sprintf("move it, while the member is stopped: mkdir -pm 0700 %s && mv %s %s; or leave WALDir out", problem.Word(at.Log), problem.Word(inside), problem.Word(at.WAL())))
+}
+
+// dbGone is a log without its database.
+func dbGone(at Dir) error {
+	why := fmt.Sprintf("there is a log in %s, but no database at %s", at.WAL(), at.DB())
+	if at.Log == "" {
+		return failure.Damaged(why, nil)
+	}
+	return failure.DamagedSo(why, nil,
+		"if the data directory was emptied to begin anew, empty "+at.Log+" too; else restore a snapshot into an empty data directory, or let this node join anew")
+}
+
+// logGone is a database without its log.
+func logGone(at Dir) error {
+	return failure.DamagedSo(fmt.Sprintf("there is a database at %s, but no log in %s", at.DB(), at.WAL()), nil,
+		"if the log has a directory of its own, set WALDir to it and see that its disk is mounted; if it is lost, move the data directory aside and restore a snapshot, or let this node join anew")
+}
+
+// unreadable says why data cannot be read. Only some reasons are damage.
+func unreadable(what, path string, err error) error {
+	switch {
+	case errors.Is(err, bolterrors.ErrTimeout):
+		return problem.RefuseCause(failure.ErrDirInUse, err, "dir-in-use", fmt.Sprintf("%s %s is in use", what, path), "another program has it open",
+			"end that program (find it with: fuser "+problem.Word(path)+"), then start again")
+	case failure.IsScarce(err):
+		return failure.Scarce(err)
+	case errors.Is(err, fs.ErrPermission):
+		return failure.NotWritable(filepath.Dir(path), err)
+	}
+	return failure.Damaged(fmt.Sprintf("%s %s cannot be read: %v", what, path, err), err)
+}
+
+// unborn reports whether a member was stopped or killed in its first instant,
+// after it made its log and before it wrote who its founders are. etcd would
+// start it without any voter, and so without a leader for ever. It has said
+// nothing to anybody: no entry, no term, no vote, nothing applied.
+func unborn(db *dbFacts, log *logFacts) bool {
+	return log.unborn() && db.applied == 0 && len(db.names) == 0
+}
+
+func (l *logFacts) unborn() bool { return l.clean && l.last == 0 && !l.voted }
+
+// Directory is what a member directory holds, as Look finds it.
+type Directory struct {
+	Log    bool // there is a log
+	Unborn bool // the log has nothing but its head: its member never said anything to anybody
+
+	ClusterID, MemberID uint64 // of the log; 0 without one
+	LastIndex, LastTerm uint64 // of its last entry; a term that cannot be read is 0
+}
+
+// Look reads what is in the directories at without changing them, while no
+// member runs there. It returns an error that wraps ErrDamaged if the log or
+// the database makes no sense, and then what it found in the log; one that wraps
+// ErrConfig if the log is not where WALDir says; and others if they cannot be read now.
+func Look(at Dir) (Directory, error) {
+	hasLog, hasDB, err := present(at)
+	if err != nil || !hasLog && !hasDB {
+		return Directory{}, err
+	}
+	if !hasLog {
+		db, err := readDB(at.DB())
+		if err != nil {
+			return Directory{}, unreadable("the database", at.DB(), err)
+		}
+		return Directory{}, db.checkLogless(at)
+	}
+	log, err := readLog(at.WAL())
+	if err != nil {
+		return Directory{}, unreadable("the log in", at.WAL(), err)
+	}
+	d := Directory{Log: true, ClusterID: uint64(log.cluster), MemberID: uint64(log.member), LastIndex: log.last, LastTerm: log.term}
+	if !hasDB {
+		d.Unborn = log.unborn()
+		return d, nil
+	}
+	db, err := readDB(at.DB())
+	if err != nil {
+		return d, unreadable("the database", at.DB(), err)
+	}
+	d.Unborn = unborn(db, log)
+	return d, nil
+}

@@ -1,0 +1,192 @@
+package memberdir
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/version"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// dbFacts is what the database says about itself.
+type dbFacts struct {
+	storage, cluster string            // versions
+	names            map[string]string // member ID to name
+	removed          map[string]bool   // IDs of members that were taken off the list
+	applied          uint64            // index of the last log entry it has in it
+}
+
+func (d *dbFacts) checkVersion() error {
+	ours, v := version.V3_7, version.V3_7 // for their type; both are set
+	if err := ours.Set(version.Version); err != nil {
+		return fmt.Errorf("parse etcd's version: %w", err)
+	}
+	for what, text := range map[string]string{"storage version": d.storage, "cluster version": d.cluster} {
+		if v.Set(text) != nil {
+			continue // not yet written
+		}
+		if v.Major > ours.Major || v.Major == ours.Major && v.Minor > ours.Minor {
+			return failure.NewerVersion(fmt.Sprintf("its %s is %d.%d, this program's etcd is %d.%d", what, v.Major, v.Minor, ours.Major, ours.Minor), nil)
+		}
+	}
+	return nil
+}
+
+// checkLogless refuses a database without a log, as where the log's disk is not mounted.
+// One that has nothing in it is left by a first start that was cut off before it made the log.
+func (d *dbFacts) checkLogless(at Dir) error {
+	if d.applied == 0 {
+		return nil
+	}
+	return logGone(at)
+}
+
+// checkName compares the name with the one this member published when it first
+// started.
+func (d *dbFacts) checkName(at Dir, owner Owner, log *logFacts) error {
+	name := d.names[log.member.String()]
+	if name == "" || name == owner.Name {
+		return nil
+	}
+	return problem.Refuse(failure.ErrOtherMember, "other-member", fmt.Sprintf("the directory %s belongs to another member", at.Data),
+		fmt.Sprintf("it holds the data of %q, this is %q", name, owner.Name),
+		"give this node its own directory; never copy one node's data to another")
+}
+
+// checkFounder refuses a log and a database of two members, as where only one of them was put
+// back after a restore: etcd would take entries of the one for applied because the other has as
+// many. A member that founded its cluster alone is on its own list from the first entry on; one
+// that came later has itself still to come.
+func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
+	id := log.member.String()
+	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
+		return nil
+	}
+	return failure.DamagedSo(fmt.Sprintf("the log in %s is of member %s, and the database at %s names only %s: they do not belong together", at.WAL(), id, at.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
+		"put back both as they were at one time, if only one of them was copied or moved")
+}
+
+// checkIndex refuses a log that has lost entries which the database has. etcd
+// would start with it, because it takes the loss for a write that was under way
+// and cuts the log there; and would then skip as "already applied", and
+// acknowledge, as many new writes as were lost.
+func (d *dbFacts) checkIndex(log *logFacts) error {
+	if log.last >= d.applied {
+		return nil
+	}
+	return failure.Damaged(fmt.Sprintf("the log ends at entry %d, but the database has entry %d: entries are lost", log.last, d.applied), nil)
+}
+
+// readDB walks over a database as etcd will.
+func readDB(path string) (*dbFacts, error) {
+	facts := &dbFacts{names: map[string]string{}}
+	err := viewDB(path, func(tx *bolt.Tx) error {
+		// As etcd's opening of it walks over all pages, but there on another
+		// goroutine.
+		if err := tx.ForEach(func(_ []byte, b *bolt.Bucket) error { b.Stats(); return nil }); err != nil {
+			return err
+		}
+		return facts.read(tx)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return facts, nil
+}
+
+// viewDB reads the file of a database without changing it. A page that is not there is a
+// fault signal, a page that makes no sense a panic; on this goroutine both become errors.
+// It holds no lock afterwards, whatever happens.
+func viewDB(path string, look func(*bolt.Tx) error) (err error) {
+	var file *os.File
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("read database: %v", p)
+			if file != nil {
+				// Closing alone would not drop bolt's lock, since the mapping that
+				// is left behind holds the open file too.
+				_ = unix.Flock(int(file.Fd()), unix.LOCK_UN)
+				file.Close()
+			}
+		}
+	}()
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+
+	fi, err := os.Stat(path)
+	if err != nil {
+		return fmt.Errorf("read database: %w", err)
+	}
+	db, err := bolt.Open(path, 0o600, &bolt.Options{
+		ReadOnly: true,
+		Timeout:  time.Second, // a member that died in this process keeps its lock to the end
+		OpenFile: func(name string, flag int, mode os.FileMode) (*os.File, error) {
+			f, err := os.OpenFile(name, flag, mode)
+			file = f
+			return f, err
+		},
+	})
+	if err != nil {
+		return fmt.Errorf("open database: %w", err)
+	}
+	defer db.Close()
+	err = db.View(func(tx *bolt.Tx) error {
+		if tx.Size() > fi.Size() {
+			return fmt.Errorf("it is cut short: %d bytes of %d", fi.Size(), tx.Size())
+		}
+		return look(tx)
+	})
+	if err != nil {
+		return fmt.Errorf("read database: %w", err)
+	}
+	return nil
+}
+
+// appliedIndex is that of the last log entry which a database has in it.
+func appliedIndex(tx *bolt.Tx) uint64 {
+	if b := tx.Bucket(schema.Meta.Name()); b != nil {
+		if v := b.Get(schema.MetaConsistentIndexKeyName); len(v) == 8 {
+			return binary.BigEndian.Uint64(v)
+		}
+	}
+	return 0
+}
+
+func (d *dbFacts) read(tx *bolt.Tx) error {
+	if b := tx.Bucket(schema.Meta.Name()); b != nil {
+		d.storage = string(b.Get(schema.MetaStorageVersionName))
+	}
+	d.applied = appliedIndex(tx)
+	if b := tx.Bucket(schema.Cluster.Name()); b != nil {
+		d.cluster = string(b.Get(schema.ClusterClusterVersionKeyName))
+	}
+	if b := tx.Bucket(schema.MembersRemoved.Name()); b != nil {
+		d.removed = map[string]bool{}
+		if err := b.ForEach(func(k, _ []byte) error { d.removed[string(k)] = true; return nil }); err != nil {
+			return err
+		}
+	}
+	b := tx.Bucket(schema.Members.Name())
+	if b == nil {
+		return nil
+	}
+	return b.ForEach(func(k, v []byte) error {
+		var m struct{ Name string }
+		if err := json.Unmarshal(v, &m); err != nil {
+			return fmt.Errorf("decode member %s: %w", k, err)
+		}
+		d.names[string(k)] = m.Name
+		return nil
+	})
+}

@@ -1,0 +1,140 @@
+package memberdir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/server/v3/lease/leasepb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+)
+
+// AtRest is what the data of a stopped member say.
+type AtRest struct {
+	Revision int64         // no client was told of a higher one
+	Held     time.Duration // the longest lease on which a key hangs that was asked about
+}
+
+// ReadAtRest reads the data of a stopped member: the database, and what only the log has. After a
+// kill that is all that was acknowledged in the last 100 ms. asked says which keys Held is about.
+//
+// If a part cannot be read, ReadAtRest returns what the rest says, and an error, which wraps
+// fs.ErrNotExist if there are no data.
+func ReadAtRest(k Kept, asked func(key []byte, lease int64) bool) (AtRest, error) {
+	l := leases{asked: asked, ttl: map[int64]int64{}, keys: map[string][]int64{}}
+	applied := uint64(0)
+	err := viewDB(Dir{Data: k.Dir}.DB(), func(tx *bolt.Tx) error {
+		l.revision = knownRevision(tx)
+		if applied = appliedIndex(tx); tx.Bucket(schema.Key.Name()) == nil {
+			return nil
+		}
+		return l.read(tx)
+	})
+	log := cmp.Or(k.Log, Dir{Data: k.Dir}.WAL())
+	if hasLog, _ := isLog(log); !hasLog && (errors.Is(err, fs.ErrNotExist) || err == nil && applied == 0) { // nothing was ever written
+		return AtRest{Revision: l.revision}, err
+	}
+	if ferr := l.follow(log, applied); err != nil || ferr != nil {
+		err = fmt.Errorf("read what is held: %v", errors.Join(err, ferr)) // a part that is missing is no ErrNotExist
+	}
+	return AtRest{Revision: l.revision, Held: l.longest()}, err
+}
+
+// RevisionAtRest is the highest revision in the database in dir, which no member uses.
+func RevisionAtRest(dir string) (at int64, err error) {
+	err = viewDB(Dir{Data: dir}.DB(), func(tx *bolt.Tx) error { at = knownRevision(tx); return nil })
+	return at, err
+}
+
+// leases are those that live, and the keys on them that were asked about.
+type leases struct {
+	asked    func(key []byte, lease int64) bool
+	ttl      map[int64]int64    // in seconds, by the lease
+	keys     map[string][]int64 // the leases on which a key may hang
+	revision int64
+}
+
+func (l *leases) longest() time.Duration {
+	most := int64(0)
+	for _, on := range l.keys {
+		for _, id := range on {
+			most = max(most, l.ttl[id])
+		}
+	}
+	return time.Duration(most) * time.Second
+}
+
+// read reads a database.
+func (l *leases) read(tx *bolt.Tx) error {
+	held, err := leased(tx.Bucket(schema.Key.Name()), l.asked)
+	if err != nil {
+		return err
+	}
+	for key, id := range held {
+		l.keys[key] = []int64{id}
+	}
+	b := tx.Bucket(schema.Lease.Name())
+	if b == nil {
+		return nil
+	}
+	return b.ForEach(func(id, v []byte) error {
+		var lease leasepb.Lease
+		if err := proto.Unmarshal(v, &lease); err != nil {
+			return fmt.Errorf("decode lease %x: %w", id, err)
+		}
+		l.ttl[lease.GetID()] = lease.GetTTL()
+		return nil
+	})
+}
+
+// leased finds the keys that hang on a lease, of those that are asked about.
+func leased(keys *bolt.Bucket, asked func(key []byte, lease int64) bool) (map[string]int64, error) {
+	held := map[string]int64{}
+	err := keys.ForEach(func(rev, v []byte) error {
+		key, lease, err := keyAndLease(v)
+		if err != nil {
+			return err
+		}
+		if lease != 0 && !mvcc.IsTombstone(rev) && asked(key, lease) {
+			held[string(key)] = lease
+		} else {
+			delete(held, string(key))
+		}
+		return nil
+	})
+	return held, err
+}
+
+// keyAndLease reads these two out of an encoded KeyValue, and passes over its value, which may
+// be large.
+func keyAndLease(b []byte) (key []byte, lease int64, err error) {
+	const keyField, leaseField = 1, 6
+	for len(b) > 0 {
+		field, kind, n := protowire.ConsumeTag(b)
+		if n < 0 {
+			return nil, 0, errors.New("decode key: damaged")
+		}
+		b = b[n:]
+		switch {
+		case field == keyField && kind == protowire.BytesType:
+			key, n = protowire.ConsumeBytes(b)
+		case field == leaseField && kind == protowire.VarintType:
+			var v uint64
+			v, n = protowire.ConsumeVarint(b)
+			lease = int64(v)
+		default:
+			n = protowire.ConsumeFieldValue(field, kind, b)
+		}
+		if n < 0 {
+			return nil, 0, errors.New("decode key: damaged")
+		}
+		b = b[n:]
+	}
+	return key, lease, nil
+}

@@ -1,0 +1,146 @@
+package memberdir
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// follow applies to l what the log has after entry applied. Whether a transaction took effect is
+// not known, so l takes all of its puts for done and none of its deletions: a key is perhaps taken
+// for held that is free, and never the other way round. So it is with entries that no majority has.
+func (l *leases) follow(dir string, applied uint64) error {
+	names, err := segments(dir)
+	if err != nil {
+		return err
+	}
+	first := 0
+	for i, name := range names {
+		if firstIndex(name) <= applied+1 {
+			first = i
+		}
+	}
+	end := uint64(0)
+	for i, name := range names[first:] {
+		last, err := l.followSegment(filepath.Join(dir, name), applied)
+		torn := errors.Is(err, io.ErrUnexpectedEOF) && first+i == len(names)-1 // it was never acknowledged
+		if err != nil && !torn {
+			return fmt.Errorf("read log: %w", err)
+		}
+		end = max(end, last)
+	}
+	if end < applied || firstIndex(names[first]) > applied+1 {
+		return fmt.Errorf("read log: it ends at entry %d and begins at %d, and the database has entry %d", end, firstIndex(names[first]), applied)
+	}
+	return nil
+}
+
+// followSegment returns the index of the last entry or snapshot.
+func (l *leases) followSegment(path string, applied uint64) (last uint64, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	if at := firstIndex(filepath.Base(path)); at > 0 {
+		last = at - 1
+	}
+	dec := wal.NewDecoder(fileutil.NewFileReader(f))
+	for {
+		var rec walpb.Record
+		if err := dec.Decode(&rec); err != nil {
+			if errors.Is(err, io.EOF) {
+				err = nil
+			}
+			return last, err
+		}
+		switch rec.GetType() {
+		case wal.CrcType:
+			dec.UpdateCRC(rec.GetCrc())
+		case wal.SnapshotType:
+			var s walpb.Snapshot
+			if err := proto.Unmarshal(rec.Data, &s); err != nil {
+				return last, fmt.Errorf("decode snapshot: %w", err)
+			}
+			last = max(last, s.GetIndex())
+		case wal.EntryType:
+			var e raftpb.Entry
+			if err := proto.Unmarshal(rec.Data, &e); err != nil {
+				return last, fmt.Errorf("decode entry: %w", err)
+			}
+			last = e.GetIndex()
+			if last <= applied || e.GetType() != raftpb.EntryNormal || len(e.Data) == 0 {
+				continue
+			}
+			var r pb.InternalRaftRequest
+			if err := proto.Unmarshal(e.Data, &r); err != nil {
+				return last, fmt.Errorf("decode request %d: %w", last, err)
+			}
+			l.apply(&r)
+		}
+	}
+}
+
+// apply does what a request did, as far as l is about it.
+func (l *leases) apply(r *pb.InternalRaftRequest) {
+	l.revision++ // at most
+	switch {
+	case r.LeaseGrant != nil:
+		l.ttl[r.LeaseGrant.ID] = r.LeaseGrant.TTL
+	case r.LeaseRevoke != nil:
+		delete(l.ttl, r.LeaseRevoke.ID)
+	case r.Put != nil:
+		if !r.Put.IgnoreLease {
+			delete(l.keys, string(r.Put.Key))
+		}
+		l.put(r.Put)
+	case r.DeleteRange != nil:
+		for key := range l.keys {
+			if inRange([]byte(key), r.DeleteRange.Key, r.DeleteRange.RangeEnd) {
+				delete(l.keys, key)
+			}
+		}
+	case r.Txn != nil:
+		l.mayPut(r.Txn)
+	}
+}
+
+func (l *leases) put(r *pb.PutRequest) {
+	if r.Lease != 0 && l.asked(r.Key, r.Lease) {
+		l.keys[string(r.Key)] = append(l.keys[string(r.Key)], r.Lease)
+	}
+}
+
+func (l *leases) mayPut(t *pb.TxnRequest) {
+	for _, ops := range [][]*pb.RequestOp{t.Success, t.Failure} {
+		for _, op := range ops {
+			if p := op.GetRequestPut(); p != nil {
+				l.put(p)
+			}
+			if t := op.GetRequestTxn(); t != nil {
+				l.mayPut(t)
+			}
+		}
+	}
+}
+
+// inRange tells whether etcd's range from key to end has k.
+func inRange(k, key, end []byte) bool {
+	switch {
+	case len(end) == 0:
+		return bytes.Equal(k, key)
+	case len(end) == 1 && end[0] == 0:
+		return bytes.Compare(k, key) >= 0
+	}
+	return bytes.Compare(k, key) >= 0 && bytes.Compare(k, end) < 0
+}

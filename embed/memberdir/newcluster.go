@@ -1,0 +1,205 @@
+package memberdir
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/internal/durable"
+)
+
+// earliest is a date that no right clock shows any more.
+var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// revisionsASecond is more than any etcd writes in one.
+const revisionsASecond = 1 << 20
+
+// NextRevision is the revision with which data go on that were set back, where known is the
+// highest that anybody was told of. It goes by the clock, so that two copies of the same data
+// that go on apart do not give the same revisions; and where the clock is wrong, far above known.
+func NextRevision(known int64, now time.Time) int64 {
+	if at := now.Unix() * revisionsASecond; !now.Before(earliest) && at > known+revisionsASecond {
+		return at
+	}
+	return known + 1<<40
+}
+
+// Founder is the one member of a new cluster.
+type Founder struct{ Name, PeerURL, Token string }
+
+// NewCluster makes the database in data, which no member uses, the beginning of a new cluster in
+// which this member is alone. It goes on at revision at; watches from before are told that it was
+// compacted. Leases are gone, and the keys that hung on them are deleted. log is the directory
+// to be made for the log, which belongs where the member has its log before the member starts.
+//
+// The cluster and the member get new IDs, whatever f says: with the old ones etcd would replay
+// a log of theirs over the data.
+func NewCluster(data string, f Founder, log string, at int64) (clusterID, memberID uint64, err error) {
+	defer func() {
+		if p := recover(); p != nil { // etcd's logger where it knows no other way
+			err = fmt.Errorf("found a cluster on %s: %v", data, p)
+		}
+	}()
+	path := Dir{Data: data}.DB()
+	self, cluster, err := newIdentity(f)
+	if err != nil {
+		return 0, 0, err
+	}
+	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: time.Second, NoFreelistSync: true})
+	if err != nil {
+		return 0, 0, fmt.Errorf("open database: %w", err)
+	}
+	err = db.Update(func(tx *bolt.Tx) error {
+		if err := foundAlone(tx, self); err != nil {
+			return err
+		}
+		if err := dropLeased(tx, at); err != nil {
+			return err
+		}
+		return tx.Bucket(schema.Meta.Name()).Put(schema.ScheduledCompactKeyName, mvcc.RevToBytes(mvcc.Revision{Main: at}, mvcc.NewRevBytes()))
+	})
+	if err := errors.Join(err, db.Close()); err != nil {
+		return 0, 0, fmt.Errorf("found a cluster on %s: %w", path, err)
+	}
+	if err := beginLog(log, self, cluster); err != nil {
+		return 0, 0, fmt.Errorf("begin the log %s: %w", log, err)
+	}
+	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) {
+		if err := durable.SyncDir(dir); err != nil || dir == filepath.Clean(data) {
+			return uint64(cluster), uint64(self.ID), err
+		}
+	}
+}
+
+// newIdentity is this member in a cluster that never was.
+func newIdentity(c Founder) (*membership.Member, types.ID, error) {
+	urls, err := types.NewURLsMap(c.Name + "=" + c.PeerURL)
+	if err != nil {
+		return nil, 0, fmt.Errorf("parse peer URL: %w", err)
+	}
+	cl, err := membership.NewClusterFromURLsMap(strictLogger(), c.Token+"/"+rand.Text(), urls)
+	if err != nil {
+		return nil, 0, fmt.Errorf("name the cluster: %w", err)
+	}
+	return cl.MemberByName(c.Name), cl.ID(), nil
+}
+
+// strictLogger panics where etcd's own would end the process.
+func strictLogger() *zap.Logger {
+	return zap.New(zapcore.NewNopCore(), zap.WithFatalHook(zapcore.WriteThenPanic))
+}
+
+const foundedIndex, foundedTerm = 1, 1 // of the entry that says who the member is
+
+// foundAlone leaves self alone in the member list, and forgets what only the old cluster knew. The
+// cluster's version stays, or nobody could join.
+func foundAlone(tx *bolt.Tx, self *membership.Member) error {
+	for _, name := range [][]byte{schema.Members.Name(), schema.MembersRemoved.Name(), schema.Alarm.Name()} {
+		if err := tx.DeleteBucket(name); err != nil && tx.Bucket(name) != nil {
+			return err
+		}
+		if _, err := tx.CreateBucket(name); err != nil {
+			return err
+		}
+	}
+	who, err := json.Marshal(self)
+	if err != nil {
+		return err
+	}
+	if err := tx.Bucket(schema.Members.Name()).Put(schema.BackendMemberKey(self.ID), who); err != nil {
+		return err
+	}
+	if b := tx.Bucket(schema.Cluster.Name()); b != nil {
+		if err := b.Delete(schema.ClusterDowngradeKeyName); err != nil {
+			return err
+		}
+	}
+	meta := tx.Bucket(schema.Meta.Name())
+	return errors.Join(
+		meta.Put(schema.MetaConsistentIndexKeyName, binary.BigEndian.AppendUint64(nil, foundedIndex)),
+		meta.Put(schema.MetaTermKeyName, binary.BigEndian.AppendUint64(nil, foundedTerm)),
+		meta.Delete(schema.MetaConfStateName),
+	)
+}
+
+// dropLeased deletes all leases and, as of revision at, the keys that hang on them. A key whose
+// lease is missing would stay for ever, and so would a lease that a process goes on renewing.
+func dropLeased(tx *bolt.Tx, at int64) error {
+	keys := tx.Bucket(schema.Key.Name())
+	held, err := leased(keys, func([]byte, int64) bool { return true })
+	if err != nil {
+		return err
+	}
+	sub := int64(0)
+	for key := range held {
+		v, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte(key)})
+		if err != nil {
+			return err
+		}
+		tombstone := append(mvcc.RevToBytes(mvcc.Revision{Main: at, Sub: sub}, mvcc.NewRevBytes()), 't')
+		if err := keys.Put(tombstone, v); err != nil {
+			return err
+		}
+		sub++
+	}
+	name := schema.Lease.Name()
+	if tx.Bucket(name) == nil {
+		return nil
+	}
+	if err := tx.DeleteBucket(name); err != nil {
+		return err
+	}
+	_, err = tx.CreateBucket(name)
+	return err
+}
+
+// beginLog writes a log that says who the member is. It begins with a snapshot record: without
+// one, who joins later would be sent the log from its first entry, and not the database.
+func beginLog(dir string, self *membership.Member, cluster types.ID) error {
+	id := uint64(self.ID)
+	who, err := json.Marshal(self)
+	if err != nil {
+		return err
+	}
+	change, err := proto.Marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: who})
+	if err != nil {
+		return err
+	}
+	head, err := proto.Marshal(&pb.Metadata{NodeID: &id, ClusterID: new(uint64(cluster))})
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
+		return err
+	}
+	w, err := wal.Create(strictLogger(), dir, head)
+	if err != nil {
+		return err
+	}
+	index, term := new(uint64(foundedIndex)), new(uint64(foundedTerm))
+	err = w.Save(&raftpb.HardState{Term: term, Vote: &id, Commit: index},
+		[]*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum(), Term: term, Index: index, Data: change}})
+	if err == nil {
+		err = w.SaveSnapshot(&walpb.Snapshot{Index: index, Term: term, ConfState: &raftpb.ConfState{Voters: []uint64{id}}})
+	}
+	return errors.Join(err, w.Close())
+}

@@ -1,0 +1,24 @@
+package memberdir
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// forgetCached has the kernel drop what it keeps of a synced file, so that the next reader
+// sees what the disk has.
+func forgetCached(f *os.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
+
+// writeOut has the kernel write n bytes of the file to the disk, and waits for that. It is no
+// sync: the file can still be lost. Where a file system cannot, a later sync has more to do. What
+// the disk refused must be said here, for the kernel says it once.
+func writeOut(f *os.File, from, n int64) error {
+	err := unix.SyncFileRange(int(f.Fd()), from, n,
+		unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
+	switch err {
+	case unix.EIO, unix.ENOSPC, unix.EDQUOT:
+		return os.NewSyscallError("sync_file_range", err)
+	}
+	return nil
+}

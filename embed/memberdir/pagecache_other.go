@@ -1,0 +1,9 @@
+//go:build !linux
+
+package memberdir
+
+import "os"
+
+func forgetCached(*os.File) error { return nil }
+
+func writeOut(*os.File, int64, int64) error { return nil }

@@ -1,0 +1,170 @@
+package memberdir
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// SnapshotFacts is what a snapshot says about itself.
+type SnapshotFacts struct {
+	// Revision is the highest that its data knows of: of the last key that was
+	// written, or of a compaction.
+	Revision int64
+	Size     int64  // bytes, with the checksum
+	Version  string // of the cluster that it was taken from, as in "3.7.0"; empty if that had none yet
+	Auth     bool   // etcd's own users are turned on in it, which no member of ours serves
+
+	content Content
+}
+
+// Content is a checksum over all pairs, whichever pages they are on.
+type Content struct {
+	sum  uint32
+	keys int64
+}
+
+// CheckSnapshot reads the whole file path and says what it holds. It returns an error that
+// wraps [ErrSnapshot] if that is no snapshot of etcd, or one that is damaged or cut short,
+// and one that wraps [ErrVersion] if a newer etcd wrote it.
+func CheckSnapshot(path string) (SnapshotFacts, error) { return checkSnapshot(path, nil) }
+
+func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
+	size, err := checkSum(path, p)
+	if err != nil {
+		return SnapshotFacts{}, err
+	}
+	facts := SnapshotFacts{Size: size}
+	db := &dbFacts{names: map[string]string{}}
+	err = viewDB(path, func(tx *bolt.Tx) error {
+		if tx.Bucket(schema.Key.Name()) == nil || tx.Bucket(schema.Meta.Name()) == nil {
+			return errors.New("it has no keys of etcd's")
+		}
+		var err error
+		if facts.content, err = readContent(tx, func(_, _, _ []byte) error { return p.rest() }); err != nil {
+			return err
+		}
+		facts.Revision = knownRevision(tx)
+		if b := tx.Bucket(schema.Auth.Name()); b != nil {
+			facts.Auth = bytes.Equal(b.Get(schema.AuthEnabledKeyName), []byte{1})
+		}
+		return db.read(tx)
+	})
+	if failure.IsScarce(err) {
+		return facts, noSnapshot(path, err)
+	}
+	if err != nil {
+		return facts, badSnapshot(path, err.Error(), err)
+	}
+	facts.Version = db.cluster
+	return facts, db.checkVersion()
+}
+
+// checkSum compares the file with the checksum at its end, and returns its size.
+func checkSum(path string, p *throttle) (int64, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return 0, noSnapshot(path, err)
+	}
+	defer f.Close()
+	fi, err := f.Stat()
+	switch {
+	case err != nil:
+		return 0, noSnapshot(path, err)
+	case fi.IsDir():
+		return 0, badSnapshot(path, "it is a directory", nil)
+	case fi.Size()%512 != sha256.Size || fi.Size() < 4<<10:
+		return 0, badSnapshot(path, fmt.Sprintf("its %d bytes do not end with a checksum: it was cut short, or copied from a data directory", fi.Size()), nil)
+	}
+	sum := sha256.New()
+	if _, err := io.CopyN(sum, throttledReader{f, p}, fi.Size()-sha256.Size); err != nil {
+		return 0, noSnapshot(path, err)
+	}
+	said, err := io.ReadAll(f)
+	if err != nil {
+		return 0, noSnapshot(path, err)
+	}
+	if !bytes.Equal(said, sum.Sum(nil)) {
+		return 0, badSnapshot(path, "its checksum is wrong", nil)
+	}
+	return fi.Size(), nil
+}
+
+// knownRevision is the highest revision that a database knows of.
+func knownRevision(tx *bolt.Tx) int64 {
+	known := int64(1)
+	note := func(rev []byte) {
+		if len(rev) >= 8 {
+			known = max(known, int64(binary.BigEndian.Uint64(rev)))
+		}
+	}
+	if b := tx.Bucket(schema.Key.Name()); b != nil {
+		last, _ := b.Cursor().Last()
+		note(last)
+	}
+	if b := tx.Bucket(schema.Meta.Name()); b != nil {
+		note(b.Get(schema.ScheduledCompactKeyName))
+		note(b.Get(schema.FinishedCompactKeyName))
+	}
+	return known
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// readContent walks over all pairs in order, and gives each to put if there is one; a
+// bucket comes first by itself, with a nil key.
+func readContent(tx interface {
+	ForEach(func(name []byte, b *bolt.Bucket) error) error
+}, put func(bucket, k, v []byte) error) (c Content, err error) {
+	note := func(bucket, k, v []byte) error {
+		for _, part := range [][]byte{k, v} {
+			c.sum = crc32.Update(c.sum, castagnoli, binary.BigEndian.AppendUint32(nil, uint32(len(part))))
+			c.sum = crc32.Update(c.sum, castagnoli, part)
+		}
+		c.keys++
+		if put == nil {
+			return nil
+		}
+		return put(bucket, k, v)
+	}
+	err = tx.ForEach(func(name []byte, b *bolt.Bucket) error {
+		if err := note(name, nil, nil); err != nil {
+			return err
+		}
+		return b.ForEach(func(k, v []byte) error {
+			if v == nil {
+				return fmt.Errorf("bucket %s has a bucket in it, which etcd never makes", name)
+			}
+			return note(name, k, v)
+		})
+	})
+	return c, err
+}
+
+func badSnapshot(path, why string, cause error) error {
+	return problem.RefuseCause(failure.ErrSnapshot, cause, "snapshot-damaged", "the file "+path+" is no whole snapshot", why,
+		"take another one: peer snapshot ls lists those of a node")
+}
+
+func noSnapshot(path string, err error) error {
+	code, do := "snapshot-unreadable", "see that this user may read it: ls -l "+problem.Word(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		code, do = "snapshot-missing", "peer snapshot ls lists those of a node"
+	}
+	if p, ok := failure.Scarce(err).(*problem.Error); ok && failure.IsScarce(err) {
+		do = p.Do
+	}
+	return problem.RefuseCause(failure.ErrSnapshot, err, code, "the snapshot "+path+" cannot be read", err.Error(), do)
+}

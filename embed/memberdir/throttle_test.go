@@ -1,0 +1,54 @@
+package memberdir
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Work that is in no hurry leaves nearly all of the time to who writes, and takes all of it where
+// nobody does.
+func TestPace(t *testing.T) {
+	const stint, stints = 2 * time.Millisecond, 100
+	working := func(t *testing.T, each uint64, hurry func() bool) (took time.Duration) {
+		synctest.Test(t, func(t *testing.T) {
+			var writes uint64
+			began := time.Now()
+			p := &throttle{ctx: t.Context(), writes: func() uint64 { writes += each; return writes }, since: began, Hurry: hurry}
+			for range stints {
+				time.Sleep(stint)
+				if err := p.rest(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			took = time.Since(began)
+		})
+		return took
+	}
+	const work = stints * stint
+	if took := working(t, 0, nil); took != work {
+		t.Errorf("beside no write it took %v, want %v", took, work)
+	}
+	if took := working(t, 1, nil); took < 15*work || took > 20*work {
+		t.Errorf("beside writes it took %v, want some 17 times %v", took, work)
+	}
+	if took := working(t, 1, func() bool { return true }); took != work {
+		t.Errorf("in a hurry it took %v, want %v", took, work)
+	}
+}
+
+func TestPaceEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		over := errors.New("over")
+		ctx, end := context.WithCancelCause(t.Context())
+		began := time.Now()
+		p := &throttle{ctx: ctx, writes: func() uint64 { return 1 }, since: began}
+		time.Sleep(time.Hour) // a disk that hangs
+		time.AfterFunc(time.Millisecond, func() { end(over) })
+		if err := p.rest(); !errors.Is(err, over) || time.Since(began) != time.Hour+time.Millisecond {
+			t.Errorf("%v after %v", err, time.Since(began))
+		}
+	})
+}

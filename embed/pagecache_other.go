@@ -1,9 +1,0 @@
-//go:build !linux
-
-package embed
-
-import "os"
-
-func forgetCached(*os.File) error { return nil }
-
-func writeOut(*os.File, int64, int64) error { return nil }
