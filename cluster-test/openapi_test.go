@@ -77,6 +77,7 @@ func TestOpenAPI(t *testing.T) {
 		{"POST /v1/schedules/{name}/runs none", ``, ``, 404},
 		{"GET /v1/schedules/{name} report", ``, ``, 200},
 		{"DELETE /v1/schedules/{name} report", ``, ``, 409},
+		{"POST /v1/schedules/{name} hourly?every=1h", ``, ``, 200},
 		{"DELETE /v1/schedules/{name} none", ``, ``, 404},
 		{"GET /v1/elections/{name} vip", ``, ``, 200},
 		{"GET /v1/elections/{name} none", ``, ``, 200},

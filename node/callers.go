@@ -1,12 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/node/internal/api"
@@ -37,7 +39,7 @@ func (n *Node) notify(e recipes.Event) {
 	n.events.add(Event{Type: e.Type, Name: e.Name, Text: e.Text, Fence: e.Fence})
 }
 
-// holds answers those who take part through the control socket.
+// holds answers those who take part over HTTP.
 func (n *Node) holds() *api.Holds {
 	return &api.Holds{Room: api.AtMost(maxHolds), Caller: n.caller, Settings: n.api(nil), Client: func() *recipes.Client {
 		if n.phase.Load() == Starting { // Start writes the client before the phase
@@ -67,6 +69,14 @@ func (n *Node) caller(r *http.Request) string {
 		return n.cfg.Name + ":" + strconv.Itoa(pid)
 	}
 	return n.cfg.Name
+}
+
+// remoteCaller names a caller of a mounted handler by its address: 10.0.0.7:51234.
+func (n *Node) remoteCaller(r *http.Request) string {
+	if _, _, err := net.SplitHostPort(r.RemoteAddr); err != nil { // a Unix socket, or a middleware has changed it
+		return cmp.Or(strings.TrimPrefix(r.RemoteAddr, "@"), n.cfg.Name)
+	}
+	return r.RemoteAddr
 }
 
 // closeClients gives back what this process and its callers hold. Callers are told to end their

@@ -83,8 +83,7 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	return c
 }
 
-// routeOwn adds what openapi.json describes and no program mounts: by these routes callers take part
-// in the cluster.
+// routeOwn adds the routes by which callers take part in the cluster. A program can mount only the holds.
 func (n *Node) routeOwn(mux api.Mux) {
 	n.api(api.AtMost(maxStreams)).RouteKeys(mux)
 	n.api(nil).RouteRemovals(mux)

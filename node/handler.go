@@ -23,11 +23,21 @@ type HandlerOptions struct {
 	// Everybody who can use the handler can then do that. What else the control socket can do,
 	// such as removing members, is never mounted.
 	Write bool
+
+	// Hold adds the routes by which callers hold locks and semaphores, lead, take the items of
+	// queues and the runs of schedules, and are listed as services, while their connection is open.
+	// Setting a setting under a hold needs Write too.
+	//
+	// A caller must ask GET /v1/holds/ID every few seconds: the node gives back what nobody has
+	// asked about for 30 s. An ID is known only to the handler that gave it out, so make the
+	// handler once, and let a load balancer keep each caller with one machine. Each handler
+	// serves up to 512 holds and waits at a time.
+	Hold bool
 }
 
 // Handler returns what the control socket answers, to mount into the program's own
-// mux; docs/http.md has the routes. It only reads, unless Write is set. It knows the paths without
-// a prefix: if you mount it below one, cut that off by [http.StripPrefix].
+// mux; docs/http.md has the routes. It only reads, unless Write or Hold is set. It knows the
+// paths without a prefix: if you mount it below one, cut that off by [http.StripPrefix].
 //
 // Whoever may use it sees the names, values and addresses of all that the cluster
 // coordinates: put it behind the program's login. Web pages of other sites are refused.
@@ -39,13 +49,20 @@ func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 	shown := kinds.Mounted()
 	n.routeReads(mux, shown)
 	n.routePage(mux, shown)
-	h := api.Exact(mux)
+	var h http.Handler = mux
 	if o.Write {
 		n.api(nil).RouteWrites(mux)
 	} else {
 		h = web.ReadOnly(h)
 	}
-	return page.Linked("/", web.Guard(o.Hosts, h))
+	if o.Hold {
+		holds, before := n.holds(), http.NewServeMux()
+		holds.Remote, holds.NoSettings, holds.Caller = true, !o.Write, n.remoteCaller
+		holds.Route(before)
+		before.Handle("/", h)
+		h = before
+	}
+	return page.Linked("/", web.Guard(o.Hosts, api.Exact(h)))
 }
 
 // routeReads adds all that changes nothing and tells no secret.

@@ -21,7 +21,7 @@ func TestMountedHandler(t *testing.T) {
 		host, origin, site, method string
 		want                       int
 	}
-	const read, write = false, true // HandlerOptions.Write
+	const read, write = false, true // HandlerOptions.Write or Hold; TestHandlerOptions in node has the routes of each
 	rows := []struct {
 		says     string
 		writes   bool
@@ -61,7 +61,7 @@ func TestMountedHandler(t *testing.T) {
 			{"localhost:8080", "", "same-origin", "GET", 200},
 			{"localhost:8080", "", "none", "GET", 200},
 		}},
-		{"Nothing can be changed, unless the program sets `Write`: other methods than GET, HEAD and OPTIONS get 405.", read, []request{
+		{"Nothing can be changed, unless the program sets `Write` or `Hold`: other methods than GET, HEAD and OPTIONS get 405.", read, []request{
 			{"localhost:8080", "", "", "POST", 405},
 			{"localhost:8080", "", "none", "DELETE", 405},
 			{"acme.example", "https://acme.example", "same-origin", "PUT", 405},
@@ -73,6 +73,12 @@ func TestMountedHandler(t *testing.T) {
 			{"acme.example", "https://evil.example", "", "DELETE", 403},
 			{"localhost:8080", "http://localhost:3000", "same-site", "PUT", 403},
 			{"evil.example:8080", "http://evil.example:8080", "same-origin", "PUT", 421},
+		}},
+		{"With `Hold`, they may hold locks, lead, take items and runs, and list instances of any service. Only the caller gets the ID of its hold, which has 128 random bits. Pages of other sites still get 403.", write, []request{
+			{"acme.example", "https://acme.example", "same-origin", "POST", 200},
+			{"localhost:8080", "", "", "PATCH", 200},
+			{"acme.example", "https://evil.example", "cross-site", "POST", 403},
+			{"acme.example", "null", "", "DELETE", 403},
 		}},
 	}
 	page, err := os.ReadFile("../../SECURITY.md")

@@ -1,16 +1,20 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
-	"github.com/quorate/quorate/internal/duration"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
@@ -24,7 +28,12 @@ const (
 // An item is what a caller works on. One verdict counts: that of the caller, or the end of its
 // connection.
 type item struct {
-	d *recipes.Delivery[json.RawMessage]
+	shown    recipes.Item[json.RawMessage]
+	fence    int64
+	guard    interface{ Guard() clientv3.Cmp }
+	verdicts []string          // those that it can have; if nil, all
+	valid    func() bool       // the caller still has it
+	finish   func(error) error // carries out a verdict, which is given as the result of a handler in Go
 
 	turn    chan struct{} // holds a token while a verdict is under way
 	verdict string        // by which it is settled; needs the turn
@@ -47,6 +56,9 @@ var errSettled = &problem.Error{Problem: problem.Problem{Code: "settled", What: 
 
 // settle ends the item, or says how it was ended.
 func (it *item) settle(verdict string, result error) error {
+	if it.verdicts != nil && !slices.Contains(it.verdicts, verdict) {
+		return requestError("this item cannot be settled as "+verdict, "it is not from a queue", "send one of: "+strings.Join(it.verdicts, ", "))
+	}
 	it.turn <- struct{}{}
 	defer func() { <-it.turn }()
 	switch {
@@ -57,7 +69,7 @@ func (it *item) settle(verdict string, result error) error {
 	case it.over:
 		return errNotHeld
 	}
-	err := it.d.Settle(result)
+	err := it.finish(result)
 	if err == nil {
 		it.verdict = verdict
 		close(it.settled)
@@ -89,13 +101,21 @@ func (hs *Holds) serveConsumer(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
+	hs.consume(w, r, func(ctx context.Context, c *recipes.Client, k *consumer) error {
+		q := recipes.NewQueue[json.RawMessage](c, r.PathValue("name"), recipes.QueueOptions{Owner: hs.Caller(r)})
+		return q.Consume(ctx, most, k.handle)
+	})
+}
+
+// consume begins an answer whose lines are items. The context of do ends when the caller has gone, and
+// its items are settled.
+func (hs *Holds) consume(w http.ResponseWriter, r *http.Request, do func(context.Context, *recipes.Client, *consumer) error) {
 	hs.stream(w, r, firstWait, func(c *recipes.Client, l *lines, _ func()) error {
 		k := &consumer{hs: hs, caller: r.Context(), lines: l}
 		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer cancel()
 		defer context.AfterFunc(r.Context(), func() { k.leave(); cancel() })()
-		q := recipes.NewQueue[json.RawMessage](c, r.PathValue("name"), recipes.QueueOptions{Owner: hs.Caller(r)})
-		return q.Consume(ctx, most, k.handle)
+		return do(ctx, c, k)
 	})
 }
 
@@ -120,21 +140,23 @@ func (k *consumer) begin() bool {
 
 var errDied = errors.New("its consumer closed the connection, or died, before the item was settled")
 
-// handle gives an item to the caller, and returns when it is settled.
+// handle is the handler of a queue.
 func (k *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMessage]) error {
 	if !k.begin() {
 		<-ctx.Done()
 		return recipes.RetryAfter(0) // the caller never got it
 	}
 	defer k.busy.Done()
-	it := &item{d: d, turn: make(chan struct{}, 1), settled: make(chan struct{})}
-	id := k.hs.keep(it)
-	defer func() {
-		k.hs.byID.Store(id, past(it.verdict)) // without the item's value
-		time.AfterFunc(remembers, func() { k.hs.byID.Delete(id) })
-	}()
+	return k.offer(ctx, &item{shown: d.Item, fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle})
+}
+
+// offer gives an item to the caller, and returns when it is settled, or why it never will be.
+func (k *consumer) offer(ctx context.Context, it *item) error {
+	it.turn, it.settled = make(chan struct{}, 1), make(chan struct{})
+	id := k.hs.keep(k.caller, it)
+	defer func() { k.hs.drop(id, past(it.verdict)) }() // without the item's value
 	defer context.AfterFunc(ctx, k.lines.hurry)()
-	err := k.lines.say(itemLine{"item", id, d.Fence(), d.Item})
+	err := k.lines.say(itemLine{"item", id, it.fence, it.shown})
 	if err == nil {
 		select {
 		case <-it.settled:
@@ -160,7 +182,7 @@ func (k *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMessa
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return errors.Join(d.Settle(errDied), errDied) // at once: a failure after the consumer's end does not count
+	return errors.Join(it.finish(errDied), errDied) // at once: a failure after the consumer's end does not count
 }
 
 // stop tells the caller that it has lost an item, or that the node is closing.
@@ -188,12 +210,7 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 		read["why"] = func(v string) error { why = v; return nil }
 	case "later":
 		example = "?delay=30s"
-		read["delay"] = func(v string) (err error) {
-			if delay, err = duration.Parse(v); err == nil && delay < 0 {
-				err = errors.New("a delay is not negative")
-			}
-			return err
-		}
+		read["delay"] = func(v string) (err error) { delay, err = notNegative(v); return err }
 	default:
 		serveNoHold(w, r)
 		return
@@ -206,7 +223,7 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	result := map[string]error{"failed": errors.New(why), "rejected": recipes.Reject(why), "later": recipes.RetryAfter(delay)}[verdict]
+	result := map[string]error{"failed": errors.New(cmp.Or(why, "its consumer said that it failed")), "rejected": recipes.Reject(why), "later": recipes.RetryAfter(delay)}[verdict]
 	var err error
 	switch it := hs.find(r).(type) {
 	case *item:
@@ -236,11 +253,11 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 
 // serveItem says whether the caller still has an item.
 func serveItem(w http.ResponseWriter, it *item) {
-	if !it.d.Valid() {
+	if !it.valid() {
 		refuse(w, errNotHeld)
 		return
 	}
 	web.AnswerLine(w, http.StatusOK, struct {
 		Fence int64 `json:"fence"`
-	}{it.d.Fence()})
+	}{it.fence})
 }

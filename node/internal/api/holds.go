@@ -36,18 +36,24 @@ type Holds struct {
 	Settings API
 	// Uptime is the clock of the callers; if nil, the time since the machine started.
 	Uptime func() (time.Duration, bool)
+	// Remote says that callers come over a network, by a mounted handler. See remote.go.
+	Remote bool
+	// NoSettings refuses to set settings under a hold.
+	NoSettings bool
 
-	byID sync.Map // string → *hold, *item, past or *listed
+	byID    sync.Map // string → *hold, *item, past or *listed
+	present sync.Map // string → *presence, for what remote callers have now
 }
 
 // Route adds the routes to mux.
 func (hs *Holds) Route(mux Mux) {
-	mux.HandleFunc("POST /v1/locks/{name}", hs.serveLock)
-	mux.HandleFunc("POST /v1/elections/{name}", hs.serveCandidate)
-	mux.HandleFunc("POST /v1/semaphores/{name}", hs.serveSemaphore)
-	mux.HandleFunc("POST /v1/queues/{name}/consumers", hs.serveConsumer)
+	mux.HandleFunc("POST /v1/locks/{name}", hs.lasting(hs.serveLock))
+	mux.HandleFunc("POST /v1/elections/{name}", hs.lasting(hs.serveCandidate))
+	mux.HandleFunc("POST /v1/semaphores/{name}", hs.lasting(hs.serveSemaphore))
+	mux.HandleFunc("POST /v1/queues/{name}/consumers", hs.lasting(hs.serveConsumer))
+	mux.HandleFunc("POST /v1/schedules/{name}", hs.lasting(hs.serveRunner))
 	mux.HandleFunc("POST /v1/holds/{id}/{verdict}", hs.serveVerdict)
-	mux.HandleFunc("POST /v1/services/{name}", hs.serveInstance)
+	mux.HandleFunc("POST /v1/services/{name}", hs.lasting(hs.serveInstance))
 	mux.HandleFunc("PATCH /v1/holds/{id}", hs.serveUpdate)
 	mux.HandleFunc("PUT /v1/holds/{id}/settings/{name}", hs.serveGuardedSetting)
 	mux.HandleFunc("GET /v1/holds/{id}", hs.serveHold)
@@ -77,15 +83,17 @@ type hold struct {
 	held   *recipes.Held
 	uptime func() (time.Duration, bool)
 	lines  *lines
+	remote bool
 
 	unwanted chan struct{} // closed when the caller gives it back
 	giveBack func()        // closes unwanted
 	over     chan struct{} // closed when it is given back
 	err      error         // why that is not known to be done; valid after over
 
-	mu    sync.Mutex
-	until time.Time // the latest time that the caller was told
-	ends  bool      // the caller is told no later one
+	mu      sync.Mutex
+	until   time.Time // the latest time that the caller was told
+	counted time.Time // the latest time that it was told as seconds to count
+	ends    bool      // the caller is told no later one
 }
 
 // event is a line about what its caller waits for or holds.
@@ -106,26 +114,43 @@ type ending struct {
 	problem.Problem
 }
 
-func (hs *Holds) add(held *recipes.Held, l *lines) *hold {
-	h := &hold{held: held, lines: l, uptime: hs.Uptime, unwanted: make(chan struct{}), over: make(chan struct{})}
+func (hs *Holds) add(caller context.Context, held *recipes.Held, l *lines) *hold {
+	h := &hold{held: held, lines: l, remote: hs.Remote, uptime: hs.Uptime, unwanted: make(chan struct{}), over: make(chan struct{})}
 	if h.uptime == nil {
 		h.uptime = uptime
 	}
 	h.giveBack = sync.OnceFunc(func() { close(h.unwanted); l.hurry() })
-	h.id = hs.keep(h)
+	h.id = hs.keep(caller, h)
 	return h
 }
 
-// keep makes what a caller has known by an ID that nobody can guess.
-func (hs *Holds) keep(what any) (id string) {
+// keep makes what a caller has known by an ID that nobody can guess. drop must follow.
+func (hs *Holds) keep(caller context.Context, what any) (id string) {
 	id = rand.Text()
 	hs.byID.Store(id, what)
+	if p, ok := caller.Value(presenceKey{}).(*presence); ok {
+		hs.present.Store(id, p)
+		p.note(1)
+	}
 	return id
+}
+
+// drop forgets an ID after a while, or at once if then is nil. Until then it stands for then.
+func (hs *Holds) drop(id string, then any) {
+	if p, ok := hs.present.LoadAndDelete(id); ok {
+		p.(*presence).note(-1)
+	}
+	if then == nil {
+		hs.byID.Delete(id)
+		return
+	}
+	hs.byID.Store(id, then)
+	time.AfterFunc(remembers, func() { hs.byID.Delete(id) })
 }
 
 // remove notes that h is given back, or why that is not known.
 func (hs *Holds) remove(h *hold, err error) {
-	hs.byID.Delete(h.id)
+	hs.drop(h.id, nil)
 	h.err = err
 	close(h.over)
 }
@@ -133,12 +158,16 @@ func (hs *Holds) remove(h *hold, err error) {
 // serve tells the caller that it holds h, until either of them ends that. It returns when nobody
 // relies on h any more. caller ends with the connection, and held with the hold.
 func (h *hold) serve(caller, held context.Context) {
+	if h.remote {
+		defer h.outlast()
+	}
 	t := time.NewTimer(0)
 	defer t.Stop()
 	for {
 		gone := caller.Done()
 		// The server ends the request's context too when a line was given up. Its caller may live.
-		if h.lines.stuck.Load() {
+		// A remote one goes by the seconds that it was told, and these are waited for.
+		if h.lines.stuck.Load() && !h.remote {
 			gone = nil
 		}
 		select {
@@ -167,19 +196,20 @@ func (h *hold) serve(caller, held context.Context) {
 // if that is not for at least so long.
 func (h *hold) assure(least time.Duration) (event, bool) {
 	now, known := h.uptime() // first: if the process is paused in between, the time told is too early
-	left, ok := h.promise(least)
+	left, ok := h.promise(least, false)
 	if !ok {
 		return event{}, false
 	}
 	e := event{Event: "held", Hold: h.id, Fence: h.held.Fence()}
-	if known {
+	if known && !h.remote { // the clock of another machine may pass through these times by chance
 		e.From, e.Until = hundredths(now), hundredths(now+left)
 	}
 	return e, true
 }
 
-// promise returns for how long the caller surely holds h, and remembers that.
-func (h *hold) promise(least time.Duration) (left time.Duration, ok bool) {
+// promise returns for how long the caller surely holds h, and remembers that. counts says that the
+// caller is told it as seconds.
+func (h *hold) promise(least time.Duration, counts bool) (left time.Duration, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	until := h.held.Deadline()
@@ -189,6 +219,9 @@ func (h *hold) promise(least time.Duration) (left time.Duration, ok bool) {
 	}
 	if until.After(h.until) {
 		h.until = until
+	}
+	if counts {
+		h.counted = h.until
 	}
 	return left, true
 }
@@ -222,7 +255,11 @@ func (h *hold) end(gone <-chan struct{}, cause error) {
 var errNotHeld = &problem.Error{Problem: problem.Problem{Code: "lost", What: "you do not hold that", Why: "it was given back or lost, or the node was started again",
 	Do: "stop the work, and take it again"}, Err: recipes.ErrLost}
 
+// find returns what the request's ID stands for. The request is a sign that the caller lives.
 func (hs *Holds) find(r *http.Request) any {
+	if p, ok := hs.present.Load(r.PathValue("id")); ok {
+		p.(*presence).note(0)
+	}
 	what, _ := hs.byID.Load(r.PathValue("id"))
 	return what
 }
@@ -236,7 +273,7 @@ func unfit(what any) error {
 	case *item:
 		why, do = "it is that of an item", "settle it by POST /v1/holds/ID/done, failed, later or rejected"
 	case *listed:
-		why, do = "it is that of an instance of a service", "send PATCH or DELETE /v1/holds/ID"
+		why, do = "it is that of an instance of a service", "send GET, PATCH or DELETE /v1/holds/ID"
 	default:
 		return errNotHeld
 	}
@@ -247,8 +284,12 @@ func unfit(what any) error {
 // they asked.
 func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 	what := hs.find(r)
-	if it, ok := what.(*item); ok {
-		serveItem(w, it)
+	switch what := what.(type) {
+	case *item:
+		serveItem(w, what)
+		return
+	case *listed:
+		web.AnswerLine(w, http.StatusOK, struct{}{})
 		return
 	}
 	h, ok := what.(*hold)
@@ -256,7 +297,7 @@ func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 		refuse(w, unfit(what))
 		return
 	}
-	left, ok := h.promise(0)
+	left, ok := h.promise(0, true)
 	if !ok {
 		refuse(w, errNotHeld)
 		return

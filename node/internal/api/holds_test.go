@@ -44,11 +44,14 @@ func (h *host) Addr() net.Addr { return &net.UnixAddr{} }
 func (h *host) uptime() (time.Duration, bool) { return time.Since(h.began), true }
 
 // serve has a process's recipes hold for callers.
-func serve(t *testing.T, client func() *recipes.Client, room int) *host {
+func serve(t *testing.T, client func() *recipes.Client, room int, options ...func(*api.Holds)) *host {
 	h := &host{t: t, began: time.Now().Add(-time.Hour), conns: make(chan net.Conn)}
 	mux := http.NewServeMux()
 	api.API{Name: "box1", Client: client}.Route(mux)
 	holds := &api.Holds{Client: client, Settings: api.API{Client: client}, Caller: func(*http.Request) string { return "box1:4711" }, Room: api.AtMost(room), Uptime: h.uptime}
+	for _, set := range options {
+		set(holds)
+	}
 	holds.Route(mux)
 	h.server = &http.Server{Handler: api.Exact(mux), ReadTimeout: 5 * time.Second}
 	h.served.Go(func() { h.server.Serve(h) })
@@ -286,7 +289,7 @@ func TestHoldsOfOtherKinds(t *testing.T) {
 		for _, c := range [][3]string{
 			{"POST", lock + "/done", "that of a lock"}, {"PATCH", lock, "that of a lock"},
 			{"DELETE", item, "that of an item"}, {"PATCH", item, "that of an item"},
-			{"GET", listed.Hold, "that of an instance"}, {"POST", listed.Hold + "/done", "that of an instance"}, {"PUT", listed.Hold + "/settings/x", "that of an instance"},
+			{"POST", listed.Hold + "/done", "that of an instance"}, {"PUT", listed.Hold + "/settings/x", "that of an instance"},
 		} {
 			body := map[string]string{"PATCH": "{}", "PUT": "1"}[c[0]]
 			if code, text, _ := h.body(c[0], "/v1/holds/"+c[1], body); code != 400 || !strings.Contains(text, c[2]) || !strings.Contains(text, `"do": "`) {

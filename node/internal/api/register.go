@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
@@ -41,8 +42,8 @@ func (hs *Holds) serveInstance(w http.ResponseWriter, r *http.Request) {
 		quiet()
 		open, end := context.WithCancel(r.Context())
 		defer end()
-		id := hs.keep(&listed{reg, end})
-		defer hs.byID.Delete(id)
+		id := hs.keep(r.Context(), &listed{reg, end})
+		defer hs.drop(id, nil)
 		now := event{Event: "held", Hold: id}
 		if l.say(now) == nil {
 			quiet = l.repeat(beat, now)
@@ -136,6 +137,11 @@ func set[T any](field, to *T) {
 
 // serveGuardedSetting sets a setting if the caller still holds what it names, in one transaction.
 func (hs *Holds) serveGuardedSetting(w http.ResponseWriter, r *http.Request) {
+	if hs.NoSettings {
+		refuseWith(w, http.StatusForbidden, &problem.Error{Problem: problem.Problem{Code: "read-only", What: "settings cannot be changed here",
+			Why: "the program has mounted this handler without HandlerOptions.Write", Do: "set that option, or use the control socket"}})
+		return
+	}
 	v, err := readValue(w, r)
 	if err != nil {
 		refuse(w, err)
@@ -146,7 +152,7 @@ func (hs *Holds) serveGuardedSetting(w http.ResponseWriter, r *http.Request) {
 	case *hold:
 		guard = h.held
 	case *item:
-		guard = h.d
+		guard = h.guard
 	default:
 		refuse(w, unfit(h))
 		return

@@ -122,7 +122,7 @@ func (res resource) serveElse(w http.ResponseWriter, r *http.Request) {
 	default:
 		do := "use GET"
 		if res.held {
-			do += "; to have one while your connection is open, send POST /v1/" + res.Plural + "/NAME to the control socket"
+			do += "; to have one while your connection is open, send POST /v1/" + res.Plural + "/NAME to the control socket, or to a handler with HandlerOptions.Hold"
 		}
 		w.Header().Set("Allow", "GET, HEAD")
 		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "read-only", What: r.Method + " is not served here",

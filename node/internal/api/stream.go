@@ -48,6 +48,7 @@ type Stream struct {
 func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Accel-Buffering", "no") // nginx would hold the events back
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	s := &Stream{w: w, rc: http.NewResponseController(w)}
 	// The server's time-outs would end the stream with its first silence.

@@ -34,6 +34,9 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 	err := hs.Room.Serve(func() {
 		l := newLines(w)
 		defer l.end()
+		if hs.Remote {
+			defer context.AfterFunc(r.Context(), l.hurry)() // a line to a forgotten caller may never end
+		}
 		quiet := l.repeat(first, event{Event: "waiting"})
 		err := do(c, l, quiet)
 		l.hurry()
@@ -41,8 +44,12 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 		if errors.Is(err, recipes.ErrClosed) {
 			err = errClosing
 		}
+		ended := endedByNode(r.Context())
+		if ended != nil {
+			err = ended
+		}
 		switch {
-		case err == nil, r.Context().Err() != nil: // all is said, or nobody is there
+		case err == nil, r.Context().Err() != nil && ended == nil: // all is said, or nobody is there
 		case l.begun.Load():
 			l.say(ending{Event: "lost", Problem: problemOf(err)})
 		default:
@@ -67,7 +74,7 @@ func (hs *Holds) hold(w http.ResponseWriter, r *http.Request, first time.Duratio
 			held()
 			defer context.AfterFunc(ctx, l.hurry)() // a caller that does not read must not delay the others
 			quiet()
-			h = hs.add(what, l)
+			h = hs.add(r.Context(), what, l)
 			h.serve(r.Context(), ctx)
 		})
 		if h == nil {
@@ -237,6 +244,14 @@ func parameters(r *http.Request, example string, read map[string]func(string) er
 		}
 	}
 	return nil
+}
+
+func notNegative(v string) (time.Duration, error) {
+	d, err := duration.Parse(v)
+	if err == nil && d < 0 {
+		err = errors.New("a time is not negative")
+	}
+	return d, err
 }
 
 func notEmpty(v string) error {

@@ -1,0 +1,119 @@
+package node_test
+
+import (
+	"bufio"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node"
+)
+
+// Each option mounts its own routes, and none of the other's.
+func TestHandlerOptions(t *testing.T) {
+	t.Parallel()
+	n := start(t, node.Config{Name: "box"})
+	ctx := within(t, 2*time.Minute)
+	if err := n.Ready(ctx); err != nil {
+		t.Fatal(err)
+	}
+	options := []node.HandlerOptions{{}, {Write: true}, {Hold: true}, {Write: true, Hold: true}}
+	rows := []struct {
+		request, body string
+		want          [4]int // by options
+	}{
+		{"GET /v1/locks", "", [4]int{200, 200, 200, 200}},
+		{"PUT /v1/settings/x", "1", [4]int{405, 200, 405, 200}},
+		{"POST /v1/queues/x/items", "1", [4]int{405, 201, 405, 201}},
+		{"POST /v1/schedules/none/runs", "", [4]int{405, 404, 405, 404}},
+		{"POST /v1/locks/x", "", [4]int{405, 405, 200, 200}},
+		{"POST /v1/elections/x", "", [4]int{405, 405, 200, 200}},
+		{"POST /v1/semaphores/x?limit=9", "", [4]int{405, 405, 200, 200}},
+		{"POST /v1/queues/x/consumers", "", [4]int{405, 405, 200, 200}},
+		{"POST /v1/schedules/x?every=1h", "", [4]int{405, 405, 200, 200}},
+		{"POST /v1/services/x", `{"addr": "-"}`, [4]int{405, 405, 200, 200}},
+		{"GET /v1/holds/none", "", [4]int{404, 404, 410, 410}},
+		{"PUT /v1/holds/none/settings/x", "1", [4]int{405, 404, 403, 410}},
+		{"DELETE /v1/schedules/x", "", [4]int{405, 405, 405, 405}},
+		{"GET /v1/keys/x", "", [4]int{404, 404, 404, 404}},
+		{"POST /v1/members/leave", "", [4]int{405, 404, 405, 404}},
+	}
+	for i, o := range options {
+		server := httptest.NewServer(http.StripPrefix("/cluster", n.Handler(o)))
+		for _, row := range rows {
+			method, path, _ := strings.Cut(row.request, " ")
+			r, _ := http.NewRequestWithContext(ctx, method, server.URL+"/cluster"+path, strings.NewReader(row.body))
+			resp, err := server.Client().Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if resp.Body.Close(); resp.StatusCode != row.want[i] {
+				t.Errorf("%+v: %s: %s, want %d", o, row.request, resp.Status, row.want[i])
+			}
+		}
+		server.Close()
+	}
+}
+
+// A caller holds a lock over HTTP/2 with TLS, as a web page does. No list shows its ID, and all answers
+// end with the node.
+func TestHandlerHolds(t *testing.T) {
+	t.Parallel()
+	n := start(t, node.Config{Name: "box"})
+	ctx := within(t, 2*time.Minute)
+	server := httptest.NewUnstartedServer(n.Handler(node.HandlerOptions{Hold: true}))
+	server.EnableHTTP2 = true
+	server.StartTLS()
+	defer server.Close()
+	ask := func(method, path, body string) *http.Response {
+		t.Helper()
+		r, _ := http.NewRequestWithContext(ctx, method, server.URL+path, strings.NewReader(body))
+		resp, err := server.Client().Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return resp
+	}
+	text := func(r *http.Response) string {
+		defer r.Body.Close()
+		b, _ := io.ReadAll(r.Body)
+		return string(b)
+	}
+	var held callerLine
+	lock := ask("POST", "/v1/locks/x", "")
+	defer lock.Body.Close()
+	for lines := bufio.NewScanner(lock.Body); held.Event != "held" && lines.Scan(); {
+		json.Unmarshal(lines.Bytes(), &held)
+	}
+	if held.Hold == "" || held.Until != 0 || lock.Header.Get("X-Accel-Buffering") != "no" {
+		t.Fatalf("%+v, %v", held, lock.Header)
+	}
+	if shown := text(ask("GET", "/v1/locks/x", "")); !strings.Contains(shown, `"owner": "127.0.0.1:`) {
+		t.Errorf("the lock is shown as %s", shown)
+	}
+	for _, path := range []string{"/", "/v1/locks", "/v1/status", "/v1/events?follow=false", "/metrics"} {
+		if strings.Contains(text(ask("GET", path, "")), held.Hold) {
+			t.Errorf("%s shows the ID of a hold", path)
+		}
+	}
+	if told := text(ask("GET", "/v1/holds/"+held.Hold, "")); !strings.Contains(told, `"seconds":`) {
+		t.Errorf("GET of the hold: %s", told)
+	}
+	if r := ask("DELETE", "/v1/holds/"+held.Hold, ""); r.StatusCode != http.StatusNoContent {
+		t.Errorf("DELETE: %s", text(r))
+	}
+
+	open := []*http.Response{ask("POST", "/v1/services/x", `{"addr": "-"}`), ask("POST", "/v1/queues/x/consumers", "")}
+	if err := n.Close(); err != nil {
+		t.Error(err)
+	}
+	for _, r := range open {
+		if all := text(r); !strings.Contains(all, `"code":"closing"`) {
+			t.Errorf("%s ended with %s", r.Request.URL.Path, all)
+		}
+	}
+}

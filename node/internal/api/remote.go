@@ -1,0 +1,117 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/recipes"
+)
+
+// Callers of a mounted handler are remote: a network is between them and the node. So an open
+// connection does not prove that the caller lives, and a closed one does not prove that it has stopped.
+// This file covers the first case, and hold.outlast the second.
+
+// forgotten is how long a remote caller keeps what it does not ask about.
+const forgotten = 30 * time.Second
+
+var (
+	errForgotten = &problem.Error{Problem: problem.Problem{Code: "forgotten", What: "what you had was given back", Why: fmt.Sprintf("nobody has asked about it for %v", forgotten),
+		Do: "take it again, and send GET /v1/holds/ID every few seconds"}}
+	errNoFlush = &problem.Error{Problem: problem.Problem{Code: "no-flush", What: "this server cannot send an answer line by line", Why: "the program wraps its http.ResponseWriter in one that cannot flush",
+		Do: "give that wrapper the method Unwrap, or mount the handler outside of it"}}
+)
+
+// A presence ends the request of a remote caller that has something and does not ask about it. A
+// caller that only waits has no ID to ask about. If it has gone, that shows once it gets something.
+type presence struct {
+	mu    sync.Mutex
+	has   int         // holds, items and instances
+	timer *time.Timer // runs while has > 0
+}
+
+type presenceKey struct{}
+
+// note records a sign of life, and that the caller has more things or fewer.
+func (p *presence) note(more int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.has += more; p.has > 0 {
+		p.timer.Reset(forgotten)
+	} else {
+		p.timer.Stop()
+	}
+}
+
+// lasting wraps a handler whose answer lasts. For a remote caller the request's context also ends when
+// the caller is forgotten, and with the node.
+func (hs *Holds) lasting(serve http.HandlerFunc) http.HandlerFunc {
+	if !hs.Remote {
+		return serve
+	}
+	return func(w http.ResponseWriter, r *http.Request) {
+		if !flushes(w) {
+			refuseWith(w, http.StatusNotImplemented, errNoFlush)
+			return
+		}
+		var watching sync.WaitGroup
+		defer watching.Wait()
+		ctx, end := context.WithCancelCause(r.Context())
+		defer end(nil)
+		p := &presence{timer: time.NewTimer(forgotten)}
+		p.note(0)
+		watching.Go(func() {
+			select {
+			case <-p.timer.C:
+				end(errForgotten)
+			case <-hs.Settings.Ended:
+				end(errClosing)
+			case <-ctx.Done():
+			}
+		})
+		serve(w, r.WithContext(context.WithValue(ctx, presenceKey{}, p)))
+	}
+}
+
+// endedByNode returns why the node has ended a request, or nil if it has not.
+func endedByNode(request context.Context) error {
+	if cause := context.Cause(request); errors.Is(cause, errForgotten) || errors.Is(cause, errClosing) {
+		return cause
+	}
+	return nil
+}
+
+// flushes reports whether http.ResponseController can flush w, and sends nothing.
+func flushes(w http.ResponseWriter) bool {
+	for {
+		switch inner := w.(type) {
+		case http.Flusher, interface{ FlushError() error }:
+			return true
+		case interface{ Unwrap() http.ResponseWriter }:
+			w = inner.Unwrap()
+		default:
+			return false
+		}
+	}
+}
+
+// outlast waits until the seconds that a remote caller was told are over, or until it gives h back. A
+// proxy may have closed the connection, and the caller may not know of that.
+func (h *hold) outlast() {
+	h.mu.Lock()
+	h.ends = true
+	t := time.NewTimer(time.Until(h.counted))
+	h.mu.Unlock()
+	defer t.Stop()
+	if errors.Is(h.held.Err(), recipes.ErrLost) {
+		return // there is nothing left to keep
+	}
+	select {
+	case <-h.unwanted:
+	case <-t.C:
+	}
+}

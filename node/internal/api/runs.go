@@ -1,0 +1,129 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"runtime"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/duration"
+	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/schedule"
+)
+
+// serveRunner gives the runs of a schedule to a caller, as items.
+func (hs *Holds) serveRunner(w http.ResponseWriter, r *http.Request) {
+	when, o, err := scheduleOptions(r)
+	if err != nil {
+		refuse(w, err)
+		return
+	}
+	name := r.PathValue("name")
+	hs.consume(w, r, func(ctx context.Context, c *recipes.Client, k *consumer) error {
+		if err := kinds.Schedules.Any().CheckName(c, name); err != nil {
+			return err
+		}
+		var offers sync.WaitGroup
+		defer offers.Wait()
+		return schedule.Run(ctx, c, name, when, func(ctx context.Context, job *schedule.Job) error {
+			if !k.begin() {
+				<-ctx.Done()
+				return context.Cause(ctx) // the caller never got it
+			}
+			run := &run{c: c, name: name, job: job, result: make(chan error, 1)}
+			// The run is ended only after this function has returned, and a verdict is answered only
+			// after that. So the verdict is awaited in another goroutine.
+			offers.Go(func() {
+				defer k.busy.Done()
+				run.tell(k.offer(ctx, run.item(ctx)))
+			})
+			err := <-run.result
+			if errors.Is(err, errDied) {
+				// An error would be the job's result, and the slot would be over. A job that does not
+				// return counts as one whose process died: it is begun again, three times at most.
+				runtime.Goexit()
+			}
+			return err
+		}, o)
+	})
+}
+
+func scheduleOptions(r *http.Request) (when schedule.When, o schedule.Options, err error) {
+	given := 0
+	err = parameters(r, "?every=1h, or ?cron=0+3+*+*+*&once=true&late=10m", map[string]func(string) error{
+		"every": func(v string) error {
+			d, err := duration.Parse(v)
+			if err == nil && d < time.Second {
+				err = errors.New("a schedule is due at most once a second")
+			}
+			when, given = schedule.Every(d), given+1
+			return err
+		},
+		"cron": func(v string) (err error) { given++; when, err = schedule.Cron(v); return err },
+		"once": func(v string) (err error) { o.Once, err = strconv.ParseBool(v); return err },
+		"late": func(v string) (err error) { o.Late, err = notNegative(v); return err },
+	})
+	if err == nil && given != 1 {
+		err = requestError("a schedule needs either ?every= or ?cron=", "they say when it is due", "write it as in ?every=1h, the same for all callers; for one run now, send POST /v1/schedules/NAME/runs")
+	}
+	return when, o, err
+}
+
+// A run is a job that a caller works on.
+type run struct {
+	c      *recipes.Client
+	name   string
+	job    *schedule.Job
+	result chan error // what the job returns
+	once   sync.Once
+	told   error // that result; valid after once
+}
+
+// tell gives the job its result, unless it has one.
+func (r *run) tell(result error) {
+	r.once.Do(func() { r.told = result; r.result <- result })
+}
+
+func (r *run) item(ctx context.Context) *item {
+	value, _ := json.Marshal(struct {
+		Slot      time.Time `json:"slot"`
+		Triggered bool      `json:"triggered,omitempty"`
+	}{r.job.Slot, r.job.Triggered})
+	return &item{
+		shown: recipes.Item[json.RawMessage]{ID: r.job.Slot.Format(time.RFC3339Nano), Value: value, Attempt: r.job.Attempt},
+		fence: r.job.Fence(), guard: r.job, verdicts: []string{"done", "failed"},
+		valid: func() bool { return ctx.Err() == nil && time.Now().Before(r.job.Deadline()) },
+		finish: func(result error) error {
+			if r.tell(result); (r.told == nil) != (result == nil) {
+				return errSettled // an earlier verdict was not confirmed, and counts all the same
+			}
+			return r.confirm()
+		},
+	}
+}
+
+// confirm returns when the end of the run is on the disks of a majority.
+func (r *run) confirm() error {
+	ctx, cancel := context.WithTimeout(context.Background(), answerTimeout)
+	defer cancel()
+	for pause := time.Millisecond; wait.Sleep(ctx, pause) && r.c.Etcd().Ctx().Err() == nil; pause = min(2*pause, time.Second) {
+		if still, err := r.c.Etcd().Txn(ctx).If(r.job.Guard()).Commit(); err != nil || still.Succeeded {
+			continue
+		}
+		s, err := kinds.Schedules.Get(ctx, r.c, r.name)
+		switch {
+		case err != nil:
+		case s.Slot.After(r.job.Slot), s.Slot.Equal(r.job.Slot) && !s.Ended.IsZero():
+			return nil
+		default:
+			return recipes.ErrLost
+		}
+	}
+	return recipes.ErrUnknownOutcome
+}
