@@ -36,7 +36,7 @@ type rule struct {
 var rules = []rule{
 	{from: "recipes/...", forbid: []string{"go.etcd.io/etcd/server/v3/...", "github.com/hashicorp/memberlist/...", "go.etcd.io/bbolt/...", "go.etcd.io/raft/v3/..."},
 		why: "the recipes run on any etcd client, so a program without a member must not pay for a server"},
-	{from: "recipes/...", forbid: ours("embed", "bootstrap", "node", "cmd/..."),
+	{from: "recipes/...", forbid: ours("embed/...", "bootstrap", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
 	{from: "recipes/schedule", direct: true, forbid: ours("recipes/internal/...", "recipes/setting/...", "internal/..."),
 		why: "it is built on the exported names of recipes, as a user's program would be"},
@@ -48,7 +48,7 @@ var rules = []rule{
 		why: "what can be built on the exported names of recipes is, so that users can build the like"},
 	{from: "bootstrap/...", forbid: []string{"go.etcd.io/etcd/...", "go.etcd.io/raft/v3/...", "go.etcd.io/bbolt/..."},
 		why: "how a process gets into a cluster is decided before any etcd exists, and proved without one"},
-	{from: "bootstrap/...", forbid: ours("embed", "recipes/...", "node", "cmd/..."),
+	{from: "bootstrap/...", forbid: ours("embed/...", "recipes/...", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
 	{from: "embed/...", forbid: ours("bootstrap", "recipes/...", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},

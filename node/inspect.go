@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
@@ -101,5 +102,5 @@ func (in *Inspection) ask(cfg Config) error {
 		return datadir.Refuse("the node that uses "+cfg.DataDir+" does not answer", err.Error(), "wait until it runs, or stop it: peer wait-ready", err)
 	}
 	in.Etcd = status.StorageVersion
-	return withCure(cfg, cfg.dataDir(), embed.CheckVersion(in.Etcd))
+	return withCure(cfg, cfg.dataDir(), memberdir.CheckVersion(in.Etcd))
 }

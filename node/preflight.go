@@ -38,7 +38,7 @@ func (c Config) Preflight() error {
 			return err
 		}
 	}
-	if len(c.Join) == 0 || in.Running {
+	if len(c.Join) == 0 || c.Client || in.Running {
 		return nil
 	}
 	return c.checkNetwork()

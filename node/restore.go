@@ -91,7 +91,7 @@ func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions)
 }
 
 // lostSince is how many revisions there were between the two; 0 if that is not known, as when
-// another restore was between them, which has let the revisions jump (see embed.NextRevision).
+// another restore was between them, which has let the revisions jump (see memberdir.NextRevision).
 func lostSince(was, now int64) int64 {
 	if was == 0 || now < was || now-was >= 1<<40 {
 		return 0

@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -30,7 +31,7 @@ type restoring struct {
 // origin is what is restored: the file of a snapshot, or data that were kept.
 type origin struct {
 	info SnapshotInfo
-	kept embed.Kept
+	kept memberdir.Kept
 }
 
 // find looks for what a person named: a name that Snapshots lists, data that were kept, or a file.
@@ -119,7 +120,7 @@ func (r *restoring) takeIn(ctx context.Context) error {
 	if r.from.kept.Dir != "" {
 		err = embed.TakeKept(ctx, next, r.from.kept)
 	} else {
-		err = embed.TakeSnapshot(ctx, next, r.from.info.Path)
+		err = memberdir.ImportSnapshot(ctx, next, r.from.info.Path)
 	}
 	if err != nil {
 		return errors.Join(err, r.dir.DiscardNext())
@@ -131,7 +132,7 @@ func (r *restoring) takeIn(ctx context.Context) error {
 // then on nobody may use the old data, and Install does the rest.
 func (r *restoring) order(state *bootstrap.State, known int64, now time.Time) (kept string, err error) {
 	next := embed.Config{Name: state.ID, Dir: r.dir.Next(), PeerURL: peerURL(cmp.Or(state.Ports.Raft, 1))}
-	taken, err := embed.RevisionAtRest(next.Dir)
+	taken, err := memberdir.RevisionAtRest(next.Dir)
 	if err != nil {
 		return "", err
 	}
@@ -143,7 +144,7 @@ func (r *restoring) order(state *bootstrap.State, known int64, now time.Time) (k
 	if len(files) > 0 {
 		known = max(known, files[0].Revision)
 	}
-	cluster, member, err := embed.Refound(next, r.dir.NextLog(), embed.NextRevision(known, now))
+	cluster, member, err := embed.Refound(next, r.dir.NextLog(), memberdir.NextRevision(known, now))
 	if err != nil {
 		return "", err
 	}

@@ -11,7 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/kinds"
 )
 
@@ -41,13 +41,13 @@ func leaseIn(key []byte) int64 {
 // the highest revision. After peer reset it reads the data that this has kept. had says that the
 // node has had data before.
 func (r *restoring) held(had bool) (time.Duration, int64) {
-	old, err := embed.ReadAtRest(embed.Kept{Dir: r.dir.Member(), Log: r.dir.Log()}, heldKey)
+	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.dir.Member(), Log: r.dir.Log()}, heldKey)
 	if errors.Is(err, fs.ErrNotExist) && !had {
 		kept := r.dir.LastReset()
 		if kept == "" {
 			return 0, 0
 		}
-		old, err = embed.ReadAtRest(r.dir.KeptAt(kept), heldKey)
+		old, err = memberdir.ReadAtRest(r.dir.KeptAt(kept), heldKey)
 	}
 	if r.noWait {
 		return 0, old.Revision

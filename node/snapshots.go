@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/durable"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -61,8 +62,8 @@ func CheckSnapshot(path string) (SnapshotInfo, error) {
 	return in, err
 }
 
-func checkSnapshot(path string) (in SnapshotInfo, facts embed.SnapshotFacts, err error) {
-	if facts, err = embed.CheckSnapshot(path); err != nil {
+func checkSnapshot(path string) (in SnapshotInfo, facts memberdir.SnapshotFacts, err error) {
+	if facts, err = memberdir.CheckSnapshot(path); err != nil {
 		return in, facts, err
 	}
 	abs, err := filepath.Abs(path)
@@ -131,7 +132,7 @@ func (s *snapshots) take(ctx context.Context, saved bool) (in SnapshotInfo, err 
 }
 
 // write writes a snapshot under a temporary name.
-func (s *snapshots) write(ctx context.Context) (tmp string, facts embed.SnapshotFacts, err error) {
+func (s *snapshots) write(ctx context.Context) (tmp string, facts memberdir.SnapshotFacts, err error) {
 	m, _ := s.n.host.current()
 	if by := s.n.Status().ServedBy; m == nil && by != "" {
 		return "", facts, &Error{Problem: Problem{Code: "no-data", What: "this node has no data to take a snapshot of", Why: "it has no member: " + by + " serves it",
@@ -203,7 +204,7 @@ func (s *snapshots) makeRoom(size int64) {
 		return
 	}
 	for _, f := range datadir.Spare(files) {
-		if free, err := embed.FreeBytes(s.dir.Snapshots()); err != nil || free >= size+2*minFreeBytes {
+		if free, err := memberdir.FreeBytes(s.dir.Snapshots()); err != nil || free >= size+2*minFreeBytes {
 			return
 		}
 		s.drop([]datadir.Snapshot{f})

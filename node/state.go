@@ -47,6 +47,9 @@ func readState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 // cluster, it notes that in state, and returns true: Start must save that.
 func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool, err error) {
 	s := *state
+	if cfg.Client {
+		return false, checkClientDir(dir, s)
+	}
 	letIn := s.Home != (bootstrap.Hash{}) // a running cluster let this node in, perhaps without any roster
 	switch {
 	case letIn && len(cfg.Join) == 0:

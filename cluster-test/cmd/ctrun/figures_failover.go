@@ -22,7 +22,7 @@ import (
 type failure struct {
 	name string
 	failover.Loss
-	off    bool // beside our own cluster as it is without embed/heir.go, and not beside stock etcd
+	off    bool // beside our own cluster as it is without embed/failover.go, and not beside stock etcd
 	demand func(what string, ours, other failover.Samples) []figure.Row
 }
 
@@ -53,7 +53,7 @@ const noHeirs = `
 [no-heirs]
 promise  a leader whose process has ended is followed at once
 run      figures
-file     embed/heir.go
+file     embed/failover.go
 -	h.off, h.kept = !c.PreVote, c.SnapshotCatchUpEntries
 +	h.off, h.kept = true, c.SnapshotCatchUpEntries
 `

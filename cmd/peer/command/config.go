@@ -82,6 +82,9 @@ func runConfigCheck(c *call) error {
 	if len(s.Join) == 0 {
 		return c.printf("in order: %s, a node alone\n", plain(s.Name))
 	}
+	if s.Client {
+		return c.printf("in order: %s, a client of cluster %s\n", plain(s.Name), s.Cluster)
+	}
 	voters := "1 voter"
 	if s.Voters != 1 {
 		voters = fmt.Sprintf("%d voters", s.Voters)
@@ -97,7 +100,7 @@ func (s *settings) demand() error {
 		}
 	}
 	return mend("there is no configuration", "no "+defaultConfig+", no PEER_ variable and no flag says what this node is",
-		"write into "+defaultConfig+", the same on every machine:\n  cluster: acme\n  join: [10.0.0.1, 10.0.0.2, 10.0.0.3]\n"+
+		"write into "+defaultConfig+", the same on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
 			"and copy "+defaultSecret+" there, made once: (umask 077; peer secret new >"+defaultSecret+")\n"+
 			"a node alone needs only data_dir; to try things, peer dev needs nothing")
 }

@@ -27,6 +27,7 @@ const (
 type settings struct {
 	node.Config
 	secretFile string
+	typedJoin  []string          // join with its exec: entries, once complete has made Discover of them
 	base       string            // the configuration file, or "" if there is none
 	origins    map[string]string // of the keys that somebody has set, by path
 	remarks    []remark
@@ -37,7 +38,7 @@ type settings struct {
 // example file follow from it.
 type key struct {
 	path     string // in the file, which nests at the dot: "timing.tick"
-	takes    string // what stands for the value in the help
+	takes    string // what stands for the value in the help; "" if its flag takes none
 	usage    string // one line
 	sample   string // a value, as the file has it
 	fallback string // what peer run takes if it is not set; the node knows the others
@@ -45,11 +46,13 @@ type key struct {
 }
 
 var keys = []key{
-	{"name", "NAME", "what people call this node; if not set, the host name", "gw-a", "", func(s *settings) any { return &s.Name }},
+	{"name", "NAME", "what people call this node, and which host name of join it is; if not set, the host name", "gw-a", "", func(s *settings) any { return &s.Name }},
 	{"cluster", "NAME", "the cluster's name, the same on all its nodes", "acme", "", func(s *settings) any { return &s.Cluster }},
-	{"join", "IP,…", "the addresses of all nodes that form the cluster, the same list on all of them", "[10.0.0.1, 10.0.0.2, 10.0.0.3]", "", func(s *settings) any { return &s.Join }},
-	{"voters", "N", "how many nodes vote; if not set, all of join", "3", "", func(s *settings) any { return &s.Voters }},
+	{"join", "HOST,…", "the host names or addresses of the machines that form the cluster, the same list on all of them; dns:NAME or exec:COMMAND finds machines without names, and makes one cluster for sure only of fewer than twice voters", "[n1.acme.lan, n2.acme.lan, n3.acme.lan]", "", func(s *settings) any { return &s.Join }},
+	{"voters", "N", "how many nodes vote; if not set, all machines of join", "3", "", func(s *settings) any { return &s.Voters }},
 	{"start_alone", "BOOL", "a node that ran alone before keeps its data, and the others join it; the same on all nodes", "true", "", func(s *settings) any { return &s.StartAlone }},
+	{"leave_on_close", "BOOL", "leave the cluster before the node stops, and join again at the next start; for pods without volumes", "true", "", func(s *settings) any { return &s.LeaveOnClose }},
+	{"client", "", "never vote and never keep data: for jobs and tools; it opens no port, and needs no data_dir", "true", "", func(s *settings) any { return &s.Client }},
 	{"secret_file", "FILE", "the secret, made by peer secret new; if not set, systemd's credential, else " + defaultSecret, defaultSecret, "", func(s *settings) any { return &s.secretFile }},
 	{"data_dir", "DIR", "the directory for this node's data", defaultDataDir, defaultDataDir, func(s *settings) any { return &s.DataDir }},
 	{"wal_dir", "DIR", "a directory for etcd's write-ahead log alone, on a faster disk; fixed with the first start", "/srv/fast/peer", "", func(s *settings) any { return &s.WALDir }},
@@ -79,9 +82,9 @@ var keys = []key{
 var notKeys = map[string]string{
 	"join_only": "the nearest is start_alone, with which a node without data only joins",
 	"secret":    "a secret does not belong here; secret_file names the file that holds it",
-	"peers":     "the nearest is join, the addresses of all nodes",
-	"nodes":     "the nearest is join, the addresses of all nodes",
-	"members":   "the nearest is join, the addresses of all nodes",
+	"peers":     "the nearest is join, the names or addresses of all nodes",
+	"nodes":     "the nearest is join, the names or addresses of all nodes",
+	"members":   "the nearest is join, the names or addresses of all nodes",
 	"port":      "the nearest is base_port, the first of three",
 }
 
@@ -164,6 +167,9 @@ func (k key) fault(origin, what, why string) error {
 func (k key) get(s settings) string {
 	if k.group() == "ports" && s.Ports == nil {
 		return ""
+	}
+	if s.typedJoin != nil {
+		s.Join = s.typedJoin
 	}
 	isSet := s.origins[k.path] != ""
 	switch v := k.at(&s).(type) {

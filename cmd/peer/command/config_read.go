@@ -45,6 +45,10 @@ const maxConfig = 1 << 20
 func configFlags() []cli.Flag {
 	flags := []cli.Flag{&cli.StringFlag{Name: "config", Usage: "read the configuration `FILE`", DefaultText: defaultConfig + ", if it exists", TakesFile: true}}
 	for _, k := range keys {
+		if k.takes == "" {
+			flags = append(flags, &cli.BoolFlag{Name: k.flag(), Usage: k.usage, DisableDefaultText: true})
+			continue
+		}
 		flags = append(flags, keyFlag{&cli.StringFlag{Name: k.flag(), Usage: k.usage}, k})
 	}
 	return flags
@@ -216,7 +220,7 @@ func unlisted(text string) string {
 // complete adds the defaults, and refuses keys that contradict each other.
 func (s *settings) complete() error {
 	for _, k := range keys {
-		if k.fallback == "" || s.origins[k.path] != "" || k.path == "base_port" && (len(s.Join) == 0 || s.Ports != nil) {
+		if k.fallback == "" || s.origins[k.path] != "" || k.path == "base_port" && (len(s.Join) == 0 || s.Ports != nil) || k.path == "data_dir" && s.Client {
 			continue
 		}
 		if err := k.set(s, "", []string{k.fallback}); err != nil {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/durable"
 )
 
@@ -139,8 +139,8 @@ func (d Dir) Discard() error {
 }
 
 // KeptAt returns where the member's data and log are in dir, a directory kept-….
-func (d Dir) KeptAt(dir string) embed.Kept {
-	kept := embed.Kept{Dir: dir}
+func (d Dir) KeptAt(dir string) memberdir.Kept {
+	kept := memberdir.Kept{Dir: dir}
 	if whole := (Dir{Path: dir}); whole.HasMember() { // Reset kept a whole data directory
 		kept.Dir = whole.Member()
 	}

@@ -21,6 +21,9 @@ type Hook struct {
 	// itself from then on, and returns where the member is to listen.
 	Raft func(public netip.AddrPort, server, client *tls.Config) (inner netip.AddrPort, err error)
 
+	// Resolve takes the place of DNS for the names in Config.Join.
+	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
+
 	// CloseMost is what Close has beyond CloseTimeout, if not the usual bound.
 	CloseMost time.Duration
 

@@ -1,0 +1,246 @@
+package bootstrap
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+const (
+	clientPace  = 10 * time.Second       // between two questions to the leader's node
+	clientFirst = 50 * time.Millisecond  // between two rounds without a leader, at first
+	clientMost  = 2 * time.Second        // and at most
+	clientWait  = 2 * time.Second        // for an answer
+	clientMore  = 100 * time.Millisecond // for the other answers, once the leader's has come
+)
+
+// ClientConfig is what [StartClient] needs.
+type ClientConfig struct {
+	State   State
+	Cluster string
+
+	// Seeds returns where the machines of the join list answer the cluster RPC. It is called for each
+	// round in which no leader is known.
+	Seeds func(context.Context) []netip.AddrPort
+	Ask   func(context.Context, netip.AddrPort, Caller) (Answer, error)
+	// Local reports whether an address is one of this machine.
+	Local func(netip.Addr) bool
+	// Save keeps the members' addresses for the next start, and for a guard.
+	Save   func(State) error
+	Logger *slog.Logger
+}
+
+// A Client takes the place of the [Driver] on a node that never has a member. It only asks who the
+// members are. It tells nobody of itself, so no node can pledge it, let it in, or wait for it.
+type Client struct {
+	cfg    ClientConfig
+	hurry  chan struct{}
+	cancel context.CancelFunc
+	done   chan struct{}
+	shown  atomic.Pointer[DriverStatus]
+
+	mu      sync.Mutex
+	changed wait.News
+
+	// Owned by run.
+	home    Hash                     // the cluster that serves this node
+	list    []ListEntry              // as a member of home told it last
+	answers map[netip.AddrPort]heard // the last of each address
+}
+
+// heard is what came of a question.
+type heard struct {
+	answer *Answer // the last one; nil if none ever came
+	err    error   // why the last question got none
+}
+
+func (h heard) member(home Hash) bool {
+	return h.err == nil && h.answer != nil && h.answer.Member == home && home != (Hash{})
+}
+
+func (h heard) leads(home Hash) bool {
+	return h.member(home) && h.answer.Runs != 0 && h.answer.Runs == h.answer.Leader
+}
+
+// StartClient begins to ask.
+func StartClient(cfg ClientConfig) *Client {
+	ctx, cancel := context.WithCancel(context.Background())
+	c := &Client{cfg: cfg, hurry: make(chan struct{}, 1), cancel: cancel, done: make(chan struct{}), answers: map[netip.AddrPort]heard{}}
+	c.shown.Store(&DriverStatus{State: cfg.State, Phase: "waiting", Plan: Join})
+	go c.run(ctx)
+	return c
+}
+
+// Status is the newest status. It does not block.
+func (c *Client) Status() DriverStatus { return *c.shown.Load() }
+
+// Changed is closed after the next round.
+func (c *Client) Changed() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.changed.Next()
+}
+
+// Hurry asks all members now.
+func (c *Client) Hurry() {
+	select {
+	case c.hurry <- struct{}{}:
+	default:
+	}
+}
+
+// Close ends the questions, and waits for that.
+func (c *Client) Close() {
+	c.cancel()
+	<-c.done
+}
+
+func (c *Client) run(ctx context.Context) {
+	defer close(c.done)
+	var seeds []netip.AddrPort
+	for pause, all := clientFirst, true; ; {
+		asked := time.Now()
+		at, led := c.leader()
+		if led && !all { // a thousand clients cost the cluster a hundred questions a second
+			c.ask(ctx, []netip.AddrPort{at})
+			_, led = c.leader()
+		}
+		if !led {
+			seeds = c.cfg.Seeds(ctx)
+		}
+		if !led || all {
+			c.askAll(ctx, seeds)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		c.show(asked, seeds)
+		next := clientPace*3/4 + rand.N(clientPace/2)
+		if _, led = c.leader(); led {
+			pause = clientFirst
+		} else {
+			next, pause = pause+rand.N(pause), min(2*pause, clientMost)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.hurry:
+			all = true
+		case <-time.After(next):
+			all = false
+		}
+	}
+}
+
+// askAll asks the machines of the join list and all members that are known, and then the members
+// that these have named: the join list may have none of today's members but one.
+func (c *Client) askAll(ctx context.Context, seeds []netip.AddrPort) {
+	addrs := slices.Concat(seeds, c.members())
+	for _, p := range c.cfg.State.Peers {
+		addrs = append(addrs, p.RPC)
+	}
+	slices.SortFunc(addrs, netip.AddrPort.Compare)
+	addrs = slices.Compact(addrs)
+	maps.DeleteFunc(c.answers, func(a netip.AddrPort, _ heard) bool { return !slices.Contains(addrs, a) })
+	c.ask(ctx, addrs)
+	c.ask(ctx, slices.DeleteFunc(c.members(), func(a netip.AddrPort) bool { return slices.Contains(addrs, a) }))
+}
+
+// ask asks these addresses at the same time. A machine that is switched off does not hold it up once
+// a leader has answered.
+func (c *Client) ask(ctx context.Context, addrs []netip.AddrPort) {
+	ctx, cancel := context.WithTimeout(ctx, clientWait)
+	defer cancel()
+	type result struct {
+		at netip.AddrPort
+		heard
+	}
+	results := make(chan result, len(addrs))
+	for _, at := range addrs {
+		go func() {
+			a, err := c.cfg.Ask(ctx, at, Caller{})
+			results <- result{at, heard{&a, err}}
+		}()
+	}
+	var late *time.Timer
+	for range addrs {
+		r := <-results
+		switch {
+		case r.err != nil:
+			r.answer = c.answers[r.at].answer
+		case late == nil && r.leads(c.home), late == nil && c.home == (Hash{}) && r.leads(r.answer.Member):
+			late = time.AfterFunc(clientMore, cancel)
+			defer late.Stop()
+		}
+		c.answers[r.at] = r.heard
+	}
+	c.learn()
+}
+
+// learn chooses the cluster, and takes its newest member list.
+func (c *Client) learn() {
+	if home := chooseHome(c.home, c.answers); home != c.home {
+		c.home, c.list = home, nil
+	}
+	if at, led := c.leader(); led {
+		c.list = c.answers[at].answer.List
+	}
+}
+
+// chooseHome returns the cluster that serves a client. Where two of one name exist, the client must
+// not read in one and write in the other: it stays with home while any member of that answers.
+func chooseHome(home Hash, answers map[netip.AddrPort]heard) Hash {
+	count := map[Hash]int{}
+	for _, h := range answers {
+		if h.err == nil && h.answer.Member != (Hash{}) {
+			count[h.answer.Member]++
+		}
+	}
+	if count[home] > 0 {
+		return home
+	}
+	for cluster, n := range count {
+		if n > count[home] || n == count[home] && cluster.String() < home.String() { // all clients choose the same
+			home = cluster
+		}
+	}
+	return home
+}
+
+// leader returns where the node answers whose member leads.
+func (c *Client) leader() (at netip.AddrPort, ok bool) {
+	for a, h := range c.answers {
+		if h.leads(c.home) && (!ok || h.answer.Term > c.answers[at].answer.Term) {
+			at, ok = a, true
+		}
+	}
+	return at, ok
+}
+
+// members returns the addresses of the members. Only the leader's list has them for the cluster RPC.
+// Where a follower names a member by raft's address alone, the default ports are tried.
+func (c *Client) members() (addrs []netip.AddrPort) {
+	for _, e := range c.list {
+		if e.RPC.IsValid() {
+			addrs = append(addrs, e.RPC)
+		}
+	}
+	if _, led := c.leader(); led {
+		return addrs
+	}
+	for _, h := range c.answers {
+		if h.member(c.home) {
+			addrs = append(addrs, guessed(h.answer)...)
+		}
+	}
+	slices.SortFunc(addrs, netip.AddrPort.Compare)
+	return slices.Compact(addrs)
+}

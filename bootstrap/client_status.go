@@ -1,0 +1,137 @@
+package bootstrap
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// guessed returns where the members on a node's list answer the cluster RPC, if its port is the one
+// before raft's.
+func guessed(a *Answer) (addrs []netip.AddrPort) {
+	for _, e := range a.List {
+		raft, err := netip.ParseAddrPort(strings.TrimPrefix(e.URL, "https://"))
+		if err == nil && e.Node != a.ID {
+			addrs = append(addrs, netip.AddrPortFrom(raft.Addr().Unmap(), raft.Port()-1))
+		}
+	}
+	return addrs
+}
+
+// show publishes what the round has found.
+func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
+	at, led := c.leader()
+	s := &DriverStatus{Phase: "waiting", Plan: Join, Asked: asked, Guest: led, List: slices.Clone(c.list)}
+	if led {
+		s.Phase, s.Leader = Served, c.answers[at].answer.Leader
+	}
+	for i := range s.List {
+		s.List[i].Near = s.List[i].Near && led
+		s.Nodes = append(s.Nodes, c.nodeStatus(s.List[i], led))
+	}
+	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int { return strings.Compare(a.ID, b.ID) })
+	s.Problems = c.problems(seeds)
+	if led {
+		c.remember(s.Nodes)
+	}
+	s.State = c.cfg.State
+	c.shown.Store(s)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.changed.Tell()
+}
+
+// nodeStatus describes a member. While a leader is known, its word counts: the client asks no other.
+func (c *Client) nodeStatus(e ListEntry, led bool) NodeStatus {
+	n := NodeStatus{ID: e.Node, RPCAddr: e.RPC, Founder: Founder{ID: e.Node, RPC: e.RPC, PeerURL: e.URL}}
+	for _, h := range c.answers {
+		if a := h.answer; a != nil && a.ID == e.Node {
+			n.Name, n.Version, n.Founder, n.Member, n.Voters = a.Name, a.Version, a.Advertise, a.Member, a.Voters
+			n.RPC = n.RPC || h.err == nil
+		}
+	}
+	if led {
+		n.RPC = e.Silent == 0 && (n.RPC || e.Near)
+	}
+	if !n.RPC {
+		n.RPCFault = FaultSilent
+	}
+	return n
+}
+
+// remember saves the members' addresses if they have changed.
+func (c *Client) remember(members []NodeStatus) {
+	var peers []KnownNode
+	for _, n := range members {
+		if n.Founder.RPC.IsValid() && n.Founder.Gossip.IsValid() {
+			peers = append(peers, KnownNode{ID: n.ID, Name: n.Name, Gossip: n.Founder.Gossip, RPC: n.Founder.RPC})
+		}
+	}
+	if slices.EqualFunc(peers, c.cfg.State.Peers, func(a, b KnownNode) bool { return a.ID == b.ID && a.RPC == b.RPC }) {
+		return
+	}
+	c.cfg.State.Peers = peers
+	if err := c.cfg.Save(c.cfg.State); err != nil {
+		c.cfg.Logger.Warn("keep the addresses of the members: the next start asks the join list", "err", err)
+	}
+}
+
+// problems says why no member serves this node, and what is wrong with its place.
+func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
+	if at, ok := c.listed(seeds); ok {
+		ps = append(ps, problem.Problem{Code: "client-listed", What: "this machine is on the join list, and only a client runs here, which cannot vote",
+			Why: "no node answers at " + at.String(), Do: "start the node of this machine; or drop Client here; or remove this machine from Join on all nodes"})
+	}
+	if _, led := c.leader(); led {
+		return ps
+	}
+	var members, waiting, whys []string
+	for _, at := range slices.SortedFunc(maps.Keys(c.answers), netip.AddrPort.Compare) {
+		switch h := c.answers[at]; {
+		case h.member(c.home):
+			members = append(members, h.answer.Name)
+		case h.err == nil:
+			waiting = append(waiting, h.answer.Name)
+		case errors.Is(h.err, ErrOtherSecret):
+			return append(ps, problem.Problem{Code: "client-refused", What: at.String() + " has another cluster secret or cluster name", Why: h.err.Error(),
+				Do: "compare the secret files (sha256sum) and cluster in the configuration of both, or tls.ca_file with certificates of your own"})
+		default:
+			cause := h.err.Error()
+			whys = append(whys, at.String()+": "+cause[strings.LastIndex(cause, ": ")+2:])
+		}
+	}
+	why := strings.Join(whys, "; ")
+	switch {
+	case len(members) > 0:
+		return append(ps, problem.Problem{Code: "no-quorum", What: "no quorum: no member that this client reaches leads",
+			Why: strings.TrimSuffix("it reaches "+strings.Join(members, ", ")+"; "+why, "; "), Do: "see on " + members[0] + " which members are missing: peer status"})
+	case len(waiting) > 0:
+		return append(ps, problem.Problem{Code: "client-early", What: "cluster " + c.cfg.Cluster + " has not formed yet",
+			Why: fmt.Sprintf("no member is among the nodes that answer: %s", strings.Join(waiting, ", ")), Do: "see on " + waiting[0] + " what it waits for: peer status"})
+	case len(whys) == 0:
+		why = "no name in it leads to an address"
+	}
+	return append(ps, problem.Problem{Code: "client-alone", What: "no machine of the join list answers", Why: why,
+		Do: "start them, or open their cluster RPC port (4781 by default) for this machine"})
+}
+
+// listed returns an entry of the join list that is this machine, if no node answers on this machine.
+// Loopback is left out: there all entries are this machine.
+func (c *Client) listed(seeds []netip.AddrPort) (at netip.AddrPort, ok bool) {
+	for _, s := range seeds {
+		if s.Addr().IsLoopback() || !c.cfg.Local(s.Addr()) {
+			continue
+		}
+		if !errors.Is(c.answers[s].err, ErrUnreachable) || slices.ContainsFunc(c.list, func(e ListEntry) bool { return e.RPC == s && e.Near }) {
+			return at, false
+		}
+		at, ok = s, true
+	}
+	return at, ok
+}

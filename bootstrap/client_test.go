@@ -1,0 +1,169 @@
+package bootstrap
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// askedWorld answers a client's questions. Machine i is at 10.0.0.i.
+type askedWorld struct {
+	mu      sync.Mutex
+	answers map[netip.AddrPort]Answer
+	errs    map[netip.AddrPort]error
+	asked   int
+	saved   State
+}
+
+func machineAt(i int) netip.AddrPort {
+	return netip.MustParseAddrPort(fmt.Sprintf("10.0.0.%d:4781", i))
+}
+
+// cluster puts a cluster of these machines into the world. The first one leads, if led is set.
+func (w *askedWorld) cluster(id byte, led bool, machines ...int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, i := range machines {
+		a := Answer{ID: fmt.Sprint("id", i), Name: fmt.Sprint("n", i), Member: Hash{id}, Runs: RaftID(i), Term: 2}
+		a.Advertise = Founder{ID: a.ID, RPC: machineAt(i), Gossip: netip.AddrPortFrom(machineAt(i).Addr(), 4780)}
+		for _, j := range machines {
+			e := ListEntry{ID: RaftID(j), Node: fmt.Sprint("id", j), URL: fmt.Sprintf("https://10.0.0.%d:4782", j)}
+			if led && i == machines[0] {
+				e.RPC, e.Near = machineAt(j), true
+			}
+			a.List = append(a.List, e)
+		}
+		if led {
+			a.Leader = RaftID(machines[0])
+		}
+		w.answers[machineAt(i)] = a
+	}
+}
+
+func (w *askedWorld) off(machines ...int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, i := range machines {
+		delete(w.answers, machineAt(i))
+	}
+}
+
+func (w *askedWorld) ask(ctx context.Context, at netip.AddrPort, from Caller) (Answer, error) {
+	w.mu.Lock()
+	w.asked++
+	a, on := w.answers[at]
+	err := w.errs[at]
+	w.mu.Unlock()
+	switch {
+	case from != (Caller{}):
+		return Answer{}, fmt.Errorf("%w: a client has named itself", ErrStranger)
+	case err != nil:
+		return Answer{}, err
+	case !on:
+		<-ctx.Done()
+		return Answer{}, fmt.Errorf("%w: timed out", ErrUnreachable)
+	}
+	return a, nil
+}
+
+// client starts a client on machine 9 with that join list.
+func (w *askedWorld) client(t *testing.T, join ...int) *Client {
+	var seeds []netip.AddrPort
+	for _, i := range join {
+		seeds = append(seeds, machineAt(i))
+	}
+	c := StartClient(ClientConfig{State: w.saved, Cluster: "acme", Ask: w.ask, Logger: slog.New(slog.DiscardHandler),
+		Seeds: func(context.Context) []netip.AddrPort { return seeds },
+		Local: func(a netip.Addr) bool { return a == machineAt(9).Addr() },
+		Save:  func(s State) error { w.saved = s; return nil },
+	})
+	t.Cleanup(c.Close)
+	return c
+}
+
+func newAskedWorld() *askedWorld {
+	return &askedWorld{answers: map[netip.AddrPort]Answer{}, errs: map[netip.AddrPort]error{}}
+}
+
+func problemCodes(s DriverStatus) (codes []string) {
+	for _, p := range s.Problems {
+		codes = append(codes, p.Code)
+	}
+	return codes
+}
+
+// A client finds a leader that is not on its list, and then asks that one alone.
+func TestClientAsksLittle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newAskedWorld()
+		w.cluster(1, true, 5, 2, 4)
+		c := w.client(t, 1, 2, 3)
+		time.Sleep(5 * time.Second)
+		if s := c.Status(); !s.Guest || s.Leader != 5 || len(s.Nodes) != 3 || s.Nodes[1].Name != "n4" || len(s.Problems) > 0 {
+			t.Fatalf("%+v", s)
+		}
+		w.mu.Lock()
+		w.asked = 0
+		w.mu.Unlock()
+		time.Sleep(10 * time.Minute)
+		c.Close()
+		if w.asked > 70 {
+			t.Errorf("%d questions in ten minutes", w.asked)
+		}
+
+		// Its next start needs no machine of the list, and waits for none.
+		w.off(2)
+		c = w.client(t, 1, 2, 3)
+		time.Sleep(2 * clientMore)
+		if s := c.Status(); s.Leader != 5 {
+			t.Errorf("after a restart: %+v", s)
+		}
+	})
+}
+
+// Where two clusters have one name, a client stays with its own while any member of that answers.
+func TestClientStaysWithItsCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newAskedWorld()
+		w.cluster(2, true, 1, 2)
+		c := w.client(t, 1, 2, 3, 4, 5)
+		time.Sleep(time.Minute)
+		w.cluster(1, true, 3, 4, 5)
+		w.cluster(2, false, 1, 2)
+		w.off(1)
+		time.Sleep(time.Minute)
+		if s := c.Status(); s.Leader != 0 || len(s.List) != 2 || !slices.Equal(problemCodes(s), []string{"no-quorum"}) {
+			t.Fatalf("while a member of its own answers: %+v", s)
+		}
+		w.off(2)
+		time.Sleep(time.Minute)
+		if s := c.Status(); s.Leader != 3 || len(s.List) != 3 {
+			t.Errorf("when none does: %+v", s)
+		}
+	})
+}
+
+func TestClientProblems(t *testing.T) {
+	for want, prepare := range map[string]func(*askedWorld) []int{
+		"client-alone":   func(w *askedWorld) []int { return []int{1, 2} },
+		"client-early":   func(w *askedWorld) []int { w.cluster(0, false, 1); return []int{1, 2} },
+		"client-refused": func(w *askedWorld) []int { w.errs[machineAt(2)] = ErrOtherSecret; return []int{1, 2} },
+		"client-listed":  func(w *askedWorld) []int { w.cluster(1, true, 1, 2); return []int{1, 2, 9} },
+		"":               func(w *askedWorld) []int { w.cluster(1, true, 1, 2, 9); return []int{1, 2, 9} }, // a job beside a voter
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newAskedWorld()
+			c := w.client(t, prepare(w)...)
+			time.Sleep(time.Minute)
+			if got := problemCodes(c.Status()); !slices.Equal(got, slices.DeleteFunc([]string{want}, func(s string) bool { return s == "" })) {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+}

@@ -1,0 +1,79 @@
+package node
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+// A client is a guest that never gets a member: see [Config].Client. It has no gossip and no cluster
+// RPC of its own, so no other node knows it.
+
+// A driver knows the other nodes. It is a [bootstrap.Driver], or a [bootstrap.Client] on a client.
+type driver interface {
+	Status() bootstrap.DriverStatus
+	Changed() <-chan struct{}
+	Hurry()
+	Close()
+}
+
+// startClient begins to look for the members.
+func (n *Node) startClient() error {
+	seeds, err := bootstrap.ParseJoin(n.cfg.Join, n.cfg.ports().Gossip)
+	if err != nil {
+		return err
+	}
+	_, client, err := n.identity.load().tlsConfigs()
+	if err != nil {
+		return err
+	}
+	f := &fellows{asker: bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: n.cfg.Cluster, Gate: n.hook.Gate})}
+	f.way = &way{self: n.state.ID, asker: f.asker, list: n.seated, log: n.log}
+	f.driver = bootstrap.StartClient(bootstrap.ClientConfig{
+		State: n.state, Cluster: n.cfg.Cluster, Ask: f.asker.Ask, Local: isLocal, Save: n.dir.SaveState, Logger: n.log,
+		Seeds: func(context.Context) []netip.AddrPort { return rpcAddrs(seeds, n.cfg.ports()) },
+	})
+	n.fellows = f
+	return nil
+}
+
+// rpcAddrs returns where the machines with these gossip addresses answer the cluster RPC. A machine
+// with the configured gossip port has the configured ports; any other has its ports in a row.
+func rpcAddrs(gossip []netip.AddrPort, p bootstrap.Ports) (addrs []netip.AddrPort) {
+	for _, a := range gossip {
+		port := a.Port() + 1
+		if int(a.Port()) == p.Gossip && p.RPC != 0 {
+			port = uint16(p.RPC)
+		}
+		addrs = append(addrs, netip.AddrPortFrom(a.Addr(), port))
+	}
+	return addrs
+}
+
+// isLocal reports whether this machine has the address.
+func isLocal(addr netip.Addr) bool {
+	addrs, _ := net.InterfaceAddrs()
+	return slices.ContainsFunc(addrs, func(a net.Addr) bool {
+		n, ok := a.(*net.IPNet)
+		return ok && n.IP.Equal(addr.AsSlice())
+	})
+}
+
+// checkClientDir refuses the directory of a member. As a client that node would be silent, and its
+// cluster would miss a vote without being told why.
+func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
+	if !s.Started && !s.Member && (s.Pledge == nil || s.Left) && !dir.HasMember() {
+		return nil
+	}
+	return datadir.Refuse("the data directory "+dir.Path+" is of a member", "Client is set, and a client has no data and no vote",
+		"give the client another DataDir, or none; to make this machine a client for good, run it without Client once more, and there: peer leave", nil)
+}
+
+// notMember is the refusal of a change that only a node with a place in its cluster can make.
+func notMember(why string) error {
+	return refused("node-client", "this node is a client", why, "run the command on the machine that you mean, or drop Client from the configuration of this one")
+}

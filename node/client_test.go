@@ -1,0 +1,82 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node"
+)
+
+// clientOf returns the configuration of a client of the cluster to which cfg belongs.
+func clientOf(cfg node.Config) node.Config {
+	return node.Config{Name: "job", Client: true, Cluster: cfg.Cluster, Join: cfg.Join, Secret: cfg.Secret, TTL: time.Minute}
+}
+
+// A client needs no disk and no port. It takes locks like any node, outlives the death of a member,
+// and is never given a place, though one is free.
+func TestClient(t *testing.T) {
+	t.Parallel()
+	ctx := within(t, 3*time.Minute)
+	cfgs := machines(t, 3)
+	job := start(t, clientOf(cfgs[0])) // before there is a cluster
+	eventually(t, "it says that nobody answers", job, func() bool {
+		ps := job.Status().Problems
+		return len(ps) == 1 && ps[0].Code == "client-alone"
+	})
+	members := map[string]*node.Node{}
+	for _, cfg := range cfgs {
+		members[cfg.Name] = start(t, cfg)
+	}
+	held, err := job.Mutex("deploy").Lock(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "it is in order", job, func() bool {
+		s := job.Status()
+		return s.Health().Well && members[s.ServedBy] != nil && len(s.Members) == 4
+	})
+	for _, err := range []error{job.Leave(ctx), job.Join(ctx), job.GiveUpData(ctx)} {
+		if !errors.Is(err, node.ErrMembers) || !strings.Contains(err.Error(), "is a client") {
+			t.Errorf("got %v, want that a client cannot do that", err)
+		}
+	}
+
+	gone := members[job.Status().ServedBy]
+	delete(members, gone.Status().Name)
+	if err := gone.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := job.Mutex("other").Lock(ctx); err != nil || !held.Valid() {
+		t.Fatalf("after the end of the member that served it: %v; the first lock is valid: %v", err, held.Valid())
+	}
+	var other *node.Node
+	for _, other = range members {
+		if n := len(other.Status().Members); n != 3 {
+			t.Errorf("a member knows %d nodes", n)
+		}
+	}
+	if err := job.Close(); err != nil {
+		t.Error(err)
+	}
+	short, cancel := context.WithTimeout(ctx, 45*time.Second) // less than the TTL
+	defer cancel()
+	if _, err := other.Mutex("deploy").Lock(short); err != nil {
+		t.Errorf("the lock of a closed client is not free: %v", err)
+	}
+	if _, err := os.Stat(job.DataDir()); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("its directory is left: %v", err)
+	}
+
+	cfg := clientOf(cfgs[0])
+	cfg.DataDir = gone.DataDir()
+	if n, err := node.Start(ctx, cfg); err == nil {
+		n.Close()
+		t.Error("a client runs on the directory of a member")
+	} else if !errors.Is(err, node.ErrDataDir) {
+		t.Error(err)
+	}
+}
