@@ -101,7 +101,7 @@ func TestConfigFileRefused(t *testing.T) {
 		{"cluster:\n", `f:1: cluster has no value`},
 		{"cluster: ''\n", `f:1: cluster has no value`},
 		{"cluster: [a]\n", `f:1: cluster has the wrong shape | it takes one value | write it as in cluster: acme`},
-		{"join: 10.0.0.1\n", `f:1: join has the wrong shape | it takes a list | write it as in join: [10.0.0.1, 10.0.0.2, 10.0.0.3]`},
+		{"join: 10.0.0.1\n", `f:1: join has the wrong shape | it takes a list | write it as in join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]`},
 		{"join:\n  - [fd00::1]\n", `f:2: join has the wrong shape | it takes a list of single values; what begins with [ needs quotes`},
 		{"voters: three\n", `f:1: voters is "three" | it takes a whole number | write it as in voters: 3`},
 		{"ttl: 10\n", `f:1: ttl is "10" | it has no unit; write 10s`},
