@@ -4,14 +4,15 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
 // QueueOptions are options for NewQueue. The zero value is ready to use. Consumers use
-// MaxAttempts, Backoff and TTL; enqueues use the others. All processes should give a queue the
-// same options.
+// MaxAttempts, Backoff, TTL, AtOnce and PerSecond; enqueues use the others. All processes should
+// give a queue the same options.
 type QueueOptions struct {
 	// MaxAttempts is how often an item is handled before it goes to the dead letters. If zero,
 	// 10; if negative, there is no limit. If a process dies while it has an item, that counts
@@ -41,6 +42,20 @@ type QueueOptions struct {
 	// Owner names a consumer to others in place of the client's Options.Owner, for a process that
 	// consumes for another. It is cut after 255 bytes.
 	Owner string
+
+	// AtOnce is how many items all consumers together work on at the same time. If zero, there
+	// is no limit.
+	//
+	// Each consumer has an even part of this limit and of PerSecond. If there are too few parts,
+	// the oldest consumers have them. The part of an idle consumer is not lent to others, and a
+	// process remains a consumer for a minute after its last Receive. While consumers come and
+	// go, a limit can be passed for a moment. Where that must not be, take a Semaphore.
+	AtOnce int
+
+	// PerSecond is how many items all consumers together begin in any second. They may all begin
+	// at the same moment, and each attempt counts. 0.1 means one in ten seconds. If zero, there is
+	// no limit. With a limit, a new consumer takes its first item after a second. See AtOnce.
+	PerSecond float64
 }
 
 const (
@@ -107,6 +122,10 @@ func newQueue(c *Client, kind *line.Kind, name string, opts ...QueueOptions) *qu
 		q.err = optionError(fmt.Sprintf("queue %q: a back-off, bound or window below its minimum", name),
 			fmt.Sprintf("a back-off or bound cannot be negative, and a window has at least %v", MinTTL), "leave them out, or give more")
 	}
+	if q.err == nil && (o.AtOnce < 0 || o.PerSecond < 0 || math.IsNaN(o.PerSecond)) {
+		q.err = optionError(fmt.Sprintf("queue %q: a limit of %d at once and %v a second", name, o.AtOnce, o.PerSecond),
+			"a limit is a number above 0, or 0 for none", "leave it out, or give more")
+	}
 	return q
 }
 
@@ -129,12 +148,23 @@ type ItemOptions struct {
 	// commit, is settled. Other items overtake them. Up to 255 bytes. If empty, the item is in
 	// no such order.
 	Key string
+
+	// After names up to 50 items of this queue that must be done before, each by its Receipt.Ref
+	// or its ItemOptions.ID. While one of them is in the queue or a dead letter, this item waits.
+	// Priorities count among the items that can begin; they are not inherited.
+	//
+	// A Ref that the queue does not have counts as done: also that of a removed item, or of
+	// another queue. An ID must be that of an item, of a dead letter, or of an enqueue within
+	// QueueOptions.Window. Any other name is refused with ErrOption. So is After together with a
+	// Key, or in a strict queue.
+	After []string
 }
 
 // A Receipt is what an enqueue returns.
 type Receipt struct {
-	ID        string
-	Duplicate bool // an item with that ID was enqueued before; this one was dropped
+	ID        string // ItemOptions.ID, or a generated one
+	Duplicate bool   // an item with that ID was enqueued before; this one was dropped
+	Ref       string // names the item in ItemOptions.After, for ever; for a duplicate, the earlier item
 }
 
 // Enqueue puts v into the queue. When it returns nil, v is on the disks of a majority and will

@@ -43,6 +43,7 @@ type consumer struct {
 	delivering sync.WaitGroup // calls of Receive that may have items to give back
 
 	// guarded by q.mu
+	limiter backlog.Limiter
 	callers []*caller    // who waits for items, in the order of the calls
 	ahead   int          // items to take beyond what callers wait for
 	idle    line.Instant // since when items wait for a caller; 0 if none do
@@ -64,6 +65,7 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 	}
 	k := &consumer{c: q.c, of: q, q: q.c.openQueue(q.kind, q.name), held: h}
 	k.share = backlog.NewShare(h.Key()[len(k.q.line.Root):])
+	k.limiter = backlog.NewLimiter(backlog.Limits{PerSecond: q.opt.PerSecond, AtOnce: q.opt.AtOnce}, q.c.engine.Clock.Now())
 	k.ctx, k.stop = context.WithCancel(h.ctx)
 	k.q.mu.Lock()
 	k.q.consumers[k.share.ID] = k
@@ -140,13 +142,14 @@ func (k *consumer) take() {
 	for k.ctx.Err() == nil {
 		k.q.mu.Lock()
 		now := k.c.engine.Clock.Now()
-		its, again := k.q.backlog.Choose(k.share, k.needLocked(), now, max(backlog.Courtesy, 2*k.round))
+		room, more := k.limiter.Room(k.q.backlog, k.share, now)
+		its, again := k.q.backlog.Choose(k.share, min(k.needLocked(), room), now, max(backlog.Courtesy, 2*k.round))
 		asks := make([]ask, len(its))
 		for i, it := range its {
 			asks[i] = k.askFor(it) // with the revision at which it was chosen; another consumer may take it next
 		}
 		open, due := k.openLocked(now)
-		again = backlog.Sooner(again, due)
+		again = backlog.Sooner(backlog.Sooner(again, more), due)
 		stale := k.idle != 0 && now >= k.idle+line.Instant(idleForLong)
 		if k.idle != 0 {
 			again = backlog.Sooner(again, k.idle+line.Instant(idleForLong))
@@ -188,7 +191,10 @@ func (k *consumer) needLocked() int {
 	for _, c := range k.callers {
 		need += min(c.max, mostOut) // a caller that wants everything may give the largest int
 	}
-	return min(need-k.share.Idle.Len()-k.share.Asked, mostTakes, mostOut-k.share.Out)
+	// etcd adds up the widest part of each level, and a follower has two conditions for each item
+	// that it waits for.
+	most := mostTakes - 2*k.q.backlog.Widest
+	return min(need-k.share.Idle.Len()-k.share.Asked, most, mostOut-k.share.Out)
 }
 
 // An ask makes this consumer the owner of one item, if the item has not changed since.
@@ -196,17 +202,37 @@ type ask struct {
 	unchanged  clientv3.Cmp
 	key, value string
 	sure       bool // it suits this consumer best, so the others leave it alone
+
+	// Of a follower: the condition that it may begin, and its value if it may not.
+	after  []clientv3.Cmp
+	rested string
+}
+
+// op returns the operation for this ask alone. It changes the item if that is unchanged, so the
+// copy always shows that the ask is over.
+func (a ask) op() clientv3.Op {
+	put := clientv3.OpPut(a.key, a.value)
+	if a.after != nil {
+		put = clientv3.OpTxn(a.after, []clientv3.Op{put}, []clientv3.Op{clientv3.OpPut(a.key, a.rested)})
+	}
+	return clientv3.OpTxn([]clientv3.Cmp{a.unchanged}, []clientv3.Op{put}, nil)
 }
 
 func (k *consumer) askFor(it *backlog.Item) ask {
 	key := k.of.itemKey(it.ID)
 	was, _, _ := it.Read()
 	s := backlog.State{Version: backlog.Version, Owner: k.share.ID, Attempt: was.Attempt + 1, Slot: was.Slot, Why: was.Why}
+	after, rested := k.of.allDone(it.After()), ""
+	if after != nil {
+		s.Why, rested = "", backlog.WithState(it.Value, was.Rested())
+	}
 	return ask{
 		unchanged: clientv3.Compare(clientv3.ModRevision(key), "=", it.Mod),
 		key:       key,
 		value:     backlog.WithState(it.Value, s),
-		sure:      it.Sure,
+		sure:      it.Sure && after == nil,
+		after:     after,
+		rested:    rested,
 	}
 }
 
@@ -216,10 +242,10 @@ func (k *consumer) transaction(asks []ask, together bool) (ifs []clientv3.Cmp, t
 	ifs = append(make([]clientv3.Cmp, 0, len(asks)+2), k.held.Guard(), line.Absent(k.of.pausedKey()))
 	then = make([]clientv3.Op, len(asks))
 	for i, a := range asks {
-		if then[i] = clientv3.OpPut(a.key, a.value); together && a.sure {
-			ifs = append(ifs, a.unchanged)
+		if together && a.sure {
+			ifs, then[i] = append(ifs, a.unchanged), clientv3.OpPut(a.key, a.value)
 		} else {
-			then[i] = clientv3.OpTxn([]clientv3.Cmp{a.unchanged}, []clientv3.Op{then[i]}, nil)
+			then[i] = a.op()
 		}
 	}
 	return ifs, then
@@ -287,7 +313,11 @@ func (k *consumer) feedLocked() {
 	for len(k.callers) > 0 && k.share.Idle.Len() > 0 {
 		c := k.callers[0]
 		k.callers = k.callers[1:]
-		c.got <- k.handOutLocked(c.max)
+		ts := k.handOutLocked(c.max)
+		if k.of.opt.PerSecond > 0 {
+			k.limiter.Begin(len(ts), k.c.engine.Clock.Now())
+		}
+		c.got <- ts
 		k.idle = 0
 	}
 	switch {

@@ -18,6 +18,10 @@ import (
 // Remove removes items that nobody has taken: the item with that ID, or all items that were
 // enqueued with that ItemOptions.ID. The error wraps ErrNoItem if there is none, and ErrTaken
 // if a consumer has one.
+//
+// Remove also removes all items that wait for it, directly or through others (ItemOptions.After).
+// Those go first. So if it fails half way, some of them are gone, and the rest still wait. An item
+// that is enqueued meanwhile or later takes a removed one for done.
 func (q *Queue[T]) Remove(ctx context.Context, id string) error {
 	return q.q.edit(ctx, "remove", id, func(ctx context.Context) ([]edit, error) {
 		b, err := q.q.read(ctx)
@@ -27,7 +31,7 @@ func (q *Queue[T]) Remove(ctx context.Context, id string) error {
 		var es []edit
 		for _, it := range b.Next() {
 			if s, l, _ := it.Read(); it.ID == id || string(l.ID) == id {
-				es = append(es, edit{q.q.itemKey(it.ID), it.Rev, it.Mod, q.q.deletion(it.ID, s, l)})
+				es = append(es, edit{q.q.itemKey(it.ID), it.Rev, it.Mod, q.q.deletion(it.ID, s, l), q.q.dependents(b, it.ID)})
 			}
 		}
 		for _, it := range b.Items {
@@ -69,24 +73,34 @@ func (q *Queue[T]) DeadLetters(ctx context.Context, n int) ([]Item[T], error) {
 // again. If several have that ItemOptions.ID, all go back. It works even if a bounded queue is
 // full. The error wraps ErrNoItem if there is none.
 func (q *Queue[T]) Requeue(ctx context.Context, id string) error {
-	return q.q.editDead(ctx, "requeue", id, func(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
+	return q.q.editDead(ctx, "requeue", id, keepFollowers, func(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
 		return []clientv3.Op{clientv3.OpDelete(string(kv.Key)), clientv3.OpPut(q.q.itemKey(it.ID), backlog.WithState(kv.Value, backlog.State{Version: backlog.Version, At: time.Now().UnixMilli()}))}
 	})
 }
 
 // Drop deletes a dead letter for good. If several have that ItemOptions.ID, all are deleted.
-// The error wraps ErrNoItem if there is none.
+// The error wraps ErrNoItem if there is none. Like Remove, it also removes all items that wait
+// for it.
 func (q *Queue[T]) Drop(ctx context.Context, id string) error {
-	return q.q.editDead(ctx, "drop", id, func(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
-		ops := []clientv3.Op{clientv3.OpDelete(string(kv.Key))}
-		if _, l, _ := it.Read(); l.Large {
-			ops = append(ops, clientv3.OpDelete(q.q.prefix+payloadPart+it.ID))
-		}
-		return ops
-	})
+	return q.q.editDead(ctx, "drop", id, removeFollowers, q.q.deadDeletion)
+}
+
+// Waive deletes a dead letter as Drop does, but it then counts as done: the items that wait for
+// it go on (ItemOptions.After).
+func (q *Queue[T]) Waive(ctx context.Context, id string) error {
+	return q.q.editDead(ctx, "waive", id, keepFollowers, q.q.deadDeletion)
+}
+
+func (q *queue) deadDeletion(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
+	ops := []clientv3.Op{clientv3.OpDelete(string(kv.Key))}
+	if _, l, _ := it.Read(); l.Large {
+		ops = append(ops, clientv3.OpDelete(q.prefix+payloadPart+it.ID))
+	}
+	return ops
 }
 
 func (q *queue) itemKey(id string) string { return q.prefix + "q/" + backlog.ItemPart + id }
+func (q *queue) deadKey(id string) string { return q.prefix + deadPart + id }
 func (q *queue) pausedKey() string        { return q.prefix + "q/" + backlog.PausedPart }
 
 // latestDead reads the keys of all dead letters, and only n values.
@@ -131,8 +145,15 @@ func (q *queue) deadItem(kv *mvccpb.KeyValue) *backlog.Item {
 	return &backlog.Item{ID: string(kv.Key[len(q.prefix+deadPart):]), Value: kv.Value}
 }
 
-func (q *queue) editDead(ctx context.Context, verb, id string, ops func(*mvccpb.KeyValue, *backlog.Item) []clientv3.Op) error {
-	return q.edit(ctx, verb, id, func(ctx context.Context) (es []edit, err error) {
+// What editDead does with the items that wait for a dead letter.
+const (
+	keepFollowers   = false
+	removeFollowers = true
+)
+
+func (q *queue) editDead(ctx context.Context, verb, id string, remove bool, ops func(*mvccpb.KeyValue, *backlog.Item) []clientv3.Op) error {
+	var found []string
+	err := q.edit(ctx, verb, id, func(ctx context.Context) (es []edit, err error) {
 		kvs, err := q.dead(ctx)
 		for _, kv := range kvs {
 			it := q.deadItem(kv)
@@ -140,19 +161,66 @@ func (q *queue) editDead(ctx context.Context, verb, id string, ops func(*mvccpb.
 				continue
 			}
 			if _, l, _ := it.Read(); it.ID == id || string(l.ID) == id {
-				es = append(es, edit{string(kv.Key), kv.CreateRevision, kv.ModRevision, ops(kv, it)})
+				es = append(es, edit{key: string(kv.Key), made: kv.CreateRevision, mod: kv.ModRevision, ops: ops(kv, it)})
+				found = append(found, it.ID)
 			}
 		}
-		return es, err
+		if !remove || len(es) == 0 {
+			return es, err
+		}
+		b, err := q.followers(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for i, e := range es {
+			es[i].first = q.dependents(b, e.key[len(q.deadKey("")):])
+		}
+		return es, nil
 	})
+	if err == nil && !remove {
+		q.wake(ctx, found)
+	}
+	return err
 }
 
 // An edit says what to do to a key that has not changed since mod.
 type edit struct {
-	key  string
-	made int64 // create revision
-	mod  int64
-	ops  []clientv3.Op
+	key   string
+	made  int64 // create revision
+	mod   int64
+	ops   []clientv3.Op
+	first []edit // removals of the items that wait for it, in their order
+}
+
+// mostRemoved is how many followers one transaction removes. Each has up to three keys.
+const mostRemoved = 40
+
+// apply carries out an edit. Each of its transactions demands that the key is unchanged: then
+// nobody can have taken an item that waits for it. apply stops at the first one that is refused,
+// so no item goes before its followers.
+func (q *queue) apply(ctx context.Context, what string, e edit) error {
+	for rest, ok := e.first, true; ok; {
+		some := rest[:min(len(rest), mostRemoved)]
+		rest = rest[len(some):]
+		ifs := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(e.key), "=", e.mod)}
+		var ops []clientv3.Op
+		for _, f := range some {
+			ifs = append(ifs, clientv3.Compare(clientv3.CreateRevision(f.key), "=", f.made)) // else its slot may be another's
+			ops = append(ops, f.ops...)
+		}
+		if len(rest) == 0 {
+			ops = append(ops, e.ops...)
+		}
+		err := q.change(ctx, what, func(ctx context.Context) error {
+			r, err := q.c.engine.Etcd.Txn(ctx).If(ifs...).Then(ops...).Commit()
+			ok = err == nil && r.Succeeded && len(rest) > 0
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // edit changes all that find returns for an ID. Where something has changed meanwhile, it looks
@@ -173,8 +241,7 @@ func (q *queue) edit(ctx context.Context, verb, id string, find func(context.Con
 		}
 		es = slices.DeleteFunc(es, func(e edit) bool { return meant[e.key] != e.made })
 		for _, e := range es {
-			txn := clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(e.key), "=", e.mod)}, e.ops, nil)
-			if err := q.write(ctx, what, txn); err != nil {
+			if err := q.apply(ctx, what, e); err != nil {
 				return err
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -41,11 +42,17 @@ func (q *queue) enqueue(ctx context.Context, payloads [][]byte, o ItemOptions, m
 		return nil, err
 	}
 	defer q.c.end()
+	if len(o.After) > 0 {
+		if o.After, err = q.refsOf(ctx, o.After); err != nil {
+			return nil, err
+		}
+	}
+	after := afterSize(o)
 	for len(payloads) > 0 {
 		b := batch{q: q, o: o, began: q.c.engine.Clock.Now()}
 		size, since := 0, q.c.queueing.reached.revision(ctx, q.c.engine, b.began)
 		for n := 0; n < min(len(payloads), batchItems); n++ {
-			if size += len(payloads[n]); n > 0 && size > mostBytes {
+			if size += len(payloads[n]) + after; n > 0 && size > mostBytes {
 				break
 			}
 			id := ""
@@ -78,8 +85,11 @@ func (q *queue) checkItem(o ItemOptions) error {
 	case q.opt.Strict && (o.Priority != 0 || o.Key != ""):
 		return optionError(fmt.Sprintf("a priority or a key in the strict queue %q", q.name), "a strict queue delivers its items in the order in which they were enqueued", "leave them out, or take Strict off the queue")
 	}
-	return nil
+	return q.checkAfter(o)
 }
+
+// afterSize returns about how many bytes ItemOptions.After adds to an item.
+func afterSize(o ItemOptions) int { return 60 * len(o.After) }
 
 // A batch is what one write puts into a queue.
 type batch struct {
@@ -172,7 +182,7 @@ func (b *batch) write(ctx context.Context) (*write, <-chan answer) {
 	ops := make([]clientv3.Op, len(b.items))
 	for i, it := range b.items {
 		ops[i] = b.put(it, i)
-		w.size += len(it.payload) + 200
+		w.size += len(it.payload) + afterSize(b.o) + 200
 	}
 	free := make([]clientv3.Cmp, len(b.slots))
 	for i, n := range b.slots {
@@ -197,6 +207,9 @@ func (b *batch) put(it newItem, i int) clientv3.Op {
 	s := backlog.State{Version: backlog.Version}
 	s.Lasting(b.o.Delay)
 	l := backlog.Label{ID: line.Text(it.id), Priority: b.o.Priority, Key: line.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > mostInline}
+	if len(b.o.After) > 0 {
+		s.Version, l.After = backlog.FollowerVersion, strings.Join(b.o.After, " ")
+	}
 	inline := it.payload
 	if l.Large {
 		inline = nil
@@ -252,7 +265,7 @@ func (b *batch) receipts(a answer, put []int64) []Receipt {
 	rs := make([]Receipt, len(b.items))
 	for i, it := range b.items {
 		put[i] = a.rev
-		rs[i].ID = it.uid
+		rs[i].ID, rs[i].Ref = it.uid, it.uid
 		if it.id == "" {
 			continue
 		}
@@ -263,14 +276,18 @@ func (b *batch) receipts(a answer, put []int64) []Receipt {
 		}
 		if !txn.GetSucceeded() {
 			put[i] = 0
-			rs[i].Duplicate = !it.isIn(txn.GetResponses()[0])
+			rs[i] = it.receipt(txn.GetResponses()[0])
 		}
 	}
 	return rs
 }
 
-// isIn reports whether the key of the item's ID belongs to an earlier try of ours.
-func (it newItem) isIn(r *pb.ResponseOp) bool {
-	kvs := r.GetResponseRange().GetKvs()
-	return len(kvs) > 0 && string(kvs[0].Value) == it.uid
+// receipt reads the key of the item's ID. It belongs to an earlier try of ours, or to another
+// enqueue.
+func (it newItem) receipt(r *pb.ResponseOp) Receipt {
+	ref := ""
+	if kvs := r.GetResponseRange().GetKvs(); len(kvs) > 0 {
+		ref = string(kvs[0].Value)
+	}
+	return Receipt{ID: it.id, Ref: ref, Duplicate: ref != it.uid}
 }

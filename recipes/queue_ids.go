@@ -37,7 +37,7 @@ func newQueueing(c *Client) *queueing {
 // nextID returns an ID that no other item ever has. IDs with the same since and options are in
 // the order of the calls, which orders the items of one transaction.
 func (q *queueing) nextID(o ItemOptions, since int64) string {
-	return backlog.NewID(o.Priority, since, o.Delay > 0, q.process, q.items.Add(1))
+	return backlog.NewID(o.Priority, since, o.Delay > 0 || len(o.After) > 0, q.process, q.items.Add(1))
 }
 
 // reached is a revision that the store has reached. An old one is right too, but who looks for

@@ -22,12 +22,14 @@ import (
 // A QueueInfo shows a queue at one moment.
 type QueueInfo struct {
 	Name      string          `json:"name"`
-	Path      string          `json:"path"`           // prefix of its keys
-	Ready     int             `json:"ready"`          // items that can be taken, or wait for an older one of their key
-	Delayed   int             `json:"delayed"`        // items that cannot be taken yet
-	Held      int             `json:"held,omitempty"` // items that wait for the condition of a ConditionQueue
-	Taken     int             `json:"taken"`          // items that a consumer has
-	Dead      int             `json:"dead"`           // dead letters
+	Path      string          `json:"path"`                // prefix of its keys
+	Ready     int             `json:"ready"`               // items that can be taken, or wait for an older one of their key
+	Delayed   int             `json:"delayed"`             // items that cannot be taken yet
+	Held      int             `json:"held,omitempty"`      // items that wait for the condition of a ConditionQueue
+	Waiting   int             `json:"waiting,omitempty"`   // items that wait for other items or for dead letters; see ItemOptions.After
+	WaitsFor  []string        `json:"waits_for,omitempty"` // IDs of the dead letters that items wait for, sorted; up to 100
+	Taken     int             `json:"taken"`               // items that a consumer has
+	Dead      int             `json:"dead"`                // dead letters
 	Paused    bool            `json:"paused"`
 	Oldest    time.Time       `json:"oldest,omitzero"` // since when that ready item can be taken which waits longest, by the clock of who enqueued it; zero if there is none
 	Consumers []QueueConsumer `json:"consumers"`       // longest present first
@@ -52,8 +54,8 @@ type Item[T any] struct {
 	Why      string    `json:"why,omitempty"`     // why the last attempt failed, or the item died
 }
 
-// Len asks the server how many items there are, including taken and delayed ones, without dead
-// letters.
+// Len asks the server how many items there are, including taken, delayed and waiting ones,
+// without dead letters.
 func (q *Queue[T]) Len(ctx context.Context) (int, error) {
 	return q.q.count(ctx, "q/"+backlog.ItemPart)
 }
@@ -78,13 +80,21 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 		err := k.v.Ready(open)
 		for ; err == nil && open.Err() == nil; err = k.v.Ready(open) {
 			k.mu.Lock()
-			moved := k.moved.Next()
+			moved, followers := k.moved.Next(), k.backlog.Widest > 0
+			k.mu.Unlock()
+			var dead []string
+			if followers {
+				if dead, err = q.q.deadIDs(open); err != nil {
+					break
+				}
+			}
+			k.mu.Lock()
 			now, rest := q.q.c.engine.Clock.Now(), line.Longest
 			k.backlog.Ripen(now)
 			if it, some := k.backlog.Delayed.Min(); some {
 				rest = time.Duration(it.Due - now)
 			}
-			i := infoOf(k.backlog)
+			i := infoOf(k.backlog, dead)
 			k.mu.Unlock()
 			if i, err = q.q.fill(open, i); err != nil {
 				break
@@ -112,9 +122,9 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 const watchPause = 100 * time.Millisecond
 
 // Peek asks the server for the next n items that nobody has taken, in the order of delivery,
-// delayed ones last. It takes none of them. It reads little more than it returns, and what
-// stands before that: items that are taken or delayed. It reads the whole queue if fewer than n
-// items are ready.
+// delayed and waiting ones last. It takes none of them. It reads little more than it returns, and
+// what stands before that: items that are taken or delayed. It reads the whole queue if fewer than
+// n items are ready, or if one of them has ItemOptions.After.
 func (q *Queue[T]) Peek(ctx context.Context, n int) ([]Item[T], error) {
 	its, err := q.q.first(ctx, max(n, 0))
 	if err != nil {
@@ -187,7 +197,7 @@ func (c *Client) Queues(ctx context.Context) ([]QueueInfo, error) {
 		if err != nil {
 			return nil, err
 		}
-		if q.Ready+q.Delayed+q.Taken+q.Dead+len(q.Consumers) > 0 || q.Paused {
+		if q.Ready+q.Delayed+q.Waiting+q.Taken+q.Dead+len(q.Consumers) > 0 || q.Paused {
 			qs = append(qs, q)
 		}
 	}
@@ -212,7 +222,13 @@ func (q *queue) info(ctx context.Context) (QueueInfo, error) {
 	if err != nil {
 		return QueueInfo{}, err
 	}
-	i := infoOf(b)
+	var dead []string
+	if b.Widest > 0 {
+		if dead, err = q.deadIDs(ctx); err != nil {
+			return QueueInfo{}, err
+		}
+	}
+	i := infoOf(b, dead)
 	i.Ready += untouched
 	return q.fill(ctx, i)
 }
@@ -220,6 +236,11 @@ func (q *queue) info(ctx context.Context) (QueueInfo, error) {
 // fill adds what a backlog does not know.
 func (q *queue) fill(ctx context.Context, i QueueInfo) (_ QueueInfo, err error) {
 	i.Name, i.Path = q.name, q.prefix
+	if len(i.WaitsFor) > 0 {
+		if i.WaitsFor, err = q.deadNames(ctx, i.WaitsFor); err != nil {
+			return i, err
+		}
+	}
 	i.Dead, err = q.count(ctx, deadPart)
 	return i, err
 }
@@ -236,10 +257,26 @@ func (q *queue) payload(ctx context.Context, id string) (payload []byte, err err
 	return payload, err
 }
 
-// infoOf describes a backlog for users.
-func infoOf(b *backlog.Backlog) QueueInfo {
-	i := QueueInfo{Ready: b.Count[backlog.Ready] + b.Count[backlog.Behind] + b.Count[backlog.Asked], Delayed: b.Count[backlog.Delayed], Held: b.Count[backlog.Held], Taken: b.Count[backlog.Taken], Paused: b.Paused}
-	if since := b.Oldest(); since > 0 {
+// infoOf describes a backlog for users. dead are the IDs in the keys of its dead letters; fill
+// turns those in WaitsFor into names.
+func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
+	n, stuck := b.Count, b.Stuck(dead)
+	for it := range stuck {
+		if it.Place != backlog.Held {
+			n[it.Place]--
+			n[backlog.Waiting]++
+		}
+	}
+	i := QueueInfo{
+		Ready: n[backlog.Ready] + n[backlog.Behind] + n[backlog.Asked], Delayed: n[backlog.Delayed], Held: n[backlog.Held],
+		Waiting: n[backlog.Waiting], Taken: n[backlog.Taken], Paused: b.Paused,
+	}
+	for _, id := range dead {
+		if b.Awaited(id) {
+			i.WaitsFor = append(i.WaitsFor, id)
+		}
+	}
+	if since := b.Oldest(stuck); since > 0 {
 		i.Oldest = time.UnixMilli(since)
 	}
 	ps := slices.SortedFunc(maps.Values(b.Consumers), func(x, y *backlog.Presence) int { return line.ByRevision(x.Claim, y.Claim) })

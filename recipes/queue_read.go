@@ -119,5 +119,9 @@ func (q *queue) summary(ctx context.Context) (b *backlog.Backlog, untouched int,
 		b = q.backlogOf(append(kvs, values...))
 		return err
 	})
+	if err == nil && untouched > 0 && b.Widest > 0 { // followers may wait for the untouched items
+		b, err = q.read(ctx)
+		return b, 0, err
+	}
 	return b, untouched, err
 }

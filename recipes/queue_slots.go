@@ -161,7 +161,7 @@ func (b *batch) needless(ctx context.Context, full error) (rs []Receipt, err err
 			if len(line.Ranged(r, i)) == 0 {
 				break
 			}
-			rs = append(rs, Receipt{ID: it.id, Duplicate: !it.isIn(r.Responses[i])})
+			rs = append(rs, it.receipt(r.Responses[i]))
 		}
 		return nil
 	}))

@@ -96,7 +96,7 @@ func (t *take) ops(v backlog.Verdict) []clientv3.Op {
 	s.At = time.Now().UnixMilli()
 	l := t.label
 	l.Large = false // keep the payload
-	return append(t.k.of.deletion(t.id, t.state, l), clientv3.OpPut(t.k.of.prefix+deadPart+t.id, backlog.WithState(t.value, s)))
+	return append(t.k.of.deletion(t.id, t.state, l), clientv3.OpPut(t.k.of.deadKey(t.id), backlog.WithState(t.value, s)))
 }
 
 // deletion returns the operations that remove an item and all that belongs to it.

@@ -30,6 +30,9 @@ type Backlog struct {
 	ordered *btree.BTreeG[*Item] // items with a key, by key and age
 	Count   [places]int
 
+	followers map[string]map[*Item]struct{} // by the ID of each item that they wait for
+	Widest    int                           // no follower waits for more items; 0 if there are no followers
+
 	loose   []*Item             // items whose place arrange must find
 	touched map[string]struct{} // keys that may have a new first item
 }
@@ -44,6 +47,7 @@ type Item struct {
 	priority int
 	order    string // items with the same are delivered one by one, unless it is empty
 	hash     uint64
+	after    *following // nil unless it is a follower
 
 	since int64        // when it could be taken, in Unix ms
 	seen  line.Instant // when it was enqueued, as far as this process knows
@@ -76,6 +80,7 @@ const (
 	Ready         // can be taken
 	Delayed       // cannot be taken yet
 	Behind        // waits for an older item of its key
+	Waiting       // waits for other items of the queue
 	Held          // waits for the condition
 	Asked         // we have asked for it
 	Taken         // a living consumer has it
@@ -105,7 +110,8 @@ func NewShare(id string) *Share {
 func New(gated bool) *Backlog {
 	b := &Backlog{
 		Items: map[string]*Item{}, Consumers: map[string]*Presence{}, Shares: map[string]*Share{}, touched: map[string]struct{}{},
-		ready: btree.NewG(32, before), Delayed: btree.NewG(32, dueBefore), ordered: btree.NewG(32, orderedBefore),
+		followers: map[string]map[*Item]struct{}{},
+		ready:     btree.NewG(32, before), Delayed: btree.NewG(32, dueBefore), ordered: btree.NewG(32, orderedBefore),
 	}
 	if gated {
 		b.Cut = NewCut()
@@ -170,6 +176,7 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now line.Instant, since fu
 	b.lift(it)
 	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+line.Instant(s.rest(since(s.At)))
 	it.since = max(l.Since, s.At+s.Delay)
+	b.follow(it, s, l)
 	if p := b.Consumers[s.Owner]; p != nil {
 		it.Owner = p.id // one text for all that it has
 	}
@@ -178,6 +185,7 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now line.Instant, since fu
 
 func (b *Backlog) add(it *Item) *Item {
 	b.Items[it.ID] = it
+	b.stir(it.ID)
 	it.hash = rendezvous.Hash(it.ID)
 	if it.order != "" {
 		it.hash = rendezvous.Hash(it.order) // so that items of one key suit the same consumer
@@ -196,6 +204,8 @@ func (b *Backlog) remove(id []byte) {
 
 func (b *Backlog) forget(it *Item) {
 	delete(b.Items, it.ID)
+	b.unfollow(it)
+	b.stir(it.ID)
 	if it.order != "" {
 		b.ordered.Delete(it)
 		b.touched[it.order] = struct{}{}
@@ -262,6 +272,8 @@ func (b *Backlog) placeOf(it *Item, now line.Instant) place {
 		return Taken
 	case !b.Cut.Passes(it):
 		return Held
+	case b.waits(it):
+		return Waiting
 	case it.Due > now:
 		return Delayed
 	case it.order != "" && b.first(it.order) != it:

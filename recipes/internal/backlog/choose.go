@@ -117,10 +117,10 @@ func (b *Backlog) HandOut(s *Share, n int, hand func(*Item) Handed) {
 }
 
 // Oldest returns since when that item can be taken which waits longest, in Unix milliseconds; 0
-// if none waits.
-func (b *Backlog) Oldest() (since int64) {
+// if none waits. The items in stuck cannot be taken.
+func (b *Backlog) Oldest(stuck map[*Item]bool) (since int64) {
 	for _, it := range b.Items {
-		if it.Place != Ready && it.Place != Behind && it.Place != Asked {
+		if it.Place != Ready && it.Place != Behind && it.Place != Asked || stuck[it] {
 			continue
 		}
 		if it.since > 0 && (since == 0 || it.since < since) {
@@ -137,7 +137,7 @@ func (b *Backlog) Next() []*Item {
 	its = slices.DeleteFunc(its, func(it *Item) bool { return it.Place == Taken })
 	due := func(it *Item) line.Instant { // the latest instant means "unknown"
 		switch it.Place {
-		case Held:
+		case Held, Waiting:
 			return math.MaxInt64
 		case Delayed:
 			return it.Due

@@ -15,8 +15,8 @@ import (
 //	m0000000000a3f2-9c01b5e2d477-0000000007
 //
 // The letter is h, m or t: above, at, or below priority 0, with 16 digits for the priority unless
-// that is 0. Then the revision in 14 hex digits, "d" if the item was put with a delay, and what
-// makes the ID unique.
+// that is 0. Then the revision in 14 hex digits, "d" if the item was put with a delay or as a
+// follower, and what makes the ID unique.
 const revisionDigits = 14 // a restore lets revisions go on at the time in seconds times 2^20
 
 // NewID returns the ID of a new item. since is a revision that the store has reached. process and
@@ -51,7 +51,7 @@ func appendHex(b []byte, n uint64, digits int) []byte {
 type Order struct {
 	Priority int
 	Since    int64 // the item was committed after this revision
-	Delayed  bool  // it was put with a delay
+	Delayed  bool  // it was put with a delay, or as a follower
 }
 
 // OrderOf reads an ID. It returns false for those of older builds.
@@ -91,6 +91,9 @@ func (b *Backlog) First(n int, last string) (its []*Item, ok bool) {
 	}
 	its = its[:n]
 	for _, it := range its {
+		if it.after != nil {
+			return nil, false // it may wait for an item that was not read
+		}
 		p := it.priority
 		if it.Place == Delayed || it.Place == Held || p < end.Priority || p == end.Priority && it.Rev > end.Since {
 			return nil, false // an item that was not read may come before it

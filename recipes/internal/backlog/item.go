@@ -26,6 +26,7 @@ type State struct {
 	At      int64  `json:"at,omitempty"`      // that moment in Unix ms, by the writer's clock
 	Slot    int    `json:"slot,omitempty"`    // of a bounded queue, from 1
 	Why     string `json:"why,omitempty"`     // why it came back or died
+	Rests   int    `json:"rests,omitempty"`   // of a follower: how often in a row its take was refused
 }
 
 // Label is the part of an item that never changes.
@@ -36,6 +37,7 @@ type Label struct {
 	Strict   bool      `json:"strict,omitempty"` // all strict items are delivered one by one
 	Since    int64     `json:"since,omitempty"`  // when it was enqueued, in Unix ms, by that process's clock
 	Large    bool      `json:"large,omitempty"`  // the payload has a key of its own
+	After    string    `json:"after,omitempty"`  // IDs of the items that must be done before, with spaces between them
 }
 
 // jsonLine returns v as one line of JSON, without the line break.
@@ -127,7 +129,7 @@ func Decode(value []byte) (s State, l Label, payload []byte, ok bool) {
 	first, rest, _ := bytes.Cut(value, []byte("\n"))
 	second, payload, ok := bytes.Cut(rest, []byte("\n"))
 	s, known := readState(first)
-	if l, readable := readLabel(second); ok && known && readable {
+	if l, readable := readLabel(second); ok && known && readable && understood(s, l) {
 		return s, l, payload, true
 	}
 	return State{}, Label{}, nil, false
@@ -147,7 +149,7 @@ func readState(line []byte) (s State, ok bool) {
 		}
 	}
 	s, ok = readJSON[State](line)
-	return s, ok && s.Version == Version
+	return s, ok && (s.Version == Version || s.Version == FollowerVersion && s.Owner == "")
 }
 
 // Lasting starts a delay now.

@@ -1,0 +1,210 @@
+package recipes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/recipes/internal/backlog"
+	"github.com/quorate/quorate/recipes/internal/line"
+)
+
+const (
+	mostWoken = 100 // followers that one transaction writes anew
+	mostNamed = 100 // dead letters in QueueInfo.WaitsFor
+)
+
+// checkAfter refuses an ItemOptions.After that cannot work.
+func (q *queue) checkAfter(o ItemOptions) error {
+	switch {
+	case len(o.After) == 0:
+		return nil
+	case q.opt.Strict || o.Key != "":
+		return optionError(fmt.Sprintf("queue %q: an item that waits for others, with a key or in a strict queue,", q.name),
+			"a requeued dead letter stands behind the items of its key; if one of those waits for it, both wait for ever",
+			"leave out the key, and let the item also wait for the one before it")
+	case len(o.After) > backlog.MostAfter:
+		return q.tooManyError(len(o.After))
+	case slices.Contains(o.After, ""):
+		return optionError(fmt.Sprintf("queue %q: an empty ID of an item to wait for", q.name),
+			"no item has an empty ID; an unset variable or a failed enqueue, perhaps", "give the Receipt.Ref of an item")
+	}
+	return nil
+}
+
+func (q *queue) tooManyError(n int) error {
+	return optionError(fmt.Sprintf("queue %q: an item that waits for %d others", q.name, n),
+		fmt.Sprintf("one item can wait for %d; for more, put items in between that each wait for some of them", backlog.MostAfter), "give fewer")
+}
+
+// refsOf turns the names in ItemOptions.After into the IDs in the keys of items. An ItemOptions.ID
+// goes first, because it may have any form, that of a Ref too.
+func (q *queue) refsOf(ctx context.Context, names []string) (refs []string, err error) {
+	keys := make([]string, len(names))
+	for i, name := range names {
+		keys[i] = q.idKey(name[:min(len(name), line.MaxName+32)]) // no ID is longer, with the number from EnqueueAll
+	}
+	var kvs []*mvccpb.KeyValue
+	if err := q.ask(ctx, func(ctx context.Context) (err error) {
+		kvs, err = q.c.engine.Values(ctx, keys, 0)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	var labeled map[string][]string
+	for i, name := range names {
+		if j := slices.IndexFunc(kvs, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == keys[i] }); j >= 0 {
+			refs = append(refs, string(kvs[j].Value))
+			continue
+		}
+		if backlog.IsRef(name) {
+			refs = append(refs, name)
+			continue
+		}
+		if labeled == nil {
+			if labeled, err = q.labeled(ctx); err != nil {
+				return nil, err
+			}
+		}
+		if len(labeled[name]) == 0 {
+			return nil, optionError(fmt.Sprintf("queue %q: waiting for the unknown item %.300q", q.name, name),
+				"the queue has no item or dead letter with that ID, and remembers none; it would count as done, and the new item could begin too early",
+				"enqueue that item first, and give its Receipt.Ref; leave it out if it is done")
+		}
+		refs = append(refs, labeled[name]...)
+	}
+	slices.Sort(refs)
+	if refs = slices.Compact(refs); len(refs) > backlog.MostAfter {
+		return nil, q.tooManyError(len(refs))
+	}
+	return refs, nil
+}
+
+// labeled returns the items and dead letters by their ItemOptions.ID. They may be older than the
+// window for which the ID is remembered.
+func (q *queue) labeled(ctx context.Context) (refs map[string][]string, err error) {
+	err = q.ask(ctx, func(ctx context.Context) error {
+		refs = map[string][]string{}
+		note := func(root string, kvs []*mvccpb.KeyValue) {
+			for _, kv := range kvs {
+				if _, l, _, ok := backlog.Decode(kv.Value); ok && l.ID != "" {
+					refs[string(l.ID)] = append(refs[string(l.ID)], string(kv.Key[len(root):]))
+				}
+			}
+		}
+		kvs, rev, err := q.c.engine.Snapshot(ctx, q.itemKey(""))
+		if err != nil {
+			return err
+		}
+		note(q.itemKey(""), kvs)
+		kvs, _, err = q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithRev(rev))
+		note(q.deadKey(""), kvs)
+		return err
+	})
+	return refs, err
+}
+
+// allDone is the condition that these items are neither in the queue nor dead letters.
+func (q *queue) allDone(ids []string) (ifs []clientv3.Cmp) {
+	for _, id := range ids {
+		ifs = append(ifs, line.Absent(q.itemKey(id)))
+		ifs = append(ifs, line.Absent(q.deadKey(id)))
+	}
+	return ifs
+}
+
+// followers returns a backlog that has all followers of the queue. Their IDs have the mark of
+// delayed items, so it need not read the values of the others.
+func (q *queue) followers(ctx context.Context) (b *backlog.Backlog, err error) {
+	err = q.ask(ctx, func(ctx context.Context) error {
+		kvs, rev, err := q.c.engine.Snapshot(ctx, q.itemKey(""), clientv3.WithKeysOnly())
+		if err != nil {
+			return err
+		}
+		var keys []string
+		for _, kv := range kvs {
+			id, _ := q.idOf(kv)
+			if o, _ := backlog.OrderOf(id); o.Delayed {
+				keys = append(keys, string(kv.Key))
+			}
+		}
+		kvs, err = q.c.engine.Values(ctx, keys, rev)
+		b = q.backlogOf(kvs)
+		return err
+	})
+	return b, err
+}
+
+// dependents returns the edits that remove all items that wait for the item id, in a safe order.
+func (q *queue) dependents(b *backlog.Backlog, id string) (es []edit) {
+	for _, it := range b.Dependents(id) {
+		s, l, _ := it.Read()
+		es = append(es, edit{key: q.itemKey(it.ID), made: it.Rev, ops: q.deletion(it.ID, s, l)})
+	}
+	return es
+}
+
+// wake ends the rests of the followers of former dead letters. If it fails, they are tried when
+// their rests are over. So the caller has succeeded all the same.
+func (q *queue) wake(ctx context.Context, ids []string) {
+	b, err := q.followers(ctx)
+	var ops []clientv3.Op
+	if err == nil {
+		for it := range b.Stuck(ids) {
+			was, _, _ := it.Read()
+			if s, ok := was.Woken(); ok {
+				key := q.itemKey(it.ID)
+				ops = append(ops, clientv3.OpTxn(
+					[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", it.Mod)},
+					[]clientv3.Op{clientv3.OpPut(key, backlog.WithState(it.Value, s))}, nil))
+			}
+		}
+	}
+	for some := range slices.Chunk(ops, mostWoken) {
+		if err = q.write(ctx, fmt.Sprintf("wake items of queue %q", q.name), clientv3.OpTxn(nil, some, nil)); err != nil {
+			break
+		}
+	}
+	if err != nil {
+		q.c.engine.Log.Warn("items that waited for a dead letter may begin some minutes late", "queue", q.name, "error", err)
+	}
+}
+
+// deadIDs returns the IDs in the keys of all dead letters.
+func (q *queue) deadIDs(ctx context.Context) (ids []string, err error) {
+	err = q.ask(ctx, func(ctx context.Context) error {
+		kvs, _, err := q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithKeysOnly())
+		ids = ids[:0]
+		for _, kv := range kvs {
+			ids = append(ids, strings.TrimPrefix(string(kv.Key), q.deadKey("")))
+		}
+		return err
+	})
+	return ids, err
+}
+
+// deadNames returns the Item.IDs of those dead letters that still exist, sorted.
+func (q *queue) deadNames(ctx context.Context, ids []string) (names []string, err error) {
+	keys := make([]string, min(len(ids), mostNamed))
+	for i := range keys {
+		keys[i] = q.deadKey(ids[i])
+	}
+	var kvs []*mvccpb.KeyValue
+	err = q.ask(ctx, func(ctx context.Context) (err error) {
+		kvs, err = q.c.engine.Values(ctx, keys, 0)
+		return err
+	})
+	for _, kv := range kvs {
+		name := strings.TrimPrefix(string(kv.Key), q.deadKey(""))
+		if _, l, _, _ := backlog.Decode(kv.Value); l.ID != "" {
+			name = string(l.ID)
+		}
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
