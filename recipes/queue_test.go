@@ -199,7 +199,7 @@ func TestQueueWindow(t *testing.T) {
 			time.Sleep(23 * time.Second)
 		}
 		rs := must(q.EnqueueAll(w.ctx, []int{1, 2}, recipes.ItemOptions{ID: "y"}))
-		if fmt.Sprint(rs) != "[{y/0 false} {y/1 false}]" {
+		if fmt.Sprint(rs) != fmt.Sprintf("[{y/0 false %s} {y/1 false %s}]", rs[0].Ref, rs[1].Ref) {
 			t.Error(rs)
 		}
 	})

@@ -32,11 +32,15 @@ func queueCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "enqueue", Usage: "put an item into a queue", ArgsUsage: "NAME VALUE",
 			Description: "VALUE is JSON; what is no JSON is taken for a string. If it is -, each line of\n" +
-				"stdin is an item. Prints the item's ID.",
+				"stdin is an item. Prints the item's ID.\n\n" +
+				"With --after, the item waits while one of those items is in the queue or a dead\n" +
+				"letter. Give up to 50 IDs, as enqueue has printed them for this queue: by several\n" +
+				"--after, or with commas or line breaks between them.",
 			Flags: askFlags(o,
 				&cli.StringFlag{Name: "id", Usage: "enqueue nothing if `ID` was enqueued in the last ten minutes"},
 				&cli.IntFlag{Name: "priority", Usage: "deliver those with the highest `N` first"},
 				&cli.StringFlag{Name: "key", Usage: "keep it in order with all items of `KEY`"},
+				&cli.StringSliceFlag{Name: "after", Usage: "deliver it only when the item `ID` is done"},
 				&cli.DurationFlag{Name: "delay", Usage: "deliver it only after `D`"}),
 		}, runEnqueue),
 		receiveCommand(o),
@@ -50,7 +54,7 @@ func queueCommand(o Options) *cli.Command {
 		}),
 		command(&cli.Command{
 			Name: "len", Usage: "print how many items there are", ArgsUsage: "NAME",
-			Description: "Counts items that are delayed or being handled too, but no dead letters.", Flags: askFlags(o),
+			Description: "Counts items that are delayed, waiting or being handled too, but no dead letters.", Flags: askFlags(o),
 		}, func(c *call) error {
 			return c.withQueue("count", func(ctx context.Context, q *values) error {
 				n, err := q.Len(ctx)
@@ -60,7 +64,7 @@ func queueCommand(o Options) *cli.Command {
 				return c.printf("%d\n", n)
 			})
 		}),
-		simple("remove", "take an item out that nobody handles yet", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Remove(ctx, id) }),
+		simple("remove", "take an item out that nobody handles yet, and all that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Remove(ctx, id) }),
 		simple("pause", "make all consumers stop taking items", "NAME", func(ctx context.Context, q *values, _ string) error { return q.Pause(ctx) }),
 		simple("resume", "end a pause", "NAME", func(ctx context.Context, q *values, _ string) error { return q.Resume(ctx) }),
 		group(&cli.Command{Name: "dead", Usage: "see and change the dead letters"},
@@ -73,7 +77,8 @@ func queueCommand(o Options) *cli.Command {
 				})
 			}),
 			simple("requeue", "put a dead letter back into the queue", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Requeue(ctx, id) }),
-			simple("drop", "delete a dead letter", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Drop(ctx, id) })),
+			simple("waive", "delete a dead letter, and let the items go on that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Waive(ctx, id) }),
+			simple("drop", "delete a dead letter, and all items that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Drop(ctx, id) })),
 	}, queueNoun.commands(o)...)...)
 }
 
@@ -111,6 +116,11 @@ func (c *call) withQueue(verb string, do func(context.Context, *values) error) e
 
 func runEnqueue(c *call) error {
 	o := recipes.ItemOptions{ID: c.flags.String("id"), Priority: c.flags.Int("priority"), Key: c.flags.String("key"), Delay: c.flags.Duration("delay")}
+	for _, ids := range c.flags.StringSlice("after") {
+		for id := range strings.SplitSeq(ids, "\n") { // enqueue prints one a line
+			o.After = append(o.After, strings.TrimSpace(id))
+		}
+	}
 	if c.arg(1) != "-" {
 		v, err := valueOf(c.arg(1))
 		if err != nil {

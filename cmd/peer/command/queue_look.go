@@ -22,6 +22,9 @@ var queueNoun = noun[recipes.QueueInfo]{
 		if q.Paused {
 			name += " (paused)"
 		}
+		if q.Waiting > 0 {
+			name += fmt.Sprintf(" (%d waiting)", q.Waiting)
+		}
 		return []string{name, strconv.Itoa(q.Ready), strconv.Itoa(q.Delayed), strconv.Itoa(q.Taken), strconv.Itoa(q.Dead), strconv.Itoa(len(q.Consumers))}
 	},
 	text:  queueText,
@@ -32,9 +35,16 @@ var queueNoun = noun[recipes.QueueInfo]{
 
 func queueText(q recipes.QueueInfo, now time.Time) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %d ready, %d delayed, %d taken, %d dead", plain(q.Name), q.Ready, q.Delayed, q.Taken, q.Dead)
+	fmt.Fprintf(&b, "%s: %d ready, %d delayed, ", plain(q.Name), q.Ready, q.Delayed)
+	if q.Waiting > 0 {
+		fmt.Fprintf(&b, "%d waiting, ", q.Waiting)
+	}
+	fmt.Fprintf(&b, "%d taken, %d dead", q.Taken, q.Dead)
 	if q.Paused {
 		b.WriteString(", paused")
+	}
+	if len(q.WaitsFor) > 0 {
+		b.WriteString(waitsText(q.WaitsFor))
 	}
 	if len(q.Consumers) == 0 {
 		return b.String()
@@ -47,6 +57,19 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 	}
 	t.Flush()
 	return b.String()
+}
+
+// waitsText names the dead letters for which items wait, and the ways out.
+func waitsText(dead []string) string {
+	ids, letters := make([]string, len(dead)), "letters"
+	for i, id := range dead {
+		ids[i] = plain(id)
+	}
+	if len(ids) == 1 {
+		letters = "letter"
+	}
+	return fmt.Sprintf("\nitems wait for the dead %s %s\n", letters, strings.Join(ids, ", ")) +
+		"queue dead requeue tries one again; waive lets those items go on; drop removes them"
 }
 
 func itemTable(w io.Writer, its []recipes.Item[json.RawMessage]) {

@@ -26,9 +26,15 @@ func receiveCommand(o Options) *cli.Command {
 			"The item is done when nothing that CMD started is left but daemons. When this process may\n" +
 			"lose its lease, CMD and all that it started get TERM and then KILL, before another\n" +
 			"can have the item; also if this process is killed or stopped. When this process is\n" +
-			"ended, they get TERM and five seconds later KILL.",
+			"ended, they get TERM and five seconds later KILL.\n\n" +
+			"--at-once and --per-second hold for all consumers of the queue together; give them to\n" +
+			"each. Each consumer has an even part, also while it is idle. While consumers come and\n" +
+			"go, a limit can be passed for a moment. With --per-second, a consumer takes its first\n" +
+			"item after a second; a limit below 1 needs --loop.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "loop", Usage: "go on with the next item, until this command is ended", DisableDefaultText: true},
+			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` items at a time", DefaultText: "no limit"},
+			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items a second", DefaultText: "no limit"},
 			timeoutFlag("give up waiting after `D`, with 3; 0 waits for ever", 0),
 			ttlFlag("if this process dies, the item is another's after `D`, at least 2s"),
 			socketFlag(o),
@@ -41,13 +47,17 @@ func runReceive(c *call) error {
 	if err != nil {
 		return err
 	}
+	o := recipes.QueueOptions{TTL: ttl, AtOnce: c.flags.Int("at-once"), PerSecond: c.flags.Float64("per-second")}
+	if o.PerSecond > 0 && o.PerSecond < 1 && !c.flags.Bool("loop") {
+		return c.usage("--per-second below 1 needs --loop", "a new process does not know when the last item began")
+	}
 	defer helper.ReapOrphans()()
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
 		return c.reach(c.ctx, "receive from queue "+quote(name), err)
 	}
 	defer done()
-	q := recipes.NewQueue[json.RawMessage](client, name, recipes.QueueOptions{TTL: ttl})
+	q := recipes.NewQueue[json.RawMessage](client, name, o)
 	for {
 		d, err := c.nextItem(q, name)
 		if err != nil {
@@ -66,9 +76,12 @@ func (c *call) nextItem(q *values, name string) (*recipes.Delivery[json.RawMessa
 	}
 	defer cancel()
 	ds, err := q.Receive(ctx, 1)
+	var p *problem.Error
 	switch {
 	case err == nil:
 		return ds[0], nil
+	case errors.Is(err, recipes.ErrOption) && errors.As(err, &p):
+		return nil, c.usage(p.What, p.Why)
 	case errors.Is(err, recipes.ErrNoQuorum), ctx.Err() == nil, c.ctx.Err() != nil:
 		return nil, c.takeError(err)
 	}
