@@ -24,15 +24,19 @@ const (
 
 // queues: all processes put items into one queue and take them out again. Half of
 // the items have a key that keeps them in order, and there is a strict queue too.
+// In a third queue, items wait for others.
 type queues struct {
 	*app
-	jobs, strict *recipes.Queue[string]
-	items        atomic.Int64
+	jobs, strict, graph *recipes.Queue[string]
+	items               atomic.Int64
 }
 
 func newQueues(a *app) use {
 	o := recipes.QueueOptions{MaxAttempts: -1, Backoff: 50 * time.Millisecond, TTL: TTL}
 	q := &queues{app: a, jobs: recipes.NewQueue[string](a.node, "jobs", o)}
+	limited := o
+	limited.AtOnce = 2 * handlers
+	q.graph = recipes.NewQueue[string](a.node, graphQueue, limited)
 	o.Strict = true
 	q.strict = recipes.NewQueue[string](a.node, "strict", o)
 	return q
@@ -63,6 +67,14 @@ func (q *queues) work(ctx context.Context) {
 	}
 	clients.Go(func() { q.receive(ctx, q.strict, "strict") })
 	clients.Go(func() { q.consume(ctx) })
+	clients.Go(func() { q.produceGraphs(ctx) })
+	clients.Go(func() { q.consumeGraphs(ctx, true) })
+	clients.Go(func() {
+		for ctx.Err() == nil {
+			sleep(ctx, 500*time.Millisecond)
+			q.requeueGraphs(ctx)
+		}
+	})
 }
 
 // lane names the items that are kept in order: those of one key, and all of a
@@ -74,17 +86,24 @@ func lane(queue, key string) string {
 	return queue + judge.InOrder + key
 }
 
+// enqueued is an item and its Receipt.Ref, which is empty unless it is known to be there.
+type enqueued struct{ item, ref string }
+
 // enqueue puts an item into the queue that no other is like. With an ID it is safe
 // to repeat, and is until it is known to be there.
-func (q *queues) enqueue(ctx context.Context, queue *recipes.Queue[string], name string, o recipes.ItemOptions, withID bool) {
+func (q *queues) enqueue(ctx context.Context, queue *recipes.Queue[string], name string, o recipes.ItemOptions, withID bool, needs ...enqueued) enqueued {
 	item := fmt.Sprint(q.Process(), "/", q.items.Add(1))
 	if withID {
 		o.ID = item
 	}
-	op := q.rec.Call(history.Op{Kind: judge.Enqueue, Name: lane(name, o.Key), Item: item})
+	var items []string
+	for _, e := range needs {
+		items, o.After = append(items, e.item), append(o.After, e.ref)
+	}
+	op := q.rec.Call(history.Op{Kind: judge.Enqueue, Name: lane(name, o.Key), Item: item, Items: items})
 	for open := false; ; { // an earlier try may still take effect
 		try, cancel := context.WithTimeout(ctx, time.Second)
-		_, err := queue.Enqueue(try, item, o)
+		r, err := queue.Enqueue(try, item, o)
 		cancel()
 		op.Result, op.Error = q.outcome(err)
 		if open = open || op.Result == history.Unknown; open && op.Result == history.No {
@@ -92,7 +111,7 @@ func (q *queues) enqueue(ctx context.Context, queue *recipes.Queue[string], name
 		}
 		if !withID || op.Result != history.Unknown || ctx.Err() != nil {
 			q.rec.Return(op)
-			return
+			return enqueued{item, r.Ref}
 		}
 	}
 }
@@ -135,7 +154,7 @@ func (q *queues) delivered(name string, d *recipes.Delivery[string]) {
 	q.rec.Note(history.Op{Kind: judge.Deliver, Name: lane(name, d.Key), Item: d.Value, Fence: d.Fence(), N: int64(d.Attempt), Result: history.OK})
 }
 
-// afterFaults empties both queues.
+// afterFaults empties all queues.
 func (q *queues) afterFaults(ctx context.Context) error {
 	var done sync.WaitGroup
 	defer done.Wait()
@@ -143,16 +162,20 @@ func (q *queues) afterFaults(ctx context.Context) error {
 	defer end()
 	done.Go(func() { q.receive(drain, q.jobs, "jobs") })
 	done.Go(func() { q.receive(drain, q.strict, "strict") })
-	for _, queue := range []*recipes.Queue[string]{q.jobs, q.strict} {
+	done.Go(func() { q.consumeGraphs(drain, false) })
+	for _, queue := range []*recipes.Queue[string]{q.jobs, q.strict, q.graph} {
 		for {
+			if queue == q.graph {
+				q.requeueGraphs(ctx)
+			}
 			info, err := queue.Info(ctx)
 			if err != nil {
 				return err
 			}
-			if info.Dead > 0 {
+			if info.Dead > 0 && queue != q.graph {
 				return fmt.Errorf("there are dead letters: %+v", info)
 			}
-			if info.Ready+info.Taken+info.Delayed == 0 {
+			if info.Ready+info.Taken+info.Delayed+info.Waiting+info.Dead == 0 {
 				break
 			}
 			sleep(ctx, 20*time.Millisecond)

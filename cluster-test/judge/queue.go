@@ -9,7 +9,7 @@ import (
 
 // The kinds of operations on queues. Item is its value, which no other has.
 const (
-	Enqueue = "enqueue"
+	Enqueue = "enqueue" // Items are those that it waits for
 	Deliver = "deliver" // Fence says when it was taken, N is the attempt
 	Settle  = "settle"  // as done; Unknown also where the handler was not told
 	Emptied = "emptied" // all queues were: what was not delivered by then is lost
@@ -36,6 +36,7 @@ func Queue(h []history.Op) Verdict {
 		items := itemsOf(ops[name])
 		for _, it := range items {
 			v.item(name, it, emptied)
+			v.after(name, it, items)
 		}
 		if strings.Contains(name, InOrder) {
 			v.inOrder(name, items)
@@ -49,6 +50,7 @@ type item struct {
 	enqueue     history.Op
 	settled     []history.Op // surely
 	perhaps     int          // settlings that may have taken effect
+	earliest    history.Op   // the first settling that may have taken effect
 	first, last history.Op   // deliveries, by fence
 }
 
@@ -59,6 +61,9 @@ func itemsOf(ops []history.Op) map[string]*item {
 		if it == nil {
 			it = &item{}
 			items[o.Item] = it
+		}
+		if o.Kind == Settle && o.Result != history.No && (it.earliest.Kind == "" || o.Call < it.earliest.Call) {
+			it.earliest = o
 		}
 		switch {
 		case o.Kind == Enqueue:
@@ -92,6 +97,21 @@ func (v *Verdict) item(name string, it *item, emptied bool) {
 	}
 	if it.first.Fence != it.last.Fence {
 		v.Counts["items delivered again"]++
+	}
+}
+
+// after: an item is delivered only when all that it waits for are settled, so after a handler of
+// each has succeeded, and after all their deliveries.
+func (v *Verdict) after(name string, it *item, items map[string]*item) {
+	if it.first.Fence == 0 || len(it.enqueue.Items) == 0 {
+		return
+	}
+	v.Counts["items that waited for others"]++
+	for _, id := range it.enqueue.Items {
+		need := items[id]
+		if need == nil || need.earliest.Kind == "" || need.earliest.Call > it.first.Call || need.last.Fence > it.first.Fence {
+			v.broken("nothing begins before what it waits for is done", "%s: %v, before %s", name, it.first, id)
+		}
 	}
 }
 
