@@ -5,6 +5,7 @@
 //   - leaders: [Client.Election]. The winner gets a [Leadership];
 //   - jobs: [NewQueue] and [NewConditionQueue], which holds jobs back until there are enough, say.
 //     Each job comes as a [Delivery];
+//   - messages: [NewTopic] tells each subscriber each [Message], in order;
 //   - services: [Client.Register] makes an [Instance] known, and a [Service] is the local copy from
 //     which others pick one. [Registration.RunAssigned] divides lasting work among the instances;
 //   - plain keys: [Client.Keys] is the local copy of all keys under a prefix, told as changes.
@@ -37,6 +38,10 @@
 // Queue. Promised: an acknowledged enqueue is delivered at least once, a settled item never again, in the
 // order of priority, then of commit. Not promised: effects that happen exactly once, except those of
 // [Delivery.OnAck].
+//
+// Topic. Promised: each subscriber gets each acknowledged message, in one order for all, or is told how
+// many were dropped before it had them. None is published twice. Not promised: that a message is handled
+// only once after a crash, except for the effects of [Message.OnAck].
 //
 // Registry. Promised: a process stays registered while it lives. A dead one is gone within its TTL and a
 // second. Each time the raft leader changes meanwhile, the TTL begins anew, after an election and an

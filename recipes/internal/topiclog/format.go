@@ -1,0 +1,194 @@
+// Package topiclog is a topic without a network: its formats in the store, the log that its keys
+// make, a reader's way through that log, and the decision what to drop.
+package topiclog
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Version is that of all formats of a topic.
+const Version = 1
+
+// The keys beside the batches, below topic/<name>/log/.
+const (
+	CutKey  = "cut"
+	TurnKey = "turn"
+)
+
+var newline = []byte("\n")
+
+// An Entry is one message in a batch.
+type Entry struct {
+	Path  string
+	Value []byte // JSON without line breaks
+}
+
+// Size is about what the entry adds to a batch, in bytes.
+func (e Entry) Size() int { return len(e.Path) + len(e.Value) + 3 }
+
+// Encode returns the value of a batch: a line about all messages, then one line for each.
+//
+//	{"v":1,"at":1766465696123}
+//	/web/box1/errors {"disk":"full"}
+//	{"this one":"has no path"}
+func Encode(at time.Time, entries ...Entry) string {
+	size := 40
+	for _, e := range entries {
+		size += e.Size()
+	}
+	var b strings.Builder
+	b.Grow(size)
+	b.WriteString(`{"v":` + strconv.Itoa(Version) + `,"at":` + strconv.FormatInt(at.UnixMilli(), 10) + "}")
+	for _, e := range entries {
+		b.WriteByte('\n')
+		if e.Path != "" { // JSON never begins with a slash
+			b.WriteString((&url.URL{Path: "/" + e.Path}).EscapedPath())
+			b.WriteByte(' ')
+		}
+		b.Write(e.Value)
+	}
+	return b.String()
+}
+
+func decodeEntry(text []byte) Entry {
+	if len(text) == 0 || text[0] != '/' {
+		return Entry{Value: text}
+	}
+	escaped, value, _ := bytes.Cut(text[1:], []byte(" "))
+	path, err := url.PathUnescape(string(escaped))
+	if err != nil { // written by hand
+		path = string(escaped)
+	}
+	return Entry{path, value}
+}
+
+type head struct {
+	Version int   `json:"v"`
+	At      int64 `json:"at"`
+}
+
+// A Place names a message. The zero value stands before all messages.
+type Place struct {
+	Rev  int64  // create revision of its batch
+	Key  string // of its batch, below log/
+	Line int    // in its batch, from 0
+}
+
+// Compare orders places as all subscribers get their messages.
+func (p Place) Compare(o Place) int {
+	return cmp.Or(cmp.Compare(p.Rev, o.Rev), strings.Compare(p.Key, o.Key), cmp.Compare(p.Line, o.Line))
+}
+
+const revisionDigits = 14
+
+// ID returns the place as a text that sorts as places do; empty for the zero value.
+func (p Place) ID() string {
+	if p.Rev == 0 {
+		return ""
+	}
+	b := make([]byte, 0, 80)
+	b = append(padded(b, p.Rev, 16, revisionDigits), '.')
+	b = append(append(b, p.Key...), '.')
+	return string(padded(b, int64(p.Line), 10, 3))
+}
+
+func padded(b []byte, n int64, base, digits int) []byte {
+	var room [20]byte
+	text := strconv.AppendInt(room[:0], n, base)
+	for range digits - len(text) {
+		b = append(b, '0')
+	}
+	return append(b, text...)
+}
+
+// ParseID is the reverse of Place.ID.
+func ParseID(id string) (p Place, ok bool) {
+	first, last := strings.IndexByte(id, '.'), strings.LastIndexByte(id, '.')
+	if first == last {
+		return Place{}, id == ""
+	}
+	rev, _ := strconv.ParseUint(id[:first], 16, 63)
+	line, _ := strconv.ParseUint(id[last+1:], 10, 31)
+	if p = (Place{int64(rev), id[first+1 : last], int(line)}); p.ID() != id || !isBatch(p.Key) {
+		return Place{}, false
+	}
+	return p, true
+}
+
+// isBatch reports whether a key below log/ is a batch. Later versions may add other keys.
+func isBatch(key string) bool { return strings.HasPrefix(key, "m") }
+
+// Limits say how much a topic keeps. Zero stands for "not given".
+type Limits struct {
+	Keep  int64 `json:"keep,omitempty"` // seconds
+	Bound int   `json:"bound,omitempty"`
+	Bytes int   `json:"bytes,omitempty"`
+}
+
+// Defaults are the limits that count where no process has given one.
+func Defaults() Limits { return Limits{Keep: 7 * 24 * 3600, Bound: 10_000, Bytes: 16 << 20} }
+
+// Or takes from o each limit that l does not give.
+func (l Limits) Or(o Limits) Limits {
+	return Limits{cmp.Or(max(l.Keep, 0), o.Keep), cmp.Or(max(l.Bound, 0), o.Bound), cmp.Or(max(l.Bytes, 0), o.Bytes)}
+}
+
+// A Cut is the value of the key cut: what was dropped so far, and the limits.
+type Cut struct {
+	Version int   `json:"v"`
+	Count   int64 `json:"count"` // messages
+	Rev     int64 `json:"rev"`   // create revision of the last batch that was dropped
+	Limits
+}
+
+// Encode returns the value of the key.
+func (c Cut) Encode() string {
+	c.Version = Version
+	b, _ := json.Marshal(c) // numbers cannot fail
+	return string(b)
+}
+
+// A Mark is the value of a key below at/: how far a named subscriber has come.
+type Mark struct {
+	Place    Place // of the last message that is done
+	Number   int64 // of that message
+	Missed   int64 // messages that were dropped before it had them, ever
+	Untold   int64 // those of them that no handled message has reported yet
+	Rejected int64
+}
+
+type storedMark struct {
+	Version  int    `json:"v"`
+	ID       string `json:"id"`
+	Number   int64  `json:"number"`
+	Missed   int64  `json:"missed"`
+	Untold   int64  `json:"untold,omitempty"`
+	Rejected int64  `json:"rejected,omitempty"`
+}
+
+// Encode returns the value of the key.
+func (m Mark) Encode() string {
+	b, _ := json.Marshal(storedMark{Version, m.Place.ID(), m.Number, m.Missed, m.Untold, m.Rejected}) // cannot fail
+	return string(b)
+}
+
+// DecodeMark is the reverse of Mark.Encode.
+func DecodeMark(value []byte) (Mark, error) {
+	var s storedMark
+	err := json.Unmarshal(value, &s)
+	if s.Version > Version {
+		return Mark{}, fmt.Errorf("it has format %d, and this program knows %d", s.Version, Version)
+	}
+	p, ok := ParseID(s.ID)
+	if err != nil || !ok {
+		return Mark{}, fmt.Errorf("%.80q is no place in a topic", value)
+	}
+	return Mark{p, s.Number, s.Missed, s.Untold, s.Rejected}, nil
+}

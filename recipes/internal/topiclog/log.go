@@ -1,0 +1,182 @@
+package topiclog
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"slices"
+	"sort"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// A Batch is one key of the log. It is put once, and never changes.
+type Batch struct {
+	Rev     int64 // its create revision
+	Key     string
+	At      int64 // when its process sent it first, in Unix ms
+	Version int
+	N       int // messages
+
+	size  int    // of its value
+	lines []byte // the value behind its first line
+
+	// Sums over the batches before it. They begin anywhere: only differences count.
+	messagesBefore, bytesBefore int64
+}
+
+func newBatch(key string, kv *mvccpb.KeyValue) Batch {
+	first, lines, _ := bytes.Cut(kv.Value, newline)
+	var h head
+	_ = json.Unmarshal(first, &h) // without a time, the batch counts as old
+	return Batch{Rev: kv.CreateRevision, Key: key, At: h.At, Version: h.Version, N: bytes.Count(kv.Value, newline), size: len(kv.Value), lines: lines}
+}
+
+// End is the place of its last message.
+func (b Batch) End() Place { return Place{b.Rev, b.Key, max(b.N-1, 0)} }
+
+// A Log is a topic at one revision. Batches are only added at its end and dropped at its beginning,
+// so the state of the keys tells all that their events would. A copy of a Log stays as it is when
+// the original changes.
+type Log struct {
+	Batches []Batch // by create revision, then by key
+	Cut     Cut
+	CutRev  int64 // mod revision of the key cut; 0 if there is none
+	Turn    int64 // likewise of the key turn
+
+	loose int // bytes of dropped batches that the array behind Batches still holds
+}
+
+// New returns the log that these keys are. They are in their order, and skip is the length of the
+// prefix up to and including log/.
+func New(kvs []*mvccpb.KeyValue, skip int) Log {
+	var l Log
+	kvs = slices.Clone(kvs)
+	slices.SortStableFunc(kvs, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+	for _, kv := range kvs {
+		l.put(string(kv.Key[skip:]), kv)
+	}
+	return l
+}
+
+func (l *Log) put(key string, kv *mvccpb.KeyValue) {
+	switch {
+	case key == CutKey:
+		l.Cut, l.CutRev = Cut{}, kv.ModRevision
+		_ = json.Unmarshal(kv.Value, &l.Cut) // the next cut replaces what cannot be read
+	case key == TurnKey:
+		l.Turn = kv.ModRevision
+	case isBatch(key):
+		l.add(newBatch(key, kv))
+	}
+}
+
+func (l *Log) add(b Batch) {
+	if n := len(l.Batches); n > 0 {
+		last := l.Batches[n-1]
+		b.messagesBefore, b.bytesBefore = last.messagesBefore+int64(last.N), last.bytesBefore+int64(last.size)
+	}
+	l.Batches = append(l.Batches, b)
+}
+
+// Apply takes the events of whole revisions.
+func (l *Log) Apply(events []*clientv3.Event, skip int) {
+	// Within a transaction the keys decide, as in New. Else two processes would count differently.
+	events = slices.Clone(events)
+	slices.SortStableFunc(events, func(a, b *clientv3.Event) int {
+		return cmp.Or(cmp.Compare(a.Kv.ModRevision, b.Kv.ModRevision), bytes.Compare(a.Kv.Key, b.Kv.Key))
+	})
+	var gone map[string]bool
+	for _, e := range events {
+		key := string(e.Kv.Key[skip:])
+		switch {
+		case e.Type == mvccpb.Event_DELETE && isBatch(key):
+			if gone == nil {
+				gone = map[string]bool{}
+			}
+			gone[key] = true
+		case e.Type == mvccpb.Event_DELETE: // by hand
+			l.put(key, &mvccpb.KeyValue{})
+		case isBatch(key) && !e.IsCreate(): // a user's transaction has put it twice
+		default:
+			if gone[key] { // or has put it again after it was dropped
+				l.remove(gone)
+			}
+			l.put(key, e.Kv)
+		}
+	}
+	l.remove(gone)
+}
+
+// remove takes these batches out, and empties gone.
+func (l *Log) remove(gone map[string]bool) {
+	for len(l.Batches) > 0 && gone[l.Batches[0].Key] {
+		delete(gone, l.Batches[0].Key)
+		l.loose += l.Batches[0].size
+		l.Batches = l.Batches[1:]
+	}
+	if len(gone) == 0 && l.loose <= l.Bytes()/8 {
+		return
+	}
+	was := l.Batches // a new array, since copies of the log still read the old one
+	l.Batches, l.loose = make([]Batch, 0, len(was)+len(was)/4), 0
+	for _, b := range was {
+		if !gone[b.Key] {
+			l.add(b)
+		}
+	}
+	clear(gone)
+}
+
+// from returns how many messages and bytes the batches from index i on have.
+func (l Log) from(i int) (messages, size int) {
+	if i >= len(l.Batches) {
+		return 0, 0
+	}
+	b, last := l.Batches[i], l.Batches[len(l.Batches)-1]
+	return int(last.messagesBefore-b.messagesBefore) + last.N, int(last.bytesBefore-b.bytesBefore) + last.size
+}
+
+// Messages returns how many are kept.
+func (l Log) Messages() int {
+	n, _ := l.from(0)
+	return n
+}
+
+// Bytes returns what the values of all batches take.
+func (l Log) Bytes() int {
+	_, n := l.from(0)
+	return n
+}
+
+// search returns the index of the first batch that has a message behind p.
+func (l Log) search(p Place) int {
+	return sort.Search(len(l.Batches), func(i int) bool { return l.Batches[i].End().Compare(p) > 0 })
+}
+
+// Behind returns how many of the messages that are kept come after p.
+func (l Log) Behind(p Place) int {
+	i := l.search(p)
+	n, _ := l.from(i)
+	if i < len(l.Batches) && l.Batches[i].Rev == p.Rev && l.Batches[i].Key == p.Key {
+		n -= p.Line + 1
+	}
+	return n
+}
+
+// Newest returns the number of the newest message, or 0.
+func (l Log) Newest() int64 { return l.Cut.Count + int64(l.Messages()) }
+
+// Excess returns how many of the oldest batches are beyond the limits. What remains passes Bound and
+// Bytes by less than one batch.
+func (l Log) Excess(limits Limits, now time.Time) int {
+	for i, b := range l.Batches {
+		messages, size := l.from(i + 1)
+		if messages < limits.Bound && size < limits.Bytes && (now.UnixMilli()-b.At)/1000 < limits.Keep {
+			return i
+		}
+	}
+	return len(l.Batches)
+}

@@ -1,0 +1,172 @@
+package recipes
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/topiclog"
+)
+
+// TopicOptions are the limits of a topic. The zero value is ready to use. The first limit that is
+// reached drops the oldest messages, also those that a subscriber has not had; see Message.Missed.
+//
+// Limits count for all processes. A process stores those that it gives when it first publishes, and
+// one that gives none uses those of the others. Only publishers drop messages, so a topic without
+// new messages keeps its old ones.
+type TopicOptions struct {
+	// Keep is the age at which messages are dropped. Whole seconds, rounded up. If zero, 7 days; at
+	// least a minute.
+	Keep time.Duration
+
+	// Bound is how many messages are kept, or a few more. If zero, 10,000; at most 100,000.
+	Bound int
+
+	// Bytes is how much the messages take, or a little more. If zero, 16 MiB; at most 64 MiB. Every
+	// process that uses the topic has them in memory.
+	Bytes int
+}
+
+const (
+	leastTopicKeep = time.Minute
+	mostTopicBound = 100_000
+	mostTopicBytes = 64 << 20
+)
+
+// A Topic tells each of its subscribers each message, in one order for all. Messages are values of
+// type T, as JSON; NewQueue says what that changes. They are kept within the limits of TopicOptions,
+// so a subscriber may be away for a while. A Topic is only a handle: make as many as you like.
+//
+// To have each value handled by one of several processes, take a Queue.
+type Topic[T any] struct {
+	t *topic
+}
+
+// topic is a handle without the type.
+type topic struct {
+	c      *Client
+	name   string
+	prefix string // of all its keys
+	limits topiclog.Limits
+	copy   line.Reader[topiclog.Log]
+	err    error // what was wrong with the name or the options
+}
+
+const topicRoot = line.Root + "topic/"
+
+// The parts of a topic, below its prefix. Copies follow only what is below log/.
+func (t *topic) logKey(key string) string   { return t.prefix + "log/" + key }
+func (t *topic) markKey(name string) string { return t.prefix + "at/" + url.PathEscape(name) }
+func (t *topic) idKey(id string) string     { return t.prefix + "id/" + url.PathEscape(id) }
+
+// lockName names the lock of a subscriber. Its holder has the name.
+func (t *topic) lockName(subscriber string) string {
+	return lockOf("topic", url.PathEscape(t.name)+"/"+url.PathEscape(subscriber))
+}
+
+// NewTopic returns the topic of that name: 1 to 255 bytes, any of them. src is a node or a *Client.
+// A bad name or option is reported by the methods, as ErrName or ErrOption.
+func NewTopic[T any](src Source, name string, opts ...TopicOptions) *Topic[T] {
+	return &Topic[T]{t: newTopic(src.Recipes(), name, firstOption(opts))}
+}
+
+func firstOption[O any](opts []O) (o O) {
+	if len(opts) > 0 {
+		o = opts[0]
+	}
+	return o
+}
+
+func newTopic(c *Client, name string, o TopicOptions) *topic {
+	t := &topic{c: c, name: name, prefix: topicRoot + url.PathEscape(name) + "/", err: checkName("topic", name)}
+	t.limits = topiclog.Limits{Keep: int64(wholeSeconds(o.Keep) / time.Second), Bound: o.Bound, Bytes: o.Bytes}
+	t.copy.Open = t.openCopy
+	const why = "every process that uses the topic has its messages in memory"
+	switch {
+	case t.err != nil:
+	case o.Keep != 0 && o.Keep < leastTopicKeep:
+		t.err = optionError(fmt.Sprintf("topic %q: to keep messages for %v", name, o.Keep), "a subscriber that starts again would miss some", "give a minute or more, or nothing for 7 days")
+	case o.Bound < 0 || o.Bound > mostTopicBound:
+		t.err = optionError(fmt.Sprintf("topic %q: a bound of %d messages", name, o.Bound), why, "give 1 to 100000, or nothing for 10000")
+	case o.Bytes < 0 || o.Bytes > mostTopicBytes:
+		t.err = optionError(fmt.Sprintf("topic %q: a bound of %d bytes", name, o.Bytes), why, "give up to 64 MiB, or nothing for 16 MiB")
+	}
+	return t
+}
+
+// PublishOptions are options for Publish and Op. The zero value is ready to use.
+type PublishOptions struct {
+	// Path is the message's place in the topic's tree, such as web/box1/errors. Subscribers choose
+	// by it; see SubscribeOptions.Only. Up to 1024 bytes. No part may be empty or a wildcard.
+	Path string
+
+	// ID makes it safe to repeat a Publish: for ten minutes a second message with that ID is
+	// dropped, and its Publish returns what the first one did. Up to 255 bytes.
+	ID string
+
+	// Guard is a Held, a Leadership, a Delivery or a Message. If that is lost, nothing is published.
+	Guard interface{ Guard() clientv3.Cmp }
+}
+
+// Publish adds v to the topic, and returns its Message.ID. Then v is on the disks of a majority.
+// The messages of calls that follow each other are told in that order. No order is promised for
+// calls at the same time; these share one write, so many publishers are cheap.
+//
+// Publish repeats unanswered requests until ctx ends, and never publishes v twice. If the error wraps
+// ErrUnknownOutcome, v may be in the topic, or may still get there; after any other it never will. It
+// wraps ErrLost if PublishOptions.Guard does not hold. While three quarters of the database are in
+// use, Publish waits, and the error wraps ErrFull if ctx ends meanwhile.
+func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id string, err error) {
+	o := firstOption(opts)
+	e, err := t.t.entry(v, o)
+	if err != nil {
+		return "", err
+	}
+	return t.t.publish(ctx, e, o)
+}
+
+// Op returns an operation that publishes v as part of your own transaction, such as that of
+// Delivery.OnAck. Use each operation in one transaction, and give that a condition which holds only
+// once: a transaction that is carried out twice may publish v twice. Op does not wait for space in
+// the database, and refuses a PublishOptions.ID with ErrOption.
+func (t *Topic[T]) Op(v T, opts ...PublishOptions) (clientv3.Op, error) {
+	o := firstOption(opts)
+	e, err := t.t.entry(v, o)
+	if err != nil {
+		return clientv3.Op{}, err
+	}
+	if o.ID != "" {
+		return clientv3.Op{}, optionError("an ID for a message in a transaction", "the transaction's own condition decides whether it is published", "leave the ID out")
+	}
+	q := t.t.c.queueing
+	value := topiclog.Encode(time.Now(), e)
+	op := clientv3.OpPut(t.t.logKey(q.nextID(ItemOptions{}, q.reached.rev.Load())), value)
+	if o.Guard != nil {
+		op = clientv3.OpTxn([]clientv3.Cmp{o.Guard.Guard()}, []clientv3.Op{op}, nil)
+	}
+	t.t.c.publishing.of(t.t).count(1, len(value), 0) // else a topic that gets no other messages grows for ever
+	return op, nil
+}
+
+// entry checks a message and encodes it.
+func (t *topic) entry(v any, o PublishOptions) (topiclog.Entry, error) {
+	if t.err != nil {
+		return topiclog.Entry{}, t.err
+	}
+	if why := topiclog.CheckPath(o.Path); why != "" {
+		return topiclog.Entry{}, optionError(fmt.Sprintf("the path %.80q", o.Path), why, "write it as web/box1/errors")
+	}
+	if len(o.ID) > line.MaxName {
+		return topiclog.Entry{}, optionError(fmt.Sprintf("a message's ID of more than %d bytes", line.MaxName), "it is part of a key", "give a shorter one, or a hash of it")
+	}
+	value, err := json.Marshal(v) // which leaves no line break, also not of a json.RawMessage
+	if err != nil {
+		return topiclog.Entry{}, fmt.Errorf("encode a message for topic %q: %w", t.name, err)
+	}
+	return topiclog.Entry{Path: o.Path, Value: value}, nil
+}

@@ -1,0 +1,326 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/url"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/topiclog"
+)
+
+// A TopicInfo shows a topic at one moment.
+type TopicInfo struct {
+	Name        string            `json:"name"`
+	Path        string            `json:"path"`            // prefix of its keys
+	Messages    int               `json:"messages"`        // that are kept
+	Bytes       int               `json:"bytes"`           // that they take
+	Published   int64             `json:"published"`       // messages so far: the Number of the newest
+	Oldest      time.Time         `json:"oldest,omitzero"` // Message.At of the first that is kept; zero if there is none
+	Newest      time.Time         `json:"newest,omitzero"`
+	Limits      TopicLimits       `json:"limits"`
+	Subscribers []TopicSubscriber `json:"subscribers"` // the named ones, sorted by name
+}
+
+// TopicLimits are the TopicOptions that count for a topic.
+type TopicLimits struct {
+	KeepSeconds int64 `json:"keep_seconds"`
+	Bound       int   `json:"bound"`
+	Bytes       int   `json:"bytes"`
+}
+
+// A TopicSubscriber is a named subscriber, as of its stored place. That is up to a second old.
+type TopicSubscriber struct {
+	Name     string `json:"name"`
+	Owner    string `json:"owner,omitempty"`   // of the process that has the name; empty if none has
+	Node     string `json:"node,omitempty"`    // ID of the node that this process uses, if known
+	Waiting  int    `json:"waiting,omitempty"` // other processes that stand in line for the name
+	At       string `json:"at,omitempty"`      // ID of the last message that is done
+	Behind   int    `json:"behind"`            // kept messages that come after that one
+	Missed   int64  `json:"missed"`            // messages that were dropped before it had them, ever
+	Rejected int64  `json:"rejected"`          // messages that it has skipped, ever
+}
+
+// Info asks the server for the topic's state. It reads all messages; Watch reads them once.
+func (t *Topic[T]) Info(ctx context.Context) (TopicInfo, error) { return t.t.info(ctx) }
+
+func (t *topic) info(ctx context.Context) (TopicInfo, error) {
+	marks, locks, err := t.subscribers(ctx) // first, so that no place is ahead of the log
+	if err != nil {
+		return TopicInfo{}, err
+	}
+	log, err := t.readLog(ctx)
+	if err != nil {
+		return TopicInfo{}, err
+	}
+	return t.infoOf(log, marks, locks), nil
+}
+
+// lockPrefix is what the keys of all its subscribers' locks begin with. A long lock name keeps its first
+// 190 bytes.
+func (t *topic) lockPrefix() string {
+	name := "topic/" + url.PathEscape(t.name) + "/"
+	return line.Lock.All() + url.PathEscape(name[:min(len(name), 190)])
+}
+
+// subscribers reads their places and the claims on their locks.
+func (t *topic) subscribers(ctx context.Context) (marks, locks []*mvccpb.KeyValue, err error) {
+	err = t.ask(ctx, func(ctx context.Context) (err error) {
+		if marks, _, err = t.c.engine.Snapshot(ctx, t.markKey("")); err == nil && len(marks) > 0 {
+			locks, _, err = t.c.engine.Snapshot(ctx, t.lockPrefix())
+		}
+		return err
+	})
+	return marks, locks, err
+}
+
+func (t *topic) infoOf(log topiclog.Log, marks, locks []*mvccpb.KeyValue) TopicInfo {
+	l := log.Cut.Limits.Or(topiclog.Defaults())
+	i := TopicInfo{
+		Name: t.name, Path: t.prefix, Messages: log.Messages(), Bytes: log.Bytes(), Published: log.Newest(),
+		Limits: TopicLimits{l.Keep, l.Bound, l.Bytes}, Subscribers: []TopicSubscriber{},
+	}
+	if n := len(log.Batches); n > 0 {
+		i.Oldest, i.Newest = time.UnixMilli(log.Batches[0].At), time.UnixMilli(log.Batches[n-1].At)
+	}
+	claims := map[string][]line.Entry{}
+	for name, own := range lines(line.Lock.All(), locks) {
+		claims[name], _ = line.Parse("", own)
+	}
+	for _, kv := range marks {
+		name, ok := line.NameOf(string(kv.Key[len(t.markKey("")):]))
+		if !ok {
+			continue
+		}
+		m, _ := topiclog.DecodeMark(kv.Value) // one that cannot be read has done nothing, as far as we know
+		s := TopicSubscriber{Name: name, At: m.Place.ID(), Behind: log.Behind(m.Place), Missed: m.Missed + max(log.Cut.Count-m.Number, 0), Rejected: m.Rejected}
+		if order := claims[t.lockName(name)]; len(order) > 0 {
+			s.Owner, s.Node, s.Waiting = order[0].Value.Owner, order[0].Value.Node, len(order)-1
+		}
+		i.Subscribers = append(i.Subscribers, s)
+	}
+	slices.SortFunc(i.Subscribers, func(a, b TopicSubscriber) int { return strings.Compare(a.Name, b.Name) })
+	return i
+}
+
+// keysUnder returns this process's copy of the keys under a prefix, however that ends.
+func (t *topic) keysUnder(prefix string) *Keys {
+	k := t.c.Keys(prefix)
+	k.copy.Err = nil
+	return k
+}
+
+// Watch yields the topic's state now, and again after changes, at most every 100 ms. It yields nothing
+// while the cluster does not answer. When ctx ends or the client is closed, the last pair has the error.
+func (t *Topic[T]) Watch(ctx context.Context) iter.Seq2[TopicInfo, error] { return t.t.watch(ctx) }
+
+func (t *topic) watch(ctx context.Context) iter.Seq2[TopicInfo, error] {
+	return func(yield func(TopicInfo, error) bool) {
+		if t.err != nil {
+			yield(TopicInfo{}, t.err)
+			return
+		}
+		var watching sync.WaitGroup
+		defer watching.Wait()
+		open, cancel := wait.Either(ctx, t.c.engine.Open)
+		defer cancel()
+		moved := make(chan struct{}, 1)
+		watching.Go(func() { pokeOnChange(open, &t.copy, moved) })
+		watching.Go(func() { pokeOnChange(open, &t.keysUnder(t.markKey("")).copy, moved) })
+		watching.Go(func() { pokeOnChange(open, &t.keysUnder(t.lockPrefix()).copy, moved) })
+		var was TopicInfo
+		for open.Err() == nil {
+			log, err := t.current(open, 0)
+			var marks, locks []*mvccpb.KeyValue
+			if err == nil {
+				marks, locks, err = t.subscribers(open)
+			}
+			if err != nil {
+				yield(TopicInfo{}, err)
+				return
+			}
+			if i := t.infoOf(log, marks, locks); !reflect.DeepEqual(i, was) {
+				was = i
+				if was.Subscribers = slices.Clone(i.Subscribers); !yield(i, nil) {
+					return
+				}
+			}
+			wait.Sleep(open, watchPause)
+			select {
+			case <-moved:
+			case <-open.Done():
+			}
+		}
+		yield(TopicInfo{}, t.ended(ctx, "watch"))
+	}
+}
+
+func pokeOnChange[T any](ctx context.Context, r *line.Reader[T], c chan<- struct{}) {
+	for range r.Watch(ctx) {
+		wait.Poke(c)
+	}
+}
+
+// Topics asks the server for all topics that have had a message or have a named subscriber, sorted by
+// name. It reads all their messages.
+func (c *Client) Topics(ctx context.Context) ([]TopicInfo, error) {
+	all := []TopicInfo{}
+	for from, end := topicRoot, clientv3.GetPrefixRangeEnd(topicRoot); ; {
+		var kvs []*mvccpb.KeyValue
+		err := c.engine.Ask(ctx, "list the topics", func(ctx context.Context) error {
+			return c.engine.Stream(ctx, from, end, func(part []*mvccpb.KeyValue) bool {
+				kvs = part
+				return false
+			}, clientv3.WithKeysOnly())
+		})
+		if err != nil {
+			return nil, err
+		}
+		if len(kvs) == 0 {
+			slices.SortFunc(all, func(a, b TopicInfo) int { return strings.Compare(a.Name, b.Name) }) // "a-b/" stands before "a/"
+			return all, nil
+		}
+		escaped, _, below := strings.Cut(string(kvs[0].Key[len(topicRoot):]), "/")
+		if from = topicRoot + escaped + "0"; !below { // right after all that begins with "<escaped>/"
+			from = string(kvs[0].Key) + "\x00"
+		}
+		name, ok := line.NameOf(escaped)
+		if !ok || !below {
+			continue // not one of our keys
+		}
+		i, err := newTopic(c, name, TopicOptions{}).info(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if i.Published > 0 || len(i.Subscribers) > 0 {
+			all = append(all, i)
+		}
+	}
+}
+
+// Handled waits until all named subscribers are behind the message with that ID, up to a second longer
+// than they need. That includes those for which no process runs; see Forget. A subscriber is also behind
+// a message that it has rejected, not chosen, or missed; Info has the counts.
+//
+// If ctx ends first, the error names the subscribers that are not done. If the topic has none, it wraps
+// ErrNoSubscriber at once.
+func (t *Topic[T]) Handled(ctx context.Context, id string) error { return t.t.handled(ctx, id) }
+
+func (t *topic) handled(ctx context.Context, id string) error {
+	p, ok := topiclog.ParseID(id)
+	if t.err == nil && (!ok || id == "") {
+		return t.idError(id, "no message has an ID of that form")
+	}
+	var late []string
+	check := func() error { // asks the server, since a copy may lack a new subscriber
+		var marks []*mvccpb.KeyValue
+		var rev int64
+		err := t.ask(ctx, func(ctx context.Context) (err error) {
+			marks, rev, err = t.c.engine.Snapshot(ctx, t.markKey(""))
+			return err
+		})
+		switch {
+		case err != nil:
+			return err
+		case len(marks) == 0:
+			return t.noSubscriberError(fmt.Sprintf("topic %q has no named subscriber", t.name))
+		}
+		late = late[:0]
+		for _, kv := range marks {
+			late = t.appendLate(late, string(kv.Key), kv.Value, p)
+		}
+		return t.checkReached(p, rev)
+	}
+	if err := check(); err != nil || len(late) == 0 {
+		return err
+	}
+	open, cancel := wait.Either(ctx, t.c.engine.Open)
+	defer cancel()
+	marks := t.keysUnder(t.markKey(""))
+	for now := range marks.copy.Watch(open) {
+		if !now.Fresh.StaleSince.IsZero() {
+			continue
+		}
+		var still []string
+		for key, value := range marks.All() {
+			still = t.appendLate(still, key, value, p)
+		}
+		if len(still) > 0 {
+			late = still
+		} else if err := check(); err != nil || len(late) == 0 {
+			return err
+		}
+	}
+	if t.c.engine.Open.Err() != nil {
+		return line.ClosedError()
+	}
+	names := strings.Join(late[:min(len(late), 10)], ", ")
+	if len(late) > 10 {
+		names += fmt.Sprintf(" and %d more", len(late)-10)
+	}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "not-handled", What: fmt.Sprintf("message %s of topic %q was not handled by all before the caller's context ended (%v)", id, t.name, ctx.Err()),
+		Why: "not done: " + names, Do: "wait longer, or look whether they run: " + t.showCommand(),
+	}, Err: endCause(ctx)}
+}
+
+// appendLate appends the subscriber of that key, quoted, unless it is behind p.
+func (t *topic) appendLate(late []string, key string, value []byte, p topiclog.Place) []string {
+	name, ok := line.NameOf(key[len(t.markKey("")):])
+	if m, _ := topiclog.DecodeMark(value); ok && m.Place.Compare(p) < 0 {
+		return append(late, fmt.Sprintf("%q", name))
+	}
+	return late
+}
+
+// Forget deletes a subscriber's place. Nothing else does. Handled no longer waits for the subscriber,
+// and its name is a new one if it comes again. The error wraps ErrTaken while a process has the name,
+// and ErrNoSubscriber if there is no such subscriber.
+func (t *Topic[T]) Forget(ctx context.Context, subscriber string) error {
+	return t.t.forget(ctx, subscriber)
+}
+
+func (t *topic) forget(ctx context.Context, subscriber string) error {
+	if err := errors.Join(t.err, checkName("subscriber", subscriber)); err != nil {
+		return err
+	}
+	key, lock := t.markKey(subscriber), line.Lock.Prefix(t.lockName(subscriber))
+	for known := false; ; known = true {
+		kv, _, err := t.get(ctx, key)
+		switch {
+		case err != nil || kv == nil && known:
+			return err
+		case kv == nil:
+			return t.noSubscriberError(fmt.Sprintf("topic %q has no subscriber %q", t.name, subscriber))
+		}
+		var r *clientv3.TxnResponse
+		// With the revision, a request that arrives late cannot delete the place of a later process.
+		ifs := []clientv3.Cmp{line.Absent(lock).WithPrefix(), clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)}
+		err = t.c.engine.Ask(ctx, fmt.Sprintf("forget subscriber %q of topic %q", subscriber, t.name), line.Bounded(func(ctx context.Context) (err error) {
+			r, err = t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(clientv3.OpDelete(key)).Else(clientv3.OpGet(lock, clientv3.WithPrefix())).Commit()
+			return err
+		}))
+		if err != nil || r.Succeeded {
+			return err
+		}
+		if claims := line.Ranged(r, 0); len(claims) > 0 {
+			owner := "a process"
+			if order, _ := line.Parse("", claims); len(order) > 0 {
+				owner = order[0].Who()
+			}
+			return t.takenError(subscriber, owner)
+		}
+	}
+}

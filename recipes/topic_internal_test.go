@@ -1,0 +1,30 @@
+package recipes
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/topiclog"
+)
+
+func TestTopicGolden(t *testing.T) {
+	const key = "m0000000000a3f2-9c01b5e2d477-0000000007"
+	tp, long := newTopic(nil, "a/b", TopicOptions{}), newTopic(nil, strings.Repeat("ä", 100), TopicOptions{})
+	place := topiclog.Place{Rev: 0xa3f4, Key: key, Line: 17}
+	mark := topiclog.Mark{Place: place, Number: 812, Missed: 5, Untold: 2, Rejected: 1}
+	golden(t, "topic.txt", strings.Join([]string{
+		tp.logKey(key), tp.logKey(topiclog.CutKey), tp.logKey(topiclog.TurnKey), tp.markKey("push/7"), tp.idKey("order/4711"),
+		line.Lock.Prefix(tp.lockName("push/7")), line.Lock.Prefix(long.lockName("push/7")), place.ID(),
+		topiclog.Encode(time.UnixMilli(1766465696123), topiclog.Entry{Path: "web/box 1/ä", Value: []byte(`{"disk":"full"}`)}, topiclog.Entry{Value: []byte("7")}),
+		topiclog.Cut{Count: 640, Rev: 4711, Limits: topiclog.Limits{Keep: 3600, Bound: 200, Bytes: 1 << 20}}.Encode(),
+		topiclog.Mark{}.Encode(), mark.Encode(), "",
+	}, "\n"))
+	if got, err := topiclog.DecodeMark([]byte(mark.Encode())); err != nil || got != mark {
+		t.Errorf("read back: %+v, %v", got, err)
+	}
+	if !strings.HasPrefix(line.Lock.Prefix(long.lockName("push/7")), long.lockPrefix()) {
+		t.Errorf("a long name's lock is not below %s", long.lockPrefix())
+	}
+}

@@ -1,0 +1,232 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes/internal/backlog"
+	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/topiclog"
+)
+
+const longestTopicPause = time.Minute // between two calls of a handler that fails
+
+// Subscribe calls handle for each message, one after the other, until ctx ends or the client is closed;
+// the error says which. The subscriber's place is stored under its name, 1 to 255 bytes, so it goes on
+// where it stopped, also in another process. A new name begins with the oldest message that is kept, or
+// as the options say.
+//
+// One process at a time has a name; others with that name wait in line, as for a Mutex. To share the
+// work, move each message into a queue, by Queue.Op and Message.OnAck. The result of handle decides:
+//
+//   - nil: the message is done;
+//   - Reject(reason): it is skipped, which is logged and counted. So is a value that is no T;
+//   - RetryAfter(d): handle is called for it again after d;
+//   - any other error: again after a second, then later, up to a minute. What follows waits.
+//
+// The context of handle ends with ctx, and when this process may lose the name. Subscribe then stands in
+// line again. It does so too at a message of a newer format, so that a newer program goes on.
+//
+// The place is stored once a second, and before Subscribe returns; if that fails, the error also wraps
+// ErrUnknownOutcome. After a crash the next process repeats what was handled in the last two seconds and
+// not stored yet, 1,000 messages at most. Only the operations of Message.OnAck take effect exactly once.
+func (t *Topic[T]) Subscribe(ctx context.Context, name string, handle func(context.Context, *Message[T]) error, opts ...SubscribeOptions) error {
+	return t.t.subscribe(ctx, name, firstOption(opts), func(ctx context.Context, h *Held, raw topiclog.Message, attempt int) ([]clientv3.Op, error) {
+		m, err := messageOf[T](raw)
+		if err != nil {
+			return nil, Reject(err.Error())
+		}
+		m.Attempt, m.held = attempt, h
+		err = handle(ctx, m)
+		return m.ops, err
+	})
+}
+
+// OnAck adds operations to the transaction that moves the subscriber behind this message. They take
+// effect once or not at all, and are dropped unless the handler returns nil. If the server refuses them,
+// the handler has failed. There may be up to 100, and none may touch a key twice. Each message with
+// operations costs a write. OnAck has no effect outside Subscribe.
+func (m *Message[T]) OnAck(ops ...clientv3.Op) { m.ops = append(m.ops, ops...) }
+
+// Fence returns the fencing token of the subscriber's lock: a process that has the name later has a
+// higher one. It is 0 outside Subscribe.
+func (m *Message[T]) Fence() int64 {
+	if m.held == nil {
+		return 0
+	}
+	return m.held.Fence()
+}
+
+// Guard returns a condition for any etcd transaction: that this process still has the subscriber's name.
+// Outside Subscribe it never holds.
+func (m *Message[T]) Guard() clientv3.Cmp {
+	if m.held == nil {
+		return clientv3.Compare(clientv3.CreateRevision(line.ProofKey), "<", 0)
+	}
+	return m.held.Guard()
+}
+
+// Deadline returns until when this process has the subscriber's name if the cluster stops answering. See
+// Held.Deadline, also for what follows from the first call. It is zero outside Subscribe.
+func (m *Message[T]) Deadline() time.Time {
+	if m.held == nil {
+		return time.Time{}
+	}
+	return m.held.Deadline()
+}
+
+// A topicHandler works on one message. The operations are carried out with the step behind it.
+type topicHandler func(ctx context.Context, h *Held, m topiclog.Message, attempt int) ([]clientv3.Op, error)
+
+// A subscription is one call of Subscribe.
+type subscription struct {
+	t      *topic
+	name   string
+	only   string
+	start  topiclog.Start
+	handle topicHandler
+
+	unstored error // why the place was not stored at the end of the last term
+}
+
+func (t *topic) subscribe(ctx context.Context, name string, o SubscribeOptions, handle topicHandler) error {
+	start, err := t.start(o)
+	if err != nil {
+		return err
+	}
+	if err := checkName("subscriber", name); err != nil {
+		return err
+	}
+	s := &subscription{t: t, name: name, only: o.Only, start: start, handle: handle}
+	lock := t.c.Mutex(t.lockName(name), LockOptions{TTL: o.TTL, Owner: o.Owner})
+	open, cancel := wait.Either(ctx, t.c.engine.Open)
+	defer cancel()
+	for stuck := 0; ; {
+		s.unstored = nil
+		err := lock.Do(ctx, s.serve)
+		switch {
+		case ctx.Err() != nil || t.c.engine.Open.Err() != nil:
+			if errors.Is(err, ErrNoQuorum) { // it says who is missing
+				return errors.Join(err, s.unstored)
+			}
+			return errors.Join(t.ended(ctx, "subscribe to"), s.unstored)
+		case lock.err != nil || errors.Is(err, ErrOption) || line.Denied(err):
+			return err
+		case errors.Is(err, ErrLost):
+			stuck = 0
+		default:
+			stuck++
+		}
+		t.c.engine.Log.Warn("a subscriber stands in line again", "topic", t.name, "subscriber", name, "error", err)
+		if stuck > 0 {
+			wait.Sleep(open, topicPause(stuck))
+		}
+	}
+}
+
+// topicPause returns the pause after that many failures in a row.
+func topicPause(failures int) time.Duration {
+	return min(time.Second<<min(failures-1, 6), longestTopicPause)
+}
+
+// serve handles messages for one term under the subscriber's lock.
+func (s *subscription) serve(ctx context.Context, h *Held) error {
+	k := newMarker(s.t, s.name, h)
+	at, err := s.resume(ctx, k)
+	if err != nil {
+		return err
+	}
+	// What was handled is stored also after ctx has ended, unless the lock is lost.
+	storing, cancel := outlast(s.t.c.engine.Context, ctx, releaseTimeout)
+	defer cancel()
+	defer context.AfterFunc(h.ctx, func() {
+		if errors.Is(h.Err(), ErrLost) {
+			cancel()
+		}
+	})()
+	stop := k.keep(storing)
+	defer func() {
+		if err := stop(); err != nil {
+			s.unstored = fmt.Errorf("subscriber %q of topic %q may get its last messages again: %w: %v", s.name, s.t.name, ErrUnknownOutcome, err)
+		}
+	}()
+	return s.t.read(ctx, at, func(m topiclog.Message) error { return s.step(ctx, storing, k, m) })
+}
+
+// resume reads the subscriber's place. That of a new name is stored first, so that Handled waits for it.
+func (s *subscription) resume(ctx context.Context, k *marker) (topiclog.Cursor, error) {
+	kv, rev, err := s.t.get(ctx, k.key)
+	if err != nil {
+		return topiclog.Cursor{}, err
+	}
+	if kv != nil {
+		mark, err := topiclog.DecodeMark(kv.Value)
+		if err != nil {
+			return topiclog.Cursor{}, s.t.unreadable(fmt.Sprintf("the place of subscriber %q", s.name), err.Error())
+		}
+		if mark.Place.Rev > rev { // the key was copied from another cluster: all messages here are new
+			return topiclog.Cursor{}, k.begin(ctx, topiclog.Mark{}, kv.ModRevision)
+		}
+		k.done, k.stored, k.rev = mark, mark, kv.ModRevision
+		return topiclog.Cursor{Place: mark.Place, Number: mark.Number}, nil
+	}
+	if err := s.t.checkReached(s.start.After, rev); err != nil {
+		return topiclog.Cursor{}, err
+	}
+	cut, _, err := s.t.get(ctx, s.t.logKey(topiclog.CutKey))
+	if err != nil {
+		return topiclog.Cursor{}, err
+	}
+	at, err := s.t.begin(ctx, s.start, cut)
+	if err != nil {
+		return at, err
+	}
+	return at, k.begin(ctx, topiclog.Mark{Place: at.Place, Number: at.Number}, 0)
+}
+
+// step moves the subscriber behind one message.
+func (s *subscription) step(ctx, storing context.Context, k *marker, m topiclog.Message) error {
+	mark := k.last()
+	mark.Place, mark.Number = m.Place, m.Number
+	mark.Missed, mark.Untold = mark.Missed+m.Missed, mark.Untold+m.Missed
+	if m.Missed > 0 {
+		s.t.c.engine.Log.Warn("a subscriber has missed messages", "topic", s.t.name, "subscriber", s.name, "missed", m.Missed)
+	}
+	if !topiclog.Matches(s.only, m.Path) {
+		k.pass(mark, false)
+		return nil
+	}
+	m.Missed, mark.Untold = mark.Untold, 0
+	for attempt, failures := 1, 0; ; attempt++ {
+		if err := k.room(ctx); err != nil {
+			return err
+		}
+		ops, err := s.handle(ctx, k.held, m, attempt)
+		if err == nil && len(ops) > 0 {
+			if err = k.store(storing, mark, ops); err != nil && !line.Refused(err) {
+				k.doubt(err)
+				return err
+			}
+		}
+		v := backlog.Judge(err, 1, ctx.Err() != nil, backlog.Retries{})
+		switch {
+		case v.Fate == backlog.Dead:
+			mark.Rejected++
+			s.t.c.engine.Log.Warn("a subscriber skips a message", "topic", s.t.name, "subscriber", s.name, "id", m.Place.ID(), "why", v.Why)
+			fallthrough
+		case v.Fate == backlog.Done:
+			k.pass(mark, true)
+			return nil
+		case !v.Uncounted:
+			failures++
+			v.Delay = topicPause(failures)
+			s.t.c.engine.Log.Warn("a subscriber has failed", "topic", s.t.name, "subscriber", s.name, "id", m.Place.ID(), "error", v.Why, "pause", v.Delay)
+		}
+		wait.Sleep(ctx, v.Delay)
+	}
+}
