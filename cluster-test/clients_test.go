@@ -124,7 +124,30 @@ func TestClients(t *testing.T) {
 		p.first.fence()
 		p.second = begin(p, 1)
 	}
+	var shell *child // waits at another node for the lock of a script whose node is killed
+	if _, err := exec.LookPath("curl"); err == nil {
+		script := func(node int) *child {
+			cmd := exec.Command(clientsDir+"/hold.sh", "hold.sh", "sh", "-c", "echo runs; cat")
+			cmd.Env = append(os.Environ(), "PEER_SOCKET="+f.nodes[node].socket)
+			in, err := cmd.StdinPipe()
+			if err != nil {
+				t.Fatal(err)
+			}
+			c := startCommand(t, cmd)
+			t.Cleanup(func() { in.Close() }) // ends cat
+			return c
+		}
+		script(0).says("runs")
+		shell = script(1)
+		eventually(t, func() (bool, string) {
+			out, err := f.nodes[1].peer("lock", "show", "hold.sh")
+			return err == nil && strings.Contains(out, "1 waiting"), out
+		})
+	}
 	f.nodes[0].must(f.dev("kill", 0))
+	if shell != nil {
+		shell.says("runs")
+	}
 	for _, p := range all {
 		p.first.says("lost")
 		if a, b := p.first.fence(), p.second.fence(); b <= a {
