@@ -71,6 +71,7 @@ func TestOpenAPI(t *testing.T) {
 		{"DELETE /v1/settings/{name} limits", ``, ``, 200},
 		{"POST /v1/queues/{name}/items jobs?priority=5&delay=1h&key=a", `{"to": "a"}`, `Idempotency-Key: 7`, 201},
 		{"POST /v1/queues/{name}/items jobs", `1`, `Idempotency-Key: 7`, 201},
+		{"POST /v1/queues/{name}/items jobs?after=7", `2`, ``, 201},
 		{"GET /v1/queues/{name} jobs", ``, ``, 200},
 		{"GET /v1/queues/{name}/items jobs?max=5", ``, ``, 200},
 		{"POST /v1/schedules/{name}/runs report", ``, ``, 201},

@@ -142,6 +142,9 @@ func queues(ctx context.Context, c *recipes.Client, s Section, _ time.Time) (Sec
 		if q.Held > 0 {
 			delayed.More = []string{fmt.Sprintf("and %d for a condition", q.Held)}
 		}
+		if q.Waiting > 0 {
+			delayed.More = append(delayed.More, fmt.Sprintf("and %d for other items", q.Waiting))
+		}
 		idle := len(q.Consumers) == 0 && q.Ready > 0 && !q.Paused
 		return []Cell{name, number(q.Ready), delayed, number(q.Taken), number(q.Dead).BadIf(q.Dead > 0), number(len(q.Consumers)).BadIf(idle, "nobody works on it")}
 	}), err

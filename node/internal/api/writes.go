@@ -105,8 +105,9 @@ func condition(h http.Header) (o setting.SetOptions, err error) {
 	return setting.SetOptions{IfVersion: v}, nil
 }
 
-// receipt is the answer to a new item.
+// receipt is the answer to a new item or message.
 type receipt struct {
+	Ref       string `json:"ref,omitempty"` // names an item in ?after=
 	ID        string `json:"id"`
 	Duplicate bool   `json:"duplicate,omitempty"`
 }
@@ -134,7 +135,7 @@ func (a API) serveEnqueue(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	web.Answer(w, http.StatusCreated, receipt{ID: got.ID, Duplicate: got.Duplicate})
+	web.Answer(w, http.StatusCreated, receipt{Ref: got.Ref, ID: got.ID, Duplicate: got.Duplicate})
 }
 
 // itemOptions reads the options of an item. They have the names of the flags of peer queue enqueue;
@@ -164,11 +165,19 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 			if o.Key = v; v == "" {
 				err = errors.New("an unset variable, perhaps")
 			}
+		case "after":
+			for id := range strings.SplitSeq(strings.Join(vs, ","), ",") {
+				o.After = append(o.After, strings.TrimSpace(id))
+			}
+			continue // it may be there several times; Enqueue refuses what names no item
 		default:
-			err = errors.New("items have priority, delay and key")
+			err = errors.New("items have priority, delay, key and after")
 		}
-		if err != nil || len(vs) > 1 {
-			return o, requestError(fmt.Sprintf("?%s=%s cannot be meant", k, v), fmt.Sprint(err), "write it as in ?priority=5&delay=30s&key=customer-7, or leave it out")
+		if len(vs) > 1 {
+			err = errors.New("it is there twice")
+		}
+		if err != nil {
+			return o, requestError(fmt.Sprintf("?%s=%s cannot be meant", k, v), err.Error(), "write it as in ?priority=5&delay=30s&key=customer-7, or leave it out")
 		}
 	}
 	return o, nil

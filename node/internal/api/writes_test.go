@@ -74,7 +74,7 @@ func TestWrites(t *testing.T) {
 			{"POST", items + "?priority=5&delay=30s&key=a%26b", `1`, `Idempotency-Key: order-7`, 201, `"id": "order-7"`},
 			{"POST", items, `1`, `Idempotency-Key: "order-7"`, 201, `"duplicate": true`},
 			{"POST", items, `1`, `Idempotency-Key: `, 400, `the Idempotency-Key is empty`},
-			{"POST", items + "?prio=5", `1`, ``, 400, `items have priority, delay and key`},
+			{"POST", items + "?prio=5", `1`, ``, 400, `items have priority, delay, key and after`},
 			{"POST", items + "?priority=high", `1`, ``, 400, `?priority=high`},
 			{"POST", items + "?key=", `1`, ``, 400, `an unset variable`},
 			{"POST", items + "?delay=-1s", `1`, ``, 400, `a negative delay`},
@@ -160,4 +160,27 @@ func TestNobodyIsRedirected(t *testing.T) {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)
 		}
 	}
+}
+
+// An item with ?after= waits for those that it names, by their refs or their keys.
+func TestEnqueueAfter(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		h := writable(v)
+		const items = "/v1/queues/jobs/items"
+		var build struct{ Ref string }
+		json.Unmarshal(send(h, "POST", items, `"build"`).Body.Bytes(), &build)
+		send(h, "POST", items, `"lint"`, "Idempotency-Key: lint")
+		for query, want := range map[string]int{
+			"?after=" + build.Ref: 201, "?after=lint&after=" + build.Ref: 201, "?after=lint,+" + build.Ref: 201,
+			"?after=": 400, "?after=lint,": 400, "?after=nobody": 400, "?after=lint&key=a": 400,
+		} {
+			if w := send(h, "POST", items+query, `"test"`); w.Code != want {
+				t.Errorf("%s: %d %s", query, w.Code, w.Body)
+			}
+		}
+		if shown := send(h, "GET", "/v1/queues/jobs", "").Body.String(); !strings.Contains(shown, `"waiting": 3`) || !strings.Contains(shown, `"ready": 2`) {
+			t.Errorf("the queue is %s", shown)
+		}
+	})
 }
