@@ -1,21 +1,56 @@
 package bootstrap
 
 import (
+	"errors"
 	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
 
 	"github.com/quorate/quorate/internal/places"
 )
 
-// capListener accepts only so many connections at a time, and only so many of
-// them from one address. What is too much is closed at once.
+const (
+	// placeWait is how long a new connection waits for a place. When a member dies, hundreds of its
+	// guests come at once, and behind NAT all come from one address. A refused one would try again
+	// later and later.
+	placeWait = time.Second
+	// lobbyMost is how many connections wait at most. One address gets half of that.
+	lobbyMost = 2048
+)
+
+var errNoPlace = errors.New("too many callers have not shown a certificate yet")
+
+// capListener reads from only so many connections whose callers have not shown a certificate, and
+// from only so many of one address. Further ones wait in the order in which they came, and cost
+// no processor time meanwhile. If too many wait, a new one is closed at once.
 type capListener struct {
 	net.Listener
-	gate   *Gate
-	places places.Places
+	gate  *Gate
+	lobby places.Places // connections that wait for a place or have one
+	all   chan struct{} // has a value for each place that is taken
+
+	mu    sync.Mutex
+	hosts map[netip.Addr]*hostPlaces
+}
+
+// hostPlaces are the places of one address.
+type hostPlaces struct {
+	taken chan struct{}
+	users int // connections that wait for one or have one
 }
 
 func newCapListener(l net.Listener, gate *Gate) *capListener {
-	return &capListener{Listener: l, gate: gate, places: places.Places{Total: rpcConns, PerHost: rpcPerHost}}
+	waiting := lobbyMost
+	var files syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) == nil { // strangers must not take the files that the member needs
+		waiting = int(min(files.Cur/8, lobbyMost))
+	}
+	return &capListener{
+		Listener: l, gate: gate, lobby: places.Places{Total: rpcConns + waiting, PerHost: rpcPerHost + waiting/2},
+		all: make(chan struct{}, rpcConns), hosts: map[netip.Addr]*hostPlaces{},
+	}
 }
 
 func (l *capListener) Accept() (net.Conn, error) {
@@ -24,9 +59,9 @@ func (l *capListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if leave, ok := l.places.Take(c); ok {
+		if leave, ok := l.lobby.Take(c); ok {
 			if l.gate.Add(c) {
-				return &capConn{Conn: c, gate: l.gate, leave: leave}, nil
+				return &capConn{Conn: c, l: l, left: make(chan struct{}), leaveLobby: leave}, nil
 			}
 			leave()
 		}
@@ -34,14 +69,85 @@ func (l *capListener) Accept() (net.Conn, error) {
 	}
 }
 
+// take waits for a place, for placeWait at most or until cancel is closed.
+func (l *capListener) take(host netip.Addr, cancel <-chan struct{}) (free func(), ok bool) {
+	h := l.count(host, 1)
+	t := time.NewTimer(placeWait)
+	defer t.Stop()
+	enter := func(places chan<- struct{}) bool {
+		select {
+		case places <- struct{}{}:
+			return true
+		case <-t.C:
+		case <-cancel:
+		}
+		return false
+	}
+	if enter(h.taken) { // first, so that one address never waits for more than its share of all
+		if enter(l.all) {
+			return func() { <-l.all; <-h.taken; l.count(host, -1) }, true
+		}
+		<-h.taken
+	}
+	l.count(host, -1)
+	return nil, false
+}
+
+// count adds n to the users of an address's places, which it returns.
+func (l *capListener) count(host netip.Addr, n int) *hostPlaces {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	h := l.hosts[host]
+	if h == nil {
+		h = &hostPlaces{taken: make(chan struct{}, rpcPerHost)}
+		l.hosts[host] = h
+	}
+	if h.users += n; h.users == 0 {
+		delete(l.hosts, host)
+	}
+	return h
+}
+
+// capConn waits for its place in the first Read, which is on the connection's own goroutine.
 type capConn struct {
 	net.Conn
-	gate  *Gate
-	leave func()
+	l          *capListener
+	leaveLobby func()
+
+	placed  sync.Once
+	free    func() // of its place; nil if it got none
+	leaving sync.Once
+	left    chan struct{}
+}
+
+func (c *capConn) Read(p []byte) (int, error) {
+	c.placed.Do(func() {
+		var host netip.Addr
+		if a, ok := c.RemoteAddr().(*net.TCPAddr); ok {
+			host = a.AddrPort().Addr().Unmap()
+		}
+		c.free, _ = c.l.take(host, c.left)
+	})
+	if c.free == nil {
+		return 0, errNoPlace
+	}
+	return c.Conn.Read(p)
+}
+
+// leave gives up the connection's place, or its wait for one. It may be called again.
+func (c *capConn) leave() {
+	c.leaving.Do(func() {
+		close(c.left)
+		c.placed.Do(func() {}) // returns when a Read that waits has ended its wait
+		if c.free != nil {
+			c.free()
+		}
+		c.leaveLobby()
+	})
 }
 
 func (c *capConn) Close() error {
-	c.gate.Forget(c.Conn)
+	c.l.gate.Forget(c.Conn)
 	c.leave()
 	return c.Conn.Close()
 }

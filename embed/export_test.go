@@ -58,3 +58,9 @@ func (m *Member) BreakPort() error {
 	}
 	return broken
 }
+
+// TakeGuests has the member take only that many connections of guests.
+func (m *Member) TakeGuests(most int64) { m.guests.most.Store(most) }
+
+// StoodStill has the member believe from now on that its process was paused a moment ago.
+func (m *Member) StoodStill() { m.guests.steps.doubt.Store(math.MaxInt64) }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
@@ -22,20 +23,35 @@ type guests struct {
 	mu    sync.Mutex
 	conns chan net.Conn // nil until the first
 	count atomic.Int64
+	most  atomic.Int64 // see guestPlaces
 	steps steps
 }
 
-// guestsMost is how many connections of guests a member takes. The next member takes who is refused.
+// guestsMost is how many connections of guests a member takes. A refused guest tries the next member.
 const guestsMost = 2048
 
-// ServeGuest serves etcd's protocol on one connection of another node until that ends. It returns
-// at once if this member knows no leader, has had no quorum yet, or has too many guests. The caller
+// guestPlaces is guestsMost, or less in a process that may open only so many files. Half of them
+// stay free: a member that cannot open its next log file dies.
+func guestPlaces(files uint64) int64 { return int64(min(files/2, guestsMost)) }
+
+// ServeGuest serves etcd's protocol on one connection of another node until that ends. The caller
 // closes c.
-func (m *Member) ServeGuest(c net.Conn) {
-	if m.life.Err() != nil || m.srv.Leader() == 0 || !m.hadQuorum() || !m.guests.enter() {
-		return // a guest takes a connection on which nobody speaks for none
+//
+// A member that has had no quorum yet, or finds no leader within half an election time-out, returns
+// without a word. Else it calls greet before it speaks, with full if it has too many guests; it
+// returns then, and also if greet fails.
+func (m *Member) ServeGuest(c net.Conn, greet func(full bool) error) {
+	if m.life.Err() != nil || !m.hadQuorum() || !m.knowsLeader(m.cfg.Election/2) {
+		return
+	}
+	if !m.guests.enter() {
+		greet(true)
+		return
 	}
 	defer m.guests.count.Add(-1)
+	if greet(false) != nil {
+		return
+	}
 	h := &handed{Conn: c, closed: make(chan struct{})}
 	select {
 	case m.guests.listener(m) <- h:
@@ -44,9 +60,29 @@ func (m *Member) ServeGuest(c net.Conn) {
 	}
 }
 
+// knowsLeader waits that long for a leader. The guests of a dead leader come during the election:
+// if they were refused, each would pay for another handshake.
+func (m *Member) knowsLeader(patience time.Duration) bool {
+	t := time.NewTimer(patience)
+	defer t.Stop()
+	for {
+		changed := m.srv.LeaderChangedNotify()
+		if m.srv.Leader() != 0 {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-t.C:
+			return false
+		case <-m.life.Done():
+			return false
+		}
+	}
+}
+
 // enter takes a place for one connection, and reports whether there was one.
 func (g *guests) enter() bool {
-	if g.count.Add(1) <= guestsMost {
+	if g.count.Add(1) <= g.most.Load() {
 		return true
 	}
 	g.count.Add(-1)
@@ -59,7 +95,8 @@ func (g *guests) listener(m *Member) chan<- net.Conn {
 	defer g.mu.Unlock()
 	if g.conns == nil {
 		g.conns = make(chan net.Conn)
-		s := v3rpc.Server(m.srv, nil, nil, append(m.chained(), grpc.UnaryInterceptor(m.fromGuest), grpc.StreamInterceptor(m.learnerStream))...)
+		s := v3rpc.Server(m.srv, nil, nil, append(m.chained(), grpc.UnaryInterceptor(m.fromGuest), grpc.StreamInterceptor(m.guestStream),
+			grpc.StaticStreamWindowSize(clientslot.Window), grpc.StaticConnWindowSize(clientslot.Window))...)
 		v3lockpb.RegisterLockServer(s, m.calls.Locks)
 		v3electionpb.RegisterElectionServer(s, m.calls.Elections)
 		g.steps.began = time.Now().Add(-time.Minute) // so that the process stood still until the first step
@@ -84,6 +121,31 @@ func (m *Member) fromGuest(ctx context.Context, req any, info *grpc.UnaryServerI
 		}
 	}
 	return m.learnerUnary(ctx, req, info, next)
+}
+
+// guestStream refuses renewals of leases where this member does not lead. It would have to ask the
+// leader for each by HTTP, and the guest would never learn that it is in the wrong place.
+func (m *Member) guestStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
+		ss = whileLeading{ss, m}
+	}
+	return m.learnerStream(srv, ss, info, next)
+}
+
+// whileLeading is a stream that ends at the first request which comes while another member leads.
+type whileLeading struct {
+	grpc.ServerStream
+	m *Member
+}
+
+func (s whileLeading) RecvMsg(req any) error {
+	if err := s.ServerStream.RecvMsg(req); err != nil {
+		return err
+	}
+	if s.m.srv.Leader() != s.m.srv.MemberID() {
+		return clientslot.ErrNotLeading
+	}
+	return nil
 }
 
 // handedListener takes connections that were accepted elsewhere.

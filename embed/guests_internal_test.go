@@ -43,6 +43,10 @@ func TestSteps(t *testing.T) {
 // However often a full member refuses connections, it takes others once there is room.
 func TestGuestPlaces(t *testing.T) {
 	var g guests
+	if few, many := guestPlaces(1024), guestPlaces(1<<20); few != 512 || many != guestsMost {
+		t.Errorf("with 1,024 files it takes %d guests, with a million %d", few, many)
+	}
+	g.most.Store(guestsMost)
 	g.count.Store(guestsMost)
 	for range 3 {
 		if g.enter() {

@@ -15,8 +15,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
@@ -40,12 +38,14 @@ func doorOf(t *testing.T, m *embed.Member) func(context.Context) (net.Conn, erro
 			}
 			serving.Go(func() {
 				defer c.Close()
-				m.ServeGuest(c)
+				m.ServeGuest(c, func(bool) error { return nil })
 			})
 		}
 	})
 	return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "unix", path) }
 }
+
+type askLeader = func(context.Context) (uint64, error)
 
 // one is the way to a single member, which can be cut again and again.
 type one struct {
@@ -73,10 +73,11 @@ func (o *one) cut() {
 	o.now = nil
 }
 
-func (o *one) Other(context.Context) (net.Conn, error)    { return nil, errors.New("there is no other") }
-func (o *one) Leave()                                     {}
-func (o *one) Lead(ctx context.Context) (net.Conn, error) { return o.dial(ctx) }
-func (o *one) Look(context.Context, bool)                 {}
+func (o *one) Other(context.Context) (net.Conn, error)                 { return nil, errors.New("there is no other") }
+func (o *one) Leave()                                                  {}
+func (o *one) Return(context.Context, func(net.Conn) bool)             {}
+func (o *one) Lead(ctx context.Context, _ askLeader) (net.Conn, error) { return o.dial(ctx) }
+func (o *one) Look(context.Context, bool)                              {}
 
 // stuck is a connection on which nothing comes any more once the member hangs.
 type stuck struct {
@@ -107,7 +108,7 @@ type hanging struct {
 	looked chan struct{}
 }
 
-func (h *hanging) Lead(ctx context.Context) (net.Conn, error) {
+func (h *hanging) Lead(ctx context.Context, _ askLeader) (net.Conn, error) {
 	c, err := h.dial(ctx)
 	if err != nil {
 		return nil, err
@@ -221,15 +222,8 @@ func TestGuestWrites(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for i, m := range ms {
-		dial := doorOf(t, m)
-		c, err := grpc.NewClient("passthrough:///m", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
-		kv, key := pb.NewKVClient(c), fmt.Sprint("w", i)
-		_, err = kv.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte("v")})
+		kv, key := pb.NewKVClient(guestOf(t, m)), fmt.Sprint("w", i)
+		_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte("v")})
 		r, rerr := kv.Range(ctx, &pb.RangeRequest{Key: []byte(key)})
 		if rerr != nil {
 			t.Fatal(rerr)
@@ -250,7 +244,7 @@ type misled struct {
 	lead             net.Conn // nil until there was one
 }
 
-func (w *misled) Lead(ctx context.Context) (c net.Conn, err error) {
+func (w *misled) Lead(ctx context.Context, _ askLeader) (c net.Conn, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.lead == nil {

@@ -28,7 +28,7 @@ const (
 // has accepted.
 func (n *Node) serveGuest(c net.Conn) {
 	if m, _ := n.host.current(); m != nil {
-		m.ServeGuest(c)
+		m.ServeGuest(c, func(full bool) error { return bootstrap.Greet(c, m.Status().ClusterID, full) })
 	}
 }
 
@@ -54,7 +54,7 @@ func (n *Node) beServed(ctx context.Context) {
 		}
 		cutOff := m != nil && closed(ready) && lasting(&n.leaderless) >= cutOffFor
 		if up == nil && m != nil && !cutOff {
-			w.forget()
+			w.forget(m.Status().ClusterID)
 		}
 		switch {
 		case up == nil && (m == nil && (d.Guest || !waits.IsZero() && time.Since(waits) >= placeWait) || cutOff) && w.answers(ctx):
@@ -120,17 +120,15 @@ func allNear(list []bootstrap.ListEntry, want int) bool {
 	return voters >= want
 }
 
-// answers reports whether a member would serve this node.
+// answers reports whether a member would serve this node. The next Dial gets its connection.
 func (w *way) answers(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	c, err := w.race(ctx, w.members())
-	if err != nil {
-		w.failed(err)
-		return false
+	c, err := w.find(ctx)
+	if err == nil {
+		w.keep(c)
 	}
-	c.Close()
-	return true
+	return err == nil
 }
 
 // seated returns the members of this node's cluster whose address is known.
@@ -139,15 +137,16 @@ func (n *Node) seated() []seatedAt {
 	at := map[string]seatedAt{}
 	for _, x := range d.Nodes {
 		if x.Founder.RPC.IsValid() {
-			at[x.ID] = seatedAt{x.ID, x.Founder.RPC}
+			at[x.ID] = seatedAt{node: x.ID, rpc: x.Founder.RPC}
 		}
 	}
 	var l []seatedAt
 	for _, e := range d.List {
 		m, known := at[e.Node]
 		if e.RPC.IsValid() {
-			m, known = seatedAt{e.Node, e.RPC}, true
+			m, known = seatedAt{node: e.Node, rpc: e.RPC}, true
 		}
+		m.raft = uint64(e.ID)
 		if known && e.Node != n.state.ID {
 			l = append(l, m)
 		}

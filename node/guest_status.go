@@ -18,16 +18,21 @@ type guestFacts struct {
 	is     bool           // this node needs them
 	by     netip.AddrPort // where the member is that serves it; not valid if none does
 	since  time.Time      // since when none does
-	leader string         // where the member is that leads and takes no writes of other nodes, being older
+	leader leadRefusal    // if the member that leads takes no writes of this node
+	full   bool           // no member serves it, and one at least has too many guests
 	why    string         // why no member serves this node
 }
 
 func (n *Node) guestFacts(d *bootstrap.DriverStatus) guestFacts {
-	g := guestFacts{is: n.host.guest() || d.Guest}
-	if g.is {
-		g.by, g.since, g.why = n.fellows.way.served()
-		g.leader = n.fellows.way.oldLeader()
+	if !n.host.guest() && !d.Guest {
+		return guestFacts{}
 	}
+	return n.fellows.way.facts()
+}
+
+func (w *way) facts() guestFacts {
+	g := guestFacts{is: true, full: w.full(), leader: w.refusedByLeader()}
+	g.by, g.since, g.why = w.served()
 	return g
 }
 
@@ -45,14 +50,21 @@ func (f facts) guestProblems() []Problem {
 	switch g := f.guest; {
 	case !g.is:
 		return nil
+	case g.full || g.leader.full:
+		why := g.why
+		if !g.full {
+			why = fmt.Sprintf("the member that leads, at %s, refuses another connection, so this node reads and cannot write", g.leader.by)
+		}
+		return []Problem{{Code: "members-full", What: "the members have as many nodes without a member as they take", Why: why,
+			Do: "end nodes that you do not need, or set voters to 5 on all nodes; a member takes 2,048 connections, and at most half of its limit of open files (LimitNOFILE=)"}}
 	case !g.by.IsValid():
 		if g.since.IsZero() || f.now.Sub(g.since) < unservedGrace {
 			return nil
 		}
 		return []Problem{{Code: "unserved", What: "no member serves this node, so its locks and all else wait", Why: g.why,
 			Do: "run peer status on a voter; if that is in order, open the cluster RPC port (4781 by default) of all members for this machine"}}
-	case g.leader != "":
-		return []Problem{{Code: "reads-only", What: "this node reads, and cannot write", Why: fmt.Sprintf("the member that leads, at %s, is of a version that serves no other nodes", g.leader),
+	case g.leader.by.IsValid():
+		return []Problem{{Code: "reads-only", What: "this node reads, and cannot write", Why: fmt.Sprintf("the member that leads, at %s, is of a version that serves no other nodes", g.leader.by),
 			Do: "update the machine of that member; until then locks and all that writes wait"}}
 	}
 	return nil

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -15,43 +17,56 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/wait"
 )
 
-// way is how this node's calls reach the members of other nodes. It is an [clientslot.Members].
+// way is how this node's calls reach the members of other nodes. It is a [clientslot.Members].
 type way struct {
 	self  string // this node's ID
-	asker *bootstrap.Asker
+	asker memberAsker
 	list  func() []seatedAt // the members of the cluster
 	log   *slog.Logger
 
 	looking atomic.Bool // who leads
 
-	mu     sync.Mutex
-	serves *link                        // for reads and watches
-	leads  *link                        // for writes
-	lost   time.Time                    // since when nobody serves
-	why    error                        // nobody does
-	old    string                       // the address of a leader that takes no writes of guests, since it is of an older version
-	oldAt  time.Time                    // when it last refused
-	last   []seatedAt                   // the members, as they were last told
-	avoid  map[netip.AddrPort]time.Time // members that did not answer, and until when they are tried last
+	mu       sync.Mutex
+	serves   *link                        // for reads and watches
+	leads    *link                        // for writes
+	spare    *bootstrap.EtcdConn          // on which a member has just spoken; the next Dial takes it
+	nextLead netip.AddrPort               // where Look has found the next leader
+	cluster  uint64                       // etcd's ID of the cluster that serves this node; 0 before the first
+	servedAt netip.AddrPort               // the member that served last
+	lost     time.Time                    // since when nobody serves
+	why      error                        // nobody does
+	refusal  leadRefusal                  // of the member that leads
+	last     []seatedAt                   // the members, as they were last told
+	avoid    map[netip.AddrPort]time.Time // members that did not answer, and until when they are tried last
+	foreign  map[netip.AddrPort]time.Time // members of another cluster, and until when that counts
+}
+
+// memberAsker is a [bootstrap.Asker].
+type memberAsker interface {
+	Ask(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error)
+	Etcd(context.Context, netip.AddrPort) (*bootstrap.EtcdConn, error)
 }
 
 // seatedAt is a member, and where its node answers the cluster RPC.
 type seatedAt struct {
 	node string
 	rpc  netip.AddrPort
+	raft uint64 // its raft ID; 0 if that is not known
 }
 
 const (
-	avoidFor   = 10 * time.Second
-	nextAfter  = 30 * time.Millisecond  // of silence, after which the next member is tried too
-	leaderWait = 2 * time.Second        // for the first answer who leads
-	leaderMore = 300 * time.Millisecond // and for the others after it
-	leadFirst  = 10 * time.Millisecond  // between two questions who leads
-	leadMost   = 500 * time.Millisecond
-	oldFor     = 10 * time.Second // how long a refusal counts: who writes no more does not ask the leader again
+	avoidFor  = 10 * time.Second
+	nextAfter = 30 * time.Millisecond // of silence, after which the next member is tried too
+	fullPause = time.Second           // at least, after a full member has refused: each try costs it a handshake
+	// otherAfter is how long no member of its cluster must have served this node before it takes one of
+	// another cluster. That is longer than an election.
+	otherAfter = 3 * time.Second
 )
+
+var errOtherCluster = errors.New("its member is of another cluster than the one that served this node")
 
 // link is a connection that tells its way when it ends.
 type link struct {
@@ -72,27 +87,133 @@ func (l *link) Close() error {
 }
 
 func (w *way) Dial(ctx context.Context) (net.Conn, error) {
-	c, err := w.race(ctx, w.members())
+	w.mu.Lock()
+	c := w.spare
+	w.spare = nil
+	w.mu.Unlock()
+	if c == nil {
+		var err error
+		if c, err = w.find(ctx); err != nil {
+			return nil, err
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.ours(c) {
+		w.log.Warn("no member of this node's cluster answers, so it uses another cluster of the same name", "at", c.To)
+		if w.leads != nil { // or it would read in one cluster and write in the other
+			w.leads.EtcdConn.Close()
+		}
+		w.leads, w.foreign = nil, nil
+	}
+	w.cluster = cmp.Or(c.Cluster, w.cluster)
+	w.serves, w.servedAt, w.why = &link{c, w}, c.To, nil
+	w.log.Info("another node's member serves this process", "at", c.To)
+	return w.serves, nil
+}
+
+// find connects to a member that serves, or notes why none does.
+func (w *way) find(ctx context.Context) (*bootstrap.EtcdConn, error) {
+	w.mu.Lock()
+	forlorn := w.cluster != 0 && !w.lost.IsZero() && time.Since(w.lost) >= otherAfter
+	w.mu.Unlock()
+	own, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if forlorn {
+		defer time.AfterFunc(leaderWait, cancel).Stop() // silent members must leave time for the other cluster
+	}
+	c, err := w.race(own, w.members(), false)
+	if forlorn && errors.Is(err, errOtherCluster) && !errors.Is(err, bootstrap.ErrFull) {
+		c, err = w.race(ctx, w.members(), true)
+	}
 	if err != nil {
 		w.failed(err)
+	}
+	if errors.Is(err, bootstrap.ErrFull) {
+		wait.Sleep(ctx, fullPause+rand.N(fullPause))
+	}
+	return c, err
+}
+
+// connect makes one connection. It refuses a member of another cluster, unless any will do.
+func (w *way) connect(ctx context.Context, at netip.AddrPort, anyCluster bool) (*bootstrap.EtcdConn, error) {
+	c, err := w.asker.Etcd(ctx, at)
+	if err != nil {
 		return nil, err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.serves, w.why = &link{c, w}, nil
-	w.log.Info("another node's member serves this process", "at", c.To)
-	return w.serves, nil
+	if delete(w.foreign, at); anyCluster || w.ours(c) {
+		return c, nil
+	}
+	c.Close()
+	if w.foreign == nil {
+		w.foreign = map[netip.AddrPort]time.Time{}
+	}
+	w.foreign[at] = time.Now().Add(avoidFor)
+	return nil, fmt.Errorf("use the node at %s: %w", at, errOtherCluster)
+}
+
+// ours reports whether c leads to the cluster that serves this node. The caller holds mu.
+func (w *way) ours(c *bootstrap.EtcdConn) bool {
+	return w.cluster == 0 || c.Cluster == 0 || c.Cluster == w.cluster
+}
+
+func (w *way) isForeign(at netip.AddrPort) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return time.Now().Before(w.foreign[at])
+}
+
+// keep has the next Dial take c.
+func (w *way) keep(c *bootstrap.EtcdConn) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.spare != nil {
+		w.spare.Close()
+	}
+	w.spare = c
 }
 
 func (w *way) Other(ctx context.Context) (net.Conn, error) {
 	w.mu.Lock()
 	l := w.serves
 	w.mu.Unlock()
-	c, err := w.race(ctx, slices.DeleteFunc(w.members(), func(a netip.AddrPort) bool { return l != nil && a == l.To }))
+	others := slices.DeleteFunc(w.members(), func(a netip.AddrPort) bool { return l != nil && a == l.To })
+	own, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	c, err := w.race(own, others, false)
+	if l != nil && errors.Is(err, errOtherCluster) {
+		// The serving member may be the last of its cluster. Then it knows no leader, and does not speak.
+		own, cancel := context.WithTimeout(ctx, leaderWait)
+		defer cancel()
+		if c, err := w.connect(own, l.To, false); err == nil {
+			c.Close()
+			return nil, errOtherCluster
+		}
+		c, err = w.race(ctx, others, true)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return c, nil
+}
+
+func (w *way) Return(ctx context.Context, serves func(net.Conn) bool) {
+	first := w.members()
+	w.mu.Lock()
+	l := w.serves
+	w.mu.Unlock()
+	if l == nil || len(first) == 0 || first[0] == l.To {
+		return
+	}
+	if c, err := w.connect(ctx, first[0], false); err != nil || !serves(c) {
+		return
+	}
+	if c, err := w.connect(ctx, first[0], false); err == nil { // in a race a nearer member might win again
+		w.keep(c)
+		l.Close()
+	}
 }
 
 func (w *way) Leave() {
@@ -110,132 +231,26 @@ func (w *way) Leave() {
 	}
 }
 
-func (w *way) Lead(ctx context.Context) (net.Conn, error) {
-	for pause := leadFirst; ; pause = min(2*pause, leadMost) {
-		if at, ok := w.leader(ctx); ok {
-			c, err := w.asker.Etcd(ctx, at)
-			w.mu.Lock()
-			if w.old = ""; errors.Is(err, bootstrap.ErrVersion) {
-				w.old, w.oldAt = at.String(), time.Now()
-			}
-			if err == nil {
-				defer w.mu.Unlock()
-				w.leads = &link{c, w}
-				return w.leads, nil
-			}
-			w.mu.Unlock()
-		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(pause + rand.N(pause)):
-		}
-	}
-}
-
-func (w *way) Look(ctx context.Context, anew bool) {
-	if !w.looking.CompareAndSwap(false, true) {
-		return
-	}
-	defer w.looking.Store(false)
-	w.mu.Lock()
-	l := w.leads
-	w.mu.Unlock()
-	if l == nil {
-		return
-	}
-	if !anew {
-		at, ok := w.leader(ctx)
-		anew = ok && at != l.To
-	}
-	if anew {
-		l.Close()
-	}
-}
-
-// leader asks all members at the same time who leads. The one that says so of itself is believed
-// at once.
-func (w *way) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, leaderWait)
-	defer cancel()
-	var late *time.Timer
-	list := w.known()
-	answers := make(chan *bootstrap.Answer, len(list))
-	for _, m := range list {
-		go func() {
-			a, err := w.asker.Ask(ctx, m.rpc, bootstrap.Caller{})
-			if err != nil {
-				answers <- nil
-				return
-			}
-			answers <- &a
-		}()
-	}
-	var best *bootstrap.Answer
-	for range list {
-		a := <-answers
-		if a != nil && late == nil {
-			late = time.AfterFunc(leaderMore, cancel)
-			defer late.Stop()
-		}
-		if a == nil || a.Leader == 0 || best != nil && a.Term < best.Term {
-			continue
-		}
-		if best = a; a.Runs == a.Leader {
-			return a.Advertise.RPC, true
-		}
-	}
-	if best == nil {
-		return at, false
-	}
-	for _, e := range best.List {
-		i := slices.IndexFunc(list, func(m seatedAt) bool { return e.ID == best.Leader && m.node == e.Node })
-		if i >= 0 {
-			return list[i].rpc, true
-		}
-	}
-	return at, false
-}
-
-// there asks the voters on the list, and reports whether all of them run and know a leader. What the
-// leader's node tells of them may be seconds old.
-func (w *way) there(ctx context.Context, list []bootstrap.ListEntry) bool {
-	ctx, cancel := context.WithTimeout(ctx, leaderWait)
-	defer cancel()
-	at := map[string]netip.AddrPort{}
-	for _, m := range w.known() {
-		at[m.node] = m.rpc
-	}
-	answers := make(chan bool, len(list))
-	voters := 0
-	for _, e := range list {
-		if e.Learner {
-			continue
-		}
-		voters++
-		go func() {
-			a, err := w.asker.Ask(ctx, at[e.Node], bootstrap.Caller{})
-			answers <- err == nil && a.Runs == e.ID && a.Leader != 0
-		}()
-	}
-	for range voters {
-		if !<-answers {
-			return false
-		}
-	}
-	return true
-}
-
 // known returns the members of the cluster. While no leader tells who they are, they are those of
-// before: the next leader is among them.
+// before: the next leader is among them. A list without the member that served last may be that of
+// another cluster, so those of before stay known beside it.
 func (w *way) known() []seatedAt {
 	list := w.list()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(list) > 0 {
+	has := func(l []seatedAt, at netip.AddrPort) bool {
+		return slices.ContainsFunc(l, func(m seatedAt) bool { return m.rpc == at })
+	}
+	if len(list) > 0 && (!w.servedAt.IsValid() || has(list, w.servedAt)) {
 		w.last = list
 	}
-	return slices.Clone(w.last)
+	all := slices.Clone(list)
+	for _, m := range w.last {
+		if !has(list, m.rpc) {
+			all = append(all, m)
+		}
+	}
+	return all
 }
 
 // members is where members answer, first the one that suits this node best. Each node has an order
@@ -262,7 +277,7 @@ func (w *way) members() []netip.AddrPort {
 
 // race asks one member after the other, the next one at once after a refusal, and after a moment of
 // silence. It returns the first connection on which a member speaks.
-func (w *way) race(ctx context.Context, addrs []netip.AddrPort) (*bootstrap.EtcdConn, error) {
+func (w *way) race(ctx context.Context, addrs []netip.AddrPort, anyCluster bool) (*bootstrap.EtcdConn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type got struct {
@@ -280,7 +295,7 @@ func (w *way) race(ctx context.Context, addrs []netip.AddrPort) (*bootstrap.Etcd
 			at := addrs[next]
 			next, under = next+1, under+1
 			go func() {
-				c, err := w.asker.Etcd(ctx, at)
+				c, err := w.connect(ctx, at, anyCluster)
 				results <- got{c, err}
 			}()
 		} else if under == 0 {
@@ -332,19 +347,16 @@ func (w *way) failed(err error) {
 	}
 }
 
-// forget ends the time in which nobody serves: this node needs nobody.
-func (w *way) forget() {
+// full reports whether nobody serves this node, and a member has refused it for having too many guests.
+func (w *way) full() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.lost, w.why = time.Time{}, nil
+	return w.serves == nil && errors.Is(w.why, bootstrap.ErrFull)
 }
 
-// oldLeader returns where the member is that leads and takes no writes of guests, or "".
-func (w *way) oldLeader() string {
+// forget ends the time in which nobody serves: this node has a member of its own, in that cluster.
+func (w *way) forget(cluster uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if time.Since(w.oldAt) > oldFor {
-		return ""
-	}
-	return w.old
+	w.lost, w.why, w.cluster = time.Time{}, nil, cluster
 }

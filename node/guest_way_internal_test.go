@@ -1,16 +1,22 @@
 package node
 
 import (
+	"context"
+	"fmt"
+	"net"
 	"net/netip"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap"
 )
 
 // After the death of a leader nobody tells for a moment who the members are. A guest finds the next
 // one among those that it knew.
 func TestWayBetweenLeaders(t *testing.T) {
-	told := []seatedAt{{"a", netip.MustParseAddrPort("10.0.0.1:4781")}, {"b", netip.MustParseAddrPort("10.0.0.2:4781")}}
+	told := []seatedAt{{node: "a", rpc: netip.MustParseAddrPort("10.0.0.1:4781")}, {node: "b", rpc: netip.MustParseAddrPort("10.0.0.2:4781")}}
 	w := &way{self: "guest", list: func() []seatedAt { return told }}
 	if n := len(w.members()); n != 2 {
 		t.Fatalf("it knows %d members", n)
@@ -19,7 +25,7 @@ func TestWayBetweenLeaders(t *testing.T) {
 	if n := len(w.members()); n != 2 {
 		t.Errorf("without a leader it knows %d members", n)
 	}
-	told = []seatedAt{{"c", netip.MustParseAddrPort("10.0.0.3:4781")}}
+	told = []seatedAt{{node: "c", rpc: netip.MustParseAddrPort("10.0.0.3:4781")}}
 	if m := w.members(); len(m) != 1 || m[0] != told[0].rpc {
 		t.Errorf("the next leader tells %v, and it knows %v", told, m)
 	}
@@ -28,14 +34,148 @@ func TestWayBetweenLeaders(t *testing.T) {
 // The leader of an older version is a problem while somebody writes. It may have been updated since.
 func TestWayForgetsOldLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &way{old: "10.0.0.1:4781", oldAt: time.Now()}
+		w := &way{refusal: leadRefusal{by: netip.MustParseAddrPort("10.0.0.1:4781"), at: time.Now()}}
 		time.Sleep(oldFor / 2)
-		if w.oldLeader() == "" {
+		if !w.refusedByLeader().by.IsValid() {
 			t.Error("it is forgotten while writes wait for it")
 		}
 		time.Sleep(oldFor)
-		if at := w.oldLeader(); at != "" {
+		if at := w.refusedByLeader().by; at.IsValid() {
 			t.Errorf("%s is a problem for ever", at)
+		}
+	})
+}
+
+// Each node has its own first choice, so the members share the guests.
+func TestWaySpreads(t *testing.T) {
+	w, _ := newFakeWay()
+	served := map[netip.AddrPort]int{}
+	for i := range 300 {
+		w.self = fmt.Sprint("guest", i)
+		served[w.members()[0]]++
+	}
+	for i := range 3 {
+		if n := served[fakeAddr(i)]; n < 70 {
+			t.Errorf("member %d is the first choice of %d of 300", i, n)
+		}
+	}
+}
+
+// A guest goes back to its first choice when that serves again, and not before.
+func TestWayReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, f := newFakeWay()
+		first := w.members()[0]
+		f.at(first).hangs = true
+		began := time.Now()
+		c := reached(t)(w.Dial(t.Context()))
+		if c.To == first || time.Since(began) != nextAfter {
+			t.Fatalf("%v serves after %v", c.To, time.Since(began))
+		}
+		serves := func(yes bool) func(net.Conn) bool { return func(c net.Conn) bool { c.Close(); return yes } }
+		w.Return(t.Context(), serves(true))
+		f.change(func() { f.at(first).hangs = false })
+		if w.Return(t.Context(), serves(false)); hasEnded(c) {
+			t.Error("it leaves a member that serves for one that does not")
+		}
+		if w.Return(t.Context(), serves(true)); !hasEnded(c) {
+			t.Fatal("it stays")
+		}
+		c = reached(t)(w.Dial(t.Context()))
+		if w.Return(t.Context(), serves(true)); c.To != first || hasEnded(c) {
+			t.Errorf("%v serves, and the first choice is %v", c.To, first)
+		}
+	})
+}
+
+// Where two clusters have one name, a guest reads and writes in the same one. It changes only when its
+// own has not served it for some seconds.
+func TestWayKeepsToOneCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, f := newFakeWay()
+		ctx, must := t.Context(), reached(t)
+		reads := must(w.Dial(ctx))
+		f.change(func() { f.members, f.told = append(f.members, fakeMember{cluster: 2, leader: 4}), []int{3} })
+		reads.Close()
+		if reads = must(w.Dial(ctx)); reads.Cluster != 1 {
+			t.Fatal("it reads in the other cluster, while its own serves")
+		}
+		writes := must(w.Lead(ctx, leaderIs(4)))
+		if writes.Cluster != 1 {
+			t.Fatal("it writes in the other cluster")
+		}
+
+		f.change(func() { f.members[0].leader, f.members[1].leader, f.members[2].hangs = 0, 0, true })
+		if c, err := w.Other(ctx); err != nil || c.(*bootstrap.EtcdConn).Cluster != 2 {
+			t.Errorf("its own cluster is gone, and the second opinion is %v, %v", c, err)
+		}
+		f.change(func() { f.members[2] = fakeMember{cluster: 1} })
+		reads.Close()
+		if _, err := w.Dial(ctx); err == nil {
+			t.Fatal("it leaves its cluster during an election")
+		}
+		time.Sleep(otherAfter)
+		if reads = must(w.Dial(ctx)); reads.Cluster != 2 || !hasEnded(writes) {
+			t.Errorf("it reads in cluster %d, and writes in the first: %t", reads.Cluster, !hasEnded(writes))
+		}
+		if writes = must(w.Lead(ctx, leaderIs(4))); writes.Cluster != 2 {
+			t.Error("it still writes in the first cluster")
+		}
+	})
+}
+
+// The serving member says who leads, so no other is asked. A leader that hangs is given up when the
+// others have the next one.
+func TestWayFindsLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, f := newFakeWay()
+		if c := reached(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(0) || f.asked != 0 {
+			t.Errorf("it writes to %v, after %d questions", c.To, f.asked)
+		}
+		f.members[0].hangs, f.members[1].leader, f.members[2].leader = true, 2, 2
+		began := time.Now()
+		if c := reached(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(1) || time.Since(began) > 2*time.Second {
+			t.Errorf("it writes to %v, after %v", c.To, time.Since(began))
+		}
+	})
+}
+
+// A full member sends a guest to the next one. If all are full, or the leader is, the status says so.
+func TestMembersFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, f := newFakeWay()
+		problems := func() (codes []string) {
+			for _, p := range (facts{now: time.Now(), guest: w.facts()}).guestProblems() {
+				codes = append(codes, p.Code)
+			}
+			return codes
+		}
+		full := []string{"members-full"}
+		for i := range f.members {
+			f.members[i].err = bootstrap.ErrFull
+		}
+		began := time.Now()
+		if _, err := w.Dial(t.Context()); err == nil || !slices.Equal(problems(), full) || time.Since(began) < fullPause {
+			t.Errorf("all are full: %v after %v, problems %v", err, time.Since(began), problems())
+		}
+		f.change(func() { f.members[2].err = nil })
+		if c := reached(t)(w.Dial(t.Context())); c.To != fakeAddr(2) || problems() != nil {
+			t.Errorf("one has room: %v serves, problems %v", c.To, problems())
+		}
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := w.Lead(short, leaderIs(1)); err == nil || !slices.Equal(problems(), full) {
+			t.Errorf("the leader is full: %v, problems %v", err, problems())
+		}
+		f.change(func() { f.members[0].err = bootstrap.ErrVersion })
+		short, cancel = context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := w.Lead(short, leaderIs(1)); err == nil || !slices.Equal(problems(), []string{"reads-only"}) {
+			t.Errorf("the leader is of an older version: %v, problems %v", err, problems())
+		}
+		f.change(func() { f.members[0].err = nil })
+		if reached(t)(w.Lead(t.Context(), leaderIs(1))); problems() != nil {
+			t.Errorf("the leader has room: problems %v", problems())
 		}
 	})
 }

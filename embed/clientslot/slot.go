@@ -29,6 +29,7 @@ type Slot struct {
 	lease   clientv3.Lease
 	life    context.Context
 	end     context.CancelCauseFunc
+	seen    revisions
 
 	mu     sync.Mutex
 	client *clientv3.Client

@@ -15,29 +15,42 @@ import (
 type slotKV struct{ slot *Slot }
 
 func (k *slotKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
-	return on(ctx, k.slot, func(m *occupant) (*pb.RangeResponse, error) { return m.calls.Kv.Range(ctx, in, o...) })
+	read := func(m *occupant) (*pb.RangeResponse, error) { return m.calls.KV.Range(ctx, in, o...) }
+	if in.Serializable {
+		return forward(ctx, k.slot, read)
+	}
+	return noted(ctx, k.slot, read)
 }
 
 func (k *slotKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
+	if in.Serializable && k.slot.seen.far.Load() > 0 { // the member must have caught up before the first part
+		if _, err := k.Range(ctx, &pb.RangeRequest{Key: proofKey, CountOnly: true, Serializable: true}); err != nil {
+			return nil, err
+		}
+	}
 	return on(ctx, k.slot, func(m *occupant) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
-		return m.calls.Kv.RangeStream(ctx, in, o...)
+		return m.calls.KV.RangeStream(ctx, in, o...)
 	})
 }
 
 func (k *slotKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
-	return on(ctx, k.slot, func(m *occupant) (*pb.PutResponse, error) { return m.calls.Kv.Put(ctx, in, o...) })
+	return noted(ctx, k.slot, func(m *occupant) (*pb.PutResponse, error) { return m.calls.KV.Put(ctx, in, o...) })
 }
 
 func (k *slotKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
-	return on(ctx, k.slot, func(m *occupant) (*pb.DeleteRangeResponse, error) { return m.calls.Kv.DeleteRange(ctx, in, o...) })
+	return noted(ctx, k.slot, func(m *occupant) (*pb.DeleteRangeResponse, error) { return m.calls.KV.DeleteRange(ctx, in, o...) })
 }
 
 func (k *slotKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
-	return on(ctx, k.slot, func(m *occupant) (*pb.TxnResponse, error) { return m.calls.Kv.Txn(ctx, in, o...) })
+	call := func(m *occupant) (*pb.TxnResponse, error) { return m.calls.KV.Txn(ctx, in, o...) }
+	if isSerializable(in) {
+		return forward(ctx, k.slot, call)
+	}
+	return noted(ctx, k.slot, call)
 }
 
 func (k *slotKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...grpc.CallOption) (*pb.CompactionResponse, error) {
-	return on(ctx, k.slot, func(m *occupant) (*pb.CompactionResponse, error) { return m.calls.Kv.Compact(ctx, in, o...) })
+	return on(ctx, k.slot, func(m *occupant) (*pb.CompactionResponse, error) { return m.calls.KV.Compact(ctx, in, o...) })
 }
 
 type slotLease struct{ slot *Slot }
@@ -47,7 +60,7 @@ func (l *slotLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o 
 }
 
 func (l *slotLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-	return on(ctx, l.slot, func(m *occupant) (*pb.LeaseRevokeResponse, error) { return m.calls.Lease.LeaseRevoke(ctx, in, o...) })
+	return noted(ctx, l.slot, func(m *occupant) (*pb.LeaseRevokeResponse, error) { return m.calls.Lease.LeaseRevoke(ctx, in, o...) })
 }
 
 func (l *slotLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
@@ -70,8 +83,27 @@ func (l *slotLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, 
 type slotConn struct{ slot *Slot }
 
 func (c slotConn) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
-	_, err := on(ctx, c.slot, func(m *occupant) (any, error) { return nil, m.calls.Invoke(ctx, method, in, out, o...) })
-	return err
+	var r answer
+	var err error
+	switch kv := (&slotKV{c.slot}); in := in.(type) {
+	case *pb.RangeRequest:
+		r, err = kv.Range(ctx, in)
+	case *pb.TxnRequest:
+		r, err = kv.Txn(ctx, in)
+	default:
+		_, err = on(ctx, c.slot, func(m *occupant) (any, error) {
+			err := m.calls.Invoke(ctx, method, in, out, o...)
+			if r, ok := out.(answer); ok && err == nil {
+				c.slot.seen.note(m, r.GetHeader().GetRevision())
+			}
+			return nil, err
+		})
+		return err
+	}
+	if err != nil {
+		return err
+	}
+	return inprocess.Hand(out, r)
 }
 
 // NewStream makes watches that outlive a change of the member's, as the client's own do.

@@ -87,6 +87,7 @@ func (f *following) follow(ctx context.Context, by *occupant, in clientv3.WatchC
 		if !open || by.far && r.Err() != nil && by.calls.Life.Err() != nil { // the uplink was closed
 			return ctx.Err() == nil
 		}
+		f.w.slot.seen.note(by, r.Header.GetRevision())
 		if !f.wanted(&r) {
 			continue
 		}

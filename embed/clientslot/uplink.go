@@ -32,8 +32,15 @@ type Members interface {
 	Other(context.Context) (net.Conn, error) // to another member than that, for a second opinion
 	Leave()                                  // ends the connection of Dial, and avoids its member for a while
 
-	Lead(context.Context) (net.Conn, error) // to the member that leads raft, for writes
-	Look(ctx context.Context, anew bool)    // ends that connection if another member leads, or anew
+	// Return ends the connection of Dial if that is not to the first choice, and serves says of a
+	// connection to the first choice that it does. serves closes its connection.
+	Return(ctx context.Context, serves func(net.Conn) bool)
+
+	// Lead connects to the member that leads raft, for writes. ask returns the raft ID of the leader
+	// as the member of Dial knows it, 0 for none; that costs no new connection.
+	Lead(ctx context.Context, ask func(context.Context) (uint64, error)) (net.Conn, error)
+	// Look ends that connection if another member leads, or anew.
+	Look(ctx context.Context, anew bool)
 }
 
 // An Uplink serves a process that has no member by those of other processes. Reads and watches
@@ -49,8 +56,12 @@ type Uplink struct {
 	lead  *grpc.ClientConn // writes
 	tasks sync.WaitGroup
 
+	watches *countingWatcher
+	renewer renewer
+
+	began   time.Time
 	dialed  atomic.Int64 // how often the leader was dialed
-	heard   atomic.Int64 // when a read was last answered, since uplinkEpoch
+	heard   atomic.Int64 // when a read was last answered, since began
 	doubted atomic.Bool  // another member is being asked for a second opinion
 }
 
@@ -62,17 +73,21 @@ const (
 	leadIdle     = time.Minute      // after which the connection to the leader is closed
 	leadMissing  = 7 * time.Second  // how long a write waits for a leader, as on a member
 	askEvery     = 10 * time.Second // so that a watch on a member that hangs is not taken for a quiet one
+	returnEvery  = 5 * time.Minute  // on average
 )
 
-var uplinkEpoch = time.Now()
+// Window is how many bytes may be on their way between a member and another node. If it is not fixed,
+// gRPC measures the line with a ping after nearly each message, which doubles the packets.
+const Window = 4 << 20
 
 // NewUplink makes the way to the members that to reaches. The caller closes it.
 func NewUplink(to Members) (*Uplink, error) {
-	u := &Uplink{to: to}
+	u := &Uplink{to: to, began: time.Now()}
 	u.life, u.end = context.WithCancelCause(context.Background())
 	options := []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: redialFirst, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMost}, MinConnectTimeout: dialPatience}),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		grpc.WithStaticStreamWindowSize(Window), grpc.WithStaticConnWindowSize(Window),
 	}
 	by := func(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
 		return append(options[:len(options):len(options)], grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
@@ -83,7 +98,7 @@ func NewUplink(to Members) (*Uplink, error) {
 	}
 	lead := func(ctx context.Context) (net.Conn, error) {
 		u.dialed.Add(1)
-		return to.Lead(ctx)
+		return to.Lead(ctx, u.askLeader)
 	}
 	u.lead, err = grpc.NewClient("passthrough:///leader", append(by(lead), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leadIdle))...)
 	if err != nil {
@@ -91,12 +106,14 @@ func NewUplink(to Members) (*Uplink, error) {
 	}
 	conn := u.far.ActiveConnection()
 	conn.Connect() // a process that asks nothing yet also wants to know whether it is served
+	u.watches = &countingWatcher{Watcher: u.far.Watcher}
 	u.calls = &inprocess.Calls{
-		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.far.Watcher, Auth: conn, Cluster: pb.NewClusterClient(conn), Maintenance: pb.NewMaintenanceClient(conn),
-		Kv: &farKV{pb.NewKVClient(conn), pb.NewKVClient(u.lead), u}, Lease: &farLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.lead), u},
+		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.watches, Auth: conn, Cluster: pb.NewClusterClient(conn), Maintenance: pb.NewMaintenanceClient(conn),
+		KV: &farKV{pb.NewKVClient(conn), pb.NewKVClient(u.lead), u}, Lease: &farLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.lead), u},
 	}
 	u.calls.Client(zap.NewNop()) // for etcd's lock and election services
 	u.tasks.Go(u.tend)
+	u.tasks.Go(u.goBack)
 	return u, nil
 }
 
@@ -115,39 +132,13 @@ func (u *Uplink) Close() error {
 // closed.
 func (s *Slot) PutUplink(u *Uplink) { s.put(&occupant{calls: u.calls, far: true}) }
 
-// proofKey is read, never written: a read of an absent key takes the same way through a majority.
-var proofKey = []byte("/quorate/v1/sys/proof")
-
-// tend asks a question now and then. Without one nobody would notice that the member hangs which
-// serves the watches. It also has each watch hear how far the store has come, so that the watch can
-// go on from there when older history is gone.
-func (u *Uplink) tend() {
-	t := time.NewTicker(askEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-u.life.Done():
-			return
-		case <-t.C:
-		}
-		if _, err := u.calls.Kv.Range(u.life, &pb.RangeRequest{Key: proofKey, CountOnly: true}); err != nil {
-			continue
-		}
-		for _, ctx := range []context.Context{u.life, clientv3.WithRequireLeader(u.life)} { // each has a stream of its own
-			ctx, cancel := context.WithTimeout(ctx, time.Second)
-			u.far.Watcher.RequestProgress(ctx)
-			cancel()
-		}
-	}
-}
-
 // repeated makes one read, and repeats it until ctx ends: a connection that breaks is no answer.
 func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
 	defer u.whenLate(u.compare)()
 	for pause := time.Millisecond; ; pause = min(2*pause, inprocess.MaxPause) {
 		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.life}, f)
 		if err == nil {
-			u.heard.Store(int64(time.Since(uplinkEpoch)))
+			u.heard.Store(int64(time.Since(u.began)))
 			return v, nil
 		}
 		if ctx.Err() != nil || u.life.Err() != nil || status.Code(err) != codes.Unavailable && !inprocess.Passing(err) {
@@ -190,6 +181,13 @@ func (u *Uplink) leaveFollower(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, inprocess.MaxPause)
 	defer cancel()
 	u.lead.WaitForStateChange(ctx, connectivity.Ready)
+}
+
+// askLeader returns the raft ID of the leader as the serving member knows it, 0 for none.
+func (u *Uplink) askLeader(ctx context.Context) (uint64, error) {
+	defer u.whenLate(u.compare)() // that member may be the leader that hangs
+	s, err := u.calls.Maintenance.Status(ctx, &pb.StatusRequest{})
+	return s.GetLeader(), err
 }
 
 func (u *Uplink) lookForLeader(time.Time) { u.to.Look(u.life, false) }

@@ -2,7 +2,6 @@ package clientslot
 
 import (
 	"context"
-	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -69,49 +68,4 @@ func (l *farLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLiveRe
 
 func (l *farLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, _ ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
 	return repeated(ctx, l.u, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) { return l.LeaseClient.LeaseLeases(ctx, in) })
-}
-
-func (l *farLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	if l.u.life.Err() != nil {
-		return nil, context.Cause(l.u.life)
-	}
-	s, err := l.leader.LeaseKeepAlive(ctx)
-	if err != nil {
-		return nil, err
-	}
-	r := &leadStream{LivingStream: inprocess.LivingStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, Life: l.u.life}, u: l.u}
-	context.AfterFunc(ctx, r.answered)
-	return r, nil
-}
-
-// leadStream renews leases on the leader. A renewal that is late is a doubt whether that one still
-// leads: a process that only holds a lock asks nothing else.
-type leadStream struct {
-	inprocess.LivingStream
-	u    *Uplink
-	mu   sync.Mutex
-	done func() // ends the doubt; nil if nothing is asked
-}
-
-func (s *leadStream) Send(in *pb.LeaseKeepAliveRequest) error {
-	s.mu.Lock()
-	if s.done == nil && s.Ctx.Err() == nil {
-		s.done = s.u.whenLate(s.u.lookForLeader)
-	}
-	s.mu.Unlock()
-	return s.LivingStream.Send(in)
-}
-
-func (s *leadStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
-	defer s.answered()
-	return s.LivingStream.Recv()
-}
-
-func (s *leadStream) answered() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.done != nil {
-		s.done()
-		s.done = nil
-	}
 }

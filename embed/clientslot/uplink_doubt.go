@@ -42,7 +42,7 @@ func (u *Uplink) compare(since time.Time) {
 		return
 	}
 	defer u.doubted.Store(false)
-	served := func() bool { return u.heard.Load() > int64(since.Sub(uplinkEpoch)) }
+	served := func() bool { return u.heard.Load() > int64(since.Sub(u.began)) }
 	for time.Since(since) < noService {
 		ctx, cancel := context.WithTimeout(u.life, noAnswer)
 		_, err := pb.NewMaintenanceClient(u.far.ActiveConnection()).Status(ctx, &pb.StatusRequest{})

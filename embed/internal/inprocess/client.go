@@ -108,7 +108,7 @@ func (v *Server) ReportHealth() {
 
 // Calls are the server's services as a client calls them.
 type Calls struct {
-	Kv          pb.KVClient
+	KV          pb.KVClient
 	Lease       pb.LeaseClient
 	Cluster     pb.ClusterClient
 	Maintenance pb.MaintenanceClient
@@ -141,7 +141,7 @@ func (v *Server) calls(seam Seam) *Calls {
 		Life:     v.Life,
 		Health:   v.health,
 		Endpoint: v.endpoint,
-		Kv:       &retryKV{KVClient: kv, Caller: v.Caller},
+		KV:       &retryKV{KVClient: kv, Caller: v.Caller},
 		Lease:    &retryLease{LeaseClient: lease, Caller: v.Caller, absences: &v.Absences},
 		Cluster:  cluster,
 		Maintenance: &maintenance{
@@ -174,7 +174,7 @@ func (v *Server) NewClient(seam Seam) (*clientv3.Client, *Calls) {
 func (r *Calls) Client(log *zap.Logger) *clientv3.Client {
 	c := Connected(r.Life, log, r)
 	c.SetEndpoints(r.Endpoint)
-	c.KV = clientv3.NewKVFromKVClient(r.Kv, c)
+	c.KV = clientv3.NewKVFromKVClient(r.KV, c)
 	c.Lease = clientv3.NewLeaseFromLeaseClient(r.Lease, c, FirstKeepAlive)
 	c.Watcher = r.Watcher
 	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(r.Maintenance, c)

@@ -60,15 +60,15 @@ var errOther = errors.New("another service")
 func (r *Calls) answer(ctx context.Context, in any) (any, error) {
 	switch in := in.(type) {
 	case *pb.RangeRequest:
-		return r.Kv.Range(ctx, in)
+		return r.KV.Range(ctx, in)
 	case *pb.PutRequest:
-		return r.Kv.Put(ctx, in)
+		return r.KV.Put(ctx, in)
 	case *pb.DeleteRangeRequest:
-		return r.Kv.DeleteRange(ctx, in)
+		return r.KV.DeleteRange(ctx, in)
 	case *pb.TxnRequest:
-		return r.Kv.Txn(ctx, in)
+		return r.KV.Txn(ctx, in)
 	case *pb.CompactionRequest:
-		return r.Kv.Compact(ctx, in)
+		return r.KV.Compact(ctx, in)
 	case *pb.LeaseGrantRequest:
 		return r.Lease.LeaseGrant(ctx, in)
 	case *pb.LeaseRevokeRequest:
@@ -139,7 +139,7 @@ func (r *Calls) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string
 		s, err := r.Lease.LeaseKeepAlive(ctx)
 		return renewing{local{ctx: ctx}, s}, err
 	case pb.KV_RangeStream_FullMethodName:
-		return &asking[pb.RangeRequest, pb.RangeStreamResponse]{local: local{ctx: ctx}, ask: r.Kv.RangeStream}, nil
+		return &asking[pb.RangeRequest, pb.RangeStreamResponse]{local: local{ctx: ctx}, ask: r.KV.RangeStream}, nil
 	case pb.Maintenance_Snapshot_FullMethodName:
 		return &asking[pb.SnapshotRequest, pb.SnapshotResponse]{local: local{ctx: ctx}, ask: r.Maintenance.Snapshot}, nil
 	case healthpb.Health_Watch_FullMethodName:

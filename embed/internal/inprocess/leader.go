@@ -18,7 +18,8 @@ import (
 // leaderPatience is how long clientv3 repeats a refused call that it may repeat.
 const leaderPatience = 2500 * time.Millisecond
 
-func requiresLeader(ctx context.Context) bool {
+// RequiresLeader reports whether ctx comes from clientv3.WithRequireLeader.
+func RequiresLeader(ctx context.Context) bool {
 	md, ok := metadata.FromOutgoingContext(ctx)
 	if !ok {
 		return false
@@ -29,7 +30,7 @@ func requiresLeader(ctx context.Context) bool {
 
 // leader refuses a call that requires a leader while there is none.
 func (c Caller) leader(ctx context.Context) error {
-	if c.server == nil || c.server.Leader() != 0 || !requiresLeader(ctx) {
+	if c.server == nil || c.server.Leader() != 0 || !RequiresLeader(ctx) {
 		return nil
 	}
 	return rpctypes.ErrGRPCNoLeader
@@ -67,7 +68,7 @@ func (a *absences) Follow(life context.Context, s *etcdserver.EtcdServer, electi
 // Bound returns ctx, which also ends, with ErrNoLeader as its cause, for want of a leader
 // if it requires one.
 func (a *absences) Bound(ctx context.Context) context.Context {
-	if a == nil || !requiresLeader(ctx) {
+	if a == nil || !RequiresLeader(ctx) {
 		return ctx
 	}
 	ctx, end := context.WithCancelCause(ctx)

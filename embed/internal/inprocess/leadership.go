@@ -97,15 +97,21 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 		old, dead := r.next(life), r.takeOrphaned()
 		// A new leader answers no read before it has committed what it took over,
 		// and a read waits until this member has done that too.
-		for s.LinearizableReadNotify(life) != nil && wait.Sleep(life, MaxPause) {
+		for pause := time.Millisecond; s.LinearizableReadNotify(life) != nil && wait.Sleep(life, pause); {
+			pause = min(2*pause, MaxPause)
 		}
 		end(life, grace, uint64(s.Leader()), old, dead)
 	}
 }
 
+// orphanShare divides the grace for a dead leader's writes: 2 ms with the usual timing.
+const orphanShare = 250
+
 // end ends the leadership before this leader's, and earlier those of leaders that are dead.
 func end(life context.Context, grace time.Duration, leader uint64, old *leadership, dead []orphaned) {
-	wait.Sleep(life, grace/10) // for what began as the leader was forgotten
+	// A write that began as the leader was forgotten went to the next one, with the read above. It
+	// gets a moment for its answer; if that is too short, it ends as the lost ones do.
+	wait.Sleep(life, grace/orphanShare)
 	late := []*leadership{old}
 	for _, o := range dead {
 		if o.leader == leader { // it lives, and may still answer
@@ -114,7 +120,7 @@ func end(life context.Context, grace time.Duration, leader uint64, old *leadersh
 			o.end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 		}
 	}
-	wait.Sleep(life, grace-grace/10)
+	wait.Sleep(life, grace-grace/orphanShare)
 	for _, l := range late {
 		l.end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 	}

@@ -48,7 +48,7 @@ func TestReignOfTheDeadEndsSooner(t *testing.T) {
 		for _, c := range []struct {
 			next uint64
 			had  time.Duration
-		}{{2, grace / 10}, {1, grace}} {
+		}{{2, grace / 250}, {1, grace}} {
 			r := newLeaderships(t.Context())
 			had := r.now.Load().ctx
 			r.Doom(1)
@@ -81,7 +81,7 @@ func TestReignOfTheDeadEndsAtOnce(t *testing.T) {
 			t.Error("the reign of the next leader was replaced")
 		}
 		go end(t.Context(), time.Second, 2, old, dead)
-		if <-old.ctx.Done(); time.Since(began) != time.Second/10 {
+		if <-old.ctx.Done(); time.Since(began) != time.Second/250 {
 			t.Errorf("it ends after %v", time.Since(began))
 		}
 	})

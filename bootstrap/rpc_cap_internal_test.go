@@ -1,0 +1,81 @@
+package bootstrap
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// pipes is a listener whose callers have each sent one byte. All come from one address.
+type pipes struct{ net.Listener }
+
+func (pipes) Accept() (net.Conn, error) {
+	ours, theirs := net.Pipe()
+	go theirs.Write([]byte{1}) // it ends with ours
+	return ours, nil
+}
+
+// A connection waits a second for a place, and gets the first that is free.
+func TestNewcomersWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newCapListener(pipes{}, nil)
+		var all []net.Conn
+		accept := func() net.Conn {
+			c, err := l.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			all = append(all, c)
+			return c
+		}
+		read := func(c net.Conn) (time.Duration, error) {
+			began := time.Now()
+			_, err := c.Read(make([]byte, 1))
+			return time.Since(began), err
+		}
+		for range rpcPerHost {
+			if took, err := read(accept()); took != 0 || err != nil {
+				t.Fatalf("with a free place: %v after %v", err, took)
+			}
+		}
+		time.AfterFunc(placeWait/2, all[0].(*capConn).leave) // its caller has shown a certificate
+		if took, err := read(accept()); took != placeWait/2 || err != nil {
+			t.Errorf("a place is free after %v: %v after %v", placeWait/2, err, took)
+		}
+		if took, err := read(accept()); took != placeWait || !errors.Is(err, errNoPlace) {
+			t.Errorf("no place is free: %v after %v", err, took)
+		}
+		closed := accept()
+		time.AfterFunc(time.Millisecond, func() { closed.Close() })
+		if took, err := read(closed); took != time.Millisecond || err == nil {
+			t.Errorf("it is closed while it waits: %v after %v", err, took)
+		}
+		for _, c := range all {
+			c.Close()
+		}
+		if len(l.hosts) != 0 || len(l.all) != 0 {
+			t.Errorf("all are closed, and %d places of %d addresses are taken", len(l.all), len(l.hosts))
+		}
+	})
+}
+
+// One address takes no more than its share, all together no more than all places.
+func TestPlacesOfAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newCapListener(pipes{}, nil)
+		for host := range byte(rpcConns/rpcPerHost + 1) {
+			got := 0
+			for range rpcPerHost + 1 {
+				if _, ok := l.take(netip.AddrFrom4([4]byte{10, 0, 0, host}), nil); ok {
+					got++
+				}
+			}
+			if want := min(rpcPerHost, rpcConns-int(host)*rpcPerHost); got != want {
+				t.Errorf("address %d has %d places, want %d", host, got, want)
+			}
+		}
+	})
+}

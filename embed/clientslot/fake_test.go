@@ -1,0 +1,169 @@
+package clientslot
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// A fakeMember answers etcd's protocol in virtual time. It can be behind the others, or hang, for as
+// long as a test wants; a real member cannot. The tests of package embed have real ones.
+type fakeMember struct {
+	pb.UnimplementedKVServer
+	pb.UnimplementedLeaseServer
+	pb.UnimplementedMaintenanceServer
+	l *bufconn.Listener
+
+	majority *atomic.Int64 // the cluster's revision
+	own      atomic.Int64  // that of its copy
+	hangs    atomic.Bool
+	follows  atomic.Bool  // it refuses renewals
+	slow     atomic.Int64 // nanoseconds until a renewal is answered
+
+	reads, streams, renewals atomic.Int64 // reads on a majority; of renewals
+}
+
+func (m *fakeMember) answers(ctx context.Context) error {
+	if m.hangs.Load() {
+		<-ctx.Done()
+	}
+	return ctx.Err()
+}
+
+func (m *fakeMember) Range(ctx context.Context, in *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if err := m.answers(ctx); err != nil {
+		return nil, err
+	}
+	if !in.Serializable {
+		m.reads.Add(1)
+		m.own.Store(m.majority.Load())
+	}
+	if in.Revision > m.own.Load() {
+		return nil, rpctypes.ErrGRPCFutureRev
+	}
+	return &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: m.own.Load()}}, nil
+}
+
+func (m *fakeMember) Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: m.own.Load()}}, nil
+}
+
+func (m *fakeMember) Put(context.Context, *pb.PutRequest) (*pb.PutResponse, error) {
+	return &pb.PutResponse{Header: &pb.ResponseHeader{Revision: m.majority.Add(1)}}, nil
+}
+
+func (m *fakeMember) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
+	return &pb.StatusResponse{}, m.answers(ctx)
+}
+
+// LeaseKeepAlive answers with the number of the renewal as the TTL.
+func (m *fakeMember) LeaseKeepAlive(s pb.Lease_LeaseKeepAliveServer) error {
+	m.streams.Add(1)
+	for {
+		in, err := s.Recv()
+		if err != nil {
+			return err
+		}
+		if m.follows.Load() {
+			return ErrNotLeading
+		}
+		n := m.renewals.Add(1)
+		wait.Sleep(s.Context(), time.Duration(m.slow.Load()))
+		if err := s.Send(&pb.LeaseKeepAliveResponse{Header: &pb.ResponseHeader{}, ID: in.ID, TTL: n}); err != nil {
+			return err
+		}
+	}
+}
+
+// fakeCluster is two members, and the [Members] that reach them.
+type fakeCluster struct {
+	members        [2]*fakeMember
+	revision       atomic.Int64
+	serving, leads atomic.Int64 // which of the members
+	returns        atomic.Int64 // how often the first choice was found to serve
+	slot           *Slot
+
+	mu          sync.Mutex
+	read, write net.Conn
+}
+
+// withCluster runs test in virtual time, with a slot that the cluster serves.
+func withCluster(t *testing.T, test func(*testing.T, *fakeCluster, *clientv3.Client)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &fakeCluster{slot: New()}
+		defer c.slot.Close()
+		for i := range c.members {
+			m, s := &fakeMember{l: bufconn.Listen(1 << 16), majority: &c.revision}, grpc.NewServer()
+			pb.RegisterKVServer(s, m)
+			pb.RegisterLeaseServer(s, m)
+			pb.RegisterMaintenanceServer(s, m)
+			go s.Serve(m.l)
+			defer s.Stop()
+			c.members[i] = m
+		}
+		u, err := NewUplink(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer u.Close()
+		c.slot.PutUplink(u)
+		test(t, c, c.slot.Client())
+	})
+}
+
+func (c *fakeCluster) dial(ctx context.Context, member int64, keep *net.Conn) (net.Conn, error) {
+	conn, err := c.members[member].l.DialContext(ctx)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	*keep = conn
+	return conn, err
+}
+
+func (c *fakeCluster) end(conn *net.Conn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if *conn != nil {
+		(*conn).Close()
+	}
+}
+
+func (c *fakeCluster) Dial(ctx context.Context) (net.Conn, error) {
+	return c.dial(ctx, c.serving.Load(), &c.read)
+}
+
+func (c *fakeCluster) Other(ctx context.Context) (net.Conn, error) {
+	return c.dial(ctx, 1-c.serving.Load(), new(net.Conn))
+}
+
+func (c *fakeCluster) Leave() {
+	c.serving.Store(1 - c.serving.Load())
+	c.end(&c.read)
+}
+
+func (c *fakeCluster) Return(ctx context.Context, serves func(net.Conn) bool) {
+	if conn, err := c.dial(ctx, 0, new(net.Conn)); err == nil && serves(conn) {
+		c.returns.Add(1)
+	}
+}
+
+func (c *fakeCluster) Lead(ctx context.Context, _ func(context.Context) (uint64, error)) (net.Conn, error) {
+	return c.dial(ctx, c.leads.Load(), &c.write)
+}
+
+func (c *fakeCluster) Look(_ context.Context, anew bool) {
+	if anew {
+		c.end(&c.write)
+	}
+}

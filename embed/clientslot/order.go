@@ -1,0 +1,87 @@
+package clientslot
+
+import (
+	"context"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+// A serializable read is answered from one member's copy. On a single member such reads never go back in
+// time. Here the next call may reach another member, which may be behind. So the slot remembers the
+// highest revision that it has seen, and repeats an older answer after a read on a majority.
+type revisions struct {
+	all atomic.Int64 // of whoever served
+	far atomic.Int64 // of the members of other processes
+}
+
+type answer interface{ GetHeader() *pb.ResponseHeader }
+
+// note remembers a revision that by has told.
+func (r *revisions) note(by *occupant, rev int64) {
+	raise(&r.all, rev)
+	if by.far {
+		raise(&r.far, rev)
+	}
+}
+
+func raise(to *atomic.Int64, rev int64) {
+	for was := to.Load(); rev > was && !to.CompareAndSwap(was, rev); {
+		was = to.Load()
+	}
+}
+
+// floor is the revision that an answer of by must have. The own member is held only to what others
+// have told: it must answer from its copy also when it has no majority.
+func (r *revisions) floor(by *occupant) int64 {
+	if by.far {
+		return r.all.Load()
+	}
+	return r.far.Load()
+}
+
+// noted makes one call on whatever is in the slot, and remembers the revision of its answer.
+func noted[T answer](ctx context.Context, s *Slot, f func(*occupant) (T, error)) (T, error) {
+	return on(ctx, s, func(by *occupant) (T, error) {
+		v, err := f(by)
+		s.seen.note(by, v.GetHeader().GetRevision())
+		return v, err
+	})
+}
+
+// forward is noted for a read of one member's copy: its answer is not older than any before it.
+func forward[T answer](ctx context.Context, s *Slot, read func(*occupant) (T, error)) (T, error) {
+	return noted(ctx, s, func(by *occupant) (T, error) {
+		for probed := false; ; probed = true {
+			floor := s.seen.floor(by)
+			v, err := read(by)
+			behind := err == nil && v.GetHeader().GetRevision() < floor
+			if !behind && (probed || floor == 0 || rpctypes.Error(err) != rpctypes.ErrFutureRev) {
+				return v, err
+			}
+			// The member answers this one when it has caught up.
+			r, err := by.calls.KV.Range(ctx, &pb.RangeRequest{Key: proofKey, CountOnly: true})
+			if err != nil {
+				var zero T
+				return zero, err
+			}
+			if rev := r.GetHeader().GetRevision(); rev < floor { // a majority has less: the cluster was set up anew
+				s.seen.all.Store(rev)
+				s.seen.far.Store(0)
+			}
+		}
+	})
+}
+
+// isSerializable reports whether etcd answers a transaction from one member's copy.
+func isSerializable(t *pb.TxnRequest) bool {
+	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
+		for _, op := range ops {
+			if !op.GetRequestRange().GetSerializable() {
+				return false
+			}
+		}
+	}
+	return true
+}

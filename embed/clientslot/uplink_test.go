@@ -1,0 +1,183 @@
+package clientslot
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// A read of a member's own copy shows at least what this process has seen, whichever way it is made.
+func TestReadsNeverGoBack(t *testing.T) {
+	own := clientv3.WithSerializable()
+	for name, read := range map[string]func(context.Context, *clientv3.Client) (answer, error){
+		"get": func(ctx context.Context, c *clientv3.Client) (answer, error) {
+			r, err := c.Get(ctx, "k", own)
+			return (*pb.RangeResponse)(r), err
+		},
+		"at a revision": func(ctx context.Context, c *clientv3.Client) (answer, error) {
+			r, err := c.Get(ctx, "k", own, clientv3.WithRev(1))
+			return (*pb.RangeResponse)(r), err
+		},
+		"transaction": func(ctx context.Context, c *clientv3.Client) (answer, error) {
+			r, err := c.Txn(ctx).Then(clientv3.OpGet("k", own)).Commit()
+			return (*pb.TxnResponse)(r), err
+		},
+		"by the connection, as on the socket": func(ctx context.Context, c *clientv3.Client) (answer, error) {
+			return pb.NewKVClient(c.ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+				if _, err := etcd.Put(t.Context(), "k", "v"); err != nil {
+					t.Fatal(err)
+				}
+				for range 2 {
+					if r, err := read(t.Context(), etcd); err != nil || r.GetHeader().GetRevision() != 1 {
+						t.Errorf("after a write at revision 1 it reads %v, %v", r, err)
+					}
+				}
+				if n := c.members[0].reads.Load(); n != 1 {
+					t.Errorf("it asked a majority %d times; only the first read was behind", n)
+				}
+			})
+		})
+	}
+}
+
+// A cluster that was set up anew has lower revisions. Its copies are read without a majority again.
+func TestReadsOfNewCluster(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		c.revision.Store(100)
+		if _, err := etcd.Put(t.Context(), "k", "v"); err != nil {
+			t.Fatal(err)
+		}
+		c.revision.Store(5)
+		for range 3 {
+			if _, err := etcd.Get(t.Context(), "k", clientv3.WithSerializable()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if n := c.members[0].reads.Load(); n != 1 {
+			t.Errorf("it asked a majority %d times", n)
+		}
+	})
+}
+
+// A read leaves a member that hangs within half a second.
+func TestLeavesMemberThatHangs(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		c.members[0].hangs.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		if _, err := etcd.Get(ctx, "k"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A process that asks nothing, say since it only watches, leaves such a member too. It later looks
+// whether that one serves again.
+func TestIdleUplink(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
+		c.members[0].hangs.Store(true)
+		if time.Sleep(askEvery + time.Second); c.serving.Load() != 1 {
+			t.Error("it stays with a member that hangs")
+		}
+		if time.Sleep(2 * returnEvery); c.returns.Load() != 0 {
+			t.Error("it goes back to a member that hangs")
+		}
+		c.members[0].hangs.Store(false)
+		if time.Sleep(2 * returnEvery); c.returns.Load() == 0 {
+			t.Error("it never goes back")
+		}
+	})
+}
+
+// Renewals share one stream, but none gets the answer to another. They follow the leader.
+func TestRenewalsShareStream(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		renew := func(what string, m *fakeMember, streams int64) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			want := m.renewals.Load() + 1
+			if r, err := etcd.KeepAliveOnce(ctx, 7); err != nil || r.TTL != want {
+				t.Fatalf("%s: renewal %d is answered by %v, %v", what, want, r, err)
+			}
+			if n := m.streams.Load(); n != streams {
+				t.Errorf("%s: the member has seen %d streams, want %d", what, n, streams)
+			}
+		}
+		first, second := c.members[0], c.members[1]
+		for range 5 {
+			renew("one after the other", first, 1)
+			time.Sleep(3 * time.Second)
+		}
+
+		first.slow.Store(int64(time.Second))
+		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if _, err := etcd.KeepAliveOnce(short, 7); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a renewal that was given up: %v", err)
+		}
+		synctest.Wait()
+		renew("after one that was given up", first, 2)
+
+		c.end(&c.write)
+		synctest.Wait()
+		renew("after the connection broke", first, 3)
+
+		first.follows.Store(true)
+		c.leads.Store(1)
+		renew("another member leads", second, 1)
+
+		time.Sleep(leadIdle)
+		renew("after a long time", second, 2)
+	})
+}
+
+// The one stream of clientv3's KeepAlive follows the leader too.
+func TestKeepAliveFollowsLeader(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		c.members[0].renewals.Store(60) // the TTL
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		renewed, err := etcd.KeepAlive(ctx, 7)
+		if err != nil {
+			t.Fatal(err)
+		}
+		<-renewed
+		c.members[0].follows.Store(true)
+		c.leads.Store(1)
+		if r := <-renewed; r == nil || c.members[1].renewals.Load() == 0 {
+			t.Error("the lease was lost")
+		}
+	})
+}
+
+// clientv3 may begin again before the last event that it told. The caller hears none twice.
+func TestWatchDropsOlderEvents(t *testing.T) {
+	f := &following{next: 5}
+	var told []int64
+	for _, revisions := range [][]int64{{3, 4}, {4, 5, 6}, {6}, {7}} {
+		var r clientv3.WatchResponse
+		for _, rev := range revisions {
+			r.Events = append(r.Events, &clientv3.Event{Kv: &mvccpb.KeyValue{ModRevision: rev}})
+		}
+		if f.wanted(&r) {
+			for _, e := range r.Events {
+				told = append(told, e.Kv.ModRevision)
+			}
+		}
+	}
+	if want := []int64{5, 6, 7}; !slices.Equal(told, want) {
+		t.Errorf("it tells %v, want %v", told, want)
+	}
+}

@@ -1,0 +1,108 @@
+package embed_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
+)
+
+// guestOf is a plain gRPC connection to a member's server for guests.
+func guestOf(t *testing.T, m *embed.Member) *grpc.ClientConn {
+	t.Helper()
+	dial := doorOf(t, m)
+	c, err := grpc.NewClient("passthrough:///m", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// greeting is what a member says on a new connection: "serves", "full" or "nothing".
+func greeting(m *embed.Member) string {
+	said := "nothing"
+	m.ServeGuest(nil, func(full bool) error {
+		said = map[bool]string{false: "serves", true: "full"}[full]
+		return errors.New("that is enough")
+	})
+	return said
+}
+
+// A full member says so, and takes guests again when one has gone.
+func TestFullMember(t *testing.T) {
+	m := startReady(t, fast(t))
+	m.TakeGuests(1)
+	c := guestOf(t, m)
+	if _, err := pb.NewKVClient(c).Range(t.Context(), &pb.RangeRequest{Key: []byte("k")}); err != nil {
+		t.Fatal(err)
+	}
+	if said := greeting(m); said != "full" {
+		t.Errorf("a full member says %s", said)
+	}
+	c.Close()
+	eventually(t, "it takes a guest again", func() bool { return greeting(m) == "serves" })
+}
+
+// A leader that was paused may have been replaced without knowing it. It takes no write of a guest
+// before a majority has confirmed it. Once it knows that it has no majority, it speaks to no new guest.
+func TestGuestOfDeposedLeader(t *testing.T) {
+	ms := startCluster(t, 3)
+	m := leader(t, ms)
+	kv := pb.NewKVClient(guestOf(t, m))
+	if _, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true}); err != nil {
+		t.Fatal(err)
+	}
+	for _, other := range ms {
+		if other != m {
+			other.Abandon(t.Context())
+		}
+	}
+	m.StoodStill()
+	const size = 100 << 10
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}); err == nil {
+		t.Error("it writes without a majority")
+	}
+	if m.LogSize() >= size {
+		t.Error("the write is in its log, and may take effect after later ones")
+	}
+	eventually(t, "it knows no leader", func() bool { return m.Status().Leader == 0 })
+	if said := greeting(m); said != "nothing" {
+		t.Errorf("a member without a leader says %s", said)
+	}
+}
+
+// Only the leader renews the leases of guests. The others send them there.
+func TestGuestRenewals(t *testing.T) {
+	ms := startCluster(t, 3)
+	leader(t, ms)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for _, m := range ms {
+		leases := pb.NewLeaseClient(guestOf(t, m))
+		eventually(t, "the leader answers, and a follower refuses", func() bool { // a busy machine may elect meanwhile
+			s, err := leases.LeaseKeepAlive(ctx)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer s.CloseSend()
+			s.Send(&pb.LeaseKeepAliveRequest{ID: 7})
+			_, err = s.Recv()
+			if now := m.Status(); now.Leader == now.ID {
+				return err == nil
+			}
+			return errors.Is(err, clientslot.ErrNotLeading)
+		})
+	}
+}

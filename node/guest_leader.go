@@ -1,0 +1,218 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+const (
+	leaderWait  = 2 * time.Second        // for the first answer who leads
+	leaderMore  = 300 * time.Millisecond // and for the others after it
+	leadFirst   = 4 * time.Millisecond   // between two questions who leads
+	leadMost    = 500 * time.Millisecond
+	askAllAfter = time.Second      // how long the serving member alone is asked who leads, before all are too
+	oldFor      = 10 * time.Second // how long a refusal counts: who writes no more does not ask the leader again
+)
+
+// Lead connects to the member that leads.
+func (w *way) Lead(ctx context.Context, ask func(context.Context) (uint64, error)) (net.Conn, error) {
+	w.mu.Lock()
+	at := w.nextLead
+	w.nextLead = netip.AddrPort{}
+	w.mu.Unlock()
+	began := time.Now()
+	for pause := leadFirst; ; pause = min(pause*3/2, leadMost) {
+		if !at.IsValid() {
+			at = w.findLeader(ctx, ask, time.Since(began) >= askAllAfter)
+		}
+		if at.IsValid() {
+			c, err := w.dialLeader(ctx, at)
+			if err == nil {
+				return c, nil
+			}
+			if errors.Is(err, bootstrap.ErrFull) {
+				wait.Sleep(ctx, fullPause+rand.N(fullPause))
+			}
+		}
+		if at = (netip.AddrPort{}); !wait.Sleep(ctx, pause+rand.N(pause)) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// findLeader returns where the leader is, if anybody knows. It asks the serving member, on the connection
+// that is there: if each of a thousand guests asked all members, the handshakes would take seconds.
+func (w *way) findLeader(ctx context.Context, ask func(context.Context) (uint64, error), all bool) netip.AddrPort {
+	if !all {
+		short, cancel := context.WithTimeout(ctx, askAllAfter)
+		id, err := ask(short)
+		cancel()
+		if err == nil && id == 0 {
+			return netip.AddrPort{} // an election
+		}
+		for _, m := range w.known() {
+			if err == nil && m.raft == id {
+				return m.rpc
+			}
+		}
+	}
+	at, _ := w.leader(ctx)
+	return at
+}
+
+// dialLeader connects to the member that is said to lead. If that one hangs, the others soon have another
+// leader, and it is given up then.
+func (w *way) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var doubt sync.WaitGroup
+	doubt.Go(func() {
+		for wait.Sleep(ctx, leadMost) {
+			if now, ok := w.leader(ctx); ok && now != at {
+				cancel()
+			}
+		}
+	})
+	c, err := w.connect(ctx, at, false)
+	cancel()
+	doubt.Wait()
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.refusal = (leadRefusal{}); errors.Is(err, bootstrap.ErrVersion) || errors.Is(err, bootstrap.ErrFull) {
+		w.refusal = leadRefusal{by: at, full: errors.Is(err, bootstrap.ErrFull), at: time.Now()}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !w.ours(c) { // reads have moved to another cluster meanwhile
+		c.Close()
+		return nil, errOtherCluster
+	}
+	w.cluster = cmp.Or(w.cluster, c.Cluster)
+	w.leads = &link{c, w}
+	return w.leads, nil
+}
+
+// leadRefusal says that the member which leads takes no writes of this node.
+type leadRefusal struct {
+	by   netip.AddrPort // not valid if there is no refusal
+	full bool           // it has too many guests; else it is of an older version
+	at   time.Time
+}
+
+// refusedByLeader returns the last refusal, while it counts.
+func (w *way) refusedByLeader() leadRefusal {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if time.Since(w.refusal.at) > oldFor {
+		return leadRefusal{}
+	}
+	return w.refusal
+}
+
+func (w *way) Look(ctx context.Context, anew bool) {
+	if !w.looking.CompareAndSwap(false, true) {
+		return
+	}
+	defer w.looking.Store(false)
+	w.mu.Lock()
+	l := w.leads
+	w.mu.Unlock()
+	if l == nil {
+		return
+	}
+	if !anew {
+		at, ok := w.leader(ctx)
+		if anew = ok && at != l.To; anew {
+			w.mu.Lock()
+			w.nextLead = at // the serving member may be the one that hangs
+			w.mu.Unlock()
+		}
+	}
+	if anew {
+		l.Close()
+	}
+}
+
+// leader asks all members at the same time who leads. The one that says so of itself is believed
+// at once.
+func (w *way) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	var late *time.Timer
+	list := slices.DeleteFunc(w.known(), func(m seatedAt) bool { return w.isForeign(m.rpc) })
+	answers := make(chan *bootstrap.Answer, len(list))
+	for _, m := range list {
+		go func() {
+			a, err := w.asker.Ask(ctx, m.rpc, bootstrap.Caller{})
+			if err != nil {
+				answers <- nil
+				return
+			}
+			answers <- &a
+		}()
+	}
+	var best *bootstrap.Answer
+	for range list {
+		a := <-answers
+		if a != nil && late == nil {
+			late = time.AfterFunc(leaderMore, cancel)
+			defer late.Stop()
+		}
+		if a == nil || a.Leader == 0 || best != nil && a.Term < best.Term {
+			continue
+		}
+		if best = a; a.Runs == a.Leader {
+			return a.Advertise.RPC, true
+		}
+	}
+	if best == nil {
+		return at, false
+	}
+	for _, e := range best.List {
+		i := slices.IndexFunc(list, func(m seatedAt) bool { return e.ID == best.Leader && m.node == e.Node })
+		if i >= 0 {
+			return list[i].rpc, true
+		}
+	}
+	return at, false
+}
+
+// there asks the voters on the list, and reports whether all of them run and know a leader. What the
+// leader's node tells of them may be seconds old.
+func (w *way) there(ctx context.Context, list []bootstrap.ListEntry) bool {
+	ctx, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	at := map[string]netip.AddrPort{}
+	for _, m := range w.known() {
+		at[m.node] = m.rpc
+	}
+	answers := make(chan bool, len(list))
+	voters := 0
+	for _, e := range list {
+		if e.Learner {
+			continue
+		}
+		voters++
+		go func() {
+			a, err := w.asker.Ask(ctx, at[e.Node], bootstrap.Caller{})
+			answers <- err == nil && a.Runs == e.ID && a.Leader != 0
+		}()
+	}
+	for range voters {
+		if !<-answers {
+			return false
+		}
+	}
+	return true
+}
