@@ -32,6 +32,11 @@ type Restored struct {
 	Kept string        `json:"kept"` // the name of the data from before, which can be restored likewise; empty if there were none, or not yet
 	Lost int64         `json:"lost"` // how many revisions the data from before had since; 0 if that is not known
 	Wait time.Duration `json:"wait"` // how long nothing is served, in nanoseconds, because somebody may still hold a lock; a dry run of a running node says it as of now
+
+	// Of a restore in a running cluster:
+	Keys     int      `json:"keys,omitempty"`     // how many keys were put or deleted
+	Settings int      `json:"settings,omitempty"` // how many settings got a new version
+	Spared   []string `json:"spared,omitempty"`   // what stayed as it was, for people; nil on a single node
 }
 
 // Restore replaces this node's data. from is a name that Snapshots lists, data that an earlier
@@ -43,12 +48,19 @@ type Restored struct {
 // The replaced data is kept in DataDir, and can be restored in the same way. Queue items that were
 // finished since the snapshot come back, and the IDs of Enqueue since then are forgotten.
 //
-// Restore is for a single node. If it is refused, the error wraps [ErrSnapshot], and nothing has
-// changed. Once the member was stopped, Restore no longer ends with ctx.
+// All this is for a single node. Once its member was stopped, Restore no longer ends with ctx.
+//
+// In a cluster nothing is stopped, and nobody waits for a lease. One transaction makes the program's
+// own keys equal to the snapshot, and gives each setting a new version with the old value. Locks,
+// queues, all other recipes and all keys on leases stay as they are. At most 50,000 keys with 8 MiB may
+// differ. The node must have a member, and takes two snapshots that stay. Restored.Kept is then a
+// snapshot's name, @ and a revision; to restore that is the exact undo. If the error wraps
+// [recipes.ErrUnknownOutcome], call Restore again.
+//
+// If a restore is refused, the error wraps [ErrSnapshot], and nothing has changed.
 func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions) (did Restored, err error) {
 	if len(n.cfg.Join) > 0 {
-		return did, &Error{Problem: Problem{Code: "restore-cluster", What: "this node is one of several, and cannot restore data", Why: "the others would go on with theirs",
-			Do: "if its data are damaged, take the others': peer join --give-up-data; to set the whole cluster back, see docs/operations.md"}, Err: ErrSnapshot}
+		return n.restoreCluster(ctx, from, first(opts))
 	}
 	end, err := n.snapshots.begin(ctx)
 	if err != nil {
@@ -242,7 +254,7 @@ func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err erro
 		return s, false, err
 	case s.Pledge != nil || s.Home != (bootstrap.Hash{}):
 		return s, false, &Error{Problem: Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is one of several", Why: "the others have its data, and would go on with theirs",
-			Do: cureOfSeveral(datadir.Dir{Path: dir.Path, WAL: s.WALDir})}, Err: ErrSnapshot}
+			Do: "start it, and run the command without --data-dir; if its data is lost: " + cureOfSeveral(datadir.Dir{Path: dir.Path, WAL: s.WALDir})}, Err: ErrSnapshot}
 	}
 	return s, false, nil
 }

@@ -134,12 +134,8 @@ func (s *snapshots) take(ctx context.Context, saved bool) (in SnapshotInfo, err 
 // write writes a snapshot under a temporary name.
 func (s *snapshots) write(ctx context.Context) (tmp string, facts memberdir.SnapshotFacts, err error) {
 	m, _ := s.n.host.current()
-	if by := s.n.Status().ServedBy; m == nil && by != "" {
-		return "", facts, &Error{Problem: Problem{Code: "no-data", What: "this node has no data to take a snapshot of", Why: "it has no member: " + by + " serves it",
-			Do: "on " + by + ": peer snapshot save"}, Err: ErrSnapshot}
-	} else if m == nil {
-		return "", facts, &Error{Problem: Problem{Code: "no-data", What: "there is nothing to take a snapshot of", Why: "no member runs on this node",
-			Do: "see peer status, which says what it waits for"}, Err: ErrSnapshot}
+	if m == nil {
+		return "", facts, s.noData("take a snapshot of", "peer snapshot save")
 	}
 	if err := os.MkdirAll(s.dir.Snapshots(), 0o700); err != nil {
 		return "", facts, s.failed(err)
@@ -288,4 +284,12 @@ func (s *snapshots) unknown(name string, err error) error {
 
 func (s *snapshots) failed(err error) error {
 	return &Error{Problem: Problem{Code: "snapshot-dir", What: "the directory of snapshots cannot be used", Why: err.Error(), Do: problem.Writable(s.dir.Snapshots(), err)}, Err: errors.Join(ErrSnapshot, err)}
+}
+
+// noData refuses a command that needs the data of a member, on a node that has none.
+func (s *snapshots) noData(to, command string) error {
+	if by := s.n.Status().ServedBy; by != "" {
+		return &Error{Problem: Problem{Code: "no-data", What: "this node has no data to " + to, Why: "it has no member: " + by + " serves it", Do: "on " + by + ": " + command}, Err: ErrSnapshot}
+	}
+	return &Error{Problem: Problem{Code: "no-data", What: "there is nothing to " + to, Why: "no member runs on this node", Do: "see peer status, which says what it waits for"}, Err: ErrSnapshot}
 }

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -29,7 +30,7 @@ type stamp struct {
 }
 
 func stampOf(value []byte) stamp {
-	h, _, _ := decode(value) // of a format that this build does not know it has these too
+	h, _, _ := settingform.Decode(value) // of a format that this build does not know it has these too
 	return stamp{h.Version, h.Write}
 }
 

@@ -8,59 +8,23 @@ import (
 	"maps"
 	"reflect"
 	"strings"
-	"time"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/settingform"
 )
 
-const (
-	format  = 1
-	largest = 700 << 10 // bytes of a value: two of them share a transaction
-)
+const largest = 700 << 10 // bytes of a value: two of them share a transaction
 
-// A head is the first line of a version's key. The rest is the value, as JSON.
-type head struct {
-	As      int64     `json:"as,omitempty"`
-	At      time.Time `json:"at,omitzero"`
-	By      string    `json:"by,omitempty"`
-	Deleted bool      `json:"deleted,omitempty"`
-	Format  int       `json:"v"`
-	Version int64     `json:"version"`
-	Write   string    `json:"write,omitempty"` // tells a write from all others
-}
-
-var errNewer = errors.New("a newer version of this program wrote it; update this one")
-
-func (h head) encode(body []byte) string {
-	b, err := json.Marshal(h)
-	if err != nil {
-		panic(fmt.Sprintf("encode a setting's head: %v", err)) // strings, numbers and the time now cannot fail
-	}
-	return string(b) + "\n" + string(body)
-}
-
-func decode(b []byte) (h head, body []byte, err error) {
-	first, body, _ := bytes.Cut(b, []byte("\n"))
-	if err := json.Unmarshal(first, &h); err != nil {
-		return h, nil, fmt.Errorf("its first line is not the header of a version: %w", err)
-	}
-	if h.Format > format {
-		return h, nil, errNewer
-	}
-	if h.Format != format {
-		return h, nil, fmt.Errorf("its format is %d, and this build knows %d", h.Format, format)
-	}
-	return h, body, nil
-}
+type head = settingform.Head
 
 // read returns the version in a key. The error wraps ErrRefused if it is not good.
 func (s *Setting[T]) read(b []byte) (Version[T], error) {
-	h, body, err := decode(b)
+	h, body, err := settingform.Decode(b)
 	v := Version[T]{Value: s.form.def, Number: h.Version, As: h.As, Deleted: h.Deleted, At: h.At, By: h.By}
 	if err == nil && !h.Deleted {
 		v.Value, err = s.form.decode(body)
 	}
-	if errors.Is(err, errNewer) { // writes are refused too
+	if errors.Is(err, settingform.ErrNewer) { // writes are refused too
 		return v, refused(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), err, "update this program")
 	}
 	if err != nil {

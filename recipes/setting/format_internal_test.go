@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/settingform"
 )
 
 // What stands in a store is read by every later build. The file changes only together with the
@@ -17,16 +18,16 @@ func TestFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	full := head{As: 4, At: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), By: "box1:77", Format: format, Version: 17, Write: "ABC"}
-	gone := head{Deleted: true, Format: format, Version: 18}
-	if got := full.encode([]byte(`{"RPS":5}`)) + "\n" + gone.encode(nil); got != strings.TrimSuffix(string(b), "\n") {
+	full := head{As: 4, At: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), By: "box1:77", Format: settingform.Format, Version: 17, Write: "ABC"}
+	gone := head{Deleted: true, Format: settingform.Format, Version: 18}
+	if got := full.Encode([]byte(`{"RPS":5}`)) + "\n" + gone.Encode(nil); got != strings.TrimSuffix(string(b), "\n") {
 		t.Errorf("it is written\n%s\nand stands there as\n%s", got, b)
 	}
-	if h, body, err := decode([]byte(full.encode([]byte(`{"RPS":5}`)))); h != full || string(body) != `{"RPS":5}` || err != nil {
+	if h, body, err := settingform.Decode([]byte(full.Encode([]byte(`{"RPS":5}`)))); h != full || string(body) != `{"RPS":5}` || err != nil {
 		t.Errorf("read as %+v, %s, %v", h, body, err)
 	}
 	for _, bad := range []string{"", "x", `{"v":2,"version":1}` + "\n1"} {
-		if _, _, err := decode([]byte(bad)); err == nil {
+		if _, _, err := settingform.Decode([]byte(bad)); err == nil {
 			t.Errorf("%q is taken for a version", bad)
 		}
 	}

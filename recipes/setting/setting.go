@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -38,8 +39,8 @@ var (
 )
 
 const (
-	nowRoot = "/quorate/v1/set/"
-	wasRoot = "/quorate/v1/was/"
+	nowRoot = settingform.NowRoot
+	wasRoot = settingform.WasRoot
 )
 
 // A Setting is one value of type T, which is kept as JSON. If T has a method Validate() error,

@@ -12,10 +12,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes"
 )
-
-const kept = 20 // former versions
 
 // SetOptions for all that write; the zero value is usable.
 type SetOptions struct {
@@ -93,7 +92,7 @@ func (s *Setting[T]) Rollback(ctx context.Context, version int64, opts ...SetOpt
 		return 0, err
 	}
 	for _, kv := range kvs {
-		if h, b, err := decode(kv.Value); err == nil && h.Version == version {
+		if h, b, err := settingform.Decode(kv.Value); err == nil && h.Version == version {
 			if _, err := s.read(kv.Value); err != nil {
 				return 0, err
 			}
@@ -155,7 +154,7 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		h, body, mod := head{}, []byte(nil), int64(0)
 		if now != nil {
 			var err error
-			if h, body, err = decode(now.Value); err != nil {
+			if h, body, err = settingform.Decode(now.Value); err != nil {
 				return fail(fmt.Errorf("the present version cannot be read, and is left as it is: %w", err))
 			}
 			mod = now.ModRevision
@@ -170,7 +169,7 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 				if was == nil {
 					return fail(errors.New("so many versions were written since that this one cannot be found any more"))
 				}
-				then, _, _ = decode(was.Value)
+				then, _, _ = settingform.Decode(was.Value)
 			}
 			if then.Write == id {
 				return doubt, s.await(ctx, mod)
@@ -188,11 +187,11 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 			return 0, err
 		}
 		n := h.Version + 1
-		line := head{As: max(o.As, 0), At: time.Now().UTC().Truncate(time.Second), By: s.c.Owner(), Deleted: deleted, Format: format, Version: n, Write: id}
+		line := head{As: max(o.As, 0), At: time.Now().UTC().Truncate(time.Second), By: s.c.Owner(), Deleted: deleted, Format: settingform.Format, Version: n, Write: id}
 		if o.As == 0 {
 			line.As = h.As
 		}
-		rev, guarded, err := s.put(ctx, o, now, mod, h.Version, line.encode(value))
+		rev, guarded, err := s.put(ctx, o, now, mod, h.Version, line.Encode(value))
 		switch {
 		case isFinal(err):
 			return fail(err)
@@ -224,14 +223,7 @@ func (s *Setting[T]) put(ctx context.Context, o SetOptions, now *mvccpb.KeyValue
 	if o.Guard != nil {
 		conds = append(conds, o.Guard.Guard())
 	}
-	ops := []clientv3.Op{clientv3.OpPut(s.key, value)}
-	if now != nil {
-		ops = append(ops, clientv3.OpPut(s.former(version), string(now.Value)))
-		if version > kept {
-			// One goes each time. A range from the first on would walk over all that have gone until etcd compacts.
-			ops = append(ops, clientv3.OpDelete(s.former(version-kept)))
-		}
-	}
+	ops := settingform.Replace(s.key, now.GetValue(), version, value)
 	r, err := s.c.Etcd().Txn(ctx).If(conds...).Then(ops...).Else(clientv3.OpGet(s.key, clientv3.WithKeysOnly())).Commit()
 	switch {
 	case err != nil:
@@ -246,13 +238,11 @@ func (s *Setting[T]) put(ctx context.Context, o SetOptions, now *mvccpb.KeyValue
 	return 0, stands == mod, nil
 }
 
-func (s *Setting[T]) former(version int64) string { return fmt.Sprintf("%s%016x", s.was, version) }
-
 // stands reads the present version, and the former one of that number, at one revision.
 func (s *Setting[T]) stands(ctx context.Context, version int64) (now, was *mvccpb.KeyValue, err error) {
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
-	r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key), clientv3.OpGet(s.former(version))).Commit()
+	r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key), clientv3.OpGet(settingform.Former(s.key, version))).Commit()
 	if err != nil {
 		return nil, nil, err
 	}

@@ -19,7 +19,9 @@ func snapshotRestoreCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "restore", Usage: "put the data of a snapshot in the place of a node's", ArgsUsage: "FROM",
 		Description: "FROM is a name that snapshot ls prints, a file, or data that an earlier restore has\n" +
-			"kept: kept-… undoes it. The node goes on running. It is for a node alone.\n\n" +
+			"kept: kept-… undoes it. The node goes on running.\n\n" +
+			"In a cluster it sets keys and settings back, on all nodes at one moment. Locks, queues\n" +
+			"and all other recipes stay as they are. The command prints how to undo it.\n\n" +
 			"A node that does not start is restored with --data-dir, as root or as its user.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "dry-run", Usage: "only say what would be done", DisableDefaultText: true},
@@ -73,6 +75,9 @@ func restoredText(did node.Restored, dry bool) string {
 		verb = "would restore"
 	}
 	text := fmt.Sprintf("%s the data of %s from %s", verb, did.From.Time.Local().Format(time.DateTime), plain(did.From.Name))
+	if did.Spared != nil {
+		text += fmt.Sprintf("; keys: %d, settings: %d; left alone: %s", did.Keys, did.Settings, strings.Join(did.Spared, ", "))
+	}
 	if did.Lost > 0 {
 		text += fmt.Sprintf("; lost: %d revisions since", did.Lost)
 	}

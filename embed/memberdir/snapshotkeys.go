@@ -1,0 +1,59 @@
+package memberdir
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// SnapshotKeys returns the keys of a snapshot that wanted accepts and that are on no lease, with
+// their values. at is the revision as of which they are read; 0 is the last. The error wraps
+// [ErrSnapshot], also if the file does not have that revision.
+func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[string]string, error) {
+	keys := map[string]string{}
+	var oldest, newest int64
+	err := viewDB(path, func(tx *bolt.Tx) error {
+		all, meta := tx.Bucket(schema.Key.Name()), tx.Bucket(schema.Meta.Name())
+		if all == nil || meta == nil {
+			return errors.New("it has no keys of etcd's")
+		}
+		newest = knownRevision(tx)
+		if rev := meta.Get(schema.ScheduledCompactKeyName); len(rev) >= 8 {
+			oldest = int64(binary.BigEndian.Uint64(rev))
+		}
+		c := all.Cursor()
+		for rev, v := c.First(); rev != nil && (at == 0 || int64(binary.BigEndian.Uint64(rev)) <= at); rev, v = c.Next() {
+			var kv mvccpb.KeyValue
+			if err := proto.Unmarshal(v, &kv); err != nil {
+				return err
+			}
+			switch key := string(kv.Key); {
+			case !wanted(key):
+			case mvcc.IsTombstone(rev) || kv.Lease != 0:
+				delete(keys, key)
+			default:
+				keys[key] = string(kv.Value)
+			}
+		}
+		return nil
+	})
+	switch {
+	case failure.IsScarce(err):
+		return nil, noSnapshot(path, err)
+	case err != nil:
+		return nil, badSnapshot(path, err.Error(), err)
+	case at != 0 && (at < oldest || at > newest):
+		return nil, problem.Refuse(failure.ErrSnapshot, "snapshot-revision", fmt.Sprintf("the snapshot %s does not have revision %d", path, at),
+			fmt.Sprintf("it has the revisions from %d to %d", max(oldest, 1), newest), "name one of these, or leave @ and the number out")
+	}
+	return keys, nil
+}

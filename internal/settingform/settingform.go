@@ -1,0 +1,83 @@
+// Package settingform is how the versions of a setting are stored. Package setting writes them, and
+// so does a restore; recipes/setting/DESIGN.md describes the format.
+package settingform
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+const (
+	NowRoot = "/quorate/v1/set/" // <name>/now is the present version
+	WasRoot = "/quorate/v1/was/" // <name>/<version> is a former one
+
+	Format = 1
+	Kept   = 20 // former versions
+)
+
+// A Head is the first line of a version's key. The rest is the value, as JSON.
+type Head struct {
+	As      int64     `json:"as,omitempty"`
+	At      time.Time `json:"at,omitzero"`
+	By      string    `json:"by,omitempty"`
+	Deleted bool      `json:"deleted,omitempty"`
+	Format  int       `json:"v"`
+	Version int64     `json:"version"`
+	Write   string    `json:"write,omitempty"` // tells a write from all others
+}
+
+// ErrNewer says that a version has a later format.
+var ErrNewer = errors.New("a newer version of this program wrote it; update this one")
+
+// Encode returns the version with that value.
+func (h Head) Encode(body []byte) string {
+	b, err := json.Marshal(h)
+	if err != nil {
+		panic(fmt.Sprintf("encode a setting's head: %v", err)) // strings, numbers and the time now cannot fail
+	}
+	return string(b) + "\n" + string(body)
+}
+
+// Decode reads a version.
+func Decode(b []byte) (h Head, body []byte, err error) {
+	first, body, _ := bytes.Cut(b, []byte("\n"))
+	if err := json.Unmarshal(first, &h); err != nil {
+		return h, nil, fmt.Errorf("its first line is not the header of a version: %w", err)
+	}
+	if h.Format > Format {
+		return h, nil, ErrNewer
+	}
+	if h.Format != Format {
+		return h, nil, fmt.Errorf("its format is %d, and this build knows %d", h.Format, Format)
+	}
+	return h, body, nil
+}
+
+// IsNow reports whether key holds the present version of a setting.
+func IsNow(key string) bool { return strings.HasPrefix(key, NowRoot) && strings.HasSuffix(key, "/now") }
+
+// Former is the key of a former version of the setting whose present version is at key.
+func Former(key string, version int64) string {
+	return fmt.Sprintf("%s%s%016x", WasRoot, strings.TrimSuffix(strings.TrimPrefix(key, NowRoot), "now"), version)
+}
+
+// Replace returns the writes that put next at key. now is what is there, with the number version;
+// nil if nothing is.
+func Replace(key string, now []byte, version int64, next string) []clientv3.Op {
+	ops := []clientv3.Op{clientv3.OpPut(key, next)}
+	if now == nil {
+		return ops
+	}
+	ops = append(ops, clientv3.OpPut(Former(key, version), string(now)))
+	if version > Kept {
+		// One goes each time. A range from the first on would walk over all that have gone until etcd compacts.
+		ops = append(ops, clientv3.OpDelete(Former(key, version-Kept)))
+	}
+	return ops
+}
