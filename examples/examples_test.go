@@ -26,6 +26,7 @@ var useCases = []useCase{
 	{"log-collectors", logCollectors},
 	{"leader-jobs", leaderJobs},
 	{"workqueue", workqueue},
+	{"build", buildGraph},
 	{"service", service},
 	{"migrate", migrate},
 	{"discovery", discovery},
@@ -138,11 +139,16 @@ func batch(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 }
 
-// The logs of each machine are collected by one of the collectors that live.
+// The logs of each machine are collected by one of the collectors that live, and each has as many.
 func logCollectors(t *testing.T, s *site.Site) func(*testing.T) {
 	all := s.Everywhere("log-collectors")
 	shared := func(machines ...string) func() bool {
 		return func() bool {
+			for _, p := range all {
+				if len(p.Said("collecting from"))-len(p.Said("no longer from")) != len(machines)/len(all) {
+					return false
+				}
+			}
 			ended := union(all, "no longer from /logs/(.*) at")
 			now := union(all, "collecting from /logs/(.*) at")
 			for _, m := range ended {
