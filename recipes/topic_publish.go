@@ -74,7 +74,7 @@ func (t *topic) publish(ctx context.Context, e topiclog.Entry, o PublishOptions)
 	if err := t.c.publishing.space.await(ctx, t); err != nil {
 		return "", err
 	}
-	if err := p.awaitTrim(ctx); err != nil {
+	if err := p.awaitTrim(ctx, p.aheadLocked); err != nil {
 		return "", t.notPublished(ctx, began, err)
 	}
 	t.c.queueing.reached.revision(ctx, t.c.engine, began) // batches need a recent one, and cannot wait for it
@@ -90,6 +90,7 @@ func (t *topic) publish(ctx context.Context, e topiclog.Entry, o PublishOptions)
 	if err != nil {
 		return "", t.notPublished(ctx, began, err)
 	}
+	_ = p.awaitTrim(ctx, p.unannouncedLocked) // so the limits are stored; the message is published in any case
 	return topiclog.Place{Rev: b.rev, Key: b.key, Line: m.line}.ID(), nil
 }
 

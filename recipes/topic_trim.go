@@ -55,8 +55,7 @@ func (p *publisher) count(messages, bytes int, rev int64) {
 	defer p.mu.Unlock()
 	p.messages, p.bytes = p.messages+messages, p.bytes+bytes
 	p.newest = max(p.newest, rev)
-	unannounced := !p.announced && p.given != topiclog.Limits{}
-	if unannounced || p.partLocked() >= p.due || time.Since(p.trimmed).Seconds() >= float64(p.limits.Keep)*trimAt {
+	if p.unannouncedLocked() || p.partLocked() >= p.due || time.Since(p.trimmed).Seconds() >= float64(p.limits.Keep)*trimAt {
 		p.beginTrimLocked()
 	}
 }
@@ -123,11 +122,17 @@ func (p *publisher) trimOnce(ctx context.Context) (again bool) {
 	return p.trims
 }
 
-// awaitTrim holds a publisher up while its process is too far ahead of the trim.
-func (p *publisher) awaitTrim(ctx context.Context) error {
+// aheadLocked reports whether this process has published so much that it must wait for its trim.
+func (p *publisher) aheadLocked() bool { return p.partLocked() >= trimWaitAt }
+
+// unannouncedLocked reports whether this process has limits that the store has not had yet.
+func (p *publisher) unannouncedLocked() bool { return !p.announced && p.given != topiclog.Limits{} }
+
+// awaitTrim waits while a trim is under way and needed returns true. needed runs under p.mu.
+func (p *publisher) awaitTrim(ctx context.Context, needed func() bool) error {
 	for ctx.Err() == nil {
 		p.mu.Lock()
-		if !p.trims || p.partLocked() < trimWaitAt {
+		if !p.trims || !needed() {
 			p.mu.Unlock()
 			return nil
 		}
