@@ -1,0 +1,72 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/recipes"
+)
+
+func topicCommand(o Options) *cli.Command {
+	return group(&cli.Command{
+		Name:  "topic",
+		Usage: "tell each subscriber each message, in order",
+		Description: "A topic keeps its messages for 7 days, and up to 10,000 of them or 16 MiB. A subscriber\n" +
+			"with a name goes on where it stopped, also on another machine.",
+	}, append([]*cli.Command{
+		publishCommand(o),
+		followCommand(o),
+		topicReceiveCommand(o),
+		command(&cli.Command{
+			Name: "forget", Usage: "delete the place of a named subscriber", ArgsUsage: "NAME SUBSCRIBER",
+			Description: "For one that will not come again. Ends with 3 if there is no such subscriber, or if a\nprocess has its name.",
+			Flags:       askFlags(o),
+		}, runForget),
+	}, topicNoun.commands(o)...)...)
+}
+
+// messages is a topic as the command line sees it.
+type messages = recipes.Topic[json.RawMessage]
+
+func runForget(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	return c.withClient("forget a subscriber of topic "+quote(name), func(ctx context.Context, client *recipes.Client) error {
+		return c.topicError(name, recipes.NewTopic[json.RawMessage](client, name).Forget(ctx, c.arg(1)))
+	})
+}
+
+// topicError gives the library's refusals their exit codes, and advice for the command line.
+func (c *call) topicError(name string, err error) error {
+	var p *problem.Error
+	switch {
+	case !errors.As(err, &p):
+		return err
+	case errors.Is(err, recipes.ErrName), errors.Is(err, recipes.ErrOption):
+		return c.usage(p.What, p.Why+"; "+p.Do)
+	case errors.Is(err, recipes.ErrNoSubscriber):
+		return failure(codeFalse, p.What, p.Why, "look who subscribes: "+c.self("topic show "+problem.Name(name)))
+	case errors.Is(err, recipes.ErrTaken):
+		return failure(codeFalse, p.What, p.Why, p.Do)
+	case errors.Is(err, recipes.ErrFull):
+		return failure(codeError, p.What, p.Why, "publish less, or give topics lower limits: "+c.self("topic ls"))
+	}
+	return err
+}
+
+// refuseEmpty refuses flags that were given without a value: they would silently mean something else.
+func (c *call) refuseEmpty(flags ...string) error {
+	for _, f := range flags {
+		if c.flags.IsSet(f) && strings.TrimSpace(c.flags.String(f)) == "" {
+			return c.usage("--"+f+" is empty", "an unset variable, perhaps")
+		}
+	}
+	return nil
+}

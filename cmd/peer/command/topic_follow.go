@@ -1,0 +1,209 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/internal/helper"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/recipes"
+)
+
+// choiceFlags adds the flags that choose messages.
+func choiceFlags(flags ...cli.Flag) []cli.Flag {
+	return append([]cli.Flag{
+		&cli.StringFlag{Name: "only", Usage: "only paths that fit `PATTERN`: + is one part, / at the end all below"},
+		&cli.DurationFlag{Name: "since", Usage: "begin with what was published in the last `D`"},
+		&cli.StringFlag{Name: "after", Usage: "begin behind the message with this `ID`"},
+	}, flags...)
+}
+
+// choice reads those flags.
+func (c *call) choice() (recipes.SubscribeOptions, error) {
+	o := recipes.SubscribeOptions{Only: c.flags.String("only"), After: strings.TrimSpace(c.flags.String("after"))}
+	if d := c.flags.Duration("since"); d < 0 {
+		return o, c.usage(fmt.Sprintf("--since is %v", d), "it says how long ago, so it cannot be negative")
+	} else if c.flags.IsSet("since") {
+		o.Since = time.Now().Add(-d)
+	}
+	return o, c.refuseEmpty("only", "after")
+}
+
+func followCommand(o Options) *cli.Command {
+	return command(&cli.Command{
+		Name: "follow", Usage: "print the messages that come from now on", ArgsUsage: "NAME",
+		Description: "Goes on until it is ended. Nothing is remembered. With -o json it prints one object a line.",
+		Flags: choiceFlags(
+			&cli.IntFlag{Name: "max", Usage: "end after `N` messages"},
+			outputFlag("table", "json", "yaml"), socketFlag(o)),
+	}, heard(runFollow))
+}
+
+func runFollow(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	o, err := c.choice()
+	if err != nil {
+		return err
+	}
+	left := c.flags.Int("max")
+	if c.flags.IsSet("max") && left < 1 {
+		return c.usage(fmt.Sprintf("--max is %d", left), "it is 1 or more; without it there is no end")
+	}
+	client, done, err := c.dial(c.ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+	for m, err := range recipes.NewTopic[json.RawMessage](client, name).Follow(c.ctx, o) {
+		if m == nil {
+			return c.topicError(name, err)
+		}
+		if m.Missed > 0 {
+			c.note("%d missed: the topic has dropped them", m.Missed)
+		}
+		if err != nil { // written by hand, and no JSON
+			c.note("%v", err)
+			continue
+		}
+		if err := c.printMessage(m); err != nil {
+			return err
+		}
+		if left--; left == 0 {
+			break
+		}
+	}
+	return nil
+}
+
+func (c *call) printMessage(m *recipes.Message[json.RawMessage]) error {
+	if c.format() != "table" {
+		return c.printNext(m, nil)
+	}
+	text := plain(string(m.Value))
+	if m.Path != "" {
+		text = plain(m.Path) + "  " + text
+	}
+	return c.printf("%s  %s\n", m.At.Format(time.StampMilli), text)
+}
+
+func topicReceiveCommand(o Options) *cli.Command {
+	return command(&cli.Command{
+		Name: "receive", Usage: "run a command on a named subscriber's next message", ArgsUsage: "NAME -- CMD [ARG…]",
+		Description: "Waits for the next message of the subscriber that --as names, and runs CMD with its value\n" +
+			"on stdin. PEER_MESSAGE has its ID, PEER_MESSAGE_PATH its path, and PEER_MESSAGE_MISSED\n" +
+			"how many before it were dropped unread. If CMD ends with 0 the message is handled; else\n" +
+			"it comes again, and what follows waits. Ends with CMD's code, and with 3 if no message\n" +
+			"came in time.\n\n" +
+			"A new subscriber begins with the oldest message, or as --since or --after say. One\n" +
+			"process at a time has its name; others wait in line, and PEER_FENCE grows with each.\n" +
+			"CMD is ended as by queue receive.",
+		Flags: choiceFlags(
+			&cli.StringFlag{Name: "as", Usage: "be the subscriber with the name `SUBSCRIBER`"},
+			&cli.BoolFlag{Name: "loop", Usage: "go on with the next message, until this command is ended", DisableDefaultText: true},
+			timeoutFlag("give up waiting after `D`, with 3; 0 waits for ever", 0),
+			ttlFlag("if this process dies, the name is another's after `D`, at least 2s"),
+			socketFlag(o)),
+	}, runTopicReceive)
+}
+
+var errNoMessage = errors.New("no message came in time")
+
+func runTopicReceive(c *call) error {
+	name, ttl, path, err := c.toRun()
+	if err != nil {
+		return err
+	}
+	o, err := c.choice()
+	if err != nil {
+		return err
+	}
+	as, patience := c.flags.String("as"), c.flags.Duration("timeout")
+	switch {
+	case strings.TrimSpace(as) == "":
+		return c.usage("--as is missing or empty", "it is the name under which the subscriber's place is stored")
+	case patience < 0:
+		return c.usage(fmt.Sprintf("--timeout is %v", patience), "a time cannot be negative; 0 means no limit")
+	case patience == 0:
+		patience = 1<<63 - 1
+	}
+	defer helper.ReapOrphans()()
+	ctx, stop := context.WithCancelCause(c.ctx)
+	defer stop(nil)
+	idle := time.AfterFunc(patience, func() { stop(errNoMessage) })
+	defer idle.Stop()
+	client, done, err := c.dial(ctx, recipes.Options{Logger: slog.New(subscriberNotes{c})})
+	if err != nil {
+		return c.reach(ctx, "receive from topic "+quote(name), err)
+	}
+	defer done()
+	var last bool     // the command ends with the message that it has just had
+	var outcome error // and with this result
+	o.TTL = ttl
+	err = recipes.NewTopic[json.RawMessage](client, name).Subscribe(ctx, as, func(held context.Context, m *recipes.Message[json.RawMessage]) error {
+		if !idle.Stop() && context.Cause(ctx) == errNoMessage {
+			return errNoMessage
+		}
+		err := c.runJob(held, job{path: path, stdin: strings.NewReader(string(m.Value) + "\n"), deadline: m.Deadline, ttl: ttl, env: []string{
+			envMessage + "=" + m.ID, envMessagePath + "=" + strings.ReplaceAll(m.Path, "\x00", "%00"),
+			envMessageMissed + "=" + strconv.FormatInt(m.Missed, 10), envFence + "=" + strconv.FormatInt(m.Fence(), 10),
+		}})
+		var ended *exec.ExitError
+		failed, lost := errors.As(err, &ended), held.Err() != nil || errors.Is(err, recipes.ErrLost)
+		if last = !c.flags.Bool("loop") || err != nil && !failed && !lost; last {
+			if outcome = err; failed {
+				outcome = exit(statusCode(ended.Sys().(syscall.WaitStatus)))
+			}
+			stop(nil)
+		} else if !failed {
+			idle.Reset(patience)
+		}
+		return err
+	}, o)
+	if errors.Is(err, recipes.ErrUnknownOutcome) && !errors.Is(err, recipes.ErrNoQuorum) {
+		c.lost = true
+		c.note("the last messages may be handled again: the place of %s could not be stored", quote(as))
+	}
+	switch {
+	case last:
+		return outcome
+	case context.Cause(ctx) == errNoMessage && !errors.Is(err, recipes.ErrNoQuorum):
+		return failure(codeFalse, "no message for "+quote(as)+" in topic "+quote(name)+" within "+patience.String(), "",
+			"wait longer, or see whether another process has the name: "+c.self("topic show "+problem.Name(name)))
+	}
+	return c.topicError(name, err)
+}
+
+// subscriberNotes tells on stderr what the library logs about a subscriber: that it has failed, has
+// missed messages, or has lost its name.
+type subscriberNotes struct{ c *call }
+
+func (n subscriberNotes) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
+func (n subscriberNotes) WithAttrs([]slog.Attr) slog.Handler           { return n }
+func (n subscriberNotes) WithGroup(string) slog.Handler                { return n }
+
+func (n subscriberNotes) Handle(_ context.Context, r slog.Record) error {
+	var ours bool
+	var facts []string
+	for a := range r.Attrs {
+		if ours = ours || a.Key == "subscriber"; a.Key != "subscriber" && a.Key != "topic" {
+			facts = append(facts, a.Key+" "+plain(a.Value.String()))
+		}
+	}
+	if ours {
+		n.c.note("%s: %s", r.Message, strings.Join(facts, "; "))
+	}
+	return nil
+}

@@ -1,0 +1,165 @@
+package command
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/recipes"
+)
+
+func publishCommand(o Options) *cli.Command {
+	return command(&cli.Command{
+		Name: "publish", Usage: "add a message to a topic", ArgsUsage: "NAME VALUE",
+		Description: "VALUE is JSON; what is no JSON is taken for a string. If it is -, each line of stdin is\n" +
+			"a message, published as it comes. Prints the message's ID.\n\n" +
+			"--keep, --bound and --bytes are stored, and count for all publishers from then on.",
+		Flags: askFlags(o,
+			&cli.StringFlag{Name: "path", Usage: "its place in the topic's tree is `PATH`, such as web/box1/errors"},
+			&cli.StringFlag{Name: "id", Usage: "publish nothing if `ID` was published in the last ten minutes"},
+			&cli.BoolFlag{Name: "wait", Usage: "wait until all named subscribers are done with it; else end with 3", DisableDefaultText: true},
+			&cli.DurationFlag{Name: "keep", Usage: "the topic drops messages that are older than `D`, at least 1m"},
+			&cli.IntFlag{Name: "bound", Usage: "the topic keeps `N` messages, at most 100000"},
+			&cli.StringFlag{Name: "bytes", Usage: "the topic keeps messages of `SIZE`, such as 512KiB; at most 64MiB"}),
+	}, runPublish)
+}
+
+func runPublish(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	if err := c.refuseEmpty("path", "id", "bytes"); err != nil {
+		return err
+	}
+	limits := recipes.TopicOptions{Keep: c.flags.Duration("keep"), Bound: c.flags.Int("bound")}
+	if text := c.flags.String("bytes"); text != "" {
+		if limits.Bytes = byteCount(text); limits.Bytes <= 0 {
+			return c.usage("--bytes is "+quote(text), "it is a whole number of bytes, KiB or MiB, such as 512KiB")
+		}
+	}
+	ctx, cancel, err := c.withTimeout()
+	if err != nil {
+		return err
+	}
+	defer cancel()
+	client, done, err := c.dial(ctx)
+	if err != nil {
+		return c.reach(ctx, "publish in topic "+quote(name), err)
+	}
+	defer done()
+	t := recipes.NewTopic[json.RawMessage](client, name, limits)
+	o := recipes.PublishOptions{Path: c.flags.String("path"), ID: c.flags.String("id")}
+	var id string
+	if c.arg(1) == "-" {
+		id, err = c.publishLines(t, o)
+	} else {
+		id, err = c.publish(t, c.arg(1), o)
+	}
+	if err != nil || id == "" || !c.flags.Bool("wait") {
+		return err
+	}
+	return c.awaitHandled(t, id)
+}
+
+// byteCount reads a size such as 512KiB. It returns 0 if the text is none.
+func byteCount(text string) int {
+	text, unit := strings.ToLower(strings.TrimSpace(text)), 1
+	if number, ok := strings.CutSuffix(text, "kib"); ok {
+		text, unit = number, 1<<10
+	} else if number, ok := strings.CutSuffix(text, "mib"); ok {
+		text, unit = number, 1<<20
+	}
+	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 31)
+	if err != nil {
+		return 0
+	}
+	return int(min(n*uint64(unit), 1<<31-1))
+}
+
+// publish publishes one word within --timeout, and prints its ID.
+func (c *call) publish(t *messages, word string, o recipes.PublishOptions) (string, error) {
+	if !utf8.ValidString(word) {
+		return "", failure(codeError, "the message "+quote(word[:min(len(word), 100)])+" is not UTF-8", "messages are JSON, which knows no other bytes", "convert it with iconv, or publish it as base64")
+	}
+	v, err := valueOf(word)
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel, err := c.withTimeout()
+	if err != nil {
+		return "", err
+	}
+	defer cancel()
+	id, err := t.Publish(ctx, v, o)
+	var p *problem.Error
+	switch {
+	case err == nil:
+		return id, c.printf("%s\n", id)
+	case errors.As(err, &p) && errors.Is(err, recipes.ErrUnknownOutcome): // the same command again could publish it twice
+		p.Do = strings.Replace(p.Do, "a PublishOptions.ID", "--id", 1)
+	}
+	return "", c.topicError(c.arg(0), err)
+}
+
+// publishLines publishes each line of stdin, one after the other, and returns the last ID.
+func (c *call) publishLines(t *messages, o recipes.PublishOptions) (id string, err error) {
+	lines := bufio.NewScanner(c.app.Reader)
+	lines.Buffer(nil, maxValue)
+	for n, given := 0, o.ID; ; n++ {
+		read := make(chan bool, 1)
+		go func() { read <- lines.Scan() }() // a read of stdin cannot be interrupted; it ends with the process
+		select {
+		case <-c.ctx.Done():
+			return "", context.Cause(c.ctx)
+		case more := <-read:
+			if !more {
+				return id, linesError(lines.Err(), n)
+			}
+		}
+		if given != "" {
+			o.ID = fmt.Sprint(given, "/", n)
+		}
+		text := lines.Text()
+		if n == 0 {
+			text = strings.TrimPrefix(text, "\ufeff")
+		}
+		if id, err = c.publish(t, text, o); err != nil {
+			return "", err
+		}
+	}
+}
+
+// linesError says why stdin ended after so many lines; nil at its end.
+func linesError(err error, lines int) error {
+	if errors.Is(err, bufio.ErrTooLong) {
+		return failure(codeError, fmt.Sprintf("line %d is too large for a message; the lines before it were published", lines+1),
+			fmt.Sprintf("each line is a message, which may have %d bytes", maxValue), "keep it in a file, and publish its name")
+	} else if err != nil {
+		return fmt.Errorf("read messages from stdin: %w", err)
+	}
+	return nil
+}
+
+func (c *call) awaitHandled(t *messages, id string) error {
+	ctx, cancel, err := c.withTimeout()
+	if err != nil {
+		return err
+	}
+	defer cancel()
+	err = t.Handled(ctx, id)
+	var p *problem.Error
+	if errors.As(err, &p) && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, recipes.ErrNoQuorum) {
+		return failure(codeFalse, "the message is published, but was not handled by all within "+c.flags.Duration("timeout").String(), p.Why,
+			"look whether they run: "+c.self("topic show "+problem.Name(c.arg(0))))
+	}
+	return c.topicError(c.arg(0), err)
+}
