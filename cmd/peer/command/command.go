@@ -71,6 +71,7 @@ func Commands(opts ...Options) []*cli.Command {
 		semaphoreCommand(o),
 		electionCommand(o),
 		queueCommand(o),
+		topicCommand(o),
 		scheduleCommand(o),
 		settingCommand(o),
 		registryCommand(o),

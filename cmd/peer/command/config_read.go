@@ -33,6 +33,10 @@ const (
 	envItem    = "PEER_ITEM"
 	envSlot    = "PEER_SLOT"
 	envVersion = "PEER_SETTING_VERSION"
+
+	envMessage       = "PEER_MESSAGE"
+	envMessagePath   = "PEER_MESSAGE_PATH"
+	envMessageMissed = "PEER_MESSAGE_MISSED"
 )
 
 // fromCredential is the origin of a secret that systemd handed over.
@@ -140,7 +144,7 @@ func (s *settings) readEnv(environ []string) error {
 			env[name] = value
 		}
 	}
-	for _, own := range []string{envKey, envItem, envSlot, envVersion} {
+	for _, own := range []string{envKey, envItem, envSlot, envVersion, envMessage, envMessagePath, envMessageMissed} {
 		if env[own] != "" { // then PEER_SOCKET names the node with that lock, item, run or setting, not this one
 			delete(env, envSocket)
 		}
