@@ -24,59 +24,127 @@ var (
 	ErrAdvertise = errors.New("bootstrap: unusable own address")
 )
 
-// ParseJoin reads a join list: the gossip addresses of the machines that may
-// form the cluster, as "10.0.0.1", "10.0.0.1:4780", "fd00::1" or
-// "[fd00::1]:4780"; port is used where an entry has none. It returns the seeds
-// in canonical form, sorted, so that lists which mean the same are the same.
-//
-// Only addresses count: what a host name or a virtual address stands for may
-// change from one look to the next, and the rules that keep two clusters from
-// being formed need each seed to be one machine. Refused with [ErrJoin] and the
-// remedy are names, unspecified, multicast and link-local addresses, zones, one
-// machine named twice, and loopback addresses beside others, since another
-// machine's loopback is never this one.
-func ParseJoin(list []string, port int) ([]netip.AddrPort, error) {
-	seeds := make([]netip.AddrPort, 0, len(list))
-	for _, text := range list {
-		s, err := parseSeed(strings.TrimSpace(text), port)
-		if err != nil {
-			return nil, err
-		}
-		seeds = append(seeds, s)
-	}
-	slices.SortFunc(seeds, netip.AddrPort.Compare)
-	for i, s := range seeds {
-		if i > 0 && s == seeds[i-1] {
-			return nil, joinError(fmt.Sprintf("the join list names %s twice", s), "each entry must be another machine, or the voters would be counted wrong", "remove one of the two, or correct it to the machine that was meant")
-		}
-	}
-	local := slices.IndexFunc(seeds, func(s netip.AddrPort) bool { return s.Addr().IsLoopback() })
-	remote := slices.IndexFunc(seeds, func(s netip.AddrPort) bool { return !s.Addr().IsLoopback() })
-	if local >= 0 && remote >= 0 {
-		return nil, joinError(fmt.Sprintf("the join list has the loopback address %s beside %s", seeds[local], seeds[remote]), "a loopback address is another machine for each that reads it", "write the address under which the other machines reach that one (ip -brief address)")
-	}
-	return seeds, nil
+// A JoinList is what [ParseJoin] makes of a join list. Each part is sorted, so that lists which mean
+// the same are the same.
+type JoinList struct {
+	Addrs []netip.AddrPort // machines, by their gossip addresses
+	Names []Name           // machines, by their host names
+	Pools []Name           // of "dns:" entries: each of their addresses may be a machine
 }
 
-// SeedTexts is the canonical form of seeds as text, as [HashSeeds] wants it.
-func SeedTexts(seeds []netip.AddrPort) []string {
-	texts := make([]string, len(seeds))
-	for i, s := range seeds {
-		texts[i] = s.String()
+// Machines is how many machines the list names. Without any it is an open list.
+func (l JoinList) Machines() int { return len(l.Addrs) + len(l.Names) }
+
+// Texts is the canonical form of the list, for [Own]. It has only the machines: what merely helps to
+// find them may differ between nodes.
+func (l JoinList) Texts() []string {
+	if l.Machines() == 0 {
+		return []string{rules.OpenList}
+	}
+	var texts []string
+	for _, a := range l.Addrs {
+		texts = append(texts, a.String())
+	}
+	for _, n := range l.Names {
+		texts = append(texts, n.String())
 	}
 	return texts
 }
 
+// ParseJoin reads a join list. An entry is a machine that may form the cluster, as "n1.acme.lan",
+// "10.0.0.1" or "fd00::1", or it is "dns:NAME". A gossip port may follow, as in "[fd00::1]:4780";
+// port is used where none does. "localhost" is 127.0.0.1.
+//
+// The rules that keep two clusters from being formed need each entry to be one machine. Refused
+// with [ErrJoin] and the remedy are unspecified, multicast and link-local addresses, zones, one
+// machine named twice, and loopback addresses beside other machines, since another machine's
+// loopback is never this one.
+func ParseJoin(list []string, port int) (JoinList, error) {
+	var l JoinList
+	for _, text := range list {
+		text = strings.TrimSpace(text)
+		var err error
+		if rest, ok := CutKind(text, "dns"); ok {
+			var pool Name
+			pool, err = parsePool(rest, port)
+			l.Pools = append(l.Pools, pool)
+		} else if _, ok := CutKind(text, "exec"); ok {
+			err = joinError("the join list has an exec: entry", "only peer run starts commands, since a program may have this list from anybody", "set Discover to a function that finds the machines")
+		} else {
+			err = l.add(text, port)
+		}
+		if err != nil {
+			return JoinList{}, err
+		}
+	}
+	slices.SortFunc(l.Addrs, netip.AddrPort.Compare)
+	slices.SortFunc(l.Names, Name.compare)
+	slices.SortFunc(l.Pools, Name.compare)
+	l.Pools = slices.Compact(l.Pools)
+	if err := l.check(); err != nil {
+		return JoinList{}, err
+	}
+	return l, nil
+}
+
+// CutKind returns what follows "kind:" in an entry, and whether the entry is of that kind.
+// "dns:4780" is not: that is a machine called dns.
+func CutKind(entry, kind string) (rest string, ok bool) {
+	before, rest, ok := strings.Cut(entry, ":")
+	rest = strings.TrimSpace(rest)
+	return rest, ok && strings.EqualFold(before, kind) && !digits(rest)
+}
+
+// add reads one machine.
+func (l *JoinList) add(text string, port int) error {
+	if host, rest, _ := strings.Cut(text, ":"); strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") {
+		text = strings.TrimSuffix("127.0.0.1:"+rest, ":")
+	}
+	if meansName(text) {
+		n, err := parseName(text, port)
+		if err == nil {
+			l.Names = append(l.Names, n)
+		}
+		return err
+	}
+	a, err := parseSeed(text, port)
+	if err == nil {
+		l.Addrs = append(l.Addrs, a)
+	}
+	return err
+}
+
+// check refuses entries that do not go together.
+func (l JoinList) check() error {
+	texts := l.Texts() // the addresses come first
+	for i, s := range texts {
+		if i > 0 && s == texts[i-1] {
+			return joinError(fmt.Sprintf("the join list names %s twice", s), "each entry must be another machine, or the voters would be counted wrong", "remove one of the two, or correct it to the machine that was meant")
+		}
+	}
+	local := slices.IndexFunc(l.Addrs, func(s netip.AddrPort) bool { return s.Addr().IsLoopback() })
+	remote := slices.IndexFunc(l.Addrs, func(s netip.AddrPort) bool { return !s.Addr().IsLoopback() })
+	if remote < 0 && len(l.Names) > 0 {
+		remote = len(l.Addrs)
+	}
+	if local >= 0 && remote >= 0 {
+		return joinError(fmt.Sprintf("the join list has the loopback address %s beside %s", texts[local], texts[remote]), "a loopback address is another machine for each that reads it", "write the host name of that machine, or the address under which the others reach it (ip -brief address)")
+	}
+	return nil
+}
+
+const writeEntry = "write an IP address or a host name, with or without a port, such as n1.acme.lan, 10.0.0.1:4780 or [fd00::1]:4780"
+
 func parseSeed(text string, port int) (netip.AddrPort, error) {
 	a, p, err := splitAddr(text)
 	if err != nil {
-		return netip.AddrPort{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), err.Error(), "write an IP address with or without a port, such as 10.0.0.1, 10.0.0.1:4780 or [fd00::1]:4780")
+		return netip.AddrPort{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), err.Error(), writeEntry)
 	}
 	if p < 0 {
 		p = port
 	}
 	if p < 1 || p > 65535 {
-		return netip.AddrPort{}, joinError(fmt.Sprintf("the join address %q has no usable port", text), "a port that others are to reach is 1 to 65535", "write the gossip port of that machine, by default "+strconv.Itoa(BasePort))
+		return netip.AddrPort{}, portError(text)
 	}
 	if why, do := rules.Unusable(a); why != "" {
 		return netip.AddrPort{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), why, do)
@@ -119,7 +187,7 @@ func splitAddr(text string) (netip.Addr, int, error) {
 	a, err := netip.ParseAddr(host)
 	if err != nil {
 		if strings.ContainsFunc(host, func(r rune) bool { return r >= 'g' && r <= 'z' || r >= 'G' && r <= 'Z' || r == '-' || r == '_' }) && !strings.Contains(host, ":") {
-			return netip.Addr{}, 0, errors.New("a name may be answered by another machine tomorrow, and a seed must be one machine")
+			return netip.Addr{}, 0, errors.New("a name may be answered by another machine tomorrow, and the other nodes are told an address")
 		}
 		return netip.Addr{}, 0, errors.New("it is not an IP address")
 	}
@@ -136,4 +204,8 @@ func parsePort(text string) (int, error) {
 
 func joinError(what, why, do string) error {
 	return &problem.Error{Problem: problem.Problem{Code: "join", What: what, Why: why, Do: do}, Err: ErrJoin}
+}
+
+func portError(text string) error {
+	return joinError(fmt.Sprintf("the join address %q has no usable port", text), "a port that others are to reach is 1 to 65535", "write the gossip port of that machine, by default "+strconv.Itoa(BasePort))
 }

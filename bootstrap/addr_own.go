@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -18,6 +19,11 @@ type OwnAddr struct {
 	Seeds    []netip.AddrPort // of [ParseJoin]
 	Port     int              // this node's gossip port, by which it knows itself among the seeds
 
+	// Unlisted says that the join list has more than addresses. Near are then other machines, as far
+	// as they are known: see [Locate].
+	Unlisted bool
+	Near     []netip.AddrPort
+
 	host hostNet // this machine; tests have others
 }
 
@@ -32,7 +38,8 @@ type hostNet struct {
 // listened on; the seed that is an address of this machine, because a seed
 // counts only if the node that answers there says it is its own; the source
 // address of packets to the first seed, which asks the routing table and sends
-// nothing. Its errors wrap [ErrAdvertise] and say what to set; with a network
+// nothing. With Unlisted also: that of packets to Near, that of the default route,
+// the only address of this machine. Its errors wrap [ErrAdvertise] and say what to set; with a network
 // that is not yet up they pass, so the caller may try again, unless they wrap
 // [ErrJoin] too.
 func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
@@ -129,7 +136,12 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 		return mine[0].Addr(), nil
 	}
 	why := "there is no join address to find it by"
-	for _, s := range o.Seeds {
+	to := o.Seeds
+	if o.Unlisted {
+		why = "there is no default route, and no name of the join list has an address"
+		to = slices.Concat(o.Seeds, o.Near)
+	}
+	for _, s := range to {
 		a, err := o.host.route(s)
 		if err != nil {
 			why = fmt.Sprintf("no way to %s: %v", s, err)
@@ -141,7 +153,61 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 		}
 		return a, nil
 	}
+	if o.Unlisted {
+		if a := o.guess(); a.IsValid() {
+			return a, nil
+		}
+	}
 	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "see that the network is up (ip -brief address), or set advertise to the address under which the other machines reach this one")
+}
+
+// beyond are addresses that are reserved for documentation, so only a default route leads to them.
+// No packet is sent there.
+var beyond = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:9"), netip.MustParseAddrPort("[2001:db8::1]:9")}
+
+// guess is the source address of the default route, else the machine's only address, else the zero Addr.
+func (o OwnAddr) guess() netip.Addr {
+	for _, to := range beyond {
+		if a, err := o.host.route(to); err == nil && a.IsGlobalUnicast() {
+			return a
+		}
+	}
+	return o.only()
+}
+
+// only is the machine's address if it has just one that others could reach, else the zero Addr.
+func (o OwnAddr) only() netip.Addr {
+	addrs, _ := o.host.addrs() // without any there is no only one
+	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
+	if len(addrs) != 1 {
+		return netip.Addr{}
+	}
+	return addrs[0]
+}
+
+// Locate returns o with other machines in Near, so that [OwnAddr.Find] chooses the network that
+// leads to them. A node takes those that it knows, and waits for nobody. Otherwise DNS gets two
+// seconds, unless there is nothing to choose. is is the node's own name on the list.
+func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownNode) OwnAddr {
+	if o.host.addrs == nil {
+		o.host = hostNet{interfaceAddrs, routeTo}
+	}
+	o.Unlisted = len(s.Names)+len(s.Pools) > 0 || s.Discover != nil
+	if given, err := o.given(); !o.Unlisted || err != nil || given.IsValid() || len(o.Seeds) > 0 || o.only().IsValid() {
+		return o
+	}
+	for _, k := range known {
+		if !k.RPC.Addr().IsLoopback() {
+			o.Near = append(o.Near, k.RPC)
+		}
+	}
+	if len(o.Near) > 0 {
+		if _, err := o.choose(nil); err == nil {
+			return o
+		}
+	}
+	o.Near = s.anybody(ctx, is, o.Port)
+	return o
 }
 
 // interfaceAddrs is this machine's addresses.

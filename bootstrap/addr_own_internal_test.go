@@ -1,10 +1,13 @@
 package bootstrap
 
 import (
+	"context"
 	"errors"
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -85,5 +88,66 @@ func TestOwnAddrHere(t *testing.T) {
 	a, err := routeTo(netip.MustParseAddrPort("127.0.0.1:9"))
 	if err != nil || !a.IsLoopback() {
 		t.Errorf("route to loopback leaves from %v, %v", a, err)
+	}
+}
+
+// With names on the list, the own address is that of the network which leads to the others.
+func TestOwnAddrByNames(t *testing.T) {
+	ad := netip.MustParseAddr
+	lan, uplink := ad("10.0.0.2"), ad("192.168.7.7")
+	list, err := ParseJoin([]string{"n1", "n2", "n3"}, BasePort)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		name    string
+		ifs     []netip.Addr
+		gateway bool
+		dns     map[string]string // other names are swallowed
+		known   string
+		want    netip.Addr
+		took    time.Duration
+	}{
+		{name: "one address", ifs: []netip.Addr{ad("127.0.0.1"), lan, ad("fe80::1")}, want: lan},
+		{name: "DNS leads to another machine", ifs: []netip.Addr{uplink, lan}, gateway: true, dns: map[string]string{"n1": "10.0.0.1"}, want: lan},
+		{name: "only to the last one", ifs: []netip.Addr{uplink, lan}, gateway: true, dns: map[string]string{"n1": "127.0.1.1", "n3": "10.0.0.3"}, want: lan, took: 1500 * time.Millisecond},
+		{name: "DNS is silent", ifs: []netip.Addr{uplink, lan}, gateway: true, want: uplink, took: dnsWait},
+		{name: "a node with data does not wait", ifs: []netip.Addr{uplink, lan}, gateway: true, known: "10.0.0.1:4781", want: lan},
+		{name: "nothing to go by", ifs: []netip.Addr{uplink, lan}, took: dnsWait},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				o := OwnAddr{Port: BasePort, host: hostNet{
+					addrs: func() ([]netip.Addr, error) { return tt.ifs, nil },
+					route: func(to netip.AddrPort) (netip.Addr, error) {
+						switch {
+						case to.Addr().IsLoopback():
+							return ad("127.0.0.1"), nil
+						case netip.MustParsePrefix("10.0.0.0/24").Contains(to.Addr()):
+							return lan, nil
+						case tt.gateway:
+							return uplink, nil
+						}
+						return netip.Addr{}, errors.New("network is unreachable")
+					},
+				}}
+				search := Search{Names: list.Names, Resolve: func(ctx context.Context, host string) ([]netip.Addr, error) {
+					if at, ok := tt.dns[host]; ok {
+						return []netip.Addr{ad(at)}, nil
+					}
+					<-ctx.Done()
+					return nil, ctx.Err()
+				}}
+				var known []KnownNode
+				if tt.known != "" {
+					known = []KnownNode{{RPC: netip.MustParseAddrPort(tt.known)}}
+				}
+				start := time.Now()
+				own, _, err := o.Locate(t.Context(), search, "n2:4780", known).Find()
+				if took := time.Since(start); own != tt.want || (err == nil) != tt.want.IsValid() || took != tt.took {
+					t.Errorf("%v after %v, %v; want %v after %v", own, took, err, tt.want, tt.took)
+				}
+			})
+		})
 	}
 }

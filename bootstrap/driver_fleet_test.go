@@ -23,6 +23,7 @@ type fleet struct {
 	mu    sync.Mutex
 	nodes map[netip.AddrPort]*vnode // by address of the RPC
 	all   []*vnode
+	dns   zone
 	cut   func(from, to *vnode) cutting      // nil = none
 	live  map[bootstrap.Hash]map[string]bool // who ever started, by roster
 }
@@ -40,6 +41,7 @@ type vnode struct {
 	w       *fleet
 	own     bootstrap.Own
 	seeds   []netip.AddrPort
+	search  bootstrap.Search
 	driver  *bootstrap.Driver
 	swallow bool                                                                              // while it is down
 	boot    string                                                                            // of the next process; empty = any
@@ -85,11 +87,15 @@ func newFleet(t *testing.T) *fleet {
 // add makes machine i of a join list, on 10.0.0.i.
 func (w *fleet) add(i int, voters int, join ...string) *vnode {
 	w.t.Helper()
-	seeds, err := bootstrap.ParseJoin(join, bootstrap.BasePort)
+	list, err := bootstrap.ParseJoin(join, bootstrap.BasePort)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	n := &vnode{w: w, seeds: seeds, own: bootstrap.Own{Cluster: "acme", Voters: voters, Join: bootstrap.SeedTexts(seeds), Name: fmt.Sprint("n", i), Version: "0.0.1"}}
+	n := &vnode{w: w, seeds: list.Addrs, own: bootstrap.Own{Cluster: "acme", Voters: voters, Name: fmt.Sprint("n", i), Version: "0.0.1"}}
+	if len(join) > 0 {
+		n.own.Join, n.own.Is = list.Texts(), list.Is(bootstrap.BasePort, n.own.Name)
+	}
+	n.search = bootstrap.Search{Names: list.Names, Pools: list.Pools, Resolve: w.dns.resolve}
 	n.wipe()
 	at := netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})
 	n.own.Advertise = bootstrap.Founder{ID: n.state.ID, Gossip: netip.AddrPortFrom(at, 4780), RPC: netip.AddrPortFrom(at, 4781), PeerURL: fmt.Sprintf("https://%v:4782", at)}
@@ -127,7 +133,7 @@ func (n *vnode) wipe() {
 func (n *vnode) start() *vnode {
 	n.w.t.Helper()
 	n.crashed = false
-	d, err := bootstrap.StartDriver(bootstrap.DriverConfig{State: n.state, Boot: n.boot, Save: n.save, Own: n.own, Seeds: n.seeds, Member: n.host(), Ask: n.ask, Gossip: n.gossip,
+	d, err := bootstrap.StartDriver(bootstrap.DriverConfig{State: n.state, Boot: n.boot, Save: n.save, Own: n.own, Seeds: n.seeds, Search: n.search, Member: n.host(), Ask: n.ask, Gossip: n.gossip,
 		Notify: func(e bootstrap.DriverEvent) {
 			n.mu.Lock()
 			defer n.mu.Unlock()

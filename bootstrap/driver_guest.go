@@ -23,7 +23,7 @@ func (d *Driver) circle() (asked []Peer, others map[string]bool) {
 	for _, p := range d.peers() {
 		switch {
 		case !p.Alive && !p.Foreign:
-		case p.Foreign || p.Member != "" || slices.Contains(d.cfg.Seeds, p.Gossip) || d.founder(p.ID):
+		case p.Foreign || p.Member != "" || slices.Contains(d.cfg.Seeds, p.Gossip) || d.founder(p.ID) || d.listedByName(p.ID):
 			asked = append(asked, p)
 		default:
 			spare = append(spare, p)
@@ -64,9 +64,15 @@ func (d *Driver) founder(id string) bool {
 	return on
 }
 
+// listedByName tells whether the node said that it is a host name of the join list.
+func (d *Driver) listedByName(id string) bool {
+	n := d.nodes[id]
+	return n != nil && n.answer != nil && n.answer.Is != ""
+}
+
 // bound tells whether this node is a member, or a machine of the join list.
 func (d *Driver) bound() bool {
-	return d.state.Member || d.state.Started || slices.Contains(d.cfg.Seeds, d.cfg.Own.Advertise.Gossip)
+	return d.state.Member || d.state.Started || d.cfg.Own.Is != "" || slices.Contains(d.cfg.Seeds, d.cfg.Own.Advertise.Gossip)
 }
 
 // guest tells whether the cluster has no place for this node, by the last word of the node

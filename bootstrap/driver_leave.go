@@ -14,10 +14,11 @@ type orders struct {
 }
 
 type order struct {
-	some bool
-	left bool            // it is to leave its cluster, or else to come back
-	home Hash            // of which it is to join afresh, without its data
-	done []chan struct{} // to be closed once that is on disk
+	some    bool
+	left    bool            // it is to leave its cluster, or else to come back
+	returns bool            // it leaves only until its next start
+	home    Hash            // of which it is to join afresh, without its data
+	done    []chan struct{} // to be closed once that is on disk
 }
 
 // Leave takes this node out of its cluster: see [State.Left]. With atOnce no successor
@@ -26,6 +27,13 @@ type order struct {
 func (d *Driver) Leave(ctx context.Context, atOnce bool) error {
 	d.atOnce.Store(atOnce)
 	return d.order(ctx, order{left: true})
+}
+
+// Part takes this node out of its cluster until its next start, and waits for no successor. A node
+// that a person took out stays out. It returns nil once that is on disk.
+func (d *Driver) Part(ctx context.Context) error {
+	d.atOnce.Store(true)
+	return d.order(ctx, order{left: true, returns: !d.State().Left})
 }
 
 // Rejoin lets a node apply again that has left, or was to leave. It returns nil once
@@ -70,6 +78,7 @@ func (o *orders) obey(s State) State {
 	o.mu.Unlock()
 	if o.taken.some {
 		s.Left = o.taken.left
+		s.Returns = o.taken.returns
 	}
 	return s
 }

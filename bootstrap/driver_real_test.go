@@ -49,22 +49,22 @@ func joinOf(sockets []*bootstrap.Sockets) []string {
 func (w *fleet) startReal(i int, s *bootstrap.Sockets, join []string, cluster string, secret pki.Secret) *real {
 	t := w.t
 	t.Helper()
-	seeds, err := bootstrap.ParseJoin(join, bootstrap.BasePort)
+	list, err := bootstrap.ParseJoin(join, bootstrap.BasePort)
 	if err != nil {
 		t.Fatal(err)
 	}
-	own, _, err := bootstrap.OwnAddr{Seeds: seeds, Port: s.Ports.Gossip}.Find()
+	own, _, err := bootstrap.OwnAddr{Seeds: list.Addrs, Port: s.Ports.Gossip}.Find()
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &real{vnode: &vnode{w: w, seeds: seeds}, id: newIdentity(t, secret, cluster, 0, time.Now()), cut: &bootstrap.Gate{}}
-	n.own = bootstrap.Own{Cluster: cluster, Voters: 3, Join: bootstrap.SeedTexts(seeds), Name: fmt.Sprint("n", i), Version: "0.0.1"}
+	n := &real{vnode: &vnode{w: w, seeds: list.Addrs}, id: newIdentity(t, secret, cluster, 0, time.Now()), cut: &bootstrap.Gate{}}
+	n.own = bootstrap.Own{Cluster: cluster, Voters: 3, Join: list.Texts(), Name: fmt.Sprint("n", i), Version: "0.0.1"}
 	n.wipe()
 	n.boot = bootstrap.NewBoot()
 	at := func(port int) netip.AddrPort { return netip.AddrPortFrom(own, uint16(port)) }
 	n.own.Advertise = bootstrap.Founder{ID: n.state.ID, Gossip: at(s.Ports.Gossip), RPC: at(s.Ports.RPC), PeerURL: fmt.Sprintf("https://%v", at(s.Ports.Raft))}
 	key := n.id.keys.GossipKey()
-	n.gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{Cluster: cluster, Key: key[:], TCP: s.TCP, UDP: s.UDP, Seeds: seeds, Gate: n.cut,
+	n.gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{Cluster: cluster, Key: key[:], TCP: s.TCP, UDP: s.UDP, Seeds: list.Addrs, Gate: n.cut,
 		Self: bootstrap.Peer{ID: n.state.ID, Name: n.own.Name, Boot: n.boot, Version: n.own.Version, Gossip: at(s.Ports.Gossip), RPC: at(s.Ports.RPC), Raft: at(s.Ports.Raft)}})
 	if err != nil {
 		t.Fatal(err)

@@ -30,8 +30,8 @@ type DriverStatus struct {
 	Guest    bool              // the cluster has no place for this node: other nodes' members may serve it
 	Problems []problem.Problem // what is waited for, then what should be mended
 	Nodes    []NodeStatus      // others, by ID
-	Seeds    []rules.Seed
-	Asked    time.Time // when the questions were asked on which the plan stands
+	Seeds    []rules.Seed      // the machines of the join list that have an address
+	Asked    time.Time         // when the questions were asked on which the plan stands
 
 	// List is who is a member, by the leader's answer. Without one Leader is not near:
 	// the list is then what this node's member knows, and says nothing of who is there.
@@ -83,7 +83,8 @@ func (d *Driver) show() {
 		d.cfg.Gossip.SetPhase(d.phase(), member)
 	}
 	now := time.Now()
-	s := &DriverStatus{State: d.state, Phase: d.phase(), Plan: d.plan.Kind, Running: d.running, Guest: d.guest(), Seeds: d.view.Seeds, Asked: d.judged}
+	s := &DriverStatus{State: d.state, Phase: d.phase(), Plan: d.plan.Kind, Running: d.running, Guest: d.guest(), Asked: d.judged}
+	s.Seeds = slices.DeleteFunc(slices.Clone(d.view.Seeds), func(x rules.Seed) bool { return !x.Addr.IsValid() })
 	peers := map[string]Peer{}
 	for _, p := range d.peers() {
 		peers[p.ID] = p
@@ -101,6 +102,7 @@ func (d *Driver) show() {
 	s.List, s.Leader = d.members()
 	slices.SortStableFunc(s.Nodes, func(a, b NodeStatus) int { return strings.Compare(a.ID, b.ID) })
 	s.Problems = append(d.refusals(), d.plan.Problems()...)
+	s.Problems = append(s.Problems, d.searchProblems()...)
 	if p, ok := rules.OffList(d.state, d.view, s.List); ok {
 		s.Problems = append(s.Problems, p)
 	}

@@ -77,7 +77,7 @@ func (g *Gossip) astray() bool {
 			there++
 		}
 	}
-	return (g.self.Phase == "member" || g.self.Phase == "started") && there < rules.Quorum(len(g.cfg.Seeds))
+	return (g.self.Phase == "member" || g.self.Phase == "started") && there < rules.Quorum(len(g.cfg.Seeds)+len(g.cfg.Named))
 }
 
 // call says on the own network where this node is, to the ports of the join list.
@@ -87,7 +87,7 @@ func (g *Gossip) call() {
 		return
 	}
 	packet := sealCall(g.cfg.Key, g.cfg.Cluster, own)
-	var ports []uint16
+	ports := slices.Compact(slices.Sorted(slices.Values(g.cfg.Named)))
 	for _, s := range g.cfg.Seeds {
 		if !slices.Contains(ports, s.Port()) {
 			ports = append(ports, s.Port())

@@ -28,7 +28,7 @@ const (
 // Unheard says what it means that a port of the node accepts no connection.
 const Unheard = "no other node can connect to this one for the moment"
 
-// Config is what [Start] needs. All but Seeds, Logger and Gate is
+// Config is what [Start] needs. All but Seeds, Named, Logger and Gate is
 // demanded.
 type Config struct {
 	Cluster string
@@ -37,6 +37,7 @@ type Config struct {
 	TCP     net.Listener
 	UDP     *net.UDPConn // of [Bind]; both are closed with the Gossip, also when it does not start
 	Seeds   []netip.AddrPort
+	Named   []uint16     // the gossip ports of the machines that are expected beside Seeds, one for each
 	Logger  *slog.Logger // discards if nil
 	Gate    *Gate        // for tests
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strings"
 
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -48,4 +49,29 @@ func Unusable(a netip.Addr) (why, do string) {
 func Reachable(a netip.AddrPort) bool {
 	why, _ := Unusable(a.Addr().Unmap())
 	return a.IsValid() && a.Port() != 0 && why == ""
+}
+
+// Respell returns another text for the address of a peer URL: an IPv4 address as IPv6 writes it, an
+// IPv6 address with all its zeros. etcd refuses a text that its list has for another member, so two
+// members that exchanged their addresses could never publish them.
+func Respell(url string) string {
+	scheme, at, ok := splitURL(url)
+	if !ok {
+		return url
+	}
+	if at.Addr().Is4() {
+		return scheme + "://" + netip.AddrPortFrom(netip.AddrFrom16(at.Addr().As16()), at.Port()).String()
+	}
+	return fmt.Sprintf("%s://[%s]:%d", scheme, at.Addr().StringExpanded(), at.Port())
+}
+
+// SameURL tells whether two peer URLs are equal, or one is the other as [Respell] writes it.
+func SameURL(a, b string) bool {
+	return a == b || strings.Contains(a, "[") && a == Respell(b) || strings.Contains(b, "[") && b == Respell(a)
+}
+
+func splitURL(url string) (scheme string, at netip.AddrPort, ok bool) {
+	scheme, host, _ := strings.Cut(url, "://")
+	at, err := netip.ParseAddrPort(host)
+	return scheme, at, err == nil
 }

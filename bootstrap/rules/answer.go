@@ -27,6 +27,7 @@ const maxAborted = 512
 const (
 	maxName    = 255
 	maxVersion = 64
+	maxEntry   = 253 + len(":65535")
 )
 
 // ErrAnswer is wrapped by the errors about an answer that cannot be understood.
@@ -65,6 +66,7 @@ type Answer struct {
 	Join      []string  `json:"join,omitempty"` // the join list itself, for people
 	Advertise Founder   `json:"advertise"`      // its own addresses
 	JoinOnly  bool      `json:"join_only,omitempty"`
+	Is        string    `json:"is,omitempty"`      // the host name of the join list that is this machine, with its port
 	Attempt   int       `json:"attempt"`           // the highest that it has pledged itself to or aborted
 	Pledge    *Roster   `json:"pledge,omitempty"`  // durable, at most one
 	Started   bool      `json:"started,omitempty"` // it has started a member on Pledge; no proof that a cluster exists
@@ -100,7 +102,8 @@ type Answer struct {
 type Own struct {
 	Cluster   string   // name
 	Voters    int      // 1 to MaxVoters
-	Join      []string // the canonical join list, see [SeedTexts]; empty for a single node
+	Join      []string // the machines of the join list in canonical form, or [OpenList] alone; empty for a single node
+	Is        string   // the host name in Join that is this machine; empty if none is
 	JoinOnly  bool     // never form, only join
 	Name      string   // for people
 	Version   string   // of the program
@@ -111,7 +114,7 @@ type Own struct {
 func Attest(s State, o Own) Answer {
 	a := Answer{
 		Format: AnswerFormat, ID: s.ID, Boot: s.Boot, Starts: s.Starts, Name: Tidy(o.Name, maxName), Version: Tidy(o.Version, maxVersion),
-		Cluster: o.Cluster, Voters: o.Voters, Seeds: HashSeeds(o.Join), Join: o.Join, Advertise: o.Advertise, JoinOnly: o.JoinOnly,
+		Cluster: o.Cluster, Voters: o.Voters, Seeds: HashSeeds(o.Join), Join: o.Join, Advertise: o.Advertise, JoinOnly: o.JoinOnly, Is: o.Is,
 		Attempt: s.Attempt, Pledge: s.Pledge, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Member: s.MemberOf(),
 		Home: s.Home, Applies: s.applies(), New: s.Born != "" && s.Born == o.Advertise.PeerURL, RaftID: s.RaftID, Leaving: s.Left,
 	}
@@ -172,7 +175,7 @@ func (a Answer) check() error {
 		return errors.New("it has no format number")
 	case !idPattern.MatchString(a.ID):
 		return fmt.Errorf("its node ID is %.32q", a.ID)
-	case a.Boot == "" || len(a.Boot) > 64 || len(a.Name) > maxName || len(a.Version) > maxVersion || len(a.Cluster) > 63:
+	case a.Boot == "" || len(a.Boot) > 64 || len(a.Name) > maxName || len(a.Version) > maxVersion || len(a.Is) > maxEntry || len(a.Cluster) > 63:
 		return errors.New("a text in it is empty or too long")
 	case a.Advertise.ID != a.ID:
 		return fmt.Errorf("it is of %s and advertises %.32q", a.ID, a.Advertise.ID)

@@ -284,6 +284,9 @@ func (d *decision) hopeless(holders []string) []Reason {
 			return []Reason{why}
 		}
 	}
+	if d.misnamed() {
+		return []Reason{{Code: "founder-renamed", Roster: d.h}}
+	}
 	return nil
 }
 

@@ -228,7 +228,9 @@ func (d *decision) place(lead *Answer) Reason {
 	r := Reason{Code: "applies", Roster: d.plan.Home, Nodes: []NodeRef{d.ref(lead.ID)}}
 	for _, e := range lead.List {
 		switch {
-		case !e.Learner && (e.URL == d.v.Advertise.PeerURL || e.Node == d.s.ID):
+		case e.Near && e.Node != d.s.ID && d.v.Is != "" && d.is(e.Node) == d.v.Is:
+			return Reason{Code: "name-shared", Name: d.v.Is, Nodes: []NodeRef{d.ref(e.Node), d.ref(d.s.ID)}}
+		case !e.Learner && (SameURL(e.URL, d.v.Advertise.PeerURL) || e.Node == d.s.ID):
 			return Reason{Code: "place-taken", Roster: r.Roster, Nodes: []NodeRef{d.ref(e.Node)}, Addr: d.v.Advertise.RPC}
 		case !e.Learner:
 			r.Have++

@@ -20,6 +20,9 @@ func (d *decision) unbound() (Kind, []Reason) {
 	if r := d.differences(); r != nil {
 		return Wait, r
 	}
+	if r := d.crowded(); r != nil {
+		return Wait, r
+	}
 	c := d.candidates()
 	r := d.adopt(c)
 	if r == nil {
@@ -49,20 +52,20 @@ func (d *decision) differences() []Reason {
 type candidate struct {
 	Founder
 	answer *Answer
-	seed   bool // answers at an address of the join list that is its own
+	seed   bool // it counts as a machine of the join list
 }
 
 // candidates returns this node and all that answered in this round and may form a
 // cluster with it, in the order in which they are picked. Some may be pledged to a
 // roster already.
 func (d *decision) candidates() []candidate {
-	c := []candidate{{Founder: d.v.Advertise, seed: d.isSeed(d.v.Advertise)}}
+	c := []candidate{{Founder: d.v.Advertise, seed: d.listedAs(d.v.Advertise, d.v.Is)}}
 	for i := range d.v.Nodes {
 		a := d.fresh(i)
 		if a == nil || !d.v.Nodes[i].Stable || a.Started || a.Member != (Hash{}) || a.Evidence != nil || a.JoinOnly {
 			continue
 		}
-		c = append(c, candidate{a.Advertise, a, d.isSeed(a.Advertise)})
+		c = append(c, candidate{a.Advertise, a, d.listedAs(a.Advertise, a.Is)})
 	}
 	c = slices.DeleteFunc(c, func(x candidate) bool { // two processes with one ID count as none
 		return slices.ContainsFunc(c, func(y candidate) bool {
@@ -87,7 +90,7 @@ func (d *decision) candidates() []candidate {
 // to it. This node is at its own address unless somebody else answers there.
 func (d *decision) isSeed(f Founder) bool {
 	for i := range d.v.Seeds {
-		if s := &d.v.Seeds[i]; s.Addr == f.Gossip {
+		if s := &d.v.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
 			return s.By == f.ID || s.By == "" && f.ID == d.s.ID
 		}
 	}
@@ -99,8 +102,11 @@ func (d *decision) isSeed(f Founder) bool {
 func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 
 // enoughSeeds tells whether that many are a majority of the join list. Any two
-// rosters then share an address of it, and so a node.
+// rosters then share an entry of it, and so a node. An open list has no entries: see crowded.
 func (d *decision) enoughSeeds(n int) bool {
+	if d.v.Open() {
+		return true
+	}
 	return n > len(d.v.Seeds)/2 || len(d.v.Seeds) == 0 && d.v.Voters == 1
 }
 

@@ -76,7 +76,7 @@ func (g *governing) choose() Step {
 		return Step{}
 	}
 	for _, a := range g.waiting {
-		if !slices.ContainsFunc(g.l.List, a.stands) {
+		if !slices.ContainsFunc(g.l.List, func(e ListEntry) bool { return g.succeeds(a, e) }) {
 			if g.full() {
 				g.why = append(g.why, Reason{Code: "copy-too-big", Nodes: []NodeRef{g.ref(a.ID)}})
 				break
@@ -85,7 +85,7 @@ func (g *governing) choose() Step {
 		}
 	}
 	for _, e := range g.voters { // a successor stands where it stood, and etcd takes no address or name twice
-		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return a.stands(e) }) {
+		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
 			return g.remove(e, "makes-room")
 		}
 		if g.atOnce(e) && len(g.waiting) == 0 {
@@ -147,15 +147,17 @@ func (g *governing) remove(e ListEntry, why string) Step {
 }
 
 // out returns the voter that goes next: a dead one, one that leaves, or, if there are too
-// many, the one with the highest node ID that does not lead.
+// many, one that the join list does not name, else the one with the highest node ID that does not lead.
 func (g *governing) out() (out ListEntry, goes bool) {
 	rank := 0
 	for _, e := range g.voters {
 		k := 0
 		switch {
 		case g.dead(e):
-			k = 3
+			k = 4
 		case g.leaves(e):
+			k = 3
+		case len(g.voters) > g.want && g.unnamed(e): // scaling down ends these machines
 			k = 2
 		case len(g.voters) > g.want && e.Node != g.s.ID:
 			k = 1
@@ -202,14 +204,15 @@ func (g *governing) dead(e ListEntry) bool {
 
 // displaced reports that this member does not answer and a new node waits at its address: one
 // with the same name, or, after goneStranger rounds, any. Before that the network may just have
-// given the address of a machine that is switched off to another one.
+// given the address of a machine that is switched off to another one. A node that is the same host
+// name of the join list displaces the member at any address: that machine has another disk now.
 func (g *governing) displaced(e ListEntry) bool {
 	if g.of(e.Node) != nil {
 		return false
 	}
 	name := g.name(e.Node)
 	return slices.ContainsFunc(g.waiting, func(a *Answer) bool {
-		return a.Advertise.PeerURL == e.URL && a.New && (name != "" && a.Name == name || g.silent(e) >= goneStranger)
+		return g.sameMachine(a, e) || SameURL(a.Advertise.PeerURL, e.URL) && a.New && (name != "" && a.Name == name || g.silent(e) >= goneStranger)
 	})
 }
 
@@ -268,7 +271,24 @@ func (g *governing) name(node string) string {
 func (g *governing) full() bool { return g.l.Quota > 0 && g.l.Used > g.l.Quota/8*7 }
 
 // stands tells whether that member has this node's ID or address.
-func (a *Answer) stands(e ListEntry) bool { return a.ID == e.Node || a.Advertise.PeerURL == e.URL }
+func (a *Answer) stands(e ListEntry) bool {
+	return a.ID == e.Node || SameURL(a.Advertise.PeerURL, e.URL)
+}
+
+// succeeds tells whether the node can come in only once that member is gone.
+func (g *governing) succeeds(a *Answer, e ListEntry) bool { return a.stands(e) || g.sameMachine(a, e) }
+
+// sameMachine tells whether the node and that member are one host name of the join list. One machine
+// has one vote: beside its old one, the loss of its new disk would cost the cluster two.
+func (g *governing) sameMachine(a *Answer, e ListEntry) bool {
+	return a.Is != "" && a.ID != e.Node && a.Is == g.is(e.Node)
+}
+
+// unnamed tells whether the join list has host names, and that member is none of its machines.
+func (g *governing) unnamed(e ListEntry) bool {
+	at := g.advertised(e.Node)
+	return g.named() && g.is(e.Node) == "" && !slices.ContainsFunc(g.v.Seeds, func(s Seed) bool { return s.Name == "" && addrText(s.Addr) == at })
+}
 
 // applicants returns the nodes that want to join, in the order in which they are let in:
 // first those that never had a raft ID, so that one which fails again and again holds up

@@ -103,6 +103,10 @@ var changingWorlds = []struct {
 	{"3 become 2", shrinking, events{leave: true, lists: 6, late: true}},
 	{"a founder comes late", func() realm { return lateFounder(3) }, events{lists: 6, torn: true, late: true}},
 	{"a founder comes late, and a spare", func() realm { return lateFounder(4) }, events{lists: 5, wipes: 1, torn: true}},
+	{"names, one disk lost", func() realm { return formedOf(3, 3, 3) }, events{names: true, wipes: 1, lists: 6, links: true, torn: true}},
+	{"names, two disks lost, late steps", func() realm { return formedOf(3, 3, 3) }, events{names: true, wipes: 2, lists: 6, late: true}},
+	{"names and a spare, one disk lost", func() realm { return formedOf(4, 3, 3) }, events{names: true, wipes: 1, lists: 6, late: true}},
+	{"names, voters 3, 5, 3", func() realm { return formedOf(5, 3, 3) }, events{names: true, turns: 2, wants: []uint8{5, 3}, lists: 7}},
 }
 
 // TestSearchMembers tries, breadth first, what may happen to clusters whose members
@@ -115,7 +119,7 @@ func TestSearchMembers(t *testing.T) {
 	limit := bound(t, 4000)
 	for _, w := range changingWorlds {
 		t.Run(w.name, func(t *testing.T) {
-			w.limit = limit
+			w.limit, boxes.names = limit, w.names
 			x := explore(w.begin(), &w.events)
 			t.Logf("%d states, %d calls, plans %v, steps %v", x.states, boxes.calls, boxes.kinds, boxes.steps)
 			boxes.calls = 0

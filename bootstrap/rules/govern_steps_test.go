@@ -18,6 +18,7 @@ type events struct {
 	torn                bool // a node may die after it saved its state and before it acts
 	stuck               bool // a member may be unable to run, while its node answers
 	calm                bool // everybody is well and nobody is held for gone
+	names               bool // the join list has the host names of the first three machines, and a new disk comes with a new address
 	wants               []uint8
 	limit               int // states
 }
@@ -42,6 +43,7 @@ type nodeset struct {
 	peers   []rules.KnownNode
 	said    map[said]*rules.Answer
 	calls   int
+	names   bool // as in the events of the world at hand
 	kinds   map[rules.Kind]int
 	steps   map[rules.StepKind]int
 	decided map[string]rules.Plan
@@ -64,13 +66,21 @@ func newNodeset() *nodeset {
 		m.ids[i] = fmt.Sprintf("%016x", i)
 		m.urls[i] = founder("", fmt.Sprint("10.0.0.", i)).PeerURL
 		m.nodes[m.ids[i]], m.addrs[m.urls[i]] = uint8(i), uint8(i)
-		m.peers = append(m.peers, rules.KnownNode{ID: m.ids[i], Name: machineName(uint8(i))})
+		m.peers = append(m.peers, rules.KnownNode{ID: m.ids[i], Name: machineName(uint8(i)), Is: entryOf(uint8(i))})
 	}
 	return m
 }
 
 // machineName is the same before and after a wipe.
 func machineName(node uint8) string { return fmt.Sprint("n", node%heirOf) }
+
+// entryOf is the host name on the join list of that node's machine, if the list has names.
+func entryOf(node uint8) string {
+	if node%heirOf > 3 {
+		return ""
+	}
+	return machineName(node) + ":4780"
+}
 
 // form begins a world whose cluster was formed by the first n machines.
 func (m *nodeset) form(n int) {
@@ -116,7 +126,11 @@ func (m *nodeset) own(b *box, want uint8) rules.Own {
 	if b.want != 0 {
 		want = b.want
 	}
-	return rules.Own{JoinOnly: b.joins, Cluster: "acme", Voters: int(want), Name: machineName(b.node), Version: "1", Advertise: founder(m.ids[b.node], fmt.Sprint("10.0.0.", b.addr))}
+	o := rules.Own{JoinOnly: b.joins, Cluster: "acme", Voters: int(want), Name: machineName(b.node), Version: "1", Advertise: founder(m.ids[b.node], fmt.Sprint("10.0.0.", b.addr))}
+	if m.names {
+		o.Is = entryOf(b.node)
+	}
+	return o
 }
 
 // answer is what a machine attests, with the list that its member knows.
@@ -155,6 +169,9 @@ func (m *nodeset) view(w *realm, i int, hear uint8) rules.View {
 	v := rules.View{Own: m.own(b, w.want), AtOnce: b.left}
 	if b.data > 0 {
 		v.Data = rules.DataWhole
+	}
+	if m.names {
+		v.Seeds = []rules.Seed{{Name: entryOf(1)}, {Name: entryOf(2)}, {Name: entryOf(3)}}
 	}
 	var leader rules.RaftID
 	for j := range w.n {
@@ -221,6 +238,9 @@ func (m *nodeset) nexts(w *realm, r *events) (out []follow) {
 			x := *w
 			x.wipes++
 			x.box[i] = box{node: b.node + heirOf, addr: b.addr, home: !b.joins, joins: b.joins}
+			if r.names {
+				x.box[i].addr += heirOf
+			}
 			add(x, false, "%c loses its disk", 'a'+i)
 		}
 		for j := range i {

@@ -101,6 +101,37 @@ func TestGovern(t *testing.T) {
 		{"that had another address before", func(c *council) { c.silent(100); c.at('b', 'd').New = false }, ""},
 		{"while the third is not near", func(c *council) { c.silent(1); c.at('b', 'd').Name = "nb"; c.l.List[2].Near = false }, ""},
 
+		{"a new node of the same host name, elsewhere", func(c *council) { c.names(); c.silent(0); c.applies('d').Is = "b:4780" }, "remove b"},
+		{"known only from the state file", func(c *council) {
+			c.names()
+			c.silent(0)
+			c.v.Nodes[0].Answer, c.s.Peers = nil, []rules.KnownNode{{ID: nodeID('b'), Is: "b:4780"}}
+			c.applies('d').Is = "b:4780"
+		}, "remove b"},
+		{"while the one of that name runs", func(c *council) { c.names(); c.applies('d').Is = "b:4780" }, ""},
+		{"of no host name on the list", func(c *council) { c.names(); c.silent(0); c.applies('d') }, "admit d"},
+		{"at an address that the list spells otherwise", func(c *council) {
+			c.silent(1)
+			c.at('b', 'd').Name = "nb"
+			c.l.List[1].URL = rules.Respell(c.l.List[1].URL)
+		}, "remove b"},
+		{"too many voters", func(c *council) { c.member('d', 'd') }, "remove d"},
+		{"too many, and one is not on the list", func(c *council) {
+			c.names()
+			_, d := c.member('d', 'd')
+			d.Is, c.v.Nodes[0].Answer.Is = "b:4780", ""
+		}, "remove b"},
+		{"too many, and the leader is not on the list", func(c *council) {
+			c.names()
+			_, d := c.member('d', 'd')
+			d.Is, c.v.Is = "a:4780", ""
+		}, "hand-on b"},
+		{"too many, and one is on the list by its address", func(c *council) {
+			c.names()
+			_, d := c.member('d', 'd')
+			c.v.Nodes[0].Answer.Is, c.v.Seeds[1] = "", rules.Seed{Addr: d.Advertise.Gossip}
+		}, "remove b"},
+
 		{"a damaged learner", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{7} }, "remove d"},
 		{"a damaged voter", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{'b'} }, ""},
 		{"a copy that fills the leader's file", func(c *council) { c.learner('d', false); c.l.Used, c.l.Quota = 90, 100 }, "remove d"},
@@ -157,4 +188,10 @@ func (c *council) at(where, n byte) *rules.Answer {
 func (c *council) old(leaderless bool) {
 	a := c.v.Nodes[0].Answer
 	a.Changes, a.Runs, a.Leaderless = false, 0, leaderless
+}
+
+// names gives the three voters host names on the join list.
+func (c *council) names() {
+	c.v.Seeds = []rules.Seed{{Name: "a:4780"}, {Name: "b:4780"}, {Name: "c:4780"}}
+	c.v.Is, c.v.Nodes[0].Answer.Is, c.v.Nodes[1].Answer.Is = "a:4780", "b:4780", "c:4780"
 }

@@ -32,7 +32,7 @@ func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []L
 	var moved []ListEntry
 	for _, e := range list {
 		url, before := attested(home, e, nodes), told[e.ID]
-		if e.Node != s.ID && url != "" && (url != e.URL || before != "" && url != before) {
+		if e.Node != s.ID && url != "" && (!SameURL(url, e.URL) || before != "" && url != before) {
 			e.URL = url
 			moved = append(moved, e)
 		}
@@ -67,7 +67,7 @@ func (a *Answer) within(home Hash) bool {
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
 	e, on := onList(list, s.ID)
-	if !on || e.Learner || slices.ContainsFunc(v.Seeds, func(x Seed) bool { return x.Addr == own }) {
+	if !on || e.Learner || v.Is != "" || slices.ContainsFunc(v.Seeds, func(x Seed) bool { return x.Addr == own }) {
 		return problem.Problem{}, false
 	}
 	var was netip.AddrPort
@@ -76,7 +76,7 @@ func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 		was = f.Gossip
 	}
 	for _, x := range v.Seeds {
-		if x.By == "" && (x.Addr == was || x.For >= SilentFor) {
+		if x.Name == "" && x.By == "" && (x.Addr == was || x.For >= SilentFor) {
 			return problem.Problem{Code: "join-outdated", What: "this node's address " + own.String() + " is not on the join list",
 				Why: "nobody answers at " + x.Addr.String() + ", which is on it: nodes on other networks, and new ones, may not find this one",
 				Do:  "if that machine has another address now, correct join on all nodes and restart them one by one"}, true

@@ -54,6 +54,20 @@ func (r Reason) who() string {
 	return strings.Join(l, ", ")
 }
 
+// host is the host name that the reason is about, without its port.
+func (r Reason) host() string {
+	host, _, _ := strings.Cut(r.Name, ":")
+	return host
+}
+
+// where is the machine of the join list that the reason is about.
+func (r Reason) where() string {
+	if r.Name == "" {
+		return r.Addr.String()
+	}
+	return r.host() + " (" + r.Addr.String() + ")"
+}
+
 func (r Reason) since() string {
 	if r.For < time.Second {
 		return ""
@@ -218,27 +232,70 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	// The join list.
 	"seed-silent": func(r Reason) problem.Problem {
-		return problem.Problem{What: "no answer from " + r.Addr.String() + r.since(), Why: "the machine is off, its node is not running, or a firewall is between" + r.because(),
+		return problem.Problem{What: "no answer from " + r.where() + r.since(), Why: "the machine is off, its node is not running, or a firewall is between" + r.because(),
 			Do: fmt.Sprintf("start it, or open its gossip, cluster RPC and raft ports (%d to %d, if they follow each other)", r.Addr.Port(), r.Addr.Port()+2)}
 	},
 	"seed-other-secret": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.Addr.String() + " has another cluster secret or cluster name", Why: "its certificate is not from our secret" + r.because(),
+		return problem.Problem{What: r.where() + " has another cluster secret or cluster name", Why: "its certificate is not from our secret" + r.because(),
 			Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file with certificates of your own"}
 	},
 	"seed-stranger": func(r Reason) problem.Problem {
-		return problem.Problem{What: "something that is no node answers at " + r.Addr.String(), Why: "another program has that port" + r.because(), Do: "see what listens there: ss -ltnp"}
+		return problem.Problem{What: "something that is no node answers at " + r.where(), Why: "another program has that port" + r.because(), Do: "see what listens there: ss -ltnp"}
 	},
 	"seed-version": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.Addr.String() + " runs a version that this one does not understand", Why: strings.TrimPrefix(r.because(), ": "), Do: "run the same version on all nodes"}
+		return problem.Problem{What: r.where() + " runs a version that this one does not understand", Why: strings.TrimPrefix(r.because(), ": "), Do: "run the same version on all nodes"}
 	},
 	"seed-dates": func(r Reason) problem.Problem {
-		return problem.Problem{What: "a certificate is expired or not valid yet between this node and " + r.Addr.String(), Why: "a clock is wrong, or the certificate ran out" + r.because(), Do: "compare the clocks: date; then see peer status on both for the certificates"}
+		return problem.Problem{What: "a certificate is expired or not valid yet between this node and " + r.where(), Why: "a clock is wrong, or the certificate ran out" + r.because(), Do: "compare the clocks: date; then see peer status on both for the certificates"}
 	},
 	"seed-not-own": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " answers at " + r.Addr.String() + " but calls " + r.Theirs + " its own address", Why: "a virtual address, a balancer or a NAT is not one node, so it counts for none",
 			Do: "put the nodes' own addresses in the join list, or set advertise on that node"}
 	},
+	// Host names on the join list.
+	"name-pending": func(r Reason) problem.Problem {
+		return problem.Problem{What: "looking for " + r.host(), Why: "DNS has not answered yet, or is asked in a moment", Do: "nothing: it takes five seconds at most"}
+	},
+	"name-unknown": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the name " + r.host() + " leads nowhere" + r.since(), Why: "no node says that it is that machine, and DNS has no address for it" + r.because(),
+			Do: "start that machine, correct the name in join on all nodes, or add it to DNS or /etc/hosts; to try the name: getent hosts " + r.host()}
+	},
+	"name-loopback": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the name " + r.host() + " leads to " + r.Theirs + ", a loopback address", Why: "that is this machine, not the one of that name",
+			Do: "write the address at which this machine reaches " + r.host() + " into /etc/hosts or DNS; if all nodes run on this machine, set listen to a loopback address"}
+	},
+	"name-unclaimed": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the name " + r.host() + " leads to a machine that is called " + r.who(), Why: "a machine counts as an entry of join only if its name or its host name says so",
+			Do: "on that machine set name to " + r.host() + " and restart its node; if " + r.host() + " is another machine, correct DNS or /etc/hosts"}
+	},
+	"name-elsewhere": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the name " + r.host() + " leads to another machine, " + r.who(), Why: "each entry of join must lead to the machine of that name, or nowhere",
+			Do: "correct " + r.host() + " in DNS or /etc/hosts, or write that machine's own name into join on all nodes"}
+	},
+	"name-balancer": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the name " + r.host() + " leads to " + r.who() + " by way of " + r.Addr.Addr().String(), Why: "a balancer, a virtual address or a name for several machines is not one machine, so it counts for none",
+			Do: "write the machines' own host names into join on all nodes; if they have none, write dns:" + r.host() + " and set voters"}
+	},
+	"name-outdated": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the name " + r.host() + " leads to " + r.Addr.Addr().String() + ", and the node of that name is " + r.who(), Why: "no node answers there, and a machine counts only if DNS agrees with it",
+			Do: "nothing, if DNS still has an old answer; else correct " + r.host() + " in DNS or /etc/hosts, or give that node another name"}
+	},
+	"name-shared": func(r Reason) problem.Problem {
+		return problem.Problem{What: "two nodes say that they are " + r.host() + ": " + r.who(), Why: "a name in join stands for one machine, which has one vote",
+			Do: "give one of them another host name, or set name in its configuration, and restart its node"}
+	},
+	// A join list without machines.
+	"nodes-unknown": func(r Reason) problem.Problem {
+		return problem.Problem{What: "looking for the other machines", Why: "join names no machine, and nothing has told of any yet", Do: "nothing; if this stays, see the problem discover"}
+	},
+	"nodes-many": func(r Reason) problem.Problem {
+		return problem.Problem{What: fmt.Sprintf("%d nodes were heard, too many to form a cluster of %d voters", r.Have, r.Want), Why: "join names no machine, so two groups of them could each form a cluster",
+			Do: fmt.Sprintf("stop all nodes, start %d of them, and start the others once the cluster has formed; or write the names of %d machines into join", r.Want, r.Want)}
+	},
 	// The roster fell apart.
+	"founder-renamed": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the nodes of roster " + r.Roster.Short() + " are no majority of the join list any more", Why: "a name was corrected, or DNS leads elsewhere now", Do: "nothing: the nodes agree anew"}
+	},
 	"pledge-outdated": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the configuration changed since roster " + r.Roster.Short() + " was agreed on", Why: "cluster, voters or join are others", Do: "nothing, if it is so on all nodes"}
 	},

@@ -123,11 +123,17 @@ func (d *decision) candidatesMissing(c []candidate) []Reason {
 	return append(r, d.seedsMissing()...)
 }
 
-// seedsMissing is why addresses of the join list do not count.
+// seedsMissing is why machines of the join list do not count.
 func (d *decision) seedsMissing() []Reason {
 	var r []Reason
 	for i := range d.v.Seeds {
 		s := &d.v.Seeds[i]
+		if s.Name != "" {
+			if d.holder(s) == "" {
+				r = append(r, d.nameMissing(s))
+			}
+			continue
+		}
 		why := Reason{Addr: s.Addr, Theirs: s.Text, For: s.For}
 		switch {
 		case s.Addr == d.v.Advertise.Gossip && (s.By == "" || s.By == d.s.ID):
@@ -190,6 +196,9 @@ func (d *decision) notice() {
 		add(r)
 	}
 	own := d.s.MemberOf()
+	if own != (Hash{}) {
+		d.plan.Notices = append(d.plan.Notices, d.namesUnclaimed()...)
+	}
 	for i := range d.v.Nodes {
 		a := d.fresh(i)
 		if a == nil {

@@ -179,7 +179,7 @@ func (f Founder) check() error {
 
 // HashSeeds identifies a join list, whatever its order: nodes form a cluster
 // only with those that have the same one. The texts are the canonical ones of
-// [SeedTexts].
+// [Own].Join.
 func HashSeeds(seeds []string) Hash {
 	l := slices.Compact(slices.Sorted(slices.Values(seeds)))
 	return sha256.Sum256(make(encoder, 0, 256).text("quorate seeds v1").text(strings.Join(l, "\n")))

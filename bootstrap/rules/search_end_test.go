@@ -28,6 +28,8 @@ func (x *search) ends(k key) string {
 }
 
 func (x *search) end(now [maxSlots]uint16) string {
+	x.mended = x.w.leads != nil || x.w.twin != ""
+	defer func() { x.mended = false }()
 	var trapped []int // slots
 	start := now
 	for i := range x.slots {
@@ -53,7 +55,7 @@ func (x *search) end(now [maxSlots]uint16) string {
 			return fmt.Sprintf("the trap: %c can never leave its roster, which lives:\n%s", x.slots[i].letter, x.nowText(&start))
 		}
 	}
-	if x.afterMishap(&now) {
+	if x.w.moves == "" && x.afterMishap(&now) { // a move loses nothing
 		return ""
 	}
 	return x.unfinished(&start, &now)

@@ -44,13 +44,14 @@ type search struct {
 	bits    int   // of an answer's index in the key of a memo
 	lived   []int // rosters that had a quorum in some state
 
-	seen  visited
-	limit int // states; 0 = all
-	calls int // of Decide
-	kinds map[rules.Kind]int
-	moves []move                      // of the state at hand
-	traps int                         // states in which a node has aborted by itself while its roster lives
-	ended map[[maxSlots]uint16]string // how states with these disks end
+	seen   visited
+	limit  int // states; 0 = all
+	calls  int // of Decide
+	kinds  map[rules.Kind]int
+	moves  []move                      // of the state at hand
+	mended bool                        // DNS and host names are right: how a state ends is judged so
+	traps  int                         // states in which a node has aborted by itself while its roster lives
+	ended  map[[maxSlots]uint16]string // how states with these disks end
 }
 
 // move is what a node may do: a plan, and a view that leads to it.
@@ -63,9 +64,15 @@ type move struct {
 
 func newSearch(w world) *search {
 	x := &search{w: w, slots: newSlots(w), rosterOf: map[rules.Hash]int{}, kinds: map[rules.Kind]int{}, seen: newVisited(), ended: map[[maxSlots]uint16]string{}}
-	x.bits = 50 / max(4, len(x.slots)-1)
+	x.bits = 49 / max(4, len(x.slots)-1)
 	for _, a := range x.slots[0].own.Join {
-		x.noSeeds = append(x.noSeeds, rules.Seed{Addr: addr(a)})
+		switch {
+		case w.open:
+		case w.names:
+			x.noSeeds = append(x.noSeeds, rules.Seed{Name: a})
+		default:
+			x.noSeeds = append(x.noSeeds, rules.Seed{Addr: addr(a)})
+		}
 	}
 	return x
 }
@@ -259,7 +266,7 @@ func (x *search) outcome(s *slot, now int, m *move) int {
 	if now >= 1<<12 || len(s.answers) >= 1<<x.bits {
 		panic("search: too many local states")
 	}
-	k := uint64(now)<<2 | b2u(m.silent)<<1 | b2u(m.ready)
+	k := uint64(now)<<3 | b2u(x.mended)<<2 | b2u(m.silent)<<1 | b2u(m.ready)
 	for j := range x.slots {
 		if j != m.slot {
 			k = k<<x.bits | uint64(m.seen[j])

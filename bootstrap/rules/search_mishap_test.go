@@ -12,8 +12,13 @@ import (
 // from now on is answered by it: putting in a new disk takes longer than a round.
 func (x *search) wipe(k key, i int) key {
 	s := x.slots[i]
+	was := s.locals[s.hists[k.hist(i)].local]
 	k.setHist(i, s.intern(hist{local: gone, answers: x.outdate(s, s.hists[k.hist(i)])}))
 	heir := x.slots[s.heir]
+	if heir.moved { // it keeps its disk
+		k.setHist(s.heir, x.hist(heir, hist{}, x.local(heir, was.state, was.data)))
+		return k
+	}
 	k.setHist(s.heir, x.hist(heir, hist{}, x.first(heir)))
 	return k
 }

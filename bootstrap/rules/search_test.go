@@ -3,7 +3,9 @@ package rules_test
 import (
 	"cmp"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,7 +14,9 @@ import (
 	"github.com/quorate/quorate/internal/extent"
 )
 
-var worlds = []world{
+var worlds = slices.Concat(addressWorlds, nameWorlds)
+
+var addressWorlds = []world{
 	{name: "one", voters: 1, nodes: "a", seeds: "", attempts: 2, torn: true},
 	{name: "two of two", voters: 2, nodes: "ab", seeds: "ab", attempts: 2, torn: true},
 	{name: "two boxes, one to vote", voters: 1, nodes: "ab", seeds: "ab", attempts: 2, torn: true},
@@ -76,11 +80,17 @@ func TestSearch(t *testing.T) {
 			t.Parallel()
 			x := newSearch(w)
 			x.limit = bound(t, cmp.Or(w.limit, normalStates))
+			if w.wrong != "" {
+				x.limit = 0 // it ends with what it finds
+			}
 			start := time.Now()
 			bad := x.run()
 			t.Logf("%d states, %d calls of Decide, %v, plans %v", x.seen.len(), x.calls, time.Since(start), x.kinds)
 			sum.add(x)
-			if bad != "" {
+			if !strings.HasPrefix(bad, w.wrong) {
+				t.Fatalf("the search must find %s here, and finds %q", w.wrong, bad)
+			}
+			if bad != "" && w.wrong == "" {
 				t.Fatal(bad)
 			}
 		})

@@ -52,6 +52,9 @@ func (x *search) explain(from, to key) string {
 func (x *search) explainWipe(from, to key) string {
 	for i, s := range x.slots {
 		if from.hist(i) != to.hist(i) && i < len(x.w.nodes) {
+			if x.w.moves != "" {
+				return fmt.Sprintf("%c: it comes back with another address", s.letter)
+			}
 			return fmt.Sprintf("%c: its disk is lost, it comes back as %c", s.letter, upper(s.letter))
 		}
 	}

@@ -40,6 +40,14 @@ type world struct {
 	mishap   func(x *search, k key, slot int) bool // whether it may happen to that node now
 	calm     bool                                  // nobody is silent for so long that others give up
 	torn     bool                                  // a node may die after it saved its state and before, or while, it acts
+
+	// Join lists without addresses; see search_names_test.go.
+	names bool                        // the list has host names, which the machines claim
+	open  bool                        // it names no machine
+	moves string                      // machines of which one may come back with another address, once
+	leads func(node, seed int) string // the machines to which DNS leads that node for that name; nil: DNS is silent
+	twin  string                      // "da": machine d has the host name of a
+	wrong string                      // what the search must find, since the world breaks an assumption
 }
 
 // local is what one node has on its disk.
@@ -56,6 +64,7 @@ type local struct {
 // slot is one identity: a node, or what a wiped machine becomes.
 type slot struct {
 	letter   byte
+	moved    bool // the node of another slot, at another address
 	own      rules.Own
 	seed     int // its machine's place in the join list, -1
 	heir     int // slot of the identity that follows a wipe, -1
@@ -125,6 +134,13 @@ func newSlots(w world) []*slot {
 		slots[strings.IndexByte(w.nodes, w.wipe[i])].heir = len(slots)
 		add(upper(w.wipe[i]))
 	}
+	for i := range w.moves {
+		slots[strings.IndexByte(w.nodes, w.moves[i])].heir = len(slots)
+		add(w.moves[i])
+		s := slots[len(slots)-1]
+		s.moved, s.own.Advertise = true, founder(nodeID(w.moves[i]), fmt.Sprint("10.0.1.", i+1))
+	}
+	w.giveNames(slots)
 	return slots
 }
 
@@ -256,6 +272,9 @@ func (x *search) view(i int, data rules.Data, seen *[maxSlots]uint16, silent, re
 		if j == i {
 			continue
 		}
+		if o.heir >= 0 && x.slots[o.heir].moved && (o.heir == i || seen[o.heir] != 0) || o.moved && seen[j] == 0 {
+			continue // both slots are one node, of which only the newest answer is remembered
+		}
 		n := rules.Seen{ID: o.own.Advertise.ID, Addr: o.own.Advertise.RPC}
 		if a := seen[j]; a == 0 {
 			n.Silent = silent
@@ -269,7 +288,9 @@ func (x *search) view(i int, data rules.Data, seen *[maxSlots]uint16, silent, re
 		}
 		x.nodes = append(x.nodes, n)
 	}
-	return rules.View{Own: s.own, Data: data, Ready: ready, Nodes: x.nodes, Seeds: x.seeds}
+	v := rules.View{Own: s.own, Data: data, Ready: ready, Nodes: x.nodes, Seeds: x.seeds}
+	x.resolve(i, &v)
+	return v
 }
 
 // act carries out a plan that was made from the view of m.

@@ -42,6 +42,7 @@ type Ports struct {
 type KnownNode struct {
 	ID     string         `json:"id"`
 	Name   string         `json:"name,omitempty"` // for people
+	Is     string         `json:"is,omitempty"`   // the host name of the join list that it said to be
 	Gossip netip.AddrPort `json:"gossip"`
 	RPC    netip.AddrPort `json:"rpc"`
 	Starts uint64         `json:"starts,omitempty"`
@@ -84,10 +85,11 @@ type State struct {
 	// What follows is of nodes that were not there when their cluster formed, or
 	// were taken off its list since. One of the first three makes the file format 3.
 
-	Home   Hash   // the cluster that it wants into or was let into, by the roster with which that began. Who has one never forms another
-	RaftID RaftID // the highest ID with which it was let in. It starts no learner with an empty directory but under a higher one
-	Left   bool   // a person took it out: it leaves its cluster, and does not apply again until a person says so
-	Born   string // its first peer URL; empty if it had another one since, or if nobody knows
+	Home    Hash   // the cluster that it wants into or was let into, by the roster with which that began. Who has one never forms another
+	RaftID  RaftID // the highest ID with which it was let in. It starts no learner with an empty directory but under a higher one
+	Left    bool   // a person took it out: it leaves its cluster, and does not apply again until a person says so
+	Returns bool   // it left only because its process ended: Left holds until the next start
+	Born    string // its first peer URL; empty if it had another one since, or if nobody knows
 
 	Peers []KnownNode // other nodes by ID, at most 64
 
@@ -124,6 +126,9 @@ func Begin(s State, boot string, d Data) State {
 		s.Starts++
 	}
 	s.Boot = boot
+	if s.Returns {
+		s.Left, s.Returns = false, false
+	}
 	if s.format == 1 && d == DataWhole {
 		s.Started, s.Member = true, true
 	}

@@ -29,6 +29,7 @@ type stateJSON struct {
 	Home        Hash        `json:"home,omitzero"`
 	RaftID      RaftID      `json:"raft_id,omitempty"`
 	Left        bool        `json:"left,omitempty"`
+	Returns     bool        `json:"returns,omitempty"`
 	Born        string      `json:"born,omitempty"`
 	Peers       []KnownNode `json:"peers,omitempty"`
 }
@@ -50,7 +51,7 @@ func (h *hexID) UnmarshalText(b []byte) error {
 // stateKeys are the fields of all formats up to this one; all others are kept as
 // they are.
 var stateKeys = []string{"format", "id", "starts", "boot", "doubt", "ports", "raft_port", "attempt", "pledge", "started", "member", "aborted", "floor",
-	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "born", "peers"}
+	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "peers"}
 
 // Encode returns the content of the state file.
 func (s State) Encode() ([]byte, error) {
@@ -61,7 +62,7 @@ func (s State) Encode() ([]byte, error) {
 		Format: s.writes(), ID: s.ID, Starts: s.Starts, Boot: s.Boot, Doubt: s.Doubt, Ports: s.Ports, Attempt: s.Attempt, Pledge: s.Pledge,
 		Started: s.Started, Member: s.Member, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Discard: s.Discard,
 		EtcdCluster: hexID(s.EtcdCluster), EtcdMember: hexID(s.EtcdMember), WALDir: s.WALDir,
-		Home: s.Home, RaftID: s.RaftID, Left: s.Left, Born: s.Born, Peers: s.Peers,
+		Home: s.Home, RaftID: s.RaftID, Left: s.Left, Returns: s.Returns, Born: s.Born, Peers: s.Peers,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode state: %w", err)
@@ -103,7 +104,7 @@ func ParseState(b []byte) (State, error) {
 		ID: j.ID, Starts: j.Starts, Boot: j.Boot, Doubt: j.Doubt, Ports: j.Ports, Attempt: j.Attempt, Pledge: j.Pledge,
 		Started: j.Started, Member: j.Member, Aborted: j.Aborted, Floor: j.Floor, Evidence: j.Evidence, Discard: j.Discard,
 		EtcdCluster: uint64(j.EtcdCluster), EtcdMember: uint64(j.EtcdMember), WALDir: j.WALDir,
-		Home: j.Home, RaftID: j.RaftID, Left: j.Left, Born: j.Born, Peers: j.Peers, format: head.Format,
+		Home: j.Home, RaftID: j.RaftID, Left: j.Left, Returns: j.Returns, Born: j.Born, Peers: j.Peers, format: head.Format,
 	}
 	if j.Pledge != nil {
 		s.bind(j.Pledge)

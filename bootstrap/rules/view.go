@@ -38,17 +38,26 @@ type View struct {
 	GiveUp  Hash // a person gives this node's data up: the cluster that it is to join. Whoever asks for it has seen that the others do without
 	Lonely  bool // for 10 minutes no member has answered that knows a leader
 
-	Seeds []Seed // the join list, each address once
+	// Blind says that the list is open, and nothing that is to find machines has answered yet.
+	Blind bool
+
+	Seeds []Seed // the machines of the join list, each once
 	Nodes []Seen // other nodes, and this one if another process answers with its ID
 }
 
-// A Seed is one address of the join list and who answered there.
+// A Seed is one machine of the join list, an address or a host name, and who answered there.
 type Seed struct {
-	Addr  netip.AddrPort // gossip address, as configured
+	Addr  netip.AddrPort // gossip address, as configured; of a name, the one of At that By or Fault is about
 	By    string         // ID of the node that answered a direct call there in this round, "" if none
 	Fault Fault          // why none did
 	Text  string         // the error of the call, for people
 	For   time.Duration  // how long it has been so; for people, never for a decision
+
+	Name     string           // the host name with its port; empty for an address
+	Pending  bool             // DNS has not had its say on the name yet
+	At       []netip.AddrPort // where DNS leads this node now; if nowhere, Text says why
+	All      []string         // IDs of all nodes that answered at one of At in this round
+	Loopback netip.Addr       // an answer of DNS that was dropped, for people
 }
 
 // Fault is why a direct call brought no answer.
@@ -146,6 +155,7 @@ type Reason struct {
 	Code   string         // stable, kebab-case
 	Nodes  []NodeRef      // whom it is about
 	Addr   netip.AddrPort // the address that it is about
+	Name   string         // the host name of the join list that it is about
 	Have   int            // so many ...
 	Want   int            // ... of so many
 	Ours   string         // what this node says ...

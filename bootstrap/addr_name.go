@@ -1,0 +1,132 @@
+package bootstrap
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"strconv"
+	"strings"
+)
+
+// A Name is a host name of a join list.
+type Name struct {
+	Host   string // in lower case, without a final dot
+	Port   uint16 // of gossip
+	rooted bool   // it had a final dot, so no search domain is tried
+}
+
+// String is the canonical form, such as "n1.acme.lan:4780".
+func (n Name) String() string { return n.Host + ":" + strconv.Itoa(int(n.Port)) }
+
+func (n Name) compare(o Name) int { return strings.Compare(n.String(), o.String()) }
+
+// question is what DNS is asked for.
+func (n Name) question() string {
+	if n.rooted {
+		return n.Host + "."
+	}
+	return n.Host
+}
+
+// Is returns the host name of the list that a node with this gossip port is, in canonical form, or
+// "". called are the node's names, the one that counts most first. A first label is enough if only
+// one entry has it.
+func (l JoinList) Is(port int, called ...string) string {
+	for _, c := range called {
+		c = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(c)), ".")
+		var alike []Name
+		for _, n := range l.Names {
+			switch {
+			case int(n.Port) != port:
+			case n.Host == c:
+				return n.String()
+			case firstLabel(n.Host) == firstLabel(c):
+				alike = append(alike, n)
+			}
+		}
+		if len(alike) == 1 {
+			return alike[0].String()
+		}
+	}
+	return ""
+}
+
+func firstLabel(host string) string {
+	label, _, _ := strings.Cut(host, ".")
+	return label
+}
+
+func digits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
+
+// meansName tells a host name from an address. A slip in an address, such as 10.0.0 or 10.0.0.1O, is
+// no name: DNS would be asked for it for ever.
+func meansName(text string) bool {
+	if strings.Contains(text, "://") {
+		return true
+	}
+	if text == "" || text[0] == '[' || strings.Count(text, ":") > 1 {
+		return false
+	}
+	host, _, _ := strings.Cut(text, ":")
+	labels := strings.Split(strings.TrimSuffix(host, "."), ".")
+	return !digits(labels[len(labels)-1]) && !(len(labels) == 4 && digits(labels[0]) && digits(labels[1]) && digits(labels[2]))
+}
+
+// parseName reads a host name with or without a port.
+func parseName(text string, port int) (Name, error) {
+	if len(text) > 50 && strings.HasPrefix(strings.ToLower(text), "quorate1-") { // DNS must never be asked for it
+		return Name{}, joinError("the join list holds a secret", "it takes the names or addresses of machines", writeEntry)
+	}
+	refuse := func(why error) (Name, error) {
+		return Name{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), why.Error(), writeEntry)
+	}
+	if strings.Contains(text, "://") {
+		return refuse(errors.New("it is a URL"))
+	}
+	host, after, hasPort := strings.Cut(text, ":")
+	host, rooted := strings.CutSuffix(host, ".")
+	if err := checkHost(host); err != nil {
+		return refuse(err)
+	}
+	if hasPort {
+		var err error
+		if port, err = parsePort(after); err != nil {
+			return refuse(err)
+		}
+	}
+	if port < 1 || port > 65535 {
+		return Name{}, portError(text)
+	}
+	return Name{Host: strings.ToLower(host), Port: uint16(port), rooted: rooted}, nil
+}
+
+func checkHost(host string) error {
+	for _, r := range host {
+		switch {
+		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9', r == '-', r == '_', r == '.':
+		case r == ' ' || r == ',' || r == ';':
+			return errors.New("it is several entries in one")
+		case r > '~':
+			return fmt.Errorf("it has the character %+q; DNS knows such a name in its xn-- form", r)
+		default:
+			return fmt.Errorf("a host name cannot have the character %q", r)
+		}
+	}
+	if len(host) > 253 {
+		return errors.New("a host name has 253 characters at most")
+	}
+	for label := range strings.SplitSeq(host, ".") {
+		if label == "" || len(label) > 63 || label[0] == '-' || label[len(label)-1] == '-' {
+			return errors.New("each part of a host name has 1 to 63 characters, and no dash at its ends")
+		}
+	}
+	return nil
+}
+
+// parsePool reads what follows "dns:".
+func parsePool(text string, port int) (Name, error) {
+	if _, err := netip.ParseAddr(text); err == nil || !meansName(text) || strings.HasPrefix(text, "//") {
+		return Name{}, joinError(fmt.Sprintf("the join entry %q cannot be used", "dns:"+text), "a host name must follow dns:", "write it as in dns:app.acme.lan or dns:app.acme.lan:4780")
+	}
+	return parseName(text, port)
+}

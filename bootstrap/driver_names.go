@@ -1,0 +1,266 @@
+package bootstrap
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+const (
+	// askLate is how long a node waits before it asks DNS for its own name and the names after it. DNS
+	// may remember for long that a name was not there yet. When all machines start at once, nobody asks
+	// for the last name too early, and all find that machine.
+	askLate = 3 * time.Second
+
+	lookSoon  = time.Second      // between looks for a machine that is missing
+	lookEager = 30 * time.Second // for so long
+	lookSlow  = 5 * time.Second  // and then, in DNS
+	lookCalm  = 30 * time.Second // and by Discover, which may cost money
+	lookRare  = 5 * time.Minute  // between looks at a pool while nobody is missing: for other clusters
+)
+
+// A source is one thing that leads to machines: a host name, a "dns:" entry, or Discover. The
+// Driver's goroutine owns it.
+type source struct {
+	name    Name // the zero Name for Discover
+	machine bool // name is one machine of the list
+
+	found             // by the last look
+	looked  bool      // a look has ended
+	worked  bool      // a look has found an address, or ended without an error
+	busy    bool      // a look is under way
+	first   time.Time // when the first one began
+	next    time.Time // when the next one may begin
+	missing time.Time // since when a machine is missing that it may lead to; zero if none is
+
+	as    string    // how it is, for Seed.For
+	since time.Time // since when
+}
+
+// look is the end of one look.
+type look struct {
+	of *source
+	found
+}
+
+// pending tells whether a decision should still wait for DNS's word on the name.
+func (s *source) pending() bool {
+	return !s.looked && (s.first.IsZero() || time.Since(s.first) < dnsWait)
+}
+
+// newSources makes the sources of a Driver that begins. Until the first round all machines are missing.
+func (d *Driver) newSources() {
+	search, is := d.cfg.Search, d.cfg.Own.Is
+	for i, n := range search.Names {
+		s := &source{name: n, machine: true}
+		if is != "" && n.String() >= is || i == len(search.Names)-1 {
+			s.next = d.began.Add(askLate)
+		}
+		d.sources = append(d.sources, s)
+	}
+	for _, n := range search.Pools {
+		d.sources = append(d.sources, &source{name: n})
+	}
+	if search.Discover != nil {
+		d.sources = append(d.sources, &source{})
+	}
+	d.looks = make(chan look, len(d.sources)) // each has one look at a time, so none waits
+}
+
+// forming tells whether this node may still become a founder.
+func (d *Driver) forming() bool { return !d.state.Started && d.state.Home == (Hash{}) }
+
+// miss notes, after a round, for which sources a machine is missing. A guest misses nobody: it asks
+// one node alone.
+func (d *Driver) miss(now time.Time) {
+	_, hosted := d.host()
+	heard, members := false, 0
+	claimed := map[string]bool{d.cfg.Own.Is: true}
+	for _, n := range d.view.Nodes {
+		if n.Fresh {
+			heard, claimed[n.Answer.Is] = true, true
+			if n.Answer.Member != (Hash{}) {
+				members++
+			}
+		}
+	}
+	some := d.cfg.Own.Open() && (!d.state.Member || members+1 < d.cfg.Own.Voters)
+	missing := map[string]bool{}
+	for _, s := range d.view.Seeds {
+		switch {
+		case s.Name == "":
+			some = some || s.By == "" && s.Addr != d.cfg.Own.Advertise.Gossip
+		case !claimed[s.Name] || d.forming() && rules.Holder(d.state, d.view, s) == "":
+			missing[s.Name], some = true, true
+		}
+	}
+	for _, s := range d.sources {
+		switch {
+		case hosted || s.machine && !missing[s.name.String()] || !s.machine && !some:
+			s.missing = time.Time{}
+		case s.missing.IsZero():
+			if s.missing = now; s.looked {
+				s.next = now
+			}
+		}
+		if s.machine && s.first.IsZero() && heard && claimed[s.name.String()] {
+			s.next = now // its machine is found, and only DNS's veto is awaited
+		}
+	}
+}
+
+// due tells whether the source is to be looked at again, and when.
+func (d *Driver) due(s *source) (time.Time, bool) {
+	_, hosted := d.host()
+	switch {
+	case s.busy:
+		return time.Time{}, false
+	case !s.missing.IsZero():
+		return s.next, true
+	}
+	return cmp.Or(s.next, d.began).Add(lookRare), !s.machine && !hosted
+}
+
+// lookUp begins the looks that are due. It returns a channel that fires when the next one is, or nil.
+func (d *Driver) lookUp() <-chan time.Time {
+	now := time.Now()
+	var soonest time.Time
+	for _, s := range d.sources {
+		at, wanted := d.due(s)
+		switch {
+		case !wanted:
+		case at.After(now):
+			if soonest.IsZero() || at.Before(soonest) {
+				soonest = at
+			}
+		default:
+			s.busy, s.first = true, cmp.Or(s.first, now)
+			d.wg.Go(func() { d.looks <- look{s, d.lookAt(s.name)} })
+		}
+	}
+	if soonest.IsZero() {
+		return nil
+	}
+	return time.After(soonest.Sub(now))
+}
+
+// lookAt runs on a goroutine of its own. It tells gossip itself: the Driver may be starting its member.
+func (d *Driver) lookAt(n Name) (f found) {
+	own := d.cfg.Own.Advertise.Gossip
+	if n == (Name{}) {
+		f = d.cfg.Search.discover(d.ctx, int(own.Port()), own.Addr().IsLoopback())
+	} else {
+		f = d.cfg.Search.resolve(d.ctx, n, own.Addr().IsLoopback())
+	}
+	if d.cfg.Gossip != nil {
+		d.cfg.Gossip.AddTargets(f.at...)
+	}
+	return f
+}
+
+// looked takes the end of a look, and tells whether it has news for a round. A failure ends the last
+// answer too: its veto would else hold for as long as DNS is down.
+func (d *Driver) looked(l look) (news bool) {
+	s, now := l.of, time.Now()
+	news = !s.looked || !slices.Equal(s.at, l.at) || (s.err == nil) != (l.err == nil)
+	s.found, s.looked, s.busy = l.found, true, false
+	s.worked = s.worked || l.err == nil || len(l.at) > 0
+	switch {
+	case now.Sub(s.missing) < lookEager:
+		s.next = now.Add(lookSoon)
+	case s.name == (Name{}):
+		s.next = now.Add(lookCalm)
+	default:
+		s.next = now.Add(lookSlow)
+	}
+	return news
+}
+
+// takeLooks takes the looks that have ended. It is called between rounds only, so that a round is
+// judged by the addresses that it asked.
+func (d *Driver) takeLooks() {
+	for len(d.looks) > 0 {
+		d.looked(<-d.looks)
+	}
+}
+
+// foundAddrs are the gossip addresses that the sources lead to, as far as they matter now.
+func (d *Driver) foundAddrs() []netip.AddrPort {
+	var l []netip.AddrPort
+	for _, s := range d.sources {
+		if d.forming() || !s.missing.IsZero() {
+			l = append(l, s.at...)
+		}
+	}
+	return l
+}
+
+// seeSources puts the sources into the view.
+func (d *Driver) seeSources(now time.Time) {
+	d.view.Blind = !slices.ContainsFunc(d.sources, func(s *source) bool { return s.worked })
+	for _, s := range d.sources {
+		if s.machine {
+			d.view.Seeds = append(d.view.Seeds, d.named(s, now))
+		}
+	}
+	d.miss(now)
+}
+
+// named is a host name of the join list as the decision sees it.
+func (d *Driver) named(src *source, now time.Time) rules.Seed {
+	s := rules.Seed{Name: src.name.String(), Pending: src.pending(), At: src.at, Loopback: src.loopback, Fault: FaultSilent}
+	switch {
+	case len(src.at) > 0:
+		s.Addr = src.at[0]
+	case src.err != nil:
+		s.Text = causeOfLook(src.err)
+	case !src.looked:
+		s.Text = "it does not answer"
+	}
+	for _, at := range src.at {
+		x := d.whoIsAt(at)
+		if at == d.cfg.Own.Advertise.Gossip {
+			x.By = d.state.ID
+		}
+		if x.By != "" && !slices.Contains(s.All, x.By) {
+			s.All = append(s.All, x.By)
+		}
+		if s.By == "" && (x.By != "" || s.Text == "" || x.Fault != FaultSilent) {
+			s.Addr, s.By, s.Fault, s.Text = at, x.By, x.Fault, x.Text
+		}
+	}
+	if as := s.By + string(s.Fault); as != src.as {
+		src.as, src.since = as, now
+	}
+	s.For = now.Sub(src.since)
+	return s
+}
+
+// searchProblems are the "dns:" entries, and Discover, that fail while a machine is missing.
+func (d *Driver) searchProblems() []problem.Problem {
+	var ps []problem.Problem
+	for _, s := range d.sources {
+		if s.machine || !s.looked || s.missing.IsZero() || s.err == nil && len(s.at) > 0 {
+			continue
+		}
+		why := "it found no machine"
+		switch {
+		case s.err != nil:
+			why = causeOfLook(s.err)
+		case s.loopback.IsValid():
+			why = "it leads only to " + s.loopback.String() + ", a loopback address"
+		}
+		if s.name == (Name{}) {
+			ps = append(ps, problem.Problem{Code: "discover", What: "the search for machines fails", Why: why,
+				Do: "run the command after exec: as this node's user, or mend Config.Discover: each line must begin with a name or an address"})
+			continue
+		}
+		ps = append(ps, problem.Problem{Code: "discover", What: "dns:" + s.name.Host + " leads to no machine", Why: why,
+			Do: "correct the name in join; in Kubernetes its Service must be headless and publish addresses that are not ready; to try the name: getent hosts " + s.name.Host})
+	}
+	return ps
+}

@@ -1,0 +1,200 @@
+package rules
+
+import (
+	"slices"
+	"strings"
+)
+
+// A host name on the join list stands for one machine, and that machine says so itself: Answer.Is.
+// DNS only leads there, and has a veto. So a cluster forms without DNS, and a wrong DNS cannot make
+// two clusters.
+
+// OpenList is the whole canonical join list if that names no machine: DNS or a function finds them.
+const OpenList = "*"
+
+// Open tells whether the join list names no machine.
+func (o *Own) Open() bool { return len(o.Join) == 1 && o.Join[0] == OpenList }
+
+// Holder returns the ID of the node that counts as the host name of that seed, or "".
+func Holder(s State, v View, seed Seed) string {
+	d := decision{s: &s, v: &v}
+	return d.holder(&seed)
+}
+
+// holder returns the node that says that it is that host name, and against which DNS has nothing. Two
+// such nodes count as none, or one entry could count twice towards a majority.
+func (d *decision) holder(s *Seed) string {
+	if s.Pending {
+		return ""
+	}
+	id, n := "", 0
+	if d.v.Is == s.Name && s.allows(d.v.Advertise) {
+		id, n = d.s.ID, 1
+	}
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.Is == s.Name && s.allows(a.Advertise) {
+			id, n = a.ID, n+1
+		}
+	}
+	if n != 1 {
+		return ""
+	}
+	return id
+}
+
+// allows is the veto of DNS: if the name has addresses, the node must be at one of them, or answer there.
+func (s *Seed) allows(f Founder) bool {
+	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
+}
+
+// listedAs tells whether the node counts as a machine of the join list, by its address or as the host name is.
+func (d *decision) listedAs(f Founder, is string) bool {
+	for i := range d.v.Seeds {
+		if s := &d.v.Seeds[i]; is != "" && s.Name == is && d.holder(s) == f.ID {
+			return true
+		}
+	}
+	return d.isSeed(f)
+}
+
+// named tells whether the join list has a host name.
+func (d *decision) named() bool {
+	return slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Name != "" })
+}
+
+// is returns the host name of the join list that the node last said to be, or "".
+func (d *decision) is(node string) string {
+	if node == d.s.ID {
+		return d.v.Is
+	}
+	for i := range d.v.Nodes {
+		if a := d.answer(i); a != nil && a.ID == node {
+			return a.Is
+		}
+	}
+	if at, known := Find(d.s.Peers, node); known {
+		return d.s.Peers[at].Is
+	}
+	return ""
+}
+
+// misnamed tells whether all founders of our roster answer, and are no majority of the join list any
+// more: a name was corrected. The founders that are not pledged yet would never agree.
+func (d *decision) misnamed() bool {
+	if !d.named() || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Pending }) {
+		return false
+	}
+	seeds := 0
+	for _, f := range d.s.Pledge.Founders {
+		if f.ID != d.s.ID && !d.answers(f.ID) {
+			return false
+		}
+		if d.listedAs(f, d.is(f.ID)) {
+			seeds++
+		}
+	}
+	return !d.enoughSeeds(seeds)
+}
+
+// answers tells whether that node answered in this round.
+func (d *decision) answers(node string) bool {
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.ID == node {
+			return true
+		}
+	}
+	return false
+}
+
+// crowded tells why no cluster may form of an open list. Two rosters share a node only while fewer
+// than twice their size take part. A node that has fallen silent counts too: it may be pledged.
+func (d *decision) crowded() []Reason {
+	if !d.v.Open() {
+		return nil
+	}
+	heard := 1
+	for i := range d.v.Nodes {
+		if d.answer(i) != nil {
+			heard++
+		}
+	}
+	switch {
+	case heard >= 2*d.v.Voters:
+		return []Reason{{Code: "nodes-many", Have: heard, Want: d.v.Voters}}
+	case heard == 1 && d.v.Blind: // with one voter it would form a cluster beside the one that it cannot find
+		return []Reason{{Code: "nodes-unknown"}}
+	}
+	return nil
+}
+
+// nameMissing is why no node counts as that host name.
+func (d *decision) nameMissing(s *Seed) Reason {
+	r := Reason{Name: s.Name, Addr: s.Addr, Theirs: s.Text, For: s.For}
+	var claim, allowed []NodeRef // the nodes that say that they are that name
+	note := func(f Founder) {
+		if claim = append(claim, d.ref(f.ID)); s.allows(f) {
+			allowed = append(allowed, d.ref(f.ID))
+		}
+	}
+	if d.v.Is == s.Name {
+		note(d.v.Advertise)
+	}
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.Is == s.Name {
+			note(a.Advertise)
+		}
+	}
+	switch {
+	case len(allowed) > 1:
+		r.Code, r.Nodes = "name-shared", allowed
+	case s.Pending:
+		r.Code = "name-pending"
+	case len(s.At) == 0 && s.Loopback.IsValid():
+		r.Code, r.Theirs = "name-loopback", s.Loopback.String()
+	case len(s.At) == 0:
+		r.Code = "name-unknown"
+	case s.By != "":
+		for _, id := range s.All {
+			r.Nodes = append(r.Nodes, d.ref(id))
+		}
+		switch {
+		case len(s.All) > 1 || d.advertised(s.By) != addrText(s.Addr):
+			r.Code = "name-balancer"
+		case d.is(s.By) == "" && claim == nil:
+			r.Code = "name-unclaimed"
+		default:
+			r.Code = "name-elsewhere"
+		}
+	case claim != nil:
+		r.Code, r.Nodes = "name-outdated", claim
+	default:
+		r.Code = "seed-" + string(s.Fault)
+	}
+	return r
+}
+
+// namesUnclaimed are the host names that no node has ever said to be. A cluster forms with a majority
+// of its list, so a slip in another name would else never be seen.
+func (d *decision) namesUnclaimed() []Reason {
+	var r []Reason
+	for i := range d.v.Seeds {
+		s := &d.v.Seeds[i]
+		if s.Name == "" || s.Pending || s.Name == d.v.Is || slices.ContainsFunc(d.s.Peers, func(k KnownNode) bool { return k.Is == s.Name }) {
+			continue
+		}
+		if why := d.nameMissing(s); strings.HasPrefix(why.Code, "name-") && d.sameList(s.By) {
+			r = append(r, why)
+		}
+	}
+	return r
+}
+
+// sameList is false for a node that has another join list: it cannot be a name of ours yet.
+func (d *decision) sameList(node string) bool {
+	for i := range d.v.Nodes {
+		if a := d.answer(i); a != nil && a.ID == node {
+			return a.Seeds == d.seeds()
+		}
+	}
+	return true
+}

@@ -1,0 +1,157 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+const (
+	dnsWait      = 2 * time.Second  // how long anything waits for DNS
+	resolveWait  = 10 * time.Second // for one question to DNS, with its search domains and second server
+	discoverWait = 30 * time.Second
+	foundMax     = 64 // addresses of one name, or of one call of Discover
+)
+
+// A Search is what a join list has beside addresses, and how that becomes addresses. The zero value
+// has nothing.
+type Search struct {
+	Names, Pools []Name // of [ParseJoin]
+
+	// Discover returns names or addresses of machines; they are used also beside an error. It may be nil.
+	Discover func(ctx context.Context) ([]string, error)
+
+	// Resolve asks DNS. If nil, the resolver of the system does.
+	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
+}
+
+// found is what one look brought.
+type found struct {
+	at       []netip.AddrPort // gossip addresses, IPv4 first
+	loopback netip.Addr       // an address that was dropped
+	err      error
+}
+
+// add keeps the addresses that can be those of other machines. Debian has 127.0.1.1 for a machine's
+// own name, so loopback counts only for a node that is on loopback itself: local.
+func (f *found) add(local bool, addrs ...netip.AddrPort) {
+	for _, a := range addrs {
+		switch {
+		case a.Addr().IsLoopback() && !local:
+			f.loopback = a.Addr()
+		case rules.Reachable(a):
+			f.at = append(f.at, a)
+		}
+	}
+	slices.SortFunc(f.at, netip.AddrPort.Compare)
+	f.at = slices.Compact(f.at)
+	f.at = f.at[:min(len(f.at), foundMax)]
+}
+
+// resolve asks DNS for one name.
+func (s Search) resolve(ctx context.Context, n Name, local bool) found {
+	ctx, cancel := context.WithTimeout(ctx, resolveWait)
+	defer cancel()
+	ask := s.Resolve
+	if ask == nil {
+		ask = func(ctx context.Context, host string) ([]netip.Addr, error) {
+			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+		}
+	}
+	addrs, err := ask(ctx, n.question())
+	f := found{err: err}
+	for _, a := range addrs {
+		f.add(local, netip.AddrPortFrom(a.Unmap(), n.Port))
+	}
+	return f
+}
+
+// discover calls Discover, and asks DNS for the names that it returns. port is for entries without one.
+func (s Search) discover(ctx context.Context, port int, local bool) found {
+	ctx, cancel := context.WithTimeout(ctx, discoverWait)
+	defer cancel()
+	entries, err := s.Discover(ctx)
+	f := found{err: err}
+	var l JoinList
+	for _, e := range entries[:min(len(entries), foundMax)] {
+		if err := l.add(strings.TrimSpace(e), port); err != nil && f.err == nil {
+			f.err = err
+		}
+	}
+	f.add(local, l.Addrs...)
+	each := make([]found, len(l.Names))
+	var wg sync.WaitGroup
+	for i, n := range l.Names {
+		wg.Go(func() { each[i] = s.resolve(ctx, n, local) })
+	}
+	wg.Wait()
+	for i, e := range each {
+		if f.add(local, e.at...); e.loopback.IsValid() {
+			f.loopback = e.loopback
+		}
+		if f.err == nil && e.err != nil {
+			f.err = fmt.Errorf("%s: %s", l.Names[i].Host, causeOfLook(e.err))
+		}
+	}
+	return f
+}
+
+// anybody returns the addresses of the first other machine that is found within dnsWait. It asks for
+// the last name only if the others bring nothing soon: see askLate.
+func (s Search) anybody(ctx context.Context, is string, port int) []netip.AddrPort {
+	ctx, cancel := context.WithTimeout(ctx, dnsWait)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	results := make(chan found, len(s.Names)+len(s.Pools)+1)
+	open := 0
+	look := func(after time.Duration, f func() found) {
+		open++
+		wg.Go(func() {
+			select {
+			case <-time.After(after):
+				results <- f()
+			case <-ctx.Done():
+			}
+		})
+	}
+	for i, n := range slices.Concat(s.Names, s.Pools) {
+		after := time.Duration(0)
+		if i == len(s.Names)-1 {
+			after = dnsWait * 3 / 4
+		}
+		if n.String() != is {
+			look(after, func() found { return s.resolve(ctx, n, false) })
+		}
+	}
+	if s.Discover != nil {
+		look(0, func() found { return s.discover(ctx, port, false) })
+	}
+	for range open {
+		select {
+		case f := <-results:
+			if len(f.at) > 0 {
+				return f.at
+			}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return nil
+}
+
+// causeOfLook is the error of a look for people, without the name that they know already.
+func causeOfLook(err error) string {
+	if e := (*net.DNSError)(nil); errors.As(err, &e) && e.Err != "" {
+		return e.Err
+	}
+	return rules.Tidy(err.Error(), 400)
+}
