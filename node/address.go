@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
 )
 
 // ownAddress is the address at which the others are told to reach this node. It is found at the start.
@@ -83,4 +85,14 @@ func (a *ownAddress) stays() bool {
 		n, ok := x.(*net.IPNet)
 		return ok && n.IP.Equal(a.mine.AsSlice())
 	})
+}
+
+// spelled returns the peer URL as the member m can publish it: in another spelling, if etcd's list
+// still has it for another member.
+func spelled(m *embed.Member, url string) string {
+	self := m.Status().ID
+	if slices.ContainsFunc(m.Members(), func(x embed.MemberInfo) bool { return x.ID != self && slices.Contains(x.PeerURLs, url) }) {
+		return rules.Respell(url)
+	}
+	return url
 }

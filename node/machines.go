@@ -10,7 +10,12 @@ import (
 // machines returns on how many machines the cluster runs, as far as this node knows. Before it has
 // met the others, Join tells.
 func (n *Node) machines() int {
-	return max(machinesOf(n.Status().Members), hostsIn(n.cfg.Join))
+	list, _ := n.cfg.joinList() // Start has read it
+	listed := hostsIn(list.Texts())
+	if len(n.cfg.Join) > 0 && list.Machines() == 0 {
+		listed = n.cfg.Voters
+	}
+	return max(machinesOf(n.Status().Members), listed)
 }
 
 // machinesOf counts the hosts at which the members reach each other. Several nodes of one machine,
@@ -36,6 +41,8 @@ func hostsIn(addresses []string) int {
 		}
 		if ip, err := netip.ParseAddr(host); err == nil && ip.IsLoopback() {
 			host = "localhost"
+		} else if err == nil {
+			host = ip.Unmap().String()
 		}
 		hosts[strings.ToLower(host)] = true
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -74,11 +75,11 @@ func (c Config) checkSockets(running bool) error {
 
 // checkNetwork returns why others could not reach this node. It opens the ports for a moment.
 func (c Config) checkNetwork() error {
-	seeds, err := bootstrap.ParseJoin(c.Join, c.ports().Gossip)
+	list, err := c.joinList()
 	if err != nil {
 		return err
 	}
-	listen := listenAddr(c.Listen, seeds)
+	listen := listenAddr(c.Listen, list.Addrs)
 	var kept bootstrap.Ports
 	if s, err := bootstrap.LoadState(c.DataDir); err == nil {
 		kept = s.Ports
@@ -88,7 +89,14 @@ func (c Config) checkNetwork() error {
 		return err
 	}
 	opened.Close()
-	_, _, err = bootstrap.OwnAddr{Explicit: c.Advertise, Listen: listen, Seeds: seeds, Port: opened.Ports.Gossip}.Find()
+	search, port := c.search(list, nil), opened.Ports.Gossip
+	find := bootstrap.OwnAddr{Explicit: c.Advertise, Listen: listen, Seeds: list.Addrs, Port: port, Unlisted: len(list.Addrs) < len(c.Join) || c.Discover != nil}
+	if _, _, err = find.Find(); err != nil && find.Unlisted && c.Discover == nil { // DNS may know the way
+		_, _, err = find.Locate(context.Background(), search, c.is(list, port), nil).Find()
+	}
+	if err != nil && c.Discover != nil && len(list.Addrs) == 0 {
+		return nil // Discover may know the way, and is not called here
+	}
 	if err != nil && kept != (bootstrap.Ports{}) {
 		return nil // Start goes on with the address that the node had
 	}

@@ -28,6 +28,7 @@ type Machines struct {
 	all  []*machine
 	like node.Config // what a further node gets where its own configuration is empty
 	join []string
+	dns  *resolver // nil if the join list has addresses
 }
 
 type machine struct {
@@ -68,13 +69,22 @@ func (x *machine) runs() bool {
 // is a measure of speed. Cluster is not for testing/synctest bubbles.
 func Cluster(t testing.TB, n int, cfg ...node.Config) *Machines {
 	t.Helper()
+	return cluster(t, n, nil, cfg)
+}
+
+// cluster is Cluster; with dns its machines have host names.
+func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
+	t.Helper()
 	if n < 1 || n > bootstrap.MaxVoters || len(cfg) > 1 && len(cfg) != n {
 		t.Fatalf("a cluster of %d nodes with %d configurations cannot be made", n, len(cfg))
 	}
 	log, stopLog := testLog(t, slog.LevelWarn)
 	t.Cleanup(stopLog)
 	blocks := freeBlocks(t, n)
-	m := &Machines{t: t, wire: newWire(), join: joinOf(blocks)}
+	m := &Machines{t: t, wire: newWire(), join: joinOf(blocks), dns: dns}
+	if dns != nil {
+		m.join = dns.begin(n, blocks[0])
+	}
 	m.like = node.Config{
 		Cluster: "test", DataDir: m.tempDir(), Logger: slog.New(quiet{Handler: log.Handler()}),
 		// On a busy test machine a vote may take longer than a shorter election, which would
@@ -133,6 +143,9 @@ func (m *Machines) add(c node.Config, block int) {
 		}
 	}
 	c.Join, c.BasePort, c.Ports = m.join, 0, portsOf(block)
+	if m.dns != nil {
+		c.Name, c.Ports, c.Listen = name, portsOf(m.dns.block), m.dns.place(name)
+	}
 	m.all = append(m.all, &machine{cfg: c, gate: &bootstrap.Gate{}})
 }
 
@@ -170,6 +183,9 @@ func (m *Machines) start(i int) {
 	m.t.Helper()
 	x := m.at(i)
 	x.hook = &testhook.Hook{Gate: x.gate, Raft: m.wire.tap(i, x.cfg.Ports.Raft+1)}
+	if m.dns != nil {
+		x.hook.Resolve = m.dns.resolve
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
 	n, err := node.Start(testhook.With(ctx, x.hook), x.cfg)

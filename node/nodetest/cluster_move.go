@@ -1,6 +1,7 @@
 package nodetest
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/quorate/quorate/node"
@@ -8,7 +9,8 @@ import (
 
 // Readdress gives these machines other addresses, as a move to another network does; over
 // loopback, that means other ports. Running ones are killed first, all at the same moment. From
-// then on the join list has the new addresses. Start the nodes by [Machines.Restart].
+// then on the join list has the new addresses. In a [ClusterByName] the list stays, and
+// the names lead to the new addresses. Start the nodes by [Machines.Restart].
 func (m *Machines) Readdress(which ...int) {
 	m.t.Helper()
 	var running []int
@@ -18,6 +20,12 @@ func (m *Machines) Readdress(which ...int) {
 		}
 	}
 	m.Kill(running...)
+	if m.dns != nil {
+		for _, i := range which {
+			m.all[i].cfg.Listen = m.dns.place(fmt.Sprint("n", i+1))
+		}
+		return
+	}
 	blocks := freeBlocks(m.t, len(which))
 	join := slices.Clone(m.join)
 	for at, i := range which {

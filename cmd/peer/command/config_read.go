@@ -196,8 +196,15 @@ func (k key) split(text string) []string {
 	if k.path != "join" {
 		return strings.Split(text, ",")
 	}
+	if at := execEntry.FindStringSubmatchIndex(text); at != nil { // a command has spaces and commas of its own
+		before, command := strings.TrimRight(text[:at[2]], ",; \t\n"), text[at[2]:]
+		if before == "" {
+			return []string{command}
+		}
+		return append(k.split(before), command)
+	}
 	var texts []string
-	for item := range strings.SplitSeq(strings.ReplaceAll(text, ";", ","), ",") {
+	for item := range strings.SplitSeq(dnsEntry.ReplaceAllString(strings.ReplaceAll(text, ";", ","), "$1"), ",") {
 		if words := strings.Fields(item); len(words) > 0 {
 			texts = append(texts, words...)
 		} else {
@@ -238,6 +245,9 @@ func (s *settings) complete() error {
 		if err := s.secret(); err != nil {
 			return err
 		}
+	}
+	if err := s.discovery(); err != nil {
+		return err
 	}
 	filled, err := s.Config.Check()
 	if err != nil {

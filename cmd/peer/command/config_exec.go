@@ -1,0 +1,133 @@
+package command
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+	"unicode"
+
+	"github.com/quorate/quorate/bootstrap"
+)
+
+var (
+	// execEntry finds where a command begins in a join list that is one text. It ends with the text.
+	execEntry = regexp.MustCompile(`(?i)(?:^|[,;\s])(["']?exec:\s*[^\d\s])`)
+	// dnsEntry finds the spaces of "dns: app", which separate no entries.
+	dnsEntry = regexp.MustCompile(`(?i)\b(dns:)\s+`)
+)
+
+// outputMost is how much of a command's output is read, in bytes.
+const outputMost = 64 << 10
+
+// discovery makes Discover of the exec: entries of join, which package node refuses.
+func (s *settings) discovery() error {
+	var rest []string
+	var commands [][]string
+	for _, entry := range s.Join {
+		line, ok := bootstrap.CutKind(entry, "exec")
+		if !ok {
+			rest = append(rest, entry)
+			continue
+		}
+		argv, err := commandWords(line)
+		if err != nil {
+			return mend(s.origins["join"]+": join has "+shown(entry), err.Error(), "write a program and its arguments, as in exec:/usr/local/bin/peers --zone a; put anything more into a script")
+		}
+		commands = append(commands, argv)
+	}
+	if commands == nil {
+		return nil
+	}
+	s.typedJoin, s.Join = s.Join, rest
+	s.Discover = func(ctx context.Context) (all []string, err error) {
+		for _, argv := range commands {
+			found, e := machinesBy(ctx, argv)
+			all, err = append(all, found...), errors.Join(err, e)
+		}
+		return all, err
+	}
+	return nil
+}
+
+// commandWords splits a command at spaces outside of quotes. No shell runs it: an image may have none.
+func commandWords(line string) ([]string, error) {
+	var argv []string
+	var word strings.Builder
+	var open rune // the quote that has not ended
+	begun := false
+	for _, r := range line + " " {
+		switch {
+		case open != 0 && r == open:
+			open = 0
+		case open != 0:
+			word.WriteRune(r)
+		case r == '"' || r == '\'':
+			open, begun = r, true
+		case strings.ContainsRune("|<>;&`", r):
+			return nil, fmt.Errorf("no shell reads this, so %c would be an argument", r)
+		case !unicode.IsSpace(r):
+			word.WriteRune(r)
+			begun = true
+		case begun:
+			argv, begun = append(argv, word.String()), false
+			word.Reset()
+		}
+	}
+	switch {
+	case open != 0:
+		return nil, fmt.Errorf("a %c does not end", open)
+	case len(argv) == 0 || argv[0] == "":
+		return nil, errors.New("no command follows")
+	}
+	return argv, nil
+}
+
+// machinesBy runs a command and returns the first word of each line that it prints. What it printed
+// counts also if it fails: getent fails when one of its names is missing.
+func machinesBy(ctx context.Context, argv []string) ([]string, error) {
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	var stdout, stderr outputHead
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	// The command must not speak to systemd in the node's name.
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
+	// A script that hangs ends with its children.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.WaitDelay = time.Second
+	err := cmd.Run()
+	out := bytes.TrimPrefix(stdout.kept, []byte("\ufeff"))
+	if len(stdout.kept) == outputMost || ctx.Err() != nil { // half an address may be another one
+		out = out[:bytes.LastIndexByte(out, '\n')+1]
+	}
+	var found []string
+	for line := range strings.Lines(string(out)) {
+		if words := strings.Fields(line); len(words) > 0 && words[0][0] != '#' {
+			found = append(found, trimmed(words[0]))
+		}
+	}
+	switch said := strings.Join(strings.Fields(string(stderr.kept)), " "); {
+	case err == nil:
+		return found, nil
+	case ctx.Err() != nil:
+		return found, fmt.Errorf("%s did not end in time", argv[0])
+	case said != "":
+		return found, fmt.Errorf("%s: %w: %s", argv[0], err, said)
+	}
+	return found, fmt.Errorf("%s: %w", argv[0], err)
+}
+
+// outputHead keeps the first outputMost bytes that are written to it.
+type outputHead struct{ kept []byte }
+
+func (h *outputHead) Write(b []byte) (int, error) {
+	h.kept = append(h.kept, b[:min(len(b), outputMost-len(h.kept))]...)
+	return len(b), nil
+}

@@ -1,0 +1,67 @@
+package command
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// In a flag or a variable a command takes the rest of the text.
+func TestJoinWithCommand(t *testing.T) {
+	join := keys[slices.IndexFunc(keys, func(k key) bool { return k.path == "join" })]
+	for text, want := range map[string][]string{
+		"exec:peers --filter a=1,b=2":       {"exec:peers --filter a=1,b=2"},
+		"n1, n2 exec:getent hosts n1 n2":    {"n1", "n2", "exec:getent hosts n1 n2"},
+		"[n1;exec: /bin/peers]":             {"n1", "exec: /bin/peers"},
+		"dns: app,myexec:4780,exec:4780 n1": {"dns:app", "myexec:4780", "exec:4780", "n1"},
+	} {
+		if got := join.split(text); !slices.Equal(got, want) {
+			t.Errorf("%s is read as %q", text, got)
+		}
+	}
+}
+
+func TestCommandFindsMachines(t *testing.T) {
+	for _, tt := range []struct {
+		entry, found, err string
+	}{
+		{`exec:printf '# zone a\n10.0.0.1  n1.local\r\n\n "n2"'`, "10.0.0.1 n2", ""},
+		{`exec:sh -c "echo n1; echo no credentials >&2; exit 2"`, "n1", "exit status 2: no credentials"},
+		{`exec:/nowhere/peers`, "", "no such file"},
+	} {
+		s := &settings{}
+		s.Join = []string{"n7", tt.entry}
+		if err := s.discovery(); err != nil || !slices.Equal(s.Join, []string{"n7"}) || !strings.Contains(s.yaml(false), "exec:") {
+			t.Fatalf("%s: join is %q, %v; shown as\n%s", tt.entry, s.Join, err, s.yaml(false))
+		}
+		found, err := s.Discover(t.Context())
+		if strings.Join(found, " ") != tt.found || (err == nil) != (tt.err == "") || err != nil && !strings.Contains(err.Error(), tt.err) {
+			t.Errorf("%s finds %q, %v", tt.entry, found, err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if found, err := machinesBy(ctx, []string{"sh", "-c", "printf 10.0.0.1; sleep 600"}); found != nil || err == nil || !strings.Contains(err.Error(), "in time") {
+		t.Errorf("a command that hangs finds %q, %v", found, err)
+	}
+	for entry, why := range map[string]string{"exec:": "no command", "exec:peers | sort": "no shell", "exec:peers 'a": "does not end"} {
+		s := &settings{}
+		s.Join = []string{entry}
+		if err := s.discovery(); err == nil || !strings.Contains(err.Error(), why) {
+			t.Errorf("%s: %v", entry, err)
+		}
+	}
+}
+
+func FuzzCommandWords(f *testing.F) {
+	for _, s := range []string{"", "a b", `a "b c" ''`, `'`, "a|b", "\xff x"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, line string) {
+		if argv, err := commandWords(line); err == nil && (len(argv) == 0 || argv[0] == "") {
+			t.Errorf("%q is taken without a program: %q", line, argv)
+		}
+	})
+}

@@ -1,0 +1,54 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+)
+
+// leaveWait bounds how long Close waits for this node to leave.
+const leaveWait = 15 * time.Second
+
+// leaveOnClose takes a member out of its cluster until its next start, if Config.LeaveOnClose says
+// so. A node that cannot leave closes all the same, and stays a member.
+func (n *Node) leaveOnClose() {
+	if !n.cfg.LeaveOnClose || n.phase.Load() != Running || n.life.Err() != nil || !n.fellows.driver.State().Started {
+		return
+	}
+	ctx, cancel := context.WithTimeout(n.life, leaveWait)
+	defer cancel()
+	if err := n.part(ctx); err != nil {
+		n.log.Warn("this node closes without having left its cluster", "err", err)
+	}
+}
+
+func (n *Node) part(ctx context.Context) error {
+	if err := n.lastVoter(); err != nil {
+		return err
+	}
+	n.giveBack(ctx)
+	if ctx.Err() != nil { // what is still held needs the member
+		return errors.New("its callbacks have not returned")
+	}
+	if err := n.fellows.driver.Part(ctx); err != nil {
+		return err
+	}
+	var last error // when all close at once, the others may go first
+	err := n.awaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
+		if d.State.Started {
+			last = n.lastVoter()
+		}
+		return !d.State.Started || last != nil
+	})
+	return errors.Join(err, last)
+}
+
+// lastVoter refuses to leave if the member list has nobody else.
+func (n *Node) lastVoter() error {
+	if len(n.host.Raft().List) == 1 {
+		return errors.New("it is the only member")
+	}
+	return nil
+}
