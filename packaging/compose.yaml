@@ -4,7 +4,7 @@
 #   (umask 077; docker run --rm peer secret new >packaging/cluster.secret); chown 10001 packaging/cluster.secret
 #   docker compose -f packaging/compose.yaml up
 #
-# On three machines it is one service on each, with network_mode: host and their addresses in PEER_JOIN.
+# On three machines it is one service on each, with network_mode: host and their host names in PEER_JOIN.
 name: quorate
 x-node: &node
   image: peer
@@ -13,7 +13,7 @@ x-node: &node
   stop_grace_period: 30s
   environment:
     PEER_CLUSTER: acme
-    PEER_JOIN: 10.77.0.11,10.77.0.12,10.77.0.13
+    PEER_JOIN: n1,n2,n3
     PEER_SECRET_FILE: /run/secrets/cluster
   secrets: [cluster]
   healthcheck:
@@ -21,22 +21,16 @@ x-node: &node
 services:
   n1:
     <<: *node
-    hostname: n1
-    networks: {peers: {ipv4_address: 10.77.0.11}}
+    hostname: n1 # by which the node knows that it is n1 of PEER_JOIN
     volumes: ["n1:/var/lib/peer"]
   n2:
     <<: *node
     hostname: n2
-    networks: {peers: {ipv4_address: 10.77.0.12}}
     volumes: ["n2:/var/lib/peer"]
   n3:
     <<: *node
     hostname: n3
-    networks: {peers: {ipv4_address: 10.77.0.13}}
     volumes: ["n3:/var/lib/peer"]
-networks:
-  peers:
-    ipam: {config: [{subnet: 10.77.0.0/24}]}
 volumes: {n1: {}, n2: {}, n3: {}}
 secrets:
   cluster: {file: cluster.secret}

@@ -1,46 +1,11 @@
-# A cluster of three pods. README.md beside this file says what to fill in, and how to go on.
-#
-# Each pod has a Service of its own, whose address stays when the pod gets another one. Take
-# free addresses from the range of your Services, whose last digit is the pod's number, and
-# write them into PEER_JOIN and PEER_ADVERTISE too.
+# A cluster of three pods. Only the image has to be filled in; README.md beside this file says how to go on.
 apiVersion: v1
 kind: Service
-metadata: {name: peer-0}
+metadata: {name: peer}
 spec:
-  clusterIP: 10.96.0.20
+  clusterIP: None # headless: it gives each pod a name, such as peer-0.peer
   publishNotReadyAddresses: true # the pods must find each other before any is ready
-  selector: {app: peer, apps.kubernetes.io/pod-index: "0"}
-  ports:
-    - {name: gossip, port: 4780}
-    - {name: gossip-udp, port: 4780, protocol: UDP}
-    - {name: rpc, port: 4781}
-    - {name: raft, port: 4782}
----
-apiVersion: v1
-kind: Service
-metadata: {name: peer-1}
-spec:
-  clusterIP: 10.96.0.21
-  publishNotReadyAddresses: true
-  selector: {app: peer, apps.kubernetes.io/pod-index: "1"}
-  ports:
-    - {name: gossip, port: 4780}
-    - {name: gossip-udp, port: 4780, protocol: UDP}
-    - {name: rpc, port: 4781}
-    - {name: raft, port: 4782}
----
-apiVersion: v1
-kind: Service
-metadata: {name: peer-2}
-spec:
-  clusterIP: 10.96.0.22
-  publishNotReadyAddresses: true
-  selector: {app: peer, apps.kubernetes.io/pod-index: "2"}
-  ports:
-    - {name: gossip, port: 4780}
-    - {name: gossip-udp, port: 4780, protocol: UDP}
-    - {name: rpc, port: 4781}
-    - {name: raft, port: 4782}
+  selector: {app: peer}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -55,7 +20,7 @@ kind: StatefulSet
 metadata: {name: peer}
 spec:
   replicas: 3
-  serviceName: peer # a name only, no such Service is needed
+  serviceName: peer
   podManagementPolicy: Parallel # none is ready before a majority runs
   selector:
     matchLabels: {app: peer}
@@ -83,10 +48,7 @@ spec:
           image: registry.acme.example/peer:1
           env:
             - {name: PEER_CLUSTER, value: acme}
-            - {name: PEER_JOIN, value: "10.96.0.20,10.96.0.21,10.96.0.22"}
-            - name: INDEX
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
-            - {name: PEER_ADVERTISE, value: 10.96.0.2$(INDEX)} # the address of the pod's Service
+            - {name: PEER_JOIN, value: "peer-0.peer,peer-1.peer,peer-2.peer"} # also with more pods
             - {name: PEER_SECRET_FILE, value: /run/secrets/peer/cluster}
           resources: {requests: {cpu: 200m, memory: 256Mi}} # without, busy neighbours delay heartbeats
           livenessProbe: # the node does not hang; a lack of quorum restarts nobody

@@ -5,12 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -20,33 +19,25 @@ import (
 // kubeObject has the fields of packaging/kubernetes.yaml that must agree with each other, or with
 // the product.
 type kubeObject struct {
-	Kind string
-	Spec struct {
+	Kind     string
+	Metadata struct{ Name string }
+	Spec     struct {
+		ServiceName    string `yaml:"serviceName"`
+		NotReady       bool   `yaml:"publishNotReadyAddresses"`
+		Policy         string `yaml:"podManagementPolicy"`
 		ClusterIP      string `yaml:"clusterIP"`
 		Selector       map[string]any
-		Ports          []kubePort
 		MaxUnavailable int `yaml:"maxUnavailable"`
 		Replicas       int
 		Template       struct {
-			Spec struct{ Containers []kubeContainer }
+			Metadata struct{ Labels map[string]any }
+			Spec     struct{ Containers []kubeContainer }
 		}
 	}
 }
 
-type kubePort struct {
-	Port     int
-	Protocol string
-}
-
 type kubeContainer struct {
-	Env []struct {
-		Name, Value string
-		ValueFrom   struct {
-			FieldRef struct {
-				FieldPath string `yaml:"fieldPath"`
-			} `yaml:"fieldRef"`
-		} `yaml:"valueFrom"`
-	}
+	Env            []struct{ Name, Value string }
 	LivenessProbe  kubeProbe   `yaml:"livenessProbe"`
 	ReadinessProbe kubeProbe   `yaml:"readinessProbe"`
 	VolumeMounts   []kubeMount `yaml:"volumeMounts"`
@@ -61,15 +52,12 @@ type kubeProbe struct {
 	TimeoutSeconds int `yaml:"timeoutSeconds"`
 }
 
-const podIndex = "apps.kubernetes.io/pod-index"
-
-func kubeObjects(t *testing.T) (services map[string]kubeObject, budget, set kubeObject) {
+func kubeObjects(t *testing.T) (service, budget, set kubeObject) {
 	t.Helper()
 	text, err := os.ReadFile("../../packaging/kubernetes.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	services = map[string]kubeObject{}
 	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var o kubeObject
 		if err := d.Decode(&o); errors.Is(err, io.EOF) {
@@ -79,7 +67,7 @@ func kubeObjects(t *testing.T) (services map[string]kubeObject, budget, set kube
 		}
 		switch o.Kind {
 		case "Service":
-			services[fmt.Sprint(o.Spec.Selector[podIndex])] = o
+			service = o
 		case "PodDisruptionBudget":
 			budget = o
 		case "StatefulSet":
@@ -89,64 +77,55 @@ func kubeObjects(t *testing.T) (services map[string]kubeObject, budget, set kube
 	if set.Spec.Replicas == 0 || len(set.Spec.Template.Spec.Containers) != 1 {
 		t.Fatalf("no StatefulSet with one container: %+v", set)
 	}
-	return services, budget, set
+	return service, budget, set
 }
 
-// peer run takes the environment of each pod, and the pod's Service leads to it: at the address
-// that the node tells the others, on all ports that it opens.
+// peer run takes the environment of each pod, and join has the names that the Service gives the pods.
 func TestKubernetesNodes(t *testing.T) {
-	services, budget, set := kubeObjects(t)
+	service, budget, set := kubeObjects(t)
+	if s := service.Spec; s.ClusterIP != "None" || !s.NotReady || set.Spec.ServiceName != service.Metadata.Name || !maps.Equal(s.Selector, set.Spec.Template.Metadata.Labels) {
+		t.Errorf("the Service gives no names to pods that are not ready: %+v", service)
+	}
+	if set.Spec.Policy != "Parallel" {
+		t.Error("the second pod would wait for the first, which is never ready alone")
+	}
 	secret := filepath.Join(shortDir(t), "secret")
 	if out, err := exec.Command("sh", "-c", "umask 077; peer secret new >"+secret).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	c := set.Spec.Template.Spec.Containers[0]
-	var join []string
-	for i := range set.Spec.Replicas {
-		index := strconv.Itoa(i)
-		env := []string{"PATH=" + os.Getenv("PATH"), "PEER_DATA_DIR=" + filepath.Join(filepath.Dir(secret), index)}
-		for _, e := range c.Env {
-			switch {
-			case e.ValueFrom.FieldRef.FieldPath == "metadata.labels['"+podIndex+"']":
-				e.Value = index
-			case e.Name == "PEER_SECRET_FILE":
-				if !slices.Contains(c.VolumeMounts, kubeMount{filepath.Dir(e.Value)}) {
-					t.Errorf("nothing is mounted for %s", e.Value)
-				}
-				e.Value = secret
+	// With an address given, the check needs no network and no DNS.
+	env := []string{"PATH=" + os.Getenv("PATH"), "PEER_DATA_DIR=" + filepath.Join(filepath.Dir(secret), "data"), "PEER_ADVERTISE=10.244.0.7"}
+	for _, e := range c.Env {
+		if e.Name == "PEER_SECRET_FILE" {
+			if !slices.Contains(c.VolumeMounts, kubeMount{filepath.Dir(e.Value)}) {
+				t.Errorf("nothing is mounted for %s", e.Value)
 			}
-			env = append(env, e.Name+"="+strings.ReplaceAll(e.Value, "$(INDEX)", index))
+			e.Value = secret
 		}
-		check := exec.Command("peer", "config", "check")
-		check.Env = env
-		if out, err := check.CombinedOutput(); err != nil {
-			t.Errorf("pod %d: %v\n%s", i, err, out)
-		}
-		show := exec.Command("peer", "config", "show")
-		show.Env = env
-		out, err := show.Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		var takes struct {
-			Join      []string
-			Advertise string
-			Base      int `yaml:"base_port"`
-		}
-		if err := yaml.Unmarshal(out, &takes); err != nil {
-			t.Fatal(err)
-		}
-		service := services[index].Spec
-		join = append(join, service.ClusterIP)
-		if takes.Advertise != service.ClusterIP {
-			t.Errorf("pod %d advertises %s, its Service has %q", i, takes.Advertise, service.ClusterIP)
-		}
-		if want := []kubePort{{takes.Base, ""}, {takes.Base, "UDP"}, {takes.Base + 1, ""}, {takes.Base + 2, ""}}; !slices.Equal(service.Ports, want) {
-			t.Errorf("the Service of pod %d has the ports %v, the node %v", i, service.Ports, want)
-		}
-		if i == set.Spec.Replicas-1 && !slices.Equal(takes.Join, join) {
-			t.Errorf("join is %v, the Services have %v", takes.Join, join)
-		}
+		env = append(env, e.Name+"="+e.Value)
+	}
+	check := exec.Command("peer", "config", "check")
+	check.Env = env
+	if out, err := check.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+	show := exec.Command("peer", "config", "show")
+	show.Env = env
+	out, err := show.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var takes struct{ Join []string }
+	if err := yaml.Unmarshal(out, &takes); err != nil {
+		t.Fatal(err)
+	}
+	var pods []string
+	for i := range set.Spec.Replicas {
+		pods = append(pods, fmt.Sprintf("%s-%d.%s", set.Metadata.Name, i, service.Metadata.Name))
+	}
+	if !slices.Equal(takes.Join, pods) {
+		t.Errorf("join is %v, the pods are %v", takes.Join, pods)
 	}
 	if rest := set.Spec.Replicas - budget.Spec.MaxUnavailable; budget.Spec.MaxUnavailable < 1 || rest <= set.Spec.Replicas/2 {
 		t.Errorf("%d of %d pods may be away at a time, which leaves no majority, or stops every drain", budget.Spec.MaxUnavailable, set.Spec.Replicas)
