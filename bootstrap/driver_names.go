@@ -23,8 +23,8 @@ const (
 	lookRare  = 5 * time.Minute  // between looks at a pool while nobody is missing: for other clusters
 )
 
-// A source is one thing that leads to machines: a host name, a "dns:" entry, or Discover. The
-// Driver's goroutine owns it.
+// A source is one thing that leads to machines: a host name, a "dns:" entry, or Discover. In a
+// Driver, its goroutine owns it.
 type source struct {
 	name    Name // the zero Name for Discover
 	machine bool // name is one machine of the list
@@ -52,21 +52,28 @@ func (s *source) pending() bool {
 	return !s.looked && (s.first.IsZero() || time.Since(s.first) < dnsWait)
 }
 
-// newSources makes the sources of a Driver that begins. Until the first round all machines are missing.
+// sources returns one source for each part of the search, the machines first.
+func (s Search) sources() (l []*source) {
+	for _, n := range s.Names {
+		l = append(l, &source{name: n, machine: true})
+	}
+	for _, n := range s.Pools {
+		l = append(l, &source{name: n})
+	}
+	if s.Discover != nil {
+		l = append(l, &source{})
+	}
+	return l
+}
+
+// newSources makes the sources of a Driver that begins.
 func (d *Driver) newSources() {
-	search, is := d.cfg.Search, d.cfg.Own.Is
-	for i, n := range search.Names {
-		s := &source{name: n, machine: true}
-		if is != "" && n.String() >= is || i == len(search.Names)-1 {
+	d.sources = d.cfg.Search.sources()
+	names, is := d.cfg.Search.Names, d.cfg.Own.Is
+	for i, s := range d.sources[:len(names)] {
+		if is != "" && s.name.String() >= is || i == len(names)-1 {
 			s.next = d.began.Add(askLate)
 		}
-		d.sources = append(d.sources, s)
-	}
-	for _, n := range search.Pools {
-		d.sources = append(d.sources, &source{name: n})
-	}
-	if search.Discover != nil {
-		d.sources = append(d.sources, &source{})
 	}
 	d.looks = make(chan look, len(d.sources)) // each has one look at a time, so none waits
 }
@@ -149,25 +156,21 @@ func (d *Driver) lookUp() <-chan time.Time {
 }
 
 // lookAt runs on a goroutine of its own. It tells gossip itself: the Driver may be starting its member.
-func (d *Driver) lookAt(n Name) (f found) {
+func (d *Driver) lookAt(n Name) found {
 	own := d.cfg.Own.Advertise.Gossip
-	if n == (Name{}) {
-		f = d.cfg.Search.discover(d.ctx, int(own.Port()), own.Addr().IsLoopback())
-	} else {
-		f = d.cfg.Search.resolve(d.ctx, n, own.Addr().IsLoopback())
-	}
+	f := d.cfg.Search.look(d.ctx, n, int(own.Port()), own.Addr().IsLoopback())
 	if d.cfg.Gossip != nil {
 		d.cfg.Gossip.AddTargets(f.at...)
 	}
 	return f
 }
 
-// looked takes the end of a look, and tells whether it has news for a round. A failure ends the last
+// take takes the end of a look, and tells whether it has news for a round. A failure ends the last
 // answer too: its veto would else hold for as long as DNS is down.
-func (d *Driver) looked(l look) (news bool) {
-	s, now := l.of, time.Now()
+func (s *source) take(l found) (news bool) {
+	now := time.Now()
 	news = !s.looked || !slices.Equal(s.at, l.at) || (s.err == nil) != (l.err == nil)
-	s.found, s.looked, s.busy = l.found, true, false
+	s.found, s.looked, s.busy = l, true, false
 	s.worked = s.worked || l.err == nil || len(l.at) > 0
 	switch {
 	case now.Sub(s.missing) < lookEager:
@@ -184,7 +187,8 @@ func (d *Driver) looked(l look) (news bool) {
 // judged by the addresses that it asked.
 func (d *Driver) takeLooks() {
 	for len(d.looks) > 0 {
-		d.looked(<-d.looks)
+		l := <-d.looks
+		l.of.take(l.found)
 	}
 }
 
@@ -240,27 +244,36 @@ func (d *Driver) named(src *source, now time.Time) rules.Seed {
 	return s
 }
 
-// searchProblems are the "dns:" entries, and Discover, that fail while a machine is missing.
-func (d *Driver) searchProblems() []problem.Problem {
-	var ps []problem.Problem
+// searchProblems are the "dns:" entries, and Discover, that fail while a machine is missing. The plan
+// tells of host names.
+func (d *Driver) searchProblems() (ps []problem.Problem) {
 	for _, s := range d.sources {
-		if s.machine || !s.looked || s.missing.IsZero() || s.err == nil && len(s.at) > 0 {
-			continue
+		if p, ok := s.problem(); ok && !s.machine {
+			ps = append(ps, p)
 		}
-		why := "it found no machine"
-		switch {
-		case s.err != nil:
-			why = causeOfLook(s.err)
-		case s.loopback.IsValid():
-			why = "it leads only to " + s.loopback.String() + ", a loopback address"
-		}
-		if s.name == (Name{}) {
-			ps = append(ps, problem.Problem{Code: "discover", What: "the search for machines fails", Why: why,
-				Do: "run the command after exec: as this node's user, or mend Config.Discover: each line must begin with a name or an address"})
-			continue
-		}
-		ps = append(ps, problem.Problem{Code: "discover", What: "dns:" + s.name.Host + " leads to no machine", Why: why,
-			Do: "correct the name in join; in Kubernetes its Service must be headless and publish addresses that are not ready; to try the name: getent hosts " + s.name.Host})
 	}
 	return ps
+}
+
+// problem tells why the source fails, if it does while a machine is missing.
+func (s *source) problem() (problem.Problem, bool) {
+	if !s.looked || s.missing.IsZero() || s.err == nil && len(s.at) > 0 {
+		return problem.Problem{}, false
+	}
+	why := "it found no machine"
+	switch {
+	case s.err != nil:
+		why = causeOfLook(s.err)
+	case s.loopback.IsValid():
+		why = "it leads only to " + s.loopback.String() + ", a loopback address"
+	}
+	switch {
+	case s.machine:
+		return rules.Reason{Code: "name-unknown", Name: s.name.String(), Theirs: why}.Problem(), true
+	case s.name == Name{}:
+		return problem.Problem{Code: "discover", What: "the search for machines fails", Why: why,
+			Do: "run the command after exec: as this node's user, or mend Config.Discover: each line must begin with a name or an address"}, true
+	}
+	return problem.Problem{Code: "discover", What: "dns:" + s.name.Host + " leads to no machine", Why: why,
+		Do: "correct the name in join; in Kubernetes its Service must be headless and publish addresses that are not ready; to try the name: getent hosts " + s.name.Host}, true
 }

@@ -56,6 +56,14 @@ func (f *found) add(local bool, addrs ...netip.AddrPort) {
 	f.at = f.at[:min(len(f.at), foundMax)]
 }
 
+// look asks DNS for the name, or calls Discover for the zero Name.
+func (s Search) look(ctx context.Context, n Name, port int, local bool) found {
+	if n == (Name{}) {
+		return s.discover(ctx, port, local)
+	}
+	return s.resolve(ctx, n, local)
+}
+
 // resolve asks DNS for one name.
 func (s Search) resolve(ctx context.Context, n Name, local bool) found {
 	ctx, cancel := context.WithTimeout(ctx, resolveWait)

@@ -53,6 +53,8 @@ func listed(t *testing.T, m *nodetest.Machines, i int, voters ...int) {
 func TestClusterByName(t *testing.T) {
 	t.Parallel()
 	m := nodetest.ClusterByName(t, 3)
+	job := m.Add(node.Config{Client: true}) // which finds the members by their names too
+	settledAll(t, m)
 	m.Kill(0, 1)
 	m.Exchange(0, 1)
 	restart(m, 0, 1)
@@ -68,6 +70,12 @@ func TestClusterByName(t *testing.T) {
 	restart(m, 0, 1, 2)
 	listed(t, m, 0, 0, 1, 2)
 	listed(t, m, 1, 0, 1, 2)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	if _, err := m.Node(job).Etcd().Get(ctx, "k"); err != nil {
+		t.Fatalf("the client after the move: %v%v", err, m)
+	}
+	m.Stop(job)
 
 	m.Kill(0, 1, 2)
 	m.SilenceDNS(true)

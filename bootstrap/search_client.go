@@ -1,0 +1,85 @@
+package bootstrap
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A SearchingClient is a [Client] that also tries the machines which a [Search] finds. It looks only
+// while it knows no leader, and never waits for DNS: the members that it knew may still be there.
+type SearchingClient struct {
+	*Client
+	search Search
+	port   int
+	wg     sync.WaitGroup
+
+	mu      sync.Mutex
+	sources []*source
+}
+
+// StartSearchingClient is [StartClient] with the machines of s beside cfg.Seeds. port is the gossip
+// port of those that name none; rpc returns where machines with these gossip addresses answer.
+func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip.AddrPort) []netip.AddrPort) *SearchingClient {
+	c := &SearchingClient{search: s, port: port, sources: s.sources()}
+	listed := cfg.Seeds
+	cfg.Seeds = func(ctx context.Context) []netip.AddrPort { return slices.Concat(listed(ctx), rpc(c.lookUp(ctx))) }
+	c.mu.Lock() // no look begins before there is a Client to tell
+	defer c.mu.Unlock()
+	c.Client = StartClient(cfg)
+	return c
+}
+
+// lookUp begins the looks that are due, and returns what the last ones brought.
+func (c *SearchingClient) lookUp(ctx context.Context) (at []netip.AddrPort) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now, led := time.Now(), c.Client.Status().Guest
+	for _, s := range c.sources {
+		at = append(at, s.at...)
+		if led || s.missing.IsZero() { // the leader was lost just now
+			s.missing, s.next = now, now
+		}
+		if s.busy || s.next.After(now) {
+			continue
+		}
+		s.busy = true
+		c.wg.Go(func() {
+			f := c.search.look(ctx, s.name, c.port, true) // a client tells nobody an address, so loopback does no harm
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if s.take(f) {
+				c.Hurry()
+			}
+		})
+	}
+	return at
+}
+
+// Status is the newest status, with the names that lead nowhere while no member serves this node.
+func (c *SearchingClient) Status() DriverStatus {
+	status := c.Client.Status()
+	if status.Guest {
+		return status
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var ps []problem.Problem
+	for _, s := range c.sources {
+		if p, ok := s.problem(); ok {
+			ps = append(ps, p)
+		}
+	}
+	status.Problems = append(ps, status.Problems...)
+	return status
+}
+
+// Close ends the questions and the looks, and waits for that.
+func (c *SearchingClient) Close() {
+	c.Client.Close()
+	c.wg.Wait()
+}
