@@ -23,7 +23,7 @@ type driver interface {
 
 // startClient begins to look for the members.
 func (n *Node) startClient() error {
-	seeds, err := bootstrap.ParseJoin(n.cfg.Join, n.cfg.ports().Gossip)
+	list, err := n.cfg.joinList()
 	if err != nil {
 		return err
 	}
@@ -33,10 +33,11 @@ func (n *Node) startClient() error {
 	}
 	f := &fellows{asker: bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: n.cfg.Cluster, Gate: n.hook.Gate})}
 	f.way = &way{self: n.state.ID, asker: f.asker, list: n.seated, log: n.log}
-	f.driver = bootstrap.StartClient(bootstrap.ClientConfig{
+	rpc := func(gossip []netip.AddrPort) []netip.AddrPort { return rpcAddrs(gossip, n.cfg.ports()) }
+	f.driver = bootstrap.StartSearchingClient(bootstrap.ClientConfig{
 		State: n.state, Cluster: n.cfg.Cluster, Ask: f.asker.Ask, Local: isLocal, Save: n.dir.SaveState, Logger: n.log,
-		Seeds: func(context.Context) []netip.AddrPort { return rpcAddrs(seeds, n.cfg.ports()) },
-	})
+		Seeds: func(context.Context) []netip.AddrPort { return rpc(list.Addrs) },
+	}, n.cfg.search(list, n.hook.Resolve), n.cfg.ports().Gossip, rpc)
 	n.fellows = f
 	return nil
 }

@@ -95,7 +95,7 @@ func badRows() []badRow {
 			s.vars["other"] = loopAddr(freePorts(s.T))
 			with(s.vars["other"])(s)
 		}, code: "seed-silent", what: "no answer from {other}", why: "connection refused", do: "start it, or open its gossip", mend: alone},
-		{name: "join by host name", exit: 78, spoil: with("gw-b.example:4780"), what: `join address "gw-b.example:4780" cannot be used`, why: "a seed must be one machine … join is set in", do: "write an IP address"},
+		{name: "join by URL", exit: 78, spoil: with("https://gw-b.example:4780"), what: `join address "https://gw-b.example:4780" cannot be used`, why: "it is a URL … join is set in", do: "write an IP address or a host name"},
 		{name: "stranger at a join address", exit: 4, spoil: func(s *scene) {
 			s.vars["other"] = s.stranger(nil)
 			with(s.vars["other"])(s)
