@@ -105,6 +105,10 @@ func TestOpenAPI(t *testing.T) {
 		{"POST /v1/queues/{name}/consumers now?max=2", ``, ``, 200},
 		{"POST /v1/holds/{id}/{verdict} HOLD", ``, ``, 204},
 		{"POST /v1/holds/{id}/{verdict} other", ``, ``, 410},
+		{"POST /v1/topics/{name}/messages logs?path=web/box1", `{"disk": "full"}`, `Idempotency-Key: 7`, 201},
+		{"GET /v1/topics/{name}/messages logs?max=5&only=web/&since=1h", ``, ``, 200},
+		{"POST /v1/topics/{name}/subscribers/{subscriber} logs", ``, ``, 200},
+		{"DELETE /v1/topics/{name}/subscribers/{subscriber} none", ``, ``, 404},
 		{"POST /v1/elections/{name} free?value=box1", ``, ``, 200},
 		{"GET /v1/semaphores/{name} three", ``, ``, 200},
 		{"GET /v1/services/{name} web", ``, ``, 200},
@@ -135,7 +139,7 @@ func TestOpenAPI(t *testing.T) {
 		}
 		op := item.GetOperation(method)
 		asked[op.OperationID] = true
-		req, err := http.NewRequestWithContext(t.Context(), method, "http://localhost"+strings.NewReplacer("{name}", name, "{id}", name, "{key}", name, "{verdict}", "done").Replace(path)+"?"+query+more, strings.NewReader(c.body))
+		req, err := http.NewRequestWithContext(t.Context(), method, "http://localhost"+strings.NewReplacer("{name}", name, "{id}", name, "{key}", name, "{subscriber}", name, "{verdict}", "done").Replace(path)+"?"+query+more, strings.NewReader(c.body))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -146,7 +150,7 @@ func TestOpenAPI(t *testing.T) {
 			req.Header.Set(k, v)
 		}
 		body, err := answersAsDescribed(client, req, c.want, &openapi3filter.RequestValidationInput{
-			Request: req, PathParams: map[string]string{"name": name, "id": name, "key": name, "verdict": "done"},
+			Request: req, PathParams: map[string]string{"name": name, "id": name, "key": name, "subscriber": name, "verdict": "done"},
 			Route: &routers.Route{Spec: doc, Path: path, PathItem: item, Method: method, Operation: op},
 		})
 		if err != nil {

@@ -41,7 +41,7 @@ func (n *Node) notify(e recipes.Event) {
 
 // holds answers those who take part over HTTP.
 func (n *Node) holds() *api.Holds {
-	return &api.Holds{Room: api.AtMost(maxHolds), Caller: n.caller, Settings: n.api(nil), Client: func() *recipes.Client {
+	return &api.Holds{Room: api.AtMost(maxHolds), Caller: n.caller, API: n.api(nil), Client: func() *recipes.Client {
 		if n.phase.Load() == Starting { // Start writes the client before the phase
 			return nil
 		}

@@ -33,6 +33,10 @@ type HandlerOptions struct {
 	// handler once, and let a load balancer keep each caller with one machine. Each handler
 	// serves up to 512 holds and waits at a time.
 	Hold bool
+
+	// Topics adds the topics and their messages, also to the page. With Write callers can also
+	// publish, and with Hold they can be named subscribers.
+	Topics bool
 }
 
 // Handler returns what the control socket answers, to mount into the program's own
@@ -47,17 +51,22 @@ type HandlerOptions struct {
 func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 	mux, o := http.NewServeMux(), first(opts)
 	shown := kinds.Mounted()
+	if o.Topics {
+		shown = kinds.Mounted(kinds.Topics.Plural)
+	}
+	a := n.api(nil)
+	a.Kinds = shown
 	n.routeReads(mux, shown)
 	n.routePage(mux, shown)
 	var h http.Handler = mux
 	if o.Write {
-		n.api(nil).RouteWrites(mux)
+		a.RouteWrites(mux)
 	} else {
 		h = web.ReadOnly(h)
 	}
 	if o.Hold {
 		holds, before := n.holds(), http.NewServeMux()
-		holds.Remote, holds.NoSettings, holds.Caller = true, !o.Write, n.remoteCaller
+		holds.API, holds.Remote, holds.NoSettings, holds.Caller = a, true, !o.Write, n.remoteCaller
 		holds.Route(before)
 		before.Handle("/", h)
 		h = before

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/recipes"
 )
 
 // Each option mounts its own routes, and none of the other's.
@@ -53,6 +54,49 @@ func TestHandlerOptions(t *testing.T) {
 			}
 			if resp.Body.Close(); resp.StatusCode != row.want[i] {
 				t.Errorf("%+v: %s: %s, want %d", o, row.request, resp.Status, row.want[i])
+			}
+		}
+		server.Close()
+	}
+}
+
+// A handler that was mounted before there were topics shows none, and changes none.
+func TestHandlerTopics(t *testing.T) {
+	t.Parallel()
+	n := start(t, node.Config{Name: "box"})
+	ctx := within(t, 2*time.Minute)
+	if _, err := recipes.NewTopic[int](n, "tidings").Publish(ctx, 1); err != nil {
+		t.Fatal(err)
+	}
+	requests := []string{"GET /v1/topics", "GET /v1/topics/tidings/messages", "POST /v1/topics/tidings/messages", "POST /v1/topics/tidings/subscribers/a", "DELETE /v1/topics/tidings/subscribers/a"}
+	for _, c := range []struct {
+		node.HandlerOptions
+		want []int
+	}{
+		{node.HandlerOptions{Write: true, Hold: true}, []int{404, 404, 404, 404, 404}},
+		{node.HandlerOptions{Topics: true}, []int{200, 200, 405, 405, 405}},
+		{node.HandlerOptions{Topics: true, Write: true}, []int{200, 200, 201, 405, 405}},
+		{node.HandlerOptions{Topics: true, Hold: true}, []int{200, 200, 405, 200, 405}},
+	} {
+		server := httptest.NewServer(n.Handler(c.HandlerOptions))
+		ask := func(request, body string) *http.Response {
+			method, path, _ := strings.Cut(request, " ")
+			r, _ := http.NewRequestWithContext(ctx, method, server.URL+path, strings.NewReader(body))
+			resp, err := server.Client().Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return resp
+		}
+		r := ask("GET /", "")
+		page, _ := io.ReadAll(r.Body)
+		if r.Body.Close(); strings.Contains(string(page), `<section id="topics"`) != c.Topics {
+			t.Errorf("%+v: the page has topics: %t", c.HandlerOptions, !c.Topics)
+		}
+		for i, request := range requests {
+			r := ask(request, "{}")
+			if r.Body.Close(); r.StatusCode != c.want[i] {
+				t.Errorf("%+v: %s: %s, want %d", c.HandlerOptions, request, r.Status, c.want[i])
 			}
 		}
 		server.Close()

@@ -70,7 +70,9 @@ func TestRoutesAreDescribed(t *testing.T) {
 func TestWriteMountsNoMore(t *testing.T) {
 	t.Parallel()
 	mux := &patterns{ServeMux: http.NewServeMux()}
-	(&Node{}).api(nil).RouteWrites(mux)
+	a := (&Node{}).api(nil)
+	a.Kinds = kinds.Mounted()
+	a.RouteWrites(mux)
 	slices.Sort(mux.all)
 	want := []string{"DELETE /v1/settings/{name}", "POST /v1/queues/{name}/items", "POST /v1/schedules/{name}/runs", "PUT /v1/settings/{name}"}
 	if !slices.Equal(mux.all, want) {

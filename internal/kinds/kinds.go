@@ -28,6 +28,7 @@ type About struct {
 	Plural  string // in routes, and on the page: "locks"
 	Command string // the word after "peer"
 	Keys    string // each stands below Root + Keys + "/" + its escaped name + "/"
+	Beside  string // the beginning of other keys below Root whose changes show in the list, if there are any
 
 	// Claims is a regular expression for the beginning of those keys, below Root, that give their
 	// owner a right while their lease lives. A restore waits until these leases have ended. It is
@@ -87,7 +88,11 @@ func (o Of[T]) Any() Kind {
 
 // WatchAll yields the list now and after each change.
 func (k Kind) WatchAll(ctx context.Context, c *recipes.Client) iter.Seq2[any, error] {
-	return Reread(ctx, c, Root+k.Keys+"/", func(ctx context.Context) (any, error) { return k.List(ctx, c) })
+	var more []string
+	if k.Beside != "" {
+		more = append(more, Root+k.Beside)
+	}
+	return Reread(ctx, c, Root+k.Keys+"/", func(ctx context.Context) (any, error) { return k.List(ctx, c) }, more...)
 }
 
 // CheckName returns the error for a name that is not valid. It asks with a context that has ended, so

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -16,18 +17,18 @@ import (
 // It grows with what a reading takes, so that a stream is idle nine tenths of the time.
 const pause = 100 * time.Millisecond
 
-// Reread yields what read returns, now and after each change of the keys under prefix. While
-// the cluster does not answer it yields nothing.
-func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read func(context.Context) (T, error)) iter.Seq2[T, error] {
+// Reread yields what read returns, now and after each change of the keys under prefix, or
+// under one of more. While the cluster does not answer it yields nothing.
+func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read func(context.Context) (T, error), more ...string) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer context.AfterFunc(c.Etcd().Ctx(), cancel)() // the stream ends with the node
-		moved, done := make(chan struct{}, 1), make(chan struct{})
-		go func() {
-			defer close(done)
-			watchKeys(ctx, c.Etcd(), prefix, moved)
-		}()
-		defer func() { cancel(); <-done }()
+		moved := make(chan struct{}, 1)
+		var watching sync.WaitGroup
+		for _, p := range append([]string{prefix}, more...) {
+			watching.Go(func() { watchKeys(ctx, c.Etcd(), p, moved) })
+		}
+		defer func() { cancel(); watching.Wait() }()
 		for {
 			select {
 			case <-moved:

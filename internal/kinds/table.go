@@ -15,7 +15,7 @@ import (
 
 // All returns every kind, in the order of the status page.
 func All() []Kind {
-	return []Kind{Elections.Any(), Locks.Any(), Semaphores.Any(), Queues.Any(), Services.Any(), Settings.Any(), Schedules.Any()}
+	return []Kind{Elections.Any(), Locks.Any(), Semaphores.Any(), Queues.Any(), Topics.Any(), Services.Any(), Settings.Any(), Schedules.Any()}
 }
 
 var Elections = Of[recipes.ElectionInfo]{
@@ -61,6 +61,18 @@ var Queues = Of[recipes.QueueInfo]{
 	},
 	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.QueueInfo, error] {
 		return recipes.NewQueue[json.RawMessage](c, name).Watch(ctx)
+	},
+}
+
+// Topics have no claims of their own: a subscriber holds a lock.
+var Topics = Of[recipes.TopicInfo]{
+	About: About{Name: "topic", Plural: "topics", Command: "topic", Keys: "topic", Beside: "lock/topic%2F"},
+	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.TopicInfo, error) { return c.Topics(ctx) },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (recipes.TopicInfo, error) {
+		return recipes.NewTopic[json.RawMessage](c, name).Info(ctx)
+	},
+	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.TopicInfo, error] {
+		return recipes.NewTopic[json.RawMessage](c, name).Watch(ctx)
 	},
 }
 

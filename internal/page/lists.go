@@ -31,6 +31,7 @@ var layouts = map[string]layout{
 	"locks":      {[]string{"Name", "Holder", "Fence", "In line since", "Waiting"}, locks},
 	"semaphores": {[]string{"Name", "Used", "Holders", "Waiting"}, semaphores},
 	"queues":     {[]string{"Name", "Ready", "Delayed", "Taken", "Dead letters", "Consumers"}, queues},
+	"topics":     {[]string{"Name", "Messages", "Size", "Newest", "Subscribers"}, topics},
 	"services":   {[]string{"Name", "Serving", "Instances"}, services},
 	"settings":   {[]string{"Name", "Value", "Version", "Changed", "Applied"}, settings},
 	"schedules":  {[]string{"Name", "Last run", "Result", "By", "Next"}, schedules},
@@ -147,6 +148,30 @@ func queues(ctx context.Context, c *recipes.Client, s Section, _ time.Time) (Sec
 		}
 		idle := len(q.Consumers) == 0 && q.Ready > 0 && !q.Paused
 		return []Cell{name, number(q.Ready), delayed, number(q.Taken), number(q.Dead).BadIf(q.Dead > 0), number(len(q.Consumers)).BadIf(idle, "nobody works on it")}
+	}), err
+}
+
+func topics(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
+	all, err := kinds.Topics.List(ctx, c)
+	return rows(s, all, func(t recipes.TopicInfo) []Cell {
+		var troubled, well []string // the first are named before the others
+		for _, sub := range t.Subscribers {
+			text := fmt.Sprintf("%s (%s): %d behind", sub.Name, cmp.Or(sub.Owner, "nobody"), sub.Behind)
+			if sub.Missed > 0 {
+				text += fmt.Sprintf(" and %d missed", sub.Missed)
+			}
+			if sub.Owner == "" && sub.Behind > 0 || 2*sub.Behind > t.Limits.Bound {
+				troubled = append(troubled, text)
+			} else {
+				well = append(well, text)
+			}
+		}
+		subscribers := number(len(t.Subscribers), few(append(troubled, well...))...).BadIf(len(troubled) > 0)
+		size := Fixed(fmt.Sprintf("%.1f MiB", float64(t.Bytes)/(1<<20)))
+		if t.Bytes < 1<<20 {
+			size = Fixed(fmt.Sprintf("%d KiB", (t.Bytes+1023)/1024))
+		}
+		return []Cell{Text(t.Name), number(t.Messages), size, Moment(t.Newest, now), subscribers}
 	}), err
 }
 

@@ -97,7 +97,11 @@ func TestLists(t *testing.T) {
 		_, err6 := limit.Set(ctx, "<10>")
 		_, err7 := c.Register(ctx, recipes.Instance{Service: "agents", ID: "b", Addr: recipes.NoAddr})
 		err8 := me.SetApplied("limit", recipes.Applied{Version: 1, Error: "too low"})
-		if err := errors.Join(err1, err2, err3, err4, err5, err6, err7, err8); err != nil {
+		alerts := recipes.NewTopic[int](c, "alerts")
+		_, err9 := alerts.Publish(ctx, 1)
+		away, leave := context.WithCancel(ctx)
+		alerts.Subscribe(away, "push", func(context.Context, *recipes.Message[int]) error { leave(); return errors.New("not now") })
+		if err := errors.Join(err1, err2, err3, err4, err5, err6, err7, err8, err9); err != nil {
 			t.Fatal(err)
 		}
 		over := make(chan error)
@@ -125,6 +129,8 @@ func TestLists(t *testing.T) {
 			row("migrate", ".*?", `\d+`, `[\d:]+`, "0"),
 			row("upload", "2 of 3", ".*?", "0"),
 			row("mail", "1", "0", "0", "0", "0"),
+			row("alerts", "1", "1 KiB", ".*?", "1"),
+			`push \(nobody\): 1 behind`,
 			row("api", "1 of 1", "10.0.0.1:80"),
 			row("agents", "1", "b"),
 			row("limit", "&#34;&lt;10&gt;&#34;", "1", ".*?", "0 of 1"),

@@ -80,6 +80,7 @@ func TestMountedHandler(t *testing.T) {
 			{"acme.example", "https://evil.example", "cross-site", "POST", 403},
 			{"acme.example", "null", "", "DELETE", 403},
 		}},
+		{"Topics are served only with `Topics`. Then `Write` lets callers publish, and `Hold` lets them be subscribers.", write, nil}, // see TestHandlerTopics in node
 	}
 	page, err := os.ReadFile("../../SECURITY.md")
 	if err != nil {

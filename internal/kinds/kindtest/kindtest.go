@@ -40,6 +40,19 @@ var uses = map[string]func(ctx context.Context, c *recipes.Client, name string, 
 		<-taken
 		return nil
 	},
+	"topics": func(ctx context.Context, c *recipes.Client, name string, run func(func())) error {
+		t, taken := recipes.NewTopic[int](c, name), make(chan struct{})
+		if _, err := t.Publish(ctx, 1); err != nil {
+			return err
+		}
+		took := sync.OnceFunc(func() { close(taken) })
+		run(func() {
+			defer took()
+			t.Subscribe(ctx, "a", func(ctx context.Context, _ *recipes.Message[int]) error { took(); <-ctx.Done(); return ctx.Err() })
+		})
+		<-taken
+		return nil
+	},
 	"services": func(ctx context.Context, c *recipes.Client, name string, _ func(func())) error {
 		return errOf(c.Register(ctx, recipes.Instance{Service: name, ID: "a", Addr: "10.0.0.1:25"}))
 	},

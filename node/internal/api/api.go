@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,10 +71,18 @@ func (a API) Route(mux Mux) {
 		resource{k, extras[k.Plural]}.route(a, mux)
 	}
 	mux.HandleFunc("GET /v1/queues/{name}/items", a.serveItems)
+	if a.shows(kinds.Topics.Plural) {
+		mux.HandleFunc("GET /v1/topics/{name}/messages", a.serveMessages)
+	}
 	mux.HandleFunc("GET /v1/members", a.serveMembers)
 	mux.HandleFunc("GET /v1/elections/{name}/leader", a.serveLeader)
 	mux.HandleFunc("GET /v1/elections/{name}/me", a.serveMe)
 	mux.HandleFunc("OPTIONS /v1/elections/{name}/me", a.serveMe)
+}
+
+// shows reports whether the kind with that plural is served. Its other routes are mounted only then.
+func (a API) shows(plural string) bool {
+	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
 
 // ask runs do with a client, within limit.

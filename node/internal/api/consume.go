@@ -25,10 +25,10 @@ const (
 	remembers = time.Minute // for so long a verdict may be repeated whose answer was lost
 )
 
-// An item is what a caller works on. One verdict counts: that of the caller, or the end of its
-// connection.
+// An item is what a caller works on: an item of a queue, a run of a schedule, or a message of a topic.
+// One verdict counts: that of the caller, or the end of its connection.
 type item struct {
-	shown    recipes.Item[json.RawMessage]
+	line     func(hold string) any // gives it to the caller
 	fence    int64
 	guard    interface{ Guard() clientv3.Cmp }
 	verdicts []string          // those that it can have; if nil, all
@@ -45,11 +45,13 @@ type item struct {
 type past string
 
 // itemLine gives an item to a caller.
-type itemLine struct {
-	Event string `json:"event"`
-	Hold  string `json:"hold"`
-	Fence int64  `json:"fence"`
-	recipes.Item[json.RawMessage]
+func itemLine(it recipes.Item[json.RawMessage], fence int64) func(hold string) any {
+	return func(hold string) any {
+		return struct {
+			event
+			recipes.Item[json.RawMessage]
+		}{event{Event: "item", Hold: hold, Fence: fence}, it}
+	}
 }
 
 var errSettled = &problem.Error{Problem: problem.Problem{Code: "settled", What: "the item was settled otherwise", Why: "an earlier request has ended it", Do: "go on with the next item"}, Err: recipes.ErrLocked}
@@ -147,7 +149,7 @@ func (k *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMessa
 		return recipes.RetryAfter(0) // the caller never got it
 	}
 	defer k.busy.Done()
-	return k.offer(ctx, &item{shown: d.Item, fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle})
+	return k.offer(ctx, &item{line: itemLine(d.Item, d.Fence()), fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle})
 }
 
 // offer gives an item to the caller, and returns when it is settled, or why it never will be.
@@ -156,7 +158,7 @@ func (k *consumer) offer(ctx context.Context, it *item) error {
 	id := k.hs.keep(k.caller, it)
 	defer func() { k.hs.drop(id, past(it.verdict)) }() // without the item's value
 	defer context.AfterFunc(ctx, k.lines.hurry)()
-	err := k.lines.say(itemLine{"item", id, it.fence, it.shown})
+	err := k.lines.say(it.line(id))
 	if err == nil {
 		select {
 		case <-it.settled:

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
@@ -32,8 +33,8 @@ type Holds struct {
 	Caller func(*http.Request) string
 	// Room bounds how many callers hold something or wait for it.
 	Room Slots
-	// Settings answers requests for settings.
-	Settings API
+	// API sets settings, and says which kinds are served and when the node has ended.
+	API API
 	// Uptime is the clock of the callers; if nil, the time since the machine started.
 	Uptime func() (time.Duration, bool)
 	// Remote says that callers come over a network, by a mounted handler. See remote.go.
@@ -52,6 +53,9 @@ func (hs *Holds) Route(mux Mux) {
 	mux.HandleFunc("POST /v1/semaphores/{name}", hs.lasting(hs.serveSemaphore))
 	mux.HandleFunc("POST /v1/queues/{name}/consumers", hs.lasting(hs.serveConsumer))
 	mux.HandleFunc("POST /v1/schedules/{name}", hs.lasting(hs.serveRunner))
+	if hs.API.shows(kinds.Topics.Plural) {
+		mux.HandleFunc("POST /v1/topics/{name}/subscribers/{subscriber}", hs.lasting(hs.serveSubscriber))
+	}
 	mux.HandleFunc("POST /v1/holds/{id}/{verdict}", hs.serveVerdict)
 	mux.HandleFunc("POST /v1/services/{name}", hs.lasting(hs.serveInstance))
 	mux.HandleFunc("PATCH /v1/holds/{id}", hs.serveUpdate)

@@ -47,8 +47,10 @@ func (h *host) uptime() (time.Duration, bool) { return time.Since(h.began), true
 func serve(t *testing.T, client func() *recipes.Client, room int, options ...func(*api.Holds)) *host {
 	h := &host{t: t, began: time.Now().Add(-time.Hour), conns: make(chan net.Conn)}
 	mux := http.NewServeMux()
-	api.API{Name: "box1", Client: client}.Route(mux)
-	holds := &api.Holds{Client: client, Settings: api.API{Client: client}, Caller: func(*http.Request) string { return "box1:4711" }, Room: api.AtMost(room), Uptime: h.uptime}
+	a := api.API{Name: "box1", Client: client, Streams: api.AtMost(10)}
+	a.Route(mux)
+	a.RouteRemovals(mux)
+	holds := &api.Holds{Client: client, API: api.API{Client: client}, Caller: func(*http.Request) string { return "box1:4711" }, Room: api.AtMost(room), Uptime: h.uptime}
 	for _, set := range options {
 		set(holds)
 	}
@@ -393,7 +395,7 @@ func TestSlowReader(t *testing.T) {
 		one, other := serve(t, func() *recipes.Client { return v.Process("one").Recipes() }, 10), serve(t, v.Recipes, 10)
 		defer other.stop()
 		defer one.stop()
-		c := one.takeSlowly("/v1/locks/x", time.Hour)
+		c := one.takeSlowly("/v1/locks/x", 2*time.Minute)
 		defer c.close()
 		c.until("held")
 		v.Elapse(time.Duration(v.Rand().Int64N(int64(4 * time.Second)))) // a line may be under way

@@ -66,9 +66,9 @@ func statusOf(err error) int {
 		return http.StatusGone
 	case errors.Is(err, recipes.ErrName), errors.Is(err, recipes.ErrOption), errors.Is(err, recipes.ErrValue), errors.Is(err, recipes.ErrInstance), errors.Is(err, recipes.ErrWeight), errors.Is(err, setting.ErrRefused), errors.Is(err, errRequest):
 		return http.StatusBadRequest
-	case errors.Is(err, schedule.ErrNotFound):
+	case errors.Is(err, schedule.ErrNotFound), errors.Is(err, recipes.ErrNoSubscriber):
 		return http.StatusNotFound
-	case errors.Is(err, setting.ErrChanged), errors.Is(err, schedule.ErrRunning):
+	case errors.Is(err, setting.ErrChanged), errors.Is(err, schedule.ErrRunning), errors.Is(err, recipes.ErrTaken):
 		return http.StatusConflict
 	case errors.Is(err, rpctypes.ErrNoSpace):
 		return http.StatusInsufficientStorage

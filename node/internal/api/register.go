@@ -157,7 +157,7 @@ func (hs *Holds) serveGuardedSetting(w http.ResponseWriter, r *http.Request) {
 		refuse(w, unfit(h))
 		return
 	}
-	hs.Settings.writeSetting(w, r, func(ctx context.Context, c *recipes.Client, name string, o setting.SetOptions) (int64, error) {
+	hs.API.writeSetting(w, r, func(ctx context.Context, c *recipes.Client, name string, o setting.SetOptions) (int64, error) {
 		o.Guard = guard
 		version, err := setting.New[json.RawMessage](c, name, nil).Set(ctx, v, o)
 		if errors.Is(err, recipes.ErrLost) {

@@ -68,7 +68,7 @@ func (hs *Holds) lasting(serve http.HandlerFunc) http.HandlerFunc {
 			select {
 			case <-p.timer.C:
 				end(errForgotten)
-			case <-hs.Settings.Ended:
+			case <-hs.API.Ended:
 				end(errClosing)
 			case <-ctx.Done():
 			}

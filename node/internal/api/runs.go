@@ -96,7 +96,7 @@ func (r *run) item(ctx context.Context) *item {
 		Triggered bool      `json:"triggered,omitempty"`
 	}{r.job.Slot, r.job.Triggered})
 	return &item{
-		shown: recipes.Item[json.RawMessage]{ID: r.job.Slot.Format(time.RFC3339Nano), Value: value, Attempt: r.job.Attempt},
+		line:  itemLine(recipes.Item[json.RawMessage]{ID: r.job.Slot.Format(time.RFC3339Nano), Value: value, Attempt: r.job.Attempt}, r.job.Fence()),
 		fence: r.job.Fence(), guard: r.job, verdicts: []string{"done", "failed"},
 		valid: func() bool { return ctx.Err() == nil && time.Now().Before(r.job.Deadline()) },
 		finish: func(result error) error {

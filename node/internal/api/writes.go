@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/internal/duration"
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
@@ -45,12 +46,16 @@ func (a API) RouteWrites(mux Mux) {
 	})
 	mux.HandleFunc("POST /v1/queues/{name}/items", a.serveEnqueue)
 	mux.HandleFunc("POST /v1/schedules/{name}/runs", a.serveTrigger)
+	if a.shows(kinds.Topics.Plural) {
+		mux.HandleFunc("POST /v1/topics/{name}/messages", a.servePublish)
+	}
 }
 
 // RouteRemovals adds the routes that remove what others may still use. They are apart from
 // RouteWrites, since a program that has mounted those never agreed to these.
 func (a API) RouteRemovals(mux Mux) {
 	mux.HandleFunc("DELETE /v1/schedules/{name}", a.serveRemoveSchedule)
+	mux.HandleFunc("DELETE /v1/topics/{name}/subscribers/{subscriber}", a.serveForget)
 }
 
 // settingWritten is the answer to a change of a setting.
@@ -141,14 +146,8 @@ func (a API) serveEnqueue(w http.ResponseWriter, r *http.Request) {
 // itemOptions reads the options of an item. They have the names of the flags of peer queue enqueue;
 // the ID comes from a header.
 func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
-	if keys := r.Header.Values("Idempotency-Key"); len(keys) > 0 {
-		o.ID = strings.TrimSpace(keys[0])
-		if s, err := strconv.Unquote(o.ID); err == nil && o.ID[0] == '"' { // the standard to be has it in quotes
-			o.ID = s
-		}
-		if o.ID == "" || len(keys) > 1 {
-			return o, requestError("the Idempotency-Key is empty, or there are several", "an unset variable, perhaps", "send one that is another for each item, or leave it out")
-		}
+	if o.ID, err = idempotencyKey(r); err != nil {
+		return o, err
 	}
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -181,6 +180,22 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 		}
 	}
 	return o, nil
+}
+
+// idempotencyKey returns the ID by which a request is safe to repeat; it is empty if there is none.
+func idempotencyKey(r *http.Request) (id string, err error) {
+	keys := r.Header.Values("Idempotency-Key")
+	if len(keys) == 0 {
+		return "", nil
+	}
+	id = strings.TrimSpace(keys[0])
+	if s, err := strconv.Unquote(id); err == nil && id[0] == '"' { // the standard to be has it in quotes
+		id = s
+	}
+	if id == "" || len(keys) > 1 {
+		return "", requestError("the Idempotency-Key is empty, or there are several", "an unset variable, perhaps", "send a new one for each item or message, or leave it out")
+	}
+	return id, nil
 }
 
 func (a API) serveTrigger(w http.ResponseWriter, r *http.Request) {

@@ -1,0 +1,251 @@
+package api_test
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/api"
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+func publish(t *testing.T, v *nodetest.VirtualNode, path string, value int) string {
+	t.Helper()
+	id, err := recipes.NewTopic[int](v, "logs").Publish(t.Context(), value, recipes.PublishOptions{Path: path})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return id
+}
+
+// What is published over HTTP is listed, once, and parameters are read as they are meant or refused.
+func TestMessages(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		mux, a := http.NewServeMux(), api.API{Client: v.Recipes, Streams: api.AtMost(1)}
+		a.Route(mux)
+		a.RouteWrites(mux)
+		ask := func(method, query, body string, header ...string) (int, string) {
+			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "/v1/topics/logs/messages"+query, strings.NewReader(body))
+			if header != nil {
+				r.Header.Set(header[0], header[1])
+			}
+			mux.ServeHTTP(w, r)
+			return w.Code, w.Body.String()
+		}
+		if code, text := ask("GET", "", ""); code != 200 || text != "[]\n" {
+			t.Errorf("an unused topic: %d %s", code, text)
+		}
+		code, first := ask("POST", "?path=web/box1/errors", "{\n\"n\": 1\n}", "Idempotency-Key", "a")
+		if again, text := ask("POST", "", `{"n": 9}`, "Idempotency-Key", `"a"`); code != 201 || again != 201 || text != first {
+			t.Errorf("%d %s, and again %d %s", code, first, again, text)
+		}
+		var one struct{ ID string }
+		json.Unmarshal([]byte(first), &one)
+		v.Elapse(time.Minute)
+		between := time.Now().In(time.FixedZone("", 2*3600)).Format(time.RFC3339)
+		v.Elapse(time.Minute)
+		ask("POST", "?path=web/box2/info", `{"n": 2}`)
+		ask("POST", "", `{"n": 3}`)
+		for query, want := range map[string]string{
+			"": "[{{1}} {{2}} {{3}}]", "?max=2": "[{{2}} {{3}}]", "?only=web/": "[{{1}} {{2}}]", "?only=web/+/errors": "[{{1}}]", "?only=web/%2B/info": "[{{2}}]",
+			"?since=30s": "[{{2}} {{3}}]", "?since=" + between: "[{{2}} {{3}}]", "?after=" + one.ID: "[{{2}} {{3}}]",
+		} {
+			var got []struct{ Value struct{ N int } }
+			code, text := ask("GET", query, "")
+			if json.Unmarshal([]byte(text), &got); fmt.Sprint(got) != want {
+				t.Errorf("%s: %d %s, want %s", query, code, text, want)
+			}
+		}
+		stream := []string{"Accept", "text/event-stream"}
+		for _, c := range []struct {
+			method, query, body string
+			header              []string
+			want                string
+		}{
+			{"GET", "?max=0", "", nil, "1 to 10000"}, {"GET", "?since=noon", "", nil, "neither a time"}, {"GET", "?only=", "", nil, "unset variable"},
+			{"GET", "?after=7", "", nil, "no message has an ID"}, {"GET", "?path=web", "", nil, "no such parameter"},
+			{"GET", "?max=5", "", stream, "no end"}, {"GET", "?after=7", "", stream, "no message has an ID"},
+			{"GET", "?after=f" + one.ID[1:], "", stream, "has not given it out"},
+			{"POST", "?path=web//x", "1", nil, "path"}, {"POST", "", "text", nil, "no JSON"}, {"POST", "", "1", []string{"Idempotency-Key", ""}, "empty"},
+		} {
+			if code, text := ask(c.method, c.query, c.body, c.header...); code != 400 || !strings.Contains(text, c.want) {
+				t.Errorf("%s %s: %d %s", c.method, c.query, code, text)
+			}
+		}
+	})
+}
+
+// events reads a stream for a second, as a browser does. It returns the values, and the ID to go on after.
+func (h *host) events(path, last string, meanwhile func()) (values []int, _ string) {
+	c := h.dial()
+	defer c.Close()
+	go fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\nLast-Event-ID: %s\r\n\r\n", path, last)
+	r, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil || r.StatusCode != 200 {
+		h.t.Fatalf("%+v, %v", r, err)
+	}
+	meanwhile()
+	c.SetReadDeadline(time.Now().Add(time.Second))
+	text, _ := io.ReadAll(r.Body)
+	for line := range strings.Lines(string(text)) {
+		var m struct{ Value int }
+		if id, ok := strings.CutPrefix(line, "id: "); ok {
+			last = strings.TrimSpace(id)
+		} else if data, ok := strings.CutPrefix(line, "data: "); ok && json.Unmarshal([]byte(data), &m) == nil {
+			values = append(values, m.Value)
+		}
+	}
+	return values, last
+}
+
+// A browser that connects again gets each message once, also if its first stream had none.
+func TestMessagesResume(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		h := serve(t, v.Recipes, 10)
+		defer h.stop()
+		const path = "/v1/topics/logs/messages"
+		nothing := func() {}
+		expect := func(path, last string, meanwhile func(), want ...int) string {
+			t.Helper()
+			got, last := h.events(path, last, meanwhile)
+			if !slices.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
+			}
+			return last
+		}
+		empty := expect(path, "", nothing)
+		publish(t, v, "", 1)
+		late := expect(path, "", nothing)
+		publish(t, v, "", 2)
+		expect(path, late, nothing, 2)
+		last := expect(path, empty, func() { publish(t, v, "", 3) }, 1, 2, 3)
+		publish(t, v, "", 4)
+		expect(path+"?since=1h", last, nothing, 4)
+		expect(path+"?since=1h", "", nothing, 1, 2, 3, 4)
+	})
+}
+
+// A subscriber gets one message at a time, and the next caller of its name goes on where it stopped.
+func TestSubscribers(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		h := serve(t, v.Recipes, 10)
+		defer h.stop()
+		for i, path := range []string{"web/a", "db/a", "web/b", "web/c"} {
+			publish(t, v, path, i+1)
+		}
+		const path = "/v1/topics/logs/subscribers/push?only=web/+"
+		first := h.take(path)
+		step := func(c *caller, value string, attempt int, verdict string) said {
+			t.Helper()
+			e := c.until("message")
+			if string(e.Value) != value || e.Attempt != attempt || e.ID == "" || e.Fence == 0 {
+				t.Errorf("%+v, want %s in attempt %d", e, value, attempt)
+			}
+			for i := 0; i < 2 && verdict != ""; i++ { // the answer may have got lost
+				if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/"+verdict); code != 204 {
+					t.Errorf("%s: %d %s", verdict, code, text)
+				}
+			}
+			return e
+		}
+		step(first, "1", 1, "failed")
+		second := h.take(path)
+		step(first, "1", 2, "later?delay=5s")
+		step(first, "1", 3, "done")
+		step(first, "3", 1, "rejected?why=odd")
+		left := step(first, "4", 1, "")
+		if code, text := h.ask("DELETE", "/v1/topics/logs/subscribers/push"); code != 409 || !strings.Contains(text, "box1:4711") {
+			t.Errorf("to forget a subscriber that runs: %d %s", code, text)
+		}
+		first.close()
+		if e := step(second, "4", 1, "done"); e.Fence <= left.Fence {
+			t.Errorf("fence %d after %d", e.Fence, left.Fence)
+		}
+		if code, text := h.ask("POST", "/v1/holds/"+left.Hold+"/done"); code != 410 {
+			t.Errorf("done after the end of its connection: %d %s", code, text)
+		}
+		second.close()
+		v.Elapse(time.Second)
+		if _, text := h.ask("GET", "/v1/topics/logs"); !strings.Contains(text, `"behind": 0`) || !strings.Contains(text, `"rejected": 1`) {
+			t.Errorf("the topic is %s", text)
+		}
+		for _, want := range []int{204, 404} {
+			if code, text := h.ask("DELETE", "/v1/topics/logs/subscribers/push"); code != want {
+				t.Errorf("to forget it: %d %s, want %d", code, text, want)
+			}
+		}
+		for _, bad := range []string{"push?after=7", "push?max=5", strings.Repeat("x", 256)} {
+			if code, text := h.ask("POST", "/v1/topics/logs/subscribers/"+bad); code != 400 {
+				t.Errorf("%s: %d %s", bad, code, text)
+			}
+		}
+	})
+}
+
+// Whatever happens to callers and their nodes, no message is passed over that no caller has done.
+func TestSubscribersThroughFaults(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, extent.Of(10), func(t *testing.T, v *nodetest.VirtualNode) {
+		const messages = 30
+		for i := range messages {
+			publish(t, v, "", i+1)
+		}
+		v.Faults()
+		var mu sync.Mutex
+		done := 0
+		// note counts a message as done before its verdict is sent, and returns whether more are to come.
+		note := func(n int) bool {
+			mu.Lock()
+			defer mu.Unlock()
+			if n > done+1 {
+				t.Errorf("message %d comes after %d", n, done)
+			}
+			done = max(done, n)
+			return done < messages
+		}
+		var busy sync.WaitGroup
+		for i := range 2 {
+			h := serve(t, func() *recipes.Client { return v.Process(fmt.Sprint("box", i)).Recipes() }, 10)
+			defer h.stop()
+			busy.Go(func() {
+				for life := 0; note(0) && life < 200 && wait.Sleep(t.Context(), time.Second); life++ {
+					c, left := h.take("/v1/topics/logs/subscribers/push"), 3+life%4
+					for e := range c.lines {
+						if e.Event == "message" {
+							if left--; left == 0 { // it dies with this message
+								break
+							}
+							var n int
+							json.Unmarshal(e.Value, &n)
+							note(n)
+							h.ask("POST", "/v1/holds/"+e.Hold+"/done")
+						}
+						if !note(0) {
+							break
+						}
+					}
+					c.close()
+				}
+			})
+		}
+		v.Elapse(time.Minute)
+		v.Heal()
+		if busy.Wait(); note(0) {
+			t.Errorf("only %d messages were done", done)
+		}
+	})
+}
