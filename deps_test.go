@@ -60,6 +60,8 @@ var rules = []rule{
 		why: "each foreign giant is known by exactly one package: etcd's server by embed"},
 	{from: "...", except: []string{"bootstrap/..."}, direct: true, forbid: []string{"github.com/hashicorp/memberlist/..."},
 		why: "each foreign giant is known by exactly one package: memberlist by bootstrap"},
+	{from: "...", except: []string{"cmd/peer/internal/nameserver"}, direct: true, forbid: []string{"github.com/miekg/dns/..."},
+		why: "answering DNS questions belongs to the command, and to one package of it"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: []string{"github.com/urfave/cli/v2/..."},
 		why: "a program that links a node must not get a command-line library with it"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: ours("cmd/..."),

@@ -1,0 +1,154 @@
+package nameserver
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/netip"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+const (
+	mostCopies = 1000            // services that are answered from a copy; for others the cluster is asked
+	copyLasts  = 2 * time.Minute // recipes closes a copy by then, if nobody reads it
+	mostAsks   = 256             // questions that wait for the cluster
+)
+
+// found is what the cluster has under a name.
+type found struct {
+	endpoints []endpoint // that may be told
+	exists    bool       // an instance is registered, or somebody leads
+	stale     bool       // it may be outdated
+	err       error      // why nothing is known
+}
+
+// cluster reads services and elections.
+type cluster struct {
+	node Node
+	asks chan struct{} // holds one value for each question that waits for the cluster
+
+	mu     sync.Mutex
+	most   int
+	copies map[string]*serviceCopy // by what was asked
+}
+
+type serviceCopy struct {
+	name    string
+	service *recipes.Service
+	read    time.Time
+}
+
+func newCluster(n Node) *cluster {
+	return &cluster{node: n, asks: make(chan struct{}, mostAsks), most: mostCopies, copies: map[string]*serviceCopy{}}
+}
+
+// service returns the instances of a service, from a copy if there is room for one. That also
+// works without a majority.
+func (c *cluster) service(ctx context.Context, asked, name string) (f found) {
+	var all []recipes.Instance
+	if s := c.copyOf(asked, name); s != nil {
+		var fresh recipes.Freshness
+		all, fresh = s.List()
+		f.stale = !fresh.StaleSince.IsZero()
+	} else if name != "" {
+		f.err = c.ask(ctx, func() error {
+			info, err := c.node.Recipes().Service(name).Info(ctx)
+			all = info.Instances
+			return err
+		})
+	}
+	f.exists = len(all) > 0
+	for _, in := range all {
+		if e, ok := endpointOf(in); ok && in.Serves() {
+			f.endpoints = append(f.endpoints, e)
+		}
+	}
+	return f
+}
+
+// copyOf returns the copy of a service, or nil. Only a name that exists gets a new one. An old one
+// is also read when the name is gone: after a restore it keeps the instances until they have
+// registered again.
+func (c *cluster) copyOf(asked, name string) *recipes.Service {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	s := c.copies[asked]
+	if s == nil || name != "" && name != s.name {
+		if name == "" {
+			return nil
+		}
+		if s == nil && len(c.copies) >= c.most {
+			maps.DeleteFunc(c.copies, func(_ string, s *serviceCopy) bool { return now.Sub(s.read) > copyLasts })
+			if len(c.copies) >= c.most {
+				return nil
+			}
+		}
+		s = &serviceCopy{name: name, service: c.node.Recipes().Service(name)}
+		c.copies[asked] = s
+	}
+	s.read = now
+	return s.service
+}
+
+// leader asks a majority each time. A node that is cut off must not send anybody to a former leader.
+func (c *cluster) leader(ctx context.Context, _, name string) (f found) {
+	if name == "" {
+		return f
+	}
+	var info recipes.ElectionInfo
+	f.err = c.ask(ctx, func() (err error) {
+		info, err = c.node.Recipes().Election(name).Info(ctx)
+		return err
+	})
+	if f.exists = info.Leader != nil; !f.exists {
+		return f
+	}
+	e := endpointIn(info.Leader.Value)
+	if !e.hasHost() {
+		e.ip = c.addressOf(info.Leader.Node)
+	}
+	if e.hasHost() {
+		f.endpoints = []endpoint{e}
+	}
+	return f
+}
+
+// ask runs a read that needs a majority. Without one these wait, and must leave room for the
+// questions that a copy answers.
+func (c *cluster) ask(ctx context.Context, read func() error) error {
+	select {
+	case c.asks <- struct{}{}:
+		defer func() { <-c.asks }()
+	default:
+		return errors.New("too many questions wait for the cluster")
+	}
+	switch err := read(); {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return errors.New(noMajority)
+	}
+	return errors.New("the cluster cannot be read; see peer status")
+}
+
+// addressOf returns the address at which the other nodes reach a node, if it is known.
+func (c *cluster) addressOf(id string) netip.Addr {
+	for _, m := range c.node.Status().Members {
+		if m.ID != id || id == "" {
+			continue
+		}
+		if at, err := netip.ParseAddrPort(m.Address); err == nil {
+			return at.Addr().Unmap()
+		}
+		if u, err := url.Parse(m.PeerURL); err == nil {
+			ip, _ := netip.ParseAddr(u.Hostname())
+			return ip.Unmap()
+		}
+	}
+	return netip.Addr{}
+}

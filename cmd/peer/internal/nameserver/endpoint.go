@@ -1,0 +1,73 @@
+package nameserver
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+// An endpoint is where an instance or a leader is reached.
+type endpoint struct {
+	ip     netip.Addr
+	host   string // in place of ip
+	port   uint16 // 0 if it is not known
+	weight int
+}
+
+func (e endpoint) hasHost() bool { return e.ip.IsValid() || e.host != "" }
+
+var hostName = regexp.MustCompile(`^([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}\.?$`)
+
+// at returns the endpoint of a host. It has no host if others cannot reach that one.
+func at(host string, port uint16) endpoint {
+	e := endpoint{port: port, weight: 1}
+	ip, err := netip.ParseAddr(host)
+	switch host = lower(host); {
+	case err == nil && !ip.IsUnspecified() && ip.Zone() == "":
+		e.ip = ip.Unmap()
+	case err != nil && len(host) <= 253 && hostName.MatchString(host):
+		e.host = host
+	}
+	return e
+}
+
+// endpointOf returns false for an instance without an address.
+func endpointOf(in recipes.Instance) (endpoint, bool) {
+	host, service, err := net.SplitHostPort(in.Addr)
+	if err != nil {
+		return endpoint{}, false
+	}
+	port, _ := net.LookupPort("tcp", service) // a number, or a name such as http
+	e := at(host, uint16(port))
+	e.weight = max(in.Weight, 1)
+	return e, e.hasHost()
+}
+
+// endpointIn reads a leader's value, which may be any text. It has an endpoint if it is an IP
+// address, a host and a port, or a URL.
+func endpointIn(value string) endpoint {
+	value = strings.TrimSpace(value)
+	if _, err := netip.ParseAddr(value); err == nil {
+		return at(value, 0)
+	}
+	host, port, _ := net.SplitHostPort(value)
+	u, err := url.Parse(value)
+	isURL := err == nil && u.Scheme != "" && u.Host != ""
+	if isURL {
+		host, port = u.Hostname(), cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
+	}
+	n, err := strconv.ParseUint(port, 10, 16)
+	switch {
+	case err == nil:
+		return at(host, uint16(n))
+	case isURL:
+		return at(host, 0)
+	}
+	return at("", 0)
+}

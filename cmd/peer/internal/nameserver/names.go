@@ -1,0 +1,121 @@
+package nameserver
+
+import (
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+// names are the services, or the elections, that have a key in the store. One watch keeps them, so
+// a question for any other name costs nothing.
+type names struct {
+	mu      sync.RWMutex
+	keys    map[string]map[string]struct{} // of each name
+	spelled map[string][]string            // the names by each of their spellings
+	parents map[string]int                 // how many spellings end in a dot and this text
+	current bool                           // they follow the cluster
+}
+
+func newNames() *names {
+	return &names{keys: map[string]map[string]struct{}{}, spelled: map[string][]string{}, parents: map[string]int{}}
+}
+
+// follow keeps the names until ctx ends. Each key is prefix, an escaped name, a slash, and more.
+func (ns *names) follow(ctx context.Context, c *recipes.Client, prefix string) {
+	for changes, fresh := range c.Keys(prefix).Watch(ctx) {
+		ns.mu.Lock()
+		for _, ch := range changes {
+			escaped, _, ok := strings.Cut(ch.Key[len(prefix):], "/")
+			if name, err := url.PathUnescape(escaped); ok && err == nil && name != "" {
+				ns.change(name, ch.Key, ch.Gone)
+			}
+		}
+		ns.current = fresh.StaleSince.IsZero()
+		ns.mu.Unlock()
+	}
+}
+
+func (ns *names) change(name, key string, gone bool) {
+	keys := ns.keys[name]
+	switch {
+	case !gone && keys == nil:
+		ns.keys[name] = map[string]struct{}{key: {}}
+		ns.spell(name, 1)
+	case !gone:
+		keys[key] = struct{}{}
+	case keys != nil:
+		if delete(keys, key); len(keys) == 0 {
+			delete(ns.keys, name)
+			ns.spell(name, -1)
+		}
+	}
+}
+
+// spell adds a name to the spellings, or removes it if n is -1.
+func (ns *names) spell(name string, n int) {
+	for _, s := range slices.Compact([]string{lower(name), plain(name)}) {
+		if n > 0 {
+			ns.spelled[s] = append(ns.spelled[s], name)
+		} else if ns.spelled[s] = slices.DeleteFunc(ns.spelled[s], func(o string) bool { return o == name }); len(ns.spelled[s]) == 0 {
+			delete(ns.spelled, s)
+		}
+		for _, parent, ok := strings.Cut(s, "."); ok; _, parent, ok = strings.Cut(parent, ".") {
+			if ns.parents[parent] += n; ns.parents[parent] == 0 {
+				delete(ns.parents, parent)
+			}
+		}
+	}
+}
+
+// A match is what the names say about a question.
+type match struct {
+	names   []string // that fit best; the answer is clear only if that is one
+	parent  bool     // longer names end in it
+	current bool
+}
+
+// find looks for what was asked, in lower case. A name that is written so fits best, then those
+// that differ in case, then those that have other characters in place of hyphens.
+func (ns *names) find(asked string) match {
+	ns.mu.RLock()
+	defer ns.mu.RUnlock()
+	m := match{parent: ns.parents[asked] > 0, current: ns.current}
+	if ns.keys[asked] != nil {
+		m.names = []string{asked}
+		return m
+	}
+	for _, name := range ns.spelled[asked] {
+		if lower(name) == asked {
+			m.names = append(m.names, name)
+		}
+	}
+	if m.names == nil {
+		m.names = slices.Clone(ns.spelled[asked])
+	}
+	return m
+}
+
+// lower ignores case as DNS does: that of ASCII letters alone. Resolvers change it at random.
+func lower(name string) string {
+	b := []byte(name)
+	for i, c := range b {
+		if 'A' <= c && c <= 'Z' {
+			b[i] = c - 'A' + 'a'
+		}
+	}
+	return string(b)
+}
+
+// plain spells a name with the characters that every resolver takes.
+func plain(name string) string {
+	return strings.Map(func(r rune) rune {
+		if 'a' <= r && r <= 'z' || '0' <= r && r <= '9' || r == '_' || r == '.' {
+			return r
+		}
+		return '-'
+	}, lower(name))
+}

@@ -1,0 +1,202 @@
+// Package nameserver answers DNS questions about the services and leaders of a cluster. It has
+// the zone "peer." and refuses all other names. docs/dns.md says what it answers.
+//
+// Questions cannot make it grow: it keeps two lists of the names that exist, and a bounded number
+// of copies of services and of looked-up hosts.
+package nameserver
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/quorate/quorate/internal/places"
+	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/recipes"
+)
+
+const (
+	mostQuestions   = 2048 // under way; more get SERVFAIL at once
+	mostConnections = 512
+	largestQuestion = 1232                    // bytes over UDP
+	patience        = 1500 * time.Millisecond // for one answer; resolvers give up after two seconds or more
+	writeTimeout    = 2 * time.Second
+)
+
+// A Node is the node whose cluster is told. *node.Node is one.
+type Node interface {
+	recipes.Source
+	Status() node.Status
+}
+
+// Config says where and how to answer.
+type Config struct {
+	Addr     netip.AddrPort // for UDP and TCP; port 0 is a free one
+	Log      *slog.Logger   // if nil, nothing is logged
+	Resolver *net.Resolver  // looks up the host names of instances; if nil, the machine's does
+}
+
+// A Server answers until it is closed.
+type Server struct {
+	addr    netip.AddrPort
+	log     *slog.Logger
+	zone    *zone
+	busy    chan struct{} // holds one value for each question under way
+	servers []*dns.Server
+
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+// Start opens the port and answers for n. It does not wait for the cluster. Close must follow.
+func Start(n Node, cfg Config) (*Server, error) {
+	udp, tcp, err := listen(cfg.Addr)
+	if err != nil {
+		return nil, err
+	}
+	s := &Server{
+		addr: netip.AddrPortFrom(cfg.Addr.Addr(), uint16(tcp.Addr().(*net.TCPAddr).Port)),
+		log:  cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)), busy: make(chan struct{}, mostQuestions),
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.zone = newZone(s.ctx, n, reachable(s.addr).Addr(), cmp.Or(cfg.Resolver, net.DefaultResolver), &s.running)
+	bounded := &listener{
+		Listener: steady.Listener{Listener: tcp, Log: s.log, Says: "DNS questions over TCP are not answered"},
+		places:   places.Places{Total: mostConnections, PerHost: mostConnections / 2},
+	}
+	for _, d := range []*dns.Server{{PacketConn: udp, UDPSize: largestQuestion}, {Listener: bounded}} {
+		if err := s.serve(d); err != nil {
+			s.Close()
+			udp.Close()
+			tcp.Close()
+			return nil, listenError(cfg.Addr, err)
+		}
+	}
+	return s, nil
+}
+
+// serve returns when d answers, since it cannot be shut down before.
+func (s *Server) serve(d *dns.Server) error {
+	started := make(chan error, 2)
+	d.Handler, d.NotifyStartedFunc = dns.HandlerFunc(s.handle), func() { started <- nil }
+	s.running.Go(func() {
+		err := d.ActivateAndServe()
+		if started <- err; err != nil {
+			s.log.Error("DNS questions are not answered any more", "address", s.addr.String(), "error", err)
+		}
+	})
+	s.servers = append(s.servers, d)
+	return <-started
+}
+
+// Addr returns where it listens.
+func (s *Server) Addr() netip.AddrPort { return s.addr }
+
+// Close closes the port, and waits for the answers under way.
+func (s *Server) Close() {
+	s.cancel()
+	for _, d := range s.servers {
+		d.Shutdown() // fails only if d has not started
+	}
+	s.running.Wait()
+}
+
+func (s *Server) handle(w dns.ResponseWriter, r *dns.Msg) {
+	_, udp := w.LocalAddr().(*net.UDPAddr)
+	if err := w.WriteMsg(s.reply(r, udp)); err != nil {
+		s.log.Debug("DNS answer not sent", "to", w.RemoteAddr().String(), "error", err)
+		w.Close() // half an answer may be in the connection
+	}
+}
+
+// reply returns the message that answers r.
+func (s *Server) reply(r *dns.Msg, udp bool) *dns.Msg {
+	a := s.answer(r)
+	m := new(dns.Msg).SetRcode(r, a.code)
+	m.Answer, m.Extra = a.records, a.extra
+	m.Authoritative = a.code == dns.RcodeSuccess || a.code == dns.RcodeNameError
+	if m.Authoritative && len(m.Answer) == 0 {
+		m.Ns = []dns.RR{s.zone.soa()} // says how long a resolver may remember that
+	}
+	if opt := r.IsEdns0(); opt != nil {
+		if m.SetEdns0(largestQuestion, opt.Do()); a.note != nil {
+			m.IsEdns0().Option = []dns.EDNS0{a.note}
+		}
+	}
+	if udp {
+		// EDNS would allow more. But the sender of a datagram may be forged, so no answer is much
+		// larger than its question.
+		m.Truncate(dns.MinMsgSize)
+		return m
+	}
+	m.Truncate(dns.MaxMsgSize)
+	m.Truncated = false // there is no larger way to ask; the records are a random choice
+	return m
+}
+
+func (s *Server) answer(r *dns.Msg) answer {
+	switch opt := r.IsEdns0(); {
+	case r.Opcode != dns.OpcodeQuery:
+		return answer{code: dns.RcodeNotImplemented}
+	case len(r.Question) != 1:
+		return answer{code: dns.RcodeFormatError}
+	case opt != nil && opt.Version() != 0:
+		return answer{code: dns.RcodeBadVers}
+	}
+	select {
+	case s.busy <- struct{}{}:
+		defer func() { <-s.busy }()
+	default:
+		return cannotKnow("too many questions are under way")
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, patience)
+	defer cancel()
+	a := s.zone.answer(ctx, r.Question[0])
+	if a.code == dns.RcodeServerFailure {
+		s.log.Debug("DNS question not answered", "name", r.Question[0].Name, "why", a.note.ExtraText)
+	}
+	return a
+}
+
+// A listener closes connections beyond its places at once.
+type listener struct {
+	net.Listener
+	places places.Places
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	for {
+		c, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		if leave, ok := l.places.Take(c); ok {
+			return &conn{c, leave}, nil
+		}
+		c.Close()
+	}
+}
+
+// A conn gives up on a client that reads nothing. The library limits only the time of reads.
+type conn struct {
+	net.Conn
+	leave func()
+}
+
+func (c *conn) Write(b []byte) (int, error) {
+	c.SetWriteDeadline(time.Now().Add(writeTimeout))
+	return c.Conn.Write(b)
+}
+
+func (c *conn) Close() error {
+	c.leave()
+	return c.Conn.Close()
+}

@@ -1,0 +1,167 @@
+package nameserver
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+
+	"github.com/miekg/dns"
+)
+
+const (
+	origin  = "peer."
+	mailbox = "quorate." + origin
+	ttl     = 1 // seconds, also of the answer that there is nothing
+
+	// Where services and elections have their keys. Stored data keeps these places for ever.
+	serviceKeys  = "/quorate/v1/svc/"
+	electionKeys = "/quorate/v1/election/"
+)
+
+// An answer is a message without its frame. The zero value says that the name exists, and has no
+// records of that type.
+type answer struct {
+	code    int
+	records []dns.RR
+	extra   []dns.RR
+	note    *dns.EDNS0_EDE // for people; dig shows it
+}
+
+var noName = answer{code: dns.RcodeNameError}
+
+const longestNote = 150 // bytes; it fits into a datagram beside any question
+
+func cannotKnow(why string) answer {
+	why = strings.ToValidUTF8(why[:min(len(why), longestNote)], "")
+	return answer{code: dns.RcodeServerFailure, note: &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeOther, ExtraText: why}}
+}
+
+const noMajority = "this node reaches no majority; see peer status"
+
+// A zone answers questions.
+type zone struct {
+	self                netip.Addr // of the name server
+	services, elections *names
+	cluster             *cluster
+	hosts               *hosts
+}
+
+// newZone returns a zone that works until ctx ends. running counts its goroutines.
+func newZone(ctx context.Context, n Node, self netip.Addr, r *net.Resolver, running *sync.WaitGroup) *zone {
+	z := &zone{self: self, services: newNames(), elections: newNames(), cluster: newCluster(n), hosts: newHosts(ctx, r, running)}
+	running.Go(func() { z.services.follow(ctx, n.Recipes(), serviceKeys) })
+	running.Go(func() { z.elections.follow(ctx, n.Recipes(), electionKeys) })
+	return z
+}
+
+func (z *zone) answer(ctx context.Context, q dns.Question) answer {
+	labels := labelsOf(q.Name)
+	n := len(labels)
+	if n == 0 || labels[n-1]+"." != origin {
+		return answer{code: dns.RcodeRefused, note: &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeNotAuthoritative, ExtraText: "only names that end in .peer are answered"}}
+	}
+	if q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
+		return answer{code: dns.RcodeRefused}
+	}
+	if n == 1 {
+		return z.apex(q)
+	}
+	asked := strings.Join(labels[:n-2], ".")
+	switch kind := labels[n-2]; {
+	case kind != "service" && kind != "leader" && kind != "addr":
+		return noName
+	case n == 2:
+		return answer{}
+	case kind == "service":
+		return z.named(ctx, q, z.services, asked, z.cluster.service)
+	case kind == "leader":
+		return z.named(ctx, q, z.elections, asked, z.cluster.leader)
+	}
+	b, err := hex.DecodeString(asked)
+	ip, ok := netip.AddrFromSlice(b)
+	if err != nil || !ok {
+		return noName
+	}
+	return answer{records: addressRecords(q, []netip.Addr{ip})}
+}
+
+// labelsOf returns the parts of a name as bytes, in lower case. In the text of a name, some are escaped.
+func labelsOf(name string) (labels []string) {
+	var wire [256]byte
+	if _, err := dns.PackDomainName(name, wire[:], 0, nil, false); err != nil {
+		return nil
+	}
+	for at := 0; at < len(wire) && wire[at] != 0; at += 1 + int(wire[at]) {
+		labels = append(labels, lower(string(wire[at+1:][:wire[at]])))
+	}
+	return labels
+}
+
+func (z *zone) apex(q dns.Question) answer {
+	switch q.Qtype {
+	case dns.TypeSOA, dns.TypeANY:
+		return answer{records: []dns.RR{z.soa()}}
+	case dns.TypeNS:
+		return answer{records: []dns.RR{&dns.NS{Hdr: header(q.Name, dns.TypeNS), Ns: nameOf(z.self)}}}
+	}
+	return answer{}
+}
+
+func (z *zone) soa() dns.RR {
+	return &dns.SOA{Hdr: header(origin, dns.TypeSOA), Ns: nameOf(z.self), Mbox: mailbox, Serial: 1, Refresh: 3600, Retry: 600, Expire: 86400, Minttl: ttl}
+}
+
+// A lookup returns what the cluster has for a question. name is "" if the list of names has
+// nothing for it.
+type lookup func(ctx context.Context, asked, name string) found
+
+// named answers for a service or an election.
+func (z *zone) named(ctx context.Context, q dns.Question, ns *names, asked string, look lookup) answer {
+	m := ns.find(asked)
+	if len(m.names) == 0 && !m.parent {
+		if asked == "_tcp" || asked == "_udp" {
+			return answer{}
+		}
+		if name, ok := withoutProtocol(asked); ok {
+			asked, m = name, ns.find(name)
+		}
+	}
+	name := ""
+	switch {
+	case len(m.names) > 1:
+		return cannotKnow(fmt.Sprintf("DNS cannot tell %.40q from %.40q; rename one", m.names[0], m.names[1]))
+	case len(m.names) == 1:
+		name = m.names[0]
+	}
+	f := look(ctx, asked, name)
+	switch {
+	case f.err != nil:
+		return cannotKnow(f.err.Error())
+	case len(f.endpoints) > 0:
+	case f.stale || !f.exists && !m.current:
+		return cannotKnow(noMajority)
+	case f.exists || m.parent: // NXDOMAIN would also deny the longer names
+		return answer{}
+	default:
+		return noName
+	}
+	a := z.records(ctx, q, f.endpoints)
+	if f.stale && a.note == nil {
+		a.note = &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeStaleAnswer, ExtraText: "the last known instances"}
+	}
+	return a
+}
+
+// withoutProtocol returns web for _web._tcp, the form in which libraries ask for SRV records.
+func withoutProtocol(asked string) (name string, ok bool) {
+	for _, protocol := range []string{"._tcp", "._udp"} {
+		if name, ok := strings.CutSuffix(asked, protocol); ok {
+			return strings.CutPrefix(name, "_")
+		}
+	}
+	return "", false
+}
