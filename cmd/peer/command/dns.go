@@ -1,0 +1,75 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"syscall"
+
+	"github.com/quorate/quorate/cmd/peer/internal/nameserver"
+	"github.com/quorate/quorate/node"
+)
+
+// dnsAddr returns where the key dns says to answer. It is not valid if the key is empty or not set.
+func (s *settings) dnsAddr() (netip.AddrPort, error) {
+	if s.dns == "" {
+		return netip.AddrPort{}, nil
+	}
+	addr, err := nameserver.ParseAddr(s.dns)
+	if err != nil {
+		return addr, mend(s.origins["dns"]+": dns is "+shown(s.dns), err.Error(), "write it as in dns: 127.0.0.1:8600, or leave it out")
+	}
+	return addr, nil
+}
+
+// checkDNS returns why DNS questions could not be answered. It is in order if the node of this
+// configuration runs and has the port.
+func (s *settings) checkDNS(ctx context.Context) error {
+	addr, err := s.dnsAddr()
+	if !addr.IsValid() {
+		return err
+	}
+	err = nameserver.Check(addr)
+	if errors.Is(err, syscall.EADDRINUSE) && (s.Client || node.Inspect(s.Config).Running) && nameserver.Answers(ctx, addr) {
+		return nil
+	}
+	return s.startError(err)
+}
+
+// startDNS answers DNS questions for n until stop is called, if the key dns is set.
+func (s *settings) startDNS(n *node.Node) (stop func(), err error) {
+	addr, err := s.dnsAddr()
+	if !addr.IsValid() {
+		return func() {}, err
+	}
+	server, err := startNameserver(n, addr, s.Logger)
+	if err != nil {
+		return nil, s.startError(err)
+	}
+	return server.Close, nil
+}
+
+func startNameserver(n *node.Node, addr netip.AddrPort, log *slog.Logger) (*nameserver.Server, error) {
+	server, err := nameserver.Start(n, nameserver.Config{Addr: addr, Log: log})
+	if err == nil {
+		log.Info("answers DNS questions", "address", server.Addr().String())
+	}
+	return server, err
+}
+
+// devDNS does the same for the flag --dns of peer dev. says is a line for its welcome, or empty.
+func (c *call) devDNS(n *node.Node, log *slog.Logger) (says string, stop func(), err error) {
+	if !c.flags.IsSet("dns") {
+		return "", func() {}, nil
+	}
+	addr, err := nameserver.ParseAddr(trimmed(c.flags.String("dns")))
+	if err != nil {
+		return "", nil, c.usage("--dns is "+shown(c.flags.String("dns")), err.Error())
+	}
+	server, err := startNameserver(n, addr, log)
+	if err != nil {
+		return "", nil, c.startError(err)
+	}
+	return "dns: " + server.Addr().String() + "\n", server.Close, nil
+}
