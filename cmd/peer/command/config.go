@@ -78,6 +78,9 @@ func runConfigCheck(c *call) error {
 	if err := s.Preflight(); err != nil {
 		return s.startError(err)
 	}
+	if err := s.checkDNS(c.ctx); err != nil {
+		return err
+	}
 	c.notes(s)
 	if len(s.Join) == 0 {
 		return c.printf("in order: %s, a node alone\n", plain(s.Name))

@@ -27,6 +27,7 @@ const (
 type settings struct {
 	node.Config
 	secretFile string
+	dns        string
 	typedJoin  []string          // join with its exec: entries, once complete has made Discover of them
 	base       string            // the configuration file, or "" if there is none
 	origins    map[string]string // of the keys that somebody has set, by path
@@ -64,6 +65,7 @@ var keys = []key{
 	{"ports.raft", "PORT", "likewise, the port of raft", "4782", "", func(s *settings) any { return &s.ports().Raft }},
 	{"socket", "PATH", "the control socket, in a directory of its own", DefaultSocket, DefaultSocket, func(s *settings) any { return &s.Socket }},
 	{"socket_group", "GROUP", "a group whose members may use the socket", "peer", "", func(s *settings) any { return &s.SocketGroup }},
+	{"dns", "IP:PORT", "answer DNS questions for NAME.service.peer and NAME.leader.peer there, by UDP and TCP; if not set, none", "127.0.0.1:8600", "", func(s *settings) any { return &s.dns }},
 	{"ttl", "D", "how long locks outlive a dead process, at least 2s and 1.5 timing.election", "10s", "", func(s *settings) any { return &s.TTL }},
 	{"timing.tick", "D", "raft's heartbeat, the same on all nodes", "100ms", "", func(s *settings) any { return &s.Timing.Tick }},
 	{"timing.election", "D", "the silence after which an election is called, the same on all nodes", "1s", "", func(s *settings) any { return &s.Timing.Election }},

@@ -56,6 +56,9 @@ func runRun(c *call) error {
 	for _, note := range s.notes() {
 		log.Warn(note)
 	}
+	if err := s.checkDNS(c.ctx); err != nil { // before the node joins a cluster
+		return err
+	}
 	s.Logger = log
 	up := supervisor{log: log}
 	started := up.starting()
@@ -68,6 +71,12 @@ func runRun(c *call) error {
 	default:
 		return s.startError(err)
 	}
+	stopDNS, err := s.startDNS(n)
+	if err != nil {
+		n.Close()
+		return err
+	}
+	defer stopDNS()
 	log.Info("started", "name", s.Name, "cluster", n.Status().Cluster, "data_dir", n.DataDir(), "socket", n.Socket())
 	return c.serve(n, up)
 }

@@ -32,6 +32,7 @@ func devCommand() *cli.Command {
 			&cli.IntFlag{Name: "nodes", Usage: "start `N` processes that form a cluster", Value: 1},
 			&cli.StringFlag{Name: "dir", Usage: "keep the data in `DIR`", TakesFile: true},
 			&cli.StringFlag{Name: "socket", Usage: "put the control socket at `PATH`, in a directory of its own", TakesFile: true},
+			&cli.StringFlag{Name: "dns", Usage: "answer DNS questions for services and leaders at `IP:PORT`"},
 			&cli.StringFlag{Name: "log-level", Usage: "log to stderr from `LEVEL` on: debug, info, warn, error", Value: "warn"},
 		},
 	}, runDev, fleetCommands()...)
@@ -43,6 +44,8 @@ func runDev(c *call) error {
 		return c.usage(fmt.Sprintf("--nodes is %d", n), fmt.Sprintf("a cluster has 1 to %d voters", bootstrap.MaxVoters))
 	case n > 1 && c.flags.IsSet("socket"):
 		return c.usage("--socket and --nodes do not go together", "each node has a socket in a directory of its own, in --dir")
+	case n > 1 && c.flags.IsSet("dns"):
+		return c.usage("--dns and --nodes do not go together", "only a single node answers DNS questions here; in a cluster, peer run does")
 	case n > 1:
 		return runFleet(c, n)
 	}
@@ -61,7 +64,13 @@ func runDev(c *call) error {
 	if err != nil {
 		return c.startError(err)
 	}
-	return c.hold(n, func() { c.printf("%s", c.welcome(n, time.Since(begin))) }) // the node matters more than these words
+	dns, stopDNS, err := c.devDNS(n, log)
+	if err != nil {
+		n.Close()
+		return err
+	}
+	defer stopDNS()
+	return c.hold(n, func() { c.printf("%s%s", dns, c.welcome(n, time.Since(begin))) }) // the node matters more than these words
 }
 
 // hold lets n work until the command is ended or the node ends by itself; ready
