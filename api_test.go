@@ -18,8 +18,14 @@ import (
 
 var update = flag.Bool("update", false, "rewrite api.txt from the source")
 
-// public lists the packages a program may import, from the module's root.
-var public = []string{"bootstrap", "cmd/peer/command", "embed", "node", "node/nodetest", "recipes", "recipes/grpcresolver", "recipes/lockexec", "recipes/schedule", "recipes/setting"}
+// public lists the packages on which a program may rely, from the module's root.
+var public = []string{"cmd/peer/command", "embed", "node", "node/nodetest", "recipes", "recipes/grpcresolver", "recipes/lockexec", "recipes/schedule", "recipes/setting"}
+
+// unpromised reports whether a line is of package embed, and none of the names to which node refers.
+func unpromised(line string) bool {
+	name, ok := strings.CutPrefix(line, "embed: ")
+	return ok && !strings.HasPrefix(name, "type EtcdConfig ") && !strings.HasPrefix(name, "var Err")
+}
 
 // TestAPI compares the exported names with api.txt, so that none comes, goes or
 // changes its signature unnoticed:
@@ -32,7 +38,7 @@ func TestAPI(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got = append(got, lines...)
+		got = append(got, slices.DeleteFunc(lines, unpromised)...)
 	}
 	if *update {
 		if err := os.WriteFile("api.txt", []byte(strings.Join(got, "\n")+"\n"), 0o644); err != nil {

@@ -4,20 +4,26 @@
 # before what stands here; peer config show --origin says what came from where,
 # and peer config check what is wrong.
 
-# What people call this node; if not set, the host name.
+# What people call this node, and which host name of join it is; if not set, the host name.
 #name: gw-a
 
 # The cluster's name, the same on all its nodes.
 cluster: acme
 
-# The addresses of all nodes that form the cluster, the same list on all of them.
-join: [10.0.0.1, 10.0.0.2, 10.0.0.3]
+# The host names or addresses of the machines that form the cluster, the same list on all of them; dns:NAME or exec:COMMAND finds machines without names, and makes one cluster for sure only of fewer than twice voters.
+join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 
-# How many nodes vote; if not set, all of join.
+# How many nodes vote; if not set, all machines of join.
 #voters: 3
 
 # A node that ran alone before keeps its data, and the others join it; the same on all nodes.
 #start_alone: true
+
+# Leave the cluster before the node stops, and join again at the next start; for pods without volumes.
+#leave_on_close: true
+
+# Never vote and never keep data: for jobs and tools; it opens no port, and needs no data_dir.
+#client: true
 
 # The secret, made by peer secret new; if not set, systemd's credential, else /etc/peer/cluster.secret.
 #secret_file: /etc/peer/cluster.secret
@@ -47,6 +53,9 @@ join: [10.0.0.1, 10.0.0.2, 10.0.0.3]
 
 # A group whose members may use the socket.
 #socket_group: peer
+
+# Answer DNS questions for NAME.service.peer and NAME.leader.peer there, by UDP and TCP; if not set, none.
+#dns: 127.0.0.1:8600
 
 # How long locks outlive a dead process, at least 2s and 1.5 timing.election.
 #ttl: 10s
