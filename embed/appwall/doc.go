@@ -1,0 +1,25 @@
+// Package appwall gives an application what looks like a whole etcd, inside the store of the cluster.
+//
+// A [World] serves etcd's gRPC and JSON APIs. It puts the application's prefix before every key, and
+// cuts it off in every answer. The application stays in its range for four reasons:
+//
+//  1. A request reaches the store only by a method that is written here. All others are refused, also
+//     those of a later etcd.
+//  2. Each key in a request gets the prefix. Each end of a range gets it too, or becomes the first key
+//     after the prefix. Names have no slash, so no prefix is the beginning of another.
+//  3. Fields that this build does not know are dropped. A newer member might find more keys in them.
+//  4. The IDs of leases can be guessed, so each lease of an application has a mark: a key on that lease,
+//     outside the prefix. A lease without the mark does not exist for the application.
+//
+// These keys are a stored format:
+//
+//	/quorate/app/NAME/KEY            the application's keys
+//	/quorate/v1/app/NAME/lease/ID    the mark of a lease; ID is hexadecimal
+//	/quorate/v1/app/NAME/certs       its version says how often certificates were revoked
+//	/quorate/v1/app/NAME/port/NODE   the URL of a network port, on a lease of that node
+//
+// A mark ends in the ID of its lease, as the claim of a lock does. So a restore waits for all leases of
+// applications.
+//
+// Like package embed, this one promises no compatibility of its names.
+package appwall

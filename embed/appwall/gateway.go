@@ -1,0 +1,46 @@
+package appwall
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
+	"go.etcd.io/etcd/api/v3/version"
+	electiongw "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb/gw"
+	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+)
+
+// maxJSON bounds the body of a request: the largest value fits in base64.
+const maxJSON = 4 << 20
+
+// RouteJSON adds etcd's JSON API to mux: /v3/ and /version. It is etcd's own gateway, and calls the
+// world's gRPC server.
+func (w *World) RouteJSON(mux *http.ServeMux) error {
+	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
+		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
+		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
+	}}))
+	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
+		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler, gw.RegisterClusterHandler,
+		gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler,
+	} {
+		if err := register(w.life, gateway, w.json); err != nil {
+			return fmt.Errorf("route etcd's JSON API: %w", err)
+		}
+	}
+	bounded := http.MaxBytesHandler(gateway, maxJSON)
+	mux.HandleFunc("/v3/", func(out http.ResponseWriter, r *http.Request) {
+		http.NewResponseController(out).SetReadDeadline(time.Time{}) // watches and locks outlast a server's read timeout
+		bounded.ServeHTTP(out, r)
+	})
+	mux.HandleFunc("GET /version", func(out http.ResponseWriter, _ *http.Request) {
+		out.Header().Set("Content-Type", "application/json")
+		fmt.Fprintf(out, `{"etcdserver":%q,"etcdcluster":"%s.0"}`, version.Version, version.Cluster(version.Version))
+	})
+	return nil
+}

@@ -1,0 +1,186 @@
+package appwall
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+type kvService struct {
+	pb.UnimplementedKVServer
+	*World
+}
+
+func (s kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if err := s.wall.span(&r.Key, &r.RangeEnd); err != nil {
+		return nil, err
+	}
+	a, err := s.kv.Range(ctx, r)
+	s.wall.strip(a.GetKvs()...)
+	return a, err
+}
+
+func (s kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
+	if err := s.wall.span(&r.Key, &r.RangeEnd); err != nil {
+		return err
+	}
+	ctx := passed(out.Context())
+	if !r.Serializable { // the stream may last, but not the wait for a majority
+		bound, cancel := context.WithTimeout(ctx, answerTimeout)
+		_, err := s.kv.Range(bound, &pb.RangeRequest{Key: r.Key, CountOnly: true})
+		cancel()
+		if err != nil {
+			return err
+		}
+	}
+	return stream(ctx, s.kv, r, func(a *pb.RangeStreamResponse) error {
+		s.wall.strip(a.GetRangeResponse().GetKvs()...)
+		return out.Send(a)
+	})
+}
+
+// stream reads a range part by part.
+func stream(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, each func(*pb.RangeStreamResponse) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	in, err := kv.RangeStream(ctx, r)
+	for err == nil {
+		var a *pb.RangeStreamResponse
+		if a, err = in.Recv(); err == nil {
+			err = each(a)
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+func (s kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
+	if err := s.wall.key(&r.Key); err != nil {
+		return nil, err
+	}
+	cost, err := s.admit(ctx, r)
+	if err == nil {
+		err = s.take(ctx, r, cost)
+	}
+	if err != nil {
+		return nil, err
+	}
+	a, err := s.kv.Put(ctx, r)
+	if refused(err) {
+		s.quota.refund(cost)
+	}
+	s.wall.strip(a.GetPrevKv())
+	return a, err
+}
+
+func (s kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+	if err := s.wall.span(&r.Key, &r.RangeEnd); err != nil {
+		return nil, err
+	}
+	a, err := s.kv.DeleteRange(ctx, r)
+	s.wall.strip(a.GetPrevKvs()...)
+	return a, err
+}
+
+func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	var puts []*pb.PutRequest
+	err := s.wall.txn(r, &puts)
+	if err != nil {
+		return nil, err
+	}
+	costs := make(map[*pb.PutRequest]int64, len(puts))
+	for _, p := range puts {
+		if costs[p], err = s.admit(ctx, p); err != nil {
+			return nil, err
+		}
+	}
+	most := txnCost(r, nil, costs)
+	if err := s.take(ctx, r, most); err != nil {
+		return nil, err
+	}
+	a, err := s.kv.Txn(ctx, r)
+	if err == nil {
+		s.quota.refund(most - txnCost(r, a, costs))
+	} else if refused(err) {
+		s.quota.refund(most)
+	}
+	s.wall.stripTxn(a)
+	return a, err
+}
+
+// admit keeps a translated put off the leases of others, and returns what it adds to the store.
+func (s kvService) admit(ctx context.Context, r *pb.PutRequest) (cost int64, err error) {
+	if r.Lease, err = s.leases.own(ctx, r.Lease); err != nil {
+		return 0, err
+	}
+	value := r.Value
+	if r.IgnoreValue { // the store writes the old value once more
+		old, err := s.kv.Range(ctx, &pb.RangeRequest{Key: r.Key, Serializable: true})
+		if err != nil {
+			return 0, err
+		}
+		for _, kv := range old.Kvs {
+			value = kv.Value
+		}
+	}
+	return keyCost(r.Key, value), nil
+}
+
+// take refuses a write that is too large, by itself or for the quota.
+func (s kvService) take(ctx context.Context, r proto.Message, cost int64) error {
+	if cost > 0 && proto.Size(r) > maxRequest {
+		return rpctypes.ErrGRPCRequestTooLarge
+	}
+	return s.quota.take(ctx, cost)
+}
+
+// txnCost is what a transaction has added by its answer a. Without an answer it is the most that it can add.
+func txnCost(r *pb.TxnRequest, a *pb.TxnResponse, costs map[*pb.PutRequest]int64) int64 {
+	branch := func(ops []*pb.RequestOp) (sum int64) {
+		for i, op := range ops {
+			sum += costs[op.GetRequestPut()]
+			if inner := op.GetRequestTxn(); inner != nil {
+				var answer *pb.TxnResponse
+				if i < len(a.GetResponses()) {
+					answer = a.Responses[i].GetResponseTxn()
+				}
+				sum += txnCost(inner, answer, costs)
+			}
+		}
+		return sum
+	}
+	switch {
+	case a == nil:
+		return max(branch(r.Success), branch(r.Failure))
+	case a.Succeeded:
+		return branch(r.Success)
+	}
+	return branch(r.Failure)
+}
+
+// refused reports whether err says that a write surely had no effect.
+func refused(err error) bool {
+	switch status.Code(err) {
+	case codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.ResourceExhausted:
+		return true
+	}
+	return false
+}
+
+// Compact does nothing: history belongs to all, and the node compacts it by itself.
+func (s kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
+	a, err := s.kv.Range(ctx, &pb.RangeRequest{Key: s.wall.prefix, CountOnly: true})
+	if err == nil && r.Revision > a.Header.Revision {
+		err = rpctypes.ErrGRPCFutureRev
+	}
+	return &pb.CompactionResponse{Header: a.GetHeader()}, err
+}

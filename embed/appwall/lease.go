@@ -1,0 +1,184 @@
+package appwall
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"math"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// noSuchLease stands in for a lease that is not the application's. etcd gives out positive IDs only, so
+// it answers exactly as for a lease that has ended.
+const noSuchLease = math.MinInt64 + 1
+
+// mostKnown bounds how many leases are remembered.
+const mostKnown = 10_000
+
+// leases knows which leases are the application's. etcd never uses an ID again, so a lease that was
+// seen with its mark stays the application's.
+type leases struct {
+	part Part
+
+	mu    sync.Mutex
+	known map[int64]bool
+}
+
+func (l *leases) note(id int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.known == nil || len(l.known) >= mostKnown {
+		l.known = map[int64]bool{}
+	}
+	l.known[id] = true
+}
+
+// own returns id if it is 0 or a lease of the application, and noSuchLease otherwise.
+func (l *leases) own(ctx context.Context, id int64) (int64, error) {
+	if id == 0 {
+		return 0, nil
+	}
+	l.mu.Lock()
+	known := l.known[id]
+	l.mu.Unlock()
+	if known {
+		return id, nil
+	}
+	for _, local := range []bool{true, false} { // only a majority can say that there is no mark
+		a, err := l.part.kv.Range(ctx, &pb.RangeRequest{Key: l.part.mark(id), CountOnly: true, Serializable: local})
+		if err != nil {
+			return noSuchLease, err
+		}
+		if a.Count > 0 {
+			l.note(id)
+			return id, nil
+		}
+	}
+	return noSuchLease, nil
+}
+
+type leaseService struct {
+	pb.UnimplementedLeaseServer
+	*World
+}
+
+func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	if r.ID != 0 {
+		return nil, status.Error(codes.InvalidArgument, "an application cannot choose the ID of a lease, since all share the IDs: leave it 0")
+	}
+	if err := s.quota.take(ctx, leaseCost); err != nil {
+		return nil, err
+	}
+	// This goes on if the caller leaves. A lease without a mark would be counted by nobody, perhaps for years.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
+	defer cancel()
+	defer context.AfterFunc(s.life, cancel)()
+	a, err := s.lease.LeaseGrant(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := s.kv.Put(ctx, &pb.PutRequest{Key: s.part.mark(a.ID), Lease: a.ID}); err != nil {
+		s.work.Go(func() { s.discard(a.ID) })
+		return nil, err
+	}
+	s.leases.note(a.ID)
+	return a, nil
+}
+
+// discard revokes a lease whose ID nobody got. It tries until the lease or the world has ended.
+func (s leaseService) discard(id int64) {
+	for {
+		ctx, cancel := context.WithTimeout(s.life, answerTimeout)
+		err := s.part.revoke(ctx, id)
+		cancel()
+		if err == nil {
+			return
+		}
+		select {
+		case <-s.life.Done():
+			return
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+func (s leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	id, err := s.leases.own(ctx, r.ID)
+	if err != nil {
+		return nil, err
+	}
+	return s.lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
+}
+
+// LeaseKeepAlive answers one renewal after the other, as etcd does.
+func (s leaseService) LeaseKeepAlive(out pb.Lease_LeaseKeepAliveServer) error {
+	ctx, cancel := context.WithCancel(passed(out.Context()))
+	defer cancel()
+	in, err := s.lease.LeaseKeepAlive(ctx)
+	if err != nil {
+		return err
+	}
+	for {
+		r, err := out.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		late := time.AfterFunc(answerTimeout, cancel)
+		a, err := s.renew(ctx, in, r.ID)
+		if !late.Stop() {
+			return context.DeadlineExceeded
+		} else if err != nil {
+			return err
+		}
+		if err := out.Send(a); err != nil {
+			return err
+		}
+	}
+}
+
+func (s leaseService) renew(ctx context.Context, in pb.Lease_LeaseKeepAliveClient, asked int64) (*pb.LeaseKeepAliveResponse, error) {
+	id, err := s.leases.own(ctx, asked)
+	if err != nil {
+		return nil, err
+	}
+	if err := in.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv says why
+		return nil, err
+	}
+	a, err := in.Recv()
+	if err != nil {
+		return nil, err
+	}
+	a.ID = asked
+	return a, nil
+}
+
+func (s leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	id, err := s.leases.own(ctx, r.ID)
+	if err != nil {
+		return nil, err
+	}
+	a, err := s.lease.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id, Keys: r.Keys})
+	if err != nil {
+		return nil, err
+	}
+	var keys [][]byte
+	for _, key := range a.Keys {
+		if key, ok := bytes.CutPrefix(key, s.wall.prefix); ok { // which leaves out the mark
+			keys = append(keys, key)
+		}
+	}
+	a.ID, a.Keys = r.ID, keys
+	return a, nil
+}
+
+func (s leaseService) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+	return s.part.leases(ctx)
+}

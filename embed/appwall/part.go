@@ -1,0 +1,205 @@
+package appwall
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// A Part is one application's part of the store, as the node and its administrator see it.
+type Part struct {
+	name  string
+	kv    pb.KVClient
+	lease pb.LeaseClient
+}
+
+// PartOf returns the part of the application of that name, which has no slash.
+func PartOf(store grpc.ClientConnInterface, name string) Part {
+	return Part{name, pb.NewKVClient(store), pb.NewLeaseClient(store)}
+}
+
+func (p Part) note(rest string) []byte { return []byte(notesRoot + p.name + "/" + rest) }
+
+func (p Part) mark(lease int64) []byte { return fmt.Appendf(p.note("lease/"), "%x", lease) }
+
+// Names returns the applications that have keys, leases or a network port, sorted.
+func Names(ctx context.Context, store grpc.ClientConnInterface) ([]string, error) {
+	kv := pb.NewKVClient(store)
+	var names []string
+	for _, root := range []string{keysRoot, notesRoot} {
+		for from := []byte(root); ; {
+			a, err := kv.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: after([]byte(root)), KeysOnly: true, Limit: 1})
+			if err != nil {
+				return nil, err
+			}
+			if len(a.Kvs) == 0 {
+				break
+			}
+			key := a.Kvs[0].Key
+			name, rest, ok := bytes.Cut(key[len(root):], []byte("/"))
+			if !ok || root == notesRoot && string(rest) == "certs" { // that number outlives the application
+				from = append(key, 0)
+				continue
+			}
+			names = append(names, string(name))
+			from = after([]byte(root + string(name) + "/"))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// Usage is what an application stores, without history.
+type Usage struct {
+	Keys, Leases int64
+	Bytes        int64 // as the quota counts them
+}
+
+// Usage adds up what this member has of the application.
+func (p Part) Usage(ctx context.Context) (u Usage, err error) {
+	w := newWall(p.name, nil)
+	err = stream(ctx, p.kv, &pb.RangeRequest{Key: w.prefix, RangeEnd: w.end, Serializable: true}, func(a *pb.RangeStreamResponse) error {
+		for _, kv := range a.GetRangeResponse().GetKvs() {
+			u.Keys++
+			u.Bytes += keyCost(kv.Key, kv.Value)
+		}
+		return nil
+	})
+	if err != nil {
+		return u, err
+	}
+	marks := p.note("lease/")
+	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: marks, RangeEnd: after(marks), CountOnly: true, Serializable: true})
+	u.Leases = a.GetCount()
+	u.Bytes += u.Leases * leaseCost
+	return u, err
+}
+
+func (p Part) leases(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
+	marks := p.note("lease/")
+	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: marks, RangeEnd: after(marks), KeysOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	list := &pb.LeaseLeasesResponse{Header: a.Header}
+	for _, kv := range a.Kvs {
+		if id, err := strconv.ParseInt(string(kv.Key[len(marks):]), 16, 64); err == nil {
+			list.Leases = append(list.Leases, &pb.LeaseStatus{ID: id})
+		}
+	}
+	return list, nil
+}
+
+// revoke ends a lease, if it has not ended yet.
+func (p Part) revoke(ctx context.Context, id int64) error {
+	_, err := p.lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
+	if status.Code(err) == codes.NotFound {
+		return nil
+	}
+	return err
+}
+
+// Remove deletes the application's keys, and reports whether it did. While the application has leases
+// somebody may hold a lock: then Remove does nothing, unless force is set, which revokes them too. The
+// number of revocations stays, or revoked certificates would count again.
+func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
+	w, marks := newWall(p.name, nil), p.note("lease/")
+	remove := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: w.prefix, RangeEnd: w.end}}}}}
+	if force {
+		all, err := p.leases(ctx)
+		if err != nil {
+			return false, err
+		}
+		for _, l := range all.Leases {
+			if err := p.revoke(ctx, l.ID); err != nil {
+				return false, err
+			}
+		}
+	} else {
+		remove.Compare = []*pb.Compare{{Key: marks, RangeEnd: after(marks), Target: pb.Compare_VERSION, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Version{}}}
+	}
+	a, err := p.kv.Txn(ctx, remove)
+	return a.GetSucceeded(), err
+}
+
+// Revocations says how often the application's certificates were revoked. If local is set, this member
+// answers alone.
+func (p Part) Revocations(ctx context.Context, local bool) (int64, error) {
+	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: p.note("certs"), Serializable: local})
+	if err != nil || len(a.Kvs) == 0 {
+		return 0, err
+	}
+	return a.Kvs[0].Version, nil
+}
+
+// RevokeCertificates counts one more revocation.
+func (p Part) RevokeCertificates(ctx context.Context) error {
+	_, err := p.kv.Put(ctx, &pb.PutRequest{Key: p.note("certs")})
+	return err
+}
+
+// portTTL is how long the other nodes name the port of a node that is down. A restart takes less.
+const portTTL = time.Minute
+
+// Announce tells the other nodes this node's network port, from now until the world is closed.
+func (w *World) Announce() {
+	w.work.Go(func() {
+		var lease int64
+		var told string
+		for {
+			pause := portTTL / 4
+			if err := w.announce(&lease, &told); err != nil {
+				pause = time.Second
+			}
+			select {
+			case <-w.life.Done():
+				return
+			case <-time.After(pause):
+			}
+		}
+	})
+}
+
+// announce renews the lease, or gets a new one, and writes the URL unless it was told on that lease.
+func (w *World) announce(lease *int64, told *string) error {
+	ctx, cancel := context.WithTimeout(w.life, answerTimeout)
+	defer cancel()
+	if *lease != 0 {
+		in, err := w.lease.LeaseKeepAlive(ctx)
+		if err != nil {
+			return err
+		}
+		if err := in.Send(&pb.LeaseKeepAliveRequest{ID: *lease}); err != nil {
+			return err
+		}
+		a, err := in.Recv()
+		if err != nil {
+			return err
+		}
+		if a.TTL <= 0 {
+			*lease = 0
+		}
+	}
+	if *lease == 0 {
+		a, err := w.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(portTTL.Seconds())})
+		if err != nil {
+			return err
+		}
+		*lease, *told = a.ID, ""
+	}
+	if url := w.cfg.PortURL(); url != *told {
+		if _, err := w.kv.Put(ctx, &pb.PutRequest{Key: w.part.note("port/" + w.cfg.NodeID), Value: []byte(url), Lease: *lease}); err != nil {
+			return err
+		}
+		*told = url
+	}
+	return nil
+}

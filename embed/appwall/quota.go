@@ -1,0 +1,149 @@
+package appwall
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+const (
+	history   = 30 * time.Second       // how long the store keeps what was overwritten or deleted
+	fillEvery = 100 * time.Millisecond // how often a writer asks how full the database is
+	leaseCost = 256                    // bytes; a lease takes memory and space, also without keys
+)
+
+// keyCost is what one version of a key takes, with its revisions.
+func keyCost(key, value []byte) int64 { return int64(len(key) + len(value) + 32) }
+
+// A Shortage says why writes of an application are refused.
+type Shortage int
+
+const (
+	NoShortage Shortage = iota
+	OverQuota           // the application has used up its own quota
+	StoreFull           // three quarters of the database are in use; the rest is kept for the cluster itself
+)
+
+// quota bounds what an application stores, history included: writing one key again and again fills the
+// store as well. It counts what is there every 30 s, while somebody writes. In between it adds up the
+// writes of this node.
+type quota struct {
+	most  int64
+	count func(context.Context) (int64, error)                 // what the application has now, without history
+	fill  func(context.Context) (inUse, most int64, err error) // of the whole database; most is 0 without a bound
+	now   func() time.Time
+
+	mu       sync.Mutex
+	counting bool
+	counted  time.Time
+	size     int64 // at that time
+	past     int64 // history at that time, at most
+	written  int64 // since then
+
+	filling bool
+	filled  time.Time
+	room    int64 // what applications may still add to the database
+	bounded bool  // the database has a quota
+
+	short   Shortage // of the last write that was refused
+	shortAt time.Time
+}
+
+// take counts a write, or refuses it with etcd's own error.
+func (q *quota) take(ctx context.Context, cost int64) error {
+	if cost == 0 {
+		return nil
+	}
+	if err := q.refresh(ctx); err != nil {
+		return err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	switch {
+	case q.size+q.past+q.written+cost > q.most:
+		q.short, q.shortAt = OverQuota, q.now()
+	case q.bounded && cost > q.room:
+		q.short, q.shortAt = StoreFull, q.now()
+	default:
+		q.written += cost
+		q.room -= cost
+		return nil
+	}
+	return rpctypes.ErrGRPCNoSpace
+}
+
+// refund takes back what was counted and not written.
+func (q *quota) refund(cost int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.written = max(0, q.written-cost)
+}
+
+// refresh asks the store for what is out of date. One caller asks, and the others go on with the old
+// figures meanwhile. Where there are none yet, each caller asks.
+func (q *quota) refresh(ctx context.Context) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if now := q.now(); q.counted.IsZero() || !q.counting && now.Sub(q.counted) >= history {
+		before, last := q.written, q.counted
+		q.counting = true
+		q.mu.Unlock()
+		size, err := q.count(ctx)
+		q.mu.Lock()
+		if q.counting = false; err != nil {
+			return err
+		}
+		if q.counted.Equal(last) {
+			q.past = 0
+			if now.Sub(last) < 2*history { // otherwise the last write is older than the history
+				q.past = max(0, q.size+before-size)
+			}
+			q.size, q.written, q.counted = size, max(0, q.written-before), now
+		}
+	}
+	if now := q.now(); q.filled.IsZero() || !q.filling && now.Sub(q.filled) >= fillEvery {
+		q.filling = true
+		q.mu.Unlock()
+		inUse, most, err := q.fill(ctx)
+		q.mu.Lock()
+		if q.filling = false; err != nil {
+			return err
+		}
+		q.room, q.bounded, q.filled = most/4*3-inUse, most > 0, now
+	}
+	return nil
+}
+
+// used is what counts against the quota now.
+func (q *quota) used(ctx context.Context) (int64, error) {
+	if err := q.refresh(ctx); err != nil {
+		return 0, err
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.size + q.past + q.written, nil
+}
+
+// Shortage says why this node has refused a write of the application in the last 30 s.
+func (w *World) Shortage() Shortage {
+	q := &w.quota
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.now().Sub(q.shortAt) >= history {
+		return NoShortage
+	}
+	return q.short
+}
+
+func (w *World) count(ctx context.Context) (int64, error) {
+	u, err := w.part.Usage(ctx)
+	return u.Bytes, err
+}
+
+func (w *World) fill(ctx context.Context) (inUse, most int64, err error) {
+	s, err := w.maintenance.Status(ctx, &pb.StatusRequest{})
+	return s.GetDbSizeInUse(), s.GetDbSizeQuota(), err
+}

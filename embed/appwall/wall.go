@@ -1,0 +1,129 @@
+package appwall
+
+import (
+	"bytes"
+	"log/slog"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+const (
+	keysRoot  = "/quorate/app/"    // of what applications store
+	notesRoot = "/quorate/v1/app/" // of what nodes store about them
+
+	maxOps = 128 // in one part of a transaction, as in a stock etcd
+)
+
+// A wall translates between the keys that an application names and those of the store.
+type wall struct {
+	prefix []byte
+	end    []byte // the first key after all that begin with prefix
+	log    *slog.Logger
+}
+
+func newWall(name string, log *slog.Logger) wall {
+	prefix := []byte(keysRoot + name + "/")
+	return wall{prefix: prefix, end: after(prefix), log: log}
+}
+
+// after returns the first key after all that begin with prefix, whose last byte is not 0xff.
+func after(prefix []byte) []byte {
+	end := bytes.Clone(prefix)
+	end[len(end)-1]++
+	return end
+}
+
+// key translates one key in place. etcd refuses an empty key, but would not see it behind the prefix.
+func (w wall) key(key *[]byte) error {
+	if len(*key) == 0 {
+		return rpctypes.ErrGRPCEmptyKey
+	}
+	*key = w.inside(*key)
+	return nil
+}
+
+// span translates a range in place.
+func (w wall) span(key, end *[]byte) error {
+	switch {
+	case len(*end) == 0: // one key
+	case string(*end) == "\x00": // all keys from key on
+		*end = w.end
+	default:
+		*end = w.inside(*end)
+	}
+	return w.key(key)
+}
+
+func (w wall) inside(key []byte) []byte {
+	return append(append(make([]byte, 0, len(w.prefix)+len(key)), w.prefix...), key...)
+}
+
+// txn translates a transaction in place, and adds its puts to puts.
+func (w wall) txn(r *pb.TxnRequest, puts *[]*pb.PutRequest) error {
+	if max(len(r.Compare), len(r.Success), len(r.Failure)) > maxOps {
+		return rpctypes.ErrGRPCTooManyOps
+	}
+	for _, c := range r.Compare {
+		if err := w.span(&c.Key, &c.RangeEnd); err != nil {
+			return err
+		}
+	}
+	for _, ops := range [][]*pb.RequestOp{r.Success, r.Failure} {
+		for _, op := range ops {
+			if err := w.op(op, puts); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (w wall) op(op *pb.RequestOp, puts *[]*pb.PutRequest) error {
+	switch op := op.Request.(type) {
+	case *pb.RequestOp_RequestRange:
+		return w.span(&op.RequestRange.Key, &op.RequestRange.RangeEnd)
+	case *pb.RequestOp_RequestPut:
+		*puts = append(*puts, op.RequestPut)
+		return w.key(&op.RequestPut.Key)
+	case *pb.RequestOp_RequestDeleteRange:
+		return w.span(&op.RequestDeleteRange.Key, &op.RequestDeleteRange.RangeEnd)
+	case *pb.RequestOp_RequestTxn:
+		return w.txn(op.RequestTxn, puts)
+	}
+	return rpctypes.ErrGRPCKeyNotFound // what etcd says to an operation that it does not know
+}
+
+// watch translates the range of a watch in place. There an empty key means the first one.
+func (w wall) watch(r *pb.WatchCreateRequest) error {
+	if len(r.Key) == 0 {
+		r.Key = []byte{0}
+	}
+	return w.span(&r.Key, &r.RangeEnd)
+}
+
+// strip cuts the prefix off the keys of an answer. A key without it can only be our fault: it is emptied.
+func (w wall) strip(kvs ...*mvccpb.KeyValue) {
+	for _, kv := range kvs {
+		if kv == nil {
+			continue
+		}
+		key, ok := bytes.CutPrefix(kv.Key, w.prefix)
+		if !ok {
+			w.log.Error("an answer had a key of somebody else, which was withheld: please report this", "prefix", string(w.prefix))
+			kv.Reset()
+			continue
+		}
+		kv.Key = key
+	}
+}
+
+func (w wall) stripTxn(r *pb.TxnResponse) {
+	for _, op := range r.GetResponses() {
+		w.strip(op.GetResponseRange().GetKvs()...)
+		w.strip(op.GetResponsePut().GetPrevKv())
+		w.strip(op.GetResponseDeleteRange().GetPrevKvs()...)
+		w.stripTxn(op.GetResponseTxn())
+	}
+}

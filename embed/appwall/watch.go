@@ -1,0 +1,77 @@
+package appwall
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strconv"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
+)
+
+type watchService struct {
+	pb.UnimplementedWatchServer
+	*World
+	streams atomic.Int64 // counts them
+}
+
+func (s *watchService) Watch(out pb.Watch_WatchServer) error {
+	// A request for progress reaches all watches with the same metadata, so each stream has its own.
+	ctx := metadata.AppendToOutgoingContext(passed(out.Context()), "quorate-app-stream", s.cfg.Name+"/"+strconv.FormatInt(s.streams.Add(1), 10))
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	in, err := s.watch.Watch(ctx)
+	if err != nil {
+		return err
+	}
+	s.work.Go(func() { // it ends when this handler has returned, at the latest
+		if err := s.ask(out, in); !errors.Is(err, io.EOF) { // the gateway's callers ask once, and go on reading
+			cancel(err)
+		}
+	})
+	for {
+		a, err := in.Recv()
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil:
+			return err
+		case a.CancelReason == rpctypes.ErrStopped.Error(): // clients resume after the end of a stream, not of a watch
+			return rpctypes.ErrGRPCStopped
+		case a.CancelReason == rpctypes.ErrNoLeader.Error():
+			return rpctypes.ErrGRPCNoLeader
+		}
+		for _, e := range a.Events {
+			s.wall.strip(e.Kv, e.PrevKv)
+		}
+		if err := out.Send(a); err != nil {
+			return err
+		}
+	}
+}
+
+// ask passes the caller's requests on.
+func (s *watchService) ask(from pb.Watch_WatchServer, to pb.Watch_WatchClient) error {
+	for {
+		r, err := from.Recv()
+		if err != nil {
+			return err
+		}
+		switch r := r.RequestUnion.(type) {
+		case *pb.WatchRequest_CreateRequest:
+			err = s.wall.watch(r.CreateRequest)
+		case *pb.WatchRequest_CancelRequest, *pb.WatchRequest_ProgressRequest:
+		default:
+			continue // as etcd does
+		}
+		if err == nil {
+			err = to.Send(r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
