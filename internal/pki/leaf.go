@@ -89,8 +89,8 @@ var (
 	clientUse = use{"client", x509.ExtKeyUsageClientAuth, false}
 )
 
-// mint signs a leaf for key, or for a new key if it is nil.
-func (k *Keys) mint(role Role, u use, key *ecdsa.PrivateKey, lifetime time.Duration, now time.Time) (Leaf, error) {
+// mint signs a leaf for key, or for a new key if it is nil. hosts are for the ports of applications.
+func (k *Keys) mint(role Role, u use, key *ecdsa.PrivateKey, lifetime time.Duration, now time.Time, hosts ...string) (Leaf, error) {
 	until, err := leafEnd(lifetime, now)
 	if err != nil {
 		return Leaf{}, err
@@ -113,6 +113,7 @@ func (k *Keys) mint(role Role, u use, key *ecdsa.PrivateKey, lifetime time.Durat
 		ExtKeyUsage:           []x509.ExtKeyUsage{u.key},
 		BasicConstraintsValid: true,
 	}
+	t.DNSNames, t.IPAddresses = splitHosts(hosts)
 	if u.named {
 		t.DNSNames = []string{k.ServerName()}
 	}

@@ -1,0 +1,245 @@
+// Package appport is the TCP port of an application. It decides who may connect, and sorts the
+// connections into gRPC and HTTP/1.
+//
+// Nothing that a caller sends is read before it is let in. On loopback the kernel says whose connection
+// it is; over the network a certificate does.
+package appport
+
+import (
+	"bufio"
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/places"
+	"github.com/quorate/quorate/internal/steady"
+)
+
+const (
+	maxConns     = 1024            // that were let in
+	maxArriving  = 1024            // that are not yet; strangers cannot take the places of the others
+	perHost      = 256             // of those, from one address
+	arriveWithin = 5 * time.Second // for the handshake
+	speakWithin  = time.Minute     // for the first bytes after it
+)
+
+// Config says where a port is, and for whom. With neither Group nor TLS everybody is let in.
+type Config struct {
+	App   string // the application's name
+	Addr  netip.AddrPort
+	Group *Group // on loopback
+	TLS   *TLS   // over the network
+	Log   *slog.Logger
+}
+
+// A Port hands the connections that it lets in to GRPC and HTTP, which exist also while it is not open.
+type Port struct {
+	GRPC, HTTP net.Listener
+
+	cfg        Config
+	grpc, http *queue
+	refusals   *refusals
+	arriving   places.Places
+	inside     places.Places
+
+	life context.Context
+	end  context.CancelFunc
+	work sync.WaitGroup
+
+	mu       sync.Mutex
+	listener net.Listener
+	conns    map[*conn]bool // that were let in
+	said     time.Time      // when a refusal was last logged
+}
+
+// New returns a port that is not open yet. The caller closes it.
+func New(cfg Config) *Port {
+	addr := net.TCPAddrFromAddrPort(cfg.Addr)
+	p := &Port{
+		cfg: cfg, grpc: newQueue(addr), http: newQueue(addr), conns: map[*conn]bool{},
+		arriving: places.Places{Total: maxArriving, PerHost: perHost}, inside: places.Places{Total: maxConns, PerHost: maxConns},
+	}
+	p.GRPC, p.HTTP = p.grpc, p.http
+	p.life, p.end = context.WithCancel(context.Background())
+	if cfg.Group != nil {
+		p.refusals = newRefusals(addr, &p.work)
+	}
+	if cfg.TLS != nil {
+		p.work.Go(p.closeRevoked)
+	}
+	return p
+}
+
+// Open listens, unless the port is open already. After an error it may be called again.
+func (p *Port) Open() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.listener != nil || p.life.Err() != nil {
+		return nil
+	}
+	l, err := net.Listen("tcp", p.cfg.Addr.String())
+	if err != nil {
+		return err
+	}
+	p.listener = l
+	p.work.Go(func() {
+		steady := steady.Listener{Listener: l, Log: p.cfg.Log, Says: "nobody can use the port of an application for the moment"}
+		for {
+			c, err := steady.Accept()
+			if err != nil {
+				return
+			}
+			leave, ok := p.arriving.Take(c)
+			if !ok {
+				c.Close()
+				continue
+			}
+			p.work.Go(func() { p.receive(c, leave) })
+		}
+	})
+	return nil
+}
+
+// Close ends the port with all its connections.
+func (p *Port) Close() {
+	p.end()
+	p.mu.Lock()
+	if p.listener != nil {
+		p.listener.Close()
+	}
+	p.mu.Unlock()
+	p.grpc.Close()
+	p.http.Close()
+	if p.refusals != nil {
+		p.refusals.close()
+	}
+	p.work.Wait()
+	for _, c := range p.open() {
+		c.Close()
+	}
+}
+
+func (p *Port) open() (all []*conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.conns {
+		all = append(all, c)
+	}
+	return all
+}
+
+// receive lets a connection in or turns it away. It calls arrived once that is decided.
+func (p *Port) receive(raw net.Conn, arrived func()) {
+	defer arrived()
+	defer context.AfterFunc(p.life, func() { raw.Close() })()
+	c := &conn{Conn: raw, raw: raw}
+	if g := p.cfg.Group; g != nil {
+		if why := g.admits(raw); why != nil {
+			p.logRefusal(raw, why)
+			p.refusals.tell(raw, p.cfg.App, why)
+			return
+		}
+	}
+	if p.cfg.TLS != nil {
+		if err := p.handshake(c); err != nil {
+			p.logRefusal(raw, err)
+			raw.Close()
+			return
+		}
+	}
+	arrived()
+	leave, ok := p.inside.Take(raw)
+	if !ok {
+		p.logRefusal(raw, errTooMany)
+		raw.Close()
+		return
+	}
+	c.closed = func() {
+		leave()
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.conns, c)
+	}
+	p.mu.Lock()
+	p.conns[c] = true
+	p.mu.Unlock()
+
+	const preface = "PRI " // the beginning of HTTP/2
+	c.in = bufio.NewReaderSize(c.Conn, 16)
+	c.SetReadDeadline(time.Now().Add(speakWithin))
+	first, err := c.in.Peek(len(preface))
+	c.SetReadDeadline(time.Time{})
+	switch {
+	case err != nil:
+		c.Close()
+	case string(first) == preface:
+		p.grpc.hand(c)
+	default:
+		p.http.hand(c)
+	}
+}
+
+// logRefusal logs once in ten seconds at most: clients try again and again.
+func (p *Port) logRefusal(c net.Conn, why error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.said) >= 10*time.Second && p.life.Err() == nil {
+		p.said = time.Now()
+		p.cfg.Log.Warn("a connection to the port of an application was refused", "app", p.cfg.App, "from", c.RemoteAddr().String(), "why", why)
+	}
+}
+
+// A conn was let in.
+type conn struct {
+	net.Conn               // with TLS, if there is any
+	raw      net.Conn      // without
+	in       *bufio.Reader // has the bytes that were looked at; larger reads pass it by
+	round    int64         // the number in its certificate
+	closed   func()
+}
+
+func (c *conn) Read(b []byte) (int, error) { return c.in.Read(b) }
+
+func (c *conn) Close() error {
+	defer c.closed()
+	return c.Conn.Close()
+}
+
+// A queue is a listener whose connections were accepted elsewhere.
+type queue struct {
+	addr  net.Addr
+	conns chan net.Conn
+	done  chan struct{}
+	once  sync.Once
+}
+
+func newQueue(addr net.Addr) *queue {
+	return &queue{addr: addr, conns: make(chan net.Conn), done: make(chan struct{})}
+}
+
+func (q *queue) hand(c net.Conn) {
+	select {
+	case q.conns <- c:
+	case <-q.done:
+		c.Close()
+	}
+}
+
+func (q *queue) Accept() (net.Conn, error) {
+	select {
+	case c := <-q.conns:
+		return c, nil
+	case <-q.done:
+		return nil, net.ErrClosed
+	}
+}
+
+func (q *queue) Addr() net.Addr { return q.addr }
+
+func (q *queue) Close() error {
+	q.once.Do(func() { close(q.done) })
+	return nil
+}

@@ -1,0 +1,85 @@
+package appport
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"time"
+
+	"github.com/quorate/quorate/internal/pki"
+)
+
+const (
+	majorityWithin = 500 * time.Millisecond // after which a handshake goes by this member's own data
+	revokedEvery   = 500 * time.Millisecond // how often open connections are held against revocations
+)
+
+// TLS says who may use a port over the network: callers with a certificate of this application that was
+// made after the last revocation.
+type TLS struct {
+	// Certificate returns the port's own.
+	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+	// CAs have signed the callers' certificates.
+	CAs *x509.CertPool
+	// Revocations says how often the application's certificates were revoked. If local is set, it asks
+	// no other member.
+	Revocations func(ctx context.Context, local bool) (int64, error)
+}
+
+// handshake puts TLS on c, and notes the number in the caller's certificate.
+func (p *Port) handshake(c *conn) error {
+	ctx, cancel := context.WithTimeout(p.life, arriveWithin)
+	defer cancel()
+	secure := tls.Server(c.raw, &tls.Config{
+		MinVersion: tls.VersionTLS12, GetCertificate: p.cfg.TLS.Certificate,
+		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: p.cfg.TLS.CAs, SessionTicketsDisabled: true,
+		// In this order a client that knows both takes HTTP/1, and gRPC, which knows only h2, gets that.
+		NextProtos: []string{"http/1.1", "h2"},
+		VerifyConnection: func(s tls.ConnectionState) (err error) {
+			if c.round, err = p.revocations(ctx); err != nil {
+				return fmt.Errorf("read whether the certificate was revoked: %w", err)
+			}
+			if has, want := s.PeerCertificates[0].Subject.CommonName, string(pki.AppRole(p.cfg.App, c.round)); has != want {
+				return fmt.Errorf("its certificate is for %q, and this port takes %q; peer app cert makes one", has, want)
+			}
+			return nil
+		},
+	})
+	c.Conn = secure
+	return secure.HandshakeContext(ctx)
+}
+
+// revocations asks a majority, so that a revocation holds on all nodes at once. Without one the port
+// still lets callers in: etcd answers serializable reads then.
+func (p *Port) revocations(ctx context.Context) (int64, error) {
+	short, cancel := context.WithTimeout(ctx, majorityWithin)
+	defer cancel()
+	if n, err := p.cfg.TLS.Revocations(short, false); err == nil {
+		return n, nil
+	}
+	return p.cfg.TLS.Revocations(ctx, true)
+}
+
+// closeRevoked ends the connections whose certificates were revoked after their handshake.
+func (p *Port) closeRevoked() {
+	t := time.NewTicker(revokedEvery)
+	defer t.Stop()
+	for {
+		select {
+		case <-p.life.Done():
+			return
+		case <-t.C:
+		}
+		conns := p.open()
+		if len(conns) == 0 {
+			continue
+		}
+		round, err := p.cfg.TLS.Revocations(p.life, true)
+		for _, c := range conns {
+			if err == nil && c.round < round {
+				c.raw.Close() // the farewell of TLS would wait for a caller that does not read
+			}
+		}
+	}
+}
