@@ -1,0 +1,173 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/node"
+)
+
+func appCommand(o Options) *cli.Command {
+	return group(&cli.Command{
+		Name:  "app",
+		Usage: "other applications on this cluster, such as Patroni or Traefik",
+		Description: "An application has what looks like a whole etcd, with keys and locks of its own. apps in\n" +
+			"the node's configuration gives it sockets, and perhaps a port. To look into one, give\n" +
+			"other commands of peer --app NAME, or set PEER_APP.",
+	},
+		command(&cli.Command{
+			Name: "ls", Usage: "list the applications, with what they store",
+			Description: "Quota and port are those of this node. An application without them has stored something\n" +
+				"by other nodes, or earlier.",
+			Flags: askFlags(o, outputFlag("table", "json", "yaml")),
+		}, runAppLs),
+		command(&cli.Command{
+			Name: "cert", Usage: "make a certificate for the network ports of an application", ArgsUsage: "NAME DIR",
+			Description: "Writes ca.pem, NAME.pem and NAME.key into DIR, and replaces files of these names. Only its\n" +
+				"owner can read the key. If root runs this, that is the owner of DIR. Earlier\n" +
+				"certificates stay valid.",
+			Flags: askFlags(o, &cli.DurationFlag{Name: "for", Usage: "let it end after `D`", DefaultText: "when it is revoked"}),
+		}, runAppCert),
+		command(&cli.Command{
+			Name: "revoke", Usage: "end all certificates of an application", ArgsUsage: "NAME",
+			Description: "All nodes close its connections over the network. Then make a new one with app cert.",
+			Flags:       askFlags(o),
+		}, runAppRevoke),
+		command(&cli.Command{
+			Name: "rm", Usage: "delete all that an application has stored", ArgsUsage: "NAME",
+			Description: "Refuses while the application has leases, since a program of it may hold a lock. Its\n" +
+				"sockets, ports and certificates stay.",
+			Flags: askFlags(o, &cli.BoolFlag{Name: "force", Usage: "end its leases too", DisableDefaultText: true}),
+		}, runAppRm),
+	)
+}
+
+// askApps asks the node, bounded by --timeout. what says for errors what do does.
+func (c *call) askApps(what string, do func(context.Context, node.Remote) error) error {
+	ctx, cancel, err := c.withTimeout()
+	if err != nil {
+		return err
+	}
+	defer cancel()
+	var p *node.Error
+	if err = do(ctx, c.remote()); err == nil || errors.As(err, &p) {
+		return err
+	}
+	return c.explain(ctx, what, err)
+}
+
+func runAppLs(c *call) error {
+	var all []node.AppInfo
+	if err := c.askApps("list the applications", func(ctx context.Context, r node.Remote) (err error) {
+		all, err = r.Apps(ctx)
+		return err
+	}); err != nil {
+		return err
+	}
+	return c.print(all, func(w io.Writer) { appsTable(w, all) })
+}
+
+func appsTable(w io.Writer, all []node.AppInfo) {
+	if len(all) == 0 {
+		return
+	}
+	t := newTable(w)
+	fmt.Fprintln(t, "NAME\tKEYS\tLEASES\tSTORED\tQUOTA\tPORT\tOPEN TO")
+	for _, a := range all {
+		quota, who := roundBytes(a.Quota), "the node's user"
+		if a.Group != "" {
+			who = "group " + plain(a.Group)
+		}
+		switch {
+		case a.Socket == "":
+			quota, who = "-", "nobody on this node"
+		case a.TLS && a.Group != "":
+			who = "certificates, " + who
+		case a.TLS:
+			who = "certificates"
+		case a.Port != "" && a.Group == "":
+			who = "all users"
+		}
+		fmt.Fprintf(t, "%s\t%d\t%d\t%s\t%s\t%s\t%s\n", a.Name, a.Keys, a.Leases, roundBytes(a.Bytes), quota, orDash(a.Port), who)
+	}
+	t.Flush()
+}
+
+// roundBytes is a size for people, rounded up.
+func roundBytes(n int64) string {
+	if n < 10<<20 && (n == 0 || n%(1<<20) != 0) {
+		return fmt.Sprintf("%d KiB", (n+1<<10-1)>>10)
+	}
+	return fmt.Sprintf("%d MiB", (n-1)>>20+1)
+}
+
+func runAppCert(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	dir := givenPath(c.arg(1))
+	switch {
+	case dir == "":
+		return c.usage("DIR is empty", "an unset variable, perhaps")
+	case name == "ca":
+		return c.usage("the certificate of application ca would be ca.pem", "that is the name of the CA's; call the application otherwise")
+	}
+	var made node.AppCertificate
+	if err := c.askApps("make a certificate", func(ctx context.Context, r node.Remote) (err error) {
+		made, err = r.AppCertificate(ctx, name, node.AppCertificateOptions{For: c.flags.Duration("for")})
+		return err
+	}); err != nil {
+		return err
+	}
+	err = os.MkdirAll(dir, 0o755)
+	for _, f := range []struct {
+		name, text string
+		mode       fs.FileMode
+	}{{"ca.pem", made.CA, 0o644}, {name + ".key", made.Key, 0o600}, {name + ".pem", made.Cert, 0o644}} {
+		if err == nil {
+			err = durable.WriteOwned(filepath.Join(dir, f.name), []byte(f.text), f.mode)
+		}
+	}
+	if err != nil {
+		return failure(codeError, "the certificate cannot be written into "+plain(dir), err.Error(), "name a directory that this user may write")
+	}
+	c.note("wrote ca.pem, %s.pem and %s.key into %s; the application's user must be able to read all three", name, name, plain(dir))
+	return nil
+}
+
+func runAppRevoke(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	if err := c.askApps("revoke the certificates of "+quote(name), func(ctx context.Context, r node.Remote) error {
+		return r.RevokeAppCertificates(ctx, name)
+	}); err != nil {
+		return err
+	}
+	c.note("all certificates of %s have ended; %s makes a new one", name, c.self("app cert "+name+" DIR"))
+	return nil
+}
+
+func runAppRm(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	if err := c.askApps("remove "+quote(name), func(ctx context.Context, r node.Remote) error {
+		return r.RemoveApp(ctx, name, node.RemoveAppOptions{Force: c.flags.Bool("force")})
+	}); err != nil {
+		return err
+	}
+	c.note("all that %s has stored is deleted", name)
+	return nil
+}

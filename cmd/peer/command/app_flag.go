@@ -1,0 +1,106 @@
+package command
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
+	"github.com/quorate/quorate/node"
+)
+
+// With --app a command uses the socket of an application in place of the node's. Products do not get the
+// flag, since they may have one of that name; --socket does the same for them.
+
+const envApp = "PEER_APP"
+
+// wholeNode are the commands that concern the node or the cluster. They have no --app, and ignore PEER_APP.
+var wholeNode = []string{"dev", "events", "page", "member", "leave", "join", "reset", "snapshot", "app"}
+
+var appName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
+
+// withAppFlag gives --app to the commands that work inside an application. The flag is left out of their
+// help, since the help of peer describes it once.
+func withAppFlag(commands []*cli.Command) []*cli.Command {
+	for _, c := range commands {
+		if !slices.Contains(wholeNode, c.Name) {
+			addAppFlag(c)
+		}
+	}
+	return commands
+}
+
+func addAppFlag(c *cli.Command) {
+	for _, below := range c.Subcommands {
+		addAppFlag(below)
+	}
+	if c.Action == nil || cmdline.FlagOf(c.Flags, "socket") == nil {
+		return
+	}
+	c.Flags = append(c.Flags, &cli.StringFlag{Name: "app", Hidden: true})
+	run := c.Action
+	c.Action = func(lib *cli.Context) error {
+		if in, ok := lib.Context.Value(callKey{}).(*call); ok {
+			if err := (&call{flags: lib, ctx: lib.Context, app: lib.App, line: in.line}).enterApp(); err != nil {
+				return err
+			}
+		}
+		return run(lib)
+	}
+}
+
+// chosenApp is the application in which the command is to work, or "".
+func (c *call) chosenApp() string {
+	switch {
+	case cmdline.FlagOf(c.flags.Command.Flags, "app") == nil:
+		return ""
+	case c.flags.IsSet("app"):
+		return trimmed(c.flags.String("app"))
+	}
+	return trimmed(os.Getenv(envApp))
+}
+
+// enterApp makes --socket that of the application.
+func (c *call) enterApp() error {
+	name := c.chosenApp()
+	switch {
+	case name == "" && c.flags.IsSet("app"):
+		return c.usage("--app is empty", "an unset variable, perhaps")
+	case name == "":
+		return nil
+	case !appName.MatchString(name):
+		return c.usage("no application is called "+shown(name), "--app and "+envApp+" take 1 to 32 of a-z, 0-9 and -")
+	}
+	own := c.socket()
+	all := filepath.Join(filepath.Dir(own), "apps")
+	if above := filepath.Dir(filepath.Dir(own)); filepath.Base(above) == "apps" && absent(all) {
+		all = above // the socket is an application's already, as in a command under peer lock --app
+	} else if !absent(own) && absent(filepath.Join(all, name)) && c.line.Last().Name != "wait-ready" {
+		return failure(codeError, "the node on "+own+" does not serve an application "+name, "it is not in apps of its configuration, or the node is still starting",
+			"see "+c.self("app ls")+"; or add it to apps, and restart the node")
+	}
+	return c.flags.Set("socket", filepath.Join(all, name, "peer.sock"))
+}
+
+func absent(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// clientApps are the applications of the node that a command with --config starts for itself: the chosen
+// one, with the quota that the file gives it.
+func (c *call) clientApps(inFile []node.App) []node.App {
+	a := node.App{Name: c.chosenApp()}
+	if !appName.MatchString(a.Name) {
+		return nil
+	}
+	if i := slices.IndexFunc(inFile, func(b node.App) bool { return b.Name == a.Name }); i >= 0 {
+		a.Quota = inFile[i].Quota
+	}
+	return []node.App{a}
+}

@@ -1,0 +1,196 @@
+package command
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
+	"github.com/quorate/quorate/node"
+)
+
+// appFields are the keys of one application.
+var appFields = []string{"port", "listen", "group", "quota"}
+
+const (
+	defaultAppQuota = 64 << 20
+	roomForApps     = 384 << 20 // three quarters of the database
+)
+
+// setApps reads the applications from a mapping of names. at says where a part of it stands.
+func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.Node) string) error {
+	if all.Kind != yaml.MappingNode {
+		return k.fault(origin, "has the wrong shape", "it takes the names of applications, each with its keys or with {}")
+	}
+	var apps []node.App
+	for i := 0; i+1 < len(all.Content); i += 2 {
+		name, fields := all.Content[i], all.Content[i+1]
+		if name.Kind != yaml.ScalarNode || fields.Kind != yaml.MappingNode && fields.Tag != "!!null" {
+			return k.fault(at(name), "has "+shown(name.Value)+" in the wrong shape", "an application takes the keys "+strings.Join(appFields, ", "))
+		}
+		a, seen := node.App{Name: trimmed(name.Value)}, map[string]bool{}
+		for j := 0; j+1 < len(fields.Content); j += 2 {
+			field, value := fields.Content[j], fields.Content[j+1]
+			text := value.Value
+			if value.Kind != yaml.ScalarNode || value.Tag == "!!null" {
+				text = ""
+			}
+			if err := k.setAppField(&a, seen, at(field), field.Value, text); err != nil {
+				return err
+			}
+		}
+		apps = append(apps, a)
+	}
+	s.takeApps(origin, apps)
+	return nil
+}
+
+// setAppsText reads them from the environment or a flag: "patroni port=2379 group=postgres,shop", or as
+// the file has them in one line.
+func (k key) setAppsText(s *settings, origin, text string) error {
+	if strings.HasPrefix(text, "{") {
+		var doc yaml.Node
+		if err := yaml.Unmarshal([]byte(text), &doc); err != nil || len(doc.Content) != 1 {
+			return k.fault(origin, "is "+shown(text), "it begins like YAML, and is none")
+		}
+		return k.setApps(s, origin, doc.Content[0], func(*yaml.Node) string { return origin })
+	}
+	var apps []node.App
+	for item := range strings.SplitSeq(text, ",") {
+		words := strings.Fields(item)
+		if text == "" {
+			break
+		}
+		if len(words) == 0 || strings.Contains(words[0], "=") {
+			return mend(origin+": apps has an application without a name", "commas stand between applications, and blanks between their keys",
+				`write it as in "patroni port=2379 group=postgres,shop"`)
+		}
+		a, seen := node.App{Name: words[0]}, map[string]bool{}
+		for _, word := range words[1:] {
+			field, value, _ := strings.Cut(word, "=")
+			if err := k.setAppField(&a, seen, origin, field, value); err != nil {
+				return err
+			}
+		}
+		apps = append(apps, a)
+	}
+	s.takeApps(origin, apps)
+	return nil
+}
+
+// setAppField refuses an empty value. An empty group, say, would open the port to all users.
+func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text string) (err error) {
+	text = trimmed(text)
+	bad := func(what, why string) error { return k.fault(origin, "has "+shown(a.Name)+" with "+what, why) }
+	switch {
+	case !slices.Contains(appFields, field):
+		return bad("the unknown key "+shown(field), "the nearest is "+cmdline.Nearest(field, appFields))
+	case seen[field]:
+		return bad(field+" twice", "only one can count")
+	case text == "":
+		return bad("no value for "+field, "it takes one value; an unset variable, perhaps")
+	}
+	seen[field] = true
+	switch field {
+	case "port":
+		if a.Port, err = strconv.Atoi(text); err != nil || a.Port == 0 {
+			return bad("the port "+shown(text), "it takes a number from 1 to 65535; an address belongs into listen")
+		}
+	case "listen":
+		a.Listen = unbracketed(text)
+	case "group":
+		a.Group = text
+	case "quota":
+		var ok bool
+		if a.Quota, ok = parseBytes(text); !ok {
+			return bad("the quota "+shown(text), "it takes a whole number above 0 and a unit, such as 64MiB")
+		}
+	}
+	return nil
+}
+
+// unbracketed returns fd00::1 for [fd00::1].
+func unbracketed(address string) string {
+	if m := bracketed.FindStringSubmatch(address); m != nil {
+		return m[1]
+	}
+	return address
+}
+
+var bracketed = regexp.MustCompile(`^\[([0-9a-fA-F:.]+)\]$`)
+
+func (s *settings) takeApps(origin string, apps []node.App) {
+	s.Apps, s.origins["apps"] = apps, origin
+	s.remarks = slices.DeleteFunc(s.remarks, func(r remark) bool { return r.path == "apps" })
+	var sum float64
+	for _, a := range apps {
+		sum += float64(cmp.Or(a.Quota, defaultAppQuota))
+	}
+	if sum > roomForApps {
+		s.remarks = append(s.remarks, remark{path: "apps", text: fmt.Sprintf(
+			"%s: the quotas of apps add up to %.0f MiB, and the database has %d MiB for applications; once these are in use, none of them can write", origin, sum/(1<<20), roomForApps>>20)})
+	}
+}
+
+// appsText is the applications as the file has them, in one line.
+func appsText(apps []node.App) string {
+	var all []string
+	for _, a := range apps {
+		var fields []string
+		if a.Port != 0 {
+			fields = append(fields, "port: "+strconv.Itoa(a.Port))
+		}
+		if a.Listen != "" {
+			fields = append(fields, "listen: "+scalar(a.Listen))
+		}
+		if a.Group != "" {
+			fields = append(fields, "group: "+scalar(a.Group))
+		}
+		if a.Quota != 0 {
+			fields = append(fields, "quota: "+exactBytes(a.Quota))
+		}
+		all = append(all, scalar(a.Name)+": {"+strings.Join(fields, ", ")+"}")
+	}
+	return "{" + strings.Join(all, ", ") + "}"
+}
+
+var (
+	bytesText = regexp.MustCompile(`^([0-9]+) *(?:([kmg])(?:(i?)b?)|b?)$`)
+	byteUnits = []string{"B", "KiB", "MiB", "GiB"}
+)
+
+// parseBytes reads a size above 0. 1MB is a million bytes; 1MiB, 1Mi and 1M are 1,048,576.
+func parseBytes(text string) (int64, bool) {
+	text = strings.ToLower(text)
+	m := bytesText.FindStringSubmatch(text)
+	if m == nil {
+		return 0, false
+	}
+	n, err := strconv.ParseInt(m[1], 10, 64)
+	step := int64(1024)
+	if m[3] == "" && strings.HasSuffix(text, "b") {
+		step = 1000
+	}
+	for range slices.Index([]string{"", "k", "m", "g"}, m[2]) {
+		if n > math.MaxInt64/step {
+			return 0, false
+		}
+		n *= step
+	}
+	return n, err == nil && n > 0
+}
+
+// exactBytes is a size in the largest unit that loses nothing.
+func exactBytes(n int64) string {
+	unit := 0
+	for ; unit+1 < len(byteUnits) && n%1024 == 0; unit++ {
+		n /= 1024
+	}
+	return strconv.FormatInt(n, 10) + byteUnits[unit]
+}

@@ -1,0 +1,92 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/node/internal/api"
+	"github.com/quorate/quorate/recipes"
+)
+
+// nodeOnly are the routes of the control socket that concern the whole node or cluster.
+var nodeOnly = []string{"/v1/events", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/metrics"}
+
+// routes returns the routes of the control socket, inside the application. remote says that a network is
+// between the callers and the node.
+func (s *servedApp) routes(remote bool) http.Handler {
+	n := s.n
+	client := func() *recipes.Client { return s.callers }
+	a := n.api(api.AtMost(maxStreams))
+	a.Client, a.Members = client, nil
+	holds := n.holds()
+	holds.Client, holds.API, holds.Remote = client, a, remote
+	if remote {
+		holds.Caller = n.remoteCaller
+	}
+	recipes := http.NewServeMux()
+	a.Route(recipes)
+	a.RouteWrites(recipes)
+	a.RouteKeys(recipes)
+	a.RouteRemovals(recipes)
+	holds.Route(recipes)
+
+	mux := http.NewServeMux()
+	mux.Handle("/", recipes)
+	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) { web.Answer(w, http.StatusOK, s.status()) })
+	mux.HandleFunc("GET /livez", probe(n.Healthy, "the node does not work"))
+	mux.HandleFunc("GET /readyz", probe(n.Ready, "the node reaches no majority"))
+	for _, path := range nodeOnly {
+		mux.HandleFunc(path, s.refuseNodeOnly)
+		mux.HandleFunc(path+"/", s.refuseNodeOnly)
+	}
+	return api.Exact(mux)
+}
+
+func (s *servedApp) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
+	web.Answer(w, http.StatusForbidden, Problem{Code: "app-only", What: "application " + s.Name + " may not use " + r.URL.Path,
+		Why: "it concerns the whole node or cluster", Do: "ask on the node's own socket"})
+}
+
+// status is what an application may know of the node: no members, and no addresses.
+func (s *servedApp) status() Status {
+	all := s.n.Status()
+	told := Status{
+		Version: all.Version, Name: all.Name, ID: all.ID, Cluster: all.Cluster, Phase: all.Phase, Quorum: all.Quorum,
+		Members: []MemberStatus{}, Problems: []Problem{}, Machines: s.n.machines(),
+		Etcd: EtcdStatus{Version: all.Etcd.Version, Socket: s.sockets.etcd, Alarms: []string{}},
+	}
+	if own := s.problems.Load(); own != nil {
+		told.Problems = append(told.Problems, *own...)
+	}
+	return told
+}
+
+// probe answers whether check passes. Its error is not told, since it names other machines.
+func probe(check func(context.Context) error, failed string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)
+		defer cancel()
+		if check(ctx) != nil {
+			http.Error(w, failed, http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "ok")
+	}
+}
+
+// serveHealth answers /health as etcd does.
+func (s *servedApp) serveHealth(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)
+	defer cancel()
+	check := s.n.Ready
+	if r.URL.Query().Get("serializable") == "true" {
+		check = s.n.Healthy
+	}
+	if check(ctx) != nil {
+		web.AnswerLine(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": "RAFT NO LEADER"})
+		return
+	}
+	web.AnswerLine(w, http.StatusOK, map[string]string{"health": "true", "reason": ""})
+}

@@ -1,0 +1,282 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/embed/appwall"
+	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/node/internal/appport"
+	"github.com/quorate/quorate/recipes"
+)
+
+// apps are the applications of a running node. Start writes the list.
+type apps []*servedApp
+
+// A servedApp is one application with its ways in.
+type servedApp struct {
+	App
+	n       *Node
+	sockets sockets
+	world   *appwall.World
+	callers *recipes.Client // holds for those who take part over HTTP, as Node.callers does
+	port    *appport.Port   // nil without one
+
+	ctx      context.Context // of all HTTP requests
+	cancel   context.CancelFunc
+	servers  []*http.Server
+	serving  sync.WaitGroup
+	problems atomic.Pointer[[]Problem] // that keep found last
+
+	mu            sync.Mutex // keep does not run beside stop
+	control, etcd *keptListener
+}
+
+// startApps opens the ways in. If it fails, it leaves none open.
+func (n *Node) startApps() error {
+	var all apps
+	for _, a := range n.cfg.Apps {
+		s := &servedApp{App: a, n: n}
+		s.ctx, s.cancel = context.WithCancel(context.Background())
+		all = append(all, s)
+		if err := s.start(); err != nil {
+			ended, cancel := context.WithCancel(context.Background())
+			cancel()
+			all.close(ended)
+			return err
+		}
+	}
+	n.apps = all
+	if problems := all.keep(); len(problems) > 0 { // which opens the ports
+		n.swept.Store(&problems)
+	}
+	return nil
+}
+
+func (s *servedApp) start() (err error) {
+	n := s.n
+	if s.sockets, err = n.sockets.planApp(s.App); err != nil {
+		return err
+	}
+	cfg := appwall.Config{
+		Name: s.Name, Quota: s.quota(), Store: n.Etcd().ActiveConnection(), Log: n.log,
+		NodeID: n.state.ID, NodeName: n.cfg.Name, SocketURL: (&url.URL{Scheme: "unix", Path: s.sockets.etcd}).String(),
+	}
+	if s.Port != 0 {
+		cfg.PortURL = s.url
+	}
+	if s.world, err = appwall.New(cfg); err != nil {
+		return err
+	}
+	s.callers, err = recipes.New(s.world.Client(), recipes.Options{
+		TTL: max(n.cfg.TTL, callersTTL), Owner: n.cfg.Name, Node: n.state.ID, Machines: n.machines, Logger: n.log.With("app", s.Name),
+	})
+	if err != nil {
+		return fmt.Errorf("start recipes for application %s: %w", s.Name, err)
+	}
+	for _, at := range []struct {
+		path string
+		kept **keptListener
+	}{{s.sockets.etcd, &s.etcd}, {s.sockets.control, &s.control}} {
+		l, err := s.listen(at.path)
+		if err != nil {
+			return err
+		}
+		*at.kept = newKept(l)
+	}
+	local := s.routes(false)
+	s.world.Serve(s.limited(s.etcd))
+	s.serve(s.limited(s.control), local)
+	if s.Port == 0 {
+		return nil
+	}
+	return s.startPort(local)
+}
+
+func (s *servedApp) limited(l net.Listener) net.Listener {
+	return &limitListener{Listener: steady.Listener{Listener: l, Log: s.n.log, Says: "nobody can use a socket of an application for the moment"},
+		slots: make(chan struct{}, maxControlConns), done: s.ctx.Done()}
+}
+
+func (s *servedApp) serve(l net.Listener, h http.Handler) {
+	server := &http.Server{
+		Handler: h, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: readTimeout, ReadTimeout: readTimeout,
+		IdleTimeout: 10 * time.Minute, // clients of etcd keep connections in pools, and a write on a closed one is not repeated
+		BaseContext: func(net.Listener) context.Context { return s.ctx }, ConnContext: withCaller,
+		ErrorLog: slog.NewLogLogger(s.n.log.Handler(), slog.LevelDebug),
+	}
+	s.servers = append(s.servers, server)
+	s.serving.Go(func() { server.Serve(l) })
+}
+
+// listen opens a socket in the application's directory. The group may enter that directory but not write
+// it, so it cannot put a socket of its own there. Others may pass through the two above it.
+func (s *servedApp) listen(path string) (net.Listener, error) {
+	dir := filepath.Dir(path)
+	all := filepath.Dir(dir)
+	failed := func(err error) error {
+		return socketProblem("the directory "+dir+" for the sockets of application "+s.Name+" cannot be made", err.Error(),
+			"let the node's user own "+filepath.Dir(all)+", or set Socket (--socket) elsewhere", errors.Join(ErrSocket, err))
+	}
+	for _, d := range []string{all, dir} {
+		if err := os.Mkdir(d, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+			return nil, failed(err)
+		}
+	}
+	if s.Group != "" {
+		if err := os.Chown(dir, -1, s.sockets.gid); err != nil {
+			return nil, socketProblem("the sockets of application "+s.Name+" cannot be given to the group "+s.Group, err.Error(),
+				"run the node as a member of that group; under systemd: systemctl edit peer, with SupplementaryGroups="+s.Group+" and PrivateUsers=no below [Service]", errors.Join(ErrSocket, err))
+		}
+		if err := errors.Join(letPass(all), letPass(filepath.Dir(all))); err != nil {
+			return nil, failed(err)
+		}
+	}
+	if err := os.Chmod(dir, s.sockets.dirMode); err != nil { // also where an earlier start had a group
+		return nil, failed(err)
+	}
+	return s.sockets.open(path)
+}
+
+// letPass lets everybody reach what is in a directory by its name, without listing it.
+func letPass(dir string) error {
+	const pass = 0o011
+	fi, err := os.Stat(dir)
+	if err != nil || fi.Mode()&pass == pass {
+		return err
+	}
+	return os.Chmod(dir, fi.Mode()|pass)
+}
+
+// keep opens ports that were taken and sockets that were removed, and returns what is still wrong.
+func (all apps) keep() (problems []Problem) {
+	for _, s := range all {
+		own := s.keep()
+		s.problems.Store(&own)
+		problems = append(problems, own...)
+	}
+	return problems
+}
+
+func (s *servedApp) keep() (problems []Problem) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil {
+		return nil
+	}
+	for _, l := range []*keptListener{s.etcd, s.control} {
+		if l.found() {
+			continue
+		}
+		path := l.Addr().String()
+		again, err := s.listen(path)
+		if err != nil {
+			problems = append(problems, *socketGone(path, err))
+			break
+		}
+		l.exchange(again)
+		s.n.tellReopened(path)
+	}
+	if s.port != nil {
+		if err := s.port.Open(); err != nil {
+			problems = append(problems, Problem{Code: "app-port", What: "the port of application " + s.Name + " cannot be opened", Why: err.Error(),
+				Do: "see who has it with ss -ltnp sport = :" + strconv.Itoa(s.Port) + ", and end that program, or change the port or its address in apps; the node tries again each second"})
+		}
+	}
+	switch s.world.Shortage() {
+	case appwall.OverQuota:
+		problems = append(problems, Problem{Code: "app-quota", What: "writes of application " + s.Name + " are refused",
+			Why: fmt.Sprintf("it has reached its quota of %d KiB; what it has overwritten or deleted counts for up to a minute", s.quota()>>10),
+			Do:  "delete keys of it, or raise its quota in apps and restart the node; peer app ls shows what it stores"})
+	case appwall.StoreFull:
+		problems = append(problems, Problem{Code: "app-space", What: "writes of application " + s.Name + " are refused",
+			Why: "three quarters of the database are in use, and the rest is kept for the cluster itself",
+			Do:  "delete what is not needed; peer app ls shows what the applications store"})
+	}
+	return problems
+}
+
+// together calls do at the same time for the clients of all applications and for others.
+func (all apps) together(others []*recipes.Client, do func(*recipes.Client) error) error {
+	clients := others
+	for _, s := range all {
+		if s.callers != nil {
+			clients = append(clients, s.callers)
+		}
+	}
+	errs := make([]error, len(clients))
+	var done sync.WaitGroup
+	for i, c := range clients {
+		done.Go(func() { errs[i] = do(c) })
+	}
+	done.Wait()
+	return errors.Join(errs...)
+}
+
+// rest gives back what callers hold over HTTP, those of others too.
+func (all apps) rest(ctx context.Context, others ...*recipes.Client) error {
+	return all.together(others, func(c *recipes.Client) error { return c.Rest(ctx) })
+}
+
+func (all apps) resume() {
+	for _, s := range all {
+		s.callers.Resume()
+	}
+}
+
+// close gives back what callers hold over HTTP, those of others too, and then closes all ways in. The
+// leases that applications have taken themselves stay: their programs go on, and renew them elsewhere
+// or after a restart.
+func (all apps) close(ctx context.Context, others ...*recipes.Client) error {
+	err := all.together(others, func(c *recipes.Client) error { return c.Close(ctx) })
+	var stopped sync.WaitGroup
+	for _, s := range all {
+		stopped.Go(s.stop)
+	}
+	stopped.Wait()
+	if len(all) > 0 {
+		os.Remove(filepath.Join(filepath.Dir(all[0].n.sockets.control), appsDir)) // if it is empty
+	}
+	return err
+}
+
+// stop undoes start, however far that came.
+func (s *servedApp) stop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cancel() // streams end by their ctx
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	for _, server := range s.servers {
+		if server.Shutdown(ctx) != nil {
+			server.Close()
+		}
+	}
+	s.serving.Wait()
+	if s.port != nil {
+		s.port.Close()
+	}
+	if s.world != nil {
+		s.world.Close()
+	}
+	for _, l := range []*keptListener{s.etcd, s.control} {
+		if l != nil {
+			l.Close()
+		}
+	}
+	if s.etcd != nil {
+		os.Remove(filepath.Dir(s.sockets.etcd)) // if it is empty
+	}
+}
