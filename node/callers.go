@@ -83,7 +83,7 @@ func (n *Node) remoteCaller(r *http.Request) string {
 // work, and get the time for it.
 func (n *Node) closeClients(ctx context.Context) error {
 	given := make(chan error, 1)
-	go func() { given <- n.callers.Close(ctx) }()
+	go func() { given <- n.apps.close(ctx, n.callers) }()
 	err := n.client.Close(ctx)
 	if late := <-given; late != nil && ctx.Err() != nil {
 		n.log.Warn("what some callers hold ends with its leases: they have not closed their connections", "err", late)
@@ -94,11 +94,12 @@ func (n *Node) closeClients(ctx context.Context) error {
 // rest gives back what this process and its callers hold. Calls wait until resume.
 func (n *Node) rest(ctx context.Context) error {
 	given := make(chan error, 1)
-	go func() { given <- n.callers.Rest(ctx) }()
+	go func() { given <- n.apps.rest(ctx, n.callers) }()
 	return errors.Join(n.client.Rest(ctx), <-given)
 }
 
 func (n *Node) resume() {
 	n.client.Resume()
 	n.callers.Resume()
+	n.apps.resume()
 }

@@ -64,6 +64,7 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	mux.HandleFunc("POST /v1/members/join", n.serveMembers(func(ctx context.Context, _ memberRequest) error { return n.Join(ctx) }))
 	n.routeSnapshots(mux)
 	n.routeRestore(mux)
+	n.routeApps(mux)
 	c.server = &http.Server{
 		Handler:           api.Exact(mux),
 		MaxHeaderBytes:    maxHeaderBytes,

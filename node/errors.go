@@ -61,6 +61,11 @@ var (
 	// Do: what the text says; `peer snapshot ls` lists those that there are.
 	ErrSnapshot = embed.ErrSnapshot
 
+	// ErrApp: a call about an application was refused.
+	// Why: there is no application of that name, it still has leases, or its certificates come from a CA of your own.
+	// Do: what the text says; `peer app ls` lists the applications.
+	ErrApp = errors.New("node: application not changed")
+
 	// ErrRestartProcess: the member on this data directory died in this process.
 	// Why: after a failure that etcd cannot survive, its goroutines stay until the process ends.
 	// Do: restart the process; only a new one can open the directory.

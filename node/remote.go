@@ -333,7 +333,7 @@ func Dial(ctx context.Context, socket string, opts ...recipes.Options) (*recipes
 	o.CloseEtcd = true
 	o.Node = cmp.Or(o.Node, s.ID)
 	if o.Machines == nil {
-		o.Machines = func() int { return machinesOf(s.Members) }
+		o.Machines = func() int { return max(machinesOf(s.Members), s.Machines) }
 	}
 	if o.Owner == "" {
 		host, _ := os.Hostname()

@@ -61,7 +61,7 @@ func planSockets(cfg Config, dataDir string) (sockets, error) {
 		}
 		s.gid, s.mode, s.dirMode = gid, 0o660, 0o750
 	}
-	return s, nil
+	return s, s.planApps(cfg.Apps)
 }
 
 // listen opens the control socket with its modes. A socket that a killed

@@ -35,6 +35,9 @@ type Status struct {
 	Problems     []Problem      `json:"problems"`            // what a person may have to mend; never nil
 	Etcd         EtcdStatus     `json:"etcd"`                // the member in this process
 	Certificates CertStatus     `json:"certificates"`        // what members trust each other by
+
+	// Machines is on how many machines the cluster runs. It is told to applications only, which see no Members.
+	Machines int `json:"machines,omitempty"`
 }
 
 // MemberStatus is one member of the cluster, or a node that is to be one, as

@@ -42,6 +42,7 @@ func (n *Node) watchFiles(ctx context.Context) {
 			if p := n.lookForGuard(); p != nil {
 				ps = append(ps, *p)
 			}
+			ps = append(ps, n.apps.keep()...)
 			n.swept.Store(&ps)
 		}
 	}

@@ -94,7 +94,7 @@ func (c *call) clientSettings() (*settings, error) {
 	if len(s.Join) == 0 {
 		return nil, mend("the configuration "+file+" has no join", "with --config the command finds the cluster by it", "name the file of a cluster; a node alone is reached by --socket")
 	}
-	s.Config = node.Config{Client: true, Cluster: s.Cluster, Join: s.Join, Voters: s.Voters, BasePort: s.BasePort, Ports: s.Ports, TLS: s.TLS,
+	s.Config = node.Config{Client: true, Cluster: s.Cluster, Join: s.Join, Voters: s.Voters, BasePort: s.BasePort, Ports: s.Ports, TLS: s.TLS, Apps: c.clientApps(s.Apps),
 		Logger: slog.New(slog.DiscardHandler)}
 	s.remarks = slices.DeleteFunc(s.remarks, func(r remark) bool { return r.path != "join" && r.path != "cluster" })
 	if err := s.weigh(); err != nil {

@@ -66,6 +66,7 @@ func Commands(opts ...Options) []*cli.Command {
 		joinCommand(o),
 		resetCommand(),
 		snapshotCommand(o),
+		appCommand(o),
 		kvCommand(o),
 		lockCommand(o),
 		semaphoreCommand(o),
@@ -90,7 +91,8 @@ func App() *cli.App {
 		Description: "peer dev starts a node here and now. The other commands talk to a running node\n" +
 			"through its socket: --socket, else PEER_SOCKET, else " + DefaultSocket + ".\n" +
 			"With --config FILE they need no node on this machine: they reach the cluster by\n" +
-			"cluster, join and the secret of that configuration, or PEER_SECRET_FILE.\n\n" +
+			"cluster, join and the secret of that configuration, or PEER_SECRET_FILE.\n" +
+			"With --app NAME, or PEER_APP, they work inside that application: see peer app.\n\n" +
 			"Flags may stand anywhere before --.\n\n" +
 			"Exit codes: 0; 1 error; 2 usage; 3 condition false or time-out; 4 no quorum;\n" +
 			"5 lock lost; 78 a person must mend something; 128+n ended by signal n; lock ends\n" +
@@ -110,7 +112,7 @@ func App() *cli.App {
 // peerCommands are the commands of the binary: those that products mount, and three for the
 // configuration and start of a node, which a product does by itself.
 func peerCommands() []*cli.Command {
-	all := withClientFlag(Commands())
+	all := withClientFlag(withAppFlag(Commands()))
 	return append([]*cli.Command{all[0], runCommand(), configCommand(), inspectCommand()}, all[1:]...)
 }
 

@@ -97,6 +97,8 @@ func (r fileReader) key(prefix string, word, value *yaml.Node) error {
 		return k.fault(origin, "is an alias", "aliases are not read here")
 	case value.Kind == yaml.ScalarNode && (value.Tag == "!!null" || value.Value == ""):
 		return k.fault(origin, "has no value", "a key that is not meant to be set must not be there")
+	case k.path == "apps":
+		return k.setApps(r.s, origin, value, r.at)
 	case value.Kind == yaml.ScalarNode && !k.isList():
 		return k.set(r.s, origin, []string{value.Value})
 	case value.Kind != yaml.SequenceNode || !k.isList():

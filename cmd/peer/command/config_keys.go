@@ -66,6 +66,7 @@ var keys = []key{
 	{"socket", "PATH", "the control socket, in a directory of its own", DefaultSocket, DefaultSocket, func(s *settings) any { return &s.Socket }},
 	{"socket_group", "GROUP", "a group whose members may use the socket", "peer", "", func(s *settings) any { return &s.SocketGroup }},
 	{"dns", "IP:PORT", "answer DNS questions for NAME.service.peer and NAME.leader.peer there, by UDP and TCP; if not set, none", "127.0.0.1:8600", "", func(s *settings) any { return &s.dns }},
+	{"apps", "APP,…", "other applications that use the cluster through this node, each with keys of its own; an application may have port, listen, group and quota", "{patroni: {port: 2379, group: postgres}}", "", func(s *settings) any { return &s.Apps }},
 	{"ttl", "D", "how long locks outlive a dead process, at least 2s and 1.5 timing.election", "10s", "", func(s *settings) any { return &s.TTL }},
 	{"timing.tick", "D", "raft's heartbeat, the same on all nodes", "100ms", "", func(s *settings) any { return &s.Timing.Tick }},
 	{"timing.election", "D", "the silence after which an election is called, the same on all nodes", "1s", "", func(s *settings) any { return &s.Timing.Election }},
@@ -133,6 +134,8 @@ func (k key) set(s *settings, origin string, texts []string) error {
 		if len(*to) < len(texts) {
 			s.doubt(k, k.fault(origin, "has an empty item", "an unset variable, perhaps: "+quote(given)))
 		}
+	case *[]node.App:
+		return k.setAppsText(s, origin, text)
 	case *int:
 		if *to, err = strconv.Atoi(text); err != nil {
 			return k.fault(origin, "is "+shown(text), "it takes a whole number")
@@ -186,6 +189,10 @@ func (k key) get(s settings) string {
 				items[i] = scalar(item)
 			}
 			return "[" + strings.Join(items, ", ") + "]"
+		}
+	case *[]node.App:
+		if len(*v) > 0 || isSet {
+			return appsText(*v)
 		}
 	case *int:
 		if *v != 0 || isSet {

@@ -151,6 +151,7 @@ func (s *settings) readEnv(environ []string) error {
 		delete(env, own)
 	}
 	delete(env, envFence)
+	delete(env, envApp) // it is for the other commands
 	var names []string
 	for _, k := range keys {
 		names = append(names, k.env())
