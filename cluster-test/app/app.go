@@ -40,6 +40,7 @@ type Config struct {
 	Join      []string // gossip addresses
 	BasePort  int
 	Voters    int
+	Machines  int    // that run from the start
 	Histories string // the directory
 	Resource  string // the socket
 	Recipes   []string

@@ -43,7 +43,7 @@ var (
 
 var benches = []bench{
 	{name: "member", about: "one member in the process: start, close, watches, reads, what it costs", run: member.Run},
-	{name: "formation", about: "three nodes: how they form a cluster, go on without a leader, read, what they cost", run: formation.Run},
+	{name: "formation", about: "three nodes: how they form a cluster, come back after a power cut, read, what they cost", run: formation.Run},
 	{name: "lifecycle", about: "machines that come into a cluster that runs, voters up and down under load, new addresses, snapshots", run: lifecycle.Run, flags: lifecycle.Flags},
 	{name: "http", about: "who leads over HTTP, beside etcd's own gateway; idle streams of events", run: formation.HTTP},
 	{name: "backup", about: "the part of lifecycle about snapshots and a restore", run: formation.Backup},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -30,6 +31,7 @@ type boot struct {
 	err      error
 	rand     *rand.Rand
 	variant  int // which of a kind's possibilities
+	site     *rig.Site
 	peer     string
 	dir      string
 	secret   string
@@ -62,7 +64,7 @@ var errOpen = errors.New("a first boot comes to the end that it must")
 // says that it could not be done.
 func Run(ctx context.Context, site *rig.Site, seed uint64, peer, dir string) (Result, error) {
 	k, variant := Pick(seed)
-	b := &boot{ctx: ctx, rand: rand.New(rand.NewPCG(seed, 2)), variant: variant, peer: peer, dir: dir, secret: node.NewSecret(), began: time.Now(), written: map[string]bool{}}
+	b := &boot{ctx: ctx, rand: rand.New(rand.NewPCG(seed, 2)), variant: variant, site: site, peer: peer, dir: dir, secret: node.NewSecret(), began: time.Now(), written: map[string]bool{}}
 	b.note("%s, variant %d, seed %d", k.Name, variant, seed)
 	b.do(func() (err error) { return os.Mkdir(dir, 0o700) })
 	b.do(func() (err error) {
@@ -113,11 +115,14 @@ func (b *boot) add(n, voters, join int) []*machine {
 	b.seen.Voters, b.seen.Least = voters, voters
 	for range n {
 		i := len(b.machines)
-		m := &machine{b: b, i: i, name: fmt.Sprint("n", i+1), port: port(i), dir: filepath.Join(b.dir, fmt.Sprint("n", i+1)), want: Want{Serves: true}}
-		b.do(func() error { return os.Mkdir(m.dir, 0o700) })
-		m.conf = map[string]string{
-			"name": m.name, "cluster": "acme", "base_port": fmt.Sprint(m.port), "voters": fmt.Sprint(voters), "data_dir": m.data(), "socket": m.socket(), "secret_file": m.write("secret", b.secret+"\n"),
-		}
+		name := fmt.Sprint("n", i+1)
+		d, err := b.site.NewDaemon(name, filepath.Join(b.dir, name))
+		b.do(func() error { return err })
+		m := &machine{Daemon: d, b: b, i: i, port: port(i), want: Want{Serves: true}}
+		m.Machine = b.net.On(i)
+		maps.Copy(m.Config, map[string]string{
+			"name": name, "cluster": "acme", "base_port": fmt.Sprint(m.port), "voters": fmt.Sprint(voters), "secret_file": m.write("secret", b.secret+"\n"),
+		})
 		m.list = m.join(0, join)
 		b.machines = append(b.machines, m)
 	}
@@ -135,10 +140,10 @@ func (b *boot) fleet(n int) []*machine { return b.add(n, n, n) }
 func (m *machine) join(from, to int) string {
 	var addrs []string
 	for i := from; i < to; i++ {
-		addrs = append(addrs, fmt.Sprintf("%q", fmt.Sprintf("%s:%d", m.b.net.Address(i), port(i))))
+		addrs = append(addrs, fmt.Sprintf("%s:%d", m.b.net.Address(i), port(i)))
 	}
-	m.conf["join"] = "[" + strings.Join(addrs, ", ") + "]"
-	return m.conf["join"]
+	m.Config["join"] = rig.List(addrs)
+	return m.Config["join"]
 }
 
 // sleep waits as long as chance wants, up to most.
@@ -219,7 +224,7 @@ func (b *boot) form() {
 func (b *boot) look() {
 	b.seen.Nodes = nil
 	for _, m := range b.machines {
-		if m.run != nil {
+		if m.Started() {
 			b.seen.Nodes = append(b.seen.Nodes, m.look(b.ctx))
 		}
 	}

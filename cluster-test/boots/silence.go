@@ -22,7 +22,7 @@ func silence(b *boot) {
 	did := false
 	if alone, left := b.agreeing(all); alone != nil {
 		hears, misses := left[0], left[1]
-		b.note("%s starts alone; %s and %s agreed with it", alone.name, hears.name, misses.name)
+		b.note("%s starts alone; %s and %s agreed with it", alone.Name, hears.Name, misses.Name)
 		b.mute(alone, all...)
 		b.until(10*time.Second, func() bool { return alone.state().Started })
 		b.cut(func(from, to int) bool { return from == alone.i || to == alone.i })
@@ -30,7 +30,7 @@ func silence(b *boot) {
 		if did = alone.state().Started && !hears.state().Started && !misses.state().Started; did {
 			roster := alone.state().Pledged()
 			b.until(patience, func() bool { return hears.state().Pledged() != roster })
-			b.note("%s has left the roster", hears.name)
+			b.note("%s has left the roster", hears.Name)
 			b.heal()
 			two := []int{alone.i, misses.i}
 			b.cut(func(from, to int) bool { return slices.Contains(two, from) != slices.Contains(two, to) })
@@ -71,7 +71,7 @@ func (b *boot) agreeing(all []*machine) (last *machine, others []*machine) {
 
 // mute lets nobody of these ask m, while it can ask them.
 func (b *boot) mute(m *machine, all ...*machine) {
-	b.note("nobody can ask %s", m.name)
+	b.note("nobody can ask %s", m.Name)
 	for _, o := range all {
 		if o != m {
 			l := wire.Link{Ports: []uint16{uint16(m.port + 1)}}
@@ -90,6 +90,6 @@ func (b *boot) until(most time.Duration, is func() bool) {
 
 // state is what the state file says, or nothing.
 func (m *machine) state() bootstrap.State {
-	s, _ := bootstrap.LoadState(m.data())
+	s, _ := bootstrap.LoadState(m.Data())
 	return s
 }

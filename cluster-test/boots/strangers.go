@@ -20,7 +20,7 @@ import (
 
 func oneName(b *boot) {
 	all := b.fleet(3)
-	all[1].conf["name"] = all[0].name
+	all[1].Config["name"] = all[0].Name
 	for _, m := range all[:2] {
 		m.want.Shows = []string{"name-twice"}
 	}
@@ -39,9 +39,9 @@ func outsider(b *boot) {
 	case 0:
 		out.write("secret", node.NewSecret()+"\n")
 	case 1:
-		out.conf["cluster"] = "acne"
+		out.Config["cluster"] = "acne"
 	case 2:
-		out.conf["secret_file"] += ".lost"
+		out.Config["secret_file"] += ".lost"
 		out.want = Want{Exit: 78}
 	}
 	b.start(500*time.Millisecond, all...)
@@ -74,7 +74,7 @@ func certificates(b *boot) {
 		out.certify(ca, ca.leaf(memberCN, "web.example", later), "web.example")
 	case 3:
 		out.certify(ca, ca.leaf("web", memberName, later), memberName)
-		out.conf["tls"] = out.conf["tls"][:len(out.conf["tls"])-2] + ", web]}"
+		out.Config["tls"] = out.Config["tls"][:len(out.Config["tls"])-2] + ", web]}"
 	case 4:
 		b.start(500*time.Millisecond, all[:3]...)
 		b.form()
@@ -170,7 +170,7 @@ func (m *machine) certify(ca authority, leaf tls.Certificate, name string) {
 		file := func(name, kind string, der []byte) string {
 			return m.write(name, string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})))
 		}
-		m.conf["tls"] = fmt.Sprintf("{ca_file: %s, cert_file: %s, key_file: %s, server_name: %s, allowed_cns: [%s]}",
+		m.Config["tls"] = fmt.Sprintf("{ca_file: %s, cert_file: %s, key_file: %s, server_name: %s, allowed_cns: [%s]}",
 			file("ca.pem", "CERTIFICATE", ca.cert.Raw), file("cert.pem", "CERTIFICATE", leaf.Certificate[0]), file("key.pem", "PRIVATE KEY", key), name, memberCN)
 		return errors.Join(err, m.b.err)
 	})

@@ -11,9 +11,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,6 +20,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
 	"go.uber.org/zap"
 
+	"github.com/quorate/quorate/cluster-test/writer"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -65,12 +64,6 @@ const (
 	held  = "held"  // since when it holds it, in nanoseconds since 1970; 0: not yet
 )
 
-// A write is one that ended, in nanoseconds since 1970.
-type write struct {
-	Begun, Ended int64
-	OK           bool
-}
-
 // member is what both kinds have.
 type member struct {
 	client *clientv3.Client
@@ -113,7 +106,7 @@ func serve(in io.Reader, out io.Writer) error {
 		return err
 	}
 	fmt.Fprintln(out, "ready")
-	w := &writer{client: m.client, key: "failover/" + c.Name}
+	var w *writer.Writer // from begin until quiet
 	for lines.Scan() {
 		what, name, _ := strings.Cut(lines.Text(), " ")
 		switch what {
@@ -127,18 +120,19 @@ func serve(in io.Reader, out io.Writer) error {
 		case leads:
 			fmt.Fprintln(out, m.leads())
 		case begin:
-			w.begin()
+			w = m.writes("failover/" + c.Name)
 			fmt.Fprintln(out, "ok")
 		case look:
-			json.NewEncoder(out).Encode(w.look())
+			json.NewEncoder(out).Encode(w.Log())
 		case quiet:
-			w.stop()
-			json.NewEncoder(out).Encode(w.look())
+			json.NewEncoder(out).Encode(w.Stop(time.Second))
 		default:
 			return fmt.Errorf("asked for %q", lines.Text())
 		}
 	}
-	w.stop()
+	if w != nil {
+		w.Stop(0)
+	}
 	return m.close()
 }
 
@@ -180,66 +174,13 @@ func stock(c config) (*member, error) {
 	}, nil
 }
 
-// A writer begins a write every few milliseconds, whatever became of those before.
-type writer struct {
-	client *clientv3.Client
-	key    string
-
-	cancel context.CancelFunc
-	rest   chan struct{} // closed when no more is to be begun
-	wg     sync.WaitGroup
-	mu     sync.Mutex
-	done   []write
-}
-
-const writeEvery = 5 * time.Millisecond
-
-func (w *writer) begin() {
-	w.stop()
-	w.done = nil
-	ctx, cancel := context.WithCancel(context.Background())
-	w.cancel, w.rest = cancel, make(chan struct{})
-	w.wg.Go(func() {
-		t := time.NewTicker(writeEvery)
-		defer t.Stop()
-		for {
-			select {
-			case <-t.C:
-			case <-w.rest:
-				return
-			}
-			w.wg.Go(func() { w.write(ctx) })
-		}
-	})
-}
-
-func (w *writer) write(ctx context.Context) {
-	limited, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	began := time.Now()
-	_, err := w.client.Put(limited, w.key, strings.Repeat("v", 100))
-	if ctx.Err() != nil {
-		return
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.done = append(w.done, write{began.UnixNano(), time.Now().UnixNano(), err == nil})
-}
-
-func (w *writer) look() []write {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.Clone(w.done)
-}
-
-func (w *writer) stop() {
-	if w.cancel == nil {
-		return
-	}
-	close(w.rest)
-	late := time.AfterFunc(time.Second, w.cancel)
-	w.wg.Wait()
-	late.Stop()
-	w.cancel()
-	w.cancel = nil
+// writes begins a write every few milliseconds.
+func (m *member) writes(key string) *writer.Writer {
+	value := strings.Repeat("v", 100)
+	return writer.Start(writer.Config{Every: 5 * time.Millisecond, Put: func(ctx context.Context, _ int) error {
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		_, err := m.client.Put(ctx, key, value)
+		return err
+	}})
 }

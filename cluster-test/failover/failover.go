@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -19,9 +18,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/faultfs"
 	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/cluster-test/wire"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/cluster-test/writer"
 	"github.com/quorate/quorate/internal/pki"
-	"github.com/quorate/quorate/node"
 )
 
 const (
@@ -151,7 +149,7 @@ func (c *cluster) loseHolder(ctx context.Context, i int) (time.Duration, error) 
 	l += i % 2 // the raft leader, or who follows it
 	old, next := c.members[l%nodes], c.members[(l+1)%nodes]
 	for _, m := range []*process{old, next} {
-		if err := m.ask(fmt.Sprint(hold, " lock", i), nil); err != nil {
+		if err := m.ask(ctx, fmt.Sprint(hold, " lock", i), nil); err != nil {
 			return 0, err
 		}
 		if m == old {
@@ -162,7 +160,7 @@ func (c *cluster) loseHolder(ctx context.Context, i int) (time.Duration, error) 
 	}
 	time.Sleep(1200 * time.Millisecond) // until the next one is in line, and the guard knows the others
 	var victim int
-	if err := old.ask(pid, &victim); err != nil {
+	if err := old.ask(ctx, pid, &victim); err != nil {
 		return 0, err
 	}
 	at := time.Now().UnixNano()
@@ -173,28 +171,24 @@ func (c *cluster) loseHolder(ctx context.Context, i int) (time.Duration, error) 
 	if err != nil {
 		return 0, err
 	}
-	old.cmd.Wait()
-	if err := old.start(); err != nil {
-		return 0, err
-	}
-	return time.Duration(since - at), old.ready()
+	old.Wait(ctx) // its guard ends with the code of the signal
+	return time.Duration(since - at), old.again(ctx)
 }
 
 type cluster struct {
 	members  []*process
 	machines *rig.Machines // nil: all are on loopback
 	disks    []*faultfs.Disk
-	release  func()
 }
 
 func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err error) {
-	c = &cluster{release: func() {}}
+	c = &cluster{}
 	dir, err := os.MkdirTemp(site.Dir, "f")
 	if err != nil {
 		return c, err
 	}
-	secret := node.NewSecret()
-	if err := os.WriteFile(filepath.Join(dir, "secret"), []byte(secret+"\n"), 0o600); err != nil {
+	secret, err := rig.NewSecret(dir)
+	if err != nil {
 		return c, err
 	}
 	keys, err := pki.Derive(pki.NewSecret(), "failover")
@@ -206,28 +200,19 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 			return c, err
 		}
 	}
-	base, release, err := freeport.Block(3 * nodes)
+	addrs, err := site.Loopback(nodes)
 	if err != nil {
 		return c, err
 	}
-	c.release = release
 	var join, founders []string
-	for i := range nodes {
-		m := &process{log: filepath.Join(dir, fmt.Sprint("log", i))}
-		m.Name, m.Dir, m.Address, m.Port = fmt.Sprint("n", i), filepath.Join(dir, fmt.Sprint("n", i)), "127.0.0.1", base+3*i
-		m.command = func() *exec.Cmd {
-			args := []string{Arg}
-			if k.guarded {
-				args = []string{app.PeerArg, "guard", "--data-dir", m.Dir, "--", k.program, Arg}
-			}
-			cmd := exec.Command(k.program, args...)
-			cmd.Env = append(os.Environ(), site.Mark())
-			cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-			return cmd
+	for i, a := range addrs {
+		m := &process{site: site, args: []string{k.program, Arg}}
+		m.Name, m.Dir, m.Address, m.Port = fmt.Sprint("n", i), filepath.Join(dir, fmt.Sprint("n", i)), a.Addr().String(), int(a.Port())
+		if k.guarded {
+			m.args = append([]string{k.program, app.PeerArg, "guard", "--data-dir", m.Dir, "--"}, m.args...)
 		}
 		if c.machines != nil {
-			m.Address = c.machines.Address(i).String()
-			m.command = func() *exec.Cmd { return c.machines.Command(i, k.program, Arg) }
+			m.Address, m.args = c.machines.Address(i).String(), append(c.machines.On(i), m.args...)
 		}
 		at := fmt.Sprint(m.Address, ":", m.Port)
 		join, founders = append(join, at), append(founders, m.Name+"=https://"+at)
@@ -239,11 +224,10 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 				return c, err
 			}
 		} else {
-			m.Secret = filepath.Join(dir, "secret")
+			m.Secret = secret
 		}
 		c.members = append(c.members, m)
 	}
-	context.AfterFunc(ctx, c.kill) // who waits for an answer gets none
 	for _, m := range c.members {
 		m.Join, m.Founders = join, strings.Join(founders, ",")
 		if err := m.start(); err != nil {
@@ -251,7 +235,7 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 		}
 	}
 	for _, m := range c.members {
-		if err := m.ready(); err != nil {
+		if err := m.Expect(ctx, "ready"); err != nil {
 			return c, c.explain(err)
 		}
 	}
@@ -300,7 +284,7 @@ func (c *cluster) leader(ctx context.Context) (int, error) {
 	for ctx.Err() == nil {
 		for i, m := range c.members {
 			var yes bool
-			if err := m.ask(leads, &yes); err != nil || yes {
+			if err := m.ask(ctx, leads, &yes); err != nil || yes {
 				return i, err
 			}
 		}
@@ -321,18 +305,18 @@ func (c *cluster) lose(ctx context.Context, how How) (writes, calls time.Duratio
 	old := c.members[l]
 	for i, m := range c.members {
 		if i != l {
-			if err := m.ask(begin, nil); err != nil {
+			if err := m.ask(ctx, begin, nil); err != nil {
 				return 0, 0, err
 			}
 		}
 	}
 	time.Sleep(200 * time.Millisecond)
-	at := time.Now().UnixNano()
+	at := time.Now()
 	switch how {
 	case Killed:
-		old.signal(syscall.SIGKILL)
+		old.Signal(syscall.SIGKILL)
 	case Stopped:
-		old.signal(syscall.SIGSTOP)
+		old.Signal(syscall.SIGSTOP)
 	case Cut:
 		c.around(l, wire.Link{Cut: true})
 	}
@@ -350,23 +334,18 @@ func (c *cluster) lose(ctx context.Context, how How) (writes, calls time.Duratio
 		if i == l {
 			continue
 		}
-		var done []write
-		if err := m.ask(quiet, &done); err != nil {
+		var done writer.Log
+		if err := m.ask(ctx, quiet, &done); err != nil {
 			return 0, 0, err
 		}
-		for _, w := range done {
-			calls = max(calls, time.Duration(w.Ended-max(w.Begun, at)))
-		}
+		calls = max(calls, done.Slowest(at))
 	}
 	switch how {
 	case Killed:
-		old.cmd.Wait()
-		if err := old.start(); err != nil {
-			return 0, 0, err
-		}
-		return writes, calls, old.ready()
+		old.Off()
+		return writes, calls, old.again(ctx)
 	case Stopped:
-		old.signal(syscall.SIGCONT)
+		old.Signal(syscall.SIGCONT)
 	case Cut:
 		c.around(l, wire.Link{})
 	}
@@ -376,24 +355,14 @@ func (c *cluster) lose(ctx context.Context, how How) (writes, calls time.Duratio
 // explain adds the last that the members said.
 func (c *cluster) explain(err error) error {
 	for _, m := range c.members {
-		text, _ := os.ReadFile(m.log)
-		err = fmt.Errorf("%w\n%s: %s", err, m.Name, text[max(0, len(text)-500):])
+		err = m.Explain(err)
 	}
 	return err
 }
 
-func (c *cluster) kill() {
-	for _, m := range c.members {
-		m.end()
-	}
-}
-
 func (c *cluster) close() (err error) {
-	c.kill()
 	for _, m := range c.members {
-		if m.cmd != nil && m.cmd.Process != nil {
-			m.cmd.Wait()
-		}
+		m.Off()
 	}
 	for _, d := range c.disks {
 		err = errors.Join(err, d.Close())
@@ -401,6 +370,5 @@ func (c *cluster) close() (err error) {
 	if c.machines != nil {
 		err = errors.Join(err, c.machines.Close())
 	}
-	c.release()
 	return err
 }

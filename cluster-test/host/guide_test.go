@@ -62,9 +62,9 @@ ip -n ctrun-7-1 link set eth0 up
 }
 
 func TestWriter(t *testing.T) {
-	w := &Writer{Prefix: "p/", failed: map[int]string{}}
-	for _, line := range []string{"1 200", "2 2000000 no quorum", "3 900", "4", "4 x"} {
-		w.note(line)
+	w := &Writer{Prefix: "p/"}
+	for _, line := range []string{`{"N":1,"Begun":1,"Ended":200}`, `{"N":2,"Begun":1000,"Ended":2000001000,"Error":"no quorum"}`, `{"N":3,"Begun":1,"Ended":900}`, `{"N":4,"Be`} {
+		w.note([]byte(line))
 	}
 	writes, failed, slowest := w.Seen()
 	if writes != 3 || !slices.Equal(failed, []string{"p/2: no quorum"}) || slowest.Seconds() != 2 {

@@ -3,15 +3,14 @@ package host
 import (
 	"bufio"
 	"context"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/cluster-test/writer"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -36,35 +35,24 @@ func Main() {
 		fmt.Fprintln(os.Stderr, writerArg, err)
 		os.Exit(2)
 	}
-	ctx, end := context.WithCancel(context.Background())
-	go func() {
-		io.Copy(io.Discard, os.Stdin)
-		end()
-	}()
-	write(ctx, "/run/peer/peer.sock", os.Args[2], budget, os.Stdout)
+	write("/run/peer/peer.sock", os.Args[2], budget)
 	os.Exit(0)
 }
 
-// write writes one key after the other through the node of this box, as a product
-// does, and says of each how long it took, and why it failed if it did.
-func write(ctx context.Context, socket, prefix string, budget time.Duration, out io.Writer) {
+// write writes one key after the other through the node of this box, as a product does, until its
+// input ends. It prints the note of each write as a line of JSON.
+func write(socket, prefix string, budget time.Duration) {
 	var c *recipes.Client
-	for i := 1; ctx.Err() == nil; i++ {
-		began := time.Now()
-		var err error
-		for {
-			if err = put(&c, socket, fmt.Sprint(prefix, i), began.Add(budget)); err == nil || time.Since(began) > budget {
-				break
+	out := json.NewEncoder(os.Stdout)
+	w := writer.Start(writer.Config{Every: 5 * time.Millisecond, Most: 1, Tell: func(w writer.Write) { out.Encode(w) }, Put: func(_ context.Context, n int) error {
+		for until := time.Now().Add(budget); ; time.Sleep(10 * time.Millisecond) {
+			if err := put(&c, socket, fmt.Sprint(prefix, n), until); err == nil || time.Now().After(until) {
+				return err
 			}
-			time.Sleep(10 * time.Millisecond)
 		}
-		why := ""
-		if err != nil {
-			why = " " + strings.ReplaceAll(err.Error(), "\n", " ")
-		}
-		fmt.Fprintf(out, "%d %d%s\n", i, time.Since(began).Microseconds(), why)
-		time.Sleep(5 * time.Millisecond)
-	}
+	}})
+	io.Copy(io.Discard, os.Stdin)
+	w.Stop(2 * budget)
 	if c != nil {
 		c.Close(context.Background())
 	}
@@ -91,17 +79,15 @@ type Writer struct {
 	end  io.Closer
 	done chan struct{}
 
-	mu      sync.Mutex
-	writes  int // the last number
-	failed  map[int]string
-	slowest time.Duration
+	mu  sync.Mutex
+	log writer.Log
 }
 
 // Write begins to write on the host, and tries each write for that long before it
 // counts as failed. The running program must call Main, and lie in the directory
 // that New was given, as program.
 func (h *Host) Write(ctx context.Context, program, prefix string, budget time.Duration) (*Writer, error) {
-	w := &Writer{Prefix: prefix, done: make(chan struct{}), failed: map[int]string{}}
+	w := &Writer{Prefix: prefix, done: make(chan struct{})}
 	cmd := h.Command(ctx, "exec ./"+program+" "+writerArg+" "+prefix+" "+budget.String())
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -119,27 +105,21 @@ func (h *Host) Write(ctx context.Context, program, prefix string, budget time.Du
 	go func() {
 		defer close(w.done)
 		for lines := bufio.NewScanner(out); lines.Scan(); {
-			w.note(lines.Text())
+			w.note(lines.Bytes())
 		}
 		cmd.Wait() // how a power cut ends it says nothing
 	}()
 	return w, nil
 }
 
-func (w *Writer) note(line string) {
-	number, rest, _ := strings.Cut(line, " ")
-	took, why, failed := strings.Cut(rest, " ")
-	n, nerr := strconv.Atoi(number)
-	us, terr := strconv.Atoi(took)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if errors.Join(nerr, terr) != nil {
+func (w *Writer) note(line []byte) {
+	var note writer.Write
+	if json.Unmarshal(line, &note) != nil {
 		return // the half of a line that a power cut left
 	}
-	w.writes, w.slowest = n, max(w.slowest, time.Duration(us)*time.Microsecond)
-	if failed {
-		w.failed[n] = why
-	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.log = append(w.log, note)
 }
 
 // End ends the writer, if the host did not.
@@ -153,18 +133,20 @@ func (w *Writer) End() {
 func (w *Writer) Seen() (writes int, failed []string, slowest time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for n, why := range w.failed {
-		failed = append(failed, fmt.Sprintf("%s%d: %s", w.Prefix, n, why))
+	for _, note := range w.log {
+		if note.Error != "" {
+			failed = append(failed, fmt.Sprintf("%s%d: %s", w.Prefix, note.N, note.Error))
+		}
 	}
-	return w.writes, failed, w.slowest
+	return len(w.log), failed, w.log.Slowest(time.Unix(0, 0))
 }
 
 // Lost returns the acknowledged keys that are not in has.
 func (w *Writer) Lost(has map[string]bool) (lost []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for n := 1; n <= w.writes; n++ {
-		if key := fmt.Sprint(w.Prefix, n); w.failed[n] == "" && !has[key] {
+	for _, note := range w.log.Acked() {
+		if key := fmt.Sprint(w.Prefix, note.N); !has[key] {
 			lost = append(lost, key)
 		}
 	}

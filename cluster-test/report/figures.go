@@ -25,8 +25,6 @@ type limit struct {
 }
 
 var measures = []measure{
-	{"raft leader killed → writes go on", func(h []history.Op) []time.Duration { return silences(h, "kill leader") },
-		[]limit{{0.5, 1500 * time.Millisecond}, {0.95, 2500 * time.Millisecond}, {0.99, 4 * time.Second}}},
 	{"raft leader stopped in order → writes go on", func(h []history.Op) []time.Duration { return silences(h, "stop leader") },
 		[]limit{{0.95, 300 * time.Millisecond}}},
 	{"partition healed → all equal", healings, []limit{{0.95, 3 * time.Second}}},

@@ -2,9 +2,9 @@ package rig
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,13 +15,22 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/resource"
-	"github.com/quorate/quorate/internal/freeport"
 	"github.com/quorate/quorate/node"
 	"golang.org/x/sys/unix"
 )
 
-// A Cluster is three nodes inside the application, each a process, and the
-// resource that their locks protect.
+// A Plan says what a cluster is made of.
+type Plan struct {
+	Seed     uint64
+	Recipes  []string // that its nodes use from the start
+	Machines int      // that run from the start; 0 = the three voters. The fourth keeps a copy, and all further ones are served
+	Program  string   // that has the application; "" = this one
+
+	SharedNetwork, SharedDisk bool // the nodes use those of this machine, although they could have their own
+}
+
+// A Cluster is nodes inside the application, each a process, and the resource that their
+// locks protect.
 type Cluster struct {
 	Nodes     []*Node
 	Histories string // the directory
@@ -29,13 +38,12 @@ type Cluster struct {
 	NoDisk    error  // why they share its disk; nil if each has one of its own
 
 	site     *Site
-	all      []*Node // Nodes, and the machine that is off at first
-	ports    []int   // of gossip, by machine
+	all      []*Node          // Nodes, and last the machine that is off at first
+	loopback []netip.AddrPort // of gossip, by machine; nil if each has a network
 	net      *network
 	rec      *history.Recorder // what the rig does to the others
 	counters *history.Recorder // what the resource accepts
 	resource *resource.Server
-	release  func() // gives its ports on loopback back
 }
 
 // A Node is one of them. Its data outlives its processes.
@@ -43,6 +51,7 @@ type Node struct {
 	c   *Cluster
 	i   int
 	cfg app.Config
+	bin string // has the application
 	*process
 	disk     *faultfs.Disk // nil if it is the machine's
 	files    unix.Rlimit   // of its process, while that can open no more
@@ -51,20 +60,36 @@ type Node struct {
 	left     chan error    // how that leaving went
 }
 
+// Voters is how many nodes of a cluster vote.
+const Voters = 3
+
 const (
-	voters     = 3
+	daemon     = 2 // the machine whose program goes into the background under its guard
 	gossipPort = 4780
 	raftPort   = gossipPort + 2
 	patience   = 5 * time.Minute // for whatever should take a second, longer than the application's
 )
 
-// NewCluster forms a cluster whose nodes use these recipes from the start.
-func (s *Site) NewCluster(ctx context.Context, seed uint64, recipes ...string) (c *Cluster, err error) {
+var errShared = errors.New("the nodes are to share that of this machine")
+
+// NewCluster forms a cluster of three whose nodes use these recipes from the start.
+func (s *Site) NewCluster(ctx context.Context, seed uint64, recipes ...string) (*Cluster, error) {
+	return s.Form(ctx, Plan{Seed: seed, Recipes: recipes})
+}
+
+// Form forms a cluster, and waits until each machine has its place.
+func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
+	machines := max(p.Machines, Voters)
+	if p.Program == "" {
+		if p.Program, err = os.Executable(); err != nil {
+			return nil, err
+		}
+	}
 	dir, err := os.MkdirTemp(s.Dir, "c")
 	if err != nil {
 		return nil, err
 	}
-	c = &Cluster{site: s, Histories: filepath.Join(dir, "histories"), release: func() {}}
+	c = &Cluster{site: s, Histories: filepath.Join(dir, "histories"), NoNetwork: errShared, NoDisk: errShared}
 	if err := os.Mkdir(c.Histories, 0o700); err != nil {
 		return nil, err
 	}
@@ -78,28 +103,32 @@ func (s *Site) NewCluster(ctx context.Context, seed uint64, recipes ...string) (
 	if c.resource, err = resource.Serve(filepath.Join(dir, "resource.sock"), c.counters); err != nil {
 		return nil, err
 	}
-	defer func() {
+	defer func(c *Cluster) {
 		if err != nil {
+			c.Kill()
 			err = errors.Join(err, c.Close())
 		}
-	}()
-	// One machine more that may come, and one for a stranger.
-	if c.net, c.NoNetwork = newNetwork(s.ID, seed, voters+2); c.NoNetwork != nil {
-		c.net = nil
+	}(c)
+	if !p.SharedNetwork {
+		c.net, c.NoNetwork = newNetwork(s.ID, p.Seed, machines+2) // one more may come, and one is for a stranger
 	}
-	c.NoDisk = noDisk()
-	secret := filepath.Join(dir, "secret")
-	if err := os.WriteFile(secret, []byte(node.NewSecret()+"\n"), 0o600); err != nil {
+	if c.net == nil {
+		if c.loopback, err = s.Loopback(machines + 1); err != nil {
+			return nil, err
+		}
+	}
+	if !p.SharedDisk {
+		c.NoDisk = noDisk()
+	}
+	secret, err := NewSecret(dir)
+	if err != nil {
 		return nil, err
 	}
-	if err := c.reserve(voters + 1); err != nil {
-		return nil, err
-	}
-	for i := range voters + 1 {
-		n := &Node{c: c, i: i, cfg: app.Config{
-			Node: fmt.Sprint("n", i+1), Dir: filepath.Join(dir, fmt.Sprint("n", i+1)), Secret: secret, Voters: voters, BasePort: c.ports[i],
-			Histories: c.Histories, Resource: filepath.Join(dir, "resource.sock"), Recipes: recipes, Seed: seed,
-			Pace: time.Duration(len(recipes)) * 10 * time.Millisecond, // together they load the machine as one alone does
+	for i := range machines + 1 {
+		n := &Node{c: c, i: i, bin: p.Program, cfg: app.Config{
+			Node: nameOf(i), Dir: filepath.Join(dir, nameOf(i)), Secret: secret, Voters: Voters, Machines: machines, BasePort: int(c.gossip(i).Port()),
+			Histories: c.Histories, Resource: filepath.Join(dir, "resource.sock"), Recipes: p.Recipes, Seed: p.Seed,
+			Pace: time.Duration(len(p.Recipes)*machines) * 10 * time.Millisecond / Voters, // together they load the machine as one recipe on three nodes does
 		}}
 		c.all = append(c.all, n)
 		if err := os.Mkdir(n.cfg.Dir, 0o700); err != nil {
@@ -111,7 +140,7 @@ func (s *Site) NewCluster(ctx context.Context, seed uint64, recipes ...string) (
 			}
 		}
 	}
-	c.Nodes = c.all[:voters:voters]
+	c.Nodes = c.all[:machines:machines]
 	for _, n := range c.Nodes {
 		if err := n.start(); err != nil {
 			return nil, err
@@ -120,33 +149,33 @@ func (s *Site) NewCluster(ctx context.Context, seed uint64, recipes ...string) (
 	return c, c.Ready(ctx)
 }
 
-// reserve gives each machine its ports.
-func (c *Cluster) reserve(machines int) error {
-	if c.net != nil {
-		c.ports = slices.Repeat([]int{gossipPort}, machines)
-		return nil
+// gossip is where a machine is found now.
+func (c *Cluster) gossip(i int) netip.AddrPort {
+	if c.net == nil {
+		return c.loopback[i]
 	}
-	first, release, err := freeport.Block(3 * machines)
-	if err != nil {
-		return err
-	}
-	c.release = release
-	for i := range machines {
-		c.ports = append(c.ports, first+3*i)
-	}
-	return nil
+	return netip.AddrPortFrom(c.net.addrs[i], gossipPort)
 }
 
 // join is the list in the configuration of whoever is started now.
 func (c *Cluster) join() (list []string) {
-	for i := range voters {
-		at := "127.0.0.1"
-		if c.net != nil {
-			at = c.net.addrs[i].String()
-		}
-		list = append(list, fmt.Sprintf("%s:%d", at, c.ports[i]))
+	for i := range Voters {
+		list = append(list, c.gossip(i).String())
 	}
 	return list
+}
+
+// Become ends the node's process, by a crash or in order, and starts another program in its place.
+func (c *Cluster) Become(ctx context.Context, n *Node, program string, crash bool) error {
+	f := Fault{Kind: "stop", begin: (*Node).finish, end: (*Node).start}
+	if crash {
+		f.Kind, f.begin = "kill", (*Node).crash
+	}
+	n.bin = program
+	if err := c.Inflict(ctx, f, n, 0); err != nil {
+		return err
+	}
+	return c.Ready(ctx)
 }
 
 // start begins the node's next life.
@@ -165,20 +194,17 @@ func (n *Node) restart() error {
 
 // launch starts the node's next process, which waits to be configured.
 func (n *Node) launch() error {
-	args, err := n.command(app.Arg)
+	args := n.command(app.Arg)
 	guarded := n.c.site.Guarded && n.i > 0
 	if guarded {
-		program := args[len(args)-2:]
-		if n.i == 2 { // one goes into the background, as daemons do
-			program[1] = app.DaemonArg
+		program := app.Arg
+		if n.i == daemon {
+			program = app.DaemonArg
 		}
-		args, err = n.command(append([]string{app.PeerArg, "guard", "--data-dir", n.cfg.Data(), "--"}, program...)...)
-	}
-	if err != nil {
-		return err
+		args = n.command(app.PeerArg, "guard", "--data-dir", n.cfg.Data(), "--", n.bin, program)
 	}
 	n.cfg.Life++
-	p, err := n.c.site.spawn(filepath.Join(n.cfg.Dir, "log"), guarded, args...)
+	p, err := n.c.site.spawn(Launch{Args: args, Log: filepath.Join(n.cfg.Dir, "log"), guarded: guarded})
 	if err == nil && guarded {
 		err = p.under()
 	}
@@ -189,20 +215,16 @@ func (n *Node) launch() error {
 	return nil
 }
 
-// command is this program with other arguments, on the node's machine.
-func (n *Node) command(args ...string) ([]string, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
-	args = append([]string{self}, args...)
+// command is the application's program with other arguments, on the node's machine.
+func (n *Node) command(args ...string) []string {
+	var machine []string
 	if n.c.net != nil {
-		args = append([]string{"ip", "netns", "exec", n.c.net.space(n.i)}, args...)
+		machine = n.c.net.on(n.i)
 	}
-	return args, nil
+	return slices.Concat(machine, []string{n.bin}, args)
 }
 
-func (n *Node) configure() error { return json.NewEncoder(n.stdin).Encode(n.cfg) }
+func (n *Node) configure() error { return n.send(n.cfg) }
 
 // Name is what the node is called.
 func (n *Node) Name() string { return n.cfg.Node }
@@ -213,19 +235,20 @@ func (n *Node) remote() node.Remote {
 	return node.Remote{Socket: n.socket()}
 }
 
-// Ready waits until every node has read through a majority, and is a member.
+// Ready waits until every node has read through a majority, and has its place.
 func (c *Cluster) Ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	for _, n := range c.Nodes {
-		if err := n.remote().WaitReady(ctx, true); err != nil {
-			return c.stuck(ctx, n.explain(fmt.Errorf("%s is not ready: %w", n.Name(), err)))
+		if err := n.ready(ctx, n.Name(), n.remote()); err != nil {
+			return c.stuck(ctx, err)
 		}
 	}
 	return c.stuck(ctx, c.whole(ctx))
 }
 
-// Leader returns the node that leads raft, by the word of a majority.
+// Leader returns the node that leads raft, by the word of most members. Nodes without one hear
+// of it later.
 func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -233,13 +256,13 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 		votes := map[string]int{}
 		ids := map[string]*Node{}
 		for _, n := range c.Nodes {
-			if s, err := n.status(ctx); err == nil {
+			if s, err := n.status(ctx); err == nil && isMember(s) {
 				ids[s.ID] = n
 				votes[s.Leader]++
 			}
 		}
 		for id, n := range ids {
-			if votes[id] > len(c.Nodes)/2 {
+			if votes[id] > c.members()/2 {
 				return n, nil
 			}
 		}
@@ -294,7 +317,9 @@ func (c *Cluster) stuck(ctx context.Context, err error) error {
 // Kill ends the nodes by force, so that Close need not wait for them.
 func (c *Cluster) Kill() {
 	for _, n := range c.Nodes {
-		n.off()
+		if n.process != nil {
+			n.off()
+		}
 	}
 }
 
@@ -316,6 +341,5 @@ func (c *Cluster) Close() error {
 	if c.net != nil {
 		c.net.wire.Close()
 	}
-	c.release()
 	return errors.Join(all, c.resource.Close(), c.rec.Close(), c.counters.Close(), clear(c.site.ID))
 }

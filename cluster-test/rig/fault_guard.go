@@ -96,10 +96,7 @@ func (n *Node) dieGuarded() error {
 	if err := n.crash(); err != nil {
 		return err
 	}
-	args, err := n.command(app.GuardArg, n.cfg.Data())
-	if err != nil {
-		return err
-	}
+	args := n.command(app.GuardArg, n.cfg.Data())
 	guard := exec.Command(args[0], args[1:]...)
 	guard.Env = n.cmd.Env
 	if out, err := guard.CombinedOutput(); err != nil {

@@ -17,8 +17,14 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// whole waits until each node is a member, where the member list says, nobody else is, and
-// as many vote as should. A machine that moved and lost its disk before the list knew of the
+// members is how many of the nodes have a member: the voters, and one with a copy.
+func (c *Cluster) members() int { return min(len(c.Nodes), Voters+1) }
+
+// isMember reports whether the node with that status has a member.
+func isMember(s node.Status) bool { return s.Etcd.MemberID != "" }
+
+// whole waits until as many nodes are members as should be, where the member list says, as many
+// vote as should, and all other nodes are served. A machine that moved and lost its disk before the list knew of the
 // move would wait for ten minutes for its old vote.
 func (c *Cluster) whole(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
@@ -50,11 +56,19 @@ func (c *Cluster) lacks(ctx context.Context) error {
 		if s.Leader == s.ID {
 			seen = s
 		}
-		ids, calm.Items = append(ids, s.ID), append(calm.Items, judge.MemberOf(n.Name(), s.Etcd.MemberID))
+		calm.Items = append(calm.Items, judge.MemberOf(n.Name(), s.Etcd.MemberID))
+		if isMember(s) {
+			ids = append(ids, s.ID)
+		} else if s.ServedBy == "" {
+			return fmt.Errorf("%s has no member, and none serves it: %v", n.Name(), s.Problems)
+		}
+	}
+	if len(ids) != c.members() {
+		return fmt.Errorf("%d nodes have a member; the leader shows %+v", len(ids), seen.Members)
 	}
 	votes := 0
 	for _, m := range seen.Members {
-		if m.Role == "" {
+		if m.Role != "voter" && m.Role != "learner" {
 			continue
 		}
 		at := slices.Index(ids, m.ID)
@@ -68,7 +82,7 @@ func (c *Cluster) lacks(ctx context.Context) error {
 			votes++
 		}
 	}
-	if len(ids) > 0 || votes != voters {
+	if len(ids) > 0 || votes != Voters {
 		return fmt.Errorf("%d vote, and %v are no members; the leader shows %+v", votes, ids, seen.Members)
 	}
 	c.rec.Note(calm)
@@ -94,10 +108,7 @@ func (n *Node) exchangeAll() error {
 		if err := errors.Join(n.wipe(), n.start()); err != nil {
 			return err
 		}
-		args, err := n.command(app.PeerArg, "wait-ready", "--quorum", "--timeout", mayGoOn.String(), "--socket", n.socket())
-		if err != nil {
-			return err
-		}
+		args := n.command(app.PeerArg, "wait-ready", "--quorum", "--timeout", mayGoOn.String(), "--socket", n.socket())
 		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
 			return n.explain(fmt.Errorf("exchange %s: wait-ready: %w: %s", n.Name(), err, out))
 		}

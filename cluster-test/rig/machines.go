@@ -5,19 +5,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
-	"os/exec"
-	"syscall"
 
 	"github.com/quorate/quorate/cluster-test/wire"
 )
 
 // Machines are networks joined by a switch, for programs that know nothing of the
 // rig. A site may have several at a time, which do not see each other.
-type Machines struct {
-	site *Site
-	net  *network
-}
+type Machines struct{ net *network }
 
 // NewMachines makes so many. The name is unique in the site. An error that wraps
 // [ErrNoNetwork] says why this machine or user cannot have any.
@@ -26,7 +20,7 @@ func (s *Site) NewMachines(name string, seed uint64, n int) (*Machines, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoNetwork, err)
 	}
-	return &Machines{s, w}, nil
+	return &Machines{w}, nil
 }
 
 // ErrNoNetwork is returned where no networks can be made.
@@ -41,14 +35,8 @@ func (m *Machines) Set(from, to int, l wire.Link) { m.net.wire.Set(from, to, l) 
 // Count returns what that link has done.
 func (m *Machines) Count(from, to int) wire.Count { return m.net.wire.Count(from, to) }
 
-// Command is a program on a machine. No setting of the caller's shell reaches it,
-// but where programs and temporary files are.
-func (m *Machines) Command(i int, args ...string) *exec.Cmd {
-	c := exec.Command("ip", append([]string{"netns", "exec", m.net.space(i)}, args...)...)
-	c.Env = []string{m.site.Mark(), "PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "TMPDIR=" + os.TempDir()}
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for the rig, which ends the others in order
-	return c
-}
+// On is what the command line of a program begins with that runs on a machine.
+func (m *Machines) On(i int) []string { return m.net.on(i) }
 
 // Dial connects from one machine to a port of another.
 func (m *Machines) Dial(from, to int, port uint16) (net.Conn, error) {

@@ -3,6 +3,7 @@ package rig
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -10,8 +11,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
+
+	"github.com/quorate/quorate/node"
 )
 
 // A process is one life of a node's program.
@@ -29,40 +33,37 @@ type process struct {
 	state *os.ProcessState // how it ended, once done is closed: by the word of its guard, if that was there
 }
 
-// start starts args with their standard error in the file log. Each line of
-// stdout is an answer to one of stdin.
-func (s *Site) start(log string, args ...string) (*process, error) {
-	return s.spawn(log, false, args...)
-}
-
-// spawn is start. If args are peer guard, under must follow.
-func (s *Site) spawn(log string, guarded bool, args ...string) (*process, error) {
-	f, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+// spawn starts each process of a run. A line of stdout is an answer to one of stdin.
+func (s *Site) spawn(l Launch) (*process, error) {
+	f, err := os.OpenFile(l.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	p := &process{cmd: exec.Command(args[0], args[1:]...), lines: make(chan string, 16), log: log, done: make(chan struct{}), known: make(chan struct{})}
-	// No setting of the caller's shell reaches it, but where programs and
-	// temporary files are.
-	p.cmd.Env = []string{s.Mark(), "PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "TMPDIR=" + os.TempDir()}
-	p.cmd.Stderr = f
+	p := &process{cmd: exec.Command(l.Args[0], l.Args[1:]...), lines: make(chan string, 16), log: l.Log, done: make(chan struct{}), known: make(chan struct{})}
+	p.cmd.Env, p.cmd.Stderr = s.Env(), f
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for the rig, which ends the others in order
+	if l.Hidden {
+		hide(p.cmd.SysProcAttr)
+	}
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		return nil, err
 	}
-	out, err := p.cmd.StdoutPipe()
-	if err != nil {
+	var out io.Reader = strings.NewReader("")
+	if l.Mute {
+		p.cmd.Stdout = f
+	} else if out, err = p.cmd.StdoutPipe(); err != nil {
 		return nil, err
 	}
 	if err := p.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start %s: %w", filepath.Base(args[0]), err)
+		return nil, fmt.Errorf("start %s: %w", filepath.Base(l.Args[0]), err)
 	}
-	if p.program = p.cmd.Process; !guarded {
+	if p.program = p.cmd.Process; !l.guarded {
 		close(p.known)
 	}
 	go func() {
-		for in := bufio.NewScanner(out); in.Scan(); {
+		in := bufio.NewScanner(out)
+		for in.Buffer(nil, 64<<20); in.Scan(); { // the notes of a writer are one line
 			p.lines <- in.Text()
 		}
 		close(p.lines)
@@ -78,20 +79,72 @@ func (s *Site) spawn(log string, guarded bool, args ...string) (*process, error)
 	return p, nil
 }
 
+// Env is the environment of each process of the run. No setting of the caller's shell is in it, but
+// where programs and temporary files are.
+func (s *Site) Env() []string {
+	return []string{s.Mark(), "PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "TMPDIR=" + os.TempDir()}
+}
+
+// hide gives a process a network of its own, in which it may do what it likes.
+func hide(a *syscall.SysProcAttr) {
+	a.Cloneflags = syscall.CLONE_NEWNET
+	if os.Getuid() != 0 {
+		a.Cloneflags |= syscall.CLONE_NEWUSER
+		a.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}
+		a.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}
+	}
+}
+
+func (p *process) send(v any) error { return json.NewEncoder(p.stdin).Encode(v) }
+
+func (p *process) line(ctx context.Context) (string, error) {
+	select {
+	case line, ok := <-p.lines:
+		if !ok {
+			return "", p.explain(errors.New("it said nothing more"))
+		}
+		return line, nil
+	case <-ctx.Done():
+		return "", p.explain(context.Cause(ctx))
+	}
+}
+
+func (p *process) expect(ctx context.Context, want string) error {
+	got, err := p.line(ctx)
+	if err == nil && got != want {
+		err = p.explain(fmt.Errorf("it said %q", got))
+	}
+	if err != nil {
+		return fmt.Errorf("wait for %q: %w", want, err)
+	}
+	return nil
+}
+
 // ask says a line and waits for the same line in answer.
 func (p *process) ask(ctx context.Context, line string) error {
 	if _, err := io.WriteString(p.stdin, line+"\n"); err != nil {
 		return p.explain(fmt.Errorf("say %q: %w", line, err))
 	}
-	select {
-	case got, ok := <-p.lines:
-		if !ok || got != line {
-			return p.explain(fmt.Errorf("asked for %q, it said %q", line, got))
+	return p.expect(ctx, line)
+}
+
+// ready waits until the node in the process has read through a majority, or the process has ended.
+func (p *process) ready(ctx context.Context, name string, r node.Remote) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel(nil)
+	watching.Go(func() {
+		select {
+		case <-p.done:
+			cancel(fmt.Errorf("its process has ended: %v", p.state))
+		case <-ctx.Done():
 		}
-		return nil
-	case <-ctx.Done():
-		return p.explain(fmt.Errorf("asked for %q: %w", line, context.Cause(ctx)))
+	})
+	if err := r.WaitReady(ctx, true); err != nil {
+		return p.explain(fmt.Errorf("%s is not ready: %w", name, errors.Join(err, context.Cause(ctx))))
 	}
+	return nil
 }
 
 // end lets the process end by itself, and kills it if it does not.
@@ -103,6 +156,11 @@ func (p *process) end(ctx context.Context) error {
 		p.off()
 		return p.explain(errors.New("it did not end when it was told to"))
 	}
+	return p.failure()
+}
+
+// failure says why a process failed that has ended, or is nil.
+func (p *process) failure() error {
 	if !p.state.Success() {
 		return p.explain(errors.New(p.state.String()))
 	}

@@ -153,7 +153,7 @@ func crash() {
 			os.Exit(1)
 		}
 	}
-	p, err := s.start(filepath.Join(s.Dir, "log"), "sh", "-c", "trap '' HUP; echo; exec sleep 1000")
+	p, err := s.Start(filepath.Join(s.Dir, "log"), "sh", "-c", "trap '' HUP; echo; exec sleep 1000")
 	if err != nil {
 		fmt.Println(err)
 		os.Exit(1)

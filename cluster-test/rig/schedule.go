@@ -36,7 +36,7 @@ func (c *Cluster) Trouble(ctx context.Context, faults []Fault, r *rand.Rand, nex
 func (c *Cluster) victim(ctx context.Context, f Fault, chance int) (*Node, error) {
 	switch n := c.Nodes[chance]; {
 	case f.Late:
-		return c.all[voters], nil
+		return c.all[len(c.all)-1], nil
 	case f.Leader:
 		return c.Leader(ctx)
 	case f.shown != nil: // what the status tells is of voters

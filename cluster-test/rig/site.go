@@ -1,8 +1,9 @@
-// Package rig runs a product with a node inside as three real processes, and does
-// to them what happens to machines: it kills them, stops them and cuts their
-// network. Each fault is probed, so that one that did not bite is known.
+// Package rig starts the processes of all runs and benchmarks: programs, daemons of peer,
+// and clusters of a product with a node inside. To such a cluster it does what happens to
+// machines: it kills them, stops them and cuts their network. Each fault is probed, so
+// that one that did not bite is known.
 //
-// As root each process has a network namespace of its own. The rig talks to its
+// As root each process of a cluster has a network namespace of its own. The rig talks to its
 // processes over pipes and unix sockets, which a cut network does not cut.
 package rig
 
@@ -15,6 +16,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/quorate/quorate/cluster-test/faultfs"
@@ -30,6 +32,9 @@ type Site struct {
 	Guarded bool
 
 	lock *os.File // held while the run lives
+
+	mu    sync.Mutex
+	ports []func() // each gives some on loopback back
 }
 
 const (
@@ -63,6 +68,9 @@ func NewSite() (s *Site, left []string, err error) {
 // End ends the run's processes and networks. Its files stay if keep is set.
 func (s *Site) End(keep bool) error {
 	err := clear(s.ID)
+	for _, release := range s.ports {
+		release()
+	}
 	if !keep {
 		err = errors.Join(err, os.RemoveAll(s.Dir))
 	} else {

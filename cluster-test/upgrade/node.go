@@ -4,17 +4,15 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/rig"
-	"github.com/quorate/quorate/internal/freeport"
 	"github.com/quorate/quorate/internal/sample"
 	"github.com/quorate/quorate/node"
 )
@@ -24,65 +22,53 @@ const patience = 2 * time.Minute
 
 // A Node is a daemon that is now of one version and now of another. Its data stays.
 type Node struct {
-	Name  string
-	Dir   string // has the data, the configuration, the socket and the log
-	Build Build  // of the process that runs, or ran last
-	rig.Program
+	*rig.Daemon
+	Build Build // of the process that runs, or ran last
 
 	site *rig.Site
 }
 
+// newNode has its sockets apart from what an archive keeps.
+func newNode(site *rig.Site, d *rig.Daemon) *Node {
+	d.Config["socket"] = filepath.Join(d.Dir, "run", "peer.sock")
+	return &Node{Daemon: d, site: site}
+}
+
 // Alone is a node without others. It is not started yet.
 func Alone(site *rig.Site, dir string) (*Node, error) {
-	n := &Node{Name: "alone", Dir: dir, site: site}
-	return n, n.configure("")
+	d, err := site.NewDaemon("alone", dir)
+	return newNode(site, d), err
 }
 
 // Voters is how many nodes of a cluster vote.
-const Voters = 3
+const Voters = rig.Voters
 
-// Four are the nodes of one cluster, with free ports on loopback that end gives back. The last
-// one is not needed to form it.
-func Four(site *rig.Site, dir string) (nodes []*Node, end func(), err error) {
-	first, end, err := freeport.Block(3 * (Voters + 1))
+// Cluster returns that many nodes of one cluster on loopback. The first three form it.
+func Cluster(site *rig.Site, dir string, n int) ([]*Node, error) {
+	addrs, err := site.Loopback(n)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	secret := filepath.Join(dir, "secret")
-	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(secret, []byte(node.NewSecret()+"\n"), 0o600)); err != nil {
-		return nil, end, err
-	}
-	for i := range Voters + 1 {
-		n := &Node{Name: fmt.Sprint("n", i+1), Dir: filepath.Join(dir, fmt.Sprint("n", i+1)), site: site}
-		err = errors.Join(err, n.configure(fmt.Sprintf("name: n%d\ncluster: upgrade\nvoters: 3\njoin: [\"127.0.0.1:%d\", \"127.0.0.1:%d\", \"127.0.0.1:%d\"]\nlisten: 127.0.0.1\nsecret_file: %s\nbase_port: %d\n",
-			i+1, first, first+3, first+6, secret, first+3*i)))
-		nodes = append(nodes, n)
-	}
-	return nodes, end, err
+	return clusterAt(site, dir, addrs)
 }
 
-// configure writes a configuration with keys that each version has.
-func (n *Node) configure(text string) error {
-	text += fmt.Sprintf("data_dir: %s\nsocket: %s\n", n.Data(), n.Socket())
-	return errors.Join(os.MkdirAll(filepath.Dir(n.Socket()), 0o700), os.WriteFile(n.config(), []byte(text), 0o600))
+// clusterAt configures them by keys that each version has.
+func clusterAt(site *rig.Site, dir string, addrs []netip.AddrPort) (nodes []*Node, err error) {
+	all, err := site.NewDaemons(dir, "upgrade", addrs, Voters)
+	for i, d := range all {
+		d.Config["voters"], d.Config["listen"] = fmt.Sprint(Voters), addrs[i].Addr().String()
+		nodes = append(nodes, newNode(site, d))
+	}
+	return nodes, err
 }
-
-func (n *Node) config() string { return filepath.Join(n.Dir, "peer.yaml") }
-
-// Data is where the node has it.
-func (n *Node) Data() string { return filepath.Join(n.Dir, "data") }
-
-// Socket is that of each version.
-func (n *Node) Socket() string { return filepath.Join(n.Dir, "run", "peer.sock") }
 
 // Start starts the node's daemon, of that version.
-func (n *Node) Start(b Build) (err error) {
+func (n *Node) Start(b Build) error {
 	n.Build = b
-	n.Program, err = n.site.Start(filepath.Join(n.Dir, "log"), b.Peer, "run", "--config", n.config())
-	return err
+	return n.Daemon.Start(b.Peer)
 }
 
-// Ready waits until the node has read through a majority.
+// Ready waits until a command of the node's version lets the next machine go.
 func (n *Node) Ready(ctx context.Context) error {
 	if _, err := n.Peer(ctx, n.Build, "wait-ready", "--quorum", "--timeout", patience.String()); err != nil {
 		return n.Explain(fmt.Errorf("%s, of %s: %w", n.Name, n.Build.Name, err))
@@ -113,13 +99,6 @@ func Together(ctx context.Context, b Build, nodes []*Node) error {
 	return nil
 }
 
-// End ends the daemon in order.
-func (n *Node) End(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	return n.Stop(ctx, syscall.SIGTERM)
-}
-
 // Become ends the daemon in order and starts that of another version.
 func (n *Node) Become(ctx context.Context, b Build) error {
 	if err := n.End(ctx); err != nil {
@@ -141,7 +120,7 @@ func (n *Node) Sample(ctx context.Context, b Build, do string) (string, error) {
 
 func (n *Node) run(ctx context.Context, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env = []string{n.site.Mark(), "PEER_SOCKET=" + n.Socket(), "PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "TMPDIR=" + os.TempDir()}
+	cmd.Env = append(n.site.Env(), "PEER_SOCKET="+n.Socket())
 	var out, says bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &says
 	if err := cmd.Run(); err != nil {
@@ -172,7 +151,7 @@ func (n *Node) Refuses(ctx context.Context, b Build) (bool, error) {
 	}
 	for end := time.Now().Add(patience); time.Now().Before(end) && ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
 		if !n.Runs() {
-			log, err := os.ReadFile(filepath.Join(n.Dir, "log"))
+			log, err := os.ReadFile(n.Log())
 			if err == nil && !strings.Contains(string(log), "start the version that wrote it") {
 				err = n.Explain(fmt.Errorf("%s ended under %s", n.Name, b.Name))
 			}

@@ -20,12 +20,11 @@ func Save(ctx context.Context, site *rig.Site, b Build, dir, archive string) err
 	if err != nil {
 		return err
 	}
-	three, free, err := Four(site, filepath.Join(dir, "three"))
+	three, err := Cluster(site, filepath.Join(dir, "three"), Voters)
 	if err != nil {
 		return err
 	}
-	defer free()
-	for _, nodes := range [][]*Node{{one}, three[:Voters]} {
+	for _, nodes := range [][]*Node{{one}, three} {
 		if err := keep(ctx, b, nodes); err != nil {
 			return err
 		}

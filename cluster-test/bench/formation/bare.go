@@ -16,7 +16,7 @@ import (
 	etcdembed "go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 
-	"github.com/quorate/quorate/cluster-test/bench/loopback"
+	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/internal/pki"
 )
 
@@ -88,10 +88,13 @@ func Bare(stdin io.Reader) error {
 }
 
 // bareMembers has as many certificates as on three machines, made before any clock starts.
-func bareMembers(dir string) (ins []bareMember, err error) {
-	addrs, err := loopback.Free(3)
+func (s *site) bareMembers() (ins []bareMember, dir string, err error) {
+	if dir, err = os.MkdirTemp(s.Dir, "b"); err != nil {
+		return nil, "", err
+	}
+	addrs, err := s.Loopback(3)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	var list []string
 	for i, a := range addrs {
@@ -99,63 +102,53 @@ func bareMembers(dir string) (ins []bareMember, err error) {
 	}
 	keys, err := pki.Derive(pki.NewSecret(), "bench")
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	for i, a := range addrs {
 		in := bareMember{Name: fmt.Sprint("m", i+1), Dir: filepath.Join(dir, fmt.Sprint("m", i+1)), URL: "https://" + a.String(), Cluster: strings.Join(list, ",")}
 		in.Socket = in.Dir + ".sock"
 		if in.TLS, err = keys.WriteFiles(in.Dir+".tls", 0, time.Now()); err != nil {
-			return nil, err
+			return nil, "", err
 		}
 		ins = append(ins, in)
 	}
-	return ins, nil
+	return ins, dir, nil
 }
 
-// coldBare does to bare members what cold does to nodes.
-func (s *site) coldBare(ctx context.Context, gaps [2]time.Duration) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
+// child starts this program as a child of the bench, and sends it what it reads first.
+func (s *site) child(arg, log string, in any) (p rig.Program, err error) {
 	self, err := os.Executable()
 	if err != nil {
-		return 0, err
+		return p, err
 	}
-	dir, err := os.MkdirTemp(s.dir, "b")
-	if err != nil {
-		return 0, err
+	if p, err = s.Start(log, self, arg); err != nil {
+		return p, err
 	}
-	defer os.RemoveAll(dir)
-	ins, err := bareMembers(dir)
-	if err != nil {
-		return 0, err
-	}
-	var members [3]*process
-	var next [3]func(context.Context, *process) (string, error)
-	defer func() {
+	return p, p.Send(in)
+}
+
+// bare starts three bare members with those pauses between them, and waits until all are ready.
+// took is the time since the last one was started. end is to be called also after an error.
+func (s *site) bare(ctx context.Context, gaps [2]time.Duration) (ins []bareMember, took time.Duration, end func(), err error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	ins, dir, err := s.bareMembers()
+	members := make([]rig.Program, len(ins))
+	end = func() {
 		for _, p := range members {
-			if p != nil {
-				p.kill()
-			}
+			p.Off()
 		}
-	}()
-	last, err := staggered(ctx, gaps, func(i int) error {
-		out, line := said()
-		p, err := start(ctx, launch{args: []string{self, BareArg}, log: ins[i].Dir + ".log", stdout: out})
-		if err != nil {
-			return err
-		}
-		members[i], next[i] = p, line
-		return json.NewEncoder(p.stdin).Encode(ins[i])
-	})
-	if err != nil {
-		return 0, err
+		os.RemoveAll(dir)
 	}
-	err = together(3, func(i int) error {
-		line, err := next[i](ctx, members[i])
-		if err == nil && line != "ready" {
-			err = fmt.Errorf("it said %q", line)
-		}
+	if err != nil {
+		return nil, 0, end, err
+	}
+	last, err := staggered(ctx, gaps, func(i int) (err error) {
+		members[i], err = s.child(BareArg, ins[i].Dir+".log", ins[i])
 		return err
 	})
-	return time.Since(last), err
+	if err == nil {
+		err = rig.All(members, func(p rig.Program) error { return p.Expect(ctx, "ready") })
+	}
+	return ins, time.Since(last), end, err
 }

@@ -3,6 +3,7 @@ package formation
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/netip"
@@ -10,12 +11,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
+	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/node"
 )
 
@@ -46,16 +47,6 @@ ip addr add 10.98.0.2/32 dev lo
 ip addr add 10.98.0.3/32 dev lo
 `
 
-// hide gives a process a network of its own, in which it may do what it likes.
-func hide(a *syscall.SysProcAttr) {
-	a.Cloneflags = syscall.CLONE_NEWNET
-	if os.Getuid() != 0 {
-		a.Cloneflags |= syscall.CLONE_NEWUSER
-		a.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}
-		a.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}
-	}
-}
-
 // boxesOff starts one node of three whose other machines are switched off. All
 // times are from the exec of its process. A member has data, a new node has
 // none.
@@ -75,7 +66,7 @@ func boxesOff(ctx context.Context, s *site) ([]figure.Row, error) {
 	}
 	var member, fresh offTimes
 	err = s.each(ctx, "two boxes off", runs, func(int) (string, error) {
-		if err := t.nodes[0].alone(ctx, t.nodes[1:], true, &member); err != nil {
+		if err := t.alone(ctx, true, &member); err != nil {
 			return "", fmt.Errorf("a member: %w", err)
 		}
 		f, err := s.newTrio(offAddrs...)
@@ -83,7 +74,7 @@ func boxesOff(ctx context.Context, s *site) ([]figure.Row, error) {
 			return "", err
 		}
 		defer f.end()
-		if err := f.nodes[0].alone(ctx, f.nodes[1:], false, &fresh); err != nil {
+		if err := f.alone(ctx, false, &fresh); err != nil {
 			return "", fmt.Errorf("a new node: %w", err)
 		}
 		return fmt.Sprintf("a member %s, a new node %s", member.latest(), fresh.latest()), nil
@@ -112,14 +103,11 @@ func (s *site) noNetwork(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	p, err := start(ctx, launch{args: []string{"sh", "-ec", swallowing}, log: filepath.Join(s.dir, "network"), hidden: true})
+	p, err := s.Launch(rig.Launch{Args: []string{"sh", "-ec", swallowing}, Log: filepath.Join(s.Dir, "network"), Mute: true, Hidden: true})
 	if err != nil {
 		return err
 	}
-	if err := p.wait(ctx); err != nil {
-		return p.explain(err)
-	}
-	return nil
+	return p.Wait(ctx)
 }
 
 // formHidden forms a cluster of the three, all on one machine of their own,
@@ -127,20 +115,24 @@ func (s *site) noNetwork(ctx context.Context) error {
 func (t *trio) formHidden(ctx context.Context) error {
 	script := together3
 	for _, b := range t.nodes {
-		script += fmt.Sprintf("%s run --config %s 2>%s &\n", b.site.peer, b.config, filepath.Join(b.dir, "log"))
+		config, err := b.Configure()
+		if err != nil {
+			return err
+		}
+		script += fmt.Sprintf("%s run --config %s 2>%s &\n", t.site.peer, config, b.Log())
 	}
-	all, err := start(ctx, launch{args: []string{"sh", "-ec", script + "wait\n"}, log: filepath.Join(t.dir, "log"), hidden: true})
+	all, err := t.site.Launch(rig.Launch{Args: []string{"sh", "-ec", script + "wait\n"}, Log: filepath.Join(t.dir, "log"), Mute: true, Hidden: true})
 	if err != nil {
 		return err
 	}
 	for _, b := range t.nodes {
-		b.process = all
+		b.Program = all
 	}
 	defer t.kill()
 	if err := t.ready(ctx); err != nil {
 		return err
 	}
-	c, err := t.nodes[0].client()
+	c, err := client(t.nodes[0])
 	if err != nil {
 		return err
 	}
@@ -217,49 +209,33 @@ func Alone(stdin io.Reader) error {
 	return err
 }
 
-// alone starts the node where the others are switched off.
-func (b *box) alone(ctx context.Context, others []*box, member bool, times *offTimes) error {
+// alone starts the first node where the others are switched off.
+func (t *trio) alone(ctx context.Context, member bool, times *offTimes) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	out, line := said()
 	// The network first, then the program, in one process.
-	p, err := start(ctx, launch{
-		args: []string{"sh", "-ec", swallowing + "echo up\nread go\nexec " + self + " " + AloneArg + "\n"},
-		log:  filepath.Join(b.dir, "log"), stdout: out, hidden: true,
-	})
+	p, err := t.site.Launch(rig.Launch{Args: []string{"sh", "-ec", swallowing + "echo up\nread go\nexec " + self + " " + AloneArg + "\n"}, Log: t.nodes[0].Log(), Hidden: true})
 	if err != nil {
 		return err
 	}
-	b.process = p
-	defer b.kill()
-	if _, err := line(ctx, p); err != nil {
+	defer p.Off()
+	if err := p.Expect(ctx, "up"); err != nil {
 		return err
-	}
-	in := loneNode{Node: b.inside(), Member: member}
-	for _, o := range others {
-		in.Others = append(in.Others, o.addr.String())
 	}
 	begin := time.Now()
-	if _, err := p.stdin.Write([]byte("go\n")); err != nil {
-		return err
-	}
-	if err := json.NewEncoder(p.stdin).Encode(in); err != nil {
+	if err := errors.Join(p.Say("go\n"), p.Send(loneNode{Node: t.inside(0), Others: rig.Join(t.addrs[1:]), Member: member})); err != nil {
 		return err
 	}
 	for _, step := range []struct {
 		word string
 		took *[]time.Duration
 	}{{"started", &times.started}, {"readable", &times.readable}, {"named", &times.named}} {
-		got, err := line(ctx, p)
-		if err == nil && got != step.word {
-			err = p.explain(fmt.Errorf("it said %q", got))
-		}
-		if err != nil {
-			return fmt.Errorf("until it is %s: %w", step.word, err)
+		if err := p.Expect(ctx, step.word); err != nil {
+			return err
 		}
 		*step.took = append(*step.took, time.Since(begin))
 	}

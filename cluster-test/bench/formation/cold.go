@@ -25,8 +25,8 @@ func colds(ctx context.Context, s *site) ([]figure.Row, error) {
 		if err != nil {
 			return "", err
 		}
-		b, err := s.coldBare(ctx, gap)
-		if err != nil {
+		_, b, end, err := s.bare(ctx, gap)
+		if end(); err != nil {
 			return "", fmt.Errorf("bare etcd: %w", err)
 		}
 		ours, bare = append(ours, o), append(bare, b)
@@ -69,7 +69,7 @@ func (s *site) cold(ctx context.Context, gaps [2]time.Duration) (time.Duration, 
 		return 0, err
 	}
 	defer t.end()
-	last, err := staggered(ctx, gaps, func(i int) error { return t.nodes[i].start(ctx) })
+	last, err := staggered(ctx, gaps, func(i int) error { return t.start(t.nodes[i]) })
 	if err != nil {
 		return 0, err
 	}
@@ -95,7 +95,7 @@ func powerCuts(ctx context.Context, s *site) ([]figure.Row, error) {
 		}
 		t.kill()
 		begin := time.Now()
-		if err := t.start(ctx); err != nil {
+		if err := t.start(t.nodes...); err != nil {
 			return "", err
 		}
 		if err := t.ready(ctx); err != nil {

@@ -1,5 +1,5 @@
-// Package formation measures three nodes: how they become one cluster, what
-// they do when one of them goes, and what they cost. The nodes are processes of
+// Package formation measures three nodes: how they become one cluster, how
+// they come back, and what they cost. The nodes are processes of
 // the built peer program, started with configuration files, on loopback, with
 // the timing that every cluster has.
 package formation
@@ -7,15 +7,15 @@ package formation
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
+	"github.com/quorate/quorate/cluster-test/rig"
 )
 
-// Run measures all figures of three nodes, in about seven minutes.
+// Run measures all figures of three nodes, in a few minutes.
 func Run(ctx context.Context, say func(format string, args ...any)) ([]figure.Row, error) {
 	s, end, err := newSite(ctx, say)
 	if err != nil {
@@ -30,8 +30,6 @@ func Run(ctx context.Context, say func(format string, args ...any)) ([]figure.Ro
 		{"cold starts", colds},
 		{"power cuts", powerCuts},
 		{"two boxes off", boxesOff},
-		{"leaders killed", leadersKilled},
-		{"leaders stopped", leadersStopped},
 		{"linearizable reads", reads},
 		{"an idle node", idle},
 	} {
@@ -47,17 +45,16 @@ func Run(ctx context.Context, say func(format string, args ...any)) ([]figure.Ro
 }
 
 func newSite(ctx context.Context, say func(format string, args ...any)) (s *site, end func(), err error) {
-	// Sockets need short paths, and everything the bench writes lies in one place.
-	dir, err := os.MkdirTemp("", "qb")
+	r, _, err := rig.NewSite()
 	if err != nil {
-		return nil, nil, fmt.Errorf("make a directory: %w", err)
+		return nil, nil, err
 	}
-	s = &site{dir: dir, peer: filepath.Join(dir, "peer"), say: say}
+	s = &site{Site: r, peer: filepath.Join(r.Dir, "peer"), say: say}
 	if out, err := exec.CommandContext(ctx, "go", "build", "-o", s.peer, "github.com/quorate/quorate/cmd/peer").CombinedOutput(); err != nil {
-		os.RemoveAll(dir)
+		r.End(false)
 		return nil, nil, fmt.Errorf("build peer: %w\n%s", err, out)
 	}
-	return s, func() { os.RemoveAll(dir) }, nil
+	return s, func() { r.End(false) }, nil
 }
 
 // each runs a trial n times and says how far it is, since a person waits.

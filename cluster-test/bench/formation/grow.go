@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
-	"github.com/quorate/quorate/cluster-test/bench/loopback"
+	"github.com/quorate/quorate/cluster-test/rig"
+	"github.com/quorate/quorate/cluster-test/writer"
 	"github.com/quorate/quorate/node"
 )
 
@@ -28,30 +26,30 @@ func grown(ctx context.Context, s *site) ([]figure.Row, error) {
 		return nil, err
 	}
 	defer w.close()
-	w.run()
 	began := time.Now()
+	writes := writer.Start(writer.Config{Every: writeEvery, Most: writesMost, Put: w.put})
 	err = t.upAndDown(ctx, s)
-	took := time.Since(began)
-	w.stop()
+	took, acked := time.Since(began), writes.Stop(0).Acked()
 	if err != nil {
 		return nil, err
 	}
-	lost, err := w.lost(ctx)
+	lost, err := w.lost(ctx, acked)
 	if err != nil {
 		return nil, err
 	}
-	s.say("1, 3, 5, 3, 1 voters in %.0f s: %d writes, the longest stall was %s, %s", took.Seconds(), w.acked(), ms(w.longest), w.when)
+	longest, until := acked.Stall(began)
+	s.say("1, 3, 5, 3, 1 voters in %.0f s: %d writes, the longest stall was %s, %.1f s after the beginning", took.Seconds(), len(acked), ms(longest), until.Seconds())
 	return []figure.Row{
-		figure.AtMost("1 → 3 → 5 → 3 → 1 voters under 500 writes/s: lost writes", float64(lost), "of "+fmt.Sprint(w.acked()), 0, ""),
-		figure.AtMost("1 → 3 → 5 → 3 → 1 voters, longest stall of writes", figure.Milliseconds(w.longest), "ms", 1500, ""),
-		figure.Print("the same, writes that were acknowledged", float64(w.acked())/took.Seconds(), "a second"), // far below 500 on a busy machine
+		figure.AtMost("1 → 3 → 5 → 3 → 1 voters under 500 writes/s: lost writes", float64(lost), "of "+fmt.Sprint(len(acked)), 0, ""),
+		figure.AtMost("1 → 3 → 5 → 3 → 1 voters, longest stall of writes", figure.Milliseconds(longest), "ms", 1500, ""),
+		figure.Print("the same, writes that were acknowledged", float64(len(acked))/took.Seconds(), "a second"), // far below 500 on a busy machine
 	}, nil
 }
 
 // newSingle is a node that was alone and has data, and now has the configuration of a
 // cluster of n; the others have not been started.
 func (s *site) newSingle(ctx context.Context, n int) (*trio, error) {
-	addrs, err := loopback.Free(n)
+	addrs, err := s.Loopback(n)
 	if err != nil {
 		return nil, err
 	}
@@ -60,16 +58,18 @@ func (s *site) newSingle(ctx context.Context, n int) (*trio, error) {
 		return nil, err
 	}
 	first := t.nodes[0]
-	alone := fmt.Sprintf("data_dir: %s\nsocket: %s\n", filepath.Join(first.dir, "data"), first.socket)
+	cluster := first.Config
+	first.Config = map[string]string{"data_dir": first.Data(), "socket": first.Socket()}
 	steps := []func() error{
-		func() error { return os.WriteFile(first.config, []byte(alone), 0o600) },
-		func() error { return first.start(ctx) },
-		func() error { return first.ready(ctx) },
-		func() error { return first.stop(ctx) },
-		first.write,
-		func() error { return t.set(3) },
-		func() error { return first.start(ctx) },
-		func() error { return first.ready(ctx) },
+		func() error { return t.start(first) },
+		func() error { return first.Ready(ctx) },
+		func() error { return first.End(ctx) },
+		func() error {
+			first.Config = cluster
+			t.set(3)
+			return t.start(first)
+		},
+		func() error { return first.Ready(ctx) },
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -80,46 +80,26 @@ func (s *site) newSingle(ctx context.Context, n int) (*trio, error) {
 	return t, nil
 }
 
-var changing = regexp.MustCompile(`(?m)^(voters|start_alone): .*\n`)
-
-// set writes the number of voters into all files.
-func (t *trio) set(voters int) error {
+// set puts the number of voters into all configurations.
+func (t *trio) set(voters int) {
 	for _, b := range t.nodes {
-		text, err := os.ReadFile(b.config)
-		if err != nil {
-			return err
-		}
-		text = append(changing.ReplaceAll(text, nil), fmt.Sprintf("voters: %d\nstart_alone: true\n", voters)...)
-		if err := os.WriteFile(b.config, text, 0o600); err != nil {
-			return err
-		}
+		b.Config["voters"], b.Config["start_alone"] = fmt.Sprint(voters), "true"
 	}
-	return nil
 }
 
 func (t *trio) upAndDown(ctx context.Context, s *site) error {
-	add := func(from, to int) error {
-		for _, b := range t.nodes[from:to] {
-			if err := b.start(ctx); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
 	// One by one: who does not vote is not waited for, since some have no place.
 	restart := func(voters int) error {
-		if err := t.set(voters); err != nil {
-			return err
-		}
+		t.set(voters)
 		for _, b := range t.nodes {
-			if b.process == nil {
+			if !b.Started() {
 				continue
 			}
-			role := b.role(ctx)
-			if err := b.stop(ctx); err != nil {
+			role := role(ctx, b)
+			if err := b.End(ctx); err != nil {
 				return err
 			}
-			if err := b.start(ctx); err != nil {
+			if err := t.start(b); err != nil {
 				return err
 			}
 			if role == "voter" {
@@ -134,8 +114,8 @@ func (t *trio) upAndDown(ctx context.Context, s *site) error {
 		voters int
 		do     func() error
 	}{
-		{3, func() error { return add(1, 3) }},
-		{5, func() error { return errors.Join(add(3, 5), restart(5)) }},
+		{3, func() error { return t.start(t.nodes[1:3]...) }},
+		{5, func() error { return errors.Join(t.start(t.nodes[3:]...), restart(5)) }},
 		{3, func() error { return restart(3) }},
 		{1, func() error { return restart(1) }},
 	} {
@@ -152,8 +132,8 @@ func (t *trio) upAndDown(ctx context.Context, s *site) error {
 }
 
 // role is what the node is in its cluster, as it says itself; "" if it does not answer.
-func (b *box) role(ctx context.Context) string {
-	s, _ := node.Remote{Socket: b.socket}.Status(ctx)
+func role(ctx context.Context, b *rig.Daemon) string {
+	s, _ := b.Remote().Status(ctx)
 	for _, m := range s.Members {
 		if m.Self {
 			return m.Role
@@ -165,10 +145,10 @@ func (b *box) role(ctx context.Context) string {
 // members are the members as the node that leads sees them; nil if none says that it leads.
 func (t *trio) members(ctx context.Context) []node.MemberStatus {
 	for _, b := range t.nodes {
-		if b.process == nil {
+		if !b.Started() {
 			continue
 		}
-		if s, err := (node.Remote{Socket: b.socket}).Status(ctx); err == nil && s.Quorum && s.Leader == s.ID {
+		if s, err := b.Remote().Status(ctx); err == nil && s.Quorum && s.Leader == s.ID {
 			return s.Members
 		}
 	}
@@ -239,7 +219,7 @@ func moved(ctx context.Context, s *site, runs int) ([]figure.Row, error) {
 			return "", err
 		}
 		began := time.Now()
-		if err := t.start(ctx); err != nil {
+		if err := t.start(t.nodes...); err != nil {
 			return "", err
 		}
 		if err := t.writes(ctx); err != nil {
@@ -257,20 +237,12 @@ func moved(ctx context.Context, s *site, runs int) ([]figure.Row, error) {
 	}, nil
 }
 
-func (t *trio) readdress() error {
-	addrs, err := loopback.Free(len(t.nodes))
-	if err != nil {
+func (t *trio) readdress() (err error) {
+	if t.addrs, err = t.site.Loopback(len(t.nodes)); err != nil {
 		return err
 	}
-	var join []string
-	for _, a := range addrs {
-		join = append(join, a.String())
-	}
 	for i, b := range t.nodes {
-		b.addr, b.join = addrs[i], join
-		if err := b.write(); err != nil {
-			return err
-		}
+		b.Config["base_port"], b.Config["join"] = fmt.Sprint(t.addrs[i].Port()), rig.List(t.addrs)
 	}
 	return nil
 }
@@ -284,5 +256,5 @@ func (t *trio) writes(ctx context.Context) error {
 	defer w.close()
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	return w.put(ctx, "moved")
+	return w.put(ctx, 0)
 }

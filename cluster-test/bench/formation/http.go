@@ -10,12 +10,12 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"runtime"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
+	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/node"
 )
 
@@ -43,21 +43,25 @@ func HTTP(ctx context.Context, say func(format string, args ...any)) ([]figure.R
 	if err != nil {
 		return nil, err
 	}
-	stands, err := start(ctx, launch{args: []string{s.peer, "election", "run", "vip", "--value", "box1", "--socket", leader.socket, "--", "sleep", "600"}, log: filepath.Join(t.dir, "election.log")})
+	stands, err := s.Start(filepath.Join(t.dir, "election.log"), s.peer, "election", "run", "vip", "--value", "box1", "--socket", leader.Socket(), "--", "sleep", "600")
 	if err != nil {
 		return nil, err
 	}
-	defer stands.kill()
-	gateway, follower, end, err := s.gateways(ctx)
+	defer stands.Off()
+	bare, _, end, err := s.bare(ctx, [2]time.Duration{})
+	defer end()
 	if err != nil {
 		return nil, fmt.Errorf("bare etcd: %w", err)
 	}
-	defer end()
+	gateway, follower, err := gateways(ctx, bare)
+	if err != nil {
+		return nil, fmt.Errorf("bare etcd: %w", err)
+	}
 	load := figure.Load()
 	var rows []figure.Row
 	for _, one := range []struct {
 		where string
-		b     *box
+		b     *rig.Daemon
 		etcd  *http.Client
 	}{{"leader", leader, gateway}, {"follower", others[0], follower}} {
 		times, err := answers(ctx, one.b, one.etcd)
@@ -85,8 +89,8 @@ func over(socket string) *http.Client {
 }
 
 // answers returns what the node's answers took, and the gateway's.
-func answers(ctx context.Context, b *box, gateway *http.Client) (times [2][]time.Duration, err error) {
-	client := over(b.socket)
+func answers(ctx context.Context, b *rig.Daemon, gateway *http.Client) (times [2][]time.Duration, err error) {
+	client := over(b.Socket())
 	defer client.CloseIdleConnections()
 	question := rangeOf("/quorate/v1/election/vip/")
 	for i := range httpAnswers + httpWarm {
@@ -134,47 +138,9 @@ func rangeOf(prefix string) []byte {
 	return fmt.Appendf(nil, `{"key":%q,"range_end":%q}`, text([]byte(prefix)), text(end))
 }
 
-// gateways starts three bare members, and returns clients of the one that leads and of another.
-func (s *site) gateways(ctx context.Context) (leader, follower *http.Client, end func(), err error) {
-	var members []*process
-	end = func() {
-		for _, p := range members {
-			p.kill()
-		}
-	}
-	defer func() {
-		if err != nil {
-			end()
-		}
-	}()
-	dir, err := os.MkdirTemp(s.dir, "b")
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	ins, err := bareMembers(dir)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	self, err := os.Executable()
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	var next []func(context.Context, *process) (string, error)
+// gateways returns clients of the bare member that leads, and of another.
+func gateways(ctx context.Context, ins []bareMember) (leader, follower *http.Client, err error) {
 	for _, in := range ins {
-		out, line := said()
-		p, err := start(ctx, launch{args: []string{self, BareArg}, log: in.Dir + ".log", stdout: out})
-		if err != nil {
-			return nil, nil, nil, err
-		}
-		members, next = append(members, p), append(next, line)
-		if err := json.NewEncoder(p.stdin).Encode(in); err != nil {
-			return nil, nil, nil, err
-		}
-	}
-	for i, in := range ins {
-		if _, err := next[i](ctx, members[i]); err != nil {
-			return nil, nil, nil, err
-		}
 		client := over(in.Socket)
 		var status struct {
 			Header struct {
@@ -183,7 +149,7 @@ func (s *site) gateways(ctx context.Context) (leader, follower *http.Client, end
 			Leader string
 		}
 		if err := fetch(ctx, client, http.MethodPost, "/v3/maintenance/status", []byte("{}"), &status); err != nil {
-			return nil, nil, nil, err
+			return nil, nil, err
 		}
 		if status.Leader == status.Header.Member {
 			leader = client
@@ -192,13 +158,13 @@ func (s *site) gateways(ctx context.Context) (leader, follower *http.Client, end
 		}
 	}
 	if leader == nil {
-		return nil, nil, nil, errors.New("its leader changed meanwhile")
+		return nil, nil, errors.New("its leader changed meanwhile")
 	}
 	if err := fetch(ctx, leader, http.MethodPost, "/v3/kv/put", fmt.Appendf(nil, `{"key":%q,"value":%q}`,
 		base64.StdEncoding.EncodeToString([]byte("/quorate/v1/election/vip/694d8a1b2c3d4e5f.1")), base64.StdEncoding.EncodeToString([]byte(`{"owner":"box1:4711","since":"2026-01-01T00:00:00.001Z","v":1,"value":"box1"}`))), nil); err != nil {
-		return nil, nil, nil, err
+		return nil, nil, err
 	}
-	return leader, follower, end, nil
+	return leader, follower, nil
 }
 
 // streams has a row for each path: what a node's memory grows by, by Go's books right after a

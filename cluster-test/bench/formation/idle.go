@@ -21,7 +21,7 @@ func idle(ctx context.Context, s *site) ([]figure.Row, error) {
 	}
 	var before []time.Duration
 	for _, b := range t.nodes {
-		used, err := figure.ProcessorTime(b.cmd.Process.Pid)
+		used, err := figure.ProcessorTime(b.Pid())
 		if err != nil {
 			return nil, err
 		}
@@ -33,11 +33,11 @@ func idle(ctx context.Context, s *site) ([]figure.Row, error) {
 	}
 	var share, memory float64
 	for i, b := range t.nodes {
-		used, err := figure.ProcessorTime(b.cmd.Process.Pid)
+		used, err := figure.ProcessorTime(b.Pid())
 		if err != nil {
 			return nil, err
 		}
-		resident, err := figure.ResidentMiB(b.cmd.Process.Pid)
+		resident, err := figure.ResidentMiB(b.Pid())
 		if err != nil {
 			return nil, err
 		}

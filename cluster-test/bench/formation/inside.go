@@ -3,6 +3,7 @@ package formation
 import (
 	"path/filepath"
 
+	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/node"
 )
 
@@ -14,8 +15,9 @@ type insideNode struct {
 	Base              int
 }
 
-func (b *box) inside() insideNode {
-	return insideNode{Name: b.name, Secret: b.secret, Dir: b.dir, Join: b.join, Base: int(b.addr.Port())}
+func (t *trio) inside(i int) insideNode {
+	b := t.nodes[i]
+	return insideNode{Name: b.Name, Secret: b.Config["secret_file"], Dir: b.Dir, Join: rig.Join(t.addrs), Base: int(t.addrs[i].Port())}
 }
 
 func (n insideNode) config() node.Config {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
-	"github.com/quorate/quorate/cluster-test/bench/loopback"
+	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/node"
 )
 
@@ -120,11 +120,11 @@ func (t *trio) wipe(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	b := others[0]
-	b.kill()
-	if err := os.RemoveAll(filepath.Join(b.dir, "data")); err != nil {
+	b.Off()
+	if err := os.RemoveAll(b.Data()); err != nil {
 		return 0, err
 	}
-	return b.untilVoter(ctx)
+	return t.untilVoter(ctx, b)
 }
 
 // replace has a follower's machine lost for good, and takes the time until another one,
@@ -135,36 +135,40 @@ func (t *trio) replace(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	lost := others[0]
-	lost.kill()
-	if err := (node.Remote{Socket: leader.socket}).Remove(ctx, lost.name); err != nil {
-		return 0, fmt.Errorf("remove %s: %w", lost.name, err)
+	lost.Off()
+	if err := leader.Remote().Remove(ctx, lost.Name); err != nil {
+		return 0, fmt.Errorf("remove %s: %w", lost.Name, err)
 	}
-	addrs, err := loopback.Free(1)
+	addrs, err := t.site.Loopback(1)
 	if err != nil {
 		return 0, err
 	}
-	b := &box{site: lost.site, name: fmt.Sprint("m", addrs[0].Port()), addr: addrs[0], join: lost.join, secret: lost.secret}
-	b.dir = filepath.Join(t.dir, b.name)
-	if err := b.write(); err != nil {
+	name := fmt.Sprint("m", addrs[0].Port())
+	b, err := t.site.NewDaemon(name, filepath.Join(t.dir, name))
+	if err != nil {
 		return 0, err
+	}
+	b.Config["name"], b.Config["base_port"] = name, fmt.Sprint(addrs[0].Port())
+	for _, key := range []string{"cluster", "join", "secret_file"} {
+		b.Config[key] = lost.Config[key]
 	}
 	for i := range t.nodes {
 		if t.nodes[i] == lost {
 			t.nodes[i] = b
 		}
 	}
-	return b.untilVoter(ctx)
+	return t.untilVoter(ctx, b)
 }
 
-func (b *box) untilVoter(ctx context.Context) (time.Duration, error) {
+func (t *trio) untilVoter(ctx context.Context, b *rig.Daemon) (time.Duration, error) {
 	began := time.Now()
-	if err := b.start(ctx); err != nil {
+	if err := t.start(b); err != nil {
 		return 0, err
 	}
 	limit, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	for {
-		if s, err := (node.Remote{Socket: b.socket}).Status(limit); err == nil && s.Phase == node.Running && s.Quorum {
+		if s, err := b.Remote().Status(limit); err == nil && s.Phase == node.Running && s.Quorum {
 			for _, m := range s.Members {
 				if m.Self && m.Role == "voter" {
 					return time.Since(began), nil
@@ -172,7 +176,7 @@ func (b *box) untilVoter(ctx context.Context) (time.Duration, error) {
 			}
 		}
 		if err := pause(limit, 20*time.Millisecond); err != nil {
-			return 0, b.explain(fmt.Errorf("wait until %s votes: %w", b.name, err))
+			return 0, b.Explain(fmt.Errorf("wait until %s votes: %w", b.Name, err))
 		}
 	}
 }
@@ -183,7 +187,7 @@ func (t *trio) fill(ctx context.Context, mib int) error {
 	if err != nil {
 		return err
 	}
-	c, err := leader.client()
+	c, err := client(leader)
 	if err != nil {
 		return err
 	}

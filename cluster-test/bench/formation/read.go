@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
+	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node"
@@ -130,18 +131,8 @@ func reads(ctx context.Context, s *site) ([]figure.Row, error) {
 		return nil, err
 	}
 	defer t.end()
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
-	next := map[*box]func(context.Context, *process) (string, error){}
-	for _, b := range t.nodes {
-		out, line := said()
-		next[b] = line
-		if b.process, err = start(ctx, launch{args: []string{self, ReaderArg}, log: filepath.Join(b.dir, "log"), stdout: out}); err != nil {
-			return nil, err
-		}
-		if err := json.NewEncoder(b.stdin).Encode(b.inside()); err != nil {
+	for i, b := range t.nodes {
+		if b.Program, err = s.child(ReaderArg, b.Log(), t.inside(i)); err != nil {
 			return nil, err
 		}
 	}
@@ -154,11 +145,11 @@ func reads(ctx context.Context, s *site) ([]figure.Row, error) {
 	}
 	var rows []figure.Row
 	for _, one := range []struct {
-		b     *box
+		b     *rig.Daemon
 		where string
 		limit float64
 	}{{others[0], "follower", 1.7}, {leader, "leader", 2.5}} {
-		got, err := one.b.measure(ctx, next[one.b])
+		got, err := measure(ctx, one.b)
 		if err != nil {
 			return nil, fmt.Errorf("on the %s: %w", one.where, err)
 		}
@@ -172,14 +163,14 @@ func reads(ctx context.Context, s *site) ([]figure.Row, error) {
 }
 
 // measure has the child measure and takes what it says.
-func (b *box) measure(ctx context.Context, next func(context.Context, *process) (string, error)) (readTimes, error) {
+func measure(ctx context.Context, b *rig.Daemon) (readTimes, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	var got readTimes
-	if _, err := b.stdin.Write([]byte("measure\n")); err != nil {
-		return got, b.explain(err)
+	if err := b.Say("measure\n"); err != nil {
+		return got, b.Explain(err)
 	}
-	line, err := next(ctx, b.process)
+	line, err := b.Next(ctx)
 	if err != nil {
 		return got, err
 	}

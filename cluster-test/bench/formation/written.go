@@ -41,7 +41,7 @@ func Written(ctx context.Context, settle, window time.Duration, say func(format 
 	}
 	most := 0.0
 	for i := range after {
-		say("%s wrote %.0f KB in %v, and %.0f KB before", t.nodes[i].name, (after[i]-before[i])/1e3, window, before[i]/1e3)
+		say("%s wrote %.0f KB in %v, and %.0f KB before", t.nodes[i].Name, (after[i]-before[i])/1e3, window, before[i]/1e3)
 		most = max(most, after[i]-before[i])
 	}
 	return []figure.Row{figure.AtMost("idle node of three, written to disk", most/1e6*float64(24*time.Hour/window), "MB a day", 10, fmt.Sprintf("by %v", window))}, nil
@@ -50,7 +50,7 @@ func Written(ctx context.Context, settle, window time.Duration, say func(format 
 // written is how many bytes each node has had written to a disk.
 func (t *trio) written() (all []float64, err error) {
 	for _, b := range t.nodes {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", b.cmd.Process.Pid))
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", b.Pid()))
 		if err != nil {
 			return nil, err
 		}
@@ -58,7 +58,7 @@ func (t *trio) written() (all []float64, err error) {
 		n, _, _ := strings.Cut(rest, "\n")
 		v, err := strconv.ParseFloat(n, 64)
 		if err != nil {
-			return nil, fmt.Errorf("read the books of process %d: %w", b.cmd.Process.Pid, err)
+			return nil, fmt.Errorf("read the books of process %d: %w", b.Pid(), err)
 		}
 		all = append(all, v)
 	}

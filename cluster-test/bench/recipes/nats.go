@@ -21,7 +21,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/quorate/quorate/cluster-test/bench/loopback"
+	"github.com/quorate/quorate/cluster-test/rig"
 )
 
 // brokers are three NATS servers with JetStream in this process, as a Go program would embed
@@ -40,10 +40,11 @@ func startBrokers(ctx context.Context, dir string) (_ *brokers, err error) {
 			b.close()
 		}
 	}()
-	addrs, err := loopback.Free(3)
+	addrs, release, err := rig.Loopback(3)
 	if err != nil {
 		return nil, err
 	}
+	defer release() // they listen by then
 	secure, err := mutualTLS()
 	if err != nil {
 		return nil, err

@@ -5,15 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
-	"github.com/quorate/quorate/cluster-test/bench/loopback"
+	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node"
 )
@@ -26,24 +24,25 @@ const patience = 3 * time.Minute
 type trio struct {
 	dir   string
 	nodes []*node.Node
-	syncs bool // every write is synced, as in a product
+	close func() error
 }
 
 func startTrio(ctx context.Context) (*trio, error) { return newTrio(ctx, false) }
 
 func startSyncing(ctx context.Context) (*trio, error) { return newTrio(ctx, true) }
 
+// newTrio has every write synced, as in a product, if syncs is set.
 func newTrio(ctx context.Context, syncs bool) (*trio, error) {
 	wal.SegmentSizeBytes = 64 << 20          // as in a product; nodetest, which another bench measures, has small ones
 	dir, err := os.MkdirTemp(memory(), "qb") // short, for the sockets in it
 	if err != nil {
 		return nil, err
 	}
-	t := &trio{dir: dir, syncs: syncs}
-	if err := t.start(ctx); err != nil {
-		return nil, errors.Join(err, t.close())
+	c, err := rig.StartInside(ctx, dir, func(c *node.Config) { c.EtcdConfig = func(e *embed.EtcdConfig) { e.UnsafeNoFsync = !syncs } })
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
-	return t, nil
+	return &trio{dir, c.Nodes, func() error { return errors.Join(c.Close(), os.RemoveAll(dir)) }}, nil
 }
 
 // memory is a directory without a disk behind it, where the system has one. On a disk
@@ -55,47 +54,6 @@ func memory() string {
 		return ""
 	}
 	return shm
-}
-
-func (t *trio) start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	addrs, err := loopback.Free(3)
-	if err != nil {
-		return err
-	}
-	var join []string
-	for _, a := range addrs {
-		join = append(join, a.String())
-	}
-	secret := node.SecretText(node.NewSecret())
-	for i, a := range addrs {
-		name := fmt.Sprint("n", i+1)
-		n, err := node.Start(ctx, node.Config{
-			Name: name, Cluster: "bench", Join: join, Secret: secret, BasePort: int(a.Port()), DataDir: filepath.Join(t.dir, name),
-			EtcdConfig: func(c *embed.EtcdConfig) { c.UnsafeNoFsync = !t.syncs },
-		})
-		if err != nil {
-			return err
-		}
-		t.nodes = append(t.nodes, n)
-	}
-	for _, n := range t.nodes {
-		if err := n.Ready(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (t *trio) close() error {
-	errs := make([]error, len(t.nodes))
-	var wg sync.WaitGroup
-	for i, n := range t.nodes {
-		wg.Go(func() { errs[i] = n.Close() })
-	}
-	wg.Wait()
-	return errors.Join(append(errs, os.RemoveAll(t.dir))...)
 }
 
 // etcd is the client in process of the node whose turn i is.

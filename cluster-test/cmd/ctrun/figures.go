@@ -39,7 +39,6 @@ type stage struct {
 }
 
 var scenes = []scene{
-	{"leader-killed", 20 * time.Minute, faults{kind: "kill leader", times: 100, from: 2 * time.Second, to: 3 * time.Second}.play},
 	{"failover-killed", 25 * time.Minute, failure{name: "leader killed", Loss: failover.Loss{Times: 100, Every: 5}, demand: within(25, 100)}.play},
 	{"failover-slow-disk", 15 * time.Minute, failure{name: "leader killed, each sync takes 20 ms", Loss: failover.Loss{Times: 40, Every: 5, Sync: 20 * time.Millisecond}, demand: within(250, 250)}.play},
 	{"failover-far", 15 * time.Minute, failure{name: "leader killed, a round trip takes 100 ms", Loss: failover.Loss{Times: 20, Together: true, Delay: 50 * time.Millisecond}, off: true, demand: farApart}.play},

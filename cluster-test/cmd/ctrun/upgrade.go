@@ -25,7 +25,6 @@ type upgrading struct {
 
 	nodes   []*upgrade.Node // the voters of the cluster
 	more    *upgrade.Node   // comes later
-	free    func()          // gives its ports back
 	users   *upgrade.Users
 	stayers *upgrade.Stayers
 	want    string // the picture of what was stored by the old version
@@ -116,11 +115,6 @@ func runUpgrade(ctx context.Context, args []string) (err error) {
 
 func (u *upgrading) check(ctx context.Context, wanted *regexp.Regexp) (all error) {
 	fmt.Printf("from %s:\n", u.old.Name)
-	defer func() {
-		if u.free != nil {
-			u.free()
-		}
-	}()
 	for _, c := range upgradeChecks {
 		if !wanted.MatchString(c.name) {
 			continue
@@ -183,8 +177,8 @@ func (u *upgrading) alone(ctx context.Context) (string, error) {
 }
 
 func (u *upgrading) form(ctx context.Context) (_ string, err error) {
-	all, free, err := upgrade.Four(u.site, filepath.Join(u.dir, "cluster"))
-	if u.free = free; err != nil {
+	all, err := upgrade.Cluster(u.site, filepath.Join(u.dir, "cluster"), upgrade.Voters+1)
+	if err != nil {
 		return "", err
 	}
 	u.nodes, u.more = all[:upgrade.Voters], all[upgrade.Voters]
@@ -297,7 +291,7 @@ func (u *upgrading) end(ctx context.Context) (string, error) {
 	_, uerr := u.nodes[1].Sample(ctx, u.old, "use")
 	err = errors.Join(err, uerr)
 	for _, n := range append(u.nodes, u.more) {
-		if n.Program != (rig.Program{}) && n.Runs() {
+		if n.Runs() {
 			err = errors.Join(err, n.End(ctx))
 		}
 	}
@@ -311,10 +305,7 @@ func (u *upgrading) programs(ctx context.Context) (string, error) {
 		return "skipped: " + u.old.Name + " is a program, not a commit", nil
 	}
 	used := []string{"lock", "election", "semaphore", "registry", "queue", "kv"} // that the first version had
-	p, err := upgrade.StartPrograms(ctx, u.site, filepath.Join(u.dir, "programs"), u.old, append(used, members.name)...)
-	if p != nil {
-		defer p.Close()
-	}
+	c, err := u.site.Form(ctx, rig.Plan{Seed: 1, Recipes: append(used, members.name), Program: u.old.App, SharedNetwork: true, SharedDisk: true})
 	if err != nil {
 		return "", err
 	}
@@ -323,19 +314,23 @@ func (u *upgrading) programs(ctx context.Context) (string, error) {
 		to    upgrade.Build
 		crash bool
 	}{{0, u.now, false}, {1, u.now, true}, {0, u.old, false}, {2, u.now, false}, {0, u.now, false}} {
-		select {
-		case <-time.After(2 * time.Second): // of use by both versions
-		case <-ctx.Done():
-			return "", context.Cause(ctx)
+		if err == nil {
+			err = sleep(ctx, 2*time.Second) // of use by both versions
 		}
-		if err := p.Become(ctx, step.i, step.to, step.crash); err != nil {
-			return "", err
+		if err == nil {
+			err = c.Become(ctx, c.Nodes[step.i], step.to.App, step.crash)
 		}
 	}
-	if err := p.End(ctx); err != nil {
+	if err == nil {
+		err = load{}.finish(ctx, c)
+	}
+	if err != nil {
+		c.Kill()
+	}
+	if err := errors.Join(err, c.Close()); err != nil {
 		return "", err
 	}
-	h, err := history.Read(p.Histories)
+	h, err := history.Read(c.Histories)
 	if err != nil {
 		return "", err
 	}
