@@ -119,6 +119,7 @@ var uses = map[string]func(*app) use{
 	"snapshot":  newSnapshots,
 	"steady":    newSteady,
 	"command":   newCommands,
+	"fleet":     newFleet,
 }
 
 func run(in io.Reader, out io.Writer) (err error) {

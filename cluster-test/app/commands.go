@@ -37,6 +37,7 @@ const (
 	workFor   = 5 * time.Second // longer than a lease, so that one which nobody ends is seen
 	workBeat  = 20 * time.Millisecond
 	workChild = "child"
+	nodeVar   = "CTRUN_NODE" // tells the program on which machine it runs
 )
 
 func (c commands) work(ctx context.Context) {
@@ -66,7 +67,7 @@ func (c commands) run(ctx context.Context, args ...string) error {
 	all := append([]string{PeerArg}, args...)
 	all = append(all, "--ttl", TTL.String(), "--socket", filepath.Join(c.Dir, "peer.sock"), "--", self, workArg, c.Histories, args[0])
 	cmd := exec.CommandContext(ctx, self, all...)
-	cmd.Stderr = os.Stderr
+	cmd.Stderr, cmd.Env = os.Stderr, append(os.Environ(), nodeVar+"="+c.Node)
 	return cmd.Run()
 }
 
@@ -76,7 +77,7 @@ func (c commands) afterFaults(ctx context.Context) error { return c.run(ctx, wra
 // labour is the program that the commands run, or its child.
 func labour(dir, name string, child bool) error {
 	signal.Ignore(syscall.SIGTERM) // only KILL ends it before its time
-	rec, err := history.Create(dir, fmt.Sprint("work-", os.Getpid(), "-", time.Now().UnixNano()))
+	rec, err := history.Create(dir, fmt.Sprint(os.Getenv(nodeVar), ".work-", os.Getpid(), "-", time.Now().UnixNano()))
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func newMembers(a *app) use { return &members{app: a, etcd: a.node.Etcd()} }
 func (m *members) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		m.look(ctx)
-		sleep(ctx, 300*time.Millisecond)
+		sleep(ctx, time.Duration(max(m.Machines, m.Voters))*100*time.Millisecond)
 	}
 }
 
@@ -69,6 +69,9 @@ func (m *members) afterFaults(ctx context.Context) error {
 	at := answer.Header.Revision
 	if !answer.Succeeded {
 		at = answer.Responses[0].GetResponseRange().Kvs[0].CreateRevision
+	}
+	if _, err := m.etcd.Get(ctx, mark); err != nil { // the member that serves this node may be behind the leader
+		return err
 	}
 	sum, err := m.etcd.HashKV(ctx, "", at)
 	if err != nil {

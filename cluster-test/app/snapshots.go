@@ -31,9 +31,13 @@ func (s snapshots) work(ctx context.Context) {
 	}
 }
 
-// afterFaults checks that a snapshot can be taken, and all can be read.
+// afterFaults checks that a snapshot can be taken, and all can be read. A node without a member
+// has no data, and must say so.
 func (s snapshots) afterFaults(ctx context.Context) error {
-	if err := s.save(ctx); err != nil {
+	err := s.save(ctx)
+	if served := s.node.Status().Etcd.MemberID == ""; served && !errors.Is(err, node.ErrSnapshot) {
+		return errors.Join(errors.New("a node without a member did not refuse a snapshot"), err)
+	} else if !served && err != nil {
 		return err
 	}
 	s.open()

@@ -14,6 +14,8 @@ const (
 	Voters = "voters" // Item is the cluster's ID, Items are those of its voters, Name that of the member that was asked
 	Hash   = "hash"   // of the data of the member Name at the revision N, compacted at Fence
 	Shown  = "shown"  // whether the status of the nodes told of the fault Item of the process Name
+
+	Answered = "answered" // whether the process Name took a write while one of its clients stood still
 )
 
 const keeps = "no healthy machine is replaced, and none gives up its data"
@@ -25,7 +27,7 @@ func renewed(f history.Op) []string {
 	case f.Kind != Fault:
 	case f.Item == leaveMidst:
 		return []string{f.Name} // and not the leader, which was only killed
-	case slices.Contains([]string{"wipe", wipeAll, "leave", "late machine", "retire machine"}, f.Item):
+	case slices.Contains([]string{"wipe", wipeAll, "wipe and remove a voter", "leave", "leave while it gets its copy", "late machine", "retire machine"}, f.Item):
 		return append([]string{f.Name}, f.Items...)
 	}
 	return nil
@@ -47,6 +49,9 @@ func Members(h []history.Op) Verdict {
 	for _, o := range h {
 		if o.Kind == Shown && o.Result != history.OK {
 			v.broken("the status of the nodes tells of a fault", "%v", o)
+		}
+		if o.Kind == Answered && o.Result == history.No {
+			v.broken("no client holds up the others", "%v", o)
 		}
 		if o.Kind == Fault && o.N > 0 {
 			const most = "terms of raft at most in one fault"
@@ -114,7 +119,7 @@ func (v *Verdict) identities(h []history.Op) map[string]*member {
 					v.broken(keeps, "%s was the member %s before %v", node, now[node], o)
 				}
 			}
-			if now[node] = id; members[id] == nil {
+			if now[node] = id; id != "" && members[id] == nil { // a node that is served has nothing to lose
 				members[id] = &member{node, math.MaxInt64}
 			}
 		}

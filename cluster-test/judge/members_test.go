@@ -34,6 +34,10 @@ func TestMembers(t *testing.T) {
 		{"equal data", concat(formed, ops(sum("1", 9, 3, "x"), sum("2", 9, 3, "x"))), ""},
 		{"compacted in between", concat(formed, ops(sum("1", 9, 3, "x"), sum("2", 9, 4, "y"))), ""},
 		{"other data", concat(formed, ops(sum("1", 9, 3, "x"), sum("2", 9, 3, "y"))), "all members have the same data"},
+		{"a served machine gets a member", concat(formed, ops(calm(6, MemberOf("c", "")), calm(7, MemberOf("c", "3")))), ""},
+		{"a member becomes a served machine", concat(formed, ops(calm(7, MemberOf("b", "")))), keeps},
+		{"a write beside a slow client", concat(formed, ops(op("rig", Answered, 7, 8))), ""},
+		{"no write beside a slow client", concat(formed, ops(op("rig", Answered, 7, 8, ends(history.No)))), "no client holds up the others"},
 		{"a fault is told of", concat(formed, ops(op("rig", Shown, 7, 7))), ""},
 		{"a fault is not told of", concat(formed, ops(op("rig", Shown, 7, 7, ends(history.No)))), "the status of the nodes tells of a fault"},
 	})

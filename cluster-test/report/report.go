@@ -36,12 +36,13 @@ type Part struct {
 // Settings are the command and its arguments: with the same ones the same things
 // happen in the same order.
 type Settings struct {
-	Command string        `json:"command"`           // of ctrun: smoke, soak or full
-	Only    string        `json:"only,omitempty"`    // recipes
-	Inflict string        `json:"inflict,omitempty"` // kinds of faults
-	For     time.Duration `json:"for"`               // nanoseconds
-	Runs    int           `json:"runs,omitempty"`    // of first boots
-	Seed    uint64        `json:"seed"`
+	Command  string        `json:"command"`            // of ctrun: smoke, soak or full
+	Only     string        `json:"only,omitempty"`     // recipes
+	Inflict  string        `json:"inflict,omitempty"`  // kinds of faults
+	For      time.Duration `json:"for"`                // nanoseconds
+	Runs     int           `json:"runs,omitempty"`     // of first boots
+	Machines int           `json:"machines,omitempty"` // that run from the start; 0 = three
+	Seed     uint64        `json:"seed"`
 }
 
 // A Report is report.json.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/app"
@@ -56,6 +57,7 @@ type Node struct {
 	disk     *faultfs.Disk // nil if it is the machine's
 	files    unix.Rlimit   // of its process, while that can open no more
 	compacts func()        // ends the compactions, while there are any
+	client   func()        // ends the stock client on its socket, while there is one
 	dies     *Node         // leads raft, and is killed while this one leaves
 	left     chan error    // how that leaving went
 }
@@ -239,10 +241,20 @@ func (n *Node) remote() node.Remote {
 func (c *Cluster) Ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	for _, n := range c.Nodes {
-		if err := n.ready(ctx, n.Name(), n.remote()); err != nil {
-			return c.stuck(ctx, err)
+	// The first error ends the wait: the others may need that node.
+	var first error
+	var once sync.Once
+	waits, end := context.WithCancel(ctx)
+	defer end()
+	All(c.Nodes, func(n *Node) error {
+		if err := n.ready(waits, n.Name(), n.remote()); err != nil {
+			once.Do(func() { first = err })
+			end()
 		}
+		return nil
+	})
+	if first != nil {
+		return c.stuck(ctx, first)
 	}
 	return c.stuck(ctx, c.whole(ctx))
 }

@@ -21,6 +21,8 @@ type Fault struct {
 	Leader   bool                // the node leads raft
 	All      bool                // it happens to all
 	Late     bool                // it happens to the machine that is off at first
+	On       Role                // who can have it
+	Long     bool                // it takes too long for a short run
 	From, To time.Duration       // how long it lasts
 	begin    func(*Node) error   // an error: it did not bite
 	also     func(*Node) []*Node // whom else it may cost a lease
@@ -30,6 +32,9 @@ type Fault struct {
 	disk     bool // it needs a disk for each node
 	clock    bool // it needs a clock for each process
 	guard    bool // it needs a program under peer guard
+	daemon   bool // it needs the program that goes into the background under its guard
+	spare    bool // it needs a machine with a copy
+	few      bool // it needs a cluster in which no other machine takes a free place
 	command  bool // it needs commands that run programs
 }
 
@@ -44,6 +49,7 @@ var Faults = []Fault{
 	{Kind: "kill guarded leader", Leader: true, From: 0, To: 5 * time.Second, begin: (*Node).dieGuarded, end: (*Node).start},
 	{Kind: "kill while its guard works", From: 0, To: 5 * time.Second, begin: (*Node).dieWithGuard, end: (*Node).start, guard: true},
 	{Kind: "lose guard", From: time.Second, To: 3 * time.Second, begin: (*Node).orphan, end: (*Node).stay, guard: true},
+	{Kind: "power cut under guard", Long: true, From: 0, To: 5 * time.Second, begin: (*Node).lose, end: (*Node).start, guard: true, daemon: true},
 	{Kind: "kill commands", From: 0, To: time.Second, begin: (*Node).killWrappers, end: (*Node).stay, command: true},
 	{Kind: "pause commands", From: 4 * time.Second, To: 6 * time.Second, begin: (*Node).stopWrappers, end: (*Node).contWrappers, command: true},
 	{Kind: "stop", From: 0, To: 2 * time.Second, begin: (*Node).finish, end: (*Node).start},
@@ -53,11 +59,22 @@ var Faults = []Fault{
 	{Kind: "pause leader", Leader: true, From: 2 * time.Second, To: 5 * time.Second, begin: (*Node).pause, end: (*Node).resume},
 	{Kind: "no more files", From: time.Second, To: 6 * time.Second, begin: (*Node).starve, end: (*Node).feed},
 	{Kind: "compactions", From: time.Second, To: 4 * time.Second, begin: (*Node).compact, end: (*Node).keep},
+	{Kind: "slow reader of a snapshot", On: Member, Long: true, From: time.Second, To: 3 * time.Second, begin: (*Node).readSlowly, end: (*Node).dismiss},
+	{Kind: "kill and start amid odd requests", Long: true, From: time.Second, To: 3 * time.Second, begin: (*Node).startAmidRequests, end: (*Node).dismiss},
+
+	{Kind: "kill a member that serves", On: Serving, From: 0, To: 5 * time.Second, begin: (*Node).crash, end: (*Node).start},
+	{Kind: "pause a member that serves", On: Serving, From: 4 * time.Second, To: 5 * time.Second, begin: (*Node).pause, end: (*Node).resume},
+	on(Serving, link("isolate a member that serves", 4*time.Second, 6*time.Second, around(wire.Link{Cut: true}, none))),
+	{Kind: "kill a guarded machine without a member", On: Served, From: 0, To: 5 * time.Second, begin: (*Node).dieGuarded, end: (*Node).start},
+	{Kind: "pause a machine without a member", On: Served, From: 4 * time.Second, To: 5 * time.Second, begin: (*Node).pause, end: (*Node).resume},
+	on(Served, link("isolate a machine without a member", 4*time.Second, 6*time.Second, around(wire.Link{Cut: true}, none))),
 
 	{Kind: "wipe", From: 0, To: 3 * time.Second, begin: (*Node).wipe, end: (*Node).start},
 	{Kind: "wipe one after another by exit codes", From: 0, To: time.Second, begin: (*Node).exchangeAll, also: (*Node).others, end: (*Node).stay},
+	{Kind: "wipe and remove a voter", On: Voter, From: 0, To: 3 * time.Second, begin: (*Node).replace, end: (*Node).start, spare: true},
 	{Kind: "leave", From: 0, To: 3 * time.Second, begin: (*Node).leave, end: (*Node).comeBack},
-	{Kind: "leave while the leader dies", From: 0, To: 3 * time.Second, begin: (*Node).leaveMidst, also: (*Node).leads, end: (*Node).comeBackMidst},
+	{Kind: "leave while the leader dies", On: Member, From: 0, To: 3 * time.Second, begin: (*Node).leaveMidst, also: (*Node).leads, end: (*Node).comeBackMidst},
+	{Kind: "leave while it gets its copy", On: Member, Long: true, From: 0, To: time.Second, begin: (*Node).leaveWhileCopying, end: (*Node).comeBack, network: true, few: true},
 	{Kind: "late machine", Late: true, From: time.Second, To: 3 * time.Second, begin: (*Node).come, end: (*Node).stay},
 	{Kind: "retire machine", Late: true, From: 0, To: time.Second, begin: (*Node).retire, end: (*Node).stay},
 	{Kind: "new address", From: 0, To: 3 * time.Second, begin: (*Node).move, end: (*Node).restart, network: true},
@@ -69,12 +86,12 @@ var Faults = []Fault{
 	{Kind: "kill and start in 1970", From: time.Second, To: 5 * time.Second, begin: (*Node).startInThePast, end: (*Node).rightClock, clock: true},
 
 	{Kind: "power cut", All: true, From: 0, To: 2 * time.Second, begin: (*Node).blackout, also: (*Node).others, end: (*Node).start, disk: true},
-	{Kind: "power cut of one", From: 0, To: 5 * time.Second, begin: (*Node).blackout, end: (*Node).start, disk: true},
+	{Kind: "power cut of one", On: Member, From: 0, To: 5 * time.Second, begin: (*Node).blackout, end: (*Node).start, disk: true},
 	disk("stall disk", time.Second, 5*time.Second, faultfs.Trouble{Stall: true}),
 	leader(disk("stall disk leader", 4*time.Second, 6*time.Second, faultfs.Trouble{Stall: true})),
 	disk("slow disk", 2*time.Second, 6*time.Second, faultfs.Trouble{Delay: 100 * time.Millisecond}),
-	{Kind: "disk nearly full", From: time.Second, To: 4 * time.Second, begin: (*Node).nearlyFull, end: (*Node).mend, disk: true},
-	{Kind: "broken disk", From: 0, To: 3 * time.Second, begin: (*Node).breakDisk, end: (*Node).replug, disk: true},
+	{Kind: "disk nearly full", On: Member, From: time.Second, To: 4 * time.Second, begin: (*Node).nearlyFull, end: (*Node).mend, disk: true},
+	{Kind: "broken disk", On: Member, From: 0, To: 3 * time.Second, begin: (*Node).breakDisk, end: (*Node).replug, disk: true},
 
 	link("isolate", time.Second, 6*time.Second, around(wire.Link{Cut: true}, none)),
 	leader(link("isolate leader", 2*time.Second, 6*time.Second, around(wire.Link{Cut: true}, none))),
@@ -96,10 +113,13 @@ var Faults = []Fault{
 }
 
 // Possible returns the faults that this cluster can have, and why it cannot have
-// the others.
+// the others. Those for machines that it does not have are neither.
 func (c *Cluster) Possible() (possible []Fault, skipped map[string]error) {
 	skipped = map[string]error{}
 	for _, f := range Faults {
+		if machines := c.all[0].cfg.Machines; f.few && machines > Voters || f.spare && machines <= Voters || (f.On == Served || f.On == Serving) && machines <= Voters+1 {
+			continue
+		}
 		if f.network && c.net == nil {
 			skipped[f.Kind] = c.NoNetwork
 			continue

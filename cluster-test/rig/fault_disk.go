@@ -40,7 +40,7 @@ func disk(kind string, from, to time.Duration, t faultfs.Trouble) Fault {
 		n.disk.Set(t)
 		return n.hit(func() bool { return false })
 	}
-	return Fault{Kind: kind, From: from, To: to, begin: begin, end: (*Node).mend, disk: true}
+	return Fault{Kind: kind, On: Member, From: from, To: to, begin: begin, end: (*Node).mend, disk: true}
 }
 
 func (n *Node) mend() error {

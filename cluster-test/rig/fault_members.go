@@ -14,6 +14,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/app"
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
+	"github.com/quorate/quorate/cluster-test/wire"
 	"github.com/quorate/quorate/node"
 )
 
@@ -175,6 +176,36 @@ func (n *Node) comeBackMidst() error {
 	return n.comeBack()
 }
 
+// leaveWhileCopying has the node leave when it was just let in, and its member has no data yet. raft
+// never tells such a member that it was removed.
+func (n *Node) leaveWhileCopying() error {
+	if err := n.leave(); err != nil {
+		return err
+	}
+	defer n.heal()
+	n.c.net.around(n.i, wire.Link{Delay: 100 * time.Millisecond}) // so that the data is some round trips behind
+	if err := n.comeBack(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), mayGoOn)
+	defer cancel()
+	var s node.Status
+	for ; !isMember(s) && ctx.Err() == nil; time.Sleep(2 * time.Millisecond) {
+		s, _ = n.status(ctx)
+	}
+	n.c.net.around(n.i, wire.Link{Ports: []uint16{raftPort}})
+	s, _ = n.status(ctx)
+	ctx, cancel = context.WithTimeout(context.Background(), mayGoOn)
+	defer cancel()
+	if err := n.remote().Leave(ctx, node.LeaveOptions{Force: true}); err != nil {
+		return n.c.stuck(ctx, fmt.Errorf("%s leaves while it gets its copy: %w", n.Name(), err))
+	}
+	if !isMember(s) || s.Etcd.Applied > 0 {
+		return fmt.Errorf("it was no member without data: %+v", s.Etcd)
+	}
+	return nil
+}
+
 // move is a machine that loses its power and gets another address. Nobody changes the
 // join lists, unless all move.
 func (n *Node) move() error { return errors.Join(n.lose(), n.c.net.move(n.i)) }
@@ -212,9 +243,3 @@ func (n *Node) retire() error {
 }
 
 func (n *Node) stay() error { return nil }
-
-// votes says whether the node is a voter. One that cannot be asked is none.
-func (n *Node) votes(ctx context.Context) bool {
-	s, err := n.status(ctx)
-	return err == nil && slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return m.Self && m.Role == "voter" })
-}

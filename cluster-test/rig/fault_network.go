@@ -30,7 +30,7 @@ func costly(f Fault, whom func(*Node) []*Node) Fault {
 }
 
 func shows(f Fault, what func(*Node) error) Fault {
-	f.shown = what
+	f.shown, f.On = what, Voter // what the status tells is of voters
 	return f
 }
 
@@ -56,15 +56,18 @@ func (n *Node) flows(enough func(flow) bool) error {
 	return n.each(func(from, to *Node) error { return n.c.net.probe(from.i, to.i, enough) })
 }
 
-// each calls f for the ways between n and each other node, all at once.
+// each calls f for the ways between n and each other node, all at once. In a fleet a few stand for
+// all.
 func (n *Node) each(f func(from, to *Node) error) error {
 	errs := make(chan error)
-	for _, o := range n.others() {
+	others := n.others()
+	others = others[:min(len(others), 6)]
+	for _, o := range others {
 		go func() { errs <- f(n, o) }()
 		go func() { errs <- f(o, n) }()
 	}
 	var all error
-	for range 2 * len(n.others()) {
+	for range 2 * len(others) {
 		all = errors.Join(all, <-errs)
 	}
 	return all
@@ -169,10 +172,11 @@ func (n *Node) unheard() error {
 	})
 }
 
-// show waits until n's own status is as it should, and that of each other node.
+// show waits until n's own status is as it should, and that of each other member. A
+// node without one asks only the leader.
 func (n *Node) show(own, other func(node.Status) bool) error {
 	for _, o := range n.others() {
-		if err := o.says(other); err != nil {
+		if err := o.says(func(s node.Status) bool { return !isMember(s) || other(s) }); err != nil {
 			return err
 		}
 	}

@@ -41,7 +41,7 @@ func TestFaults(t *testing.T) {
 	}
 	var kinds []string
 	for i, f := range possible {
-		if f.Leader || f.shown != nil || f.Late {
+		if f.Leader || f.shown != nil || f.Late || f.Long {
 			continue // the same things, done to another node; and what takes ten seconds
 		}
 		kinds = append(kinds, f.Kind)

@@ -39,14 +39,14 @@ func (c *Cluster) victim(ctx context.Context, f Fault, chance int) (*Node, error
 		return c.all[len(c.all)-1], nil
 	case f.Leader:
 		return c.Leader(ctx)
-	case f.shown != nil: // what the status tells is of voters
-		if err := c.Ready(ctx); err != nil {
-			return nil, err
+	case f.daemon:
+		return c.Nodes[daemon], nil
+	case f.On != Anyone && len(c.Nodes) > Voters: // of three, each votes
+		have, err := c.roles(ctx, f.On)
+		if len(have) == 0 { // a role has changed between two looks
+			return n, err
 		}
-		for !n.votes(ctx) && ctx.Err() == nil {
-			n = n.next()[0]
-		}
-		return n, context.Cause(ctx)
+		return have[chance%len(have)], nil
 	case f.guard:
 		for range c.Nodes {
 			if n.guard != nil {

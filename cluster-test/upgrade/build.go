@@ -18,11 +18,15 @@ type Build struct {
 	Peer   string // the program peer
 	Sample string // cmd/sample, built with this version's recipes
 	App    string // the application of this version's cluster-test
+	Copies bool   // it is Unserved or later: a fourth machine keeps a copy, and a fifth says why it has none
 }
 
 // First is the first version of which nodes share a cluster with all later ones, and whose
 // data opens in them.
 const First = "b68b8d3"
+
+// Unserved is the last version in which machines without a member wait, and join takes only addresses.
+const Unserved = "581cd5d"
 
 // Before is the newest commit that the working tree of source is more than.
 func Before(ctx context.Context, source string) (string, error) {
@@ -42,7 +46,7 @@ func Before(ctx context.Context, source string) (string, error) {
 func From(ctx context.Context, source, name string, now Build, dir string) (Build, error) {
 	if info, err := os.Stat(name); err == nil && !info.IsDir() {
 		peer, err := filepath.Abs(name)
-		return Build{Name: filepath.Base(name), Peer: peer, Sample: now.Sample}, err
+		return Build{Name: filepath.Base(name), Peer: peer, Sample: now.Sample, Copies: true}, err
 	}
 	return fromCommit(ctx, source, name, dir)
 }
@@ -75,7 +79,8 @@ func fromCommit(ctx context.Context, source, commit, dir string) (b Build, err e
 		}
 	}
 	b, err = build(ctx, tree, dir)
-	b.Name, b.App = name, filepath.Join(dir, "app")
+	_, older := git(ctx, source, "merge-base", "--is-ancestor", Unserved, commit)
+	b.Name, b.App, b.Copies = name, filepath.Join(dir, "app"), older == nil
 	return b, errors.Join(err, run(ctx, filepath.Join(tree, "cluster-test"), "go", "build", "-o", b.App, "./cmd/ctrun"), os.RemoveAll(tree), os.Remove(archive))
 }
 

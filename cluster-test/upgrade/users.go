@@ -21,6 +21,7 @@ import (
 type Users struct {
 	nodes  []*Node
 	builds []Build
+	name   string // of their queue and keys: other users of the cluster have their own
 	dir    string // has what the commands under locks wrote, a file each
 	end    context.CancelFunc
 	work   sync.WaitGroup
@@ -49,12 +50,9 @@ const ttl = "60s"
 // turn writes when it begins and ends, with the fence.
 const turn = `echo "begin $PEER_FENCE" >>"$0"; sleep 0.02; echo "end $PEER_FENCE" >>"$0"`
 
-// queue is the one that all share.
-const queue = "work"
-
 // Work begins to use the nodes.
 func Work(ctx context.Context, nodes []*Node, builds []Build, dir string) (*Users, error) {
-	u := &Users{nodes: nodes, builds: builds, dir: dir, done: map[string][]string{}}
+	u := &Users{nodes: nodes, builds: builds, name: filepath.Base(dir), dir: dir, done: map[string][]string{}}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -68,7 +66,7 @@ func Work(ctx context.Context, nodes []*Node, builds []Build, dir string) (*User
 				time.Sleep(pace)
 			}
 		})
-		r, err := n.Background(builds[i%len(builds)], filepath.Join(dir, "receive-"+n.Name), "queue", "receive", queue, "--loop", "--ttl", ttl, "--", "sh", "-c", handle, u.handled())
+		r, err := n.Background(builds[i%len(builds)], filepath.Join(dir, "receive-"+n.Name), "queue", "receive", u.name, "--loop", "--ttl", ttl, "--", "sh", "-c", handle, u.handled())
 		if err != nil {
 			u.end()
 			return nil, err
@@ -87,7 +85,7 @@ func (u *Users) round(ctx context.Context, n *Node, b Build, name string) error 
 		all = errors.Join(all, err)
 	}
 	// Both may be repeated, so what fails is: a script would do the same.
-	for _, c := range [][]string{{"kv", "put", "written/" + name, name}, {"queue", "enqueue", queue, name, "--id", name, "--key", n.Name}} {
+	for _, c := range [][]string{{"kv", "put", u.name + "/" + name, name}, {"queue", "enqueue", u.name, name, "--id", name, "--key", n.Name}} {
 		err := errors.New("")
 		for end := time.Now().Add(patience); err != nil && time.Now().Before(end); {
 			_, err = u.command(ctx, n, b, c...)
@@ -123,7 +121,7 @@ func (u *Users) command(ctx context.Context, n *Node, b Build, args ...string) (
 // handle writes an item down.
 const handle = `echo "$(cat)" >>"$0"`
 
-func (u *Users) handled() string { return filepath.Join(u.dir, queue) }
+func (u *Users) handled() string { return filepath.Join(u.dir, "handled") }
 
 func (u *Users) fail(err error) {
 	u.mu.Lock()
@@ -160,10 +158,15 @@ func (u *Users) Rounds(ctx context.Context, more int) error {
 	}
 }
 
-// End lets the users end what they do, and judges all of it: n is asked what there is.
-func (u *Users) End(ctx context.Context, n *Node) (said string, err error) {
+// Stop lets the users end what they do, and judges nothing.
+func (u *Users) Stop() {
 	u.end()
 	u.work.Wait()
+}
+
+// End lets the users end what they do, and judges all of it: n is asked what there is.
+func (u *Users) End(ctx context.Context, n *Node) (said string, err error) {
+	u.Stop()
 	err = errors.Join(append(u.failed, u.emptied(ctx, n))...)
 	for _, r := range u.receivers {
 		if !r.Runs() {
@@ -174,7 +177,7 @@ func (u *Users) End(ctx context.Context, n *Node) (said string, err error) {
 	for _, t := range turns {
 		err = errors.Join(err, oneByOne(filepath.Join(u.dir, t[0]), t[0] != "semaphore")) // whose fences name holders, and no more
 	}
-	written, werr := n.Peer(ctx, n.Build, "kv", "ls", "written/", "-o", "json")
+	written, werr := n.Peer(ctx, n.Build, "kv", "ls", u.name+"/", "-o", "json")
 	handled, herr := os.ReadFile(u.handled())
 	err = errors.Join(err, werr, herr)
 	got := map[string][]string{}
@@ -188,7 +191,7 @@ func (u *Users) End(ctx context.Context, n *Node) (said string, err error) {
 	}
 	for user, want := range u.done {
 		for _, name := range want {
-			if !strings.Contains(written, `"written/`+name+`"`) {
+			if !strings.Contains(written, `"`+u.name+"/"+name+`"`) {
 				err = errors.Join(err, fmt.Errorf("the write of %s is lost", name))
 			}
 		}
@@ -202,7 +205,7 @@ func (u *Users) End(ctx context.Context, n *Node) (said string, err error) {
 // emptied waits until all items are handled.
 func (u *Users) emptied(ctx context.Context, n *Node) error {
 	for end := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
-		left, err := n.Peer(ctx, n.Build, "queue", "len", queue)
+		left, err := n.Peer(ctx, n.Build, "queue", "len", u.name)
 		if err != nil || strings.TrimSpace(left) == "0" {
 			return err
 		}

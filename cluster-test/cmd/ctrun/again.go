@@ -78,8 +78,8 @@ func again(ctx context.Context, settings report.Settings, dir string) (*report.R
 	if err != nil {
 		return nil, err
 	}
-	if settings.For == 0 {
-		settings.For = s.lasts
+	if settings.For == 0 { // there is no report
+		settings.For, settings.Machines = s.lasts, s.machines
 	}
 	r := &report.Report{Settings: settings}
 	return r, s.run(ctx, r, dir, false, 0)

@@ -21,15 +21,17 @@ import (
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/mutant"
 	"github.com/quorate/quorate/cluster-test/report"
+	"github.com/quorate/quorate/cluster-test/rig"
 )
 
 // A canary is a build of this program, the application in it, that breaks a promise.
 // The rig runs it, and the judges of the sound build must find out.
 type canary struct {
 	mutant.Entry
-	recipe string // or firstBoots
-	lasts  string // how long it is under load
-	faults string // with commas between them; of first boots, their kind
+	recipe   string // or firstBoots, or restoresName
+	machines string // that run from the start
+	lasts    string // how long it is under load
+	faults   string // with commas between them; of first boots, their kind
 }
 
 const (
@@ -106,8 +108,8 @@ func runCanary(ctx context.Context, args []string) error {
 	return errors.Join(err, verdict(r))
 }
 
-// canaries reads the list. What must notice is a run: `run RECIPE TIME FAULT, FAULT`,
-// or a first boot: `run boots KIND`.
+// canaries reads the list. What must notice is a run: `run RECIPE TIME FAULT, FAULT`, with
+// `on N` before the faults for more than three machines; or `run boots KIND`; or `run restores`.
 func canaries(file string) (all []canary, err error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -127,10 +129,17 @@ func canaries(file string) (all []canary, err error) {
 			all = append(all, canary{Entry: e, recipe: firstBoots, faults: words[1]})
 			continue
 		}
+		if e.By == restoresName {
+			all = append(all, canary{Entry: e, recipe: restoresName})
+			continue
+		}
 		if len(words) < 3 {
 			return nil, fmt.Errorf("%s line %d: the line is `run RECIPE TIME FAULT, FAULT`", file, e.Line)
 		}
-		c := canary{e, words[0], words[1], strings.ReplaceAll(words[2], ", ", ",")}
+		c := canary{Entry: e, recipe: words[0], machines: fmt.Sprint(rig.Voters), lasts: words[1], faults: strings.ReplaceAll(words[2], ", ", ",")}
+		if rest, ok := strings.CutPrefix(c.faults, "on "); ok {
+			c.machines, c.faults, _ = strings.Cut(rest, " ")
+		}
 		_, err1 := choose(c.recipe)
 		_, err2 := kindsOf(c.faults)
 		_, err3 := time.ParseDuration(c.lasts)
@@ -200,8 +209,11 @@ func (f *flight) build(ctx context.Context, bin, program string) error {
 
 // once runs the canary with one seed, and judges what it left in dir.
 func (f *flight) once(ctx context.Context, bin, dir string) error {
-	cmd := exec.CommandContext(ctx, bin, "soak", "--only", f.recipe, "--faults", f.faults, "--for", f.lasts, "--settle", settling.String(),
-		"--seed", fmt.Sprint(f.seeds), "--report", dir, "--keep")
+	args := []string{"soak", "--only", f.recipe, "--machines", f.machines, "--faults", f.faults, "--for", f.lasts, "--settle", settling.String(), "--seed", fmt.Sprint(f.seeds)}
+	if f.recipe == restoresName {
+		args = []string{restoresName, "--times", "2"}
+	}
+	cmd := exec.CommandContext(ctx, bin, append(args, "--report", dir, "--keep")...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for this process, which ends the other in order
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	out, err := cmd.CombinedOutput()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -45,16 +46,18 @@ var members = recipe{name: "members", judge: judge.Members}
 // A load is one cluster that uses some recipes while faults befall it, one after
 // the other, each kind once before any comes again.
 type load struct {
-	name    string
-	recipes []recipe
-	faults  []string // as --faults says them; none = all there are
-	seed    uint64
-	least   time.Duration // it lasts that long,
-	most    time.Duration // and up to this if it would be void
-	enough  int           // operations of each recipe, or it is void
-	lenient bool          // it is not void for anything else
-	deaths  bool          // guarded ones come all through it
-	settle  time.Duration // how long the nodes have for their end; 0 = as a slow machine needs
+	name     string
+	recipes  []recipe
+	faults   []string // as --faults says them; none = all there are
+	seed     uint64
+	machines int           // that run from the start; 0 = three
+	fleet    bool          // the recipes are parts of one light load, and faults befall voters
+	least    time.Duration // it lasts that long,
+	most     time.Duration // and up to this if it would be void
+	enough   int           // operations of each recipe, or it is void
+	lenient  bool          // it is not void for anything else
+	deaths   bool          // guarded ones come all through it
+	settle   time.Duration // how long the nodes have for their end; 0 = as a slow machine needs
 }
 
 // run returns what happened. After an error there may be a part of it.
@@ -67,17 +70,26 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 	for _, r := range append(l.recipes, members) {
 		names = append(names, r.name)
 	}
-	c, err := site.NewCluster(ctx, l.seed, names...)
+	if l.fleet {
+		names, site.Guarded = []string{fleetName, members.name}, false // a guard is one more process for each
+	}
+	c, err := site.Form(ctx, rig.Plan{Seed: l.seed, Recipes: names, Machines: l.machines, SharedDisk: l.fleet})
 	if err != nil {
 		return r, err
 	}
-	say("three nodes are ready")
+	say("%d nodes are ready", len(c.Nodes))
 	faults, skipped := c.Possible()
 	switch {
 	case len(l.faults) > 0:
 		faults = choices(l.faults, faults)
+	case l.fleet:
+		faults = choices(fleetFaults, faults)
+		maps.DeleteFunc(skipped, func(kind string, _ error) bool { return !slices.Contains(fleetFaults, kind) })
+		for i := range faults {
+			faults[i].On = rig.Voter
+		}
 	case l.lenient: // it has time for a few, and these take long
-		faults = slices.DeleteFunc(faults, func(f rig.Fault) bool { return f.Late })
+		faults = slices.DeleteFunc(faults, func(f rig.Fault) bool { return f.Late || f.Long })
 	}
 	var kinds []string
 	for _, f := range faults {
@@ -101,6 +113,9 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 			r.Parts = append(r.Parts, l.judge(p, h, kinds, l.enough))
 		}
 		r.Parts = append(r.Parts, l.judge(members, h, nil, 0))
+		if l.fleet {
+			r.Parts = append(r.Parts, report.Part{Recipe: fleetName, Verdict: everyMachine(h, len(c.Nodes))})
+		}
 		return err
 	}
 	schedule := rand.New(rand.NewPCG(l.seed, 1))
@@ -124,6 +139,9 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 		if void(r.Parts[:len(l.recipes)]) == 0 {
 			break
 		}
+	}
+	if err == nil && l.fleet {
+		err = awaitEveryMachine(ctx, c)
 	}
 	if err == nil {
 		err = l.finish(ctx, c)
@@ -156,6 +174,15 @@ func (l load) judge(r recipe, h []history.Op, kinds []string, enough int) report
 	v := r.judge(h)
 	if r.rare {
 		enough /= 100
+	}
+	if l.fleet {
+		v.Missing = nil
+	}
+	if l.machines > rig.Voters+1 && r.name != "snapshot" { // which takes a member
+		const served = "records of machines without a member"
+		if v.Counts[served] = judge.Served(h); v.Counts[served] == 0 {
+			v.Missing = append(v.Missing, "no machine without a member took part")
+		}
 	}
 	if l.lenient {
 		v.Missing, kinds = nil, nil

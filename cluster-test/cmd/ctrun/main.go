@@ -37,8 +37,10 @@ type command struct {
 
 var commands = []command{
 	{"smoke", "use all recipes together while a few faults befall the nodes, and judge what happened", runShape("smoke")},
-	{"soak", "the same for ten minutes, with a hundred faults", runShape("soak")},
+	{"soak", "the same for ten minutes, with a hundred faults, on six machines of which two have no member", runShape("soak")},
 	{"full", "the same with each recipe alone, and every fault", runShape("full")},
+	{fleetName, "have forty machines with one configuration served while their voters are killed, paused, cut off and replaced", runShape(fleetName)},
+	{restoresName, "set a node back to a snapshot while a lock is held, and judge the holders", runRestores},
 	{"replay", "do the same as a run before, with its seed", runReplay},
 	{"verify", "do the same as a run before, and compare what came of it with its report", runVerify},
 	{"judge", "judge the histories that a run has left again", runJudge},

@@ -17,26 +17,31 @@ import (
 
 // A shape says which clusters a command runs. The loads need no faults and no seed.
 type shape struct {
-	name  string
-	lasts time.Duration // as long as nobody says otherwise
-	loads func(chosen []recipe, lasts time.Duration) []load
+	name     string
+	lasts    time.Duration // as long as nobody says otherwise
+	machines int           // likewise
+	loads    func(chosen []recipe, lasts time.Duration) []load
 }
 
 var shapes = []shape{
 	// The slowest machine has time for some of the faults, and is not void.
-	{"smoke", 50 * time.Second, func(chosen []recipe, lasts time.Duration) []load {
+	{"smoke", 50 * time.Second, rig.Voters, func(chosen []recipe, lasts time.Duration) []load {
 		return []load{{name: "smoke", recipes: chosen, most: lasts, enough: 10, lenient: true}}
 	}},
-	{"soak", 10 * time.Minute, func(chosen []recipe, lasts time.Duration) []load {
+	{"soak", 10 * time.Minute, rig.Voters + 3, func(chosen []recipe, lasts time.Duration) []load {
 		return []load{{name: "soak", recipes: chosen, least: lasts, most: lasts, enough: 5000, deaths: true}}
 	}},
-	{"full", 45 * time.Second, func(chosen []recipe, lasts time.Duration) (all []load) {
+	{"full", 45 * time.Second, rig.Voters, func(chosen []recipe, lasts time.Duration) (all []load) {
 		for _, r := range chosen {
 			all = append(all, load{name: r.name, recipes: []recipe{r}, least: lasts, most: 4 * lasts, enough: 20_000})
 		}
 		return all
 	}},
+	{fleetName, time.Minute, 40, fleetLoads},
 }
+
+// mostMachines is how many the network of the rig has addresses for, also after they have moved.
+const mostMachines = 100
 
 func shapeOf(name string) (shape, error) {
 	i := slices.IndexFunc(shapes, func(s shape) bool { return s.name == name })
@@ -59,10 +64,14 @@ func runShape(name string) func(context.Context, []string) error {
 		flags.StringVar(&r.Inflict, "faults", "", "these `kinds` of faults only, with commas between them; \"isolate for 5s\" says how long")
 		flags.Uint64Var(&r.Seed, "seed", 0, "the seed of the faults' schedule and the workload; 0 = a random one")
 		flags.DurationVar(&r.For, "for", s.lasts, "how long each cluster is under load")
+		flags.IntVar(&r.Machines, "machines", s.machines, "how many run from the start: three vote, the fourth keeps a copy, and all others are served")
 		dir := reportFlag(flags)
 		settle := flags.Duration("settle", 0, "how long the nodes have for their end; 0 = as long as a slow machine needs")
 		all := flags.Bool("keep", false, "put histories and logs there although nothing is found")
 		flags.Parse(args)
+		if r.Machines < rig.Voters || r.Machines > mostMachines {
+			return fmt.Errorf("--machines is %d: there can be %d to %d", r.Machines, rig.Voters, mostMachines)
+		}
 		if r.Seed == 0 {
 			r.Seed = rand.Uint64N(1e6) + 1
 		}
@@ -94,7 +103,7 @@ func (s shape) run(ctx context.Context, r *report.Report, dir string, all bool, 
 	fmt.Printf("seed %d, commit %s, %s\n", r.Seed, r.Commit, r.Hardware)
 	var runs []report.Run
 	for _, l := range s.loads(chosen, r.For) {
-		l.seed, l.faults, l.settle = r.Seed, kinds, settle
+		l.seed, l.faults, l.settle, l.machines = r.Seed, kinds, settle, r.Machines
 		run, lerr := l.run(ctx, site)
 		runs = append(runs, run)
 		if lerr != nil {

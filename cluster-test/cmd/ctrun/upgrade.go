@@ -44,17 +44,19 @@ var upgradeChecks = []struct {
 	{"cluster: a machine more comes, and stays with this version", (*upgrading).grow},
 	{"cluster: each node goes back to the old version, and forward again", (*upgrading).back},
 	{"cluster: all is there that was stored, acknowledged and waited for", (*upgrading).end},
+	{"fleet: six nodes, of which two have no member, are upgraded, go back, and forward", (*upgrading).waited},
+	{"names: each node gets this version and host names in join, goes back, and forward", (*upgrading).names},
 	{"programs: nodes inside applications are upgraded, and the judges find nothing", (*upgrading).programs},
 }
 
 func runUpgrade(ctx context.Context, args []string) (err error) {
 	flags := flag.NewFlagSet("upgrade", flag.ExitOnError)
 	var from []string
-	flags.Func("from", "a `COMMIT` or a program peer to begin with, again for more; if not set, "+upgrade.First+" and the commit before the working tree", func(s string) error {
+	flags.Func("from", "a `COMMIT` or a program peer to begin with, again for more; if not set, "+upgrade.First+", "+upgrade.Unserved+" and the commit before the working tree", func(s string) error {
 		from = append(from, s)
 		return nil
 	})
-	only := flags.String("only", "", "the checks whose names match `REGEXP`: commands, alone, cluster, programs")
+	only := flags.String("only", "", "the checks whose names match `REGEXP`: commands, alone, cluster, fleet, names, programs")
 	save := flags.String("save", "", "check nothing, and write what these versions keep into `DIR`: internal/sample/testdata, before a release")
 	flags.Usage = usage(flags, "upgrade [--from COMMIT|PEER]...")
 	flags.Parse(args)
@@ -71,7 +73,7 @@ func runUpgrade(ctx context.Context, args []string) (err error) {
 		if err != nil {
 			return err
 		}
-		from = []string{upgrade.First, before}
+		from = []string{upgrade.First, upgrade.Unserved, before}
 	}
 	site, err := newSite()
 	if err != nil {
@@ -182,6 +184,11 @@ func (u *upgrading) form(ctx context.Context) (_ string, err error) {
 		return "", err
 	}
 	u.nodes, u.more = all[:upgrade.Voters], all[upgrade.Voters]
+	return u.use(ctx)
+}
+
+// use starts the voters with the old version, stores the sample, and begins to use them.
+func (u *upgrading) use(ctx context.Context) (_ string, err error) {
 	if err := upgrade.Together(ctx, u.old, u.nodes); err != nil {
 		return "", err
 	}
@@ -291,7 +298,7 @@ func (u *upgrading) end(ctx context.Context) (string, error) {
 	_, uerr := u.nodes[1].Sample(ctx, u.old, "use")
 	err = errors.Join(err, uerr)
 	for _, n := range append(u.nodes, u.more) {
-		if n.Runs() {
+		if n != nil && n.Runs() {
 			err = errors.Join(err, n.End(ctx))
 		}
 	}

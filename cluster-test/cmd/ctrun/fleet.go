@@ -1,0 +1,56 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/cluster-test/app"
+	"github.com/quorate/quorate/cluster-test/history"
+	"github.com/quorate/quorate/cluster-test/judge"
+	"github.com/quorate/quorate/cluster-test/rig"
+)
+
+// fleetName is that of the command, of the application's light load, and of its judge.
+const fleetName = "fleet"
+
+// fleetFaults befall the voters of a fleet: they are killed, paused, cut off and replaced.
+var fleetFaults = []string{"kill", "kill leader", "pause past TTL", "pause leader", "isolate", "isolate leader", "wipe", "wipe and remove a voter"}
+
+// fleetLoads is one cluster of many machines under the light load. Each part of that has the judge
+// of its recipe, which may miss what only its own load does.
+func fleetLoads(_ []recipe, lasts time.Duration) []load {
+	l := load{name: fleetName, least: lasts, most: max(10*time.Minute, lasts), enough: 10, fleet: true}
+	for _, r := range recipes {
+		if slices.Contains([]string{"lock", "setting", "registry", "assigned", "queue"}, r.name) {
+			l.recipes = append(l.recipes, r)
+		}
+	}
+	return []load{l}
+}
+
+// everyMachine judges whether each of so many machines was served.
+func everyMachine(h []history.Op, machines int) judge.Verdict {
+	return judge.Fleet(h, app.FleetKeys*machines)
+}
+
+// servedTime is how long the machines of a fleet have after the last fault until each has done
+// everything once.
+const servedTime = 3 * time.Minute
+
+// awaitEveryMachine lets the work go on until the judge would miss nothing, or that time is over.
+func awaitEveryMachine(ctx context.Context, c *rig.Cluster) error {
+	if err := c.Ready(ctx); err != nil {
+		return err
+	}
+	for end := time.Now().Add(servedTime); time.Now().Before(end); {
+		h, err := history.Read(c.Histories)
+		if err != nil || len(everyMachine(h, len(c.Nodes)).Violations) == 0 {
+			return err
+		}
+		if err := sleep(ctx, 3*time.Second); err != nil {
+			return err
+		}
+	}
+	return nil
+}
