@@ -204,19 +204,6 @@ func workqueue(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 }
 
-// The console sees the progress of all workers, and its end without the one that died.
-func pushConsole(t *testing.T, s *site.Site) func(*testing.T) {
-	workers := s.Everywhere("push-console")
-	console := s.Start(0, "push-console", "Dinner is ready")
-	for _, p := range workers {
-		p.Says(t, "message 1: Dinner is ready")
-	}
-	console.Says(t, `message 1 sent to \d+ of 50`)
-	return func(t *testing.T) {
-		console.Says(t, "all workers are done")
-	}
-}
-
 // When the builder dies, another one builds, and all that live have its index.
 func indexBuild(t *testing.T, s *site.Site) func(*testing.T) {
 	docs, err := filepath.Abs("../docs")

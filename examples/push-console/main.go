@@ -1,88 +1,124 @@
-// Push-console sends a message to all devices, through the push workers that they are connected
-// to. The console writes the message down, the workers act on it and tell how far they are, and
-// the console shows that until all have done their part.
+// Push-console sends messages to all devices, through the push workers that they are connected to.
+// The console publishes each message in a topic. Each worker subscribes under its name, and tells
+// how far it is. The console shows that until all have done their part.
 //
-//	go run ./cmd/peer dev --nodes 3       # paste its export line into more terminals
-//	go run ./examples/push-console        # a worker; start several, and kill one
-//	go run ./examples/push-console "Dinner is ready"
+//	go run ./cmd/peer dev --nodes 3             # paste its export line into more terminals
+//	go run ./examples/push-console -worker w1   # start several, kill one, and start it again
+//	go run ./examples/push-console "The house is on fire"
+//	go run ./examples/push-console "False alarm"
+//
+// The console waits for a worker that is down. If that one will not come back:
+//
+//	go run ./cmd/peer topic forget push w1
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
-	"github.com/quorate/quorate/recipes/setting"
 )
 
-const devices = 50 // that are connected to each worker
+const (
+	devices = 20 // that are connected to each worker
+	ttl     = 3 * time.Second
+)
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	flag.Parse() // so that nobody sends the message "-h"
-	if err := run(ctx, strings.Join(flag.Args(), " ")); err != nil {
+	worker := flag.String("worker", "", "be the worker with this `name`")
+	flag.Parse()
+	if err := run(ctx, *worker, strings.Join(flag.Args(), " ")); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, text string) error {
+func run(ctx context.Context, worker, text string) error {
+	if (worker == "") == (text == "") {
+		return errors.New("give either -worker NAME or a message")
+	}
 	c, err := node.Dial(ctx, "")
 	if err != nil {
 		return err
 	}
 	defer c.Close(context.Background())
-	message := setting.New(c, "message", "")
-	if text == "" {
-		err := work(ctx, c, message)
-		if ctx.Err() != nil {
-			return nil // asked to stop
-		}
+	topic := recipes.NewTopic[string](c, "push")
+	if text != "" {
+		return send(ctx, c, topic, text)
+	}
+	if err := work(ctx, c, topic, worker); ctx.Err() == nil {
 		return err
 	}
+	return nil // asked to stop
+}
 
-	soon, cancel := context.WithTimeout(ctx, 10*time.Second) // without a majority it would wait for one
+// send publishes a message, and shows the workers' progress until each has sent it on.
+func send(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], text string) error {
+	soon, cancel := context.WithTimeout(ctx, 30*time.Second) // without a majority it would wait for one
 	defer cancel()
-	version, err := message.Set(soon, text)
+	before, err := topic.Info(soon)
 	if err != nil {
 		return err
 	}
-	workers := c.Service("push-workers")
+	id, err := topic.Publish(soon, text)
+	if err != nil {
+		return err
+	}
+	fmt.Println("published")
 	watching, end := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	go func() {
-		done <- message.Applied(ctx, workers, version)
+		done <- topic.Handled(ctx, id)
 		end()
 	}()
-	for all := range workers.Watch(watching) {
-		fmt.Println(len(all), "workers")
-		for _, w := range all {
-			fmt.Println("  ", w.ID, w.Metadata["progress"])
+	for live := range c.Service("push-workers").Watch(watching) {
+		fmt.Println(len(live), "workers run")
+		for _, w := range live {
+			fmt.Println("  ", w.Metadata["name"], w.Metadata["progress"])
+		}
+		for _, s := range before.Subscribers {
+			if !slices.ContainsFunc(live, func(w recipes.Instance) bool { return w.Metadata["name"] == s.Name }) {
+				fmt.Println("  ", s.Name, "is down")
+			}
 		}
 	}
 	if err := <-done; err != nil {
 		return err
 	}
+	after, err := topic.Info(ctx)
+	if err != nil {
+		return err
+	}
+	for _, s := range after.Subscribers { // one that was down for too long has passed the message without it
+		i := slices.IndexFunc(before.Subscribers, func(b recipes.TopicSubscriber) bool { return b.Name == s.Name })
+		if i >= 0 && s.Missed > before.Subscribers[i].Missed {
+			return fmt.Errorf("%s has missed messages, perhaps this one", s.Name)
+		}
+	}
 	fmt.Println("all workers are done")
 	return nil
 }
 
-// work sends each new message to the devices of this worker. It begins with the last one, since
-// its devices may come from a worker that died; they know by the version what they have seen.
-func work(ctx context.Context, c *recipes.Client, message *setting.Setting[string]) error {
-	me, err := c.Register(ctx, recipes.Instance{Service: "push-workers", ID: c.Owner(), Addr: recipes.NoAddr}, recipes.RegisterOptions{TTL: 3 * time.Second})
+// work sends each message to the devices of this worker. After a crash it begins again with the
+// message that it had not finished; the devices know by the number what they have seen.
+func work(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], name string) error {
+	me, err := c.Register(ctx, recipes.Instance{Service: "push-workers", ID: c.Owner(), Addr: recipes.NoAddr, Metadata: map[string]string{"name": name}}, recipes.RegisterOptions{TTL: ttl})
 	if err != nil {
 		return err
 	}
-	return message.Apply(ctx, me, func(ctx context.Context, m setting.Version[string]) error {
+	o := recipes.SubscribeOptions{TTL: ttl, Since: time.Now().Add(-time.Minute)} // a new worker needs no old news
+	return topic.Subscribe(ctx, name, func(ctx context.Context, m *recipes.Message[string]) error {
 		log.Printf("message %d: %s", m.Number, m.Value)
 		for i := range devices {
 			select {
@@ -93,5 +129,5 @@ func work(ctx context.Context, c *recipes.Client, message *setting.Setting[strin
 			me.SetMetadata("progress", fmt.Sprintf("message %d sent to %d of %d", m.Number, i+1, devices))
 		}
 		return nil
-	})
+	}, o)
 }

@@ -1,0 +1,41 @@
+package examples_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/examples/internal/site"
+)
+
+// Both of two quick messages reach each worker. The console says "done" only when a worker that died
+// has come back and has done its part.
+func pushConsole(t *testing.T, s *site.Site) func(*testing.T) {
+	var workers []*site.Program
+	for i := range 3 {
+		workers = append(workers, s.Start(i, "push-console", "-worker", fmt.Sprint("w", i)))
+	}
+	site.Eventually(t, func() bool {
+		return strings.Count(s.Run(t, 0, "peer", "topic", "show", "push", "-o", "json"), `"behind"`) == 3
+	}, workers...)
+	fire := s.Start(0, "push-console", "The house is on fire")
+	fire.Says(t, "published")
+	calm := s.Start(0, "push-console", "False alarm")
+	for _, p := range workers {
+		p.Says(t, "(?s)message 1: The house is on fire.*message 2: False alarm")
+	}
+	return func(t *testing.T) {
+		console := s.Start(0, "push-console", "Dinner is ready")
+		console.Says(t, "w1 is down")
+		for _, name := range []string{"w0", "w2"} {
+			console.Says(t, name+" message 3 sent to 20 of 20")
+		}
+		if len(console.Said("all workers are done")) > 0 {
+			t.Error("done, although w1 is down")
+		}
+		s.Start(2, "push-console", "-worker", "w1").Says(t, "message 3: Dinner is ready")
+		for _, p := range []*site.Program{fire, calm, console} {
+			p.Says(t, "all workers are done")
+		}
+	}
+}
