@@ -22,7 +22,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} lost its locks {{ $value | humanize }} times in an hour"}
       - alert: QuorateLockWait
-        expr: time() - quorate_lock_waiting_since_timestamp_seconds > 3600
+        expr: time() - quorate_lock_waiting_since_timestamp_seconds{lock!~"topic/.*/.*"} > 3600 # a subscriber's standby waits on purpose
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "somebody waits for the lock {{ $labels.lock }} for {{ $value | humanizeDuration }}"}
@@ -36,6 +36,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} items of the queue {{ $labels.queue }} were given up"}
+      - alert: QuorateTopicBehind
+        expr: quorate_topic_behind / ignoring(subscriber) group_left quorate_topic_messages * ignoring(subscriber) group_left quorate_topic_filled_ratio > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.subscriber }} is behind by {{ $value | humanizePercentage }} of what the topic {{ $labels.topic }} keeps"}
+      - alert: QuorateTopicMissed
+        expr: max by (job, topic, subscriber) (quorate_topic_missed_total) - min by (job, topic, subscriber) (min_over_time(quorate_topic_missed_total[1h])) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.subscriber }} has missed {{ $value }} messages of the topic {{ $labels.topic }} in an hour"}
       - alert: QuorateScheduleLate
         expr: time() - quorate_schedule_next_timestamp_seconds > 900 < 604800
         for: 5m

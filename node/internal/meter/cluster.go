@@ -17,8 +17,10 @@ import (
 
 const (
 	askTimeout = 2 * time.Second
-	// mostNames bounds how many locks, queues and schedules have series of their own.
+	// mostNames bounds how many locks, queues, topics and schedules have series of their own.
 	mostNames = 200
+	// mostSubscribers does so for the subscribers of all topics together.
+	mostSubscribers = 1000
 )
 
 var (
@@ -28,10 +30,17 @@ var (
 	queueOldest = desc("queue_oldest_timestamp_seconds", "Since when that ready item can be taken which waits longest.", "queue")
 	nextRun     = desc("schedule_next_timestamp_seconds", "When the schedule is due. In the past, it is late.", "schedule")
 	lastFailed  = desc("schedule_failed", "1 if the last run returned an error.", "schedule")
+
+	topicMessages = desc("topic_messages", "How many messages a topic keeps.", "topic")
+	topicBytes    = desc("topic_bytes", "What those messages take.", "topic")
+	topicFilled   = desc("topic_filled_ratio", "How near a topic is to dropping messages: the highest part of its limits by number, bytes and age.", "topic")
+	topicBehind   = desc("topic_behind", "Kept messages that a named subscriber has not handled yet.", "topic", "subscriber")
+	topicMissed   = desc("topic_missed_total", "Messages that were dropped before a named subscriber had them.", "topic", "subscriber")
+	topicRejected = desc("topic_rejected_total", "Messages that a named subscriber has skipped.", "topic", "subscriber")
 )
 
 func describeCluster(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{lockWaiters, lockWaiting, queueItems, queueOldest, nextRun, lastFailed} {
+	for _, d := range []*prometheus.Desc{lockWaiters, lockWaiting, queueItems, queueOldest, nextRun, lastFailed, topicMessages, topicBytes, topicFilled, topicBehind, topicMissed, topicRejected} {
 		ch <- d
 	}
 }
@@ -87,6 +96,42 @@ func read(client *recipes.Client) (all []prometheus.Metric) {
 			}
 			gauge(lastFailed, one(s.Error != ""), name)
 		}
+	}
+	if topics, err := client.Topics(ctx); err == nil { // last, since it reads most
+		all = append(all, topicMetrics(topics)...)
+	}
+	return all
+}
+
+// topicMetrics reports the largest topics, and of their subscribers those that are most behind.
+func topicMetrics(topics []recipes.TopicInfo) (all []prometheus.Metric) {
+	add := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
+		all = append(all, prometheus.MustNewConstMetric(d, kind, v, labels...))
+	}
+	type subscriber struct {
+		topic, name string
+		of          recipes.TopicSubscriber
+	}
+	var subscribers []subscriber
+	for topic, t := range named(topics, func(t recipes.TopicInfo) (string, int) { return t.Name, t.Bytes }) {
+		filled := max(float64(t.Messages)/float64(t.Limits.Bound), float64(t.Bytes)/float64(t.Limits.Bytes))
+		if !t.Oldest.IsZero() {
+			filled = max(filled, time.Since(t.Oldest).Seconds()/float64(t.Limits.KeepSeconds))
+		}
+		add(topicMessages, prometheus.GaugeValue, float64(t.Messages), topic)
+		add(topicBytes, prometheus.GaugeValue, float64(t.Bytes), topic)
+		add(topicFilled, prometheus.GaugeValue, min(filled, 1), topic)
+		for name, s := range named(t.Subscribers, func(s recipes.TopicSubscriber) (string, int) { return s.Name, s.Behind }) {
+			subscribers = append(subscribers, subscriber{topic, name, s})
+		}
+	}
+	slices.SortFunc(subscribers, func(a, b subscriber) int {
+		return cmp.Or(cmp.Compare(b.of.Behind, a.of.Behind), cmp.Compare(a.topic, b.topic), cmp.Compare(a.name, b.name))
+	})
+	for _, s := range subscribers[:min(len(subscribers), mostSubscribers)] {
+		add(topicBehind, prometheus.GaugeValue, float64(s.of.Behind), s.topic, s.name)
+		add(topicMissed, prometheus.CounterValue, float64(s.of.Missed), s.topic, s.name)
+		add(topicRejected, prometheus.CounterValue, float64(s.of.Rejected), s.topic, s.name)
 	}
 	return all
 }

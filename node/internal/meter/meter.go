@@ -39,7 +39,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	quorum      = desc("quorum", "1 if this member knows a raft leader, which steps down without a majority.")
-	leads       = desc("leads", "1 if this member leads raft. It tells of locks, queues and schedules, for all.")
+	leads       = desc("leads", "1 if this member leads raft. It tells of locks, queues, topics and schedules, for all.")
 	trouble     = desc("problem", "1 for each problem that peer status shows, by its code.", "code")
 	events      = desc("events_total", "What happened at this node since it started, by type.", "type")
 	certificate = desc("certificate_end_timestamp_seconds", "When this node's certificates end. They are renewed long before.")

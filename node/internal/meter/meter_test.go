@@ -72,13 +72,25 @@ func TestMetrics(t *testing.T) {
 			defer close(ran)
 			schedule.Run(ctx, v, "report", schedule.Every(2*time.Minute), func(context.Context, *schedule.Job) error { return errors.New("no paper") })
 		}()
+		// A subscriber has skipped one message and gone, and its topic has dropped one that it has not had.
+		topic := recipes.NewTopic[int](v, "news", recipes.TopicOptions{Bound: 2})
+		_, err = topic.Publish(ctx, 0)
+		must(err)
+		once, stop := context.WithCancel(ctx)
+		topic.Subscribe(once, "desk", func(context.Context, *recipes.Message[int]) error { stop(); return recipes.Reject("old") })
+		for i := range 3 {
+			_, err = topic.Publish(ctx, i)
+			must(err)
+		}
 		v.Elapse(5 * time.Minute)
 
 		text := scrape(t, c)
 		for _, want := range []string{
 			`quorate_quorum 1`, `quorate_problem{code="space-low"} 1`, `quorate_events_total{type="leader_changed"} 2`, `quorate_events_total{type="session_lost"} 0`,
 			`quorate_database_in_use_bytes 5`, `quorate_lock_waiters{lock="a%FF"} 1`, `quorate_queue_items{queue="mail",state="dead"} 1`, `quorate_queue_items{queue="mail",state="ready"} 1`,
-			`quorate_schedule_failed{schedule="report"} 1`,
+			`quorate_schedule_failed{schedule="report"} 1`, `quorate_topic_messages{topic="news"} 2`, `quorate_topic_filled_ratio{topic="news"} 1`,
+			`quorate_topic_behind{subscriber="desk",topic="news"} 2`, `quorate_topic_missed_total{subscriber="desk",topic="news"} 1`,
+			`quorate_topic_rejected_total{subscriber="desk",topic="news"} 1`,
 		} {
 			if !strings.Contains(text, "\n"+want+"\n") {
 				t.Errorf("%s is not in\n%s", want, text)
