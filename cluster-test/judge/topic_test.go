@@ -1,0 +1,57 @@
+package judge
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/quorate/quorate/cluster-test/history"
+)
+
+func TestTopics(t *testing.T) {
+	type change = func(*history.Op)
+	id := func(i int64) change { return func(o *history.Op) { o.Items[0] = fmt.Sprintf("%03d", i) } }
+	about := func(i int64) change {
+		return func(o *history.Op) { o.Item, o.Items = fmt.Sprint(i), []string{"", "0"}; id(i)(o) }
+	}
+	by := func(client int) change { return func(o *history.Op) { o.Client = client } }
+	missed := func(o *history.Op) { o.Items[1] = "1" }
+	publish := func(i int64, more ...change) history.Op {
+		return op("a", Publish, 2*i, 2*i+1, append([]change{about(i), n(100)}, more...)...)
+	}
+	hear := func(f, i int64, more ...change) history.Op { // a second after the one before
+		return op("b", Hear, (10*f+i)*1000, (10*f+i)*1000, append([]change{about(i), n(i), fence(f), by(2)}, more...)...)
+	}
+	hears := func(f, from, to int64) (h []history.Op) {
+		for i := from; i <= to; i++ {
+			h = append(h, hear(f, i))
+		}
+		return h
+	}
+	three, end := ops(publish(1), publish(2), publish(3)), ops(op("a", AllHeard, 90000, 90000, n(2)))
+	short := ops(publish(1, n(1)), publish(2, n(1)), publish(3, n(1)))
+	six := concat(three, ops(publish(4), publish(5), publish(6)), hears(1, 1, 6))
+	effect := func(times int64) []history.Op {
+		return concat(ops(publish(1, live), hear(1, 1), hear(1, 1, by(TopicEffects))), end, ops(op("a", Effect, 90000, 90000, about(1), n(times)))[:min(times, 1)])
+	}
+	const gap, once = "a subscriber gets each message, or is told how many it has missed", "the operations of OnAck take effect once"
+	table(t, Topics, []row{
+		{"all, and one again", concat(three, hears(1, 1, 2), hears(2, 2, 3), end), ""},
+		{"not over yet", concat(three, hears(1, 1, 2)), ""},
+		{"lost", concat(three, hears(1, 1, 2), end), "all that was acknowledged is told"},
+		{"refused, and told", ops(publish(1, ends(history.No)), hear(1, 1)), "only what was published is told"},
+		{"twice", ops(publish(1, ends(history.Unknown)), hear(1, 1), hear(1, 1, id(2), n(2))), "no message is published twice"},
+		{"another ID than its publisher got", ops(publish(1), hear(1, 1, id(2))), "no message is published twice"},
+		{"two numbers", ops(publish(1), hear(1, 1), hear(1, 1, by(3), n(2))), "a message has one number for all subscribers"},
+		{"overtaken", ops(publish(1, id(5)), publish(2)), "later messages have greater IDs"},
+		{"backwards", concat(three, ops(hear(1, 2), hear(1, 2))), "messages are told in order"},
+		{"a gap", concat(short, ops(hear(1, 1), hear(1, 3))), gap},
+		{"a gap between two processes", concat(short, ops(hear(1, 1), hear(2, 3))), gap},
+		{"a gap that is told", concat(short, ops(hear(1, 1), hear(1, 3, missed)), end), ""},
+		{"a gap in a full database", concat(short, ops(op("a", NoRoom, 9, 9), hear(1, 1), hear(1, 3, n(1)))), ""},
+		{"a few again", concat(six, hears(2, 3, 6)), ""},
+		{"too many again", concat(six, hears(2, 1, 6)), "only the last two seconds, and 1,000 messages, come again"},
+		{"an effect", effect(1), ""},
+		{"no effect", effect(0), once},
+		{"two effects", effect(2), once},
+	})
+}
