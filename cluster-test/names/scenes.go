@@ -1,0 +1,261 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/quorate/quorate/cluster-test/bench/figure"
+	"github.com/quorate/quorate/node"
+)
+
+var scenes = []struct {
+	name string
+	play func(*lab)
+}{
+	{"figures", figures},
+	{"hosts", hostsOnly},
+	{"mistakes", mistakes},
+	{"statefulset", statefulSet},
+	{"deployment", deployment},
+	{"command", command},
+	{"upgrade", upgrade},
+}
+
+var byName = []string{"PEER_JOIN=n1,n2,n3"}
+
+// byAddress gives the machines a join list of their addresses.
+func byAddress(ms []*machine) {
+	var join []string
+	for _, m := range ms {
+		join = append(join, m.addr.String())
+	}
+	for _, m := range ms {
+		m.env = []string{"PEER_JOIN=" + strings.Join(join, ",")}
+	}
+}
+
+// figures times a write from the start of three processes, with names and with addresses in turns.
+func figures(l *lab) {
+	rows := []struct {
+		name  string
+		limit float64 // ms
+	}{{"first write of three nodes", 1500}, {"a write after all three came back with other addresses", 1000}, {"a write after a power cut, while DNS swallows questions", 2000}}
+	var times [2][3][]time.Duration
+	for round := range 2 * *rounds {
+		named := round % 2
+		ms := l.site(byName, "n1", "n2", "n3")
+		measure := func(row int) {
+			if publish("", ms...); named == 0 {
+				byAddress(ms)
+			}
+			begin := time.Now()
+			start(ms...)
+			ms[0].write("v")
+			times[named][row] = append(times[named][row], time.Since(begin))
+			settled(ms...)
+			vote(ms...)
+		}
+		measure(0)
+		end(syscall.SIGTERM, ms...)
+		for _, m := range ms {
+			m.move()
+		}
+		measure(1)
+		end(syscall.SIGKILL, ms...)
+		l.dns.swallow()
+		measure(2)
+	}
+	var table []figure.Row
+	for i, r := range rows {
+		p50 := func(named int) float64 { return figure.Milliseconds(figure.Quantile(times[named][i], 0.5)) }
+		row, ratio := figure.AtMost(r.name, p50(1), "ms", r.limit, "p50").Beside(p50(0)), p50(1)/p50(0)
+		row.Ratio = &ratio
+		table = append(table, row)
+	}
+	fmt.Println("by names; the baseline is a list of addresses, which somebody corrects after the move")
+	must(figure.Table(os.Stdout, table))
+}
+
+// hostsOnly is a site without DNS, whose /etc/hosts are as Debian writes them.
+func hostsOnly(l *lab) {
+	ms := l.site(byName, "n1", "n2", "n3")
+	l.dns.swallow()
+	for _, m := range ms {
+		m.hosts = "127.0.1.1 " + m.host + "\n"
+		ip(m.ns, "route del default", "addr add 192.168.77.1/24 dev e0") // a second network, and no way to choose but the names
+		for _, o := range ms {
+			if o != m {
+				m.hosts += o.addr.String() + " " + o.host + "\n"
+			}
+		}
+	}
+	timed("first write", func() { start(ms...); ms[0].write("first") })
+	settled(ms...)
+	end(syscall.SIGKILL, ms...)
+	for _, m := range ms {
+		m.hosts = "127.0.1.1 " + m.host + "\n"
+		m.move()
+	}
+	timed("all elsewhere, and no name leads anywhere", func() { start(ms...); ms[1].reads("first") })
+	vote(ms...)
+}
+
+// mistakes prints what a person is told of names that do not lead to their machines.
+func mistakes(l *lab) {
+	ms := l.site(byName, "n1", "n2", "3f2a")
+	publish("", ms[:2]...)
+	start(ms[:2]...)
+	ms[0].shows("name-unknown")
+	l.dns.set("n3", netip.MustParseAddr("127.0.1.1"))
+	ms[0].shows("name-loopback")
+	l.dns.set("n3", ms[1].addr)
+	ms[0].shows("name-elsewhere")
+	l.dns.set("n3", ms[0].addr, ms[1].addr)
+	ms[0].shows("name-balancer")
+	l.dns.set("n3", ms[2].addr)
+	start(ms[2])
+	settled(ms...)
+	ms[2].shows("name-unclaimed")
+	end(syscall.SIGTERM, ms[2])
+	ms[2].env = append(ms[2].env, "PEER_NAME=n3")
+	start(ms[2])
+	for _, m := range ms {
+		m.status("all is well", func(s node.Status) bool { return s.Quorum && len(s.Problems) == 0 })
+	}
+}
+
+// statefulSet does to processes what Kubernetes does to the pods of packaging/kubernetes.yaml.
+func statefulSet(l *lab) {
+	pods := l.site([]string{"PEER_JOIN=peer-0.peer,peer-1.peer,peer-2.peer"}, "peer-0", "peer-1", "peer-2", "peer-3", "peer-4")
+	three := pods[:3]
+	create := func(m *machine) {
+		m.move()
+		start(m)
+		publish(".peer", m)
+		settled(m)
+	}
+	update := func(ms []*machine, voters string, wipe bool) { // from the last pod to the first
+		for _, m := range pods {
+			m.env = append(m.env, "PEER_VOTERS="+voters)
+		}
+		for _, m := range slices.Backward(ms) {
+			if end(syscall.SIGTERM, m); wipe {
+				m.wipe()
+			}
+			create(m)
+		}
+	}
+	l.dns.reset(30 * time.Second)
+	timed("first write; names come 1 s late, and DNS keeps its answers for 30 s", func() {
+		start(three...)
+		time.Sleep(time.Second)
+		publish(".peer", three...)
+		pods[0].write("first")
+	})
+	settled(three...)
+	l.dns.reset(0)
+	publish(".peer", three...)
+	for _, m := range three {
+		end(syscall.SIGKILL, m)
+		m.wipe()
+		timed(m.host+" lost its volume, and votes again", func() { create(m); vote(three...) })
+	}
+	timed("an update without volumes", func() { update(three, "3", true) })
+	timed("to five", func() {
+		update(three, "5", false)
+		create(pods[3])
+		create(pods[4])
+		vote(pods...)
+	})
+	timed("back to three", func() {
+		update(pods, "3", false)
+		vote(three...)
+		end(syscall.SIGTERM, pods[3:]...)
+	})
+	end(syscall.SIGKILL, pods[0]) // the three have all votes, so they outlive one
+	pods[1].reads("first")
+}
+
+// deployment replaces pods that have neither names nor volumes.
+func deployment(l *lab) {
+	pods := l.site([]string{"PEER_JOIN=dns:app", "PEER_VOTERS=3", "PEER_LEAVE_ON_CLOSE=true"}, "app-a", "app-b", "app-c", "app-d", "app-e", "app-f")
+	serve := func(ms []*machine) {
+		var addrs []netip.Addr
+		for _, m := range ms {
+			addrs = append(addrs, m.addr)
+		}
+		l.dns.set("app", addrs...)
+	}
+	serve(pods[:3])
+	timed("first write", func() { start(pods[:3]...); pods[0].write("first") })
+	settled(pods[:3]...)
+	for i, old := range pods[:3] {
+		serve(pods[i : i+4])
+		start(pods[i+3])
+		settled(pods[i+3])
+		timed(old.host+" leaves and ends", func() { end(syscall.SIGTERM, old) })
+	}
+	now := pods[3:]
+	serve(now)
+	vote(now...)
+	timed("all end at once", func() { end(syscall.SIGTERM, now...) })
+	timed("all start again on their disks, and vote", func() { start(now...); vote(now...) })
+	now[0].reads("first")
+}
+
+// command finds the machines by a script, which fails at first.
+func command(l *lab) {
+	list := filepath.Join(l.dir, "machines")
+	ms := l.site([]string{"PEER_JOIN=exec:cat " + list, "PEER_VOTERS=3"}, "i-0a", "i-0b", "i-0c")
+	start(ms...)
+	ms[0].shows("discover")
+	publish("", ms[2])
+	must(os.WriteFile(list, fmt.Appendf(nil, "%s running\n%s:4780\n%s\n", ms[0].addr, ms[1].addr, ms[2].host), 0o600))
+	timed("first write", func() { ms[0].write("first") })
+	vote(ms...)
+}
+
+// upgrade takes a cluster of the former version to names, node by node, and back.
+func upgrade(l *lab) {
+	if *former == "" {
+		fmt.Println("   left out: it needs -former")
+		return
+	}
+	ms := l.site(nil, "n1", "n2", "n3")
+	publish("", ms...)
+	byAddress(ms)
+	addresses := ms[0].env
+	for _, m := range ms {
+		m.program = *former
+	}
+	start(ms...)
+	ms[0].write("former")
+	settled(ms...)
+	value := "former"
+	for _, to := range []struct {
+		program string
+		env     []string
+	}{{*peer, byName}, {*former, addresses}} {
+		for _, m := range ms {
+			end(syscall.SIGTERM, m)
+			m.program, m.env = to.program, to.env
+			timed(m.host+" with "+to.env[0], func() {
+				start(m)
+				m.reads(value)
+				value += "+"
+				m.write(value)
+			})
+		}
+		for _, m := range ms {
+			m.status("all is well", func(s node.Status) bool { return s.Quorum && len(s.Problems) == 0 })
+		}
+	}
+}
