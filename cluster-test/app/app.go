@@ -111,6 +111,7 @@ var uses = map[string]func(*app) use{
 	"registry":  newRegistry,
 	"assigned":  newAssignments,
 	"queue":     newQueues,
+	"topic":     newTopics,
 	"kv":        newKV,
 	"keys":      newTree,
 	"setting":   newSettings,

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 )
 
-// Peers measures queues beside the fastest broker that a Go program can embed: NATS with
+// Peers measures queues and topics beside the fastest broker that a Go program can embed: NATS with
 // JetStream. Both sides are three servers in this process, over mutual TLS, which sync every
 // write; their files are in memory where the system has such a directory. The item is the same.
 type Peers struct{ Bench }
@@ -38,7 +38,7 @@ func (p *Peers) Run(ctx context.Context, say func(format string, args ...any)) (
 		name string
 		run  func(context.Context, *trio, *brokers) ([]figure.Row, error)
 	}{
-		{"enqueue", p.enqueue(64, 1.25)}, {"dequeue", p.dequeue}, {"one write", p.enqueue(1, 0)},
+		{"enqueue", p.enqueue(64, 1.25)}, {"dequeue", p.dequeue}, {"one write", p.enqueue(1, 0)}, {"topic", p.topic}, {"arrival", p.arrival},
 	} {
 		if p.only.Regexp != nil && !p.only.MatchString(part.name) {
 			continue
@@ -50,7 +50,7 @@ func (p *Peers) Run(ctx context.Context, say func(format string, args ...any)) (
 		rows = append(rows, some...)
 	}
 	if rows == nil {
-		return nil, fmt.Errorf("--only %v names none of the parts: enqueue, dequeue, one write", p.only.String())
+		return nil, fmt.Errorf("--only %v names none of the parts: enqueue, dequeue, one write, topic, arrival", p.only.String())
 	}
 	return rows, nil
 }

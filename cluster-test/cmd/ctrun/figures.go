@@ -45,6 +45,7 @@ var scenes = []scene{
 	{"failover-stopped", 10 * time.Minute, failure{name: "leader stopped by SIGSTOP", Loss: failover.Loss{Times: 25, Together: true, How: failover.Stopped}, off: true, demand: noSlower}.play},
 	{"failover-cut", 10 * time.Minute, failure{name: "cable of the leader out", Loss: failover.Loss{Times: 25, Together: true, How: failover.Cut}, off: true, demand: noSlower}.play},
 	{"failover-guarded", 10 * time.Minute, guardedHolders},
+	{"subscriber-guarded", 10 * time.Minute, guardedSubscribers},
 	{"leader-stopped", 10 * time.Minute, faults{kind: "stop leader", times: 30, from: time.Second, to: 2 * time.Second}.play},
 	// Until the next holder has the lock, or there is no sample.
 	{"holder-killed", 15 * time.Minute, faults{kind: "kill", times: 30, from: 6500 * time.Millisecond, to: 7 * time.Second}.play},

@@ -30,6 +30,7 @@ var recipes = []recipe{
 	{name: "election", judge: judge.Elections},
 	{name: "semaphore", judge: func(h []history.Op) judge.Verdict { return judge.Semaphore(h, app.Limit) }},
 	{name: "queue", judge: judge.Queue},
+	{name: "topic", judge: judge.Topics},
 	{name: "registry", judge: func(h []history.Op) judge.Verdict { return judge.Registry(h, app.TTL) }},
 	{name: "assigned", judge: judge.Assigned, rare: true},
 	{name: "kv", judge: judge.KV},
