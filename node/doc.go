@@ -31,7 +31,7 @@
 //
 //	n, err := node.Start(ctx, node.Config{
 //		Cluster: "acme", DataDir: "/var/lib/acme",
-//		Join:   []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"},
+//		Join:   []string{"n1.acme.lan", "n2.acme.lan", "n3.acme.lan"},
 //		Secret: node.SecretFile("/etc/acme/cluster.secret"),
 //	})
 //
