@@ -1,0 +1,232 @@
+package fleet
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/cluster-test/rig"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node"
+)
+
+// patience bounds whatever is waited for: far more than any target, so that a miss is measured.
+const patience = 3 * time.Minute
+
+// A cluster is three voters and a copy.
+type cluster struct {
+	site    *rig.Site
+	say     func(format string, args ...any)
+	secret  string
+	join    []string
+	members []*process
+
+	endpoints []string  // the voters' ports for stock clients, if they have any
+	tls       pki.Files // of these ports
+}
+
+// A process is a child with one node or many.
+type process struct {
+	rig.Program
+	name  string
+	first order // what starts its nodes
+}
+
+// ask has the process carry out one order.
+func (p *process) ask(ctx context.Context, o order) (r result, err error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if err := p.Send(o); err != nil {
+		return r, p.Explain(err)
+	}
+	line, err := p.Next(ctx)
+	if err == nil {
+		err = json.Unmarshal([]byte(line), &r)
+	}
+	if err == nil && r.Error != "" {
+		err = errors.New(r.Error)
+	}
+	if err != nil {
+		return r, fmt.Errorf("%s, %s: %w", p.name, o.Do, err)
+	}
+	return r, nil
+}
+
+// form starts the members. With ports, each voter also serves stock clients by TLS.
+func form(ctx context.Context, site *rig.Site, say func(format string, args ...any), ports bool) (*cluster, error) {
+	addrs, err := site.Loopback(2*rig.Voters + 1)
+	if err != nil {
+		return nil, err
+	}
+	c := &cluster{site: site, say: say, secret: node.NewSecret(), join: rig.Join(addrs[:rig.Voters])}
+	if ports {
+		keys, err := pki.Derive(pki.NewSecret(), "bench")
+		if err != nil {
+			return nil, err
+		}
+		if c.tls, err = keys.WriteFiles(filepath.Join(site.Dir, "client-tls"), 0, time.Now()); err != nil {
+			return nil, err
+		}
+	}
+	for i := range rig.Voters + 1 {
+		m := c.newProcess(fmt.Sprint("n", i+1), addrs[i:i+1], 0)
+		if ports && i < rig.Voters {
+			at := "https://" + addrs[rig.Voters+1+i].String()
+			m.first.Endpoints, m.first.TLS, c.endpoints = []string{at}, c.tls, append(c.endpoints, at)
+		}
+		c.members = append(c.members, m)
+	}
+	for _, started := range []int{rig.Voters, rig.Voters + 1} { // the fourth comes last, or it might get a vote
+		err := rig.All(c.members[:started], func(m *process) error {
+			if m.Started() {
+				return nil
+			}
+			return c.launch(ctx, m)
+		})
+		if err == nil {
+			_, err = c.leader(ctx, c.members[:started])
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// newProcess has a node for each address, and that many clients.
+func (c *cluster) newProcess(name string, addrs []netip.AddrPort, clients int) *process {
+	o := order{Do: "start", Name: name, Dir: filepath.Join(c.site.Dir, name), Secret: c.secret, Join: c.join, Ports: make([]int, clients)}
+	for _, at := range addrs {
+		o.Ports = append(o.Ports, int(at.Port()))
+	}
+	return &process{name: name, first: o}
+}
+
+// launch starts a process, and waits until its nodes have read through a majority.
+func (c *cluster) launch(ctx context.Context, p *process) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	if p.Program, err = c.site.Start(filepath.Join(c.site.Dir, p.name+".log"), self, ChildArg); err != nil {
+		return err
+	}
+	_, err = p.ask(ctx, p.first)
+	return err
+}
+
+// clients starts a process with that many nodes that have Config.Client set.
+func (c *cluster) clients(ctx context.Context, name string, many int) (*process, error) {
+	p := c.newProcess(name, nil, many)
+	return p, c.launch(ctx, p)
+}
+
+// guests starts a process with that many whole nodes, for which the cluster has no place.
+func (c *cluster) guests(ctx context.Context, name string, many int) (*process, error) {
+	addrs, err := c.site.Loopback(many)
+	if err != nil {
+		return nil, err
+	}
+	p := c.newProcess(name, addrs, 0)
+	return p, c.launch(ctx, p)
+}
+
+// until repeats look until it is content.
+func until(ctx context.Context, what string, look func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	for {
+		if ok, err := look(); ok || err != nil {
+			return err
+		}
+		if !wait.Sleep(ctx, 100*time.Millisecond) {
+			return fmt.Errorf("wait until %s: %w", what, context.Cause(ctx))
+		}
+	}
+}
+
+// settled returns the leader, once all four members are in order.
+func (c *cluster) settled(ctx context.Context) (*process, error) { return c.leader(ctx, c.members) }
+
+// leader waits until these have a member, name the same leader and have no problem.
+func (c *cluster) leader(ctx context.Context, members []*process) (leader *process, err error) {
+	err = until(ctx, "all members are in order", func() (bool, error) {
+		var named []string
+		leader = nil
+		for _, m := range members {
+			r, err := m.ask(ctx, order{Do: "status"})
+			if s := r.Status; err != nil || !s.Quorum || s.ServedBy != "" || s.Etcd.MemberID == "" || len(s.Problems) > 0 {
+				return false, err
+			}
+			if named = append(named, r.Status.Leader); r.Status.Leader == r.Status.ID {
+				leader = m
+			}
+		}
+		return leader != nil && len(slices.Compact(named)) == 1, nil
+	})
+	return leader, err
+}
+
+// serving returns the member that serves the first node of p.
+func (c *cluster) serving(ctx context.Context, p *process) (*process, error) {
+	i := -1
+	err := until(ctx, "a member serves "+p.name, func() (bool, error) {
+		r, err := p.ask(ctx, order{Do: "status"})
+		i = slices.IndexFunc(c.members, func(m *process) bool { return m.name == r.Status.ServedBy })
+		return i >= 0, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return c.members[i], nil
+}
+
+// kill kills a member while the writers write, and starts it again. It returns for each writer the
+// time until a write was done that began after the kill.
+func (c *cluster) kill(ctx context.Context, victim *process, writers []*process) (stops []time.Duration, err error) {
+	for _, w := range writers {
+		if _, err := w.ask(ctx, order{Do: "write"}); err != nil {
+			return nil, err
+		}
+	}
+	wait.Sleep(ctx, time.Second)
+	at := time.Now()
+	victim.Off()
+	wait.Sleep(ctx, 200*time.Millisecond) // the question below takes a processor
+	for _, w := range writers {
+		r, err := w.ask(ctx, order{Do: "written", At: at})
+		if err != nil {
+			return nil, err
+		}
+		stops = append(stops, r.Took.Round(100*time.Microsecond))
+	}
+	return stops, c.launch(ctx, victim)
+}
+
+// busy is the processor time of all members during d, in percent of a core. It begins when what came
+// before has calmed down.
+func (c *cluster) busy(ctx context.Context, d time.Duration) (percent float64, err error) {
+	var used [2]time.Duration
+	var at [2]time.Time
+	for i, pause := range []time.Duration{d / 3, d} {
+		if !wait.Sleep(ctx, pause) {
+			return 0, context.Cause(ctx)
+		}
+		at[i] = time.Now()
+		for _, m := range c.members {
+			r, err := m.ask(ctx, order{Do: "used"})
+			if err != nil {
+				return 0, err
+			}
+			used[i] += r.Took
+		}
+	}
+	return 100 * float64(used[1]-used[0]) / float64(at[1].Sub(at[0])), nil
+}
