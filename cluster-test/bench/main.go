@@ -21,6 +21,7 @@ import (
 	"syscall"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
+	"github.com/quorate/quorate/cluster-test/bench/fleet"
 	"github.com/quorate/quorate/cluster-test/bench/formation"
 	"github.com/quorate/quorate/cluster-test/bench/member"
 	"github.com/quorate/quorate/cluster-test/bench/recipes"
@@ -39,12 +40,14 @@ var (
 	peers      recipes.Peers
 	services   recipes.Services
 	lifecycle  formation.Lifecycle
+	served     fleet.Bench
 )
 
 var benches = []bench{
 	{name: "member", about: "one member in the process: start, close, watches, reads, what it costs", run: member.Run},
 	{name: "formation", about: "three nodes: how they form a cluster, come back after a power cut, read, what they cost", run: formation.Run},
 	{name: "lifecycle", about: "machines that come into a cluster that runs, voters up and down under load, new addresses, snapshots", run: lifecycle.Run, flags: lifecycle.Flags},
+	{name: "fleet", about: "nodes without a member: calls beside a stock client, deaths of members, what 100 cost, 1,000 clients", run: served.Run, flags: served.Flags},
 	{name: "http", about: "who leads over HTTP, beside etcd's own gateway; idle streams of events", run: formation.HTTP},
 	{name: "backup", about: "the part of lifecycle about snapshots and a restore", run: formation.Backup},
 	{name: "recipes", about: "locks, elections, queues and the registry, in turns with etcd's own recipes", run: sideBySide.Run, flags: sideBySide.Flags},
@@ -55,6 +58,7 @@ var benches = []bench{
 // children are this program as the child of a bench.
 var children = map[string]func(stdin io.Reader) error{
 	member.IdleArg: member.Idle, formation.BareArg: formation.Bare, formation.ReaderArg: formation.Reader, formation.AloneArg: formation.Alone,
+	fleet.ChildArg: fleet.Child,
 }
 
 func main() {
