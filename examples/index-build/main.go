@@ -1,5 +1,6 @@
-// Index-build has one machine build a search index, from which the others fetch it. If the
-// builder dies half way, another one begins, and nobody has seen anything of the first index.
+// Index-build has one machine build a search index, which all machines get. If the builder
+// dies half way, another one begins, and nobody has seen anything of the first index. If it dies
+// later, a new machine gets the index from the others.
 //
 //	go run ./cmd/peer dev --nodes 3       # paste its export line into more terminals
 //	go run ./examples/index-build docs    # indexes the files in docs; start several, and kill the one that builds
@@ -11,20 +12,16 @@ import (
 	"io/fs"
 	"log"
 	"log/slog"
-	"net"
-	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
-	"github.com/quorate/quorate/recipes/setting"
 )
 
 func main() {
@@ -44,22 +41,22 @@ func run(ctx context.Context, docs string) error {
 		return err
 	}
 	defer c.Close(context.Background())
+	return serve(ctx, c, docs, log.Default())
+}
 
-	var built atomic.Value                     // the index that this process has built last, for the others to fetch
-	l, err := net.Listen("tcp", "127.0.0.1:0") // on several machines: the address of this one
-	if err != nil {
-		return err
-	}
-	go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(built.Load()) }))
-
-	newest := setting.New(c, "index", "") // where the newest index can be fetched
+func serve(ctx context.Context, c *recipes.Client, docs string, log *log.Logger) error {
+	index := c.Files("index")
 	go c.Election("index").Run(ctx, "", func(ctx context.Context, me *recipes.Leadership) error {
-		index, err := build(ctx, docs)
+		dir, err := os.MkdirTemp("", "index-")
 		if err != nil {
 			return err
 		}
-		built.Store(index)
-		if _, err := newest.Set(ctx, "http://"+l.Addr().String(), setting.SetOptions{Guard: me}); err != nil {
+		defer os.RemoveAll(dir)
+		if err := build(ctx, docs, dir, log); err != nil {
+			return err
+		}
+		// A builder that was replaced meanwhile changes nothing.
+		if _, err := index.Put(ctx, dir, recipes.PutOptions{Guard: me}); err != nil {
 			return err
 		}
 		select {
@@ -68,18 +65,22 @@ func run(ctx context.Context, docs string) error {
 		}
 		return nil // another process builds the next one
 	})
-	return newest.Apply(ctx, nil, func(ctx context.Context, v setting.Version[string]) error {
-		index, err := fetch(ctx, v.Value)
+	return index.Follow(ctx, func(_ context.Context, v recipes.FilesVersion) error {
+		text, err := os.ReadFile(filepath.Join(v.Dir, "words.json"))
 		if err != nil {
-			return err // Apply tries again, and if the builder is gone there will be another index
+			return err // Follow tries again
 		}
-		log.Printf("searching in index %d, of %d words", v.Number, len(index))
+		var words map[string][]string
+		if err := json.Unmarshal(text, &words); err != nil {
+			return err
+		}
+		log.Printf("searching in index %d, of %d words", v.Number, len(words))
 		return nil
 	})
 }
 
-// build lists for each word the files in which it stands.
-func build(ctx context.Context, docs string) (map[string][]string, error) {
+// build writes into dir, for each word, the files in which it stands.
+func build(ctx context.Context, docs, dir string, log *log.Logger) error {
 	index := map[string][]string{}
 	err := filepath.WalkDir(docs, func(file string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
@@ -98,19 +99,12 @@ func build(ctx context.Context, docs string) (map[string][]string, error) {
 		time.Sleep(200 * time.Millisecond) // so that you can kill it half way
 		return context.Cause(ctx)
 	})
-	return index, err
-}
-
-func fetch(ctx context.Context, url string) (index map[string][]string, err error) {
-	q, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	resp, err := http.DefaultClient.Do(q)
+	text, err := json.Marshal(index)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	defer resp.Body.Close()
-	err = json.NewDecoder(resp.Body).Decode(&index)
-	return index, err
+	return os.WriteFile(filepath.Join(dir, "words.json"), text, 0o644)
 }

@@ -1,0 +1,280 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/helper"
+	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/recipes"
+)
+
+// peer files follow sets these variables for its command.
+const (
+	envFiles        = "PEER_FILES"
+	envFilesVersion = "PEER_FILES_VERSION"
+)
+
+func filesCommand(o Options) *cli.Command {
+	guarded := func() cli.Flag {
+		return &cli.BoolFlag{Name: "guarded", Usage: "only while the lock or leadership is held under which this command runs", DisableDefaultText: true}
+	}
+	changing := func() []cli.Flag {
+		return []cli.Flag{
+			&cli.IntFlag{Name: "copies", Usage: "let it count once `N` machines have it, or all that have room", Value: 2},
+			guarded(), outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`; 0 is no limit", 0), socketFlag(o),
+		}
+	}
+	return group(&cli.Command{
+		Name: "files", Usage: "give a directory to all machines",
+		Description: "A new version comes as a whole, and the old one stays until then. Each machine has\n" +
+			"the newest at NAME/current in its files.dir. Names have 1 to 63 of a-z, 0-9, - and _.",
+	}, append(filesNoun.commands(o),
+		command(&cli.Command{
+			Name: "put", Usage: "make a copy of a directory the next version", ArgsUsage: "NAME DIR",
+			Description: "Ends once enough machines have it; the others follow. Nobody may write to DIR\n" +
+				"meanwhile. The same content again is no new version. Put the directory itself, not\n" +
+				"an archive of it: then only what has changed travels.",
+			Flags: changing(),
+		}, func(c *call) error {
+			return c.changeFiles("put", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {
+				return f.Put(ctx, givenPath(c.arg(1)), o)
+			})
+		}),
+		command(&cli.Command{
+			Name: "follow", Usage: "run a command on this machine's version, now and after each change", ArgsUsage: "NAME [-- CMD [ARG…]]",
+			Description: "CMD gets the directory in PEER_FILES, to read only, and its number in\n" +
+				"PEER_FILES_VERSION. That directory stays until CMD has succeeded for a later one. If\n" +
+				"CMD fails it is tried again, after 1s, 2s, 4s, up to 30s, or when there is a newer\n" +
+				"version. Without CMD it prints the number and the directory.\n\n" +
+				"Goes on until it is ended. CMD gets TERM then, and five seconds later KILL.",
+			Flags: []cli.Flag{socketFlag(o)},
+		}, runFilesFollow),
+		command(&cli.Command{
+			Name: "back", Usage: "make the former version count again", ArgsUsage: "NAME",
+			Description: "It gets the next number. A second back undoes the first.",
+			Flags:       changing(),
+		}, func(c *call) error {
+			return c.changeFiles("set back", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {
+				return f.Back(ctx, o)
+			})
+		}),
+		command(&cli.Command{
+			Name: "rm", Usage: "remove the files from all machines", ArgsUsage: "NAME",
+			Description: "No version stays, except those that a program still follows.",
+			Flags:       askFlags(o, guarded()),
+		}, runFilesRemove),
+	)...)
+}
+
+// filesGuard is the lock or leadership of the peer that runs this command.
+type filesGuard struct {
+	key   string
+	fence int64
+}
+
+func (g filesGuard) Guard() clientv3.Cmp {
+	return clientv3.Compare(clientv3.CreateRevision(g.key), "=", g.fence)
+}
+
+func (c *call) putOptions() (o recipes.PutOptions, err error) {
+	if o.Copies = c.flags.Int("copies"); c.flags.IsSet("copies") && o.Copies < 1 {
+		return o, c.usage(fmt.Sprintf("--copies is %d", o.Copies), "it is a number of machines")
+	}
+	if c.flags.Bool("guarded") {
+		g := filesGuard{key: os.Getenv(envKey)}
+		if g.fence, err = strconv.ParseInt(os.Getenv(envFence), 10, 64); err != nil || g.key == "" {
+			return o, c.usage("--guarded is given, and nothing is held", envKey+" and "+envFence+" are not set; "+c.self("lock")+" and "+c.self("election run")+" set them for their command")
+		}
+		o.Guard = g
+	}
+	return o, nil
+}
+
+func (c *call) changeFiles(verb string, change func(context.Context, *recipes.Files, recipes.PutOptions) (recipes.FilesVersion, error)) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	o, err := c.putOptions()
+	if err != nil {
+		return err
+	}
+	return c.withClient(verb+" the files "+quote(name), func(ctx context.Context, client *recipes.Client) error {
+		// Files take any time. Without a majority, a person should hear that soon.
+		ask, cancel := context.WithTimeout(ctx, defaultTimeout)
+		defer cancel()
+		f := client.Files(name)
+		if _, err := f.Info(ask); err != nil && ask.Err() != nil && ctx.Err() == nil {
+			c.note("waiting: the cluster does not answer; see %s", c.self("status"))
+		}
+		v, err := change(ctx, f, o)
+		switch {
+		case errors.Is(err, recipes.ErrUnknownOutcome) && ctx.Err() != nil && c.ctx.Err() == nil:
+			return &coded{codeFalse, err}
+		case err != nil:
+			return err
+		}
+		return c.print(v, func(w io.Writer) { fmt.Fprintln(w, versionText(name, v)) })
+	})
+}
+
+func runFilesRemove(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	o, err := c.putOptions()
+	if err != nil {
+		return err
+	}
+	return c.withClient("remove the files "+quote(name), func(ctx context.Context, client *recipes.Client) error {
+		f := client.Files(name)
+		was, err := f.Info(ctx)
+		if err != nil {
+			return err
+		}
+		if was.Number == 0 {
+			c.note("the cluster knows no files %s; machines that have some from a former cluster remove them", name)
+		}
+		if err = f.Remove(ctx, o); errors.Is(err, recipes.ErrLost) {
+			return &coded{codeLost, err}
+		}
+		return err
+	})
+}
+
+func runFilesFollow(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	if !filekeys.ValidName(name) {
+		return c.usage(quote(name)+" is no name for files", "it has 1 to 63 of a-z, 0-9, - and _")
+	}
+	if len(c.line.Cmd) == 0 {
+		return heard(func(c *call) error {
+			ctx, fail := context.WithCancelCause(c.ctx)
+			defer fail(nil)
+			return c.followFiles(ctx, name, func(_ context.Context, v recipes.FilesVersion) error {
+				if err := c.printf("%d %s\n", v.Number, v.Dir); err != nil {
+					fail(err)
+				}
+				return nil
+			})
+		})(c)
+	}
+	path, err := c.findCommand()
+	if err != nil {
+		return err
+	}
+	defer helper.ReapOrphans()()
+	return c.followFiles(c.ctx, name, func(ctx context.Context, v recipes.FilesVersion) error {
+		err := c.runJob(ctx, job{path: path, env: []string{envFiles + "=" + v.Dir, envFilesVersion + "=" + strconv.FormatInt(v.Number, 10)}})
+		if err != nil && ctx.Err() == nil {
+			c.note("version %d of the files %s failed, and is tried again: %v", v.Number, name, err)
+		}
+		return err
+	})
+}
+
+func (c *call) followFiles(ctx context.Context, name string, use func(context.Context, recipes.FilesVersion) error) error {
+	client, done, err := c.dial(ctx)
+	if err != nil {
+		return c.reach(ctx, "follow the files "+name, err)
+	}
+	defer done()
+	f := client.Files(name)
+	ask, cancel := context.WithTimeout(ctx, time.Second)
+	if in, err := f.Info(ask); err == nil && (in.Number == 0 || in.Deleted) {
+		c.note("waiting: %s", filesText(in, time.Now()))
+	}
+	cancel()
+	return f.Follow(ctx, use)
+}
+
+// filesNoun is how files are shown.
+var filesNoun = noun[recipes.FilesInfo]{
+	name:  "name of files",
+	about: "files, and the machines that have them",
+	heads: []string{"NAME", "VERSION", "SIZE", "ON", "MISSING"},
+	cells: func(f recipes.FilesInfo, _ time.Time) []string {
+		var on, missing []string
+		for _, m := range f.Machines {
+			if m.Current {
+				on = append(on, plain(m.Name))
+			} else {
+				missing = append(missing, plain(m.Name)+": "+plain(machineLacks(m)))
+			}
+		}
+		return []string{f.Name, strconv.FormatInt(f.Number, 10), filekeys.Bytes(f.Size), dash(fewOf(on, 8, " ")), dash(fewOf(missing, 3, "; "))}
+	},
+	text:  filesText,
+	list:  kinds.Files.List,
+	get:   kinds.Files.Get,
+	watch: kinds.Files.Watch,
+}
+
+// fewOf joins the first texts, and says how many more there are.
+func fewOf(texts []string, most int, between string) string {
+	if len(texts) > most {
+		texts = append(texts[:most:most], fmt.Sprintf("and %d more", len(texts)-most))
+	}
+	return strings.Join(texts, between)
+}
+
+func machineLacks(m recipes.FilesMachine) string {
+	if m.Why == "" {
+		return "fetching"
+	}
+	return m.Why
+}
+
+func versionText(name string, v recipes.FilesVersion) string {
+	files := fmt.Sprintf("%d files", v.Files)
+	if v.Files == 1 {
+		files = "1 file"
+	}
+	return fmt.Sprintf("%s is at version %d: %s, %s", name, v.Number, files, filekeys.Bytes(v.Size))
+}
+
+func filesText(f recipes.FilesInfo, now time.Time) string {
+	var b strings.Builder
+	switch on := 0; {
+	case f.Number == 0:
+		b.WriteString(f.Name + " has no version yet")
+	case f.Deleted:
+		fmt.Fprintf(&b, "%s was removed by version %d, %s ago", f.Name, f.Number, since(f.At, now))
+	default:
+		var rows strings.Builder
+		t := newTable(&rows)
+		fmt.Fprintln(t, "MACHINE\tVERSION\tMISSING")
+		for _, m := range f.Machines {
+			lacks := plain(machineLacks(m))
+			if m.Current {
+				on, lacks = on+1, "-"
+			}
+			fmt.Fprintf(t, "%s\t%d\t%s\n", plain(m.Name), m.Number, lacks)
+		}
+		t.Flush()
+		fmt.Fprintf(&b, "%s, on %d of %d machines\n\nput %s ago by %s\n", versionText(f.Name, f.FilesVersion), on, len(f.Machines), since(f.At, now), dash(plain(f.By)))
+		if f.Dir != "" {
+			fmt.Fprintf(&b, "here in %s\n", plain(f.Dir))
+		}
+		b.WriteString("\n" + strings.TrimSuffix(rows.String(), "\n"))
+	}
+	if f.Next != nil {
+		fmt.Fprintf(&b, "\n\na version of %s is on its way from %s", filekeys.Bytes(f.Next.Size), dash(plain(f.Next.By)))
+	}
+	return b.String()
+}

@@ -1,0 +1,129 @@
+// Package filekeys is what packages recipes and node both know of files: their keys in the store,
+// and the calls by which a client reaches its node.
+//
+//	/quorate/v1/files/NAME/now    a Record: the version that counts
+//	/quorate/v1/files/NAME/next   a Record: the version that travels, on the lease of its source
+//	/quorate/v1/has/NODE          a Machine, on that node's lease
+//	/quorate/v1/has/NODE/NAME     a Has, on the same lease
+//
+// These are stored formats. Fields may be added; a reader ignores a value with another "v".
+package filekeys
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	Format      = 1
+	FilesPrefix = "/quorate/v1/files/"
+	HasPrefix   = "/quorate/v1/has/"
+
+	MaxNames = 1000
+)
+
+// Now is the key of the version that counts.
+func Now(name string) string { return FilesPrefix + name + "/now" }
+
+// Next is the key of the version that travels.
+func Next(name string) string { return FilesPrefix + name + "/next" }
+
+// MachineKey is the key by which a node says that it takes files.
+func MachineKey(node string) string { return HasPrefix + node }
+
+// HasKey is the key by which a node says what it has of a name.
+func HasKey(node, name string) string { return HasPrefix + node + "/" + name }
+
+// ValidName reports whether name may be a name of files. It becomes a directory on every machine, so
+// names in keys are checked too.
+func ValidName(name string) bool {
+	return len(name) >= 1 && len(name) <= 63 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_") == ""
+}
+
+// ValidSum reports whether sum is a SHA-256 in lower-case hex. It becomes a directory too.
+func ValidSum(sum string) bool { return len(sum) == 64 && strings.Trim(sum, "0123456789abcdef") == "" }
+
+// A Record describes one version.
+type Record struct {
+	V       int       `json:"v"`
+	Number  int64     `json:"number"`
+	Sum     string    `json:"sum,omitempty"` // of its list
+	Size    int64     `json:"size"`
+	Files   int       `json:"files"`
+	By      string    `json:"by"`
+	At      time.Time `json:"at"`
+	Deleted bool      `json:"deleted,omitempty"` // it says that the name was removed, and has no Sum
+	Node    string    `json:"node,omitempty"`    // the ID of the node that put it
+	Put     string    `json:"put,omitempty"`     // random; tells a writer whether its write took effect
+	Former  *Record   `json:"former,omitempty"`  // the version that counted before
+}
+
+// ReadRecord decodes the value of now or next.
+func ReadRecord(value []byte) (r Record, ok bool) {
+	if json.Unmarshal(value, &r) != nil || r.V != Format || r.Deleted != (r.Sum == "") || !r.Deleted && !ValidSum(r.Sum) {
+		return Record{}, false
+	}
+	if r.Former != nil && !ValidSum(r.Former.Sum) {
+		r.Former = nil
+	}
+	return r, true
+}
+
+// A Machine is a node that takes files.
+type Machine struct {
+	V    int    `json:"v"`
+	Name string `json:"name"`
+	RPC  string `json:"rpc,omitempty"` // the address of its RPC port; a single node has none
+}
+
+// ReadMachine decodes the value of a MachineKey.
+func ReadMachine(value []byte) (m Machine, ok bool) {
+	ok = json.Unmarshal(value, &m) == nil && m.V == Format
+	return m, ok
+}
+
+// Has is what one machine has of one name. The machine takes a sum out before it removes that version.
+type Has struct {
+	V       int              `json:"v"`
+	Sums    []string         `json:"sums,omitempty"`    // whole versions that it serves
+	Current string           `json:"current,omitempty"` // the sum that its link names
+	Number  int64            `json:"number,omitempty"`  // of that version
+	Wrong   map[string]Wrong `json:"wrong,omitempty"`   // by sum
+}
+
+// Wrong is why a machine could not get a version.
+type Wrong struct {
+	Why string `json:"why"`
+	Put string `json:"put,omitempty"` // Record.Put of the version as it was tried
+}
+
+// ReadHas decodes the value of a HasKey.
+func ReadHas(value []byte) (h Has, ok bool) {
+	if json.Unmarshal(value, &h) != nil || h.V != Format {
+		return Has{}, false
+	}
+	return h, true
+}
+
+// Whole reports whether the machine serves all of that version.
+func (h Has) Whole(sum string) bool { return slices.Contains(h.Sums, sum) }
+
+// Encode returns a Record, a Machine or a Has as a value.
+func Encode[T Record | Machine | Has](v T) string {
+	b, _ := json.Marshal(v) // these types always encode
+	return string(b)
+}
+
+// SplitFiles returns the name in a key below FilesPrefix, and "now" or "next".
+func SplitFiles(key string) (name, which string, ok bool) {
+	name, which, _ = strings.Cut(strings.TrimPrefix(key, FilesPrefix), "/")
+	return name, which, ValidName(name) && (which == "now" || which == "next")
+}
+
+// SplitHas returns the node in a key below HasPrefix, and the name; "" for a MachineKey.
+func SplitHas(key string) (node, name string, ok bool) {
+	node, name, named := strings.Cut(strings.TrimPrefix(key, HasPrefix), "/")
+	return node, name, node != "" && (!named || ValidName(name))
+}

@@ -1,0 +1,34 @@
+package kinds
+
+import (
+	"context"
+	"iter"
+	"reflect"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/recipes"
+)
+
+// Files have no claims: a version that travels is on a lease, but its transaction fails on other data.
+var Files = Of[recipes.FilesInfo]{
+	About: About{Name: "files", Plural: "files", Command: "files", Keys: "files", Beside: "has/"},
+	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.FilesInfo, error) { return c.AllFiles(ctx) },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (recipes.FilesInfo, error) {
+		return c.Files(name).Info(ctx)
+	},
+	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.FilesInfo, error] {
+		return func(yield func(recipes.FilesInfo, error) bool) {
+			if err := filekeys.CheckName(name, recipes.ErrName); err != nil {
+				yield(recipes.FilesInfo{}, err)
+				return
+			}
+			var told recipes.FilesInfo // other names change the keys of the machines too
+			for now, err := range Reread(ctx, c, filekeys.FilesPrefix+name+"/", c.Files(name).Info, filekeys.HasPrefix) {
+				if (err != nil || !reflect.DeepEqual(now, told)) && !yield(now, err) {
+					return
+				}
+				told = now
+			}
+		}
+	},
+}

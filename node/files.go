@@ -1,0 +1,130 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/files"
+	"github.com/quorate/quorate/recipes"
+)
+
+// FilesConfig says where this machine keeps the directories of [Node.Files], and how much of them.
+type FilesConfig struct {
+	// Dir is a directory for files alone, of this node alone. Programs of other users can read the files
+	// only if it is set, since DataDir is closed to them. If it is missing it is created with mode 0750.
+	// If empty, "files" in DataDir.
+	Dir string
+
+	// Space is how many bytes all versions may take together; plan for three of each name. If zero, there
+	// is no limit. If negative, this machine takes no files. In any case 1 GiB of the disk stays free.
+	Space int64
+
+	// Rate is how many bytes of files a member writes a second while others write to the store, whose log
+	// waits for the same disk. If zero, 40 MiB; if negative, there is no limit.
+	Rate int64
+}
+
+const defaultFilesRate = 40 << 20
+
+func (c *FilesConfig) check() (err error) {
+	if c.Rate > 0 && c.Rate < 128<<10 {
+		return refuse(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would hardly arrive", "set it to 128 KiB or more, or leave it out for 40 MiB")
+	}
+	if c.Dir != "" {
+		c.Dir, err = filepath.Abs(c.Dir)
+	}
+	return err
+}
+
+// Files returns the directory of that name which all machines have, [recipes.Client.Files] of this node.
+func (n *Node) Files(name string) *recipes.Files { return n.client.Files(name) }
+
+// nodeFiles is the node's part in files.
+type nodeFiles struct {
+	*files.Keeper
+	dir    string
+	unlock func() // nil if the directory is in the data directory, which is locked already
+}
+
+func (n *Node) openFiles() (err error) {
+	c := n.cfg.Files
+	n.files.dir = cmp.Or(c.Dir, n.dir.Files())
+	if n.files.dir != n.dir.Files() && c.Space >= 0 {
+		if n.files.unlock, err = datadir.LockFiles(c.Dir); err != nil {
+			return err
+		}
+	}
+	n.files.Keeper = files.New(n.life, files.Config{
+		ID: n.state.ID, Name: n.cfg.Name, Dir: n.files.dir, Space: c.Space, Rate: max(cmp.Or(c.Rate, defaultFilesRate), 0),
+		Client: n.cfg.Client, TTL: n.cfg.TTL, Log: n.log,
+		Event: func(name, text string) { n.events.add(Event{Type: "files_changed", Name: name, Text: text}) },
+		Revision: func() (int64, bool) {
+			if m, _ := n.host.current(); m != nil {
+				return m.Revision(), true
+			}
+			return 0, false
+		},
+	})
+	return nil
+}
+
+func (n *Node) startFiles() {
+	c := files.Cluster{Recipes: n.client}
+	if f := n.fellows; f != nil {
+		c.Dial, c.Nodes = f.asker.Files, n.running
+		if !n.cfg.Client {
+			c.RPC = f.own.RPC.String()
+		}
+	}
+	n.files.Start(c)
+}
+
+// running returns the RPC addresses of the other nodes that seem to run, by their IDs.
+func (n *Node) running() map[string]string {
+	addrs := map[string]string{}
+	for _, m := range n.seated() {
+		addrs[m.node] = m.rpc.String()
+	}
+	for _, x := range n.fellows.driver.Status().Nodes {
+		switch {
+		case x.Foreign || !x.Gossip && !x.RPC && !x.GossipSince.IsZero():
+			delete(addrs, x.ID)
+		case x.Founder.RPC.IsValid():
+			addrs[x.ID] = x.Founder.RPC.String()
+		}
+	}
+	return addrs
+}
+
+// release ends all work on files, and gives their directory back.
+func (f *nodeFiles) release() {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	f.Close(ended)
+	if f.unlock != nil {
+		f.unlock()
+	}
+}
+
+// problems are those of files that this machine cannot get.
+func (f *nodeFiles) problems() (all []Problem) {
+	for _, l := range f.Lags() {
+		if l.Gone {
+			all = append(all, Problem{Code: "files-gone", What: fmt.Sprintf("no machine has version %d of the files %s", l.Number, l.Name),
+				Why: "those that had it are down or have lost it, or the store was restored; each machine keeps what it has",
+				Do:  "start a machine that has it; or on one that has another version, let that count: peer files put " + l.Name + " " + problem.Word(filepath.Join(f.dir, l.Name, "current"))})
+			continue
+		}
+		p := Problem{Code: "files-behind", What: fmt.Sprintf("this machine cannot get version %d of the files %s", l.Number, l.Name), Why: l.Why,
+			Do: "mend the cause; the machine keeps its version, and tries again by itself"}
+		if l.Do != "" {
+			p.Do = l.Do + "; the machine keeps its version, and tries again by itself"
+		}
+		all = append(all, p)
+	}
+	return all
+}

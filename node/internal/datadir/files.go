@@ -1,0 +1,40 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// Files is the default directory for files. Package files owns all that is in it.
+func (d Dir) Files() string { return d.join("files") }
+
+// LockFiles takes a directory for files that is configured, and makes it if it is missing. A second node
+// there would remove the versions of the first. The error wraps ErrInUse if one has it.
+func LockFiles(dir string) (unlock func(), err error) {
+	_, missing := os.Stat(dir)
+	if err = os.MkdirAll(dir, 0o750); err == nil && errors.Is(missing, fs.ErrNotExist) {
+		err = os.Chmod(dir, 0o750) // whatever the umask
+	}
+	var d *os.File
+	if err == nil {
+		d, err = os.Open(filepath.Clean(dir))
+	}
+	if err != nil {
+		return nil, Refuse("the directory for files "+dir+" cannot be used", err.Error(), "create it for this user, or set Files.Dir elsewhere", err)
+	}
+	if err := unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		d.Close()
+		return nil, problem.RefuseCause(ErrInUse, err, "in-use", "the directory for files "+dir+" is in use", "it cannot be locked, most likely since another node has it: "+err.Error(),
+			"give each node a directory for files alone")
+	}
+	return func() {
+		unix.Flock(int(d.Fd()), unix.LOCK_UN) // a child between fork and exec has a copy of d
+		d.Close()
+	}, nil
+}

@@ -1,0 +1,487 @@
+package files_test
+
+import (
+	"archive/tar"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+const patience = 2 * time.Minute
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func bounded(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(patience); !ok(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("not in time: %s", what)
+		}
+	}
+}
+
+// saying is a directory whose file f has that text.
+func saying(t *testing.T, text string) string {
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, "f"), []byte(text), 0o644))
+	return dir
+}
+
+func says(dir string) string {
+	b, _ := os.ReadFile(filepath.Join(dir, "f"))
+	return string(b)
+}
+
+func current(n *node.Node) string { return filepath.Join(n.DataDir(), "files", "x", "current") }
+
+func put(t *testing.T, c recipes.Source, text string, opts ...recipes.PutOptions) recipes.FilesVersion {
+	t.Helper()
+	v, err := c.Recipes().Files("x").Put(bounded(t), saying(t, text), opts...)
+	must(t, err)
+	return v
+}
+
+func allSay(t *testing.T, text string, nodes ...*node.Node) {
+	t.Helper()
+	for _, n := range nodes {
+		eventually(t, n.Status().Name+" has "+text, func() bool { return says(current(n)) == text })
+	}
+}
+
+func info(t *testing.T, n *node.Node) recipes.FilesInfo {
+	t.Helper()
+	var in recipes.FilesInfo
+	eventually(t, "an answer", func() bool {
+		var err error
+		in, err = n.Files("x").Info(bounded(t))
+		return err == nil
+	})
+	return in
+}
+
+func hasProblem(n *node.Node, code string) bool {
+	return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == code })
+}
+
+func dial(t *testing.T, n *node.Node) *recipes.Client {
+	c, err := node.Dial(bounded(t), n.Socket())
+	must(t, err)
+	t.Cleanup(func() { c.Close(context.Background()) })
+	return c
+}
+
+// follow returns the versions that a follower is given. Each call waits for the test's verdict.
+func follow(t *testing.T, c recipes.Source) (next func(verdict error) recipes.FilesVersion) {
+	given, verdicts, ended := make(chan recipes.FilesVersion), make(chan error), make(chan struct{})
+	ctx, cancel := context.WithCancel(bounded(t))
+	var why error
+	go func() {
+		defer close(ended)
+		why = c.Recipes().Files("x").Follow(ctx, func(ctx context.Context, v recipes.FilesVersion) error {
+			select {
+			case given <- v:
+				return <-verdicts
+			case <-ctx.Done():
+				return nil
+			}
+		})
+	}()
+	t.Cleanup(func() { cancel(); <-ended })
+	return func(verdict error) recipes.FilesVersion {
+		t.Helper()
+		select {
+		case v := <-given:
+			verdicts <- verdict
+			return v
+		case <-ended:
+			t.Fatalf("Follow has ended: %v", why)
+			panic("not reached")
+		}
+	}
+}
+
+// pretend writes the keys of a machine that nobody can reach.
+func pretend(t *testing.T, n *node.Node, h *filekeys.Has) {
+	t.Helper()
+	_, err := n.Etcd().Put(bounded(t), filekeys.MachineKey("other"), filekeys.Encode(filekeys.Machine{V: 1, Name: "other"}))
+	must(t, err)
+	if h != nil {
+		h.V = 1
+		_, err = n.Etcd().Put(bounded(t), filekeys.HasKey("other", "x"), filekeys.Encode(*h))
+		must(t, err)
+	}
+}
+
+func record(t *testing.T, n *node.Node, key string) (r filekeys.Record) {
+	t.Helper()
+	got, err := n.Etcd().Get(bounded(t), key)
+	must(t, err)
+	if len(got.Kvs) > 0 {
+		r, _ = filekeys.ReadRecord(got.Kvs[0].Value)
+	}
+	return r
+}
+
+// travelling begins a put, and waits until its source offers the version.
+func travelling(t *testing.T, c recipes.Source, n *node.Node, text string, opts ...recipes.PutOptions) (next filekeys.Record, result <-chan error) {
+	t.Helper()
+	done, dir, ctx := make(chan error, 1), saying(t, text), bounded(t)
+	go func() { _, err := c.Recipes().Files("x").Put(ctx, dir, opts...); done <- err }()
+	eventually(t, "the version travels", func() bool {
+		select {
+		case err := <-done:
+			t.Fatalf("the put has ended without a second copy: %v", err)
+		default:
+		}
+		got, err := n.Etcd().Get(ctx, filekeys.HasKey(n.Status().ID, "x"))
+		next = record(t, n, filekeys.Next("x"))
+		return err == nil && next.Sum != "" && len(got.Kvs) > 0 && strings.Contains(string(got.Kvs[0].Value), next.Sum)
+	})
+	return next, done
+}
+
+func TestFilesUnused(t *testing.T) {
+	t.Parallel()
+	n := nodetest.New(t)
+	ctx := bounded(t)
+	before, err := n.Etcd().Get(ctx, "k")
+	must(t, err)
+	if all, err := dial(t, n).AllFiles(ctx); err != nil || len(all) > 0 || info(t, n).Number != 0 {
+		t.Fatal(all, err)
+	}
+	after, err := n.Etcd().Get(ctx, "k")
+	must(t, err)
+	leases, err := n.Etcd().Leases(ctx)
+	must(t, err)
+	if _, err := os.Stat(filepath.Join(n.DataDir(), "files")); err == nil || after.Header.Revision != before.Header.Revision || len(leases.Leases) > 0 {
+		t.Errorf("files that nobody uses have cost a directory (%v), a write or one of %d leases", err, len(leases.Leases))
+	}
+	plain, err := recipes.New(n.Etcd())
+	must(t, err)
+	defer plain.Close(ctx)
+	if _, err := plain.Files("x").Put(ctx, saying(t, "a")); !errors.Is(err, recipes.ErrNoNode) {
+		t.Errorf("a client without a node: %v", err)
+	}
+}
+
+func TestFilesFollow(t *testing.T) {
+	t.Parallel()
+	for _, way := range []string{"in the process", "over the socket"} {
+		t.Run(way, func(t *testing.T) {
+			t.Parallel()
+			n := nodetest.New(t, node.Config{Name: "n1"})
+			c, ctx := n.Recipes(), bounded(t)
+			if way == "over the socket" {
+				c = dial(t, n)
+			}
+			f, next := c.Files("x"), follow(t, c)
+			if _, err := f.Back(ctx); !errors.Is(err, recipes.ErrFiles) {
+				t.Errorf("back from nothing: %v", err)
+			}
+			first := put(t, c, "one")
+			if got := next(nil); got != first || first.Number != 1 || first.By != "n1" || first.Size != 3 || says(first.Dir) != "one" || info(t, n).Dir != first.Dir {
+				t.Fatalf("put %+v, followed %+v", first, got)
+			}
+			if again := put(t, c, "one"); again != first {
+				t.Errorf("the same content is %+v", again)
+			}
+			// While use fails, the program still reads the first version.
+			for _, text := range []string{"two", "three", "four"} {
+				want := put(t, c, text)
+				for next(errors.New("not now")) != want {
+				}
+			}
+			eventually(t, "the second version goes", func() bool {
+				all, _ := filepath.Glob(filepath.Join(filepath.Dir(first.Dir), "[0-9a-f]*.list"))
+				put(t, c, "four")
+				return len(all) <= 3
+			})
+			if says(first.Dir) != "one" {
+				t.Fatal("a version that is in use was removed")
+			}
+			if v := next(nil); says(v.Dir) != "four" {
+				t.Fatalf("after an error it got %+v", v)
+			}
+			back, err := f.Back(ctx)
+			if must(t, err); back.Number != 5 || says(back.Dir) != "three" || next(nil) != back {
+				t.Errorf("back is %+v", back)
+			}
+			must(t, f.Remove(ctx))
+			eventually(t, "the link goes", func() bool { return says(current(n)) == "" })
+			if all, err := c.AllFiles(ctx); err != nil || len(all) > 0 || !info(t, n).Deleted || says(back.Dir) != "three" {
+				t.Errorf("after Remove there are %v (%v), and the follower reads %q", all, err, says(back.Dir))
+			}
+			if v := put(t, c, "anew"); v.Number != 7 || next(nil) != v {
+				t.Errorf("after Remove: %+v", v)
+			}
+			if _, err := f.Put(ctx, t.TempDir()); !errors.Is(err, recipes.ErrFiles) {
+				t.Errorf("an empty directory: %v", err)
+			}
+		})
+	}
+}
+
+func TestFilesNames(t *testing.T) {
+	t.Parallel()
+	n := nodetest.New(t)
+	ctx, v := bounded(t), put(t, n, "one")
+	for _, name := range []string{"", "..", "a/b", "Index", "a b", "a\x00", "é", strings.Repeat("a", 64)} {
+		if _, err := n.Files(name).Put(ctx, v.Dir); !errors.Is(err, recipes.ErrName) {
+			t.Errorf("the name %q: %v", name, err)
+		}
+	}
+	// Anybody may write keys. These must not lead a node out of its directory.
+	bait := filepath.Join(n.DataDir(), "current")
+	must(t, os.Symlink("somewhere", bait))
+	for key, r := range map[string]filekeys.Record{"..": {Sum: filepath.Base(v.Dir)}, "%2E%2E": {Deleted: true}, "y": {Sum: "../x/" + filepath.Base(v.Dir)}} {
+		r.V, r.Number = 1, 1
+		_, err := n.Etcd().Put(ctx, filekeys.Now(key), filekeys.Encode(r))
+		must(t, err)
+	}
+	put(t, n, "two")
+	put(t, n, "three")
+	keys, err := n.Etcd().Get(ctx, filekeys.HasPrefix, clientv3.WithPrefix())
+	must(t, err)
+	if all, _ := n.Recipes().AllFiles(ctx); len(all) != 1 || len(keys.Kvs) != 2 {
+		t.Errorf("it lists %v, and tells of %v", all, keys.Kvs)
+	}
+	if to, _ := os.Readlink(bait); to != "somewhere" {
+		t.Error("a link outside was changed")
+	}
+}
+
+// An emptied store empties no disk, and a node that starts again knows what it has.
+func TestFilesKeyMissing(t *testing.T) {
+	t.Parallel()
+	n := nodetest.New(t)
+	ctx := bounded(t)
+	former, v := put(t, n, "one"), put(t, n, "two")
+	_, err := n.Etcd().Delete(ctx, filekeys.FilesPrefix, clientv3.WithPrefix())
+	must(t, err)
+	eventually(t, "the node has noticed", func() bool {
+		got, err := n.Etcd().Get(ctx, filekeys.HasKey(n.Status().ID, "x"))
+		return err == nil && len(got.Kvs) == 0
+	})
+	must(t, n.Close())
+	n = nodetest.New(t, node.Config{DataDir: n.DataDir()})
+	if got := follow(t, n)(nil); got != v || says(current(n)) != "two" || says(former.Dir) != "one" {
+		t.Fatalf("it follows %+v, and has %q and %q", got, says(current(n)), says(former.Dir))
+	}
+	must(t, n.Files("x").Remove(ctx))
+	eventually(t, "Remove takes the files of a former cluster", func() bool { return says(former.Dir) == "" })
+}
+
+func TestFilesGuard(t *testing.T) {
+	t.Parallel()
+	n := nodetest.New(t)
+	ctx := bounded(t)
+	for i, c := range []*recipes.Client{n.Recipes(), dial(t, n)} {
+		_, err := n.Etcd().Delete(ctx, filekeys.MachineKey("other"), clientv3.WithPrefix())
+		must(t, err)
+		held, err := c.Mutex("builder").Lock(ctx)
+		must(t, err)
+		text, guarded := fmt.Sprint("held ", i), recipes.PutOptions{Guard: held}
+		put(t, c, text, guarded)
+		pretend(t, n, nil)
+		next, result := travelling(t, c, n, "lost", guarded)
+		// In one step the lock goes and the copy comes, so only the last transaction can notice.
+		guard := held.Guard()
+		_, err = n.Etcd().Txn(ctx).Then(clientv3.OpDelete(string(guard.KeyBytes())),
+			clientv3.OpPut(filekeys.HasKey("other", "x"), filekeys.Encode(filekeys.Has{V: 1, Sums: []string{next.Sum}}))).Commit()
+		must(t, err)
+		if err := <-result; !errors.Is(err, recipes.ErrLost) || says(current(n)) != text || record(t, n, filekeys.Now("x")).Sum == next.Sum {
+			t.Fatalf("%v; current says %q", err, says(current(n)))
+		}
+		if err := c.Files("x").Remove(ctx, guarded); !errors.Is(err, recipes.ErrLost) {
+			t.Errorf("Remove under a lost guard: %v", err)
+		}
+		eventually(t, "next goes", func() bool { return record(t, n, filekeys.Next("x")).Sum == "" })
+	}
+}
+
+// A version counts only with a second copy, and only while its next stands.
+func TestFilesCopies(t *testing.T) {
+	t.Parallel()
+	n := nodetest.New(t)
+	ctx := bounded(t)
+	put(t, n, "one")
+	pretend(t, n, nil)
+	next, result := travelling(t, n, n, "two")
+	pretend(t, n, &filekeys.Has{Wrong: map[string]filekeys.Wrong{next.Sum: {Why: "no room", Put: next.Put}}})
+	if err := <-result; !errors.Is(err, recipes.ErrNoRoom) || !strings.Contains(err.Error(), "other: no room") || says(current(n)) != "one" {
+		t.Fatalf("%v; current says %q", err, says(current(n)))
+	}
+	eventually(t, "next goes", func() bool { return record(t, n, filekeys.Next("x")).Sum == "" })
+
+	// The failure of an earlier put does not count. And if another machine has the turn, this one waits.
+	next, result = travelling(t, n, n, "two")
+	theirs := next
+	theirs.Node, theirs.Put = "other", "theirs"
+	_, err := n.Etcd().Txn(ctx).Then(clientv3.OpPut(filekeys.Next("x"), filekeys.Encode(theirs)),
+		clientv3.OpPut(filekeys.HasKey("other", "x"), filekeys.Encode(filekeys.Has{V: 1, Sums: []string{next.Sum}}))).Commit()
+	must(t, err)
+	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+	defer cancel()
+	if _, err := n.Files("x").Put(short, saying(t, "two")); !errors.Is(err, context.DeadlineExceeded) || record(t, n, filekeys.Now("x")).Number != 1 || record(t, n, filekeys.Next("x")).Put != "theirs" {
+		t.Fatalf("a put out of turn: %v", err)
+	}
+	_, err = n.Etcd().Delete(ctx, filekeys.Next("x"))
+	must(t, err)
+	must(t, <-result)
+	allSay(t, "two", n)
+}
+
+func TestFilesHTTP(t *testing.T) {
+	t.Parallel()
+	n := nodetest.New(t)
+	client := &http.Client{Transport: web.Unix(n.Socket())}
+	ask := func(method, path string, body io.Reader, want int) *http.Response {
+		t.Helper()
+		req, err := http.NewRequestWithContext(bounded(t), method, "http://localhost/v1/"+path, body)
+		must(t, err)
+		resp, err := client.Do(req)
+		must(t, err)
+		t.Cleanup(func() { resp.Body.Close() })
+		if resp.StatusCode != want {
+			text, _ := io.ReadAll(resp.Body)
+			t.Fatalf("%s %s: %s %s", method, path, resp.Status, text)
+		}
+		return resp
+	}
+	ask("GET", "files/x/tar", nil, 404)
+	put(t, n, "one")
+	in := tar.NewReader(ask("GET", "files/x/tar", nil, 200).Body)
+	if h, err := in.Next(); err != nil || h.Name != "f" {
+		t.Fatal(h, err)
+	}
+	archive := func() io.Reader { return ask("GET", "files/x/tar", nil, 200).Body }
+	var held struct{ Hold string }
+	for lines := json.NewDecoder(ask("POST", "locks/builder", nil, 200).Body); held.Hold == ""; {
+		must(t, lines.Decode(&held))
+	}
+	ask("PUT", "files/y?hold="+held.Hold, archive(), 200)
+	ask("DELETE", "holds/"+held.Hold, nil, 204)
+	ask("DELETE", "files/y?hold="+held.Hold, nil, 410)
+	for _, bad := range []string{"..%2F..%2Fx", "y?hodl=1", "y?copies=", "y?guard=x", "y?hold=1;"} {
+		ask("PUT", "files/"+bad, strings.NewReader(""), 400)
+	}
+	if got := says(filepath.Join(n.DataDir(), "files/y/current")); got != "one" {
+		t.Errorf("y says %q", got)
+	}
+	for _, path := range []string{"/v1/files", "/v1/files/x", "/v1/files/x/tar", "/v1/files/x/current"} {
+		w := httptest.NewRecorder()
+		n.Handler(node.HandlerOptions{Write: true, Hold: true, Hosts: []string{"example.com"}}).ServeHTTP(w, httptest.NewRequest("GET", path, nil))
+		if w.Code != http.StatusNotFound {
+			t.Errorf("a mounted handler answers %s with %d", path, w.Code)
+		}
+	}
+	if text, _ := io.ReadAll(func() io.Reader { r, err := client.Get("http://localhost/metrics"); must(t, err); return r.Body }()); !strings.Contains(string(text), `quorate_files_version{name="x"} 1`) {
+		t.Error("the metrics lack the version")
+	}
+}
+
+func TestFilesDirLocked(t *testing.T) {
+	t.Parallel()
+	cfg := node.Config{Files: node.FilesConfig{Dir: filepath.Join(t.TempDir(), "files")}}
+	n := nodetest.New(t, cfg)
+	if v := put(t, n, "one"); !strings.HasPrefix(v.Dir, cfg.Files.Dir) {
+		t.Errorf("the files are in %s", v.Dir)
+	}
+	second, err := node.Start(bounded(t), cfg)
+	if err == nil {
+		second.Close()
+	}
+	if !errors.Is(err, node.ErrInUse) {
+		t.Errorf("a second node on the directory: %v", err)
+	}
+}
+
+// TestFilesCluster is one story, since a cluster takes seconds to form.
+func TestFilesCluster(t *testing.T) {
+	t.Parallel()
+	m := nodetest.Cluster(t, 3, node.Config{}, node.Config{}, node.Config{Files: node.FilesConfig{Space: 1 << 20}})
+	n1, n2, n3 := m.Node(0), m.Node(1), m.Node(2)
+
+	// Nobody has a key yet, and the first put must not take itself for alone.
+	first := put(t, n1, "one", recipes.PutOptions{Copies: 3})
+	for _, n := range m.Nodes() {
+		if got := says(filepath.Join(n.DataDir(), "files/x", filepath.Base(first.Dir))); got != "one" {
+			t.Fatalf("the version counts, and %s has %q", n.Status().Name, got)
+		}
+	}
+
+	var both sync.WaitGroup
+	for i, n := range []*node.Node{n1, n2} {
+		dir, ctx := saying(t, fmt.Sprint("at once ", i)), bounded(t)
+		both.Go(func() {
+			if _, err := n.Files("x").Put(ctx, dir); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if both.Wait(); info(t, n1).Number != 3 {
+		t.Fatalf("two puts at once have made %+v", info(t, n1))
+	}
+
+	// A machine without room keeps its version, and says so.
+	put(t, n2, "small")
+	allSay(t, "small", n3)
+	large := strings.Repeat("large", 1<<19)
+	put(t, n1, large, recipes.PutOptions{Copies: 3})
+	allSay(t, large, n1, n2)
+	eventually(t, "n3 says why", func() bool {
+		in := info(t, n1)
+		return hasProblem(n3, "files-behind") && len(in.Machines) == 3 && strings.Contains(in.Machines[2].Why, "no room") && in.Machines[2].Number == 4 && in.Machines[0].Current
+	})
+	allSay(t, "small", n3)
+
+	// A newcomer gets the files with their source dead. A client gets them once it follows, and puts.
+	m.Kill(0)
+	n4 := m.Node(m.Add())
+	allSay(t, large, n4)
+	cfg := m.Config(1)
+	client, err := node.Start(bounded(t), node.Config{Name: "laptop", Client: true, Cluster: cfg.Cluster, Join: cfg.Join, Secret: cfg.Secret})
+	must(t, err)
+	defer client.Close()
+	if v := follow(t, client)(nil); says(v.Dir) != large {
+		t.Errorf("the client follows %+v", v)
+	}
+	if v := put(t, client, "from afar"); v.By != "laptop" || slices.ContainsFunc(info(t, n2).Machines, func(m recipes.FilesMachine) bool { return m.Name == "laptop" }) {
+		t.Errorf("the client has put %+v", info(t, n2))
+	}
+	allSay(t, "from afar", n2, n3, n4, client)
+	if hasProblem(n3, "files-behind") {
+		t.Error("n3 still says that it is behind")
+	}
+	allSay(t, "from afar", m.Restart(0))
+}

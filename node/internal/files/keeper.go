@@ -1,0 +1,300 @@
+// Package files gives a directory to all machines of a cluster. Each node has a Keeper, which compares
+// the keys (package filekeys) with the disk (package store), and fetches what is missing.
+//
+// A version counts only when two machines have it, and stays available from then on, by two rules:
+//   - The transaction that writes now demands that two machines still say that they have the version.
+//   - A machine takes a version out of its key has before it removes it, and that write demands that now
+//     and next are as the machine saw them.
+//
+// Until somebody puts files, a Keeper has one idle watch. It writes nothing and holds no lease.
+package files
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/files/store"
+	"github.com/quorate/quorate/recipes"
+)
+
+const (
+	tryTimeout = 5 * time.Second // of one request to the store
+	// idleRenew is how often an idle Keeper opens its watch anew. A watch stays silent if the cluster was
+	// set up again, with lower revisions.
+	idleRenew = 5 * time.Minute
+)
+
+// Config is what a Keeper knows of its node.
+type Config struct {
+	ID, Name string
+	Dir      string
+	Space    int64 // bytes; 0 for no limit, negative if this machine takes no files
+	Rate     int64 // bytes a second while others write to the store; 0 for no limit
+	Client   bool  // the node has no port
+	TTL      time.Duration
+	Log      *slog.Logger
+
+	// Revision returns that of the member on this machine, and false if there is none.
+	Revision func() (int64, bool)
+	// Event is told when this machine changes to another version.
+	Event func(name, text string)
+	// Look reads the room on the disk; for tests.
+	Look func(dir string) (disk.Free, error)
+}
+
+// A Cluster is how a Keeper reaches the others. A single node has only Recipes.
+type Cluster struct {
+	Recipes *recipes.Client
+	RPC     string // this node's address
+	// Dial connects to the RPC port of another node, for files.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	// Nodes returns the RPC addresses of the other nodes that seem to run, by their IDs.
+	Nodes func() map[string]string
+}
+
+// A Keeper keeps the files of one node. It implements filekeys.Node.
+type Keeper struct {
+	cfg   Config
+	store *store.Store
+	life  context.Context
+	end   context.CancelCauseFunc
+	work  sync.WaitGroup
+
+	Cluster               // written before started is closed
+	started chan struct{} // closed by Start
+	etcd    *clientv3.Client
+	web     *http.Transport
+	needed  chan struct{} // somebody on this machine uses files
+	due     chan struct{} // the loop is to look again
+	busy    busy
+	lease   atomic.Int64 // 0 while there is none
+
+	mu       sync.Mutex
+	closed   bool
+	view     view
+	attempts map[version]*attempt
+	stuck    map[string]error // by name: why the link could not be changed
+	puts     map[string]bool  // Record.Put of those under way
+	follows  map[string]int   // by name
+	news     wait.News        // of all these, and of links
+}
+
+// New returns a Keeper that ends with life. It does nothing before Start.
+func New(life context.Context, cfg Config) *Keeper {
+	k := &Keeper{
+		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), view: newView(),
+		attempts: map[version]*attempt{}, stuck: map[string]error{}, puts: map[string]bool{}, follows: map[string]int{},
+	}
+	k.life, k.end = context.WithCancelCause(life)
+	k.busy.revision = cfg.Revision
+	k.store = store.New(store.Config{Dir: cfg.Dir, Space: cfg.Space, Rate: cfg.Rate, Busy: k.busy.now, Damaged: k.poke, Look: cfg.Look, Log: cfg.Log})
+	return k
+}
+
+func (k *Keeper) poke() { wait.Poke(k.due) }
+
+// takes reports whether this machine keeps files at all.
+func (k *Keeper) takes() bool { return k.cfg.Space >= 0 }
+
+// serves reports whether other machines can count on this one.
+func (k *Keeper) serves() bool { return k.takes() && !k.cfg.Client }
+
+// Start begins to keep the files.
+func (k *Keeper) Start(c Cluster) {
+	k.Cluster, k.etcd = c, c.Recipes.Etcd()
+	k.web = &http.Transport{
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			if c.Dial == nil {
+				return nil, errors.New("this node is alone")
+			}
+			ctx, cancel := wait.Either(ctx, k.life)
+			defer cancel()
+			return c.Dial(ctx, addr)
+		},
+		DisableCompression: true, MaxIdleConns: 30, MaxIdleConnsPerHost: 2, IdleConnTimeout: peerIdle / 2,
+	}
+	close(k.started)
+	if k.takes() {
+		k.work.Go(k.run)
+	}
+}
+
+// Close ends all transfers and waits for them. Unless ctx has ended, it then tells the others at once
+// that this machine is gone. It may be called again, and on nil.
+func (k *Keeper) Close(ctx context.Context) {
+	if k == nil {
+		return
+	}
+	k.mu.Lock()
+	k.closed = true
+	k.mu.Unlock()
+	k.end(recipes.ErrClosed)
+	k.work.Wait()
+	if k.web != nil {
+		k.web.CloseIdleConnections()
+	}
+	if lease := k.lease.Swap(0); lease != 0 && ctx.Err() == nil {
+		ctx, cancel := context.WithTimeout(ctx, time.Second) // else its TTL ends it
+		defer cancel()
+		k.etcd.Revoke(ctx, clientv3.LeaseID(lease))
+	}
+}
+
+// enter admits a call. Its context ends with the Keeper, and Close waits for leave.
+func (k *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), err error) {
+	select {
+	case <-k.started:
+	default:
+		return nil, nil, problem.Refuse(recipes.ErrNoQuorum, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.closed || k.life.Err() != nil {
+		return nil, nil, errClosed()
+	}
+	k.work.Add(1)
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(k.life, func() { cancel(errClosed()) })
+	return ctx, func() { stop(); cancel(nil); k.work.Done() }, nil
+}
+
+func errClosed() error {
+	return problem.Refuse(recipes.ErrClosed, "closed", "the node has ended", "it is being stopped or restarted", "wait for it with peer wait-ready, and try again")
+}
+
+func (k *Keeper) run() {
+	if !k.awaitUse() {
+		return
+	}
+	k.work.Go(func() { k.follow(filekeys.FilesPrefix, &k.view.filesAt, k.view.takeFiles) })
+	k.work.Go(func() { k.follow(filekeys.HasPrefix, &k.view.hasAt, k.view.takeHas) })
+	if k.serves() {
+		k.work.Go(k.keepLease)
+	}
+	k.loop()
+}
+
+// awaitUse waits until the store has a key of files, or somebody uses them here. A client waits only for
+// that. It returns false if the Keeper has ended.
+func (k *Keeper) awaitUse() bool {
+	ctx, cancel := context.WithCancel(k.life)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel()
+	if !k.cfg.Client {
+		watching.Go(func() {
+			for try := 1; ; try++ {
+				began := time.Now()
+				if k.hasKeys(ctx) {
+					wait.Poke(k.needed)
+					return
+				}
+				if time.Since(began) > time.Minute {
+					try = 1
+				}
+				if !wait.Pause(ctx, try) {
+					return
+				}
+			}
+		})
+	}
+	select {
+	case <-k.needed:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// hasKeys reports whether there is a key of files, or one comes while its watch lasts.
+func (k *Keeper) hasKeys(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, idleRenew)
+	defer cancel()
+	events := k.etcd.Watch(ctx, filekeys.FilesPrefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	if created, ok := <-events; !ok || created.Err() != nil {
+		return false
+	}
+	// In this order no key is missed.
+	if r, err := k.etcd.Get(ctx, filekeys.FilesPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly()); err != nil || r.Count > 0 {
+		return err == nil
+	}
+	for r := range events {
+		if len(r.Events) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// Current implements filekeys.Node.
+func (k *Keeper) Current(_ context.Context, name string) (filekeys.Version, error) {
+	r := k.store.Current(name)
+	if r.Number == 0 || !k.takes() {
+		return filekeys.Version{}, nil
+	}
+	return r.Version(k.store.Dir(name, r.Sum)), nil
+}
+
+// Watch implements filekeys.Node. A client fetches a name only while somebody watches it.
+func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Version)) error {
+	if !k.takes() {
+		return errTakesNone()
+	}
+	ctx, leave, err := k.enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	k.countFollower(name, 1)
+	defer k.countFollower(name, -1)
+	if k.cfg.Client {
+		wait.Poke(k.needed)
+	}
+	for told := (filekeys.Version{Number: -1}); ; {
+		news := k.next()
+		if now, _ := k.Current(ctx, name); now != told {
+			told = now
+			tell(now)
+		}
+		select {
+		case <-news:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func errTakesNone() error {
+	return problem.Refuse(filekeys.ErrNoRoom, "files-none", "this machine takes no files", "its files.space is none", "change that and restart the node, or use another machine")
+}
+
+func (k *Keeper) countFollower(name string, by int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.follows[name] += by; k.follows[name] == 0 {
+		delete(k.follows, name)
+	}
+	k.poke()
+}
+
+// next returns a channel that closes with the next news.
+func (k *Keeper) next() <-chan struct{} {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.news.Next()
+}
+
+// Hold implements filekeys.Node.
+func (k *Keeper) Hold(dir string) (func(), error) { return store.Hold(dir) }

@@ -1,0 +1,68 @@
+package files
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// peerIdle is how long a connection of another node stays without a request.
+const peerIdle = time.Minute
+
+// Serve answers another node on a connection to the RPC port, until that ends. The node has shown its
+// certificate. Beside the requests of package store there are:
+//
+//	GET  /hello               204 if this machine takes files
+//	PUT  /v1/files/NAME       as on the control socket, for nodes that others cannot fetch from
+//	POST /v1/files/NAME/back  likewise
+func (k *Keeper) Serve(c net.Conn) {
+	select {
+	case <-k.started: // the port opens a moment earlier
+	case <-k.life.Done():
+	}
+	ctx, leave, err := k.enter(context.Background())
+	if err != nil {
+		return
+	}
+	defer leave()
+	defer context.AfterFunc(ctx, func() { c.SetDeadline(time.Unix(1, 0)); c.Close() })()
+	mux := http.NewServeMux()
+	if k.serves() {
+		mux.HandleFunc("GET /hello", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
+		k.store.Route(mux)
+		Routes{Keeper: k, forwarded: true}.routeChanges(mux)
+	}
+	l := &oneConn{conn: c, closed: make(chan struct{})}
+	(&http.Server{
+		Handler: mux, ReadHeaderTimeout: peerIdle, IdleTimeout: peerIdle, MaxHeaderBytes: 16 << 10,
+		BaseContext: func(net.Listener) context.Context { return ctx },
+		ErrorLog:    slog.NewLogLogger(k.cfg.Log.Handler(), slog.LevelDebug),
+		ConnState: func(_ net.Conn, s http.ConnState) {
+			if s == http.StateClosed {
+				close(l.closed)
+			}
+		},
+	}).Serve(l)
+}
+
+// oneConn is a listener with one connection. It ends when the server is done with that.
+type oneConn struct {
+	conn   net.Conn
+	once   sync.Once
+	closed chan struct{}
+}
+
+func (l *oneConn) Accept() (c net.Conn, err error) {
+	l.once.Do(func() { c = struct{ net.Conn }{l.conn} }) // net/http must not see its TLS, and look at the protocol again
+	if c != nil {
+		return c, nil
+	}
+	<-l.closed
+	return nil, net.ErrClosed
+}
+
+func (l *oneConn) Close() error   { return nil }
+func (l *oneConn) Addr() net.Addr { return l.conn.LocalAddr() }

@@ -1,0 +1,370 @@
+package files
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/files/store"
+	"github.com/quorate/quorate/recipes"
+)
+
+// unanswered is the stage of a put that waits for the store.
+const unanswered = "the cluster did not answer"
+
+// A put makes one version count.
+type put struct {
+	*Keeper
+	name   string
+	terms  filekeys.Terms
+	record filekeys.Record // as next has it
+	back   int64           // the revision of now that a Back goes back from; else 0
+	stage  string          // what it waits for, for errors
+	unsure bool            // a commit got no answer
+	census census
+}
+
+// Put implements filekeys.Node.
+func (k *Keeper) Put(ctx context.Context, name, dir string, t filekeys.Terms) (filekeys.Version, error) {
+	src, err := store.Walk(ctx, dir)
+	if err != nil {
+		return filekeys.Version{}, err
+	}
+	if !k.serves() {
+		return k.forward(ctx, func(ctx context.Context, to Remote) (filekeys.Version, error) {
+			return to.putSource(ctx, name, src, t, k.cfg.Name)
+		})
+	}
+	return k.put(ctx, name, k.cfg.Name, t, func(ctx context.Context, base store.List) (store.Taken, error) {
+		return k.store.TakeDir(ctx, name, src, base)
+	})
+}
+
+// putTar is Put of a tar stream.
+func (k *Keeper) putTar(ctx context.Context, name, by string, in io.Reader, t filekeys.Terms) (filekeys.Version, error) {
+	if !k.serves() {
+		return k.forward(ctx, func(ctx context.Context, to Remote) (filekeys.Version, error) {
+			return to.change(ctx, "PUT", name, t, by, io.NopCloser(in))
+		})
+	}
+	return k.put(ctx, name, by, t, func(ctx context.Context, base store.List) (store.Taken, error) {
+		return k.store.TakeTar(ctx, name, in, base)
+	})
+}
+
+func (k *Keeper) put(ctx context.Context, name, by string, t filekeys.Terms, take func(context.Context, store.List) (store.Taken, error)) (filekeys.Version, error) {
+	return k.change(ctx, name, by, t, func(ctx context.Context, p *put, now record) (func(), error) {
+		if err := p.roomForName(now); err != nil {
+			return nil, err
+		}
+		p.stage = "the files were being copied"
+		taken, err := take(ctx, p.base(ctx, now))
+		p.record.Sum, p.record.Size, p.record.Files = taken.Sum, taken.Size, taken.Files
+		return taken.Release, err
+	})
+}
+
+// Back implements filekeys.Node.
+func (k *Keeper) Back(ctx context.Context, name string, t filekeys.Terms) (filekeys.Version, error) {
+	return k.back(ctx, name, k.cfg.Name, t)
+}
+
+func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (filekeys.Version, error) {
+	if !k.serves() {
+		return k.forward(ctx, func(ctx context.Context, to Remote) (filekeys.Version, error) {
+			return to.change(ctx, "POST", name+"/back", t, by, nil)
+		})
+	}
+	return k.change(ctx, name, by, t, func(_ context.Context, p *put, now record) (func(), error) {
+		if now.Former == nil {
+			return nil, problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no former version", "they were put once at most, or were removed",
+				"put the directory that is to count: peer files put "+name+" DIR")
+		}
+		p.back = now.revision
+		p.record.Sum, p.record.Size, p.record.Files = now.Former.Sum, now.Former.Size, now.Former.Files
+		return func() {}, nil
+	})
+}
+
+// change runs a put whose version prepare chooses.
+func (k *Keeper) change(ctx context.Context, name, by string, t filekeys.Terms, prepare func(context.Context, *put, record) (release func(), err error)) (v filekeys.Version, err error) {
+	ctx, leave, err := k.enter(ctx)
+	if err != nil {
+		return v, err
+	}
+	defer leave()
+	p := &put{Keeper: k, name: name, terms: t, stage: unanswered, record: filekeys.Record{V: filekeys.Format, By: by, Node: k.cfg.ID, Put: rand.Text()}}
+	defer func() { err = p.explain(ctx, err) }()
+	k.mu.Lock()
+	k.puts[p.record.Put] = true
+	k.mu.Unlock()
+	defer func() { // the loop deletes its next, if that is still there
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		delete(k.puts, p.record.Put)
+		k.poke()
+	}()
+	now, _, err := p.read(ctx)
+	if err != nil {
+		return v, err
+	}
+	wait.Poke(k.needed)
+	if err := p.await(ctx, func() bool { return k.view.fresh() && k.lease.Load() != 0 }); err != nil {
+		return v, err
+	}
+	release, err := prepare(ctx, p, now)
+	if err != nil {
+		return v, err
+	}
+	defer release()
+	counts, err := p.publish(ctx)
+	if err != nil {
+		return v, err
+	}
+	return counts.Version(p.awaitLink(ctx, counts)), nil
+}
+
+// await waits until ready, which is called under mu.
+func (p *put) await(ctx context.Context, ready func() bool) error {
+	for {
+		p.mu.Lock()
+		news, ok := p.news.Next(), ready()
+		p.mu.Unlock()
+		if ok {
+			return nil
+		}
+		select {
+		case <-news:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// ask sends a request until it is answered. It must be safe to repeat.
+func ask[T any](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
+	for try := 1; ; try++ {
+		tctx, cancel := context.WithTimeout(ctx, tryTimeout)
+		answer, err := send(tctx)
+		cancel()
+		if err == nil || refused(err) || !wait.Pause(ctx, try) {
+			return answer, err
+		}
+	}
+}
+
+// refused reports whether the cluster has answered with a no that waiting does not change.
+func refused(err error) bool {
+	for _, no := range []error{rpctypes.ErrNoSpace, rpctypes.ErrCorrupt, rpctypes.ErrEmptyKey, rpctypes.ErrRequestTooLarge, rpctypes.ErrPermissionDenied} {
+		if errors.Is(err, no) {
+			return true
+		}
+	}
+	return false
+}
+
+func (p *put) guard() []clientv3.Cmp {
+	if p.terms.Guard == nil {
+		return nil
+	}
+	return []clientv3.Cmp{*p.terms.Guard}
+}
+
+func recordOf(r *etcdserverpb.ResponseOp) (got record) {
+	if kvs := r.GetResponseRange().Kvs; len(kvs) > 0 {
+		got.Record, _ = filekeys.ReadRecord(kvs[0].Value)
+		got.revision = kvs[0].ModRevision
+	}
+	return got
+}
+
+// read returns now and next as a majority has them. It returns an error if the guard is lost, unless this
+// put counts already.
+func (p *put) read(ctx context.Context) (now, next record, err error) {
+	both := []clientv3.Op{clientv3.OpGet(filekeys.Now(p.name)), clientv3.OpGet(filekeys.Next(p.name))}
+	r, err := ask(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+		return p.etcd.Txn(ctx).If(p.guard()...).Then(both...).Else(both...).Commit()
+	})
+	if err != nil {
+		return now, next, err
+	}
+	now, next = recordOf(r.Responses[0]), recordOf(r.Responses[1])
+	switch {
+	case now.Put == p.record.Put:
+	case now.Former != nil && now.Former.Put == p.record.Put: // it has counted, and was replaced at once
+		now = record{*now.Former, now.revision}
+	case !r.Succeeded:
+		err = problem.Refuse(recipes.ErrLost, "lost", "the files "+p.name+" stay as they are", "the lock or leadership that guards the change is lost", "acquire it again, and decide anew")
+	case now.revision != 0 && now.V == 0:
+		err = problem.Refuse(filekeys.ErrRefused, "files-format", "the files "+p.name+" stay as they are", "their key has a format that this version does not know", "update this machine")
+	case p.back != 0 && now.revision != p.back:
+		err = problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+p.name+" were not set back", "another version has come meanwhile", "look at it: peer files show "+p.name)
+	}
+	return now, next, err
+}
+
+// roomForName refuses a further name once there are too many.
+func (p *put) roomForName(now record) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	used := 0
+	for name, ks := range p.view.names {
+		if name != p.name && (ks.now.Sum != "" || ks.next.Sum != "") {
+			used++
+		}
+	}
+	if now.Sum == "" && used >= filekeys.MaxNames {
+		return problem.Refuse(filekeys.ErrRefused, "files-names", "there is no room for the name "+p.name, fmt.Sprintf("a cluster has files under %d names at most", filekeys.MaxNames),
+			"remove one: peer files rm NAME")
+	}
+	return nil
+}
+
+// base returns the list of the version that counts, from which files keep their times; nil if no machine
+// gives it.
+func (p *put) base(ctx context.Context, now record) store.List {
+	if now.Sum == "" {
+		return nil
+	}
+	l, _ := p.store.List(ctx, p.name, now.Sum, p.others(version{p.name, now.Sum}, 0))
+	return l
+}
+
+// publish takes the turn, waits for the copies, and writes now. After each step it reads the keys again,
+// so a lost answer and a lost lease need no path of their own.
+func (p *put) publish(ctx context.Context) (filekeys.Record, error) {
+	for {
+		now, next, err := p.read(ctx)
+		if err != nil {
+			return filekeys.Record{}, err
+		}
+		if now.Put == p.record.Put {
+			return now.Record, nil
+		}
+		if next.Put != p.record.Put {
+			p.unsure = false // without its next, no commit of this put can take effect any more
+			if err := p.takeTurn(ctx, now, next); err != nil {
+				return filekeys.Record{}, err
+			}
+			continue
+		}
+		copies, err := p.awaitCopies(ctx, next)
+		if err != nil {
+			return filekeys.Record{}, err
+		}
+		if copies == nil {
+			continue
+		}
+		if counts, ok, err := p.commit(ctx, now, next, copies); ok || err != nil {
+			return counts, err
+		}
+	}
+}
+
+// takeTurn writes next if there is none, and else waits a while for it to go.
+func (p *put) takeTurn(ctx context.Context, now, next record) error {
+	tctx, cancel := context.WithTimeout(ctx, tryTimeout)
+	defer cancel()
+	key := filekeys.Next(p.name)
+	if next.revision != 0 {
+		p.stage = "another version, by " + next.By + ", was on its way"
+		p.await(tctx, func() bool {
+			return p.view.filesAt >= next.revision && p.view.names[p.name].next.revision != next.revision
+		})
+		return context.Cause(ctx)
+	}
+	p.stage = unanswered
+	p.record.Number, p.record.At = now.Number+1, time.Now().UTC().Truncate(time.Millisecond)
+	lease := clientv3.LeaseID(p.lease.Load())
+	var err error = rpctypes.ErrLeaseNotFound
+	if lease != 0 {
+		_, err = p.etcd.Txn(tctx).If(append(p.guard(), clientv3.Compare(clientv3.CreateRevision(key), "=", 0))...).
+			Then(clientv3.OpPut(key, filekeys.Encode(p.record), clientv3.WithLease(lease))).Commit()
+	}
+	if refused(err) {
+		return err
+	}
+	if err != nil {
+		wait.Pause(ctx, 4)
+	}
+	return context.Cause(ctx)
+}
+
+// commit makes the version count, if the keys are as they were read. The same content again is no new
+// version.
+func (p *put) commit(ctx context.Context, now, next record, copies []clientv3.Cmp) (counts filekeys.Record, ok bool, err error) {
+	counts, then := now.Record, []clientv3.Op{clientv3.OpDelete(filekeys.Next(p.name))}
+	if now.Sum != p.record.Sum {
+		counts = p.record
+		counts.Number, counts.At = now.Number+1, time.Now().UTC().Truncate(time.Millisecond)
+		if former := now.Record; former.Sum != "" {
+			former.Former = nil
+			counts.Former = &former
+		}
+		then = append(then, clientv3.OpPut(filekeys.Now(p.name), filekeys.Encode(counts)))
+	}
+	conditions := append(copies,
+		clientv3.Compare(clientv3.ModRevision(filekeys.Now(p.name)), "=", now.revision),
+		clientv3.Compare(clientv3.ModRevision(filekeys.Next(p.name)), "=", next.revision),
+	)
+	conditions = append(conditions, p.guard()...)
+	p.stage = unanswered
+	tctx, cancel := context.WithTimeout(ctx, tryTimeout)
+	defer cancel()
+	r, err := p.etcd.Txn(tctx).If(conditions...).Then(then...).Commit()
+	switch {
+	case refused(err):
+		return counts, false, err
+	case err != nil:
+		p.unsure = true
+	case r.Succeeded:
+		return counts, true, nil
+	}
+	wait.Pause(ctx, 1) // until the view shows what has changed
+	return counts, false, nil
+}
+
+// awaitLink waits until this machine's link names the version, and returns its directory; "" if the
+// machine does not have it.
+func (p *put) awaitLink(ctx context.Context, counts filekeys.Record) string {
+	if !p.store.Whole(p.name, counts.Sum) {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	p.await(ctx, func() bool {
+		current := p.store.Current(p.name)
+		return current.Sum == counts.Sum && current.Number == counts.Number || p.view.names[p.name].now.Number > counts.Number || p.stuck[p.name] != nil
+	})
+	return p.store.Dir(p.name, counts.Sum)
+}
+
+// explain says of a put that has failed whether it may count all the same.
+func (p *put) explain(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	if p.unsure && !errors.Is(err, recipes.ErrLost) {
+		return problem.RefuseCause(recipes.ErrUnknownOutcome, errors.Join(err, ctx.Err()), "unknown-outcome", "the new version of the files "+p.name+" may count, or may yet",
+			"the cluster did not answer its last step", "look with peer files show "+p.name+", or put the same again")
+	}
+	if ctx.Err() == nil || errors.Is(context.Cause(ctx), recipes.ErrClosed) && errors.Is(err, recipes.ErrClosed) {
+		return err
+	}
+	cause := errors.Join(ctx.Err(), context.Cause(ctx))
+	if p.stage == unanswered {
+		cause = errors.Join(cause, recipes.ErrNoQuorum)
+	}
+	return &problem.Error{Problem: problem.Problem{Code: "files-late", What: fmt.Sprintf("the files %s stay as they are (%v)", p.name, context.Cause(ctx)),
+		Why: p.stage, Do: "try again with more time; peer files ls and peer status say who is missing"}, Err: cause}
+}

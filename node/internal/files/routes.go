@@ -1,0 +1,249 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/node/internal/api"
+	"github.com/quorate/quorate/node/internal/files/store"
+	"github.com/quorate/quorate/recipes"
+)
+
+// Routes are what the control socket offers of files, beside the lists that every kind has. No mounted
+// handler has them.
+type Routes struct {
+	Keeper  *Keeper
+	Holds   *api.Holds
+	Streams api.Slots
+
+	forwarded bool // the caller is another node, which says who puts
+}
+
+// Route adds the routes to mux.
+func (rs Routes) Route(mux api.Mux) {
+	rs.routeChanges(mux)
+	mux.HandleFunc("DELETE /v1/files/{name}", rs.handle(rs.serveRemove))
+	mux.HandleFunc("GET /v1/files/{name}/current", rs.handle(rs.serveCurrent))
+	mux.HandleFunc("GET /v1/files/{name}/tar", rs.handle(rs.serveTar))
+}
+
+func (rs Routes) routeChanges(mux api.Mux) {
+	mux.HandleFunc("PUT /v1/files/{name}", rs.handle(rs.change(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
+		return rs.Keeper.putTar(r.Context(), name, by, r.Body, t)
+	})))
+	mux.HandleFunc("POST /v1/files/{name}/back", rs.handle(rs.change(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
+		return rs.Keeper.back(r.Context(), name, by, t)
+	})))
+}
+
+type handler func(w http.ResponseWriter, r *http.Request, name string) error
+
+// handle checks the name, and answers an error as a problem.
+func (rs Routes) handle(serve handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		name := r.PathValue("name")
+		if err := filekeys.CheckName(name, recipes.ErrName); err != nil {
+			refuse(w, err)
+			return
+		}
+		ctx, leave, err := rs.Keeper.enter(r.Context())
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		defer leave()
+		// Files take any time. But a caller that stands still must not keep the node from closing.
+		rc := http.NewResponseController(w)
+		rc.SetReadDeadline(time.Time{})
+		rc.SetWriteDeadline(time.Time{})
+		cut := make(chan struct{})
+		stop := context.AfterFunc(rs.Keeper.life, func() {
+			defer close(cut)
+			rc.SetReadDeadline(time.Now())
+			rc.SetWriteDeadline(time.Now().Add(time.Second))
+		})
+		defer func() {
+			if !stop() {
+				<-cut
+			}
+		}()
+		if err := serve(w, r.WithContext(ctx), name); err != nil {
+			refuse(w, err)
+		}
+	}
+}
+
+func (rs Routes) change(do func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error)) handler {
+	return func(w http.ResponseWriter, r *http.Request, name string) error {
+		t, err := rs.terms(r)
+		if err != nil {
+			return err
+		}
+		by := rs.Keeper.cfg.Name
+		if rs.forwarded {
+			by = r.URL.Query().Get("by")
+		}
+		v, err := do(r, name, by, t)
+		if err == nil {
+			web.Answer(w, http.StatusOK, v)
+		}
+		return err
+	}
+}
+
+func badRequest(what, why, do string) error {
+	return problem.Refuse(recipes.ErrOption, "request", what, why, do)
+}
+
+// terms reads ?copies=, and ?guard= or ?hold=.
+func (rs Routes) terms(r *http.Request) (t filekeys.Terms, err error) {
+	q, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return t, badRequest("the query cannot be read", err.Error(), "escape its values")
+	}
+	for key := range q { // a guard that is misspelt must not be left out
+		if key != "copies" && key != "guard" && key != "hold" && !(key == "by" && rs.forwarded) {
+			return t, badRequest("?"+strconv.Quote(key)+" is not known", "files take copies, guard and hold", "leave it out")
+		}
+	}
+	if q.Has("copies") {
+		if t.Copies, err = strconv.Atoi(q.Get("copies")); err != nil || t.Copies < 0 {
+			return t, badRequest("?copies= is "+strconv.Quote(q.Get("copies")), "it is a number of machines", "give 2 or more, or leave it out")
+		}
+	}
+	var guard clientv3.Cmp
+	switch {
+	case q.Has("guard") && q.Has("hold"):
+		return t, badRequest("?guard= is given together with ?hold=", "a change has one guard", "leave one of them out")
+	case q.Has("guard"):
+		var c etcdserverpb.Compare
+		if err := protojson.Unmarshal([]byte(q.Get("guard")), &c); err != nil || len(c.Key) == 0 {
+			return t, badRequest("?guard= is no condition", "it is a Compare of etcd with a key, as JSON", "give one, or use ?hold=")
+		}
+		guard = clientv3.FromCompare(&c)
+	case q.Has("hold") && rs.Holds != nil:
+		if guard, err = rs.Holds.Guard(q.Get("hold")); err != nil {
+			return t, err
+		}
+	default:
+		return t, nil
+	}
+	t.Guard = &guard
+	return t, nil
+}
+
+// condition is a guard that has come over HTTP.
+type condition struct{ cmp clientv3.Cmp }
+
+func (c condition) Guard() clientv3.Cmp { return c.cmp }
+
+func (rs Routes) serveRemove(w http.ResponseWriter, r *http.Request, name string) error {
+	t, err := rs.terms(r)
+	if err != nil {
+		return err
+	}
+	var o recipes.PutOptions
+	if t.Guard != nil {
+		o.Guard = condition{*t.Guard}
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), 10*time.Second)
+	defer cancel()
+	if err := rs.Keeper.Recipes.Files(name).Remove(ctx, o); err != nil {
+		return err
+	}
+	w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// serveCurrent answers with the version of this machine. It needs no majority.
+func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name string) error {
+	if !strings.Contains(strings.Join(r.Header.Values("Accept"), ","), "text/event-stream") {
+		v, _ := rs.Keeper.Current(r.Context(), name)
+		web.Answer(w, http.StatusOK, v)
+		return nil
+	}
+	if !rs.Keeper.takes() {
+		return errTakesNone()
+	}
+	return rs.Streams.Serve(func() {
+		if s, err := api.NewStream(w, r); err == nil {
+			defer s.Close()
+			rs.Keeper.Watch(r.Context(), name, func(v filekeys.Version) { s.Event("", "", v) })
+		}
+	})
+}
+
+// serveTar sends the version of this machine, for programs that cannot see its disk.
+func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) error {
+	k := rs.Keeper
+	for try := 1; ; try++ {
+		current := k.store.Current(name)
+		if current.Number == 0 || !k.takes() || !k.store.Whole(name, current.Sum) {
+			return problem.Refuse(errAbsent, "not-found", "this machine has no whole version of the files "+name, "none was put, or it has not come yet", "look at /v1/files/"+name)
+		}
+		release, err := store.Hold(k.store.Dir(name, current.Sum))
+		if errors.Is(err, filekeys.ErrGone) && try < 3 {
+			continue
+		} else if err != nil {
+			return err
+		}
+		defer release()
+		tag := `"` + current.Sum + `"`
+		w.Header().Set("ETag", tag)
+		if r.Header.Get("If-None-Match") == tag {
+			w.WriteHeader(http.StatusNotModified)
+			return nil
+		}
+		w.Header().Set("Content-Type", "application/x-tar")
+		if k.store.Pack(name, current.Sum, w) != nil {
+			panic(http.ErrAbortHandler) // the reader must not take it for whole
+		}
+		return nil
+	}
+}
+
+var errAbsent = errors.New("no such files")
+
+// A kind of error has a status. Its codes tell a Remote which error it was.
+var kinds = []struct {
+	err    error
+	status int
+	codes  []string
+}{
+	{recipes.ErrUnknownOutcome, http.StatusServiceUnavailable, []string{"unknown-outcome"}},
+	{recipes.ErrName, http.StatusBadRequest, []string{"name"}},
+	{recipes.ErrOption, http.StatusBadRequest, []string{"request"}},
+	{recipes.ErrLost, http.StatusGone, []string{"lost"}},
+	{filekeys.ErrRefused, http.StatusBadRequest, []string{"files-refused", "files-former", "files-format", "files-names", "files-gone"}},
+	{filekeys.ErrNoRoom, http.StatusInsufficientStorage, []string{"files-room", "files-copies", "files-none"}},
+	{rpctypes.ErrNoSpace, http.StatusInsufficientStorage, []string{"no-space"}},
+	{errAbsent, http.StatusNotFound, []string{"not-found"}},
+}
+
+func refuse(w http.ResponseWriter, err error) {
+	p := problem.Problem{Code: "failed", What: "the request for files has failed", Why: err.Error(), Do: "try again; peer status says how the node is"}
+	status := http.StatusServiceUnavailable
+	for _, k := range kinds {
+		if errors.Is(err, k.err) {
+			p.Code, status = k.codes[0], k.status
+			break
+		}
+	}
+	if e := (*problem.Error)(nil); errors.As(err, &e) {
+		p = e.Problem
+	}
+	web.Answer(w, status, p)
+}

@@ -1,0 +1,74 @@
+package files
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/files/store"
+)
+
+// A Lag is a name whose newest version this machine cannot get.
+type Lag struct {
+	Name   string
+	Number int64  // of the version that counts
+	Gone   bool   // no machine has it
+	Why    string // else
+	Do     string // likewise; may be empty
+}
+
+// Lags returns the names with which a person may have to help. It does no I/O, and may be called on nil.
+func (k *Keeper) Lags() (all []Lag) {
+	if k == nil {
+		return nil
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for name, ks := range k.view.names {
+		of := version{name, ks.now.Sum}
+		lag, a := Lag{Name: name, Number: ks.now.Number}, k.attempts[of]
+		switch {
+		case k.stuck[name] != nil:
+			lag.Why = whyOf(k.stuck[name])
+		case a == nil:
+			continue
+		case k.view.fresh() && !k.view.source(k.cfg.ID, of) && !a.since.IsZero() && time.Since(a.since) > patience:
+			lag.Gone = true
+		case a.failed():
+			lag.Why = whyOf(a.err)
+			if p := (*problem.Error)(nil); errors.As(a.err, &p) {
+				lag.Do = p.Do
+			}
+		default:
+			continue
+		}
+		all = append(all, lag)
+	}
+	slices.SortFunc(all, func(a, b Lag) int { return strings.Compare(a.Name, b.Name) })
+	return all
+}
+
+// A State is what metrics tell of one name.
+type State struct {
+	Name         string
+	Newest, Here int64 // the numbers of the version that counts, and of this machine's
+	Size         int64 // of this machine's, in bytes
+}
+
+// States returns the names that are in use, and how much has travelled.
+func (k *Keeper) States() (all []State, counts store.Counts) {
+	k.mu.Lock()
+	for name, ks := range k.view.names {
+		if ks.now.Sum != "" && (!k.cfg.Client || k.follows[name] > 0) {
+			all = append(all, State{Name: name, Newest: ks.now.Number})
+		}
+	}
+	k.mu.Unlock()
+	for i := range all {
+		here := k.store.Current(all[i].Name)
+		all[i].Here, all[i].Size = here.Number, here.Size
+	}
+	return all, k.store.Counts()
+}

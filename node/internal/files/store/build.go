@@ -1,0 +1,309 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// fewSyncs is up to how many files and directories are synced one by one. Syncing the whole disk also
+// waits for what other programs have written.
+const fewSyncs = 128
+
+// A builder makes one version in a hidden directory.
+//
+// It uses plain paths. That is safe because each path has been checked, lies in directories that the
+// builder has made itself, and links are made last.
+type builder struct {
+	s     *Store
+	name  string
+	dir   string
+	top   *os.File // dir, open since before the first write
+	room  *claim
+	known map[identity]known // files of the whole versions
+	wary  bool               // one of those is damaged, so their files are read before they are linked
+	kept  bool               // what was written stays on the disk
+
+	mu      sync.Mutex
+	written []string // files that need a sync
+}
+
+type known struct {
+	t *tree
+	e *entry
+}
+
+func (k known) path() string { return filepath.Join(k.t.dir, k.e.Path) }
+
+// build begins a version of name in the directory hidden. close must follow. sum is "" if not known yet.
+func (s *Store) build(name, sum, hidden string) (*builder, error) {
+	b := &builder{s: s, name: name, dir: s.path(name, hidden), known: map[identity]known{}}
+	var whole []*tree
+	sh := s.lock(name, true)
+	for _, t := range sh.whole {
+		whole, b.wary = append(whole, t), b.wary || t.damaged
+	}
+	current := sh.current.Version.Sum
+	s.mu.Unlock()
+	for _, t := range whole {
+		for i := range t.list {
+			if e := &t.list[i]; e.isFile() && (t.sum == current || b.known[e.identity()].t == nil) {
+				b.known[e.identity()] = known{t, e}
+			}
+		}
+	}
+	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
+		return nil, err
+	}
+	for _, dir := range []string{s.path(name), b.dir} {
+		if err := makeDir(dir, true); err != nil {
+			return nil, err
+		}
+	}
+	var err error
+	if b.top, err = os.Open(b.dir); err != nil {
+		return nil, err
+	}
+	b.room = s.claim(name, sum)
+	return b, nil
+}
+
+func (b *builder) close() {
+	b.room.end(b.kept)
+	b.top.Close()
+}
+
+func (b *builder) path(e *entry) string { return filepath.Join(b.dir, e.Path) }
+
+// makeDir makes a directory that all may read who get this far, whatever the umask.
+func makeDir(dir string, mayExist bool) error {
+	err := os.Mkdir(dir, 0o755)
+	if errors.Is(err, fs.ErrExist) && mayExist {
+		if fi, lerr := os.Lstat(dir); lerr == nil && fi.IsDir() {
+			err = nil
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return os.Chmod(dir, 0o755)
+}
+
+// linkable returns a file of a whole version that is equal to e, if nobody has written to it.
+func (b *builder) linkable(e *entry) (known, bool) {
+	k, ok := b.known[e.identity()]
+	if !ok {
+		return k, false
+	}
+	fi, err := os.Lstat(k.path())
+	if err == nil && !e.matches(fi) {
+		err = fmt.Errorf("%q was changed", k.e.Path)
+	}
+	if err == nil && b.wary {
+		err = verifyFile(k.path(), e)
+	}
+	if err != nil {
+		b.s.damage(k.t, err)
+	}
+	return k, err == nil
+}
+
+func verifyFile(path string, e *entry) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	buf, giveBack := buffer()
+	defer giveBack()
+	for i := range e.parts() {
+		if _, err := e.read(f, i, buf); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// layOut makes the directories of the list, and links the files that other versions have. It returns the
+// other files, and has room for them. resumed says that an earlier try may have left any of this.
+func (b *builder) layOut(l List, resumed bool) (rest []int, err error) {
+	if err := b.room.add(0, 0, int64(len(l))); err != nil {
+		return nil, err
+	}
+	var bytes, there int64
+	for i := range l {
+		e := &l[i]
+		if e.Dir {
+			if err := makeDir(b.path(e), resumed); err != nil {
+				return nil, err
+			}
+		}
+		if !e.isFile() {
+			continue
+		}
+		if k, ok := b.linkable(e); ok {
+			if resumed {
+				os.Remove(b.path(e))
+			}
+			if os.Link(k.path(), b.path(e)) == nil { // it fails if the version is gone by now, or the file has too many links
+				continue
+			}
+		}
+		rest, bytes = append(rest, i), bytes+blocks(e.Size)
+		if resumed {
+			there += min(allocated(b.path(e)), blocks(e.Size))
+		}
+	}
+	return rest, b.room.add(bytes, there, 0)
+}
+
+func (b *builder) create(e *entry) (*os.File, error) {
+	return os.OpenFile(b.path(e), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+}
+
+// seal makes a file that has all its parts read-only, and gives it its time.
+func (b *builder) seal(e *entry) error {
+	mode := fs.FileMode(0o444)
+	if e.Exec {
+		mode = 0o555
+	}
+	b.mu.Lock()
+	b.written = append(b.written, b.path(e))
+	b.mu.Unlock()
+	if err := os.Chmod(b.path(e), mode); err != nil {
+		return err
+	}
+	return os.Chtimes(b.path(e), time.Time{}, time.Unix(e.Time, 0))
+}
+
+// finish makes the links, waits until the disk has everything, and then gives the version its name. The
+// caller has pinned sum.
+func (b *builder) finish(sum string, l List, text []byte) error {
+	s := b.s
+	for i := range l {
+		if e := &l[i]; e.Link != "" {
+			if to, _ := os.Readlink(b.path(e)); to == e.Link { // by an earlier try
+				continue
+			}
+			if err := os.Symlink(e.Link, b.path(e)); err != nil {
+				return err
+			}
+		}
+	}
+	if err := compare(b.dir, l); err != nil {
+		return fmt.Errorf("the disk does not keep the files as they were written: %w", err)
+	}
+	if err := b.sync(b.dir, l, b.written); err != nil {
+		return err
+	}
+	t := &tree{name: b.name, sum: sum, list: l, whole: true, dir: s.Dir(b.name, sum), wanted: time.Now()}
+	t.index()
+	s.finishing.Lock()
+	defer s.finishing.Unlock()
+	if s.Whole(b.name, sum) {
+		return nil // a put and a fetch have made the same
+	}
+	if err := durable.WriteFile(t.dir+listSuffix, text, 0o444); err != nil {
+		return err
+	}
+	if _, err := os.Lstat(t.dir); err == nil {
+		if err := b.mend(t); err != nil {
+			return err
+		}
+	} else if err := os.Rename(b.dir, t.dir); err != nil {
+		return err
+	}
+	if err := errors.Join(durable.SyncDir(s.path(b.name)), durable.SyncDir(s.cfg.Dir)); err != nil {
+		return err
+	}
+	b.kept = true
+	sh := s.lock(b.name, true)
+	defer s.mu.Unlock()
+	sh.whole[sum] = t
+	s.came.Tell()
+	return nil
+}
+
+// mend moves the new files over those of a damaged version, each by one rename. The directory stays the
+// same, and so do the locks of its readers.
+func (b *builder) mend(t *tree) error {
+	for i := range t.list {
+		e := &t.list[i]
+		to := filepath.Join(t.dir, e.Path)
+		if fi, err := os.Lstat(to); err == nil && fi.IsDir() != e.Dir {
+			if err := os.RemoveAll(to); err != nil {
+				return err
+			}
+		}
+		var err error
+		if e.Dir {
+			err = makeDir(to, true)
+		} else {
+			err = os.Rename(b.path(e), to)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return b.sync(t.dir, t.list, nil)
+}
+
+// sync waits until the disk has these files, and the directories of the list below dir.
+func (b *builder) sync(dir string, l List, files []string) error {
+	paths := append(files, dir)
+	for i := range l {
+		if l[i].Dir {
+			paths = append(paths, filepath.Join(dir, l[i].Path))
+		}
+	}
+	if len(paths) > fewSyncs {
+		if done, err := syncDisk(b.top); done {
+			return err
+		}
+	}
+	for _, path := range paths {
+		if err := durable.SyncDir(path); err != nil { // it syncs files as well
+			return err
+		}
+	}
+	return nil
+}
+
+// explain turns an error of the disk into one that says what to do.
+func (s *Store) explain(err error) error {
+	var p *problem.Error
+	switch {
+	case errors.As(err, &p):
+		return err
+	case disk.IsFull(err):
+		return noRoom(err.Error(), disk.Room(s.cfg.Dir, err))
+	case errors.Is(err, fs.ErrExist):
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk takes two names for one", "they differ only in case: "+err.Error(),
+			"rename one of them, or set files.dir to another disk")
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written", err.Error(), problem.Writable(s.cfg.Dir, err))
+	}
+	return err
+}
+
+// allocated is what a file takes on the disk; 0 if there is none.
+func allocated(path string) int64 {
+	fi, err := os.Lstat(path)
+	if err != nil {
+		return 0
+	}
+	return fi.Sys().(*syscall.Stat_t).Blocks * 512
+}
+
+// names is how many hard links a file has.
+func names(fi fs.FileInfo) uint64 { return uint64(fi.Sys().(*syscall.Stat_t).Nlink) }

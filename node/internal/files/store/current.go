@@ -1,0 +1,231 @@
+package store
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/filekeys"
+)
+
+const (
+	currentName = "current"
+	noteSuffix  = ".now"
+	putPrefix   = ".put-"
+	gonePrefix  = ".gone-"
+
+	// leftoverLife is how long a version stays that never counted: the next try may use its parts.
+	leftoverLife = time.Hour
+)
+
+// A note is the file SUM.now. It is written before the link names SUM, so a node that starts without a
+// majority knows what it has.
+type note struct {
+	V       int             `json:"v"`
+	Version filekeys.Record `json:"version"`
+	Former  string          `json:"former,omitempty"` // the sum that the link named before
+}
+
+func (s *Store) loadCurrent(name string) (n note, since time.Time) {
+	sum, err := os.Readlink(s.path(name, currentName))
+	if err != nil || !filekeys.ValidSum(sum) {
+		return note{}, since
+	}
+	if fi, err := os.Lstat(s.path(name, currentName)); err == nil {
+		since = fi.ModTime()
+	}
+	text, _ := os.ReadFile(s.path(name, sum+noteSuffix))
+	if json.Unmarshal(text, &n) != nil || n.V != filekeys.Format || n.Version.Sum != sum {
+		n = note{Version: filekeys.Record{Sum: sum}} // without a number, until Switch writes the note again
+	}
+	return n, since
+}
+
+// Current returns the version that the link names; its Sum is empty if there is none.
+func (s *Store) Current(name string) filekeys.Record {
+	sh := s.lock(name, false)
+	defer s.mu.Unlock()
+	return sh.current.Version
+}
+
+// Switch makes a whole version the current one, by one rename. Calls of Switch, Unlink, Verify and
+// Remove must come one at a time.
+func (s *Store) Switch(name string, r filekeys.Record) error {
+	sh := s.lock(name, true)
+	was := sh.current
+	s.mu.Unlock()
+	r.Former = nil
+	n := note{V: filekeys.Format, Version: r, Former: was.Version.Sum}
+	if was.Version.Sum == r.Sum {
+		n.Former = was.Former
+	}
+	text, err := json.Marshal(n)
+	if err != nil {
+		return err
+	}
+	if err := durable.WriteFile(s.path(name, r.Sum+noteSuffix), text, 0o444); err != nil {
+		return err
+	}
+	link := s.path(name, putPrefix+rand.Text())
+	if err := os.Symlink(r.Sum, link); err != nil {
+		return err
+	}
+	if err := os.Rename(link, s.path(name, currentName)); err != nil {
+		os.Remove(link)
+		return err
+	}
+	s.mu.Lock()
+	sh.current, sh.switched = n, time.Now()
+	s.mu.Unlock()
+	return durable.SyncDir(s.path(name))
+}
+
+// Unlink removes the link. Then no version of name is kept for having counted.
+func (s *Store) Unlink(name string) error {
+	sh := s.lock(name, false)
+	s.mu.Unlock()
+	if err := os.Remove(s.path(name, currentName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sh.current, sh.switched = note{}, time.Now()
+	return nil
+}
+
+// Verify notices that somebody has removed the link or the directory of the current version.
+func (s *Store) Verify(name string) {
+	sh := s.lock(name, false)
+	t := sh.whole[sh.current.Version.Sum]
+	s.mu.Unlock()
+	if t == nil {
+		return
+	}
+	if _, err := os.Stat(t.dir); err != nil {
+		s.damage(t, err)
+	}
+	if to, _ := os.Readlink(s.path(name, currentName)); to != t.sum {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		sh.current.Version = filekeys.Record{Sum: t.sum}
+	}
+}
+
+func (sh *shelf) touch(sum string) {
+	for _, t := range []*tree{sh.whole[sum], sh.partial[sum]} {
+		if t != nil {
+			t.wanted = time.Now()
+		}
+	}
+}
+
+// Plan divides the versions of name into the whole ones that stay, and those that may go. named are the
+// sums in the keys. Beside them stay the current version, the former one, and the newest one that has
+// never counted: for an hour, or until the link changes.
+func (s *Store) Plan(name string, named []string, now time.Time) (whole, drop []string) {
+	sh := s.lock(name, false)
+	defer s.mu.Unlock()
+	stays := func(sum string) bool {
+		return slices.Contains(named, sum) || sum == sh.current.Version.Sum || sum == sh.current.Former || sh.pins[sum] > 0
+	}
+	var leftover *tree
+	for _, t := range sh.trees() {
+		if !stays(t.sum) && t.wanted.After(sh.switched) && now.Sub(t.wanted) < leftoverLife && (leftover == nil || t.wanted.After(leftover.wanted)) {
+			leftover = t
+		}
+	}
+	for _, t := range sh.trees() {
+		switch {
+		case !stays(t.sum) && t != leftover:
+			drop = append(drop, t.sum)
+		case t.whole && !t.damaged:
+			whole = append(whole, t.sum)
+		}
+	}
+	slices.Sort(whole)
+	return whole, drop
+}
+
+// Remove takes a version away, unless a reader has locked it, or it is being put or fetched. It only
+// renames. erase does the slow rest, and is nil if nothing was taken away.
+func (s *Store) Remove(name, sum string) (erase func()) {
+	s.finishing.Lock()
+	defer s.finishing.Unlock()
+	sh := s.lock(name, false)
+	defer s.mu.Unlock()
+	if sh.pins[sum] > 0 {
+		return nil
+	}
+	var gone []string
+	for _, m := range []map[string]*tree{sh.whole, sh.partial} {
+		to := s.path(name, gonePrefix+rand.Text())
+		if t := m[sum]; t != nil && takeAway(t.dir, to) {
+			delete(m, sum)
+			gone = append(gone, to)
+		}
+	}
+	if gone == nil {
+		return nil
+	}
+	return func() {
+		for _, dir := range gone {
+			if err := os.RemoveAll(dir); err != nil {
+				s.cfg.Log.Warn("remove files", "err", err)
+			}
+		}
+	}
+}
+
+// takeAway renames dir while it has its lock, so no reader has it, and a later one sees that it is gone.
+func takeAway(dir, to string) bool {
+	d, err := os.Open(dir)
+	if err == nil {
+		defer d.Close()
+		if unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil {
+			return false
+		}
+		defer unix.Flock(int(d.Fd()), unix.LOCK_UN)
+		err = os.Rename(dir, to)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	os.Remove(dir + listSuffix)
+	os.Remove(dir + noteSuffix)
+	return true
+}
+
+// Hold locks the directory of a version for a reader, in any process. It returns filekeys.ErrGone if the
+// version has been removed.
+func Hold(dir string) (release func(), err error) {
+	d, err := os.Open(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, errors.Join(filekeys.ErrGone, err)
+	} else if err != nil {
+		return nil, err
+	}
+	release = func() {
+		unix.Flock(int(d.Fd()), unix.LOCK_UN) // a child between fork and exec has a copy of d
+		d.Close()
+	}
+	if err := unix.Flock(int(d.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
+		d.Close()
+		if err == unix.EWOULDBLOCK {
+			return nil, filekeys.ErrGone
+		}
+		return nil, &fs.PathError{Op: "lock", Path: dir, Err: err}
+	}
+	locked, lerr := d.Stat()
+	if there, err := os.Stat(dir); err != nil || lerr != nil || !os.SameFile(locked, there) {
+		release()
+		return nil, filekeys.ErrGone
+	}
+	return release, nil
+}

@@ -1,0 +1,25 @@
+package store
+
+import (
+	"io/fs"
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// writeOut hands a range of f to the disk, and may wait until the disk has it. Errors show in the sync
+// that follows.
+func writeOut(f *os.File, off int64, n int, wait bool) {
+	flags := unix.SYNC_FILE_RANGE_WRITE
+	if wait {
+		flags |= unix.SYNC_FILE_RANGE_WAIT_BEFORE | unix.SYNC_FILE_RANGE_WAIT_AFTER
+	}
+	unix.SyncFileRange(int(f.Fd()), off, int64(n), flags)
+}
+
+// syncDisk syncs the file system of d, and reports errors of writes since d was opened.
+func syncDisk(d *os.File) (done bool, err error) { return true, unix.Syncfs(int(d.Fd())) }
+
+func changeTime(fi fs.FileInfo) time.Time { return time.Unix(fi.Sys().(*syscall.Stat_t).Ctim.Unix()) }

@@ -1,0 +1,449 @@
+package store
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+const (
+	silence  = 10 * time.Second       // after which a request is given up
+	stalled  = time.Minute            // without a part, after which a fetch is
+	hedge    = 100 * time.Millisecond // after which one more peer is asked for a list
+	lookPace = 20 * time.Millisecond
+)
+
+// ErrNoSource says that no machine sent what was missing. What has come stays for the next try.
+var ErrNoSource = errors.New("no machine that has it can be reached")
+
+// Others are the machines from which a version can be fetched.
+type Others struct {
+	Self  string // this machine's ID
+	Try   uint64 // counts the tries; each may choose other peers
+	Web   http.RoundTripper
+	Peers func() []Peer // is asked again and again
+}
+
+func (o Others) chosen() []Peer { return choose(o.Self, o.Try, o.Peers()) }
+
+// List returns the list of a version, from this machine or another.
+func (s *Store) List(ctx context.Context, name, sum string, o Others) (List, error) {
+	sh := s.lock(name, false)
+	t := sh.whole[sum]
+	s.mu.Unlock()
+	if t != nil && t.list != nil {
+		return t.list, nil
+	}
+	text, err := s.getList(ctx, name, sum, o)
+	if err != nil {
+		return nil, err
+	}
+	return readList(text)
+}
+
+// getList asks one peer after another. It does not wait for one that is silent: that may be dead.
+func (s *Store) getList(ctx context.Context, name, sum string, o Others) ([]byte, error) {
+	if text := s.listText(name, sum); text != nil {
+		return text, nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	defer cancel()
+	type answer struct {
+		text []byte
+		err  error
+	}
+	peers := o.chosen()
+	answers, why := make(chan answer, len(peers)), ErrNoSource
+	var flowing link // data come from some peer: a long list is not fetched several times
+	clock := shares{began: time.Now().Add(-2 * lag)}
+	for open := 0; len(peers) > 0 || open > 0; {
+		if len(peers) > 0 && (open == 0 || clock.late(&flowing)) {
+			p := peers[0]
+			peers, open = peers[1:], open+1
+			asking.Go(func() {
+				var a answer
+				a.err = request(ctx, o.Web, http.MethodGet, "http://"+p.Addr+"/list/"+name+"/"+sum, nil, func(body io.Reader, _ func()) (err error) {
+					if a.text, err = io.ReadAll(io.LimitReader(notifying{body, func() { clock.hear(&flowing) }}, maxList)); err == nil && sumOf(a.text) != sum {
+						err = fmt.Errorf("the list from %s: %w", p.Addr, errDiffers)
+					}
+					return err
+				})
+				answers <- a
+			})
+		}
+		select {
+		case a := <-answers:
+			if open--; a.err == nil {
+				return a.text, nil
+			}
+			why = fmt.Errorf("%w: %v", ErrNoSource, a.err)
+		case <-time.After(hedge):
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	return nil, why
+}
+
+// notifying calls heard after each read.
+type notifying struct {
+	io.Reader
+	heard func()
+}
+
+func (n notifying) Read(p []byte) (int, error) {
+	got, err := n.Reader.Read(p)
+	if got > 0 {
+		n.heard()
+	}
+	return got, err
+}
+
+// request asks a peer, and gives up when that is silent. read calls rest before it does other work than
+// to read: that time does not count.
+func request(ctx context.Context, web http.RoundTripper, method, url string, body []byte, read func(body io.Reader, rest func()) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silent := time.AfterFunc(silence, func() { cancel(fmt.Errorf("no answer for %v", silence)) })
+	defer silent.Stop()
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	resp, err := web.RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s answers %s", req.URL.Host, resp.Status)
+	}
+	return read(watched{resp.Body, silent}, func() { silent.Stop() })
+}
+
+// watched sets the timer before each read.
+type watched struct {
+	io.Reader
+	silent *time.Timer
+}
+
+func (w watched) Read(p []byte) (int, error) {
+	w.silent.Reset(silence)
+	return w.Reader.Read(p)
+}
+
+// A fetch gets one version.
+type fetch struct {
+	*builder
+	t     *tree
+	web   http.RoundTripper
+	moved chan struct{}
+
+	mu      sync.Mutex // guards what follows
+	shares  shares
+	missing int   // parts that are not written
+	left    []int // likewise, of each entry
+	last    time.Time
+	silent  error // why a peer last sent nothing
+}
+
+// Fetch gets a version from other machines, as far as this one does not have its parts.
+func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
+	defer s.pin(name, sum)()
+	text, err := s.getList(ctx, name, sum, o)
+	if err != nil {
+		return err
+	}
+	l, err := readList(text)
+	if err != nil {
+		return err
+	}
+	t := &tree{name: name, sum: sum, list: l, dir: s.path(name, "."+sum), parts: map[hash]place{}}
+	_, err = os.Lstat(t.dir)
+	resumed := err == nil
+	b, err := s.build(name, sum, "."+sum)
+	if err != nil {
+		return s.explain(err)
+	}
+	defer b.close()
+	sh := s.lock(name, true)
+	sh.partial[sum] = t
+	s.mu.Unlock()
+	f := &fetch{builder: b, t: t, web: o.Web, moved: make(chan struct{}, 1), shares: shares{self: o.Self}, left: make([]int, len(l))}
+	err = f.run(ctx, text, resumed, o)
+	if err != nil && (ctx.Err() != nil || errors.Is(err, ErrNoSource)) {
+		b.kept = true
+		return err
+	}
+	// Half a copy must not take the room that is lacking.
+	s.mu.Lock()
+	delete(sh.partial, sum)
+	s.mu.Unlock()
+	os.RemoveAll(t.dir)
+	os.Remove(t.dir + listSuffix)
+	if err != nil {
+		return s.explain(err)
+	}
+	return nil
+}
+
+func (f *fetch) run(ctx context.Context, text []byte, resumed bool, o Others) error {
+	rest, err := f.layOut(f.t.list, resumed)
+	if err != nil {
+		return err
+	}
+	if old, _ := f.t.text(); old == nil {
+		if err := os.WriteFile(f.t.dir+listSuffix, text, 0o600); err != nil {
+			return err
+		}
+	}
+	buf, giveBack := buffer()
+	defer giveBack()
+	byHash := map[hash]*wanted{}
+	for _, i := range rest {
+		if err := errors.Join(f.prepare(ctx, i, resumed, byHash, buf), context.Cause(ctx)); err != nil {
+			return err
+		}
+	}
+	if err := f.askAll(ctx, o); err != nil {
+		return err
+	}
+	return f.finish(f.t.sum, f.t.list, text)
+}
+
+// prepare makes file i with the parts that this machine has, and notes the others as wanted. What an
+// earlier try has left is used as far as its hashes are right.
+func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[hash]*wanted, buf []byte) error {
+	e := &f.t.list[i]
+	if resumed {
+		resumed = reopen(f.path(e), e)
+	}
+	var to *os.File
+	var err error
+	if resumed {
+		to, err = os.OpenFile(f.path(e), os.O_RDWR, 0)
+	} else {
+		to, err = f.create(e)
+	}
+	if err != nil {
+		return err
+	}
+	defer to.Close()
+	for p := range e.parts() {
+		h, at := e.part(p), place{int32(i), int32(p)}
+		if resumed {
+			if _, err := e.read(to, p, buf); err == nil {
+				f.offer(h, at, 0)
+				continue
+			}
+		}
+		if part, ok := f.s.readPart(f.name, h, buf); ok && len(part) == e.partLen(p) {
+			if err := f.room.write(ctx, to, part, int64(p)*partSize); err != nil {
+				return err
+			}
+			continue
+		}
+		w := byHash[h]
+		if w == nil {
+			w = &wanted{hash: h, size: e.partLen(p)}
+			byHash[h], f.shares.all, f.missing = w, append(f.shares.all, w), f.missing+1
+		}
+		if w.size != e.partLen(p) {
+			return refuseEntry(e.Path, "a part of it has the hash of a part of another size")
+		}
+		w.places = append(w.places, at)
+		f.left[i]++
+	}
+	if f.left[i] == 0 {
+		return f.seal(e)
+	}
+	return nil
+}
+
+// reopen makes the file of an earlier try writable. If that is not safe it removes it, and returns false:
+// a file with a second name belongs to a whole version too.
+func reopen(path string, e *entry) bool {
+	fi, err := os.Lstat(path)
+	if err == nil && fi.Mode().IsRegular() && fi.Size() <= e.Size && names(fi) == 1 && os.Chmod(path, 0o600) == nil {
+		return true
+	}
+	os.RemoveAll(path)
+	return false
+}
+
+// offer lets other machines have a part that is written.
+func (f *fetch) offer(h hash, at place, received int) {
+	f.s.mu.Lock()
+	defer f.s.mu.Unlock()
+	f.t.parts[h] = at
+	f.s.counts.Received += int64(received)
+	f.s.came.Tell()
+}
+
+// askAll keeps one request open to each peer that can send something, until no part is missing.
+func (f *fetch) askAll(ctx context.Context, o Others) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	defer fail(nil)
+	f.shares.began, f.last = time.Now(), time.Now()
+	tick := time.NewTicker(lookPace)
+	defer tick.Stop()
+	busy := 0 // guarded by f.mu
+	for {
+		peers := o.chosen()
+		f.mu.Lock()
+		missing, idle, why := f.missing, time.Since(f.last), f.silent
+		f.shares.update(peers)
+		for _, l := range f.shares.links {
+			if l.busy || missing == 0 || busy == maxPeers || time.Now().Before(l.after) {
+				continue
+			}
+			if batch := f.shares.next(l); batch != nil {
+				l.busy, busy = true, busy+1
+				asking.Go(func() {
+					f.askOn(ctx, l, batch, fail)
+					f.mu.Lock()
+					defer f.mu.Unlock()
+					l.busy, busy = false, busy-1
+				})
+			}
+		}
+		f.mu.Unlock()
+		switch {
+		case missing == 0:
+			return nil
+		case idle > stalled && why != nil:
+			return fmt.Errorf("%w: %v", ErrNoSource, why)
+		case idle > stalled:
+			return ErrNoSource
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-tick.C:
+		case <-f.moved:
+		}
+	}
+}
+
+// askOn asks one peer for as long as it has something to send.
+func (f *fetch) askOn(ctx context.Context, l *link, batch []*wanted, fail func(error)) {
+	for batch != nil {
+		f.mu.Lock()
+		if l.Whole { // it had nothing to send, so it is not late
+			f.shares.hear(l)
+		}
+		f.mu.Unlock()
+		got, err := f.ask(ctx, l, batch, fail)
+		f.mu.Lock()
+		f.shares.answered(l, batch)
+		switch batch = nil; {
+		case err != nil:
+			f.silent, l.after = err, time.Now().Add(lag)
+			l.heard.Store(-int64(lag))
+		case got > 0:
+			batch = f.shares.next(l)
+		case l.Whole || !f.shares.source: // the others get their turn
+			l.after = time.Now().Add(patience)
+		}
+		f.mu.Unlock()
+	}
+}
+
+func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(error)) (got int, err error) {
+	hashes := make([]byte, 0, len(batch)*sha256.Size)
+	for _, w := range batch {
+		hashes = append(hashes, w.hash[:]...)
+	}
+	buf, giveBack := buffer()
+	defer giveBack()
+	err = request(ctx, f.web, http.MethodPost, "http://"+l.Addr+"/parts/"+f.name, hashes, func(body io.Reader, rest func()) error {
+		in := bufio.NewReader(body)
+		data := notifying{in, func() { f.shares.hear(l) }}
+		for _, w := range batch {
+			var head [4]byte
+			if _, err := io.ReadFull(in, head[:]); err != nil {
+				return err
+			}
+			length := binary.BigEndian.Uint32(head[:])
+			if length == absent {
+				continue
+			}
+			if length != uint32(w.size) {
+				return fmt.Errorf("%s sends a part of another size", l.Addr)
+			}
+			part := buf[:w.size]
+			if _, err := io.ReadFull(data, part); err != nil {
+				return err
+			}
+			if sha256.Sum256(part) != w.hash {
+				return fmt.Errorf("%s sends a damaged part", l.Addr)
+			}
+			rest()
+			if err := f.store(ctx, w, part); err != nil {
+				fail(err)
+				return err
+			}
+			f.shares.hear(l)
+			got++
+		}
+		_, err := in.Peek(1) // at the end of the answer the connection can be used again
+		if err == io.EOF {
+			return nil
+		}
+		return err
+	})
+	return got, err
+}
+
+// store writes a part wherever it belongs, unless another peer was faster.
+func (f *fetch) store(ctx context.Context, w *wanted, part []byte) error {
+	f.mu.Lock()
+	twice := w.done
+	w.done = true
+	f.mu.Unlock()
+	if twice {
+		return nil
+	}
+	for _, at := range w.places {
+		e := &f.t.list[at.entry]
+		to, err := os.OpenFile(f.path(e), os.O_WRONLY, 0)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(f.room.write(ctx, to, part, int64(at.part)*partSize), to.Close()); err != nil {
+			return err
+		}
+		f.mu.Lock()
+		f.left[at.entry]--
+		whole := f.left[at.entry] == 0
+		f.last = time.Now()
+		f.mu.Unlock()
+		if whole {
+			if err := f.seal(e); err != nil {
+				return err
+			}
+		}
+	}
+	f.offer(w.hash, w.places[0], len(part))
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.missing--; f.missing == 0 {
+		wait.Poke(f.moved)
+	}
+	return nil
+}

@@ -1,0 +1,205 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+const (
+	// Raft's log may be on the same disk, and a member ends if it cannot write it.
+	freeBytes  = 1 << 30
+	freeInodes = 1024
+
+	block = 4096      // what the smallest file takes
+	slice = 128 << 10 // what the disk gets at a time while others need it
+)
+
+// room is what all builders have been promised, and have not written yet.
+type room struct {
+	mu     sync.Mutex
+	bytes  int64
+	claims map[*claim]bool
+}
+
+// A claim is one builder's part of the room.
+type claim struct {
+	s       *Store
+	used    int64 // by whole versions and leftovers when the builder began; only with Config.Space
+	total   int64 // promised so far
+	coming  int64 // of that, not written yet
+	written int64 // since the last look at the disk
+}
+
+func blocks(size int64) int64 { return (size + block - 1) / block * block }
+
+// claim begins to count for a builder. The partial version of that sum is the builder's own.
+func (s *Store) claim(name, sum string) *claim {
+	c := &claim{s: s}
+	if s.cfg.Space > 0 {
+		c.used = s.used(name, sum)
+	}
+	s.room.mu.Lock()
+	defer s.room.mu.Unlock()
+	if s.room.claims == nil {
+		s.room.claims = map[*claim]bool{}
+	}
+	s.room.claims[c] = true
+	return c
+}
+
+// used is what the versions take that nobody builds. Equal files of a name count once.
+func (s *Store) used(butName, butSum string) (bytes int64) {
+	lists := map[string][]List{}
+	s.lock("", false)
+	for name, sh := range s.names {
+		for _, t := range sh.trees() {
+			if t.whole || sh.pins[t.sum] == 0 && (name != butName || t.sum != butSum) {
+				lists[name] = append(lists[name], t.list)
+			}
+		}
+	}
+	s.mu.Unlock()
+	for _, all := range lists {
+		seen := map[identity]bool{}
+		for _, l := range all {
+			var own []identity
+			for i := range l {
+				if id := l[i].identity(); l[i].Size > 0 && !seen[id] {
+					bytes, own = bytes+blocks(l[i].Size), append(own, id)
+				}
+			}
+			for _, id := range own {
+				seen[id] = true
+			}
+		}
+	}
+	return bytes
+}
+
+// add promises the builder room for more, or refuses. there is how much of it is on the disk already.
+func (c *claim) add(bytes, there, inodes int64) error {
+	r := &c.s.room
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if limit := c.s.cfg.Space; limit > 0 {
+		used := c.used
+		for other := range r.claims {
+			used += other.total
+		}
+		if bytes > 0 && bytes > limit-used {
+			return noRoom(fmt.Sprintf("%s are to come, %s are in use, and files.space is %s", filekeys.Bytes(bytes), filekeys.Bytes(used), filekeys.Bytes(limit)),
+				"raise files.space, or remove a name: peer files rm NAME")
+		}
+	}
+	if err := c.look(bytes-there, inodes); err != nil {
+		return err
+	}
+	c.total, c.coming, r.bytes = c.total+bytes, c.coming+bytes-there, r.bytes+bytes-there
+	return nil
+}
+
+// look refuses if too little would stay free. The caller holds room.mu.
+func (c *claim) look(bytes, inodes int64) error {
+	dir := c.s.cfg.Dir
+	free, err := c.s.cfg.Look(dir)
+	if err != nil {
+		return err
+	}
+	if bytes > free.Bytes-c.s.room.bytes-freeBytes {
+		return noRoom(fmt.Sprintf("%s are to come, %s are free, and 1 GiB must stay free", filekeys.Bytes(max(bytes, bytes+c.s.room.bytes)), filekeys.Bytes(free.Bytes)), disk.Room(dir, nil))
+	}
+	if free.Files-inodes < freeInodes {
+		return noRoom(fmt.Sprintf("%d files are to come, the disk has inodes for %d, and %d must stay free", inodes, free.Files, freeInodes),
+			"remove files on that disk, however small (see: df -i "+problem.Word(dir)+")")
+	}
+	return nil
+}
+
+// spend counts bytes that are written now. After each MiB it looks at the disk again: other programs
+// write to it too.
+func (c *claim) spend(bytes int64) error {
+	r := &c.s.room
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c.written += bytes; c.written >= partSize {
+		c.written = 0
+		if err := c.look(0, 0); err != nil {
+			return err
+		}
+	}
+	bytes = min(bytes, c.coming)
+	c.coming, r.bytes = c.coming-bytes, r.bytes-bytes
+	return nil
+}
+
+// end gives back what was not written. Builders that go on count what the store has gained.
+func (c *claim) end(kept bool) {
+	r := &c.s.room
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.claims, c)
+	r.bytes -= c.coming
+	for other := range r.claims {
+		if kept {
+			other.used += c.total
+		}
+	}
+}
+
+func noRoom(why, do string) error {
+	return problem.Refuse(filekeys.ErrNoRoom, "files-room", "no room", why, do)
+}
+
+// pace spreads the writes of all builders over time.
+type pace struct {
+	mu  sync.Mutex
+	due time.Time
+}
+
+// write writes a part. While others need the disk it keeps to Config.Rate, and waits until the disk has
+// each slice: a write to raft's log then queues behind one slice at most.
+func (c *claim) write(ctx context.Context, f *os.File, b []byte, off int64) error {
+	if err := c.spend(blocks(int64(len(b)))); err != nil {
+		return err
+	}
+	s := c.s
+	if s.cfg.Rate <= 0 || s.cfg.Busy == nil || !s.cfg.Busy() {
+		_, err := f.WriteAt(b, off)
+		if len(b) >= slice {
+			writeOut(f, off, len(b), false)
+		}
+		return err
+	}
+	for len(b) > 0 {
+		n := min(len(b), slice)
+		if !wait.Sleep(ctx, s.pace.next(time.Duration(float64(blocks(int64(n)))/float64(s.cfg.Rate)*float64(time.Second)))) {
+			return context.Cause(ctx)
+		}
+		if _, err := f.WriteAt(b[:n], off); err != nil {
+			return err
+		}
+		writeOut(f, off, n, true)
+		b, off = b[n:], off+int64(n)
+	}
+	return nil
+}
+
+// next books a write that takes d at the rate, and returns how long to wait before it.
+func (p *pace) next(d time.Duration) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if p.due.Before(now) {
+		p.due = now
+	}
+	p.due = p.due.Add(d)
+	return p.due.Sub(now) - d
+}

@@ -1,0 +1,102 @@
+package store
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"io"
+	"net/http"
+	"time"
+)
+
+// Between machines:
+//
+//	GET  /list/NAME/SUM   the list
+//	POST /parts/NAME      takes up to 512 hashes. For each, the answer has 4 bytes of length and the
+//	                      part, or the length absent.
+const (
+	maxBatch = 512
+	absent   = 1<<32 - 1
+
+	// patience is how long an answer waits for parts that may be on their way to this machine.
+	patience = 300 * time.Millisecond
+	// slowest is how long another machine may need to take one part.
+	slowest = 2 * time.Minute
+)
+
+// Route adds what other machines may ask for.
+func (s *Store) Route(mux *http.ServeMux) {
+	mux.HandleFunc("GET /list/{name}/{sum}", func(w http.ResponseWriter, r *http.Request) {
+		text := s.listText(r.PathValue("name"), r.PathValue("sum"))
+		if text == nil {
+			http.NotFound(w, r)
+			return
+		}
+		http.NewResponseController(w).SetWriteDeadline(time.Now().Add(slowest * time.Duration(1+len(text)/partSize)))
+		w.Write(text)
+	})
+	mux.HandleFunc("POST /parts/{name}", s.serveParts)
+}
+
+// listText returns the list of a version that is here, whole or not; else nil.
+func (s *Store) listText(name, sum string) []byte {
+	sh := s.lock(name, false)
+	both := []*tree{sh.whole[sum], sh.partial[sum]}
+	s.mu.Unlock()
+	for _, t := range both {
+		if t == nil {
+			continue
+		}
+		text, err := t.text()
+		if err == nil {
+			return text
+		}
+		s.damage(t, err)
+	}
+	return nil
+}
+
+func (s *Store) serveParts(w http.ResponseWriter, r *http.Request) {
+	hashes, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBatch*sha256.Size))
+	if err != nil || len(hashes)%sha256.Size != 0 {
+		http.Error(w, "the request is no list of up to 512 hashes", http.StatusBadRequest)
+		return
+	}
+	buf, giveBack := buffer()
+	defer giveBack()
+	rc := http.NewResponseController(w)
+	until := time.Now().Add(patience)
+	for ; len(hashes) > 0; hashes = hashes[sha256.Size:] {
+		part, ok := s.awaitPart(r.Context(), r.PathValue("name"), hash(hashes), buf, until, rc)
+		length := uint32(absent)
+		if ok {
+			length, until = uint32(len(part)), time.Now().Add(patience)
+		}
+		rc.SetWriteDeadline(time.Now().Add(slowest))
+		w.Write(binary.BigEndian.AppendUint32(nil, length))
+		if _, err := w.Write(part); err != nil {
+			return
+		}
+		s.mu.Lock()
+		s.counts.Sent += int64(len(part))
+		s.mu.Unlock()
+	}
+}
+
+func (s *Store) awaitPart(ctx context.Context, name string, h hash, buf []byte, until time.Time, rc *http.ResponseController) ([]byte, bool) {
+	for {
+		s.mu.Lock()
+		came := s.came.Next()
+		s.mu.Unlock()
+		if part, ok := s.readPart(name, h, buf); ok || time.Now().After(until) {
+			return part, ok
+		}
+		rc.Flush() // the end of the part before
+		select {
+		case <-came:
+		case <-time.After(time.Until(until)):
+		case <-ctx.Done():
+			return nil, false
+		}
+	}
+}

@@ -1,0 +1,364 @@
+// Package store keeps the versions of files on the disk of one machine, and moves them between
+// machines. It knows neither the cluster nor its keys.
+//
+//	NAME/current    a link to the version that programs read
+//	NAME/SUM/       a whole version; it never changes
+//	NAME/SUM.list   its list
+//	NAME/SUM.now    what it counted as, and which version was current before
+//	NAME/.SUM/      a version that is being fetched, with .SUM.list
+//	NAME/.put-…/    a version that is being put
+//	NAME/.gone-…/   a version that is being removed
+//
+// A directory gets the name SUM only when all of it is on the disk. Nothing else in the store's
+// directory is ever removed.
+package store
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// Config says where a Store is, and how much it may take.
+type Config struct {
+	Dir   string
+	Space int64 // bytes that all versions together may take; 0 for no limit
+	Rate  int64 // bytes a second that are written while Busy
+
+	// Busy reports whether others need the disk. It is asked before each write, and may be nil.
+	Busy func() bool
+	// Damaged is called when a whole version turns out to be damaged. It must not block, and may be nil.
+	Damaged func()
+	// Look reads the room on the disk; if nil, disk.Look.
+	Look func(dir string) (disk.Free, error)
+	Log  *slog.Logger
+}
+
+// A Store is safe for concurrent use. It touches the disk only once it is used.
+type Store struct {
+	cfg       Config
+	load      func()
+	finishing sync.Mutex // held while a version gets its name
+	room      room
+	pace      pace
+	scanned   scanned
+
+	mu     sync.Mutex
+	names  map[string]*shelf
+	came   wait.News // of parts
+	counts Counts
+}
+
+// Counts are the bytes that have travelled since the start.
+type Counts struct{ Sent, Received int64 }
+
+// A shelf is all that the store has of one name.
+type shelf struct {
+	whole    map[string]*tree // by sum; damaged ones too
+	partial  map[string]*tree
+	pins     map[string]int // versions that are being put or fetched
+	current  note
+	switched time.Time // when current last changed
+}
+
+// A tree is one version on the disk. The fields below dir are guarded by Store.mu.
+type tree struct {
+	name, sum string
+	list      List
+	whole     bool
+	dir       string
+
+	parts   map[hash]place // those that are written, or may be
+	damaged bool
+	wanted  time.Time // when it was last put, fetched or named by a key
+}
+
+// A place is where a part lies in a tree.
+type place struct{ entry, part int32 }
+
+// New returns the store in cfg.Dir.
+func New(cfg Config) *Store {
+	if cfg.Look == nil {
+		cfg.Look = disk.Look
+	}
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	s := &Store{cfg: cfg, names: map[string]*shelf{}}
+	s.load = sync.OnceFunc(s.loadAll)
+	return s
+}
+
+func (s *Store) path(name string, more ...string) string {
+	return filepath.Join(append([]string{s.cfg.Dir, name}, more...)...)
+}
+
+// Dir is where a whole version lies.
+func (s *Store) Dir(name, sum string) string { return s.path(name, sum) }
+
+// lock loads the store if need be, takes mu, and returns the shelf of name. Unless add is set, the
+// shelf of an unknown name is an empty one that is not kept.
+func (s *Store) lock(name string, add bool) *shelf {
+	s.load()
+	s.mu.Lock()
+	sh := s.names[name]
+	if sh == nil {
+		if sh = newShelf(); add {
+			s.names[name] = sh
+		}
+	}
+	return sh
+}
+
+func newShelf() *shelf {
+	return &shelf{whole: map[string]*tree{}, partial: map[string]*tree{}, pins: map[string]int{}}
+}
+
+func (s *Store) loadAll() {
+	names, err := os.ReadDir(s.cfg.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.cfg.Log.Warn("read the directory of files", "err", err)
+	}
+	for _, d := range names {
+		if d.IsDir() && filekeys.ValidName(d.Name()) {
+			if sh := s.loadShelf(d.Name()); len(sh.whole)+len(sh.partial) > 0 || sh.current.Version.Sum != "" {
+				s.mu.Lock()
+				s.names[d.Name()] = sh
+				s.mu.Unlock()
+			}
+		}
+	}
+}
+
+// loadShelf reads what an earlier process has left, and removes what it was putting or removing.
+func (s *Store) loadShelf(name string) *shelf {
+	sh := newShelf()
+	all, _ := os.ReadDir(s.path(name)) // what cannot be read is fetched again, and that reports the error
+	for _, d := range all {
+		at := s.path(name, d.Name())
+		sum, partial := strings.CutPrefix(d.Name(), ".")
+		base, suffix, _ := strings.Cut(sum, ".")
+		switch {
+		case strings.HasPrefix(d.Name(), putPrefix), strings.HasPrefix(d.Name(), gonePrefix):
+			os.RemoveAll(at)
+		case !filekeys.ValidSum(base):
+		case suffix != "":
+			if _, err := os.Lstat(strings.TrimSuffix(at, "."+suffix)); errors.Is(err, fs.ErrNotExist) {
+				os.Remove(at)
+			}
+		case partial:
+			sh.partial[sum] = loadTree(name, sum, at, false)
+		default:
+			sh.whole[sum] = loadTree(name, sum, at, true)
+		}
+	}
+	sh.current, sh.switched = s.loadCurrent(name)
+	return sh
+}
+
+func loadTree(name, sum, dir string, whole bool) *tree {
+	t := &tree{name: name, sum: sum, dir: dir, whole: whole}
+	if fi, err := os.Stat(dir + listSuffix); err == nil {
+		t.wanted = fi.ModTime()
+	}
+	if text, err := t.text(); err == nil {
+		if l, err := readList(text); err == nil {
+			t.list = l
+		}
+	}
+	t.index()
+	t.damaged = whole && (t.list == nil || compare(dir, t.list) != nil)
+	return t
+}
+
+const listSuffix = ".list"
+
+var errDiffers = errors.New("it differs from its hash")
+
+// text reads the list of the tree as it was made.
+func (t *tree) text() ([]byte, error) {
+	text, err := os.ReadFile(t.dir + listSuffix)
+	if err == nil && sumOf(text) != t.sum {
+		return nil, fmt.Errorf("%s: %w", t.dir+listSuffix, errDiffers)
+	}
+	return text, err
+}
+
+// index notes all parts of the list as present.
+func (t *tree) index() {
+	t.parts = map[hash]place{}
+	for i := range t.list {
+		for p := range t.list[i].parts() {
+			t.parts[t.list[i].part(p)] = place{int32(i), int32(p)}
+		}
+	}
+}
+
+// compare returns an error unless dir has each entry of the list, by its exact name, size and time. It
+// reads no content.
+func compare(dir string, l List) error {
+	found := 0
+	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
+		e := l.find(path)
+		if err != nil || e == nil {
+			return err
+		}
+		fi, err := d.Info()
+		if err != nil {
+			return err
+		}
+		to := ""
+		if e.Link != "" {
+			to, _ = os.Readlink(filepath.Join(dir, path))
+		}
+		if e.Dir != d.IsDir() || to != e.Link || e.isFile() && !e.matches(fi) {
+			return fmt.Errorf("%q was changed", path)
+		}
+		found++
+		return nil
+	})
+	if err == nil && found < len(l) {
+		err = fmt.Errorf("%d of its names are missing", len(l)-found)
+	}
+	return err
+}
+
+// matches reports whether nobody has written to the file. Its time is a whole second, and a write
+// leaves one with nanoseconds.
+func (e *entry) matches(fi fs.FileInfo) bool {
+	return fi.Mode().IsRegular() && fi.Size() == e.Size && fi.ModTime().Equal(time.Unix(e.Time, 0))
+}
+
+// trees returns the versions of the shelf, the whole ones first.
+func (sh *shelf) trees() (all []*tree) {
+	for _, m := range []map[string]*tree{sh.whole, sh.partial} {
+		for _, t := range m {
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
+// Names returns the names of which there is something on the disk.
+func (s *Store) Names() (names []string) {
+	s.lock("", false)
+	defer s.mu.Unlock()
+	for name, sh := range s.names {
+		if len(sh.whole)+len(sh.partial) > 0 || sh.current.Version.Sum != "" {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// Whole reports whether all of that version is here, with no known damage.
+func (s *Store) Whole(name, sum string) bool {
+	sh := s.lock(name, false)
+	defer s.mu.Unlock()
+	return sh.whole[sum] != nil && !sh.whole[sum].damaged
+}
+
+// Counts returns how much has travelled.
+func (s *Store) Counts() Counts {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.counts
+}
+
+// pin keeps a version from being removed until unpin.
+func (s *Store) pin(name, sum string) (unpin func()) {
+	sh := s.lock(name, true)
+	defer s.mu.Unlock()
+	sh.pins[sum]++
+	return sync.OnceFunc(func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if sh.pins[sum]--; sh.pins[sum] == 0 {
+			delete(sh.pins, sum)
+		}
+		sh.touch(sum)
+	})
+}
+
+// readPart reads a part from any version of name into buf, and compares it with its hash.
+func (s *Store) readPart(name string, h hash, buf []byte) ([]byte, bool) {
+	type candidate struct {
+		t *tree
+		place
+	}
+	var all []candidate
+	sh := s.lock(name, false)
+	for _, t := range sh.trees() {
+		if p, ok := t.parts[h]; ok {
+			all = append(all, candidate{t, p})
+		}
+	}
+	s.mu.Unlock()
+	for _, c := range all {
+		e := &c.t.list[c.entry]
+		f, err := os.Open(filepath.Join(c.t.dir, e.Path))
+		var b []byte
+		if err == nil {
+			b, err = e.read(f, int(c.part), buf)
+			f.Close()
+		}
+		if err == nil {
+			return b, true
+		}
+		s.damage(c.t, fmt.Errorf("%q: %w", e.Path, err))
+	}
+	return nil, false
+}
+
+// read reads part i of the file into buf, and compares it with its hash.
+func (e *entry) read(f io.ReaderAt, i int, buf []byte) ([]byte, error) {
+	b := buf[:e.partLen(i)]
+	if _, err := f.ReadAt(b, int64(i)*partSize); err != nil {
+		return nil, err
+	}
+	if sha256.Sum256(b) != e.part(i) {
+		return nil, errDiffers
+	}
+	return b, nil
+}
+
+// damage notes that a whole version is none any more. A lack of file descriptors says nothing about it.
+func (s *Store) damage(t *tree, why error) {
+	if errors.Is(why, syscall.EMFILE) || errors.Is(why, syscall.ENFILE) {
+		return
+	}
+	sh := s.lock(t.name, false)
+	news := sh.whole[t.sum] == t && !t.damaged
+	t.damaged = t.whole
+	s.mu.Unlock()
+	if !news {
+		return
+	}
+	s.cfg.Log.Warn("files are damaged on this machine", "dir", t.dir, "why", why)
+	if s.cfg.Damaged != nil {
+		s.cfg.Damaged()
+	}
+}
+
+// buffers have room for one part each.
+var buffers = sync.Pool{New: func() any { return new([partSize]byte) }}
+
+func buffer() (buf []byte, giveBack func()) {
+	b := buffers.Get().(*[partSize]byte)
+	return b[:], func() { buffers.Put(b) }
+}

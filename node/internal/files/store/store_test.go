@@ -1,0 +1,712 @@
+package store
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/filekeys"
+)
+
+// content is a directory: paths and what is in them. "->x" is a link, and "/" a directory.
+type content map[string]string
+
+func noise(seed byte, size int) string {
+	b := make([]byte, size)
+	rand.NewChaCha8([32]byte{seed}).Read(b)
+	return string(b)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (c content) write(t *testing.T) string {
+	dir := t.TempDir()
+	for p, text := range c {
+		at := filepath.Join(dir, p)
+		must(t, os.MkdirAll(filepath.Dir(at), 0o755))
+		if to, link := strings.CutPrefix(text, "->"); link {
+			must(t, os.Symlink(to, at))
+		} else if text == "/" {
+			must(t, os.Mkdir(at, 0o755))
+		} else {
+			must(t, os.WriteFile(at, []byte(text), 0o644))
+		}
+	}
+	return dir
+}
+
+func read(t *testing.T, dir string) content {
+	t.Helper()
+	c := content{}
+	must(t, fs.WalkDir(os.DirFS(dir), ".", func(p string, d fs.DirEntry, err error) error {
+		at := filepath.Join(dir, p)
+		switch {
+		case err != nil:
+		case d.IsDir():
+			if in, _ := os.ReadDir(at); len(in) == 0 {
+				c[p] = "/"
+			}
+		case d.Type() == fs.ModeSymlink:
+			to, _ := os.Readlink(at)
+			c[p] = "->" + to
+		default:
+			var b []byte
+			b, err = os.ReadFile(at)
+			c[p] = string(b)
+		}
+		return err
+	}))
+	return c
+}
+
+// A machine is a store with a disk that has as much room as the test says.
+type machine struct {
+	*Store
+	t      *testing.T
+	free   atomic.Int64
+	server *httptest.Server
+}
+
+func newMachine(t *testing.T, dir string) *machine {
+	m := &machine{t: t}
+	m.free.Store(1 << 40)
+	if dir == "" {
+		dir = filepath.Join(t.TempDir(), "files")
+	}
+	m.Store = New(Config{Dir: dir, Look: func(string) (disk.Free, error) { return disk.Free{Bytes: m.free.Load(), Files: disk.Unlimited}, nil }})
+	mux := http.NewServeMux()
+	m.Route(mux)
+	m.server = httptest.NewServer(mux)
+	t.Cleanup(m.server.Close)
+	return m
+}
+
+func (m *machine) peer(whole bool) Peer {
+	addr := m.server.Listener.Addr().String()
+	return Peer{ID: addr, Addr: addr, Whole: whole}
+}
+
+func (m *machine) base() List {
+	l, _ := m.List(m.t.Context(), "x", m.Current("x").Sum, Others{Peers: func() []Peer { return nil }})
+	return l
+}
+
+func (m *machine) takeDir(dir string) (string, error) {
+	src, err := Walk(m.t.Context(), dir)
+	if err != nil {
+		return "", err
+	}
+	return released(m.TakeDir(m.t.Context(), "x", src, m.base()))
+}
+
+func (m *machine) takeTar(dir string) (string, error) {
+	src, err := Walk(m.t.Context(), dir)
+	must(m.t, err)
+	var b bytes.Buffer
+	must(m.t, src.Pack(&b))
+	return released(m.TakeTar(m.t.Context(), "x", &b, m.base()))
+}
+
+func released(taken Taken, err error) (string, error) {
+	if err == nil {
+		taken.Release()
+	}
+	return taken.Sum, err
+}
+
+// put makes c the current version.
+func (m *machine) put(c content) string {
+	m.t.Helper()
+	sum, err := m.takeDir(c.write(m.t))
+	must(m.t, err)
+	m.use(sum)
+	return sum
+}
+
+func (m *machine) use(sum string) {
+	m.t.Helper()
+	must(m.t, m.Switch("x", filekeys.Record{V: 1, Number: m.Current("x").Number + 1, Sum: sum}))
+}
+
+func (m *machine) fetch(ctx context.Context, sum string, from ...Peer) error {
+	web := &http.Transport{}
+	defer web.CloseIdleConnections()
+	return m.Fetch(ctx, "x", sum, Others{Self: m.peer(false).ID, Web: web, Peers: func() []Peer { return from }})
+}
+
+func (m *machine) has(sum string, want content) {
+	m.t.Helper()
+	if got := read(m.t, m.Dir("x", sum)); !m.Whole("x", sum) || !maps.Equal(got, want) {
+		m.t.Fatalf("the version is not as it was put: whole %t, with %q", m.Whole("x", sum), slices.Sorted(maps.Keys(got)))
+	}
+}
+
+func (m *machine) sweep(now time.Time, named ...string) {
+	_, drop := m.Plan("x", named, now)
+	for _, sum := range drop {
+		if erase := m.Remove("x", sum); erase != nil {
+			erase()
+		}
+	}
+}
+
+// hidden returns what is on its way, or was left behind.
+func (m *machine) hidden() []string {
+	all, _ := filepath.Glob(m.path("x", ".*"))
+	return all
+}
+
+func stat(t *testing.T, path ...string) fs.FileInfo {
+	t.Helper()
+	fi, err := os.Stat(filepath.Join(path...))
+	must(t, err)
+	return fi
+}
+
+// spoil changes a byte of a file. quietly keeps its time, as a bad disk does.
+func spoil(t *testing.T, path string, quietly bool) {
+	was := stat(t, path)
+	must(t, os.Chmod(path, 0o644))
+	b, err := os.ReadFile(path)
+	must(t, err)
+	b[len(b)-1]++
+	must(t, os.WriteFile(path, b, 0))
+	at := was.ModTime()
+	if !quietly {
+		at = at.Add(time.Microsecond)
+	}
+	must(t, os.Chtimes(path, at, at))
+}
+
+func bothWays(t *testing.T, test func(t *testing.T, m *machine, take func(dir string) (string, error))) {
+	t.Run("directory", func(t *testing.T) { m := newMachine(t, ""); test(t, m, m.takeDir) })
+	t.Run("tar", func(t *testing.T) { m := newMachine(t, ""); test(t, m, m.takeTar) })
+}
+
+func TestFilesKept(t *testing.T) {
+	t.Parallel()
+	c := content{"a/big": noise(1, 2*partSize+5), "a/twin": noise(1, 2*partSize+5), "a-b": "x", "empty": "", "void": "/", "a/up": "->../a-b", "run": "#!", "é \\\"<\n": "odd"}
+	dir := c.write(t)
+	must(t, os.Chmod(filepath.Join(dir, "run"), 0o700))
+	must(t, os.Chtimes(filepath.Join(dir, "a-b"), time.Time{}, time.Unix(1_700_000_000, 5)))
+	sums := map[string]bool{}
+	bothWays(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+		sum, err := take(dir)
+		must(t, err)
+		sums[sum] = true
+		other := newMachine(t, "")
+		must(t, other.fetch(t.Context(), sum, m.peer(true)))
+		for _, m := range []*machine{m, other, newMachine(t, other.cfg.Dir)} {
+			m.has(sum, c)
+			at := m.Dir("x", sum)
+			if run, plain := stat(t, at, "run"), stat(t, at, "a-b"); run.Mode() != 0o555 || plain.Mode() != 0o444 || !plain.ModTime().Equal(time.Unix(1_700_000_000, 0)) || len(m.hidden()) > 0 {
+				t.Errorf("modes %v and %v, time %v, left behind %q", run.Mode(), plain.Mode(), plain.ModTime(), m.hidden())
+			}
+		}
+		if got := other.Counts().Received; got > 2*partSize+100 {
+			t.Errorf("%d bytes have travelled, so equal parts did twice", got)
+		}
+	})
+	if len(sums) != 1 {
+		t.Error("a directory and its tar stream are different versions")
+	}
+}
+
+// The sum of a list is a stored format: machines of two versions must agree on it.
+func TestListFormat(t *testing.T) {
+	t.Parallel()
+	dir := content{"d/f": "hello", "l": "->d/f"}.write(t)
+	must(t, os.Chtimes(filepath.Join(dir, "d/f"), time.Time{}, time.Unix(1_700_000_000, 0)))
+	m := newMachine(t, "")
+	sum, err := m.takeDir(dir)
+	must(t, err)
+	const want = `{"v":1}
+{"path":"d","dir":true}
+{"path":"d/f","size":5,"time":1700000000,"parts":"LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ="}
+{"path":"l","link":"d/f"}
+`
+	if got := string(m.listText("x", sum)); got != want || sum != sumOf([]byte(want)) {
+		t.Errorf("the list is\n%s", got)
+	}
+	if w := weight(hashOf("a"), hashOf("b")); w != 0xaab973e67fc1c13c {
+		t.Errorf("shares are divided in another way: %#x", w)
+	}
+}
+
+func TestFilesShared(t *testing.T) {
+	t.Parallel()
+	bothWays(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+		old := content{"same": noise(1, 3*partSize), "grows": noise(2, 2*partSize) + "a", "moves": "moving", "spoilt": "good", "flips": "one"}
+		first := m.put(old)
+		other := newMachine(t, "")
+		must(t, other.fetch(t.Context(), first, m.peer(true)))
+		spoil(t, filepath.Join(other.Dir("x", first), "spoilt"), false)
+
+		c := content{"same": old["same"], "grows": noise(2, 2*partSize) + "b", "moved": "moving", "spoilt": "good", "flips": "two"}
+		dir := c.write(t)
+		for p := range c {
+			must(t, os.Chtimes(filepath.Join(dir, p), time.Time{}, time.Unix(1000, 0)))
+		}
+		second, err := take(dir)
+		must(t, err)
+		before := other.Counts().Received
+		must(t, other.fetch(t.Context(), second, m.peer(true)))
+		if got := other.Counts().Received - before; got > 100 {
+			t.Errorf("%d bytes have travelled for a few that changed", got)
+		}
+		for _, m := range []*machine{m, other} {
+			m.has(second, c)
+			a, b := m.Dir("x", first), m.Dir("x", second)
+			if !os.SameFile(stat(t, a, "same"), stat(t, b, "same")) || !os.SameFile(stat(t, a, "moves"), stat(t, b, "moved")) {
+				t.Error("equal files are not one file with one time")
+			}
+			if !stat(t, b, "flips").ModTime().After(stat(t, a, "flips").ModTime()) {
+				t.Error("another content has no later time")
+			}
+		}
+		if other.Whole("x", first) {
+			t.Error("a version counts as whole in which a file was written")
+		}
+		m.use(second)
+		if again, err := take(c.write(t)); again != second {
+			t.Errorf("the same content with new times is another version (%v)", err)
+		}
+	})
+}
+
+// A file can get another content and keep its size and mtime.
+func TestFilesRewritten(t *testing.T) {
+	t.Parallel()
+	m, dir := newMachine(t, ""), content{"f": "one"}.write(t)
+	for !stampOf(stat(t, dir, "f")).settled(time.Now()) && !changeTime(stat(t, dir, "f")).IsZero() {
+		time.Sleep(10 * time.Millisecond)
+	}
+	_, err := m.takeDir(dir)
+	must(t, err)
+	spoil(t, filepath.Join(dir, "f"), true)
+	sum, err := m.takeDir(dir)
+	must(t, err)
+	m.has(sum, content{"f": "onf"})
+
+	src, err := Walk(t.Context(), dir)
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(dir, "f"), []byte("longer"), 0))
+	if err := src.Pack(new(bytes.Buffer)); !errors.Is(err, filekeys.ErrRefused) {
+		t.Errorf("a file that was written meanwhile: %v", err)
+	}
+}
+
+func stream(hs ...tar.Header) []byte {
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	for _, h := range hs {
+		w.WriteHeader(&h)
+		w.Write(make([]byte, h.Size))
+	}
+	w.Close()
+	return b.Bytes()
+}
+
+func TestFilesRefused(t *testing.T) {
+	t.Parallel()
+	file := func(name string) tar.Header { return tar.Header{Name: name, Typeflag: tar.TypeReg, Size: 1} }
+	link := func(name, to string) tar.Header {
+		return tar.Header{Name: name, Typeflag: tar.TypeSymlink, Linkname: to}
+	}
+	m := newMachine(t, "")
+	outside := filepath.Dir(m.cfg.Dir)
+	for name, in := range map[string][]byte{
+		"up":               stream(file("../x")),
+		"absolute":         stream(file(outside + "/x")),
+		"up inside":        stream(file("a/../../x")),
+		"link up":          stream(link("l", "../x")),
+		"link absolute":    stream(link("l", outside)),
+		"up behind a name": stream(link("d/l", ".."), link("m", "d/l/..")),
+		"through a link":   stream(tar.Header{Name: "d", Typeflag: tar.TypeDir}, link("l", "d"), file("l/x")),
+		"hard link out":    stream(tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: outside + "/x"}),
+		"device":           stream(tar.Header{Name: "n", Typeflag: tar.TypeChar}),
+		"pipe":             stream(tar.Header{Name: "n", Typeflag: tar.TypeFifo}),
+		"twice":            stream(file("a"), file("a")),
+		"file as dir":      stream(file("a"), file("a/b")),
+		"not UTF-8":        stream(file("a\xff")),
+		"long name":        stream(file(strings.Repeat("a", 256))),
+		"empty":            stream(),
+		"nothing":          nil,
+		"cut in a file":    stream(file("a"))[:512],
+		"cut between two":  stream(file("a"), file("b"))[:1024],
+		"compressed":       []byte("\x1f\x8b" + noise(1, 2000)),
+	} {
+		if _, err := m.TakeTar(t.Context(), "x", bytes.NewReader(in), nil); !errors.Is(err, filekeys.ErrRefused) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if left := read(t, outside); !maps.Equal(left, content{"files/x": "/"}) {
+		t.Errorf("left behind: %q", left)
+	}
+	pipe := content{"a": "b"}.write(t)
+	must(t, syscall.Mkfifo(filepath.Join(pipe, "pipe"), 0o600))
+	for _, dir := range []string{"", pipe, pipe + "/a", pipe + "/none", t.TempDir(), content{"l": "->../x"}.write(t)} {
+		if _, err := m.takeDir(dir); !errors.Is(err, filekeys.ErrRefused) {
+			t.Errorf("the directory %q: %v", dir, err)
+		}
+	}
+	// Lists come from other machines too.
+	for _, lines := range []string{
+		`{"path":"../x"}`, `{"path":"l","link":"."}{"path":"l/x"}`, `{"path":"d/x"}`, `{"path":"a"}{"path":"a"}`, `{"path":"a","size":1}`, `{"path":"a","size":-1}`,
+		`{"path":"a","size":9223372036854775807}`, `{"path":"a","dir":true,"link":"b"}`,
+	} {
+		if _, err := readList([]byte(listHead + lines)); err == nil {
+			t.Errorf("the list %s is accepted", lines)
+		}
+	}
+	// What tar makes of a directory with hard links, and without the names of its directories.
+	taken, err := m.TakeTar(t.Context(), "x", bytes.NewReader(stream(file("./d/a"), tar.Header{Name: "./b", Typeflag: tar.TypeLink, Linkname: "./d/a"})), nil)
+	must(t, err)
+	m.has(taken.Sum, content{"d/a": "\x00", "b": "\x00"})
+}
+
+// Streams and lists with changed bytes are refused, or give a version that is whole.
+func TestFilesGarbled(t *testing.T) {
+	t.Parallel()
+	m, r := newMachine(t, ""), rand.New(rand.NewPCG(1, 2))
+	text := m.listText("x", m.put(content{"a/b": "c", "a/l": "->../d", "d": "/"}))
+	for range 20000 {
+		b := slices.Clone(text)
+		for range 1 + r.IntN(3) {
+			b[r.IntN(len(b))] = "./\"{}0-a\\\n"[r.IntN(10)]
+		}
+		l, err := readList(b)
+		for i := range l {
+			if err == nil && !filepath.IsLocal(l[i].Path) {
+				t.Fatalf("accepted: %s", b)
+			}
+		}
+	}
+}
+
+// Whatever links a list has that is accepted, none leads outside.
+func TestFilesLinks(t *testing.T) {
+	t.Parallel()
+	words := []string{"..", "..", ".", "a", "b", "l0", "l1", "l2"}
+	r := rand.New(rand.NewPCG(1, 1))
+	for accepted := 0; accepted < 20000; {
+		l := List{{Path: "a", Dir: true}, {Path: "a/b", Dir: true}}
+		for i := range 3 {
+			var to []string
+			for range 1 + r.IntN(3) {
+				to = append(to, words[r.IntN(len(words))])
+			}
+			l = append(l, entry{Path: []string{"", "a/", "a/b/"}[r.IntN(3)] + fmt.Sprint("l", i), Link: strings.Join(to, "/")})
+		}
+		if l.sort(); l.check() != nil {
+			continue
+		}
+		accepted++
+		for _, e := range l {
+			if leadsOut(l, e.Path) {
+				t.Fatalf("%s leads outside: %v", e.Path, l)
+			}
+		}
+	}
+}
+
+// leadsOut resolves a path as the kernel does.
+func leadsOut(l List, path string) bool {
+	var at []string
+	todo := strings.Split(path, "/")
+	for steps := 0; len(todo) > 0 && steps < 100; steps++ {
+		name := todo[0]
+		todo = todo[1:]
+		switch e := l.find(strings.Join(append(slices.Clone(at), name), "/")); {
+		case name == ".":
+		case name == ".." && len(at) == 0:
+			return true
+		case name == "..":
+			at = at[:len(at)-1]
+		case e == nil:
+			return false
+		case e.Link != "":
+			todo = append(strings.Split(e.Link, "/"), todo...)
+		default:
+			at = append(at, name)
+		}
+	}
+	return false
+}
+
+func TestFilesReader(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, "")
+	first := m.put(content{"f": "1"})
+	release, err := Hold(m.Dir("x", first))
+	must(t, err)
+	second := m.put(content{"f": "2"})
+	third := m.put(content{"f": "3"})
+	fourth := m.put(content{"f": "4"})
+	m.sweep(time.Now())
+	m.has(first, content{"f": "1"})
+	if _, err := Hold(m.Dir("x", second)); !errors.Is(err, filekeys.ErrGone) {
+		t.Errorf("a version that nobody needs: %v", err)
+	}
+	release()
+	m = newMachine(t, m.cfg.Dir) // it still knows which is the former one
+	m.sweep(time.Now().Add(2 * leftoverLife))
+	m.has(third, content{"f": "3"})
+	if m.Whole("x", first) || m.Current("x").Sum != fourth || m.Current("x").Number != 4 {
+		t.Errorf("the first is whole: %t; current is %v", m.Whole("x", first), m.Current("x"))
+	}
+	must(t, m.Unlink("x"))
+	m.sweep(time.Now())
+	if left := read(t, m.cfg.Dir); !maps.Equal(left, content{"x": "/"}) {
+		t.Errorf("left behind: %q", slices.Collect(maps.Keys(left)))
+	}
+}
+
+// There is no moment without a link, and none at which it names half a version.
+func TestFilesSwitch(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, "")
+	sums := []string{m.put(content{"f": "1"}), m.put(content{"f": "2"})}
+	var stop atomic.Bool
+	failed := make(chan error, 1)
+	go func() {
+		var err error
+		for err == nil && !stop.Load() {
+			_, err = os.Readlink(m.path("x", currentName))
+		}
+		failed <- err
+	}()
+	for i := range 40 {
+		m.use(sums[i%2])
+	}
+	stop.Store(true)
+	must(t, <-failed)
+}
+
+func TestFilesLeftovers(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, "")
+	m.put(content{"f": "counts"})
+	try := func(text string) string {
+		sum, err := m.takeDir(content{"f": text}.write(t))
+		must(t, err)
+		return sum
+	}
+	a, b, c := try("a"), try("b"), try("c")
+	m.sweep(time.Now(), a)
+	if !m.Whole("x", a) || m.Whole("x", b) || !m.Whole("x", c) {
+		t.Error("not the named one and the newest one have stayed")
+	}
+	m.sweep(time.Now().Add(leftoverLife), a)
+	if !m.Whole("x", a) || m.Whole("x", c) {
+		t.Error("after an hour not only the named one has stayed")
+	}
+	m.put(content{"f": "next"})
+	if m.sweep(time.Now()); m.Whole("x", a) {
+		t.Error("one that never counted has outlived the next version")
+	}
+}
+
+func TestFilesRoom(t *testing.T) {
+	t.Parallel()
+	source, c := newMachine(t, ""), content{"a": noise(1, 3*partSize), "b": noise(2, 3*partSize)}
+	sum := source.put(c)
+	refused := func(t *testing.T, m *machine, err error) {
+		t.Helper()
+		if !errors.Is(err, filekeys.ErrNoRoom) || len(m.hidden()) > 0 || m.room.bytes != 0 {
+			t.Fatalf("%v; left behind %q, and a claim of %d", err, m.hidden(), m.room.bytes)
+		}
+	}
+	m := newMachine(t, "")
+	m.free.Store(freeBytes + 5*partSize)
+	refused(t, m, m.fetch(t.Context(), sum, source.peer(true)))
+	if source.Counts().Sent > 0 {
+		t.Error("it has looked for room after the first byte")
+	}
+	m.free.Store(freeBytes + 7*partSize)
+	other := m.claim("y", "")
+	must(t, other.add(2*partSize, 0, 0))
+	if err := m.fetch(t.Context(), sum, source.peer(true)); !errors.Is(err, filekeys.ErrNoRoom) {
+		t.Errorf("what is to come under another name does not count: %v", err)
+	}
+	other.end(false)
+	m.cfg.Rate, m.cfg.Busy = 1, func() bool { m.free.Store(freeBytes); return false } // another program fills the disk
+	refused(t, m, m.fetch(t.Context(), sum, source.peer(true)))
+	m.cfg.Busy = nil
+	m.free.Store(freeBytes + 7*partSize)
+	must(t, m.fetch(t.Context(), sum, source.peer(true)))
+
+	bothWays(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+		m.cfg.Space = 8 * partSize
+		m.put(c)
+		_, err := take(content{"a": c["a"], "b": noise(3, 3*partSize)}.write(t))
+		refused(t, m, err)
+		_, err = take(content{"a": c["a"], "b": c["b"], "c": noise(3, partSize)}.write(t)) // equal files count once
+		must(t, err)
+		m.cfg.Look = func(string) (disk.Free, error) { return disk.Free{Bytes: 1 << 40, Files: freeInodes}, nil }
+		_, err = take(content{"d": "e"}.write(t))
+		refused(t, m, err)
+	})
+}
+
+func TestFilesRotten(t *testing.T) {
+	t.Parallel()
+	c := content{"a": noise(1, partSize+1), "d/b": "b", "d/c": "c"}
+	good, bad := newMachine(t, ""), newMachine(t, "")
+	sum := good.put(c)
+	must(t, bad.fetch(t.Context(), sum, good.peer(true)))
+	dir := bad.Dir("x", sum)
+	spoil(t, filepath.Join(dir, "a"), true)
+	spoil(t, filepath.Join(dir, "d/b"), true)
+
+	// A machine sends no damaged part, and knows then that it has no copy.
+	e := good.base().find("a")
+	resp, err := bad.server.Client().Post(bad.server.URL+"/parts/x", "", bytes.NewReader(e.Parts[32:]))
+	must(t, err)
+	resp.Body.Close()
+	if whole, _ := bad.Plan("x", []string{sum}, time.Now()); bad.Counts().Sent > 0 || len(whole) > 0 {
+		t.Fatalf("it has sent %d bytes, and offers %q", bad.Counts().Sent, whole)
+	}
+
+	// It mends the version in place, so a reader keeps its lock.
+	was := stat(t, dir)
+	must(t, os.Remove(filepath.Join(dir, "d/c")))
+	must(t, bad.fetch(t.Context(), sum, good.peer(true)))
+	bad.has(sum, c)
+	if !os.SameFile(was, stat(t, dir)) || len(bad.hidden()) > 0 {
+		t.Errorf("the directory is another one, or it has left %q", bad.hidden())
+	}
+
+	// A machine takes no part that was changed on its way.
+	var lied atomic.Bool
+	liar := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		rec := httptest.NewRecorder()
+		good.server.Config.Handler.ServeHTTP(rec, r)
+		if b := rec.Body.Bytes(); r.Method == http.MethodPost && !lied.Swap(true) {
+			b[4]++
+		}
+		w.Write(rec.Body.Bytes())
+	}))
+	defer liar.Close()
+	m := newMachine(t, "")
+	must(t, m.fetch(t.Context(), sum, Peer{ID: "liar", Addr: liar.Listener.Addr().String(), Whole: true}))
+	m.has(sum, c)
+
+	spoil(t, filepath.Join(dir, "d/b"), false)
+	if newMachine(t, bad.cfg.Dir).Whole("x", sum) {
+		t.Error("after a restart a version is whole in which a file was written")
+	}
+}
+
+// A fetch goes on with what an earlier process has left, as far as that is right.
+func TestFilesResumed(t *testing.T) {
+	t.Parallel()
+	c := content{"a": noise(1, 2*partSize), "b": noise(2, 2*partSize), "c": noise(3, 2*partSize), "l": "->a"}
+	source, m := newMachine(t, ""), newMachine(t, "")
+	sum := source.put(c)
+	ctx, cancel := context.WithCancel(t.Context())
+	writes := 0
+	m.cfg.Rate, m.cfg.Busy = 1, func() bool {
+		if writes++; writes == 5 {
+			cancel()
+		}
+		return writes >= 5
+	}
+	if err := m.fetch(ctx, sum, source.peer(true)); err == nil || m.Whole("x", sum) {
+		t.Fatal("the fetch was not cut short")
+	}
+	spoil(t, m.path("x", "."+sum, "a"), true)
+	m = newMachine(t, m.cfg.Dir)
+	must(t, m.fetch(t.Context(), sum, source.peer(true)))
+	m.has(sum, c)
+	if got := m.Counts().Received; got > 3*partSize {
+		t.Errorf("%d bytes have come again", got)
+	}
+}
+
+// A machine that is dead holds nobody up, whether it was to bring a share or has everything.
+func TestFilesSilentPeers(t *testing.T) {
+	t.Parallel()
+	c := content{}
+	for i := range 50 {
+		c[fmt.Sprint(i)] = noise(byte(i), 100)
+	}
+	source, m := newMachine(t, ""), newMachine(t, "")
+	sum := source.put(c)
+	silent := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
+	t.Cleanup(silent.Close)
+	addr := silent.Listener.Addr().String()
+	must(t, m.fetch(t.Context(), sum, Peer{ID: "dead", Addr: addr, Whole: true}, Peer{ID: "coming", Addr: addr}, source.peer(true)))
+	m.has(sum, c)
+}
+
+func TestFilesShares(t *testing.T) {
+	t.Parallel()
+	all := []Peer{{ID: "source", Whole: true}}
+	for i := range 300 {
+		all = append(all, Peer{ID: fmt.Sprint("n", i)})
+	}
+	asked := map[string]int{}
+	for _, self := range all[1:] {
+		chosen := choose(self.ID, 0, all)
+		if len(chosen) != maxPeers || !chosen[0].Whole {
+			t.Fatalf("%s asks %d machines, first %v", self.ID, len(chosen), chosen[0])
+		}
+		for _, p := range chosen[1:] {
+			if asked[p.ID]++; asked[p.ID] > 2*maxPeers+1 && p.ID != self.ID {
+				t.Fatalf("%s is asked by too many", p.ID)
+			}
+		}
+	}
+	// Seven machines ask the source for each part once.
+	const parts = 700
+	fromSource := map[hash]int{}
+	for _, self := range all[1:8] {
+		s := shares{self: self.ID, began: time.Now()}
+		for i := range parts {
+			s.all = append(s.all, &wanted{hash: hash([]byte(sumOf([]byte{byte(i), byte(i >> 8)}))), size: 1})
+		}
+		s.update(slices.DeleteFunc(slices.Clone(all[:8]), func(p Peer) bool { return p == self }))
+		for _, l := range s.links {
+			l.heard.Store(int64(time.Hour)) // nobody is late, however slow this test runs
+		}
+		for _, w := range s.next(s.links["source"]) {
+			fromSource[w.hash]++
+		}
+	}
+	if counts := slices.Collect(maps.Values(fromSource)); len(counts) != parts || slices.Max(counts) != 1 {
+		t.Errorf("the source sends %d parts, one of them %d times", len(counts), slices.Max(counts))
+	}
+}
+
+func TestFilesPaced(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, "")
+	m.cfg.Rate, m.cfg.Busy = 4*partSize, func() bool { return true }
+	began := time.Now()
+	m.put(content{"a": noise(1, partSize), "b": noise(2, partSize)})
+	if took := time.Since(began); took < 400*time.Millisecond {
+		t.Errorf("2 MiB at 4 MiB/s took %v", took)
+	}
+}

@@ -1,0 +1,282 @@
+package store
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// Taken is a version that was made here. It stays on the disk until Release.
+type Taken struct {
+	Sum     string
+	Size    int64
+	Files   int
+	Release func()
+}
+
+// A stamp changes whenever a file is written. Size and mtime would not do: programs can set both.
+type stamp struct {
+	device, inode uint64
+	size          int64
+	modified      int64
+	changed       time.Time
+}
+
+func stampOf(fi fs.FileInfo) stamp {
+	st := fi.Sys().(*syscall.Stat_t)
+	return stamp{uint64(st.Dev), st.Ino, fi.Size(), fi.ModTime().UnixNano(), changeTime(fi)}
+}
+
+// settled reports whether a write after now would give the file another stamp. The clock of a disk moves
+// in ticks, or on some disks in seconds.
+func (s stamp) settled(now time.Time) bool {
+	tick := 50 * time.Millisecond
+	if s.changed.Nanosecond() == 0 {
+		tick = 3 * time.Second
+	}
+	return !s.changed.IsZero() && now.Sub(s.changed) > tick
+}
+
+// scanned has the hashes of the files of the last put of each name.
+type scanned struct {
+	mu    sync.Mutex
+	parts map[string]map[stamp][]byte
+}
+
+// A Source is a directory that is being put.
+type Source struct {
+	dir    string
+	list   List // without hashes at first
+	stamps map[string]stamp
+}
+
+// Walk lists dir, and refuses what cannot be put. It reads no file.
+func Walk(ctx context.Context, dir string) (*Source, error) {
+	if dir == "" {
+		return nil, refuse("the name of the directory is empty", "an unset variable, perhaps", "name a directory")
+	}
+	resolved, err := filepath.EvalSymlinks(dir) // once, since it may be a link such as current
+	if err != nil {
+		return nil, unreadable(err)
+	}
+	src := &Source{dir: resolved, stamps: map[string]stamp{}}
+	err = filepath.WalkDir(resolved, func(at string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return unreadable(err)
+		case at == resolved && !d.IsDir():
+			return refuse(dir+" is no directory", "a version is a directory, even of one file", "put the directory that the file is in")
+		case at == resolved:
+			return nil
+		case len(src.list) == maxEntries:
+			return errTooMany()
+		}
+		e := entry{Dir: d.IsDir()}
+		if e.Path, err = filepath.Rel(resolved, at); err != nil {
+			return err
+		}
+		fi, err := d.Info()
+		switch {
+		case err != nil, e.Dir:
+		case d.Type() == fs.ModeSymlink:
+			e.Link, err = os.Readlink(at)
+		case d.Type().IsRegular():
+			e.Size, e.Exec, e.Time = fi.Size(), fi.Mode()&0o111 != 0, clampTime(fi.ModTime().Unix())
+			e.Parts = make([]byte, (e.Size+partSize-1)/partSize*sha256.Size)
+			src.stamps[e.Path] = stampOf(fi)
+		default:
+			return errSpecial(e.Path)
+		}
+		if err != nil {
+			return unreadable(err)
+		}
+		src.list = append(src.list, e)
+		return context.Cause(ctx)
+	})
+	if err != nil {
+		return nil, err
+	}
+	src.list.sort()
+	return src, src.list.check()
+}
+
+func unreadable(err error) error {
+	return problem.RefuseCause(filekeys.ErrRefused, err, "files-refused", "the directory cannot be read", err.Error(), "name a directory that this user can read")
+}
+
+// read calls use with a file of the source. It returns an error if the file was written since Walk.
+func (src *Source) read(e *entry, use func(f *os.File) error) error {
+	f, err := os.OpenFile(filepath.Join(src.dir, e.Path), os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		return unreadable(err)
+	}
+	defer f.Close()
+	err = use(f)
+	fi, serr := f.Stat()
+	if serr != nil {
+		return unreadable(serr)
+	}
+	now, was := stampOf(fi), src.stamps[e.Path]
+	now.changed = was.changed // a new link to the file changes that too, and this store may be making one
+	if now != was || err == io.EOF {
+		return refuse(filepath.Join(src.dir, e.Path)+" was changed while it was put", "a version is of one moment", "put the directory when nobody writes to it")
+	}
+	return err
+}
+
+// each calls do for 0 to n-1, on all cores. It returns the first error.
+func each(ctx context.Context, n int, do func(i int, buf []byte) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var next atomic.Int64
+	var workers sync.WaitGroup
+	for range min(n, runtime.GOMAXPROCS(0), 8) {
+		workers.Go(func() {
+			buf, giveBack := buffer()
+			defer giveBack()
+			for i := int(next.Add(1)) - 1; i < n && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
+				if err := do(i, buf); err != nil {
+					cancel(err)
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return context.Cause(ctx)
+}
+
+// hashAll fills in the hashes of the source. It skips files that are as they were at the last put.
+func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
+	s.scanned.mu.Lock()
+	before := s.scanned.parts[name]
+	s.scanned.mu.Unlock()
+	after, began := map[stamp][]byte{}, time.Now()
+	var todo []place
+	for i := range src.list {
+		e := &src.list[i]
+		if e.Size == 0 {
+			continue
+		}
+		st := src.stamps[e.Path]
+		if parts, ok := before[st]; ok {
+			e.Parts = parts
+		} else {
+			for p := range e.parts() {
+				todo = append(todo, place{int32(i), int32(p)})
+			}
+		}
+		if st.settled(began) {
+			after[st] = e.Parts
+		}
+	}
+	err := each(ctx, len(todo), func(i int, buf []byte) error {
+		e, p := &src.list[todo[i].entry], int(todo[i].part)
+		return src.read(e, func(f *os.File) error {
+			b := buf[:e.partLen(p)]
+			_, err := f.ReadAt(b, int64(p)*partSize)
+			h := sha256.Sum256(b)
+			copy(e.Parts[p*sha256.Size:], h[:])
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	s.scanned.mu.Lock()
+	defer s.scanned.mu.Unlock()
+	if s.scanned.parts == nil {
+		s.scanned.parts = map[string]map[stamp][]byte{}
+	}
+	s.scanned.parts[name] = after
+	return nil
+}
+
+// TakeDir makes a version of a directory. base is the list of the version that counts, or nil.
+func (s *Store) TakeDir(ctx context.Context, name string, src *Source, base List) (Taken, error) {
+	if err := s.hashAll(ctx, name, src); err != nil {
+		return Taken{}, err
+	}
+	l, times := src.list, timesOf(base)
+	for i := range l {
+		if l[i].isFile() {
+			times.settle(&l[i])
+		}
+	}
+	return s.take(name, l, func(sum string, text []byte) error {
+		b, err := s.build(name, "", putPrefix+rand.Text())
+		if err != nil {
+			return err
+		}
+		defer b.close()
+		defer os.RemoveAll(b.dir)
+		rest, err := b.layOut(l, false)
+		if err != nil {
+			return err
+		}
+		err = each(ctx, len(rest), func(i int, buf []byte) error {
+			e := &l[rest[i]]
+			return src.read(e, func(from *os.File) error { return b.copyFile(ctx, e, from, buf) })
+		})
+		if err != nil {
+			return err
+		}
+		return b.finish(sum, l, text)
+	})
+}
+
+// take pins the version of that list, and has it made unless it is here already.
+func (s *Store) take(name string, l List, finish func(sum string, text []byte) error) (Taken, error) {
+	text, err := l.encode()
+	if err != nil {
+		return Taken{}, err
+	}
+	t := Taken{Sum: sumOf(text)}
+	t.Size, t.Files = l.totals()
+	t.Release = s.pin(name, t.Sum)
+	sh := s.lock(name, false)
+	same := sh.whole[t.Sum]
+	s.mu.Unlock()
+	if same != nil { // a person puts the same again to mend it, perhaps
+		if err := compare(same.dir, l); err != nil {
+			s.damage(same, err)
+		}
+	}
+	if !s.Whole(name, t.Sum) {
+		if err := finish(t.Sum, text); err != nil {
+			t.Release()
+			return Taken{}, s.explain(err)
+		}
+	}
+	return t, nil
+}
+
+func (b *builder) copyFile(ctx context.Context, e *entry, from *os.File, buf []byte) error {
+	to, err := b.create(e)
+	if err != nil {
+		return err
+	}
+	defer to.Close()
+	for p := range e.parts() {
+		part, off := buf[:e.partLen(p)], int64(p)*partSize
+		if _, err := from.ReadAt(part, off); err != nil {
+			return err
+		}
+		if err := errors.Join(b.room.write(ctx, to, part, off), context.Cause(ctx)); err != nil {
+			return err
+		}
+	}
+	return b.seal(e)
+}

@@ -1,0 +1,317 @@
+package store
+
+import (
+	"archive/tar"
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"time"
+
+	"github.com/quorate/quorate/internal/filekeys"
+)
+
+// Pack writes the source as a tar stream. After an error the stream lacks its end, so nobody takes it for
+// whole.
+func (src *Source) Pack(w io.Writer) error {
+	return pack(w, src.list, func(to io.Writer, e *entry, buf []byte) error {
+		return src.read(e, func(f *os.File) error {
+			_, err := io.CopyBuffer(to, io.LimitReader(f, e.Size), buf)
+			return err
+		})
+	})
+}
+
+// Pack writes a whole version as a tar stream. It compares each part with its hash.
+func (s *Store) Pack(name, sum string, w io.Writer) error {
+	sh := s.lock(name, false)
+	t := sh.whole[sum]
+	s.mu.Unlock()
+	if t == nil || t.list == nil {
+		return filekeys.ErrGone
+	}
+	return pack(w, t.list, func(to io.Writer, e *entry, buf []byte) error {
+		for p := range e.parts() {
+			part, ok := s.readPart(name, e.part(p), buf)
+			if !ok {
+				return fmt.Errorf("%q: %w", e.Path, errDiffers)
+			}
+			if _, err := to.Write(part); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func pack(w io.Writer, l List, content func(to io.Writer, e *entry, buf []byte) error) error {
+	out := bufio.NewWriterSize(w, 256<<10)
+	t := tar.NewWriter(out)
+	buf, giveBack := buffer()
+	defer giveBack()
+	for i := range l {
+		e := &l[i]
+		h := &tar.Header{Name: e.Path, Typeflag: tar.TypeReg, Mode: 0o644, Size: e.Size, ModTime: time.Unix(e.Time, 0)}
+		switch {
+		case e.Dir:
+			h.Name, h.Typeflag, h.Mode = e.Path+"/", tar.TypeDir, 0o755
+		case e.Link != "":
+			h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, e.Link, 0o777
+		case e.Exec:
+			h.Mode = 0o755
+		}
+		err := t.WriteHeader(h)
+		if err == nil && e.isFile() {
+			err = content(t, e, buf)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := t.Close(); err != nil {
+		return err
+	}
+	return out.Flush()
+}
+
+// An unpacker makes a version of a tar stream.
+type unpacker struct {
+	*builder
+	times times
+	list  List
+	at    map[string]int // in list, by path
+	buf   []byte
+}
+
+// TakeTar makes a version of a tar stream. base is the list of the version that counts, or nil.
+func (s *Store) TakeTar(ctx context.Context, name string, in io.Reader, base List) (Taken, error) {
+	b, err := s.build(name, "", putPrefix+rand.Text())
+	if err != nil {
+		return Taken{}, s.explain(err)
+	}
+	defer b.close()
+	defer os.RemoveAll(b.dir)
+	buf, giveBack := buffer()
+	defer giveBack()
+	u := &unpacker{builder: b, times: timesOf(base), at: map[string]int{}, buf: buf}
+	if err := u.unpack(ctx, in); err != nil {
+		return Taken{}, s.explain(err)
+	}
+	u.list.sort()
+	if err := u.list.check(); err != nil {
+		return Taken{}, err
+	}
+	return s.take(name, u.list, func(sum string, text []byte) error { return b.finish(sum, u.list, text) })
+}
+
+type countingReader struct {
+	io.Reader
+	n int64
+}
+
+func (c *countingReader) Read(p []byte) (int, error) {
+	n, err := c.Reader.Read(p)
+	c.n += int64(n)
+	return n, err
+}
+
+func notTar(err error) error {
+	return refuse("the files did not come as a whole tar stream", err.Error(), "send all that tar c -C DIR . writes, without compression")
+}
+
+func (u *unpacker) unpack(ctx context.Context, in io.Reader) error {
+	counted := &countingReader{Reader: bufio.NewReaderSize(in, 64<<10)}
+	t := tar.NewReader(counted)
+	for ctx.Err() == nil {
+		before := counted.n
+		h, err := t.Next()
+		if err == io.EOF {
+			// archive/tar accepts a stream that breaks off between two files. A whole one ends in two blocks.
+			if counted.n-before < 2*512 {
+				return notTar(io.ErrUnexpectedEOF)
+			}
+			// tar pads its output. An HTTP server notices that its caller has gone only after the whole body.
+			if _, err := io.CopyN(io.Discard, counted, 16<<20); err != io.EOF {
+				return notTar(cmp.Or(err, errors.New("it goes on after its end")))
+			}
+			return nil
+		}
+		if err != nil {
+			return notTar(err)
+		}
+		if err := u.add(ctx, h, t); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (u *unpacker) add(ctx context.Context, h *tar.Header, content io.Reader) error {
+	e := entry{Path: path.Clean(h.Name)}
+	if h.Typeflag == tar.TypeXGlobalHeader || h.Typeflag == tar.TypeDir && e.Path == "." {
+		return nil
+	}
+	if err := checkPath(e.Path); err != nil {
+		return err
+	}
+	if h.Typeflag == tar.TypeDir {
+		return u.directory(e.Path)
+	}
+	if err := u.directory(path.Dir(e.Path)); err != nil {
+		return err
+	}
+	if _, twice := u.at[e.Path]; twice {
+		return refuseEntry(e.Path, "it is there twice")
+	}
+	var err error
+	switch h.Typeflag {
+	case tar.TypeSymlink:
+		if e.Link = h.Linkname; e.Link == "" {
+			err = refuseEntry(e.Path, "it is a link to nothing")
+		}
+	case tar.TypeReg, tar.TypeGNUSparse:
+		e.Size, e.Exec, e.Time = h.Size, h.Mode&0o111 != 0, h.ModTime.Unix()
+		err = u.file(ctx, &e, content)
+	case tar.TypeLink:
+		err = u.hardLink(ctx, &e, h)
+	default:
+		err = errSpecial(e.Path)
+	}
+	if err != nil {
+		return err
+	}
+	return u.note(e)
+}
+
+func (u *unpacker) note(e entry) error {
+	if len(u.list) == maxEntries {
+		return errTooMany()
+	}
+	u.at[e.Path] = len(u.list)
+	u.list = append(u.list, e)
+	return nil
+}
+
+// directory makes dir and its parents, which a stream need not name.
+func (u *unpacker) directory(dir string) error {
+	if i, ok := u.at[dir]; ok && !u.list[i].Dir {
+		return refuseEntry(dir, "a path leads through it, and it is a link or a file")
+	} else if ok || dir == "." {
+		return nil
+	}
+	if err := u.directory(path.Dir(dir)); err != nil {
+		return err
+	}
+	e := entry{Path: dir, Dir: true}
+	if err := u.room.add(0, 0, 1); err != nil {
+		return err
+	}
+	if err := makeDir(u.path(&e), false); err != nil {
+		return err
+	}
+	return u.note(e)
+}
+
+// hardLink makes e a file with the content of an earlier one.
+func (u *unpacker) hardLink(ctx context.Context, e *entry, h *tar.Header) error {
+	i, ok := u.at[path.Clean(h.Linkname)]
+	if !ok || !u.list[i].isFile() {
+		return refuseEntry(e.Path, fmt.Sprintf("it is a hard link to %q, which is no file of the stream", h.Linkname))
+	}
+	first := &u.list[i]
+	f, err := os.Open(u.path(first))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	e.Size, e.Exec, e.Time = first.Size, first.Exec, h.ModTime.Unix()
+	return u.file(ctx, e, f)
+}
+
+// file reads the content of e, and fills in its hashes and time. It writes nothing while the content is
+// that of the same file in the version that counts.
+func (u *unpacker) file(ctx context.Context, e *entry, content io.Reader) error {
+	old, oldFile := u.former(e)
+	defer oldFile.Close()
+	var to *os.File
+	defer func() { to.Close() }()
+	for p := 0; int64(p)*partSize < e.Size; p++ {
+		part := u.buf[:e.partLen(p)]
+		if _, err := io.ReadFull(content, part); err != nil {
+			return notTar(err)
+		}
+		h := sha256.Sum256(part)
+		e.Parts = append(e.Parts, h[:]...)
+		if to == nil && oldFile != nil && h == old.e.part(p) {
+			continue
+		}
+		if to == nil {
+			var err error
+			if to, err = u.begin(ctx, e, old, oldFile, p); err != nil {
+				return err
+			}
+		}
+		if err := u.room.write(ctx, to, part, int64(p)*partSize); err != nil {
+			return err
+		}
+	}
+	u.times.settle(e)
+	if k, ok := u.linkable(e); ok {
+		link := u.dir + ".link"
+		if os.Link(k.path(), link) == nil {
+			defer os.Remove(link)
+			return os.Rename(link, u.path(e))
+		}
+	}
+	if to == nil {
+		var err error
+		if to, err = u.begin(ctx, e, old, oldFile, e.parts()); err != nil {
+			return err
+		}
+	}
+	return u.seal(e)
+}
+
+// former opens the file that e replaces, if it has the same size and is as it was written.
+func (u *unpacker) former(e *entry) (known, *os.File) {
+	was := u.times.base.find(e.Path)
+	if was == nil || was.Size != e.Size || e.Size == 0 {
+		return known{}, nil
+	}
+	k, ok := u.linkable(was)
+	if !ok {
+		return known{}, nil
+	}
+	f, _ := os.Open(k.path())
+	return k, f
+}
+
+// begin creates the file of e, with its first parts from the former file.
+func (u *unpacker) begin(ctx context.Context, e *entry, old known, oldFile *os.File, parts int) (*os.File, error) {
+	if err := u.room.add(blocks(min(e.Size, 1<<62)), 0, 1); err != nil {
+		return nil, err
+	}
+	to, err := u.create(e)
+	if err != nil || parts == 0 {
+		return to, err
+	}
+	buf, giveBack := buffer()
+	defer giveBack()
+	for p := range parts {
+		part, err := old.e.read(oldFile, p, buf)
+		if err != nil {
+			u.s.damage(old.t, err)
+			return to, fmt.Errorf("%s is damaged on this machine; put the files again: %w", old.path(), err)
+		}
+		if err := u.room.write(ctx, to, part, int64(p)*partSize); err != nil {
+			return to, err
+		}
+	}
+	return to, nil
+}

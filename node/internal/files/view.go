@@ -1,0 +1,171 @@
+package files
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/node/internal/files/store"
+	"github.com/quorate/quorate/recipes"
+)
+
+// A view is the keys of files, decoded. Keeper.mu guards it.
+type view struct {
+	names    map[string]keys
+	machines map[string]filekeys.Machine // by node
+	has      map[string]map[string]has   // by name, then by node
+	own      map[string]string           // the values of this node's keys, by key
+
+	// The revisions up to which the two prefixes are known; 0 while the copy does not follow the store.
+	filesAt, hasAt int64
+}
+
+// keys are now and next of one name.
+type keys struct{ now, next record }
+
+// A record is a key with a version. One that cannot be read has only its revision.
+type record struct {
+	filekeys.Record
+	revision int64 // 0 if there is no key
+}
+
+type has struct {
+	filekeys.Has
+	revision int64
+}
+
+// A version names one content of one name.
+type version struct{ name, sum string }
+
+func newView() view {
+	return view{names: map[string]keys{}, machines: map[string]filekeys.Machine{}, has: map[string]map[string]has{}, own: map[string]string{}}
+}
+
+func (v *view) fresh() bool { return v.filesAt > 0 && v.hasAt > 0 }
+
+// follow keeps one prefix of the view up to date.
+func (k *Keeper) follow(prefix string, at *int64, take func(self string, c recipes.Change)) {
+	for changes, fresh := range k.Recipes.Keys(prefix).Watch(k.life) {
+		k.busy.own.Add(int64(len(changes)))
+		k.mu.Lock()
+		for _, c := range changes {
+			take(k.cfg.ID, c)
+		}
+		if *at = fresh.Revision; !fresh.StaleSince.IsZero() {
+			*at = 0
+		}
+		k.news.Tell()
+		k.mu.Unlock()
+		k.poke()
+	}
+}
+
+func (v *view) takeFiles(_ string, c recipes.Change) {
+	name, which, ok := filekeys.SplitFiles(c.Key)
+	if !ok {
+		return
+	}
+	r := record{revision: c.Revision}
+	r.Record, _ = filekeys.ReadRecord(c.Value)
+	both := v.names[name]
+	if which == "now" {
+		both.now = r
+	} else {
+		both.next = r
+	}
+	if v.names[name] = both; both.now.revision == 0 && both.next.revision == 0 {
+		delete(v.names, name)
+	}
+}
+
+func (v *view) takeHas(self string, c recipes.Change) {
+	node, name, ok := filekeys.SplitHas(c.Key)
+	if !ok {
+		return
+	}
+	if node == self {
+		if v.own[c.Key] = string(c.Value); c.Gone {
+			delete(v.own, c.Key)
+		}
+	}
+	if name == "" {
+		if v.machines[node], ok = filekeys.ReadMachine(c.Value); !ok {
+			delete(v.machines, node)
+		}
+		return
+	}
+	if h, ok := filekeys.ReadHas(c.Value); ok {
+		if v.has[name] == nil {
+			v.has[name] = map[string]has{}
+		}
+		v.has[name][node] = has{h, c.Revision}
+	} else if delete(v.has[name], node); len(v.has[name]) == 0 {
+		delete(v.has, name)
+	}
+}
+
+// source reports whether another machine serves all of a version.
+func (v *view) source(self string, of version) bool {
+	for node, h := range v.has[of.name] {
+		if node != self && h.Whole(of.sum) && v.machines[node].RPC != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// others returns the machines from which a version can be fetched.
+func (k *Keeper) others(of version, try int) store.Others {
+	return store.Others{Self: k.cfg.ID, Try: uint64(try), Web: k.web, Peers: func() (peers []store.Peer) {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		source := k.view.source(k.cfg.ID, of)
+		for node, m := range k.view.machines {
+			h := k.view.has[of.name][node]
+			// One that has failed brings no share. Without a source, its parts may be the last ones.
+			if _, failed := h.Wrong[of.sum]; node != k.cfg.ID && m.RPC != "" && !(failed && source) {
+				peers = append(peers, store.Peer{ID: node, Addr: m.RPC, Whole: h.Whole(of.sum)})
+			}
+		}
+		return peers
+	}}
+}
+
+const (
+	busyWindow = 500 * time.Millisecond
+	busyWrites = 5 // within busyWindow; a few are always there
+)
+
+// busy tells whether others write to the store. Their writes wait for the disk of this machine if it has
+// a member.
+type busy struct {
+	revision func() (int64, bool)
+	own      atomic.Int64 // writes for files themselves
+
+	mu    sync.Mutex
+	since time.Time
+	seen  int64 // writes of others until since
+	until time.Time
+}
+
+func (b *busy) now() bool {
+	if b.revision == nil {
+		return false
+	}
+	revision, member := b.revision()
+	if !member {
+		return false
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now, writes := time.Now(), revision-b.own.Load()
+	age := now.Sub(b.since)
+	if age < 2*busyWindow && writes-b.seen > busyWrites {
+		b.until, age = now.Add(busyWindow), busyWindow
+	}
+	if age >= busyWindow {
+		b.since, b.seen = now, writes
+	}
+	return now.Before(b.until)
+}

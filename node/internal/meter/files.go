@@ -1,0 +1,38 @@
+package meter
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/quorate/quorate/node/internal/files"
+)
+
+var (
+	filesVersion  = desc("files_version", "The version of these files that this machine has; 0 if it has none.", "name")
+	filesBehind   = desc("files_behind", "1 while this machine does not have the version of these files that counts.", "name")
+	filesSize     = desc("files_size_bytes", "The size of this machine's version of these files.", "name")
+	filesSent     = desc("files_sent_bytes_total", "What this node has sent of files to others since it started.")
+	filesReceived = desc("files_received_bytes_total", "What this node has fetched of files since it started.")
+)
+
+func describeFiles(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{filesVersion, filesBehind, filesSize, filesSent, filesReceived} {
+		ch <- d
+	}
+}
+
+// collectFiles tells nothing where nobody uses files.
+func collectFiles(ch chan<- prometheus.Metric, k *files.Keeper) {
+	if k == nil {
+		return
+	}
+	all, counts := k.States()
+	for _, s := range all {
+		ch <- prometheus.MustNewConstMetric(filesVersion, prometheus.GaugeValue, float64(s.Here), s.Name)
+		ch <- prometheus.MustNewConstMetric(filesBehind, prometheus.GaugeValue, one(s.Here != s.Newest), s.Name)
+		ch <- prometheus.MustNewConstMetric(filesSize, prometheus.GaugeValue, float64(s.Size), s.Name)
+	}
+	if len(all) > 0 {
+		ch <- prometheus.MustNewConstMetric(filesSent, prometheus.CounterValue, float64(counts.Sent))
+		ch <- prometheus.MustNewConstMetric(filesReceived, prometheus.CounterValue, float64(counts.Received))
+	}
+}

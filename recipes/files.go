@@ -1,0 +1,272 @@
+package recipes
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/recipes/internal/line"
+)
+
+var (
+	// ErrNoNode: files need a node on this machine, and the client has none.
+	// Why: it was made by New on a plain etcd client, or its node is of an older version.
+	// Do: take the client of node.Start or node.Dial; update the node.
+	ErrNoNode = errors.New("no node")
+
+	// ErrFiles: a directory cannot be a version of files, or there is no former version to go back to.
+	// Why: it is empty, unreadable or being written; or it has a device, a name that is not UTF-8, or a link that leads outside.
+	// Do: what the text says; the version that counted stays.
+	ErrFiles = filekeys.ErrRefused
+
+	// ErrNoRoom: this machine cannot take a version of files, or no second one can.
+	// Why: a disk is nearly full, files.space is reached, or the others cannot reach this machine; the text names each.
+	// Do: make room, and put it again; the version that counted stays.
+	ErrNoRoom = filekeys.ErrNoRoom
+)
+
+// Files is a directory that all machines have. A new version comes as a whole, and the old one stays
+// until then. The data travel between the nodes; the store has one small record. Make as many handles as
+// you like.
+//
+// A version keeps files, directories, the right to run, links that stay inside, and times in seconds. It
+// does not keep owners, other modes or attributes. Files are not encrypted on the disks.
+type Files struct {
+	c    *Client
+	name string
+	err  error // of the name
+}
+
+// A FilesVersion is one version of [Files].
+type FilesVersion struct {
+	Number int64     `json:"number"`        // grows by one with each version; 0 if there is none
+	Dir    string    `json:"dir,omitempty"` // where it lies on this machine, to read only; empty if it is not here
+	Size   int64     `json:"size"`          // of all its files, in bytes
+	Files  int       `json:"files"`         // how many, without directories and links
+	By     string    `json:"by,omitempty"`  // the name of the node that put it
+	At     time.Time `json:"at,omitzero"`   // when it began to count, by the clock of that node
+}
+
+// PutOptions for [Files.Put] and [Files.Back]; the zero value is usable.
+type PutOptions struct {
+	// Guard is a Held, a Leadership or a Delivery. If what it stands for is lost, the former version
+	// stays, and the error wraps ErrLost.
+	Guard interface{ Guard() clientv3.Cmp }
+
+	// Copies is how many machines must have all of the version before it counts. If fewer have room,
+	// these are enough. It is at least 2: one machine is enough only where no other takes files.
+	Copies int
+}
+
+// Files returns the files of that name: 1 to 63 of a-z, 0-9, "-" and "_". Its methods report another name
+// by ErrName.
+func (c *Client) Files(name string) *Files {
+	return &Files{c: c, name: name, err: filekeys.CheckName(name, ErrName)}
+}
+
+// node returns the way to this machine's files, and a context that also ends with the client.
+func (f *Files) node(ctx context.Context) (filekeys.Node, context.Context, context.CancelFunc, error) {
+	switch {
+	case f.err != nil:
+		return nil, nil, nil, f.err
+	case f.c.opt.Files == nil:
+		return nil, nil, nil, problem.Refuse(ErrNoNode, "no-node", "the files "+f.name+" cannot be used", "this client has no node, and files travel between nodes",
+			"take the client of node.Start or node.Dial")
+	case f.c.engine.Open.Err() != nil:
+		return nil, nil, nil, line.ClosedError()
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(f.c.engine.Open, func() { cancel(line.ClosedError()) })
+	return f.c.opt.Files, ctx, func() { stop(); cancel(nil) }, nil
+}
+
+func termsOf(opts []PutOptions) (t filekeys.Terms, err error) {
+	if len(opts) == 0 {
+		return t, nil
+	}
+	if t.Copies = opts[0].Copies; t.Copies < 0 {
+		return t, optionError(fmt.Sprintf("PutOptions.Copies of %d", t.Copies), "it is a number of machines", "give 2 or more, or leave it zero")
+	}
+	if g := opts[0].Guard; g != nil {
+		t.Guard = new(g.Guard())
+	}
+	return t, nil
+}
+
+// Put copies dir and makes it the next version. Nobody may write to dir meanwhile. Put returns once enough
+// machines have the version on their disks and it counts; the others follow. Puts of one name take turns.
+// The same content again is no new version: Put waits for its copies, and returns the one that counts.
+//
+// After an error the former version stays, unless it wraps ErrUnknownOutcome. Others are ErrFiles,
+// ErrNoRoom, ErrLost and ErrNoNode. Without a majority Put waits for as long as ctx lasts.
+func (f *Files) Put(ctx context.Context, dir string, opts ...PutOptions) (FilesVersion, error) {
+	return f.change(ctx, opts, func(ctx context.Context, n filekeys.Node, t filekeys.Terms) (filekeys.Version, error) {
+		return n.Put(ctx, f.name, dir, t)
+	})
+}
+
+// Back makes the former version count again, under the next number. A second Back undoes the first.
+// Errors are those of Put; ErrFiles if there is no former version, or no machine has it.
+func (f *Files) Back(ctx context.Context, opts ...PutOptions) (FilesVersion, error) {
+	return f.change(ctx, opts, func(ctx context.Context, n filekeys.Node, t filekeys.Terms) (filekeys.Version, error) {
+		return n.Back(ctx, f.name, t)
+	})
+}
+
+func (f *Files) change(ctx context.Context, opts []PutOptions, do func(context.Context, filekeys.Node, filekeys.Terms) (filekeys.Version, error)) (FilesVersion, error) {
+	t, err := termsOf(opts)
+	if err != nil {
+		return FilesVersion{}, err
+	}
+	n, ctx, cancel, err := f.node(ctx)
+	if err != nil {
+		return FilesVersion{}, err
+	}
+	defer cancel()
+	v, err := do(ctx, n, t)
+	return FilesVersion(v), err
+}
+
+// Remove takes the files from all machines, for good: Back does not bring them back. It writes a version
+// that says so, also for a name that the cluster does not know, since disks may have files of a former
+// cluster. A program that follows them keeps its directory, and is not called. Of the options only Guard
+// counts.
+func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
+	t, err := termsOf(opts)
+	if err := errors.Join(f.err, err); err != nil {
+		return err
+	}
+	key := filekeys.Now(f.name)
+	var guard []clientv3.Cmp
+	if t.Guard != nil {
+		guard = append(guard, *t.Guard)
+	}
+	for {
+		read, err := f.c.Etcd().Txn(ctx).If(guard...).Then(clientv3.OpGet(key)).Commit()
+		if err != nil {
+			return fmt.Errorf("remove the files %s: %w", f.name, err)
+		}
+		if !read.Succeeded {
+			return lostError("remove the files "+f.name, errors.New("its guard does not hold"))
+		}
+		var was filekeys.Record
+		var revision int64
+		if kvs := read.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 {
+			was, _ = filekeys.ReadRecord(kvs[0].Value)
+			revision = kvs[0].ModRevision
+		}
+		if was.Deleted {
+			return nil
+		}
+		gone := filekeys.Record{V: filekeys.Format, Number: was.Number + 1, Deleted: true, By: f.c.opt.Owner, At: time.Now().UTC().Truncate(time.Millisecond), Put: rand.Text()}
+		wrote, err := f.c.Etcd().Txn(ctx).If(append(guard, clientv3.Compare(clientv3.ModRevision(key), "=", revision))...).Then(clientv3.OpPut(key, filekeys.Encode(gone))).Commit()
+		if err != nil {
+			return fmt.Errorf("remove the files %s: %w: %w", f.name, ErrUnknownOutcome, err)
+		}
+		if wrote.Succeeded {
+			return nil
+		}
+	}
+}
+
+// Follow calls use with the version that this machine has, now and after each change. That needs no
+// majority, so after a restart the first call may be for a version that is about to be replaced. Calls
+// come one at a time, and versions that are replaced meanwhile are skipped. After an error use is called
+// again, after 1 s, then 2, 4, up to 30 s, or at once when there is a newer version.
+//
+// The Dir of a version stays on the disk until use has returned nil for a later one, or Follow has
+// returned. If use has failed for it, it stays only until the next call has returned.
+//
+// Follow returns when ctx ends or the client is closed; the error says which. It also returns if this
+// process cannot read the node's directory of files, or the machine takes none.
+func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v FilesVersion) error) error {
+	n, ctx, cancel, err := f.node(ctx)
+	if err != nil {
+		return err
+	}
+	versions, ended := make(chan filekeys.Version, 1), make(chan struct{})
+	var why error
+	go func() {
+		defer close(ended)
+		why = n.Watch(ctx, f.name, func(v filekeys.Version) {
+			select {
+			case <-versions: // only the newest counts
+			default:
+			}
+			versions <- v
+		})
+	}()
+	defer func() { cancel(); <-ended }()
+	r := reader{node: n, use: use, inUse: func() {}, failed: func() {}}
+	defer func() { r.inUse(); r.failed() }()
+	var newest, done filekeys.Version
+	var retry <-chan time.Time
+	for fails := 0; ; {
+		select {
+		case <-ended:
+			return cmp.Or(context.Cause(ctx), why)
+		case v := <-versions:
+			if sameVersion(v, newest) {
+				continue
+			}
+			newest, fails = v, 0
+		case <-retry:
+		}
+		if retry = nil; newest.Number == 0 || sameVersion(newest, done) || ctx.Err() != nil {
+			continue
+		}
+		again, err := r.take(ctx, newest)
+		switch {
+		case err == nil:
+			done = newest
+		case !again:
+			return err
+		case ctx.Err() == nil:
+			f.c.opt.Logger.Warn("files were not taken, and are tried again", "name", f.name, "version", newest.Number, "error", err)
+			done, retry, fails = filekeys.Version{}, time.After(min(time.Second<<min(fails, 5), 30*time.Second)), fails+1
+		}
+	}
+}
+
+func sameVersion(a, b filekeys.Version) bool { return a.Number == b.Number && a.Dir == b.Dir }
+
+// A reader holds the directories that the program may be reading.
+type reader struct {
+	node          filekeys.Node
+	use           func(context.Context, FilesVersion) error
+	inUse, failed func() // release them
+	worked        bool   // it has read a version before
+}
+
+// take locks a version and gives it to the program. again says that an error may pass.
+func (r *reader) take(ctx context.Context, v filekeys.Version) (again bool, err error) {
+	release, err := r.node.Hold(v.Dir)
+	if errors.Is(err, filekeys.ErrGone) { // and a newer one follows, unless this process sees another disk than the node
+		if _, serr := os.Stat(filepath.Dir(v.Dir)); serr == nil || r.worked {
+			return true, err
+		}
+	}
+	if err != nil {
+		return !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist), problem.RefuseCause(ErrFiles, err, "files-unreadable", "this process cannot read "+v.Dir,
+			"the node keeps the files there, and it is another user or sees other disks", "set files.dir to a directory that this user may read, and mount it at the same path into containers")
+	}
+	err = r.use(ctx, FilesVersion(v))
+	r.failed()
+	if err != nil {
+		r.failed = release
+		return true, err
+	}
+	r.inUse()
+	r.inUse, r.failed, r.worked = release, func() {}, true
+	return false, nil
+}
