@@ -50,6 +50,7 @@ func TestOpenAPI(t *testing.T) {
 	}
 	openapi3filter.RegisterBodyDecoder("text/event-stream", openapi3filter.RegisteredBodyDecoder("text/plain"))
 	openapi3filter.RegisterBodyDecoder("application/jsonl", openapi3filter.RegisteredBodyDecoder("application/json"))
+	openapi3filter.RegisterBodyDecoder("application/x-tar", openapi3filter.FileBodyDecoder)
 	for _, s := range doc.Components.Schemas {
 		closeObjects(s.Value)
 	}
@@ -113,6 +114,14 @@ func TestOpenAPI(t *testing.T) {
 		{"GET /v1/semaphores/{name} three", ``, ``, 200},
 		{"GET /v1/services/{name} web", ``, ``, 200},
 		{"GET /v1/services/{name} web?as=prometheus", ``, ``, 200},
+		{"PUT /v1/files/{name} site?copies=2", oneFile("a"), `Content-Type: application/x-tar`, 200},
+		{"PUT /v1/files/{name} site", oneFile("b"), `Content-Type: application/x-tar`, 200},
+		{"PUT /v1/files/{name} site?hold=former", oneFile("c"), `Content-Type: application/x-tar`, 410},
+		{"POST /v1/files/{name}/back site", ``, ``, 200},
+		{"GET /v1/files/{name} site", ``, ``, 200},
+		{"GET /v1/files/{name}/current site", ``, ``, 200},
+		{"GET /v1/files/{name}/tar site", ``, ``, 200},
+		{"DELETE /v1/files/{name} site", ``, ``, 204},
 		{"GET /v1/members", ``, ``, 200},
 		{"GET /v1/status", ``, ``, 200},
 		{"GET /v1/events?follow=false", ``, ``, 200},

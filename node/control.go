@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/steady"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
+	"github.com/quorate/quorate/node/internal/files"
 )
 
 // The control socket speaks HTTP/1 from the moment Start has taken the data
@@ -88,7 +89,9 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 func (n *Node) routeOwn(mux api.Mux) {
 	n.api(api.AtMost(maxStreams)).RouteKeys(mux)
 	n.api(nil).RouteRemovals(mux)
-	n.holds().Route(mux)
+	holds := n.holds()
+	holds.Route(mux)
+	files.Routes{Keeper: n.files.Keeper, Holds: holds, Streams: api.AtMost(maxStreams)}.Route(mux)
 }
 
 // stop ends all requests, and returns when none is left.

@@ -22,7 +22,7 @@ func Gatherer() prometheus.Gatherer { return embed.Gatherer() }
 // The member that leads raft also tells of locks, queues, topics and schedules. For that it asks
 // the cluster, at most a tenth of the time, and leaves out what gets no answer within two seconds.
 func (n *Node) Collector() prometheus.Collector {
-	return &meter.Collector{Client: n.started, Now: func() meter.State {
+	return &meter.Collector{Client: n.started, Files: n.files.Keeper, Now: func() meter.State {
 		s := n.Status()
 		m := meter.State{
 			Quorum: s.Quorum, Leads: s.Quorum && s.Leader == s.ID, Events: n.events.counted(),

@@ -41,6 +41,7 @@ func diagnose(f facts) []Problem {
 	}
 	if f.phase != Stopped {
 		ps = append(ps, f.swept...)
+		ps = append(ps, f.files...)
 	}
 	if f.holders != nil && f.phase != Stopped {
 		add(Problem{Code: "restore-waits", What: "nothing is served until " + f.holders.UTC().Format(time.RFC3339), Why: "data are being restored, and somebody may hold a lock of the old data until then",

@@ -27,6 +27,7 @@ import (
 
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -331,6 +332,7 @@ func Dial(ctx context.Context, socket string, opts ...recipes.Options) (*recipes
 	}
 	o := first(opts)
 	o.CloseEtcd = true
+	o.Files = files.Remote{Web: web.Unix(socket), Host: "node"}
 	o.Node = cmp.Or(o.Node, s.ID)
 	if o.Machines == nil {
 		o.Machines = func() int { return max(machinesOf(s.Members), s.Machines) }

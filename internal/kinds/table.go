@@ -15,7 +15,7 @@ import (
 
 // All returns every kind, in the order of the status page.
 func All() []Kind {
-	return []Kind{Elections.Any(), Locks.Any(), Semaphores.Any(), Queues.Any(), Topics.Any(), Services.Any(), Settings.Any(), Schedules.Any()}
+	return []Kind{Elections.Any(), Locks.Any(), Semaphores.Any(), Queues.Any(), Topics.Any(), Services.Any(), Settings.Any(), Schedules.Any(), Files.Any()}
 }
 
 var Elections = Of[recipes.ElectionInfo]{

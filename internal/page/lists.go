@@ -34,6 +34,7 @@ var layouts = map[string]layout{
 	"topics":     {[]string{"Name", "Messages", "Size", "Newest", "Subscribers"}, topics},
 	"services":   {[]string{"Name", "Serving", "Instances"}, services},
 	"settings":   {[]string{"Name", "Value", "Version", "Changed", "Applied"}, settings},
+	"files":      {[]string{"Name", "Version", "Size", "Put", "On machines"}, files},
 	"schedules":  {[]string{"Name", "Last run", "Result", "By", "Next"}, schedules},
 }
 

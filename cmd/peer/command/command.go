@@ -75,6 +75,7 @@ func Commands(opts ...Options) []*cli.Command {
 		topicCommand(o),
 		scheduleCommand(o),
 		settingCommand(o),
+		filesCommand(o),
 		registryCommand(o),
 		guardCommand(),
 		secretCommand(),

@@ -98,7 +98,7 @@ func runConfigCheck(c *call) error {
 // demand refuses to run a daemon without any configuration.
 func (s *settings) demand() error {
 	for path, origin := range s.origins {
-		if path != "socket" && origin != "" {
+		if path != "socket" && path != "files.dir" && origin != "" { // the unit sets files.dir
 			return nil
 		}
 	}
@@ -174,7 +174,7 @@ func (s *settings) yaml(origins bool) string {
 // fields maps the names that package node uses in its errors, such as DataDir, to keys of the file.
 // Names that do not follow from the key, as Secret for secret_file, are listed here.
 var fields = func() map[string]string {
-	m := map[string]string{"Secret": "secret_file", "Ports": "ports", "TLS": "tls", "Timing": "timing", "Tick": "timing.tick", "Election": "timing.election", "CloseTimeout": "CloseTimeout"}
+	m := map[string]string{"Secret": "secret_file", "Ports": "ports", "Files": "files", "Dir": "dir", "Rate": "rate", "TLS": "tls", "Timing": "timing", "Tick": "timing.tick", "Election": "timing.election", "CloseTimeout": "CloseTimeout"}
 	for _, k := range keys {
 		if k.group() != k.path {
 			continue

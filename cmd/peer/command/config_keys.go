@@ -71,6 +71,9 @@ var keys = []key{
 	{"timing.tick", "D", "raft's heartbeat, the same on all nodes", "100ms", "", func(s *settings) any { return &s.Timing.Tick }},
 	{"timing.election", "D", "the silence after which an election is called, the same on all nodes", "1s", "", func(s *settings) any { return &s.Timing.Election }},
 	{"snapshots.every", "D", "take a snapshot of the data this often, if something was written; -1s never", "1h", "", func(s *settings) any { return &s.Snapshots.Every }},
+	{"files.dir", "DIR", "the directory for peer files, which other users may read; if not set, files in data_dir", "/var/lib/peer-files", "", func(s *settings) any { return &s.Files.Dir }},
+	{"files.space", "SIZE", "how much all versions of files may take, or none to take no files; 1 GiB of the disk always stays free", "20GiB", "", func(s *settings) any { return (*byteSize)(&s.Files.Space) }},
+	{"files.rate", "SIZE", "how much of files a member writes a second while others write to the store, or none for no limit", "40MiB", "", func(s *settings) any { return (*byteSize)(&s.Files.Rate) }},
 	{"cert_lifetime", "D", "the life of derived certificates, for those who must limit it", "2160h", "", func(s *settings) any { return &s.CertLifetime }},
 	{"tls.ca_file", "FILE", "certificates of your own in place of derived ones: the CA", "/etc/peer/ca.pem", "", func(s *settings) any { return &s.TLS.CAFile }},
 	{"tls.cert_file", "FILE", "likewise, this member's certificate", "/etc/peer/peer.pem", "", func(s *settings) any { return &s.TLS.CertFile }},
@@ -149,6 +152,10 @@ func (k key) set(s *settings, origin string, texts []string) error {
 		default:
 			return k.fault(origin, "is "+shown(text), "it takes true or false")
 		}
+	case *byteSize:
+		if !to.set(text) {
+			return k.fault(origin, "is "+shown(text), "it takes a number above 0 and a unit such as MiB or GiB, or none")
+		}
 	case *time.Duration:
 		if *to, err = duration.Parse(text); err != nil {
 			why := err.Error()
@@ -202,6 +209,8 @@ func (k key) get(s settings) string {
 		if *v || isSet {
 			return strconv.FormatBool(*v)
 		}
+	case *byteSize:
+		return v.String()
 	case *time.Duration:
 		if *v != 0 || isSet {
 			return v.String()

@@ -144,7 +144,7 @@ func (s *settings) readEnv(environ []string) error {
 			env[name] = value
 		}
 	}
-	for _, own := range []string{envKey, envItem, envSlot, envVersion, envMessage, envMessagePath, envMessageMissed} {
+	for _, own := range []string{envKey, envItem, envSlot, envVersion, envFiles, envFilesVersion, envMessage, envMessagePath, envMessageMissed} {
 		if env[own] != "" { // then PEER_SOCKET names the node with that lock, item, run or setting, not this one
 			delete(env, envSocket)
 		}

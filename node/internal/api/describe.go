@@ -34,7 +34,7 @@ var description = sync.OnceValues(func() (doc object, err error) {
 		fill(one, "parameters", []any{ref("parameters/name")})
 		fill(one, "get", reading("get"+name, "what nobody uses is empty, not missing", ref("schemas/"+name)))
 	}
-	return doc, nil
+	return doc, describeFiles(paths, schemas)
 })
 
 // fill sets a key that o does not have.

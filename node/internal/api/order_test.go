@@ -43,6 +43,7 @@ func TestListsByName(t *testing.T) {
 					got = append(got, one.Name)
 				}
 			}
+			want := slices.DeleteFunc(slices.Clone(want), func(name string) bool { return kind.CheckName(c, name) != nil })
 			if !slices.Equal(got, want) {
 				t.Errorf("%s: %q, want %q", kind.Plural, got, want)
 			}

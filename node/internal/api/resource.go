@@ -38,6 +38,7 @@ var extras = map[string]extra{
 	"topics":     {changes: "POST /v1/topics/NAME/messages, and POST and DELETE /v1/topics/NAME/subscribers/SUBSCRIBER"},
 	"services":   {held: true, as: map[string]func(any) any{"prometheus": func(s any) any { return targets(s.(recipes.ServiceInfo)) }}},
 	"settings":   {changes: "PUT and DELETE /v1/settings/NAME", etag: func(s any) string { return etag(s.(setting.Info).Number) }},
+	"files":      {changes: "PUT and DELETE /v1/files/NAME"},
 	"schedules":  {changes: "POST /v1/schedules/NAME/runs, and on the control socket by DELETE /v1/schedules/NAME"},
 }
 

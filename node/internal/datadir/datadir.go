@@ -7,6 +7,7 @@
 //	etcd.next/          data that a restore is about to put in place
 //	kept-…/             data that the node no longer uses
 //	snapshots/          copies of the data
+//	files/              directories that all machines have, unless they are elsewhere
 //	tls/                derived certificates
 //	cluster.secret      the secret of a single node
 //	leases.json         leases that the next start may end

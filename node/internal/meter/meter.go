@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -29,6 +30,8 @@ type Collector struct {
 	Now func() State
 	// Client is nil while the node is still starting.
 	Client func() *recipes.Client
+	// Files may be nil.
+	Files *files.Keeper
 
 	cluster cluster
 }
@@ -59,6 +62,7 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 		ch <- d
 	}
 	describeCluster(ch)
+	describeFiles(ch)
 }
 
 // Collect implements [prometheus.Collector]. Without a majority it leaves out what only the
@@ -92,6 +96,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(dbQuota, float64(now.DatabaseQuota))
 		gauge(disk, float64(now.DiskFree))
 	}
+	collectFiles(ch, c.Files)
 	if client := c.Client(); now.Leads && client != nil {
 		for _, m := range c.cluster.metrics(client) {
 			ch <- m
