@@ -45,8 +45,12 @@ func (s *servedApp) routes(remote bool) http.Handler {
 }
 
 func (s *servedApp) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
-	web.Answer(w, http.StatusForbidden, Problem{Code: "app-only", What: "application " + s.Name + " may not use " + r.URL.Path,
-		Why: "it concerns the whole node or cluster", Do: "ask on the node's own socket"})
+	p := Problem{Code: "app-only", What: "application " + s.Name + " may not use " + r.URL.Path, Why: "it concerns the whole node or cluster", Do: "ask on the node's own socket"}
+	if r.URL.Path == reportsPath {
+		http.Error(w, p.What+": "+p.Do, http.StatusForbidden) // which peer events prints
+		return
+	}
+	web.Answer(w, http.StatusForbidden, p)
 }
 
 // status is what an application may know of the node: no members, and no addresses.
@@ -55,7 +59,7 @@ func (s *servedApp) status() Status {
 	told := Status{
 		Version: all.Version, Name: all.Name, ID: all.ID, Cluster: all.Cluster, Phase: all.Phase, Quorum: all.Quorum,
 		Members: []MemberStatus{}, Problems: []Problem{}, Machines: s.n.machines(),
-		Etcd: EtcdStatus{Version: all.Etcd.Version, Socket: s.sockets.etcd, Alarms: []string{}},
+		Etcd: EtcdStatus{Socket: s.sockets.etcd, Alarms: []string{}},
 	}
 	if own := s.problems.Load(); own != nil {
 		told.Problems = append(told.Problems, *own...)

@@ -78,7 +78,7 @@ func (c *call) enterApp() error {
 	}
 	own := c.socket()
 	all := filepath.Join(filepath.Dir(own), "apps")
-	if above := filepath.Dir(filepath.Dir(own)); filepath.Base(above) == "apps" && absent(all) {
+	if above := filepath.Dir(filepath.Dir(own)); filepath.Base(above) == "apps" && absent(all) && !absent(filepath.Join(above, "..", "etcd.sock")) {
 		all = above // the socket is an application's already, as in a command under peer lock --app
 	} else if !absent(own) && absent(filepath.Join(all, name)) && c.line.Last().Name != "wait-ready" {
 		return failure(codeError, "the node on "+own+" does not serve an application "+name, "it is not in apps of its configuration, or the node is still starting",
