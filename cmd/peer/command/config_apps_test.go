@@ -1,0 +1,62 @@
+package command
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestAppsKey(t *testing.T) {
+	for text, want := range map[string]string{
+		"patroni port=2379 group=postgres, shop":     "{patroni: {port: 2379, group: postgres}, shop: {}}",
+		"a quota=1gib listen=[fd00::1] port=1":       `{a: {port: 1, listen: "fd00::1", quota: 1GiB}}`,
+		"{a: {quota: 64 MB}, b: {quota: 128M}, c: }": "{a: {quota: 62500KiB}, b: {quota: 128MiB}, c: {}}",
+
+		"a group=":                 "no value for group",
+		"{a: {group: }}":           "no value for group",
+		"a port=1,group=b":         "without a name",
+		"a,,b":                     "without a name",
+		"a prot=1":                 "the nearest is port",
+		"a port=1 port=2":          "port twice",
+		"a port=0":                 "from 1 to 65535",
+		"a port=127.0.0.1:2379":    "belongs into listen",
+		"a quota=0":                "above 0",
+		"a quota=99999999999999GB": "above 0",
+		"{a: 2379}":                "wrong shape",
+		"{a: ":                     "is none",
+	} {
+		s := fresh()
+		got := ""
+		if err := s.readEnv([]string{"PEER_APPS=" + text, "PEER_APP=ignored"}); err != nil {
+			got = whole(err)
+		} else {
+			got = appsText(s.Apps)
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%q is read as %s, want %s", text, got, want)
+		}
+	}
+	for text, warned := range map[string]bool{"a,b,c,d,e,f": false, "a,b,c,d,e,f,g": true} {
+		s := fresh()
+		if err := s.readEnv([]string{"PEER_APPS=" + text}); err != nil || (len(s.notes()) > 0) != warned {
+			t.Errorf("%q: %v, %q", text, err, s.notes())
+		}
+	}
+}
+
+// Any text is refused with a reason, or shown so that it reads the same.
+func FuzzAppsKey(f *testing.F) {
+	f.Add("patroni port=2379 group=postgres,shop quota=65537 listen=[::1]")
+	f.Add(`{"a b": {group: "x,y"}, 1: ~}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		s, again := fresh(), fresh()
+		if err := s.readEnv([]string{"PEER_APPS=" + text}); err != nil {
+			if codeOf(err) != codeMend {
+				t.Fatalf("code %d: %v", codeOf(err), err)
+			}
+			return
+		}
+		if err := again.readEnv([]string{"PEER_APPS=" + appsText(s.Apps)}); err != nil || appsText(again.Apps) != appsText(s.Apps) {
+			t.Fatalf("%q is shown as %s, which reads as %s, %v", text, appsText(s.Apps), appsText(again.Apps), err)
+		}
+	})
+}

@@ -1,0 +1,148 @@
+package node_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/node"
+)
+
+func appTLS(ca string, own ...tls.Certificate) *tls.Config {
+	c := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: own}
+	c.RootCAs.AppendCertsFromPEM([]byte(ca))
+	return c
+}
+
+func appPair(c node.AppCertificate) tls.Certificate {
+	return sure(tls.X509KeyPair([]byte(c.Cert), []byte(c.Key)))
+}
+
+// A port for other machines takes the application's certificates alone, on all nodes, until they are
+// revoked. They open nothing else. The second node has no member.
+func TestAppCertificates(t *testing.T) {
+	t.Parallel()
+	secret := node.NewSecret()
+	voter := machines(t, 1)[0]
+	voter.Secret = node.SecretText(secret)
+	cfgs := []node.Config{voter, {Client: true, Cluster: voter.Cluster, Join: voter.Join, Secret: voter.Secret}}
+	ctx := within(t, time.Minute)
+	var urls []string
+	var nodes []*node.Node
+	for _, cfg := range cfgs {
+		port := ports(t, 1)
+		cfg.Apps = []node.App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}, {Name: "shop"}}
+		urls, nodes = append(urls, fmt.Sprint("https://127.0.0.1:", port)), append(nodes, start(t, cfg))
+		if err := nodes[len(nodes)-1].Ready(ctx); err != nil {
+			t.Fatal(err)
+		}
+	}
+	n := nodes[0]
+	remote := node.Remote{Socket: n.Socket()}
+	made := sure(remote.AppCertificate(ctx, "traefik"))
+	get := func(url string, own ...tls.Certificate) (string, error) {
+		return appAsk(ctx, &http.Transport{TLSClientConfig: appTLS(made.CA, own...), ForceAttemptHTTP2: true, DisableKeepAlives: true}, "GET", url, "")
+	}
+	_, member, err := sure(pki.Derive(sure(pki.ParseSecret(secret)), voter.Cluster)).Mint(pki.RoleVoter, 0, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	foreign := sure(sure(pki.Derive(pki.NewSecret(), voter.Cluster)).MintApp("traefik", 0, 0, time.Now()))
+	for _, url := range urls {
+		if got := sure(get(strings.Replace(url, "127.0.0.1", "localhost", 1)+"/v1/locks", appPair(made))); !strings.HasPrefix(got, "200 ") {
+			t.Errorf("with its certificate: %s", got)
+		}
+		for whose, own := range map[string][]tls.Certificate{"no": nil, "a member's": {member.TLS()}, "another cluster's": {foreign.TLS()},
+			"another application's": {appPair(sure(n.AppCertificate(ctx, "shop")))}} {
+			if got, err := get(url+"/version", own...); err == nil {
+				t.Errorf("with %s certificate: %s", whose, got)
+			}
+		}
+	}
+	for _, port := range []string{fmt.Sprint(voter.BasePort + 1), fmt.Sprint(voter.BasePort + 2)} { // cluster RPC and raft
+		opens := func(own tls.Certificate) bool {
+			c := appTLS(made.CA, own)
+			c.InsecureSkipVerify = true // only the caller is tried here
+			_, err := appAsk(ctx, &http.Transport{TLSClientConfig: c, DisableKeepAlives: true}, "GET", "https://127.0.0.1:"+port+"/version", "")
+			return err == nil
+		}
+		if app, member := opens(appPair(made)), opens(member.TLS()); app || !member {
+			t.Errorf("port %s of the members opens to the application: %v, to a member: %v", port, app, member)
+		}
+	}
+
+	c := appEtcd(t, clientv3.Config{Endpoints: urls[1:], TLS: appTLS(made.CA, appPair(made))})
+	watch := c.Watch(ctx, "k", clientv3.WithCreatedNotify())
+	<-watch
+	sure(c.Put(ctx, "k", "v", clientv3.WithLease(sure(c.KeepAliveOnce(ctx, sure(c.Grant(ctx, 3600)).ID)).ID)))
+	if e := <-watch; len(e.Events) != 1 || string(e.Events[0].Kv.Key) != "k" {
+		t.Errorf("the watch tells %v, %v", e.Events, e.Err())
+	}
+	eventually(t, "the ports of both nodes are named", n, func() bool {
+		all := sure(c.MemberList(ctx)).Members
+		return len(all) == 2 && slices.Equal(all[1].ClientURLs, urls[:1])
+	})
+	c.Close()
+
+	open := sure((&http.Transport{TLSClientConfig: appTLS(made.CA, appPair(made))}).RoundTrip(
+		sure(http.NewRequestWithContext(ctx, "POST", urls[1]+"/v3/watch", strings.NewReader(`{"create_request": {"key": "eA=="}}`)))))
+	defer open.Body.Close()
+	if err := remote.RevokeAppCertificates(ctx, "traefik"); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := get(urls[0]+"/version", appPair(made)); err == nil {
+		t.Fatalf("with a revoked certificate: %s", got)
+	}
+	for err = nil; err == nil; {
+		_, err = open.Body.Read(make([]byte, 1024))
+	}
+	if ctx.Err() != nil {
+		t.Fatal("an open connection has outlived its certificate")
+	}
+	if err := n.RemoveApp(ctx, "traefik", node.RemoveAppOptions{Force: true}); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := get(urls[1]+"/version", appPair(made)); err == nil {
+		t.Errorf("with a revoked certificate, after a removal: %s", got)
+	}
+	next := appPair(sure(remote.AppCertificate(ctx, "traefik", node.AppCertificateOptions{For: time.Hour})))
+	sure(get(urls[1]+"/version", next))
+	if left := time.Until(next.Leaf.NotAfter); left > time.Hour || left < 30*time.Minute {
+		t.Errorf("a certificate for an hour ends in %v", left)
+	}
+}
+
+// With a CA of one's own, that signs for applications too.
+func TestAppOwnCertificates(t *testing.T) {
+	t.Parallel()
+	a, end, port := newAuthority(t), time.Now().Add(24*time.Hour), ports(t, 1)
+	cfg := node.Config{TLS: a.member(t, "acme member", end), Apps: []node.App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}}
+	open := cfg
+	open.TLS.AllowedCNs = nil
+	if _, err := open.Check(); !errors.Is(err, node.ErrConfig) {
+		t.Errorf("where each certificate is a member's: %v", err)
+	}
+	n, ctx := start(t, cfg), within(t, time.Minute)
+	var refusal *node.Error
+	if _, err := n.AppCertificate(ctx, "traefik"); !errors.As(err, &refusal) || !strings.Contains(refusal.Do, `"app traefik 0"`) {
+		t.Errorf("a certificate from the node: %v", err)
+	}
+	for cn, want := range map[string]bool{"app traefik 0": true, "app traefik 1": false, "acme member": false} {
+		own := a.member(t, cn, end)
+		c := appTLS(string(sure(os.ReadFile(own.CAFile))), sure(tls.LoadX509KeyPair(own.CertFile, own.KeyFile)))
+		c.ServerName = own.ServerName
+		if _, err := appAsk(ctx, &http.Transport{TLSClientConfig: c, DisableKeepAlives: true}, "GET", fmt.Sprint("https://127.0.0.1:", port, "/version"), ""); (err == nil) != want {
+			t.Errorf("%s: %v", cn, err)
+		}
+	}
+}
