@@ -20,8 +20,8 @@ func appCommand(o Options) *cli.Command {
 		Name:  "app",
 		Usage: "other applications on this cluster, such as Patroni or Traefik",
 		Description: "An application has what looks like a whole etcd, with keys and locks of its own. apps in\n" +
-			"the node's configuration gives it sockets, and perhaps a port. To look into one, give\n" +
-			"other commands of peer --app NAME, or set PEER_APP.",
+			"the node's configuration gives it sockets, and perhaps a port. Other commands work\n" +
+			"inside it on its socket: apps/NAME/peer.sock beside the node's own.",
 	},
 		command(&cli.Command{
 			Name: "ls", Usage: "list the applications, with what they store",
