@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"net/http"
+	"slices"
+	"strings"
 
 	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/page"
@@ -34,8 +36,8 @@ type HandlerOptions struct {
 	// serves up to 512 holds and waits at a time.
 	Hold bool
 
-	// Topics adds the topics and their messages, also to the page. With Write callers can also
-	// publish, and with Hold they can be named subscribers.
+	// Topics adds the topics and their messages, also to the page and to /metrics. With Write
+	// callers can also publish, and with Hold they can be named subscribers.
 	Topics bool
 }
 
@@ -85,10 +87,23 @@ func (n *Node) routeReads(mux api.Mux, shown []kinds.Kind) {
 	})
 	mux.HandleFunc("GET /livez", n.serveLive)
 	mux.HandleFunc("GET /readyz", n.serveReady)
-	n.routeMetrics(mux)
+	n.routeMetrics(mux, shown)
 	a := n.api(streams)
 	a.Kinds = shown
 	a.Route(mux)
+}
+
+// onlyOf leaves out the metrics of kinds that are not shown, since their labels have names.
+func onlyOf[F interface{ GetName() string }](shown []kinds.Kind, gather func() ([]F, error)) func() ([]F, error) {
+	hidden := slices.DeleteFunc(kinds.All(), func(k kinds.Kind) bool {
+		return slices.ContainsFunc(shown, func(s kinds.Kind) bool { return s.Name == k.Name })
+	})
+	return func() ([]F, error) {
+		all, err := gather()
+		return slices.DeleteFunc(all, func(f F) bool {
+			return slices.ContainsFunc(hidden, func(k kinds.Kind) bool { return strings.HasPrefix(f.GetName(), "quorate_"+k.Name+"_") })
+		}), err
+	}
 }
 
 // started returns the node's client; nil while the node is still starting.

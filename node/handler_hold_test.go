@@ -93,6 +93,19 @@ func TestHandlerTopics(t *testing.T) {
 		if r.Body.Close(); strings.Contains(string(page), `<section id="topics"`) != c.Topics {
 			t.Errorf("%+v: the page has topics: %t", c.HandlerOptions, !c.Topics)
 		}
+		for { // a reading that takes too long is left out
+			r = ask("GET /metrics", "")
+			metrics, _ := io.ReadAll(r.Body)
+			r.Body.Close()
+			has := strings.Contains(string(metrics), `quorate_topic_messages{topic="tidings"}`)
+			if has && !c.Topics {
+				t.Errorf("%+v: /metrics has topics", c.HandlerOptions)
+			}
+			if has || !c.Topics {
+				break
+			}
+			time.Sleep(100 * time.Millisecond) // ask ends the test with ctx
+		}
 		for i, request := range requests {
 			r := ask(request, "{}")
 			if r.Body.Close(); r.StatusCode != c.want[i] {

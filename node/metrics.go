@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/internal/meter"
 )
@@ -39,8 +40,8 @@ func (n *Node) Collector() prometheus.Collector {
 }
 
 // routeMetrics serves the node's metrics, etcd's, and those of the process.
-func (n *Node) routeMetrics(mux api.Mux) {
+func (n *Node) routeMetrics(mux api.Mux, shown []kinds.Kind) {
 	own := prometheus.NewRegistry()
 	own.MustRegister(n.Collector(), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{own, Gatherer()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{prometheus.GathererFunc(onlyOf(shown, own.Gather)), Gatherer()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))
 }

@@ -1,13 +1,12 @@
 package command
 
 import (
-	"context"
 	"fmt"
-	"iter"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -19,14 +18,10 @@ var topicNoun = noun[recipes.TopicInfo]{
 	cells: func(t recipes.TopicInfo, now time.Time) []string {
 		return []string{plain(t.Name), strconv.Itoa(t.Messages), byteText(t.Bytes), since(t.Newest, now), strconv.Itoa(len(t.Subscribers)), strconv.Itoa(mostBehind(t))}
 	},
-	text: topicText,
-	list: func(ctx context.Context, c *recipes.Client) ([]recipes.TopicInfo, error) { return c.Topics(ctx) },
-	get: func(ctx context.Context, c *recipes.Client, name string) (recipes.TopicInfo, error) {
-		return recipes.NewTopic[any](c, name).Info(ctx)
-	},
-	watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.TopicInfo, error] {
-		return recipes.NewTopic[any](c, name).Watch(ctx)
-	},
+	text:  topicText,
+	list:  kinds.Topics.List,
+	get:   kinds.Topics.Get,
+	watch: kinds.Topics.Watch,
 }
 
 func mostBehind(t recipes.TopicInfo) (n int) {
