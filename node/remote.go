@@ -278,7 +278,7 @@ func (r Remote) unknown(ctx context.Context, path string) error {
 func (r Remote) unreachable(err *net.OpError) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return socketProblem("this user may not use "+r.Socket, err.Err.Error()+": the socket is for the user of the node, and for a group if its configuration names one",
-			"use it as that user or as root, or set socket_group for the node and be in that group", errors.Join(ErrSocket, err))
+			"use it as that user or as root, or set socket_group for the node and be in that group; for the socket of an application, its group in apps", errors.Join(ErrSocket, err))
 	}
 	return socketProblem("no node answers on "+r.Socket, err.Err.Error(), "start one with peer dev or peer run (systemctl start peer, where systemd runs it), or name its socket with --socket or PEER_SOCKET", errors.Join(ErrSocket, err))
 }
