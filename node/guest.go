@@ -49,7 +49,8 @@ func (n *Node) beServed(ctx context.Context) {
 		} else if waits.IsZero() {
 			waits = time.Now()
 		}
-		if !n.guestSettled.Load() && d.Plan == bootstrap.Join && n.host.guest() && allNear(d.List, n.cfg.Voters) && w.there(ctx, d.List) {
+		if !n.guestSettled.Load() && d.Plan == bootstrap.Join && n.host.guest() && allNear(d.List, n.cfg.Voters) &&
+			(n.cfg.Client || w.there(ctx, d.List)) { // a client has no disk that could replace a voter's
 			n.guestSettled.Store(true)
 		}
 		cutOff := m != nil && closed(ready) && lasting(&n.leaderless) >= cutOffFor

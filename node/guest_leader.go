@@ -144,17 +144,23 @@ func (w *way) Look(ctx context.Context, anew bool) {
 	}
 }
 
+// ask asks one member. The question goes on when nobody needs its answer any more: to end it would
+// close the connection, and the next one would cost a busy member a handshake. The asker's Close ends it.
+func (w *way) ask(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaderWait)
+	defer cancel()
+	return w.asker.Ask(ctx, at, bootstrap.Caller{})
+}
+
 // leader asks all members at the same time who leads. The one that says so of itself is believed
 // at once.
 func (w *way) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, leaderWait)
-	defer cancel()
-	var late *time.Timer
+	var late <-chan time.Time
 	list := slices.DeleteFunc(w.known(), func(m seatedAt) bool { return w.isForeign(m.rpc) })
 	answers := make(chan *bootstrap.Answer, len(list))
 	for _, m := range list {
 		go func() {
-			a, err := w.asker.Ask(ctx, m.rpc, bootstrap.Caller{})
+			a, err := w.ask(ctx, m.rpc)
 			if err != nil {
 				answers <- nil
 				return
@@ -163,11 +169,18 @@ func (w *way) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
 		}()
 	}
 	var best *bootstrap.Answer
+collect:
 	for range list {
-		a := <-answers
+		var a *bootstrap.Answer
+		select {
+		case a = <-answers:
+		case <-late:
+			break collect
+		case <-ctx.Done():
+			break collect
+		}
 		if a != nil && late == nil {
-			late = time.AfterFunc(leaderMore, cancel)
-			defer late.Stop()
+			late = time.After(leaderMore)
 		}
 		if a == nil || a.Leader == 0 || best != nil && a.Term < best.Term {
 			continue
@@ -191,8 +204,6 @@ func (w *way) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
 // there asks the voters on the list, and reports whether all of them run and know a leader. What the
 // leader's node tells of them may be seconds old.
 func (w *way) there(ctx context.Context, list []bootstrap.ListEntry) bool {
-	ctx, cancel := context.WithTimeout(ctx, leaderWait)
-	defer cancel()
 	at := map[string]netip.AddrPort{}
 	for _, m := range w.known() {
 		at[m.node] = m.rpc
@@ -205,12 +216,17 @@ func (w *way) there(ctx context.Context, list []bootstrap.ListEntry) bool {
 		}
 		voters++
 		go func() {
-			a, err := w.asker.Ask(ctx, at[e.Node], bootstrap.Caller{})
+			a, err := w.ask(ctx, at[e.Node])
 			answers <- err == nil && a.Runs == e.ID && a.Leader != 0
 		}()
 	}
 	for range voters {
-		if !<-answers {
+		select {
+		case runs := <-answers:
+			if !runs {
+				return false
+			}
+		case <-ctx.Done():
 			return false
 		}
 	}

@@ -137,6 +137,7 @@ func TestWayFindsLeader(t *testing.T) {
 		if c := reached(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(1) || time.Since(began) > 2*time.Second {
 			t.Errorf("it writes to %v, after %v", c.To, time.Since(began))
 		}
+		time.Sleep(leaderWait) // the question to the one that hangs ends
 	})
 }
 

@@ -30,7 +30,7 @@ type fakeMember struct {
 	own      atomic.Int64  // that of its copy
 	hangs    atomic.Bool
 	follows  atomic.Bool  // it refuses renewals
-	slow     atomic.Int64 // nanoseconds until a renewal is answered
+	slow     atomic.Int64 // nanoseconds until it answers
 
 	reads, streams, renewals atomic.Int64 // reads on a majority; of renewals
 }
@@ -39,6 +39,7 @@ func (m *fakeMember) answers(ctx context.Context) error {
 	if m.hangs.Load() {
 		<-ctx.Done()
 	}
+	wait.Sleep(ctx, time.Duration(m.slow.Load()))
 	return ctx.Err()
 }
 
@@ -93,6 +94,7 @@ type fakeCluster struct {
 	revision       atomic.Int64
 	serving, leads atomic.Int64 // which of the members
 	returns        atomic.Int64 // how often the first choice was found to serve
+	opinions       atomic.Int64
 	slot           *Slot
 
 	mu          sync.Mutex
@@ -144,6 +146,7 @@ func (c *fakeCluster) Dial(ctx context.Context) (net.Conn, error) {
 }
 
 func (c *fakeCluster) Other(ctx context.Context) (net.Conn, error) {
+	c.opinions.Add(1)
 	return c.dial(ctx, 1-c.serving.Load(), new(net.Conn))
 }
 

@@ -63,6 +63,7 @@ type Uplink struct {
 	dialed  atomic.Int64 // how often the leader was dialed
 	heard   atomic.Int64 // when a read was last answered, since began
 	doubted atomic.Bool  // another member is being asked for a second opinion
+	excused time.Time    // until when needless second opinions count; of who has set doubted
 }
 
 const (

@@ -21,6 +21,14 @@ const (
 	doubtMost = time.Second // between two looks
 )
 
+// A second opinion costs a member a handshake. If all members are slow because they are busy, each of a
+// thousand nodes would ask for one again and again, and keep them busy. So after some that were not
+// needed a node asks for one only so often.
+const (
+	falseAlarms   = 3
+	falseAlarmFor = 5 * time.Second
+)
+
 // whenLate calls look again and again for as long as a call stays unanswered.
 func (u *Uplink) whenLate(look func(since time.Time)) (done func()) {
 	ctx, cancel := context.WithCancel(u.life)
@@ -55,13 +63,16 @@ func (u *Uplink) compare(since time.Time) {
 		}
 		wait.Sleep(u.life, noAnswer/3)
 	}
+	if time.Until(u.excused) > (falseAlarms-1)*falseAlarmFor {
+		return
+	}
 	ctx, cancel := context.WithTimeout(u.life, dialPatience)
 	defer cancel()
 	conn, err := u.to.Other(ctx)
-	if err != nil {
-		return
-	}
-	if answers(ctx, conn) && !served() {
+	switch better := err == nil && answers(ctx, conn); {
+	case served(): // it was only slow
+		u.excused = time.Now().Add(max(0, time.Until(u.excused)) + falseAlarmFor)
+	case better:
 		u.to.Leave()
 	}
 }

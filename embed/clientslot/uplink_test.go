@@ -82,6 +82,30 @@ func TestLeavesMemberThatHangs(t *testing.T) {
 	})
 }
 
+// Members that are slow because they are busy are not kept busy by second opinions. One that then
+// hangs is still left.
+func TestBusyMembers(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		for _, m := range c.members {
+			m.slow.Store(int64(600 * time.Millisecond))
+		}
+		for range 100 { // a minute
+			if _, err := etcd.Get(t.Context(), "k"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if n := c.opinions.Load(); n > 16 {
+			t.Errorf("it asked for %d second opinions in a minute", n)
+		}
+		c.members[c.serving.Load()].hangs.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*falseAlarmFor)
+		defer cancel()
+		if _, err := etcd.Get(ctx, "k"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // A process that asks nothing, say since it only watches, leaves such a member too. It later looks
 // whether that one serves again.
 func TestIdleUplink(t *testing.T) {
