@@ -132,7 +132,11 @@ func (q *queue) followers(ctx context.Context) (b *backlog.Backlog, err error) {
 				keys = append(keys, string(kv.Key))
 			}
 		}
-		kvs, err = q.c.engine.Values(ctx, keys, rev)
+		if len(keys) > mostSingly {
+			kvs, _, err = q.c.engine.Snapshot(ctx, q.itemKey(""))
+		} else {
+			kvs, err = q.c.engine.Values(ctx, keys, rev)
+		}
 		b = q.backlogOf(kvs)
 		return err
 	})
