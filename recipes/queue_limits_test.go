@@ -22,8 +22,12 @@ type gauge struct {
 
 func (g *gauge) consume(ctx context.Context, w *world, all *sync.WaitGroup, o recipes.QueueOptions, id int, takes time.Duration) {
 	c, _ := w.process(recipes.Options{})
+	end, _ := ctx.Deadline()
 	all.Go(func() {
 		recipes.NewQueue[int](c, "a", o).Consume(ctx, 8, func(ctx context.Context, _ *recipes.Delivery[int]) error {
+			if !time.Now().Before(end) {
+				return nil // the consumers are going, so a limit may be passed
+			}
 			g.mu.Lock()
 			g.now++
 			g.began, g.most, g.by[id] = append(g.began, time.Now()), max(g.most, g.now), true
