@@ -57,12 +57,8 @@ func (h *hosts) follow(sections []string) {
 			}
 		},
 		"Most machines are lost": func() { h.c.Kill(0) },
-		"Set a whole cluster": func() {
-			h.on = 0
-			h.peer([]string{"peer", "kv", "put", "greeting", "hello"})
-			h.saved = strings.TrimSpace(h.peer([]string{"peer", "snapshot", "save"}))
-			h.peer([]string{"peer", "kv", "put", "greeting", "spoilt"})
-		},
+		"Set a whole cluster":    func() { h.spoil(0) },
+		"Set keys and settings":  func() { h.spoil(1) },
 	}
 	after := map[string]string{
 		"See who":               "n1 voter, n2 voter, n3 voter",
@@ -86,7 +82,7 @@ func (h *hosts) follow(sections []string) {
 			}
 		}
 		blocks := shBlock.FindAllStringSubmatch(s, -1)
-		if len(blocks) == 0 && !strings.HasPrefix(title, "Have two machines") { // which is a configuration
+		if len(blocks) == 0 && !strings.HasPrefix(title, "Have two machines") && !strings.HasPrefix(title, "Use the cluster from") { // which are configurations
 			h.Errorf("%q has no commands", title)
 		}
 		for _, b := range blocks {
@@ -107,6 +103,14 @@ func (h *hosts) follow(sections []string) {
 			}
 		}
 	}
+}
+
+// spoil takes a snapshot on that machine, and then changes a key.
+func (h *hosts) spoil(on int) {
+	h.on = on
+	h.peer([]string{"peer", "kv", "put", "greeting", "hello"})
+	h.saved = strings.TrimSpace(h.peer([]string{"peer", "snapshot", "save"}))
+	h.peer([]string{"peer", "kv", "put", "greeting", "spoilt"})
 }
 
 var shBlock = regexp.MustCompile("(?ms)^```sh\n(.*?)^```\n")
