@@ -121,6 +121,9 @@ var uses = map[string]func(*app) use{
 	"steady":    newSteady,
 	"command":   newCommands,
 	"fleet":     newFleet,
+
+	"http-lock":  newHTTPLocks,
+	"http-queue": newHTTPQueues,
 }
 
 func run(in io.Reader, out io.Writer) (err error) {

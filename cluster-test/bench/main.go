@@ -23,6 +23,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 	"github.com/quorate/quorate/cluster-test/bench/fleet"
 	"github.com/quorate/quorate/cluster-test/bench/formation"
+	"github.com/quorate/quorate/cluster-test/bench/holds"
 	"github.com/quorate/quorate/cluster-test/bench/member"
 	"github.com/quorate/quorate/cluster-test/bench/recipes"
 )
@@ -49,6 +50,7 @@ var benches = []bench{
 	{name: "lifecycle", about: "machines that come into a cluster that runs, voters up and down under load, new addresses, snapshots", run: lifecycle.Run, flags: lifecycle.Flags},
 	{name: "fleet", about: "nodes without a member: calls beside a stock client, deaths of members, what 100 cost, 1,000 clients", run: served.Run, flags: served.Flags},
 	{name: "http", about: "who leads over HTTP, beside etcd's own gateway; idle streams of events", run: formation.HTTP},
+	{name: "holds", about: "locks that programs hold over HTTP: a free one, a killed holder, memory, 500 at once", run: holds.Run},
 	{name: "backup", about: "the part of lifecycle about snapshots and a restore", run: formation.Backup},
 	{name: "recipes", about: "locks, elections, queues and the registry, in turns with etcd's own recipes", run: sideBySide.Run, flags: sideBySide.Flags},
 	{name: "peers", about: "queues, in turns with NATS JetStream, embedded in the same way", run: peers.Run, flags: peers.Flags},
@@ -58,7 +60,8 @@ var benches = []bench{
 // children are this program as the child of a bench.
 var children = map[string]func(stdin io.Reader) error{
 	member.IdleArg: member.Idle, formation.BareArg: formation.Bare, formation.ReaderArg: formation.Reader, formation.AloneArg: formation.Alone,
-	fleet.ChildArg: fleet.Child,
+	holds.HolderArg: holds.Holder,
+	fleet.ChildArg:  fleet.Child,
 }
 
 func main() {

@@ -39,6 +39,8 @@ var recipes = []recipe{
 	{name: "schedule", judge: judge.Schedules, rare: true},
 	{name: "snapshot", judge: judge.Snapshots, rare: true},
 	{name: "command", judge: judge.Commands, rare: true},
+	{name: "http-lock", judge: judge.Locks},
+	{name: "http-queue", judge: judge.Queue},
 }
 
 // members are looked at in every cluster.
