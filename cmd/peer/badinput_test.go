@@ -40,7 +40,7 @@ type badRow struct {
 var required = []string{
 	"another secret", "mistyped secret", "typed password", "secret open to others", "another cluster name",
 	"voters differ", "even voters", "too many voters", "join lists differ",
-	"join address unreachable", "join by host name", "stranger at a join address", "foreign TLS server at a join address", "virtual address",
+	"join address unreachable", "join by URL", "stranger at a join address", "foreign TLS server at a join address", "virtual address",
 	"loopback beside another address", "loopback advertised to others", "link-local join address", "one join address twice", "this machine twice",
 	"one data directory twice", "data directory of another cluster", "data directory of another secret", "data directory of a single node", "single node on a cluster's data directory",
 	"copied data directory", "rolled-back data directory", "data directory open to others", "damaged state file",
