@@ -79,7 +79,7 @@ func (f *farm) start(ds ...*rig.Daemon) {
 
 func (f *farm) on(d *rig.Daemon, args ...string) string {
 	f.Helper()
-	out, err := output(f.T, f.peer, append(args, "--socket", d.Socket())...)
+	out, err := output(f.T, f.peer, slices.Insert(args, 1, "--socket", d.Socket())...)
 	f.ok(err)
 	return out
 }

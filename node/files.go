@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"path/filepath"
+	"slices"
 
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -81,6 +83,10 @@ func (n *Node) startFiles() {
 		}
 	}
 	n.files.Start(c)
+	for _, s := range n.apps {
+		c.Recipes = s.callers
+		s.files.Start(c)
+	}
 }
 
 // running returns the RPC addresses of the other nodes that seem to run, by their IDs.
@@ -111,15 +117,28 @@ func (f *nodeFiles) release() {
 }
 
 // problems are those of files that this machine cannot get.
-func (f *nodeFiles) problems() (all []Problem) {
-	for _, l := range f.Lags() {
+func (f *nodeFiles) problems() []Problem {
+	all := filesProblems(f.Lags(), f.dir, "")
+	apps := f.Apps()
+	for _, name := range slices.Sorted(maps.Keys(apps)) {
+		all = append(all, filesProblems(apps[name].Lags(), filepath.Join(f.dir, "@"+name), name)...)
+	}
+	return all
+}
+
+func filesProblems(lags []files.Lag, dir, app string) (all []Problem) {
+	for _, l := range lags {
+		what, flag := l.Name, ""
+		if app != "" {
+			what, flag = l.Name+" of application "+app, " --app "+app
+		}
 		if l.Gone {
-			all = append(all, Problem{Code: "files-gone", What: fmt.Sprintf("no machine has version %d of the files %s", l.Number, l.Name),
+			all = append(all, Problem{Code: "files-gone", What: fmt.Sprintf("no machine has version %d of the files %s", l.Number, what),
 				Why: "those that had it are down or have lost it, or the store was restored; each machine keeps what it has",
-				Do:  "start a machine that has it; or on one that has another version, let that count: peer files put " + l.Name + " " + problem.Word(filepath.Join(f.dir, l.Name, "current"))})
+				Do:  "start a machine that has it; or on one that has another version, let that count: peer files put " + l.Name + " " + problem.Word(filepath.Join(dir, l.Name, "current")) + flag})
 			continue
 		}
-		p := Problem{Code: "files-behind", What: fmt.Sprintf("this machine cannot get version %d of the files %s", l.Number, l.Name), Why: l.Why,
+		p := Problem{Code: "files-behind", What: fmt.Sprintf("this machine cannot get version %d of the files %s", l.Number, what), Why: l.Why,
 			Do: "mend the cause; the machine keeps its version, and tries again by itself"}
 		if l.Do != "" {
 			p.Do = l.Do + "; the machine keeps its version, and tries again by itself"

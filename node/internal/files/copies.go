@@ -189,7 +189,7 @@ func (k *Keeper) forward(ctx context.Context, change func(context.Context, Remot
 		return filekeys.Version{}, err
 	}
 	defer leave()
-	if k.Nodes == nil {
+	if k.Nodes == nil || k.app != "" && !k.takes() {
 		return filekeys.Version{}, errTakesNone()
 	}
 	if _, err := ask(ctx, func(ctx context.Context) (any, error) { // then the members are known

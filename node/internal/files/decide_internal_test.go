@@ -27,7 +27,7 @@ func TestBusy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		revision, member := int64(1000), true
-		b := busy{revision: func() (int64, bool) { return revision, member }}
+		b := &busy{revision: func() (int64, bool) { return revision, member }}
 		after := func(want bool, what string, others, own int64) {
 			t.Helper()
 			for range 200 {

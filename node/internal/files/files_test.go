@@ -22,6 +22,7 @@ import (
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -484,4 +485,53 @@ func TestFilesCluster(t *testing.T) {
 		t.Error("n3 still says that it is behind")
 	}
 	allSay(t, "from afar", m.Restart(0))
+}
+
+func init() {
+	files.NewEtcd = func(t *testing.T) *clientv3.Client {
+		return nodetest.New(t, node.Config{Files: node.FilesConfig{Space: -1}}).Etcd()
+	}
+}
+
+// Two applications and the node have an x each.
+func TestFilesOfApplications(t *testing.T) {
+	t.Parallel()
+	cfg := node.Config{Apps: []node.App{{Name: "shop", Files: 1 << 20}, {Name: "blog", Files: 1 << 20}, {Name: "none"}}}
+	m := nodetest.Cluster(t, 2, cfg)
+	n1, n2, ctx := m.Node(0), m.Node(1), bounded(t)
+	as := func(n *node.Node, app string) *recipes.Client {
+		c, err := node.Dial(ctx, n.AppSocket(app))
+		must(t, err)
+		t.Cleanup(func() { c.Close(context.Background()) })
+		return c
+	}
+	own := put(t, n1, "of the node")
+	for _, app := range []string{"shop", "blog"} {
+		c := as(n1, app)
+		held, err := c.Mutex("builder").Lock(ctx)
+		must(t, err)
+		put(t, c, app, recipes.PutOptions{Guard: held})
+		if v := follow(t, as(n2, app))(nil); v.Number != 1 || says(v.Dir) != app || !strings.Contains(v.Dir, "/files/@"+app+"/x/") {
+			t.Errorf("%s follows %+v", app, v)
+		}
+	}
+	allSay(t, "of the node", n1, n2)
+	shop := as(n1, "shop")
+	if _, err := shop.Files("x").Put(ctx, saying(t, strings.Repeat("x", 2<<20))); !errors.Is(err, recipes.ErrNoRoom) {
+		t.Errorf("more than its files may take: %v", err)
+	}
+	if _, err := as(n1, "none").Files("x").Put(ctx, saying(t, "a")); !errors.Is(err, recipes.ErrNoRoom) {
+		t.Errorf("an application without files: %v", err)
+	}
+	keys, err := shop.Etcd().Get(ctx, filekeys.HasPrefix, clientv3.WithPrefix())
+	if must(t, err); len(keys.Kvs) == 0 || strings.Contains(fmt.Sprint(keys.Kvs), "127.0.0.1") {
+		t.Errorf("an application learns the addresses of nodes: %v", keys.Kvs)
+	}
+
+	// It can write its own now, and gets nothing of others by that.
+	_, err = shop.Etcd().Put(ctx, filekeys.Now("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 9, Sum: filepath.Base(own.Dir)}))
+	must(t, err)
+	if v := put(t, shop, "again"); v.Number != 10 || says(filepath.Join(filepath.Dir(v.Dir), filepath.Base(own.Dir))) != "" {
+		t.Errorf("it has the files of the node, or has put %+v", v)
+	}
 }

@@ -67,6 +67,8 @@ type Cluster struct {
 // A Keeper keeps the files of one node. It implements filekeys.Node.
 type Keeper struct {
 	cfg   Config
+	app   string // whose files these are; empty for the node's own
+	apps  apps
 	store *store.Store
 	life  context.Context
 	end   context.CancelCauseFunc
@@ -75,10 +77,10 @@ type Keeper struct {
 	Cluster               // written before started is closed
 	started chan struct{} // closed by Start
 	etcd    *clientv3.Client
-	web     *http.Transport
+	web     inApp
 	needed  chan struct{} // somebody on this machine uses files
 	due     chan struct{} // the loop is to look again
-	busy    busy
+	busy    *busy
 	lease   atomic.Int64 // 0 while there is none
 
 	mu       sync.Mutex
@@ -92,14 +94,21 @@ type Keeper struct {
 }
 
 // New returns a Keeper that ends with life. It does nothing before Start.
-func New(life context.Context, cfg Config) *Keeper {
+func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
+
+// newKeeper makes the node's own Keeper, or one beside that.
+func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), view: newView(),
 		attempts: map[version]*attempt{}, stuck: map[string]error{}, puts: map[string]bool{}, follows: map[string]int{},
 	}
 	k.life, k.end = context.WithCancelCause(life)
-	k.busy.revision = cfg.Revision
-	k.store = store.New(store.Config{Dir: cfg.Dir, Space: cfg.Space, Rate: cfg.Rate, Busy: k.busy.now, Damaged: k.poke, Look: cfg.Look, Log: cfg.Log})
+	k.busy = &busy{revision: cfg.Revision}
+	var beside *store.Store
+	if own != nil {
+		k.busy, beside = own.busy, own.store
+	}
+	k.store = store.New(store.Config{Beside: beside, Dir: cfg.Dir, Space: cfg.Space, Rate: cfg.Rate, Busy: k.busy.now, Damaged: k.poke, Look: cfg.Look, Log: cfg.Log})
 	return k
 }
 
@@ -114,7 +123,11 @@ func (k *Keeper) serves() bool { return k.takes() && !k.cfg.Client }
 // Start begins to keep the files.
 func (k *Keeper) Start(c Cluster) {
 	k.Cluster, k.etcd = c, c.Recipes.Etcd()
-	k.web = &http.Transport{
+	if k.app != "" && c.RPC != "" {
+		k.RPC = hidden
+	}
+	k.web.app = k.app
+	k.web.Transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
 			if c.Dial == nil {
 				return nil, errors.New("this node is alone")
@@ -141,8 +154,11 @@ func (k *Keeper) Close(ctx context.Context) {
 	k.closed = true
 	k.mu.Unlock()
 	k.end(recipes.ErrClosed)
+	for _, app := range k.Apps() {
+		app.Close(ctx)
+	}
 	k.work.Wait()
-	if k.web != nil {
+	if k.web.Transport != nil {
 		k.web.CloseIdleConnections()
 	}
 	if lease := k.lease.Swap(0); lease != 0 && ctx.Err() == nil {
@@ -277,7 +293,7 @@ func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Vers
 }
 
 func errTakesNone() error {
-	return problem.Refuse(filekeys.ErrNoRoom, "files-none", "this machine takes no files", "its files.space is none", "change that and restart the node, or use another machine")
+	return problem.Refuse(filekeys.ErrNoRoom, "files-none", "this machine takes no files", "its files.space is none, or its apps give this application no files", "change that and restart the node, or use another machine")
 }
 
 func (k *Keeper) countFollower(name string, by int) {

@@ -18,6 +18,8 @@ const peerIdle = time.Minute
 //	GET  /hello               204 if this machine takes files
 //	PUT  /v1/files/NAME       as on the control socket, for nodes that others cannot fetch from
 //	POST /v1/files/NAME/back  likewise
+//
+// Below /app/APP all of them are for the files of that application.
 func (k *Keeper) Serve(c net.Conn) {
 	select {
 	case <-k.started: // the port opens a moment earlier
@@ -29,11 +31,9 @@ func (k *Keeper) Serve(c net.Conn) {
 	}
 	defer leave()
 	defer context.AfterFunc(ctx, func() { c.SetDeadline(time.Unix(1, 0)); c.Close() })()
-	mux := http.NewServeMux()
-	if k.serves() {
-		mux.HandleFunc("GET /hello", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
-		k.store.Route(mux)
-		Routes{Keeper: k, forwarded: true}.routeChanges(mux)
+	mux := k.peerRoutes()
+	for name, app := range k.Apps() {
+		mux.Handle("/app/"+name+"/", http.StripPrefix("/app/"+name, app.peerRoutes()))
 	}
 	l := &oneConn{conn: c, closed: make(chan struct{})}
 	(&http.Server{
@@ -46,6 +46,16 @@ func (k *Keeper) Serve(c net.Conn) {
 			}
 		},
 	}).Serve(l)
+}
+
+func (k *Keeper) peerRoutes() *http.ServeMux {
+	mux := http.NewServeMux()
+	if k.serves() {
+		mux.HandleFunc("GET /hello", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
+		k.store.Route(mux)
+		Routes{Keeper: k, forwarded: true}.routeChanges(mux)
+	}
+	return mux
 }
 
 // oneConn is a listener with one connection. It ends when the server is done with that.

@@ -30,7 +30,7 @@ type put struct {
 	record filekeys.Record // as next has it
 	back   int64           // the revision of now that a Back goes back from; else 0
 	stage  string          // what it waits for, for errors
-	unsure bool            // a commit got no answer
+	unsure int64           // the number of a commit that got no answer; else 0
 	census census
 }
 
@@ -204,6 +204,9 @@ func (p *put) read(ctx context.Context) (now, next record, err error) {
 	case now.Former != nil && now.Former.Put == p.record.Put: // it has counted, and was replaced at once
 		now = record{*now.Former, now.revision}
 	case !r.Succeeded:
+		if now.Number < p.unsure {
+			p.unsure = 0 // that commit had the same guard
+		}
 		err = problem.Refuse(recipes.ErrLost, "lost", "the files "+p.name+" stay as they are", "the lock or leadership that guards the change is lost", "acquire it again, and decide anew")
 	case now.revision != 0 && now.V == 0:
 		err = problem.Refuse(filekeys.ErrRefused, "files-format", "the files "+p.name+" stay as they are", "their key has a format that this version does not know", "update this machine")
@@ -252,7 +255,12 @@ func (p *put) publish(ctx context.Context) (filekeys.Record, error) {
 			return now.Record, nil
 		}
 		if next.Put != p.record.Put {
-			p.unsure = false // without its next, no commit of this put can take effect any more
+			// Without its next, no commit of this put can take effect any more. The record shows the last two
+			// versions, so one that was earlier may have been this one.
+			if p.unsure != 0 && now.Number > p.unsure && (now.Former == nil || now.Former.Number != p.unsure) {
+				return filekeys.Record{}, recipes.ErrUnknownOutcome
+			}
+			p.unsure = 0
 			if err := p.takeTurn(ctx, now, next); err != nil {
 				return filekeys.Record{}, err
 			}
@@ -325,9 +333,9 @@ func (p *put) commit(ctx context.Context, now, next record, copies []clientv3.Cm
 	switch {
 	case refused(err):
 		return counts, false, err
-	case err != nil:
-		p.unsure = true
-	case r.Succeeded:
+	case err != nil && counts.Put == p.record.Put:
+		p.unsure = counts.Number
+	case err == nil && r.Succeeded:
 		return counts, true, nil
 	}
 	wait.Pause(ctx, 1) // until the view shows what has changed
@@ -354,7 +362,7 @@ func (p *put) explain(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
 	}
-	if p.unsure && !errors.Is(err, recipes.ErrLost) {
+	if p.unsure != 0 {
 		return problem.RefuseCause(recipes.ErrUnknownOutcome, errors.Join(err, ctx.Err()), "unknown-outcome", "the new version of the files "+p.name+" may count, or may yet",
 			"the cluster did not answer its last step", "look with peer files show "+p.name+", or put the same again")
 	}

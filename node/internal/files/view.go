@@ -118,11 +118,18 @@ func (v *view) source(self string, of version) bool {
 // others returns the machines from which a version can be fetched.
 func (k *Keeper) others(of version, try int) store.Others {
 	return store.Others{Self: k.cfg.ID, Try: uint64(try), Web: k.web, Peers: func() (peers []store.Peer) {
+		var addrs map[string]string
+		if k.app != "" && k.Nodes != nil {
+			addrs = k.Nodes()
+		}
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		source := k.view.source(k.cfg.ID, of)
 		for node, m := range k.view.machines {
 			h := k.view.has[of.name][node]
+			if k.app != "" {
+				m.RPC = addrs[node]
+			}
 			// One that has failed brings no share. Without a source, its parts may be the last ones.
 			if _, failed := h.Wrong[of.sum]; node != k.cfg.ID && m.RPC != "" && !(failed && source) {
 				peers = append(peers, store.Peer{ID: node, Addr: m.RPC, Whole: h.Whole(of.sum)})

@@ -62,13 +62,11 @@ func (s *Store) build(name, sum, hidden string) (*builder, error) {
 			}
 		}
 	}
-	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
+	if err := s.makeShelf(name); err != nil {
 		return nil, err
 	}
-	for _, dir := range []string{s.path(name), b.dir} {
-		if err := makeDir(dir, true); err != nil {
-			return nil, err
-		}
+	if err := makeDir(b.dir, true); err != nil {
+		return nil, err
 	}
 	var err error
 	if b.top, err = os.Open(b.dir); err != nil {

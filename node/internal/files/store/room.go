@@ -86,17 +86,19 @@ func (s *Store) used(butName, butSum string) (bytes int64) {
 
 // add promises the builder room for more, or refuses. there is how much of it is on the disk already.
 func (c *claim) add(bytes, there, inodes int64) error {
-	r := &c.s.room
+	r := c.s.room
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if limit := c.s.cfg.Space; limit > 0 {
 		used := c.used
 		for other := range r.claims {
-			used += other.total
+			if other.s == c.s {
+				used += other.total
+			}
 		}
 		if bytes > 0 && bytes > limit-used {
-			return noRoom(fmt.Sprintf("%s are to come, %s are in use, and files.space is %s", filekeys.Bytes(bytes), filekeys.Bytes(used), filekeys.Bytes(limit)),
-				"raise files.space, or remove a name: peer files rm NAME")
+			return noRoom(fmt.Sprintf("%s are to come, %s are in use, and the limit is %s", filekeys.Bytes(bytes), filekeys.Bytes(used), filekeys.Bytes(limit)),
+				"raise files.space, or files of the application; or remove a name: peer files rm NAME")
 		}
 	}
 	if err := c.look(bytes-there, inodes); err != nil {
@@ -126,7 +128,7 @@ func (c *claim) look(bytes, inodes int64) error {
 // spend counts bytes that are written now. After each MiB it looks at the disk again: other programs
 // write to it too.
 func (c *claim) spend(bytes int64) error {
-	r := &c.s.room
+	r := c.s.room
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if c.written += bytes; c.written >= partSize {
@@ -142,13 +144,13 @@ func (c *claim) spend(bytes int64) error {
 
 // end gives back what was not written. Builders that go on count what the store has gained.
 func (c *claim) end(kept bool) {
-	r := &c.s.room
+	r := c.s.room
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.claims, c)
 	r.bytes -= c.coming
 	for other := range r.claims {
-		if kept {
+		if kept && other.s == c.s {
 			other.used += c.total
 		}
 	}

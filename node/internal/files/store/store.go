@@ -46,6 +46,8 @@ type Config struct {
 	// Look reads the room on the disk; if nil, disk.Look.
 	Look func(dir string) (disk.Free, error)
 	Log  *slog.Logger
+	// Beside is another store on the same disk, or nil. The two share the free room and the rate.
+	Beside *Store
 }
 
 // A Store is safe for concurrent use. It touches the disk only once it is used.
@@ -53,8 +55,8 @@ type Store struct {
 	cfg       Config
 	load      func()
 	finishing sync.Mutex // held while a version gets its name
-	room      room
-	pace      pace
+	room      *room
+	pace      *pace
 	scanned   scanned
 
 	mu     sync.Mutex
@@ -98,7 +100,10 @@ func New(cfg Config) *Store {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	s := &Store{cfg: cfg, names: map[string]*shelf{}}
+	s := &Store{cfg: cfg, names: map[string]*shelf{}, room: &room{}, pace: &pace{}}
+	if cfg.Beside != nil {
+		s.room, s.pace = cfg.Beside.room, cfg.Beside.pace
+	}
 	s.load = sync.OnceFunc(s.loadAll)
 	return s
 }

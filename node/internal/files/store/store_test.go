@@ -710,3 +710,17 @@ func TestFilesPaced(t *testing.T) {
 		t.Errorf("2 MiB at 4 MiB/s took %v", took)
 	}
 }
+
+// The group of an application passes through the store, and must not get into the node's own files.
+func TestFilesClosedToPassers(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, "")
+	m.put(content{"f": "1"})
+	must(t, os.Chmod(m.cfg.Dir, 0o750))
+	must(t, LetPass(m.cfg.Dir))
+	before := stat(t, m.path("x")).Mode().Perm()
+	m.put(content{"f": "2"})
+	if top, after := stat(t, m.cfg.Dir).Mode().Perm(), stat(t, m.path("x")).Mode().Perm(); top != 0o751 || before != 0o750 || after != 0o750 {
+		t.Errorf("the store has %v, and the name %v and then %v", top, before, after)
+	}
+}

@@ -1,0 +1,47 @@
+package node
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/files"
+	"github.com/quorate/quorate/node/internal/files/store"
+)
+
+// openFiles returns the Keeper of the application's files, which are in @NAME of the node's directory for
+// files. The application's group may read that, and only pass through the directory above it.
+func (s *servedApp) openFiles() (*files.Keeper, error) {
+	all := s.n.files.dir
+	dir := filepath.Join(all, "@"+s.Name)
+	if s.Files > 0 && s.n.cfg.Files.Space >= 0 {
+		if s.Group != "" && s.n.files.unlock == nil {
+			return nil, refuse("Apps has "+s.Name+" with files and a group, and the files are in DataDir", "that directory stays closed to others", "set Files.Dir to a directory of its own, such as /var/lib/peer-files")
+		}
+		if err := s.makeFilesDir(all, dir); err != nil {
+			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+s.Name+" cannot be made", err.Error(), "let the node's user own "+all+", and be in the application's group", err)
+		}
+	}
+	return s.n.files.App(s.Name, dir, s.Files), nil
+}
+
+func (s *servedApp) makeFilesDir(all, dir string) error {
+	if s.Group == "" {
+		if err := os.Chmod(dir, 0o700); !errors.Is(err, fs.ErrNotExist) { // an earlier start may have had a group
+			return err
+		}
+		return nil // the first version makes it
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if err := os.Chown(dir, -1, s.sockets.gid); err != nil {
+		return err
+	}
+	if err := os.Chmod(dir, 0o750); err != nil {
+		return err
+	}
+	return store.LetPass(all)
+}
