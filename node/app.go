@@ -39,6 +39,10 @@ type App struct {
 	// Beyond it writes fail with etcd's "database space exceeded", and deletions work. Each node
 	// learns every 30 s what others have written. If zero, 64 MiB.
 	Quota int64
+
+	// Files is how many bytes the application's own [recipes.Files] may take on this machine. They
+	// lie in @NAME of Config.Files.Dir, which Group may read. If zero, it has none here.
+	Files int64
 }
 
 const (

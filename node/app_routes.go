@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
+	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -31,6 +32,7 @@ func (s *servedApp) routes(remote bool) http.Handler {
 	a.RouteKeys(recipes)
 	a.RouteRemovals(recipes)
 	holds.Route(recipes)
+	files.Routes{Keeper: s.files, Holds: holds, Streams: api.AtMost(maxStreams)}.Route(recipes)
 
 	mux := http.NewServeMux()
 	mux.Handle("/", recipes)

@@ -19,6 +19,7 @@ import (
 	"github.com/quorate/quorate/embed/appwall"
 	"github.com/quorate/quorate/internal/steady"
 	"github.com/quorate/quorate/node/internal/appport"
+	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -32,7 +33,8 @@ type servedApp struct {
 	sockets sockets
 	world   *appwall.World
 	callers *recipes.Client // holds for those who take part over HTTP, as Node.callers does
-	port    *appport.Port   // nil without one
+	files   *files.Keeper
+	port    *appport.Port // nil without one
 
 	ctx      context.Context // of all HTTP requests
 	cancel   context.CancelFunc
@@ -80,8 +82,11 @@ func (s *servedApp) start() (err error) {
 	if s.world, err = appwall.New(cfg); err != nil {
 		return err
 	}
+	if s.files, err = s.openFiles(); err != nil {
+		return err
+	}
 	s.callers, err = recipes.New(s.world.Client(), recipes.Options{
-		TTL: max(n.cfg.TTL, callersTTL), Owner: n.cfg.Name, Node: n.state.ID, Machines: n.machines, Logger: n.log.With("app", s.Name),
+		TTL: max(n.cfg.TTL, callersTTL), Owner: n.cfg.Name, Node: n.state.ID, Machines: n.machines, Logger: n.log.With("app", s.Name), Files: s.files,
 	})
 	if err != nil {
 		return fmt.Errorf("start recipes for application %s: %w", s.Name, err)
@@ -268,6 +273,7 @@ func (s *servedApp) stop() {
 	if s.port != nil {
 		s.port.Close()
 	}
+	s.files.Close(ctx)
 	if s.world != nil {
 		s.world.Close()
 	}

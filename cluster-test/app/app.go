@@ -118,6 +118,7 @@ var uses = map[string]func(*app) use{
 	"schedule":  newSchedules,
 	"members":   newMembers,
 	"snapshot":  newSnapshots,
+	"files":     newFiles,
 	"steady":    newSteady,
 	"command":   newCommands,
 	"fleet":     newFleet,
@@ -144,8 +145,8 @@ func run(in io.Reader, out io.Writer) (err error) {
 	defer a.resource.Close()
 	a.node, err = node.Start(context.Background(), node.Config{
 		Name: a.Node, Cluster: "rig", Join: a.Join, Secret: node.SecretFile(a.Secret), BasePort: a.BasePort, Voters: a.Voters,
-		Snapshots: node.Snapshots{Every: snapshotEvery},
-		DataDir:   a.Data(), Socket: filepath.Join(a.Dir, "peer.sock"), TTL: TTL,
+		Snapshots: node.Snapshots{Every: snapshotEvery}, Files: node.FilesConfig{Dir: a.FilesDir()},
+		DataDir: a.Data(), Socket: filepath.Join(a.Dir, "peer.sock"), TTL: TTL,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	if err != nil {

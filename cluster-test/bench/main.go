@@ -21,6 +21,7 @@ import (
 	"syscall"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
+	"github.com/quorate/quorate/cluster-test/bench/files"
 	"github.com/quorate/quorate/cluster-test/bench/fleet"
 	"github.com/quorate/quorate/cluster-test/bench/formation"
 	"github.com/quorate/quorate/cluster-test/bench/holds"
@@ -37,11 +38,12 @@ type bench struct {
 }
 
 var (
-	sideBySide recipes.Bench
-	peers      recipes.Peers
-	services   recipes.Services
-	lifecycle  formation.Lifecycle
-	served     fleet.Bench
+	sideBySide  recipes.Bench
+	peers       recipes.Peers
+	directories files.Bench
+	services    recipes.Services
+	lifecycle   formation.Lifecycle
+	served      fleet.Bench
 )
 
 var benches = []bench{
@@ -54,6 +56,7 @@ var benches = []bench{
 	{name: "backup", about: "the part of lifecycle about snapshots and a restore", run: formation.Backup},
 	{name: "recipes", about: "locks, elections, queues and the registry, in turns with etcd's own recipes", run: sideBySide.Run, flags: sideBySide.Flags},
 	{name: "peers", about: "queues, in turns with NATS JetStream, embedded in the same way", run: peers.Run, flags: peers.Flags},
+	{name: "files", about: "a directory to all machines, beside rsync; locks meanwhile", run: directories.Run, flags: directories.Flags},
 	{name: "services", about: "settings, copies of keys and schedules, beside raw watches", run: services.Run, flags: services.Flags},
 }
 

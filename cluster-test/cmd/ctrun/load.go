@@ -37,6 +37,7 @@ var recipes = []recipe{
 	{name: "keys", judge: judge.Keys},
 	{name: "setting", judge: judge.Settings},
 	{name: "schedule", judge: judge.Schedules, rare: true},
+	{name: "files", judge: judge.Files, rare: true},
 	{name: "snapshot", judge: judge.Snapshots, rare: true},
 	{name: "command", judge: judge.Commands, rare: true},
 	{name: "http-lock", judge: judge.Locks},

@@ -16,7 +16,7 @@ import (
 )
 
 // appFields are the keys of one application.
-var appFields = []string{"port", "listen", "group", "quota"}
+var appFields = []string{"port", "listen", "group", "quota", "files"}
 
 const (
 	defaultAppQuota = 64 << 20
@@ -106,6 +106,10 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 		a.Listen = unbracketed(text)
 	case "group":
 		a.Group = text
+	case "files":
+		if !(*byteSize)(&a.Files).set(text) {
+			return bad("files of "+shown(text), "it takes a number above 0 and a unit, such as 2GiB")
+		}
 	case "quota":
 		var ok bool
 		if a.Quota, ok = parseBytes(text); !ok {
@@ -154,6 +158,9 @@ func appsText(apps []node.App) string {
 		}
 		if a.Quota != 0 {
 			fields = append(fields, "quota: "+exactBytes(a.Quota))
+		}
+		if a.Files != 0 {
+			fields = append(fields, "files: "+byteSize(a.Files).String())
 		}
 		all = append(all, scalar(a.Name)+": {"+strings.Join(fields, ", ")+"}")
 	}
