@@ -20,6 +20,7 @@ func remote(hs *api.Holds) { hs.Remote = true }
 func TestRemoteCallersMustAsk(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
+		defer v.Elapse(time.Minute) // until the answers have ended
 		h := serve(t, v.Recipes, 10, remote)
 		defer h.stop()
 		reads := v.Seed()%2 == 0
@@ -79,6 +80,7 @@ func TestRemoteCallersMustAsk(t *testing.T) {
 func TestRemoteOutlastsItsConnection(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		defer v.Elapse(time.Minute) // until the answers have ended
 		h := serve(t, v.Recipes, 10, remote)
 		defer h.stop()
 		for _, path := range []string{"/v1/locks/x", "/v1/elections/x", "/v1/semaphores/x?limit=1"} {

@@ -30,7 +30,12 @@ func (hs *Holds) serveRunner(w http.ResponseWriter, r *http.Request) {
 			return err
 		}
 		var offers sync.WaitGroup
-		defer offers.Wait()
+		confirming, giveUp := context.WithCancel(context.WithoutCancel(ctx))
+		defer func() { // the node may be closing: a verdict has a moment left for its answer
+			defer time.AfterFunc(lastWord, giveUp).Stop()
+			offers.Wait()
+			giveUp()
+		}()
 		return schedule.Run(ctx, c, name, when, func(ctx context.Context, job *schedule.Job) error {
 			if !k.begin() {
 				<-ctx.Done()
@@ -41,7 +46,7 @@ func (hs *Holds) serveRunner(w http.ResponseWriter, r *http.Request) {
 			// after that. So the verdict is awaited in another goroutine.
 			offers.Go(func() {
 				defer k.busy.Done()
-				run.tell(k.offer(ctx, run.item(ctx)))
+				run.tell(k.offer(ctx, run.item(ctx, confirming)))
 			})
 			err := <-run.result
 			if errors.Is(err, errDied) {
@@ -90,7 +95,8 @@ func (r *run) tell(result error) {
 	r.once.Do(func() { r.told = result; r.result <- result })
 }
 
-func (r *run) item(ctx context.Context) *item {
+// item is the run as its caller has it. ctx is the job's, and confirming bounds the wait for a verdict.
+func (r *run) item(ctx, confirming context.Context) *item {
 	value, _ := json.Marshal(struct {
 		Slot      time.Time `json:"slot"`
 		Triggered bool      `json:"triggered,omitempty"`
@@ -103,16 +109,16 @@ func (r *run) item(ctx context.Context) *item {
 			if r.tell(result); (r.told == nil) != (result == nil) {
 				return errSettled // an earlier verdict was not confirmed, and counts all the same
 			}
-			return r.confirm()
+			return r.confirm(confirming)
 		},
 	}
 }
 
 // confirm returns when the end of the run is on the disks of a majority.
-func (r *run) confirm() error {
-	ctx, cancel := context.WithTimeout(context.Background(), answerTimeout)
+func (r *run) confirm(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	for pause := time.Millisecond; wait.Sleep(ctx, pause) && r.c.Etcd().Ctx().Err() == nil; pause = min(2*pause, time.Second) {
+	for pause := time.Millisecond; wait.Sleep(ctx, pause); pause = min(2*pause, time.Second) {
 		if still, err := r.c.Etcd().Txn(ctx).If(r.job.Guard()).Commit(); err != nil || still.Succeeded {
 			continue
 		}

@@ -13,6 +13,7 @@ import (
 func TestRuns(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		defer v.Elapse(time.Minute) // until the answers have ended
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		for query, want := range map[string]string{
@@ -64,6 +65,7 @@ func TestRuns(t *testing.T) {
 func TestDeadlyRun(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
+		defer v.Elapse(time.Minute) // until the answers have ended
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		for path, starts := range map[string]int{"/v1/schedules/a?every=5m": 3, "/v1/schedules/b?every=5m&once=true": 1} {

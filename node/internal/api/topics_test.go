@@ -114,6 +114,7 @@ func (h *host) events(path, last string, meanwhile func()) (values []int, _ stri
 func TestMessagesResume(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		defer v.Elapse(time.Minute) // until the answers have ended
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		const path = "/v1/topics/logs/messages"
@@ -142,6 +143,7 @@ func TestMessagesResume(t *testing.T) {
 func TestSubscribers(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		defer v.Elapse(time.Minute) // until the answers have ended
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		for i, path := range []string{"web/a", "db/a", "web/b", "web/c"} {
@@ -204,6 +206,7 @@ func TestSubscribersThroughFaults(t *testing.T) {
 		for i := range messages {
 			publish(t, v, "", i+1)
 		}
+		defer v.Elapse(time.Minute) // until the answers have ended
 		v.Faults()
 		var mu sync.Mutex
 		done := 0
