@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -45,7 +46,7 @@ func Stay(ctx context.Context, nodes []*Node, builds []Build, dir string) (s *St
 		return s, err
 	}
 	for i, n := range nodes {
-		s.services = append(s.services, start(i, "registry", "register", stays, fmt.Sprintf("127.0.0.1:%d", i+1), "--id", n.Name, "--ttl", ttl))
+		s.services = append(s.services, start(i, "registry", "register", stays, fmt.Sprintf("10.0.0.%d:80", i+1), "--id", n.Name, "--ttl", ttl))
 		s.waiters = append(s.waiters, start(i, "lock", stays, "--ttl", ttl, "--", "sh", "-c", turn, s.turns()))
 	}
 	return s, s.until(ctx, err, func(l recipes.LockInfo, r recipes.ServiceInfo) bool {
@@ -83,10 +84,18 @@ func (s *Stayers) There(ctx context.Context) error {
 	s.asked = (s.asked + 1) % len(s.nodes)
 	n := s.nodes[s.asked]
 	l, r, err := s.look(ctx, n)
-	if err == nil && (fmt.Sprint(l) != fmt.Sprint(s.before) || r.Serving() != len(s.nodes)) {
+	if err == nil && (!slices.Equal(claims(l), claims(s.before)) || r.Serving() != len(s.nodes)) {
 		err = fmt.Errorf("%s, of %s, shows that of those who stayed somebody is gone: %+v, at first %+v; %+v", n.Name, n.Build.Name, l, s.before, r)
 	}
 	return err
+}
+
+// claims is who holds and who waits, by what each version shows of them.
+func claims(l recipes.LockInfo) (all []string) {
+	for i, c := range slices.Concat(l.Holders, l.Waiters) {
+		all = append(all, fmt.Sprintln(i < len(l.Holders), c.Key, c.Fence, c.Owner, c.Since, c.Shared, c.Weight))
+	}
+	return all
 }
 
 // End has the holder give the lock back, and demands that each that waited gets its turn.

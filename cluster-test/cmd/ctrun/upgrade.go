@@ -297,7 +297,7 @@ func (u *upgrading) end(ctx context.Context) (string, error) {
 	err = errors.Join(err, u.stayers.End(ctx))
 	_, uerr := u.nodes[1].Sample(ctx, u.old, "use")
 	err = errors.Join(err, uerr)
-	for _, n := range append(u.nodes, u.more) {
+	for _, n := range append(slices.Clip(u.nodes), u.more) {
 		if n != nil && n.Runs() {
 			err = errors.Join(err, n.End(ctx))
 		}
