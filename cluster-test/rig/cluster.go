@@ -142,14 +142,24 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 			}
 		}
 	}
-	c.Nodes = c.all[:machines:machines]
-	for _, n := range c.Nodes {
-		if err := n.start(); err != nil {
-			return nil, err
+	for len(c.Nodes) < machines {
+		from, to := len(c.Nodes), min(len(c.Nodes)+together, machines)
+		c.Nodes = c.all[:to:to]
+		for _, n := range c.Nodes[from:] {
+			if err := n.start(); err != nil {
+				return nil, err
+			}
+		}
+		if err := c.Ready(ctx); err != nil {
+			return c, err
 		}
 	}
-	return c, c.Ready(ctx)
+	return c, nil
 }
+
+// together is how many machines are switched on at once. Until a cluster has formed, each node asks
+// all others. Dozens that do so would take more than the processors that they share here.
+const together = 6
 
 // gossip is where a machine is found now.
 func (c *Cluster) gossip(i int) netip.AddrPort {
