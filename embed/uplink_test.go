@@ -125,6 +125,11 @@ func (h *hanging) Look(context.Context, bool) {
 
 // A process that only renews a lease notices that the member hangs which led.
 func TestUplinkRenewal(t *testing.T) {
+	t.Run("on the shared stream", func(t *testing.T) { renewalNoticesHang(t.Context(), t) })
+	t.Run("on a stream of its own", func(t *testing.T) { renewalNoticesHang(clientv3.WithRequireLeader(t.Context()), t) })
+}
+
+func renewalNoticesHang(ctx context.Context, t *testing.T) {
 	m := startReady(t, fast(t))
 	way := &hanging{one: one{dial: doorOf(t, m)}, looked: make(chan struct{}, 1)}
 	u, err := clientslot.NewUplink(way)
@@ -135,7 +140,7 @@ func TestUplinkRenewal(t *testing.T) {
 	seat := clientslot.New()
 	defer seat.Close()
 	seat.PutUplink(u)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	l, err := seat.Client().Grant(ctx, 60)
 	if err != nil {
@@ -143,6 +148,10 @@ func TestUplinkRenewal(t *testing.T) {
 	}
 	if _, err := seat.Client().KeepAliveOnce(ctx, l.ID); err != nil {
 		t.Fatal(err)
+	}
+	select {
+	case <-way.looked: // the calls above were late, on a busy machine
+	default:
 	}
 	way.hangs.Store(true)
 	go seat.Client().KeepAliveOnce(ctx, l.ID)
