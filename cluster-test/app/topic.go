@@ -52,7 +52,7 @@ func (ts *topics) work(ctx context.Context) {
 		clients.Go(func() { ts.follow(ctx, t) })
 		clients.Go(func() {
 			r := rand.New(rand.NewPCG(ts.Seed, uint64(ts.Life)<<20+uint64(t.bound)))
-			for ; ctx.Err() == nil; sleep(ctx, upTo(r, 6*ts.Pace)) {
+			for ; ctx.Err() == nil; sleep(ctx, upTo(r, max(2*ts.Pace, 60*time.Millisecond))) { // so the long topic keeps all of a run
 				var together sync.WaitGroup // so that they share batches
 				for range 1 + r.IntN(5) {
 					withID, effect := r.IntN(8) == 0, r.IntN(8) == 0
