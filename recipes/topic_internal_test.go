@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -26,5 +27,21 @@ func TestTopicGolden(t *testing.T) {
 	}
 	if !strings.HasPrefix(line.Lock.Prefix(long.lockName("push/7")), long.lockPrefix()) {
 		t.Errorf("a long name's lock is not below %s", long.lockPrefix())
+	}
+}
+
+// A batch that may have arrived demands the turn of its first try, whatever other batches have learned.
+func TestTopicKeepsTurn(t *testing.T) {
+	c := &Client{}
+	c.queueing = newQueueing(c)
+	p := c.publishing.of(newTopic(c, "t", TopicOptions{}))
+	b := p.newBatch()
+	b.messages = []*outgoing{{}}
+	p.turn.Store(5)
+	first, _, _ := b.op().Txn()
+	b.w.sent++
+	p.turn.Store(9)
+	if second, _, _ := b.op().Txn(); !reflect.DeepEqual(first, second) {
+		t.Error("the second try has other conditions than the first")
 	}
 }

@@ -411,3 +411,22 @@ func TestTopicLostName(t *testing.T) {
 		}
 	})
 }
+
+// After a crash in the middle of a batch, the next process begins with the message that was not done.
+func TestTopicCrashInBatch(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		must(v.Server().Put(t.Context(), "/quorate/v1/topic/t/log/m1", "{\"v\":1}\n\"a\"\n\"b\"\n\"c\""))
+		p := v.Process("first")
+		listen(p, "s", func(m *textMessage) error {
+			if m.Value == "b" {
+				<-p.Context().Done()
+			}
+			return p.Context().Err()
+		})
+		v.Elapse(5 * time.Second)
+		p.Crash()
+		next := listen(v.Process("next"), "s", nil)
+		v.Elapse(time.Minute)
+		next.want(t, "b c")
+	})
+}
