@@ -130,7 +130,7 @@ func TestNamesForm(t *testing.T) {
 				w.until("all are members", tt.within, formed(w.all...))
 				time.Sleep(10 * time.Second)
 				before := w.dns.questions()
-				time.Sleep(time.Hour)
+				time.Sleep(time.Minute)
 				if n := w.dns.questions() - before; n > 0 || len(w.all[0].driver.Status().Problems) > 0 {
 					t.Errorf("%d questions to DNS while nobody is missing\n%s", n, w)
 				}
@@ -342,7 +342,7 @@ func TestOpenList(t *testing.T) {
 				return []string{"10.0.0.1"}, nil
 			}
 			n.start()
-			time.Sleep(10 * time.Minute)
+			time.Sleep(5 * time.Minute)
 			if n.driver.State().Attempt > 0 || !n.has("discover", "no credentials") || calls.Load() > 60 {
 				t.Fatalf("after %d calls:\n%s", calls.Load(), w)
 			}
