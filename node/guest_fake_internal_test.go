@@ -7,9 +7,11 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
@@ -97,4 +99,11 @@ func reached(t *testing.T) func(net.Conn, error) *link {
 		}
 		return c.(*link)
 	}
+}
+
+// inWayTime runs test in virtual time on one processor: on several, the race detector of Go 1.26 can
+// crash at a bubble's timers. The caller must not be a parallel test.
+func inWayTime(t *testing.T, test func(*testing.T)) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, test)
 }

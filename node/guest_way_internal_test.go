@@ -63,7 +63,7 @@ func TestWaySpreads(t *testing.T) {
 
 // A guest goes back to its first choice when that serves again, and not before.
 func TestWayReturns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inWayTime(t, func(t *testing.T) {
 		w, f := newFakeWay()
 		first := w.members()[0]
 		f.at(first).hangs = true
@@ -91,7 +91,7 @@ func TestWayReturns(t *testing.T) {
 // Where two clusters have one name, a guest reads and writes in the same one. It changes only when its
 // own has not served it for some seconds.
 func TestWayKeepsToOneCluster(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inWayTime(t, func(t *testing.T) {
 		w, f := newFakeWay()
 		ctx, must := t.Context(), reached(t)
 		reads := must(w.Dial(ctx))
@@ -127,7 +127,7 @@ func TestWayKeepsToOneCluster(t *testing.T) {
 // The serving member says who leads, so no other is asked. A leader that hangs is given up when the
 // others have the next one.
 func TestWayFindsLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inWayTime(t, func(t *testing.T) {
 		w, f := newFakeWay()
 		if c := reached(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(0) || f.asked != 0 {
 			t.Errorf("it writes to %v, after %d questions", c.To, f.asked)
@@ -143,7 +143,7 @@ func TestWayFindsLeader(t *testing.T) {
 
 // A full member sends a guest to the next one. If all are full, or the leader is, the status says so.
 func TestMembersFull(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	inWayTime(t, func(t *testing.T) {
 		w, f := newFakeWay()
 		problems := func() (codes []string) {
 			for _, p := range (facts{now: time.Now(), guest: w.facts()}).guestProblems() {
