@@ -11,7 +11,7 @@ import (
 )
 
 // An App is an application that uses the cluster through this node. What it sees looks like a whole
-// etcd: it has keys, leases, locks and all other recipes of its own, and cannot name those of others.
+// etcd: it has keys, leases, locks and all other recipes but files, and cannot name those of others.
 //
 // Each has two sockets, as the node has: see [Node.AppSocket]. [Dial] works on them. docs/apps.md says
 // where an application differs from an etcd.

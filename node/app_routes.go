@@ -12,7 +12,7 @@ import (
 )
 
 // nodeOnly are the routes of the control socket that concern the whole node or cluster.
-var nodeOnly = []string{"/v1/events", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/metrics"}
+var nodeOnly = []string{"/v1/events", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/v1/files", "/metrics"}
 
 // routes returns the routes of the control socket, inside the application. remote says that a network is
 // between the callers and the node.
@@ -38,7 +38,13 @@ func (s *servedApp) routes(remote bool) http.Handler {
 	mux.Handle("/", recipes)
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) { web.Answer(w, http.StatusOK, s.status()) })
 	mux.HandleFunc("GET /livez", probe(n.Healthy, "the node does not work"))
-	mux.HandleFunc("GET /readyz", probe(n.Ready, "the node reaches no majority"))
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("settled") == "true" {
+			probe(n.Settled, "the node does not have its place in the cluster yet")(w, r)
+			return
+		}
+		probe(n.Ready, "the node reaches no majority")(w, r)
+	})
 	for _, path := range nodeOnly {
 		mux.HandleFunc(path, s.refuseNodeOnly)
 		mux.HandleFunc(path+"/", s.refuseNodeOnly)

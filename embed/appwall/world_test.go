@@ -191,8 +191,8 @@ func TestQuota(t *testing.T) {
 func TestRoomForTheCluster(t *testing.T) {
 	t.Parallel()
 	ctx, n := bounded(t), startWith(t, 32<<20, node.App{Name: "a"})
-	for i := range 98 {
-		must(n.Etcd().Put(ctx, fmt.Sprint(i), strings.Repeat("x", 256<<10)))
+	for i := range 780 { // small values in order, so that the file has few gaps
+		must(n.Etcd().Put(ctx, fmt.Sprintf("%03d", i), strings.Repeat("x", 32<<10)))
 	}
 	for n.Status().Etcd.DBInUse < 24<<20 { // the database knows its size once it has committed
 		check(ctx.Err())
