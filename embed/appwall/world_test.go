@@ -165,7 +165,7 @@ func TestQuota(t *testing.T) {
 		must(kv.Txn(ctx, notTaken)) // which costs nothing
 	}
 	if written := flood(t, ctx, kv, large, calmWrites); written < 10 || written > 30 { // more than 10 only if this takes a minute
-		t.Errorf("%d values of 100 KiB went into 1 MiB", written)
+		t.Fatalf("%d values of 100 KiB went into 1 MiB", written)
 	}
 	calmWrites()
 	if alarms := must(pb.NewMaintenanceClient(conn).Alarm(ctx, &pb.AlarmRequest{})).Alarms; len(alarms) != 1 {
