@@ -54,3 +54,19 @@ func awaitEveryMachine(ctx context.Context, c *rig.Cluster) error {
 	}
 	return nil
 }
+
+// servedFaults are those that concern machines without a member most.
+var servedFaults = []string{
+	"kill a member that serves", "pause a member that serves", "isolate a member that serves",
+	"kill a guarded machine without a member", "pause a machine without a member", "isolate a machine without a member",
+	"kill leader", "pause leader", "isolate leader", "kill all", "compactions", "wipe and remove a voter",
+}
+
+// servedLoads are clusters of six machines, of which two have no member. Each has a few of the
+// recipes: six processes with all of them are too much for two cores.
+func servedLoads(chosen []recipe, lasts time.Duration) (all []load) {
+	for some := range slices.Chunk(chosen, 3) {
+		all = append(all, load{name: "served " + some[0].name, recipes: some, faults: servedFaults, machines: rig.Voters + 3, most: lasts / 2, enough: 500})
+	}
+	return all
+}

@@ -37,7 +37,7 @@ type command struct {
 
 var commands = []command{
 	{"smoke", "use all recipes together while a few faults befall the nodes, and judge what happened", runShape("smoke")},
-	{"soak", "the same for ten minutes, with a hundred faults, on six machines of which two have no member", runShape("soak")},
+	{"soak", "the same for ten minutes, with a hundred faults; then each recipe on six machines, of which two have no member", runShape("soak")},
 	{"full", "the same with each recipe alone, and every fault", runShape("full")},
 	{fleetName, "have forty machines with one configuration served while their voters are killed, paused, cut off and replaced", runShape(fleetName)},
 	{restoresName, "set a node back to a snapshot while a lock is held, and judge the holders", runRestores},

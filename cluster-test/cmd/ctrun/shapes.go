@@ -19,7 +19,7 @@ import (
 type shape struct {
 	name     string
 	lasts    time.Duration // as long as nobody says otherwise
-	machines int           // likewise
+	machines int           // likewise; 0 = three, and then the clusters of servedLoads
 	loads    func(chosen []recipe, lasts time.Duration) []load
 }
 
@@ -28,7 +28,7 @@ var shapes = []shape{
 	{"smoke", 50 * time.Second, rig.Voters, func(chosen []recipe, lasts time.Duration) []load {
 		return []load{{name: "smoke", recipes: chosen, most: lasts, enough: 10, lenient: true}}
 	}},
-	{"soak", 10 * time.Minute, rig.Voters + 3, func(chosen []recipe, lasts time.Duration) []load {
+	{"soak", 10 * time.Minute, 0, func(chosen []recipe, lasts time.Duration) []load {
 		return []load{{name: "soak", recipes: chosen, least: lasts, most: lasts, enough: 5000, deaths: true}}
 	}},
 	{"full", 45 * time.Second, rig.Voters, func(chosen []recipe, lasts time.Duration) (all []load) {
@@ -69,7 +69,7 @@ func runShape(name string) func(context.Context, []string) error {
 		settle := flags.Duration("settle", 0, "how long the nodes have for their end; 0 = as long as a slow machine needs")
 		all := flags.Bool("keep", false, "put histories and logs there although nothing is found")
 		flags.Parse(args)
-		if r.Machines < rig.Voters || r.Machines > mostMachines {
+		if r.Machines != s.machines && r.Machines < rig.Voters || r.Machines > mostMachines {
 			return fmt.Errorf("--machines is %d: there can be %d to %d", r.Machines, rig.Voters, mostMachines)
 		}
 		if r.Seed == 0 {
@@ -102,8 +102,15 @@ func (s shape) run(ctx context.Context, r *report.Report, dir string, all bool, 
 	r.Commit, r.Hardware = report.Commit(), report.Hardware()
 	fmt.Printf("seed %d, commit %s, %s\n", r.Seed, r.Commit, r.Hardware)
 	var runs []report.Run
-	for _, l := range s.loads(chosen, r.For) {
-		l.seed, l.faults, l.settle, l.machines = r.Seed, kinds, settle, r.Machines
+	loads := s.loads(chosen, r.For)
+	for i := range loads {
+		loads[i].faults, loads[i].machines = kinds, r.Machines
+	}
+	if s.machines == 0 && r.Machines == 0 && kinds == nil {
+		loads = append(loads, servedLoads(chosen, r.For)...)
+	}
+	for _, l := range loads {
+		l.seed, l.settle = r.Seed, settle
 		run, lerr := l.run(ctx, site)
 		runs = append(runs, run)
 		if lerr != nil {
