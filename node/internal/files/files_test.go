@@ -175,17 +175,15 @@ func TestFilesUnused(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
 	ctx := bounded(t)
-	before, err := n.Etcd().Get(ctx, "k")
-	must(t, err)
 	if all, err := dial(t, n).AllFiles(ctx); err != nil || len(all) > 0 || info(t, n).Number != 0 {
 		t.Fatal(all, err)
 	}
-	after, err := n.Etcd().Get(ctx, "k")
+	keys, err := n.Etcd().Get(ctx, filekeys.HasPrefix, clientv3.WithPrefix())
 	must(t, err)
 	leases, err := n.Etcd().Leases(ctx)
 	must(t, err)
-	if _, err := os.Stat(filepath.Join(n.DataDir(), "files")); err == nil || after.Header.Revision != before.Header.Revision || len(leases.Leases) > 0 {
-		t.Errorf("files that nobody uses have cost a directory (%v), a write or one of %d leases", err, len(leases.Leases))
+	if _, err := os.Stat(filepath.Join(n.DataDir(), "files")); err == nil || len(keys.Kvs) > 0 || len(leases.Leases) > 0 {
+		t.Errorf("files that nobody uses have cost a directory (%v), a key or one of %d leases", err, len(leases.Leases))
 	}
 	plain, err := recipes.New(n.Etcd())
 	must(t, err)
