@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/rebind"
 )
 
 // Free ports are chosen below the range from which the kernel takes the ports of
@@ -113,7 +113,7 @@ func Bind(listen netip.Addr, want, kept Ports) (_ *Sockets, err error) {
 // choosePort opens port, or a free one if it is 0.
 func choosePort(what string, port int, open func(port int) error) (int, error) {
 	if port != 0 {
-		if err := rebind.Open(func() error { return open(port) }); err != nil {
+		if err := listen.Retry(func() error { return open(port) }); err != nil {
 			return 0, portProblem(what, port, err)
 		}
 		return port, nil

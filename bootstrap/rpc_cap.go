@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/quorate/quorate/internal/places"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 const (
@@ -28,7 +28,7 @@ var errNoPlace = errors.New("too many callers have not shown a certificate yet")
 type capListener struct {
 	net.Listener
 	gate  *Gate
-	lobby places.Places // connections that wait for a place or have one
+	lobby listen.Places // connections that wait for a place or have one
 	all   chan struct{} // has a value for each place that is taken
 
 	mu    sync.Mutex
@@ -48,7 +48,7 @@ func newCapListener(l net.Listener, gate *Gate) *capListener {
 		waiting = int(min(files.Cur/8, lobbyMost))
 	}
 	return &capListener{
-		Listener: l, gate: gate, lobby: places.Places{Total: rpcConns + waiting, PerHost: rpcPerHost + waiting/2},
+		Listener: l, gate: gate, lobby: listen.Places{Total: rpcConns + waiting, PerHost: rpcPerHost + waiting/2},
 		all: make(chan struct{}, rpcConns), hosts: map[netip.Addr]*hostPlaces{},
 	}
 }

@@ -1,13 +1,10 @@
 package embed
 
 import (
-	"errors"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/soheilhy/cmux"
@@ -20,16 +17,15 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed/internal/inprocess"
-	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // etcdSocket is where etcd's socket is served. etcd itself would open it after the first quorum only, and
 // go on to listen where nobody finds it if its file was taken away, as when /run is tidied up.
 type etcdSocket struct {
 	mu     sync.Mutex
-	now    net.Listener // nil if there is none
-	file   fs.FileInfo  // of now
-	calls  *grpc.Server // nil until the member runs
+	now    *listen.Socket // nil if there is none
+	calls  *grpc.Server   // nil until the member runs
 	closed bool
 }
 
@@ -39,37 +35,20 @@ func (d *etcdSocket) open(c Config) error {
 	if err != nil {
 		return socketError(c.Socket, err)
 	}
-	file, err := os.Lstat(c.Socket)
-	if err == nil {
-		err = os.Chmod(c.Socket, c.SocketMode)
-	}
-	if err != nil {
+	if err := os.Chmod(c.Socket, c.SocketMode); err != nil {
 		l.Close()
 		return socketError(c.Socket, err)
 	}
 	d.shut()
-	d.now, d.file = l, file
+	d.now = listen.NewSocket(l)
 	return nil
-}
-
-// found says whether others find the socket at its path. One that cannot be looked for counts as found.
-func (d *etcdSocket) found(path string) bool {
-	now, err := os.Lstat(path)
-	if err != nil {
-		return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
-	}
-	return os.SameFile(now, d.file)
 }
 
 // shut listens no more. What another process has put in the socket's place stays.
 func (d *etcdSocket) shut() {
-	if d.now == nil {
-		return
+	if d.now != nil {
+		d.now.Close()
 	}
-	if u := d.now.(*net.UnixListener); !d.found(u.Addr().String()) {
-		u.SetUnlinkOnClose(false)
-	}
-	d.now.Close()
 }
 
 // close ends the socket for good.
@@ -98,7 +77,7 @@ func (m *Member) KeepSocket() (again bool, err error) {
 	d := &m.socket
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.closed || d.now == nil || m.life.Err() != nil || d.found(m.cfg.Socket) {
+	if d.closed || d.now == nil || m.life.Err() != nil || d.now.Found() {
 		return false, nil
 	}
 	unlock, err := prepareSocket(m.cfg.Socket)
@@ -130,7 +109,7 @@ func (m *Member) serveSocket() {
 
 // answer serves l as etcd serves its own socket: gRPC, and health, version and metrics by HTTP.
 func (m *Member) answer(l net.Listener) {
-	in := net.Listener(steady.Listener{Listener: l, Log: m.log, Says: "nobody can use etcd's socket for the moment"})
+	in := net.Listener(listen.Steady{Listener: l, Log: m.log, Says: "nobody can use etcd's socket for the moment"})
 	if files, err := etcdruntime.FDLimit(); err == nil && files > reservedFiles {
 		in = transport.LimitListener(in, int(files-reservedFiles))
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/rebind"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // freshBytes is what a new member writes at once: a log segment of 64 MB is
@@ -26,7 +26,7 @@ type locks []func()
 // in a program that is being started: a next member would die of that, as of damaged data.
 func (l locks) unlock() {
 	if len(l) > 0 {
-		rebind.Settle()
+		listen.Settle()
 	}
 	for _, unlock := range l {
 		unlock()

@@ -3,14 +3,11 @@ package embed
 import (
 	"errors"
 	"fmt"
-	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
-	"syscall"
-	"time"
 
 	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -41,27 +38,13 @@ func prepareSocket(path string) (unlock func(), err error) {
 }
 
 func clearSocket(path string) error {
-	fi, err := os.Lstat(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return socketError(path, err)
-	case fi.Mode()&fs.ModeSocket == 0:
+	switch err := listen.Clear(path); {
+	case errors.Is(err, listen.ErrNotSocket):
 		return problem.Refuse(ErrSocket, "socket-path-taken", fmt.Sprintf("the socket %s cannot be made", path),
 			"there is a file of that name which is not a socket", "remove it (rm "+problem.Word(path)+"), or choose another path")
-	}
-	conn, err := net.DialTimeout("unix", path, time.Second)
-	if err == nil {
-		conn.Close()
-	}
-	if err == nil || errors.Is(err, syscall.EAGAIN) { // or more call than it has answered yet
+	case errors.Is(err, listen.ErrInUse):
 		return socketInUse(path, "a process listens on it")
-	}
-	if !errors.Is(err, syscall.ECONNREFUSED) {
-		return socketError(path, err)
-	}
-	if err := os.Remove(path); err != nil {
+	case err != nil:
 		return socketError(path, err)
 	}
 	return nil

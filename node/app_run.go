@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed/appwall"
-	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/node/internal/appport"
 	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/recipes"
@@ -43,7 +43,7 @@ type servedApp struct {
 	problems atomic.Pointer[[]Problem] // that keep found last
 
 	mu            sync.Mutex // keep does not run beside stop
-	control, etcd *keptListener
+	control, etcd *listen.Socket
 }
 
 // startApps opens the ways in. If it fails, it leaves none open.
@@ -93,13 +93,13 @@ func (s *servedApp) start() (err error) {
 	}
 	for _, at := range []struct {
 		path string
-		kept **keptListener
+		kept **listen.Socket
 	}{{s.sockets.etcd, &s.etcd}, {s.sockets.control, &s.control}} {
 		l, err := s.listen(at.path)
 		if err != nil {
 			return err
 		}
-		*at.kept = newKept(l)
+		*at.kept = listen.NewSocket(l)
 	}
 	local := s.routes(false)
 	s.world.Serve(s.limited(s.etcd))
@@ -111,8 +111,7 @@ func (s *servedApp) start() (err error) {
 }
 
 func (s *servedApp) limited(l net.Listener) net.Listener {
-	return &limitListener{Listener: steady.Listener{Listener: l, Log: s.n.log, Says: "nobody can use a socket of an application for the moment"},
-		slots: make(chan struct{}, maxControlConns), done: s.ctx.Done()}
+	return listen.Limit(listen.Steady{Listener: l, Log: s.n.log, Says: "nobody can use a socket of an application for the moment"}, maxControlConns, s.ctx.Done())
 }
 
 func (s *servedApp) serve(l net.Listener, h http.Handler) {
@@ -181,8 +180,8 @@ func (s *servedApp) keep() (problems []Problem) {
 	if s.ctx.Err() != nil {
 		return nil
 	}
-	for _, l := range []*keptListener{s.etcd, s.control} {
-		if l.found() {
+	for _, l := range []*listen.Socket{s.etcd, s.control} {
+		if l.Found() {
 			continue
 		}
 		path := l.Addr().String()
@@ -191,7 +190,7 @@ func (s *servedApp) keep() (problems []Problem) {
 			problems = append(problems, *socketGone(path, err))
 			break
 		}
-		l.exchange(again)
+		l.Exchange(again)
 		s.n.tellReopened(path)
 	}
 	if s.port != nil {
@@ -277,7 +276,7 @@ func (s *servedApp) stop() {
 	if s.world != nil {
 		s.world.Close()
 	}
-	for _, l := range []*keptListener{s.etcd, s.control} {
+	for _, l := range []*listen.Socket{s.etcd, s.control} {
 		if l != nil {
 			l.Close()
 		}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/recipes"
 )
@@ -53,10 +54,7 @@ type callerKey struct{}
 
 // withCaller notes which process has opened the connection.
 func withCaller(ctx context.Context, c net.Conn) context.Context {
-	if l, ok := c.(*limitConn); ok {
-		c = l.Conn
-	}
-	if u, ok := c.(*net.UnixConn); ok {
+	if u, ok := listen.Unwrap(c).(*net.UnixConn); ok {
 		return context.WithValue(ctx, callerKey{}, pidOf(u))
 	}
 	return ctx

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/kinds"
-	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/internal/files"
@@ -42,7 +42,7 @@ const (
 
 // control serves the control socket. It owns its goroutines: stop joins them.
 type control struct {
-	socket *keptListener
+	socket *listen.Socket
 	server *http.Server
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -50,7 +50,7 @@ type control struct {
 
 func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	ctx, cancel := context.WithCancel(context.Background())
-	socket := newKept(l)
+	socket := listen.NewSocket(l)
 	c := &control{socket: socket, cancel: cancel, done: make(chan struct{})}
 	mux := http.NewServeMux()
 	n.routeReads(mux, kinds.All())
@@ -78,7 +78,7 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	}
 	go func() {
 		defer close(c.done)
-		if err := c.server.Serve(&limitListener{Listener: steady.Listener{Listener: socket, Log: log, Says: "nobody can use the control socket for the moment"}, slots: make(chan struct{}, maxControlConns), done: ctx.Done()}); !errors.Is(err, http.ErrServerClosed) {
+		if err := c.server.Serve(listen.Limit(listen.Steady{Listener: socket, Log: log, Says: "nobody can use the control socket for the moment"}, maxControlConns, ctx.Done())); !errors.Is(err, http.ErrServerClosed) {
 			log.Error("serve control socket", "err", err)
 		}
 	}()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/fips"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
@@ -69,8 +70,8 @@ func (c Config) checkSockets(running bool) error {
 	if running {
 		return nil
 	}
-	_, err = isStale(s.control)
-	return err
+	_, err = listen.Stale(s.control)
+	return inTheWay(s.control, err)
 }
 
 // checkNetwork returns why others could not reach this node. It opens the ports for a moment.

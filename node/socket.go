@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
-	"time"
 
 	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
@@ -82,8 +82,8 @@ func (s sockets) open(path string) (net.Listener, error) {
 		return nil, cannotOpen(path, err)
 	}
 	defer unlock()
-	if err := clearStale(path); err != nil {
-		return nil, err
+	if err := listen.Clear(path); err != nil {
+		return nil, inTheWay(path, err)
 	}
 	l, err := net.Listen("unix", path)
 	if err != nil {
@@ -151,43 +151,17 @@ func (s sockets) checkDir() error {
 	return nil
 }
 
-// isStale reports whether a socket is there on which nobody listens. The error says what is in its
-// place, or who uses it.
-func isStale(path string) (bool, error) {
-	fi, err := os.Lstat(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
+// inTheWay words an error of listen.Stale.
+func inTheWay(path string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, listen.ErrNotSocket):
+		return notSocket(path)
+	case errors.Is(err, listen.ErrInUse):
+		return socketInUse(path, "another node answers on it")
 	}
-	if err != nil {
-		return false, fmt.Errorf("look at socket: %w", err)
-	}
-	if fi.Mode()&fs.ModeSocket == 0 {
-		return false, notSocket(path)
-	}
-	c, err := net.DialTimeout("unix", path, time.Second)
-	if err == nil {
-		c.Close()
-		return false, socketInUse(path, "another node answers on it")
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil // its node has just closed
-	}
-	if !errors.Is(err, syscall.ECONNREFUSED) {
-		return false, socketProblem("the socket "+path+" is in the way", err.Error(), "see with ss -xlp who has it, or set Socket (--socket) elsewhere", errors.Join(ErrSocket, err))
-	}
-	return true, nil
-}
-
-// clearStale removes a socket on which nobody listens.
-func clearStale(path string) error {
-	stale, err := isStale(path)
-	if !stale || err != nil {
-		return err
-	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove stale socket: %w", err)
-	}
-	return nil
+	return socketProblem("the socket "+path+" is in the way", err.Error(), "see with ss -xlp who has it, or set Socket (--socket) elsewhere", errors.Join(ErrSocket, err))
 }
 
 func notSocket(path string) error {

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"net/url"
 	"os"
 	"path/filepath"
-	"sync"
 	"syscall"
 	"time"
 
@@ -51,7 +49,7 @@ func (n *Node) watchFiles(ctx context.Context) {
 // keepSockets opens removed sockets again, and returns the first failure.
 func (n *Node) keepSockets() *Problem {
 	l := n.control.socket
-	if !l.found() {
+	if !l.Found() {
 		if filepath.Dir(n.sockets.control) == n.dir.Path && !exists(n.dir.Path) {
 			return socketGone(n.sockets.control, errors.New("it was in the data directory, which is gone")) // a new one would be in the way of the person who puts it back
 		}
@@ -59,7 +57,7 @@ func (n *Node) keepSockets() *Problem {
 		if err != nil {
 			return socketGone(n.sockets.control, err)
 		}
-		l.exchange(again)
+		l.Exchange(again)
 		n.tellReopened(n.sockets.control)
 	}
 	m, _ := n.host.current()
@@ -132,71 +130,4 @@ func exists(path string) bool {
 // exist.
 func missingFile(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
-}
-
-// keptListener accepts at a socket whose file may be made anew.
-type keptListener struct {
-	mu   sync.Mutex
-	now  net.Listener
-	file fs.FileInfo
-}
-
-func newKept(l net.Listener) *keptListener {
-	k := &keptListener{now: l}
-	k.file, _ = os.Lstat(l.Addr().String())
-	return k
-}
-
-func (k *keptListener) current() net.Listener {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.now
-}
-
-// Accept is net.Listener's.
-func (k *keptListener) Accept() (net.Conn, error) {
-	for {
-		l := k.current()
-		c, err := l.Accept()
-		if err == nil || l == k.current() {
-			return c, err
-		}
-	}
-}
-
-// Addr is net.Listener's.
-func (k *keptListener) Addr() net.Addr { return k.current().Addr() }
-
-// Close is net.Listener's. What another process has put in the socket's place stays.
-func (k *keptListener) Close() error {
-	own := k.found()
-	l := k.current()
-	if u, ok := l.(*net.UnixListener); ok && !own {
-		u.SetUnlinkOnClose(false)
-	}
-	return l.Close()
-}
-
-// found says whether others find the socket at its path.
-func (k *keptListener) found() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	now, err := os.Lstat(k.now.Addr().String())
-	if err != nil {
-		return !missingFile(err)
-	}
-	return k.file == nil || os.SameFile(now, k.file)
-}
-
-// exchange goes on at l, which has the same path.
-func (k *keptListener) exchange(l net.Listener) {
-	next := newKept(l)
-	k.mu.Lock()
-	was := k.now
-	k.now, k.file = next.now, next.file
-	k.mu.Unlock()
-	if u, ok := was.(*net.UnixListener); ok {
-		u.SetUnlinkOnClose(false) // its name is the new one's
-	}
-	was.Close()
 }

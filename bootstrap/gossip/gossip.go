@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -98,7 +98,7 @@ func Start(cfg Config) (_ *Gossip, err error) {
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	b := encodeMeta(cfg.Cluster, cfg.Self)
 	g.meta.Store(&b)
-	g.transport = newTransport(steady.Listener{Listener: cfg.TCP, Log: g.log, Says: Unheard}, cfg.UDP, cfg.Self.Gossip, cfg.Gate, g.called)
+	g.transport = newTransport(listen.Steady{Listener: cfg.TCP, Log: g.log, Says: Unheard}, cfg.UDP, cfg.Self.Gossip, cfg.Gate, g.called)
 	g.list, err = memberlist.Create(g.memberlistConfig())
 	if err != nil {
 		g.cancel()

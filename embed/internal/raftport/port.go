@@ -15,9 +15,7 @@ import (
 	etcdembed "go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
-	"github.com/quorate/quorate/internal/places"
-	"github.com/quorate/quorate/internal/rebind"
-	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // Port is where the other members reach this one. It stands in for etcd's
@@ -93,7 +91,7 @@ func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds
 	lc.SetMultipathTCP(false) // the kernel has no bound of silence for it
 	for _, u := range ec.ListenPeerUrls {
 		var l net.Listener
-		err := rebind.Open(func() (err error) {
+		err := listen.Retry(func() (err error) {
 			l, err = lc.Listen(context.Background(), "tcp", u.Host)
 			return err
 		})
@@ -101,7 +99,7 @@ func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds
 			p.Close()
 			return nil, err
 		}
-		l = &raftListener{Listener: l, log: log, places: places.Places{Total: unproven, PerHost: unprovenPerHost}}
+		l = &raftListener{Listener: l, log: log, places: listen.Places{Total: unproven, PerHost: unprovenPerHost}}
 		p.listeners = append(p.listeners, l)
 		if u.Scheme != "https" {
 			continue
@@ -183,7 +181,7 @@ type raftListener struct {
 	net.Listener
 	log    *slog.Logger
 	said   time.Time // when nobody got in; of the one goroutine that accepts
-	places places.Places
+	places listen.Places
 }
 
 func (l *raftListener) Accept() (net.Conn, error) {
@@ -191,7 +189,7 @@ func (l *raftListener) Accept() (net.Conn, error) {
 		c, err := l.Listener.Accept()
 		if err != nil {
 			if !errors.Is(err, net.ErrClosed) {
-				if time.Since(l.said) >= steady.Again {
+				if time.Since(l.said) >= listen.Again {
 					l.log.Warn("no other member can connect to this one for the moment", "error", err)
 					l.said = time.Now()
 				}

@@ -14,8 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quorate/quorate/internal/places"
-	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 const (
@@ -42,8 +41,8 @@ type Port struct {
 	cfg        Config
 	grpc, http *queue
 	refusals   *refusals
-	arriving   places.Places
-	inside     places.Places
+	arriving   listen.Places
+	inside     listen.Places
 
 	life context.Context
 	end  context.CancelFunc
@@ -60,7 +59,7 @@ func New(cfg Config) *Port {
 	addr := net.TCPAddrFromAddrPort(cfg.Addr)
 	p := &Port{
 		cfg: cfg, grpc: newQueue(addr), http: newQueue(addr), conns: map[*conn]bool{},
-		arriving: places.Places{Total: maxArriving, PerHost: perHost}, inside: places.Places{Total: maxConns, PerHost: maxConns},
+		arriving: listen.Places{Total: maxArriving, PerHost: perHost}, inside: listen.Places{Total: maxConns, PerHost: maxConns},
 	}
 	p.GRPC, p.HTTP = p.grpc, p.http
 	p.life, p.end = context.WithCancel(context.Background())
@@ -86,7 +85,7 @@ func (p *Port) Open() error {
 	}
 	p.listener = l
 	p.work.Go(func() {
-		steady := steady.Listener{Listener: l, Log: p.cfg.Log, Says: "nobody can use the port of an application for the moment"}
+		steady := listen.Steady{Listener: l, Log: p.cfg.Log, Says: "nobody can use the port of an application for the moment"}
 		for {
 			c, err := steady.Accept()
 			if err != nil {

@@ -39,7 +39,7 @@ type client struct {
 func serve(t *testing.T, n Node) client {
 	t.Helper()
 	var upstream sync.WaitGroup
-	udp, tcp, err := listen(anyPort)
+	udp, tcp, err := openPorts(anyPort)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,8 +13,8 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/rebind"
 )
 
 const usualPort = 8600
@@ -50,7 +50,7 @@ func ParseAddr(text string) (netip.AddrPort, error) {
 
 // Check returns why Start could not open the port. It opens it for a moment.
 func Check(addr netip.AddrPort) error {
-	udp, tcp, err := listen(addr)
+	udp, tcp, err := openPorts(addr)
 	if err != nil {
 		return err
 	}
@@ -77,13 +77,13 @@ func reachable(addr netip.AddrPort) netip.AddrPort {
 	return addr
 }
 
-// listen opens one port for both UDP and TCP.
-func listen(addr netip.AddrPort) (udp *net.UDPConn, tcp *net.TCPListener, err error) {
+// openPorts opens one port for both UDP and TCP.
+func openPorts(addr netip.AddrPort) (udp *net.UDPConn, tcp *net.TCPListener, err error) {
 	family := ""
 	if addr.Addr().Is4() {
 		family = "4" // else 0.0.0.0 would mean IPv6 too
 	}
-	err = rebind.Open(func() (err error) { // port 0 gets another one with each try
+	err = listen.Retry(func() (err error) { // port 0 gets another one with each try
 		if tcp, err = net.ListenTCP("tcp"+family, net.TCPAddrFromAddrPort(addr)); err != nil {
 			return err
 		}

@@ -16,8 +16,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/quorate/quorate/internal/places"
-	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -58,7 +57,7 @@ type Server struct {
 
 // Start opens the port and answers for n. It does not wait for the cluster. Close must follow.
 func Start(n Node, cfg Config) (*Server, error) {
-	udp, tcp, err := listen(cfg.Addr)
+	udp, tcp, err := openPorts(cfg.Addr)
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +68,8 @@ func Start(n Node, cfg Config) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.zone = newZone(s.ctx, n, reachable(s.addr).Addr(), cmp.Or(cfg.Resolver, net.DefaultResolver), &s.running)
 	bounded := &listener{
-		Listener: steady.Listener{Listener: tcp, Log: s.log, Says: "DNS questions over TCP are not answered"},
-		places:   places.Places{Total: mostConnections, PerHost: mostConnections / 2},
+		Listener: listen.Steady{Listener: tcp, Log: s.log, Says: "DNS questions over TCP are not answered"},
+		places:   listen.Places{Total: mostConnections, PerHost: mostConnections / 2},
 	}
 	for _, d := range []*dns.Server{{PacketConn: udp, UDPSize: largestQuestion}, {Listener: bounded}} {
 		if err := s.serve(d); err != nil {
@@ -169,7 +168,7 @@ func (s *Server) answer(r *dns.Msg) answer {
 // A listener closes connections beyond its places at once.
 type listener struct {
 	net.Listener
-	places places.Places
+	places listen.Places
 }
 
 func (l *listener) Accept() (net.Conn, error) {

@@ -118,7 +118,7 @@ func TestPortInUse(t *testing.T) {
 		}
 		return nil
 	})
-	udp, tcp, err := listen(anyPort)
+	udp, tcp, err := openPorts(anyPort)
 	if err != nil {
 		t.Fatal(err)
 	}

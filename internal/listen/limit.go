@@ -1,12 +1,16 @@
-package node
+package listen
 
 import (
 	"net"
 	"sync"
 )
 
-// limitListener accepts at most cap(slots) connections at a time; further ones
-// wait in the kernel's backlog, so that a flood costs no memory here.
+// Limit returns a listener that has at most n connections open. Further ones wait in the kernel's
+// backlog, so that a flood costs no memory here. Accept stops waiting when done is closed.
+func Limit(l net.Listener, n int, done <-chan struct{}) net.Listener {
+	return &limitListener{Listener: l, slots: make(chan struct{}, n), done: done}
+}
+
 type limitListener struct {
 	net.Listener
 	slots chan struct{}
@@ -35,4 +39,12 @@ type limitConn struct {
 func (c *limitConn) Close() error {
 	defer c.release()
 	return c.Conn.Close()
+}
+
+// Unwrap returns the connection below one that a listener of [Limit] has accepted.
+func Unwrap(c net.Conn) net.Conn {
+	if l, ok := c.(*limitConn); ok {
+		return l.Conn
+	}
+	return c
 }

@@ -1,4 +1,4 @@
-package rebind_test
+package listen_test
 
 import (
 	"errors"
@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/rebind"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // A port that somebody is about to leave can be had, one that somebody keeps cannot.
@@ -18,19 +18,19 @@ func TestOpen(t *testing.T) {
 	}
 	defer first.Close()
 	var again net.Listener
-	listen := func() (err error) {
+	open := func() (err error) {
 		again, err = net.Listen("tcp", first.Addr().String())
 		return err
 	}
-	if err := rebind.Open(listen); !errors.Is(err, syscall.EADDRINUSE) {
+	if err := listen.Retry(open); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Fatalf("of another's port: %v", err)
 	}
 	tries := 0
-	err = rebind.Open(func() error {
+	err = listen.Retry(func() error {
 		if tries++; tries == 3 {
 			first.Close()
 		}
-		return listen()
+		return open()
 	})
 	if err != nil || tries < 3 {
 		t.Errorf("after %d tries: %v", tries, err)
@@ -38,7 +38,7 @@ func TestOpen(t *testing.T) {
 	again.Close()
 	other := errors.New("no right to")
 	began := time.Now()
-	if err := rebind.Open(func() error { return other }); err != other || time.Since(began) > time.Second {
+	if err := listen.Retry(func() error { return other }); err != other || time.Since(began) > time.Second {
 		t.Errorf("%v after %v", err, time.Since(began))
 	}
 }

@@ -1,9 +1,4 @@
-// Package rebind opens again what this process may just have closed.
-//
-// A program that starts another one has its open files copied until the other is
-// loaded, listening sockets too. What is closed here meanwhile is still open there:
-// the port is in use for a moment, by nobody, and so is a file that was locked.
-package rebind
+package listen
 
 import (
 	"errors"
@@ -17,9 +12,11 @@ const (
 	step     = 10 * time.Millisecond
 )
 
-// Open calls listen until the port is not in use, for a second at most, and returns
-// its last error.
-func Open(listen func() error) error {
+// Retry calls listen until the port is not in use, for a second at most, and returns its last error.
+//
+// A process that starts another program has its open files copied until that program is loaded. So
+// a port that it has just closed can be in use for a moment.
+func Retry(listen func() error) error {
 	for end := time.Now().Add(patience); ; time.Sleep(step) {
 		err := listen()
 		if !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(end) {

@@ -1,6 +1,4 @@
-// Package places bounds how many connections strangers have open at a port, in all
-// and from one address, so that those who were there first are served.
-package places
+package listen
 
 import (
 	"net"
@@ -8,7 +6,7 @@ import (
 	"sync"
 )
 
-// Places are those of one port.
+// Places bound how many connections strangers have open at one port, in all and from one address.
 type Places struct {
 	Total   int // connections at a time
 	PerHost int // of them from one address, so that one stranger cannot take all

@@ -1,5 +1,4 @@
-// Package steady keeps a listener from giving up.
-package steady
+package listen
 
 import (
 	"errors"
@@ -8,10 +7,10 @@ import (
 	"time"
 )
 
-// A Listener accepts until it is closed. No other failure is the last word: the
+// A Steady listener accepts until it is closed. No other failure is the last word: the
 // process may open no more files, or the kernel has no memory, for a moment, and a
 // node that gave up then would be deaf from then on.
-type Listener struct {
+type Steady struct {
 	net.Listener
 	Log  *slog.Logger
 	Says string // what it means that nobody gets in, for people
@@ -21,7 +20,7 @@ type Listener struct {
 const Again = time.Minute
 
 // Accept is net.Listener's. Its only error is net.ErrClosed.
-func (l Listener) Accept() (net.Conn, error) {
+func (l Steady) Accept() (net.Conn, error) {
 	var said time.Time
 	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {
 		c, err := l.Listener.Accept()

@@ -1,4 +1,4 @@
-package steady_test
+package listen_test
 
 import (
 	"bytes"
@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/quorate/quorate/internal/steady"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // full is a listener of a process that may open no more files until that time.
@@ -32,7 +32,7 @@ func (full) Addr() net.Addr { return &net.TCPAddr{} }
 func TestFullForADay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
-		l := steady.Listener{Listener: full{until: time.Now().Add(24 * time.Hour)}, Log: slog.New(slog.NewTextHandler(&b, nil)), Says: "nobody gets in"}
+		l := listen.Steady{Listener: full{until: time.Now().Add(24 * time.Hour)}, Log: slog.New(slog.NewTextHandler(&b, nil)), Says: "nobody gets in"}
 		if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
 			t.Error(err)
 		}

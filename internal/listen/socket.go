@@ -1,0 +1,128 @@
+// Package listen has what all listeners of a node share: Unix sockets whose file may be removed or
+// left behind, limits on connections, and patience with failures that pass.
+package listen
+
+import (
+	"errors"
+	"io/fs"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// Errors of [Stale].
+var (
+	ErrNotSocket = errors.New("a file of another kind is there")
+	ErrInUse     = errors.New("a process listens there")
+)
+
+// Stale reports whether path is a socket on which nobody listens, as a killed process leaves it. It
+// returns false and nil if nothing is there.
+func Stale(path string) (bool, error) {
+	fi, err := os.Lstat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return false, nil
+	case err != nil:
+		return false, err
+	case fi.Mode()&fs.ModeSocket == 0:
+		return false, ErrNotSocket
+	}
+	c, err := net.DialTimeout("unix", path, time.Second)
+	switch {
+	case err == nil:
+		c.Close()
+		return false, ErrInUse
+	case errors.Is(err, syscall.EAGAIN): // its backlog is full
+		return false, ErrInUse
+	case errors.Is(err, fs.ErrNotExist): // its process has just closed it
+		return false, nil
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return true, nil
+	}
+	return false, err
+}
+
+// Clear removes the socket at path if it is [Stale].
+func Clear(path string) error {
+	stale, err := Stale(path)
+	if stale {
+		err = os.Remove(path)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// A Socket is a Unix listener that knows its file. It notices when the file is removed, and can go
+// on with a new one.
+type Socket struct {
+	mu   sync.Mutex
+	now  net.Listener
+	file fs.FileInfo
+}
+
+// NewSocket wraps l, which was just opened.
+func NewSocket(l net.Listener) *Socket {
+	s := &Socket{now: l}
+	s.file, _ = os.Lstat(l.Addr().String())
+	return s
+}
+
+func (s *Socket) current() net.Listener {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.now
+}
+
+// Accept is net.Listener's.
+func (s *Socket) Accept() (net.Conn, error) {
+	for {
+		l := s.current()
+		c, err := l.Accept()
+		if err == nil || l == s.current() {
+			return c, err
+		}
+	}
+}
+
+// Addr is net.Listener's.
+func (s *Socket) Addr() net.Addr { return s.current().Addr() }
+
+// Close is net.Listener's. If another process has put its socket at the path, that one stays.
+func (s *Socket) Close() error {
+	own := s.Found()
+	l := s.current()
+	if u, ok := l.(*net.UnixListener); ok && !own {
+		u.SetUnlinkOnClose(false)
+	}
+	return l.Close()
+}
+
+// Found reports whether others find the socket at its path. If the path cannot be examined, the
+// answer is yes.
+func (s *Socket) Found() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, err := os.Lstat(s.now.Addr().String())
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
+	}
+	return s.file == nil || os.SameFile(now, s.file)
+}
+
+// Exchange goes on with l, which has the same path.
+func (s *Socket) Exchange(l net.Listener) {
+	next := NewSocket(l)
+	s.mu.Lock()
+	was := s.now
+	s.now, s.file = next.now, next.file
+	s.mu.Unlock()
+	if u, ok := was.(*net.UnixListener); ok {
+		u.SetUnlinkOnClose(false) // the path is the new socket's
+	}
+	was.Close()
+}
