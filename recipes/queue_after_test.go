@@ -198,12 +198,15 @@ func TestAfterOldCopy(t *testing.T) {
 		q := recipes.NewQueue[string](w.any, "a")
 		build := enqueueAfter(w, q, "build")
 		handledWithin(w, "a", time.Second, "build")
-		must(q.Enqueue(w.ctx, "test", recipes.ItemOptions{After: []string{build}, Delay: 2 * time.Second}))
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.lag = 3 * time.Second })
-		ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
+		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
-		time.AfterFunc(time.Second, func() { must(0, q.Requeue(w.ctx, "build")) })
+		time.AfterFunc(15*time.Second, func() { // the consumer has its copy by then
+			enqueueAfter(w, q, "test", build)
+			time.Sleep(time.Second)
+			must(0, q.Requeue(w.ctx, "build"))
+		})
 		var got []string
 		recipes.NewQueue[string](c, "a").Consume(ctx, 2, func(_ context.Context, d *recipes.Delivery[string]) error {
 			got = append(got, d.Value)
