@@ -39,6 +39,7 @@ func (n *Node) beServed(ctx context.Context) {
 	defer t.Stop()
 	var up *clientslot.Uplink
 	var waits time.Time // since when this node waits for a place
+	var hurried time.Time
 	for ctx.Err() == nil {
 		m, exchanged := n.host.current()
 		rounds := n.fellows.driver.Changed()
@@ -83,6 +84,10 @@ func (n *Node) beServed(ctx context.Context) {
 				}
 				old.Close()
 			})
+		}
+		if _, since, _ := w.served(); n.cfg.Client && up != nil && !since.IsZero() && time.Since(since) >= guestTick && time.Since(hurried) >= leaderWait {
+			hurried = time.Now()
+			n.fellows.driver.Hurry() // its list of members may be old, and the next round ten seconds away
 		}
 		if up != nil && m == nil {
 			n.door.open(n)
