@@ -24,19 +24,19 @@ var (
 	ErrAdvertise = errors.New("bootstrap: unusable own address")
 )
 
-// A JoinList is what [ParseJoin] makes of a join list. Each part is sorted, so that lists which mean
-// the same are the same.
+// A JoinList is a parsed join list; see [ParseJoin]. Each part is sorted, so that equivalent lists
+// are equal.
 type JoinList struct {
 	Addrs []netip.AddrPort // machines, by their gossip addresses
 	Names []Name           // machines, by their host names
-	Pools []Name           // of "dns:" entries: each of their addresses may be a machine
+	Pools []Name           // the "dns:" entries: each of their addresses may be a machine
 }
 
 // Machines is how many machines the list names. Without any it is an open list.
 func (l JoinList) Machines() int { return len(l.Addrs) + len(l.Names) }
 
-// Texts is the canonical form of the list, for [Own]. It has only the machines: what merely helps to
-// find them may differ between nodes.
+// Texts is the canonical form of the list, for [Own]. It has only the machines. Entries that merely
+// help to find machines may differ between nodes.
 func (l JoinList) Texts() []string {
 	if l.Machines() == 0 {
 		return []string{rules.OpenList}
@@ -55,10 +55,10 @@ func (l JoinList) Texts() []string {
 // "10.0.0.1" or "fd00::1", or it is "dns:NAME". A gossip port may follow, as in "[fd00::1]:4780";
 // port is used where none does. "localhost" is 127.0.0.1.
 //
-// The rules that keep two clusters from being formed need each entry to be one machine. Refused
-// with [ErrJoin] and the remedy are unspecified, multicast and link-local addresses, zones, one
-// machine named twice, and loopback addresses beside other machines, since another machine's
-// loopback is never this one.
+// Each entry must be one machine, or two clusters could form. ParseJoin refuses unspecified,
+// multicast and link-local addresses, zones, and a machine named twice. It also refuses
+// loopback addresses beside other machines, since each machine has its own loopback. The error
+// wraps [ErrJoin] and names the remedy.
 func ParseJoin(list []string, port int) (JoinList, error) {
 	var l JoinList
 	for _, text := range list {
@@ -181,7 +181,7 @@ func splitAddr(text string) (netip.Addr, int, error) {
 		}
 		host, port = h, p
 	case strings.HasSuffix(text, ":"+strconv.Itoa(BasePort)):
-		// fd00::1:4780 is a whole address of its own, and hardly ever meant.
+		// fd00::1:4780 is a valid address without a port, but the user hardly ever means that.
 		return netip.Addr{}, 0, errors.New("it can be read with and without a port; an IPv6 address needs brackets before a port")
 	}
 	a, err := netip.ParseAddr(host)

@@ -20,7 +20,7 @@ func (n Name) String() string { return n.Host + ":" + strconv.Itoa(int(n.Port)) 
 
 func (n Name) compare(o Name) int { return strings.Compare(n.String(), o.String()) }
 
-// question is what DNS is asked for.
+// question returns the name to look up in DNS.
 func (n Name) question() string {
 	if n.rooted {
 		return n.Host + "."
@@ -28,9 +28,9 @@ func (n Name) question() string {
 	return n.Host
 }
 
-// Is returns the host name of the list that a node with this gossip port is, in canonical form, or
-// "". called are the node's names, the one that counts most first. A first label is enough if only
-// one entry has it.
+// Is returns the list's host name for a node with this gossip port, in canonical form, or "".
+// called holds the node's names, the most important first. A first label is enough if only one
+// entry has it.
 func (l JoinList) Is(port int, called ...string) string {
 	for _, c := range called {
 		c = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(c)), ".")
@@ -58,8 +58,8 @@ func firstLabel(host string) string {
 
 func digits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
-// meansName tells a host name from an address. A slip in an address, such as 10.0.0 or 10.0.0.1O, is
-// no name: DNS would be asked for it for ever.
+// meansName reports whether text is a host name rather than an address. A mistyped address, such as
+// 10.0.0 or 10.0.0.1O, is no name: the node would look it up for ever.
 func meansName(text string) bool {
 	if strings.Contains(text, "://") {
 		return true
@@ -74,7 +74,7 @@ func meansName(text string) bool {
 
 // parseName reads a host name with or without a port.
 func parseName(text string, port int) (Name, error) {
-	if len(text) > 50 && strings.HasPrefix(strings.ToLower(text), "quorate1-") { // DNS must never be asked for it
+	if len(text) > 50 && strings.HasPrefix(strings.ToLower(text), "quorate1-") { // never send a secret to DNS
 		return Name{}, joinError("the join list holds a secret", "it takes the names or addresses of machines", writeEntry)
 	}
 	refuse := func(why error) (Name, error) {

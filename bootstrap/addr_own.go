@@ -15,12 +15,12 @@ import (
 // An OwnAddr says how a node finds the address under which others reach it.
 type OwnAddr struct {
 	Explicit string           // an IP address; it is taken if it is not empty
-	Listen   netip.Addr       // the address listened on; it is taken if it is one machine's
+	Listen   netip.Addr       // the listen address; it is taken unless it is unspecified
 	Seeds    []netip.AddrPort // of [ParseJoin]
-	Port     int              // this node's gossip port, by which it knows itself among the seeds
+	Port     int              // this node's gossip port, used to find this node among the seeds
 
-	// Unlisted says that the join list has more than addresses. Near are then other machines, as far
-	// as they are known: see [Locate].
+	// Unlisted says that the join list has more than addresses. Near then holds the other machines
+	// that are known: see [Locate].
 	Unlisted bool
 	Near     []netip.AddrPort
 
@@ -30,18 +30,16 @@ type OwnAddr struct {
 // hostNet is what a machine knows of its network.
 type hostNet struct {
 	addrs func() ([]netip.Addr, error)                // of its interfaces
-	route func(to netip.AddrPort) (netip.Addr, error) // the source address of packets to there
+	route func(to netip.AddrPort) (netip.Addr, error) // the source address of packets to that destination
 }
 
-// Find returns the address to advertise and the seed that is this node itself,
-// or the zero AddrPort if none is. In this order: the explicit address; the one
-// listened on; the seed that is an address of this machine, because a seed
-// counts only if the node that answers there says it is its own; the source
-// address of packets to the first seed, which asks the routing table and sends
-// nothing. With Unlisted also: that of packets to Near, that of the default route,
-// the only address of this machine. Its errors wrap [ErrAdvertise] and say what to set; with a network
-// that is not yet up they pass, so the caller may try again, unless they wrap
-// [ErrJoin] too.
+// Find returns the address to advertise and the seed that is this node itself, or the zero AddrPort if
+// none is. It tries the explicit address first, then the listen address. Next comes the seed that is
+// an address of this machine, because a seed counts only if its node advertises it. Next comes the
+// source address of packets to the first seed; this reads the routing table and sends nothing. With
+// Unlisted it also tries the source address for Near, that of the default route, and the machine's
+// only address. Errors wrap [ErrAdvertise] and say what to set. The network may not be up yet, so the
+// caller may try again, unless the error also wraps [ErrJoin].
 func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 	if o.host.addrs == nil {
 		o.host = hostNet{interfaceAddrs, routeTo}
@@ -63,8 +61,8 @@ func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 	return own, self, nil
 }
 
-// Check returns what Find would refuse on any machine: an address that was given
-// and that others cannot reach.
+// Check returns the error that Find would return on any machine: a configured
+// address that others cannot reach.
 func (o OwnAddr) Check() error {
 	own, err := o.given()
 	if err != nil || !own.IsValid() {
@@ -73,7 +71,7 @@ func (o OwnAddr) Check() error {
 	return o.fits(own)
 }
 
-// fits refuses a loopback address among others.
+// fits refuses a loopback address if the join list has other machines.
 func (o OwnAddr) fits(own netip.Addr) error {
 	for _, s := range o.Seeds {
 		if own.IsLoopback() && !s.Addr().IsLoopback() {
@@ -83,8 +81,9 @@ func (o OwnAddr) fits(own netip.Addr) error {
 	return nil
 }
 
-// mine is the seeds that are this machine under our port. Two are a mistake
-// that would wait for ever: one node cannot be two voters.
+// mine returns the seeds that are this machine with our port. Two such seeds
+// are an error: one node cannot be two voters, so the cluster would wait for
+// ever.
 func (o OwnAddr) mine() ([]netip.AddrPort, error) {
 	addrs, err := o.host.addrs()
 	if err != nil {
@@ -98,7 +97,7 @@ func (o OwnAddr) mine() ([]netip.AddrPort, error) {
 	}
 	if len(mine) > 1 {
 		twice := problem.Problem{Code: "advertise", What: fmt.Sprintf("the join addresses %s and %s are both this machine", mine[0], mine[1]), Why: "each entry must be another machine", Do: "remove one of the two on all machines"}
-		return nil, &problem.Error{Problem: twice, Err: errors.Join(ErrAdvertise, ErrJoin)} // it does not pass by itself
+		return nil, &problem.Error{Problem: twice, Err: errors.Join(ErrAdvertise, ErrJoin)} // trying again does not help
 	}
 	return mine, nil
 }
@@ -177,7 +176,7 @@ func (o OwnAddr) guess() netip.Addr {
 
 // only is the machine's address if it has just one that others could reach, else the zero Addr.
 func (o OwnAddr) only() netip.Addr {
-	addrs, _ := o.host.addrs() // without any there is no only one
+	addrs, _ := o.host.addrs() // after an error the list is empty
 	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 	if len(addrs) != 1 {
 		return netip.Addr{}
@@ -186,8 +185,9 @@ func (o OwnAddr) only() netip.Addr {
 }
 
 // Locate returns o with other machines in Near, so that [OwnAddr.Find] chooses the network that
-// leads to them. A node takes those that it knows, and waits for nobody. Otherwise DNS gets two
-// seconds, unless there is nothing to choose. is is the node's own name on the list.
+// leads to them. If the node knows other machines, it uses them and does not wait. Otherwise
+// DNS gets two seconds, unless there is nothing to choose. The parameter is holds the node's
+// own name on the list.
 func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownNode) OwnAddr {
 	if o.host.addrs == nil {
 		o.host = hostNet{interfaceAddrs, routeTo}

@@ -14,8 +14,8 @@ import (
 )
 
 // Free ports are chosen below the range from which the kernel takes the ports of
-// outgoing connections (32768 on Linux), so that none of those takes a node's
-// port while the node is down.
+// outgoing connections (32768 on Linux), so that no outgoing connection takes a
+// node's port while the node is down.
 const (
 	freeFirst = 20000
 	freeCount = 12000
@@ -31,25 +31,25 @@ func PortsFrom(base int) Ports {
 // Sockets is what a node listens on before any member exists. They are bound
 // exclusively.
 type Sockets struct {
-	Ports Ports // the real ones; Raft was free a moment ago, Client is as it was wanted
+	Ports Ports // the real ports; Raft was free a moment ago, Client is as requested
 	TCP   net.Listener
 	UDP   *net.UDPConn // gossip, on the same port as TCP
 	RPC   net.Listener
 }
 
-// Close closes all sockets. Those that were handed on to a [Gossip] or an [RPC]
-// are closed by it; closing twice does no harm.
+// Close closes all sockets. A [Gossip] or an [RPC] closes the sockets that it
+// was given; closing twice does no harm.
 func (s *Sockets) Close() {
 	for _, c := range []interface{ Close() error }{s.TCP, s.UDP, s.RPC} {
 		c.Close()
 	}
 }
 
-// Bind opens the ports of a node. A port that is 0 in want is a free one, chosen
-// once: the one in kept if that is not 0, which the caller keeps in the state
-// file. listen is the address of one interface, or an unspecified one for all.
-// The errors are a [problem.Error] that wraps [ErrPort] and names the port and
-// what it is for.
+// Bind opens the ports of a node. For a port that is 0 in want, Bind uses the
+// port in kept, or a free port if that is 0 too. The caller stores kept in the
+// state file. listen is the address of one interface, or an unspecified one for
+// all. The errors are a [problem.Error] that wraps [ErrPort] and names the port
+// and what it is for.
 func Bind(listen netip.Addr, want, kept Ports) (_ *Sockets, err error) {
 	for _, p := range []struct{ want, kept *int }{{&want.Gossip, &kept.Gossip}, {&want.RPC, &kept.RPC}, {&want.Raft, &kept.Raft}} {
 		if *p.want == 0 {

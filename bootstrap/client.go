@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	clientPace  = 10 * time.Second       // between two questions to the leader's node
+	clientPace  = 10 * time.Second       // between two requests to the leader's node
 	clientFirst = 50 * time.Millisecond  // between two rounds without a leader, at first
-	clientMost  = 2 * time.Second        // and at most
+	clientMost  = 2 * time.Second        // the same, at most
 	clientWait  = 2 * time.Second        // for an answer
 	clientMore  = 100 * time.Millisecond // for the other answers, once the leader's has come
 )
@@ -39,7 +39,8 @@ type ClientConfig struct {
 }
 
 // A Client takes the place of the [Driver] on a node that never has a member. It only asks who the
-// members are. It tells nobody of itself, so no node can pledge it, let it in, or wait for it.
+// members are. It does not announce itself, so no node can put it on a roster, admit it, or wait
+// for it.
 type Client struct {
 	cfg    ClientConfig
 	hurry  chan struct{}
@@ -52,11 +53,11 @@ type Client struct {
 
 	// Owned by run.
 	home    Hash                     // the cluster that serves this node
-	list    []ListEntry              // as a member of home told it last
-	answers map[netip.AddrPort]heard // the last of each address
+	list    []ListEntry              // the last list from a member of home
+	answers map[netip.AddrPort]heard // the last result from each address
 }
 
-// heard is what came of a question.
+// heard is the result of a request.
 type heard struct {
 	answer *Answer // the last one; nil if none ever came
 	err    error   // why the last question got none
@@ -70,7 +71,7 @@ func (h heard) leads(home Hash) bool {
 	return h.member(home) && h.answer.Runs != 0 && h.answer.Runs == h.answer.Leader
 }
 
-// StartClient begins to ask.
+// StartClient starts a Client, which asks for the members in the background.
 func StartClient(cfg ClientConfig) *Client {
 	ctx, cancel := context.WithCancel(context.Background())
 	c := &Client{cfg: cfg, hurry: make(chan struct{}, 1), cancel: cancel, done: make(chan struct{}), answers: map[netip.AddrPort]heard{}}
@@ -97,7 +98,7 @@ func (c *Client) Hurry() {
 	}
 }
 
-// Close ends the questions, and waits for that.
+// Close stops the Client and waits for its requests to end.
 func (c *Client) Close() {
 	c.cancel()
 	<-c.done
@@ -141,7 +142,7 @@ func (c *Client) run(ctx context.Context) {
 }
 
 // askAll asks the machines of the join list and all members that are known, and then the members
-// that these have named: the join list may have none of today's members but one.
+// that these have named. The join list may contain only one of today's members.
 func (c *Client) askAll(ctx context.Context, seeds []netip.AddrPort) {
 	addrs := slices.Concat(seeds, c.members())
 	for _, p := range c.cfg.State.Peers {
@@ -215,7 +216,7 @@ func chooseHome(home Hash, answers map[netip.AddrPort]heard) Hash {
 	return home
 }
 
-// leader returns where the node answers whose member leads.
+// leader returns the RPC address of the leader's node.
 func (c *Client) leader() (at netip.AddrPort, ok bool) {
 	for a, h := range c.answers {
 		if h.leads(c.home) && (!ok || h.answer.Term > c.answers[at].answer.Term) {

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// guessed returns where the members on a node's list answer the cluster RPC, if its port is the one
-// before raft's.
+// guessed returns the cluster RPC addresses of the members on a node's list. It assumes that the
+// RPC port is one below the raft port.
 func guessed(a *Answer) (addrs []netip.AddrPort) {
 	for _, e := range a.List {
 		raft, err := netip.ParseAddrPort(strings.TrimPrefix(e.URL, "https://"))
@@ -47,7 +47,8 @@ func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
 	c.changed.Tell()
 }
 
-// nodeStatus describes a member. While a leader is known, its word counts: the client asks no other.
+// nodeStatus describes a member. While a leader is known, its list counts: the client asks no other
+// node.
 func (c *Client) nodeStatus(e ListEntry, led bool) NodeStatus {
 	n := NodeStatus{ID: e.Node, RPCAddr: e.RPC, Founder: Founder{ID: e.Node, RPC: e.RPC, PeerURL: e.URL}}
 	for _, h := range c.answers {
@@ -82,7 +83,8 @@ func (c *Client) remember(members []NodeStatus) {
 	}
 }
 
-// problems says why no member serves this node, and what is wrong with its place.
+// problems reports why no member serves this node, and whether this machine is
+// wrongly on the join list.
 func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	if at, ok := c.listed(seeds); ok {
 		ps = append(ps, problem.Problem{Code: "client-listed", What: "this machine is on the join list, and only a client runs here, which cannot vote",

@@ -13,27 +13,27 @@ import (
 )
 
 const (
-	changeWait  = 5 * time.Second // for one step of Govern, and for what it is decided from
-	restLearner = time.Hour       // for who held up the cluster as a learner
+	changeWait  = 5 * time.Second // for one step of Govern, including the read of the member list
+	restLearner = time.Hour       // for a node that held up the cluster as a learner
 	lonelyAfter = 120             // rounds without a cluster that has a leader
 	idBits      = 44              // random bits between two raft IDs of one node: 2²⁰ IDs for a node's life
 )
 
-// reign is what the Driver knows of each member while its own leads raft, in one
-// term. Another leader counts anew.
+// reign is what the Driver knows of each member during one term as raft leader.
+// A new leader counts from zero.
 type reign struct {
 	term      uint64
 	committed uint64 // when the last round began
 	counted   time.Time
 	members   map[RaftID]*standing
-	why       []rules.Reason // what keeps Govern from more
-	busy      bool           // somebody comes, or is to come
+	why       []rules.Reason // why Govern cannot do more
+	busy      bool           // a node is joining, or is about to
 }
 
-// standing is how a member did in the rounds of a reign.
+// standing counts a member's rounds during one reign.
 type standing struct{ near, silent, late int }
 
-// leads is what the member knows if it leads raft now.
+// leads returns the member's raft state, and whether the member leads now.
 func (d *Driver) leads() (Raft, bool) {
 	if d.changing == nil || !d.running || !d.state.Member {
 		return Raft{}, false
@@ -42,8 +42,8 @@ func (d *Driver) leads() (Raft, bool) {
 	return r, r.ID != 0 && r.Leader == r.ID
 }
 
-// govern makes one step of [Govern], if the own member leads raft. heard is what
-// the last round brought.
+// govern makes one step of [Govern], if the own member leads raft. heard holds
+// the answers of the last round.
 func (d *Driver) govern(heard []rules.Seen) {
 	r, leads := d.leads()
 	if !leads {
@@ -92,7 +92,7 @@ func (d *Driver) rpcOf(node string) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// count takes a round into what is known of each member, and writes that into the
+// count updates each member's counters with one round, and copies them into the
 // list.
 func (r *reign) count(s State, v rules.View, raft Raft, l *Leading) {
 	voters, answered := 0, 0
@@ -145,8 +145,8 @@ func (r *reign) count(s State, v rules.View, raft Raft, l *Leading) {
 	}
 }
 
-// settling tells whether a member was near in only one round so far. It must be near in
-// two before anybody can say which members may be switched off.
+// settling tells whether a member was near in only one round so far. After two such
+// rounds the list can show which members are safe to switch off.
 func (r *reign) settling() bool {
 	for _, m := range r.members {
 		if m.near == 1 {
@@ -156,8 +156,8 @@ func (r *reign) settling() bool {
 	return false
 }
 
-// change makes one step. Whatever comes of it, the next round begins with the list
-// as it is then.
+// change makes one step. Whether or not it succeeds, the next round reads the list
+// again.
 func (d *Driver) change(ctx context.Context, s Step) {
 	who := rules.NodeRef{ID: s.Node, Name: d.nameOf(s.Node)}.String()
 	if s.Kind == StepAdmit {
@@ -167,7 +167,7 @@ func (d *Driver) change(ctx context.Context, s Step) {
 		if d.ctx.Err() == nil {
 			d.log.Warn("change the members", "step", s.Kind, "node", s.Node, "err", err)
 		}
-		return // with the pace of rounds it is tried again
+		return // the next round tries again
 	}
 	if s.Kind == StepRemove && slices.Contains([]string{"corrupt", "copy-too-big", "late"}, s.Why) {
 		d.resting[s.Node] = time.Now().Add(restLearner)
@@ -176,7 +176,7 @@ func (d *Driver) change(ctx context.Context, s Step) {
 	if s.Kind != StepReturned {
 		d.cfg.Notify(stepEvent(s, who))
 	}
-	d.news.Add(1) // whom it is about asks at once
+	d.news.Add(1) // so that the affected node asks at once
 	d.stir()
 	d.wake()
 }
@@ -212,7 +212,7 @@ func stepEvent(s Step, who string) DriverEvent {
 	return DriverEvent{Type: "voters_changed", Text: fmt.Sprintf("the cluster is to have %d voters", s.Voters)}
 }
 
-// resters are the nodes that must wait.
+// resters returns the nodes that must wait before they may join again.
 func (d *Driver) resters() []string {
 	var l []string
 	for id, until := range d.resting {

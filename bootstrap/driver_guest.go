@@ -8,12 +8,13 @@ import (
 	"strings"
 )
 
-// A guest is a node for which its cluster has no place: other nodes' members serve it.
-// If all nodes asked each other, a thousand guests would ask a million questions in each
-// round. So members, and machines of the join list, ask each other and a few guests, one of
-// which can then get a place. A guest asks only the node whose member leads.
+// A guest is a node for which its cluster has no place: the members of other nodes serve
+// it. If all nodes asked each other, a thousand guests would ask a million questions in
+// each round. So members and machines of the join list ask only each other and a few
+// guests. One of these guests can then take a free place. A guest asks only the node whose
+// member leads.
 
-// guestsAsked is how many guests are asked, so that each place finds somebody soon.
+// guestsAsked is how many guests are asked. It is enough to fill each free place soon.
 const guestsAsked = 6
 
 // circle returns what gossip shows of the nodes that this one asks, and the IDs of all others.
@@ -43,8 +44,8 @@ func (d *Driver) circle() (asked []Peer, others map[string]bool) {
 	return append(asked, spare[:few]...), others
 }
 
-// unfit ranks guests by how little they can use a place: one that had a place before and lost it may
-// fail again, and one that a person took out, or must mend, cannot come.
+// unfit ranks guests for a free place; lower is better. A guest that lost a place before may fail
+// again. A guest that has left or is blocked cannot join.
 func (d *Driver) unfit(p Peer) int {
 	n := d.nodes[p.ID]
 	switch {
@@ -75,8 +76,8 @@ func (d *Driver) bound() bool {
 	return d.state.Member || d.state.Started || d.cfg.Own.Is != "" || slices.Contains(d.cfg.Seeds, d.cfg.Own.Advertise.Gossip)
 }
 
-// guest tells whether the cluster has no place for this node, by the last word of the node
-// whose member leads.
+// guest tells whether the cluster has no place for this node, according to the last answer
+// of the leader's node.
 func (d *Driver) guest() bool {
 	return d.plan.Kind == Join && !d.state.Started && len(d.plan.Waiting) > 0 && d.plan.Waiting[0].Code == "copy-taken"
 }
@@ -88,8 +89,8 @@ func (d *Driver) phase() string {
 	return phaseOf(d.state, d.plan.Kind)
 }
 
-// host returns the address of the only node that a guest asks. While that does not answer, or
-// leads no more, the guest asks as others do.
+// host returns the address of the only node that a guest asks. If that node does not answer
+// or no longer leads, the guest asks like any other node.
 func (d *Driver) host() (netip.AddrPort, bool) {
 	if !d.guest() {
 		return netip.AddrPort{}, false
@@ -107,8 +108,9 @@ func (d *Driver) host() (netip.AddrPort, bool) {
 	return best.addr, m != nil && m.bad == 0
 }
 
-// from is what this node says of itself with its questions. Whom a guest asks need not ask
-// back, if gossip shows the guest there: it would wake for each of a thousand.
+// from returns how this node identifies itself in requests. A guest stays anonymous if
+// gossip shows its host alive. Otherwise the host would wake up and ask back for each of a
+// thousand guests.
 func (d *Driver) from() Caller {
 	if a, ok := d.host(); ok && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.RPC == a }) {
 		return Caller{}
@@ -116,8 +118,9 @@ func (d *Driver) from() Caller {
 	return Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.news.Load()}
 }
 
-// gossiped is what gossip says of those who are asked. Only its news begin a round. None do on a
-// guest: a thousand of them would ask at the same moment.
+// gossiped returns what gossip says about the nodes that are asked. Only a change of this text
+// starts a round. On a guest the text is empty, or a thousand guests would ask at the same
+// moment.
 func (d *Driver) gossiped() string {
 	if _, ok := d.host(); ok {
 		return ""

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// orders are what a person wants of this node, until that is on disk.
+// orders holds an operator's requests to this node until they are on disk.
 type orders struct {
 	mu    sync.Mutex
 	given order // not yet taken in by the Driver's goroutine
@@ -15,15 +15,15 @@ type orders struct {
 
 type order struct {
 	some    bool
-	left    bool            // it is to leave its cluster, or else to come back
+	left    bool            // true: leave the cluster; false: come back
 	returns bool            // it leaves only until its next start
-	home    Hash            // of which it is to join afresh, without its data
+	home    Hash            // the cluster to join afresh, without the data
 	done    []chan struct{} // to be closed once that is on disk
 }
 
-// Leave takes this node out of its cluster: see [State.Left]. With atOnce no successor
-// is waited for, until the process ends. It returns nil once that is on disk, which is
-// before the node is off the list.
+// Leave takes this node out of its cluster: see [State.Left]. With atOnce the cluster
+// waits for no successor; this holds until the process ends. Leave returns nil once
+// the request is on disk. The node is still on the member list then.
 func (d *Driver) Leave(ctx context.Context, atOnce bool) error {
 	d.atOnce.Store(atOnce)
 	return d.order(ctx, order{left: true})
@@ -36,15 +36,15 @@ func (d *Driver) Part(ctx context.Context) error {
 	return d.order(ctx, order{left: true, returns: !d.State().Left})
 }
 
-// Rejoin lets a node apply again that has left, or was to leave. It returns nil once
-// that is on disk.
+// Rejoin lets a node apply again after Leave. It returns nil once that is on disk.
 func (d *Driver) Rejoin(ctx context.Context) error {
 	d.atOnce.Store(false)
 	return d.order(ctx, order{})
 }
 
-// GiveUp has this node join the cluster home without its data, which is kept aside. The
-// caller has seen that nobody needs that data. It returns nil once that is on disk.
+// GiveUp makes this node join the cluster home without its data, which is kept aside.
+// The caller must have checked that nobody needs that data. It returns nil once that is
+// on disk.
 func (d *Driver) GiveUp(ctx context.Context, home Hash) error {
 	d.atOnce.Store(false)
 	return d.order(ctx, order{home: home})
@@ -67,7 +67,7 @@ func (d *Driver) order(ctx context.Context, o order) error {
 	}
 }
 
-// obey is the state as a person wants it.
+// obey returns s with the operator's request applied.
 func (o *orders) obey(s State) State {
 	o.mu.Lock()
 	if o.given.some {
@@ -83,7 +83,7 @@ func (o *orders) obey(s State) State {
 	return s
 }
 
-// obeyed tells who waits that it is on disk.
+// obeyed tells the waiting callers that their request is on disk.
 func (o *orders) obeyed() {
 	for _, c := range o.taken.done {
 		close(c)

@@ -25,8 +25,8 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 	return voters > 0 && well >= rules.Quorum(voters)
 }
 
-// marked is the list with what the leader's last round found of each member. Who was let in since is
-// on it too: the node that was let in would else believe that it was removed.
+// marked returns the list with the leader's counters of the last round. It keeps members that were
+// admitted since, or such a node would believe that it was removed.
 func marked(list, round []ListEntry) []ListEntry {
 	list = slices.Clone(list)
 	for i := range list {
@@ -38,8 +38,8 @@ func marked(list, round []ListEntry) []ListEntry {
 	return list
 }
 
-// members is the member list as the leader tells it, with its raft ID; without a
-// leader that answers, as the own member knows it.
+// members returns the leader's member list and the leader's raft ID. If no
+// leader answers, it returns what the local member knows.
 func (d *Driver) members() ([]ListEntry, RaftID) {
 	if r, leads := d.leads(); leads {
 		if l := d.ruled.Load(); l != nil {

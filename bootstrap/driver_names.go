@@ -12,15 +12,15 @@ import (
 
 const (
 	// askLate is how long a node waits before it asks DNS for its own name and the names after it. DNS
-	// may remember for long that a name was not there yet. When all machines start at once, nobody asks
-	// for the last name too early, and all find that machine.
+	// may cache "no such name" for a long time. When all machines start at once, the delay keeps the
+	// last name out of that cache, so all nodes find that machine.
 	askLate = 3 * time.Second
 
-	lookSoon  = time.Second      // between looks for a machine that is missing
-	lookEager = 30 * time.Second // for so long
-	lookSlow  = 5 * time.Second  // and then, in DNS
-	lookCalm  = 30 * time.Second // and by Discover, which may cost money
-	lookRare  = 5 * time.Minute  // between looks at a pool while nobody is missing: for other clusters
+	lookSoon  = time.Second      // between lookups while a machine is missing
+	lookEager = 30 * time.Second // how long lookSoon applies
+	lookSlow  = 5 * time.Second  // between later lookups in DNS
+	lookCalm  = 30 * time.Second // between later calls of Discover, which may cost money
+	lookRare  = 5 * time.Minute  // between lookups of a pool while no machine is missing, to find other clusters
 )
 
 // A source is one thing that leads to machines: a host name, a "dns:" entry, or Discover. In a
@@ -29,7 +29,7 @@ type source struct {
 	name    Name // the zero Name for Discover
 	machine bool // name is one machine of the list
 
-	found             // by the last look
+	found             // the result of the last lookup
 	looked  bool      // a look has ended
 	worked  bool      // a look has found an address, or ended without an error
 	busy    bool      // a look is under way
@@ -37,17 +37,17 @@ type source struct {
 	next    time.Time // when the next one may begin
 	missing time.Time // since when a machine is missing that it may lead to; zero if none is
 
-	as    string    // how it is, for Seed.For
-	since time.Time // since when
+	as    string    // its last state, for Seed.For
+	since time.Time // when that state began
 }
 
-// look is the end of one look.
+// look is the result of one lookup.
 type look struct {
 	of *source
 	found
 }
 
-// pending tells whether a decision should still wait for DNS's word on the name.
+// pending reports whether a decision should still wait for DNS to answer for the name.
 func (s *source) pending() bool {
 	return !s.looked && (s.first.IsZero() || time.Since(s.first) < dnsWait)
 }
@@ -75,14 +75,14 @@ func (d *Driver) newSources() {
 			s.next = d.began.Add(askLate)
 		}
 	}
-	d.looks = make(chan look, len(d.sources)) // each has one look at a time, so none waits
+	d.looks = make(chan look, len(d.sources)) // each source has one lookup at a time, so no send blocks
 }
 
 // forming tells whether this node may still become a founder.
 func (d *Driver) forming() bool { return !d.state.Started && d.state.Home == (Hash{}) }
 
-// miss notes, after a round, for which sources a machine is missing. A guest misses nobody: it asks
-// one node alone.
+// miss records, after a round, which sources should lead to a missing machine. For a guest none is
+// missing: it asks only one node.
 func (d *Driver) miss(now time.Time) {
 	_, hosted := d.host()
 	heard, members := false, 0
@@ -115,12 +115,12 @@ func (d *Driver) miss(now time.Time) {
 			}
 		}
 		if s.machine && s.first.IsZero() && heard && claimed[s.name.String()] {
-			s.next = now // its machine is found, and only DNS's veto is awaited
+			s.next = now // its machine is found; only the check against DNS is left
 		}
 	}
 }
 
-// due tells whether the source is to be looked at again, and when.
+// due returns when the source is to be looked up again, and whether at all.
 func (d *Driver) due(s *source) (time.Time, bool) {
 	_, hosted := d.host()
 	switch {
@@ -132,7 +132,8 @@ func (d *Driver) due(s *source) (time.Time, bool) {
 	return cmp.Or(s.next, d.began).Add(lookRare), !s.machine && !hosted
 }
 
-// lookUp begins the looks that are due. It returns a channel that fires when the next one is, or nil.
+// lookUp starts the lookups that are due. It returns a channel that fires when the next one is due,
+// or nil.
 func (d *Driver) lookUp() <-chan time.Time {
 	now := time.Now()
 	var soonest time.Time
@@ -165,8 +166,8 @@ func (d *Driver) lookAt(n Name) found {
 	return f
 }
 
-// take takes the end of a look, and tells whether it has news for a round. A failure ends the last
-// answer too: its veto would else hold for as long as DNS is down.
+// take stores the result of a lookup, and reports whether it changed. A failure also clears the
+// last addresses. Otherwise their veto would hold for as long as DNS is down.
 func (s *source) take(l found) (news bool) {
 	now := time.Now()
 	news = !s.looked || !slices.Equal(s.at, l.at) || (s.err == nil) != (l.err == nil)
@@ -183,8 +184,8 @@ func (s *source) take(l found) (news bool) {
 	return news
 }
 
-// takeLooks takes the looks that have ended. It is called between rounds only, so that a round is
-// judged by the addresses that it asked.
+// takeLooks stores the results of finished lookups. It runs only between rounds, so that a round
+// is judged by the addresses that it asked.
 func (d *Driver) takeLooks() {
 	for len(d.looks) > 0 {
 		l := <-d.looks
@@ -244,8 +245,8 @@ func (d *Driver) named(src *source, now time.Time) rules.Seed {
 	return s
 }
 
-// searchProblems are the "dns:" entries, and Discover, that fail while a machine is missing. The plan
-// tells of host names.
+// searchProblems reports "dns:" entries and Discover if they fail while a machine is missing. The
+// plan reports the problems of host names.
 func (d *Driver) searchProblems() (ps []problem.Problem) {
 	for _, s := range d.sources {
 		if p, ok := s.problem(); ok && !s.machine {

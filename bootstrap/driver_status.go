@@ -13,28 +13,29 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// udpSilence is how long a living peer may be without an answer by UDP, among
-// few: each is probed in turn, one a second.
+// udpSilence is how long a live peer of a small cluster may give no answer by
+// UDP. Peers are probed in turn, one a second.
 const udpSilence = 15 * time.Second
 
 // conflictFor is how long a conflict in gossip is shown after it was seen.
 const conflictFor = 30 * time.Second
 
-// DriverStatus is where this node stands, for people. It is a value of its own:
-// nothing changes it later, nor may its reader.
+// DriverStatus describes this node for operators. It is a snapshot: the Driver
+// never changes it, and readers must not.
 type DriverStatus struct {
 	State    State  // on disk
 	Phase    string // "waiting", "pledged", "started", "member", "joining", [Served], "left", "blocked"
 	Plan     rules.Kind
 	Running  bool              // the member was started
 	Guest    bool              // the cluster has no place for this node: other nodes' members may serve it
-	Problems []problem.Problem // what is waited for, then what should be mended
+	Problems []problem.Problem // what the node waits for, then what should be fixed
 	Nodes    []NodeStatus      // others, by ID
 	Seeds    []rules.Seed      // the machines of the join list that have an address
-	Asked    time.Time         // when the questions were asked on which the plan stands
+	Asked    time.Time         // when the round behind the plan began
 
-	// List is who is a member, by the leader's answer. Without one Leader is not near:
-	// the list is then what this node's member knows, and says nothing of who is there.
+	// List is the member list from the leader's answer. Without that answer, the entry
+	// of Leader is not Near. The list then comes from the local member and does not
+	// show which members run.
 	List   []ListEntry
 	Leader RaftID // 0 if none is known
 }
@@ -48,7 +49,7 @@ type NodeStatus struct {
 	Voters                         int  // as it is configured
 
 	Gossip      bool      // alive in gossip
-	GossipSince time.Time // since when so; zero if gossip never saw it
+	GossipSince time.Time // when Gossip last changed; zero if gossip never saw it
 	UDP         time.Time // its last direct answer by UDP
 	Foreign     bool
 
@@ -161,9 +162,9 @@ func attestedPhase(a *Answer) string {
 	return "waiting"
 }
 
-// faultProblem is why a known node that answers is not understood. A node that is
-// bound to a roster asks for the others on it; before that, the plan's reasons
-// tell the same of the join list.
+// faultProblem reports a known node that answers but is not understood. It
+// applies once this node is pledged to a roster. Before that, the plan reports
+// the same faults for the join list.
 func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
 	if !bound || n.RPC || n.RPCFault == rules.FaultNone || n.RPCFault == FaultSilent {
 		return problem.Problem{}, false
@@ -175,8 +176,8 @@ func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
 	return rules.Reason{Code: "seed-" + string(n.RPCFault), Addr: at, Theirs: n.RPCText, For: n.RPCFor}.Problem(), true
 }
 
-// gossipProblem is where gossip and the cluster RPC disagree on whether a node
-// is there, for longer than that.
+// gossipProblem reports a node about which gossip and the cluster RPC have
+// disagreed for longer than silence.
 func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (problem.Problem, bool) {
 	who := rules.NodeRef{ID: n.ID, Name: n.Name, Addr: n.Founder.Gossip}.String()
 	switch {
@@ -192,7 +193,7 @@ func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (proble
 	return problem.Problem{}, false
 }
 
-// refusals are the problems of this machine.
+// refusals returns the problems of local operations.
 func (d *Driver) refusals() []problem.Problem {
 	var ps []problem.Problem
 	if err := d.failed.save; err != nil {
@@ -204,16 +205,16 @@ func (d *Driver) refusals() []problem.Problem {
 	if err := d.failed.act; err != nil {
 		p := problem.Problem{Code: "member-start", What: "the member cannot be started or stopped", Why: err.Error(), Do: "mend the cause; it is tried again by itself"}
 		if e := (*problem.Error)(nil); errors.As(err, &e) {
-			p = e.Problem // it knows better
+			p = e.Problem // the error has a more exact problem
 		}
 		ps = append(ps, p)
 	}
 	return append(ps, d.conflicts()...)
 }
 
-// conflicts are node IDs that gossip saw alive at two addresses a moment ago: a
-// copied disk, if it stays. A node that came back under another address looks
-// like that until the old one is held for dead.
+// conflicts reports node IDs that gossip recently saw alive at two addresses.
+// If this lasts, a disk was copied. A node that moved looks the same until
+// gossip declares its old address dead.
 func (d *Driver) conflicts() []problem.Problem {
 	if d.cfg.Gossip == nil {
 		return nil

@@ -22,17 +22,17 @@ import (
 )
 
 var (
-	// ErrUnreachable is why a question went unanswered: nobody answered. It is
-	// never evidence that there is nobody.
+	// ErrUnreachable says that a request got no answer. It never proves that no
+	// node is there.
 	ErrUnreachable = errors.New("bootstrap: not reachable")
-	// ErrOtherSecret says that who answered has a certificate of another
-	// authority, or does not accept ours: another secret, or another cluster
-	// name, which makes another authority of the same secret.
+	// ErrOtherSecret says that the peer has a certificate of another authority, or
+	// does not accept ours. The cause is another secret or another cluster name:
+	// the authority is derived from both.
 	ErrOtherSecret = errors.New("bootstrap: other secret or cluster name")
 	// ErrCertDates says that a certificate is expired or not yet valid, by the
 	// clock of one of the two.
 	ErrCertDates = errors.New("bootstrap: certificate outside its dates")
-	// ErrStranger says that who answered is of another cluster, or no node.
+	// ErrStranger says that the peer is of another cluster, or is no node.
 	ErrStranger = errors.New("bootstrap: not a node of this cluster")
 	// ErrVersion says that one of the two does not understand the other's
 	// version of the cluster RPC.
@@ -66,7 +66,7 @@ func NewAsker(cfg AskConfig) *Asker {
 	a.t = &http.Transport{
 		Proxy: nil, DialContext: a.dial, TLSClientConfig: c, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
 		TLSHandshakeTimeout: rpcWait, ResponseHeaderTimeout: rpcWait, MaxResponseHeaderBytes: rpcHeader,
-		MaxIdleConnsPerHost: 1, MaxConnsPerHost: 4, IdleConnTimeout: rpcIdle / 2, // before the server's
+		MaxIdleConnsPerHost: 1, MaxConnsPerHost: 4, IdleConnTimeout: rpcIdle / 2, // shorter than the server's
 	}
 	return a
 }
@@ -84,10 +84,10 @@ func (a *Asker) Close() {
 	a.t.CloseIdleConnections()
 }
 
-// Ask asks the node at addr what it attests, and says who asks. The answer was made after the
-// question was sent, for it carries the question's nonce. ctx bounds it; the
-// errors are [ErrUnreachable], [ErrOtherSecret], [ErrCertDates], [ErrStranger]
-// and [ErrVersion], with what is known beside it.
+// Ask asks the node at addr what it attests, and identifies the caller as from. The answer
+// was made after the question was sent, for it carries the question's nonce. ctx bounds it;
+// the errors are [ErrUnreachable], [ErrOtherSecret], [ErrCertDates], [ErrStranger] and
+// [ErrVersion], wrapped with details.
 func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) {
 	nonce := rand.Text()
 	body, err := json.Marshal(request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from})
@@ -115,7 +115,7 @@ func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answ
 	return ans, nil
 }
 
-// readResponse is Ask without the network: what these bytes answer.
+// readResponse parses the response to Ask. It does not use the network.
 func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	if len(b) > rpcBody {
 		return Answer{}, fmt.Errorf("%w: its answer has more than %d bytes", ErrStranger, rpcBody)
@@ -143,8 +143,9 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	return ans, nil
 }
 
-// classify tells who does not trust us from who is not there. crypto/tls has no
-// type for an alert that came over TCP, only its operation and text.
+// classify tells a peer that does not trust us from an unreachable peer.
+// crypto/tls has no type for an alert that came over TCP, only its operation
+// and text.
 func classify(err error) error {
 	var (
 		verify  *tls.CertificateVerificationError

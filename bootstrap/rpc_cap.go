@@ -13,8 +13,8 @@ import (
 
 const (
 	// placeWait is how long a new connection waits for a place. When a member dies, hundreds of its
-	// guests come at once, and behind NAT all come from one address. A refused one would try again
-	// later and later.
+	// guests come at once, and behind NAT all come from one address. A refused guest would retry
+	// with ever longer pauses.
 	placeWait = time.Second
 	// lobbyMost is how many connections wait at most. One address gets half of that.
 	lobbyMost = 2048
@@ -22,9 +22,9 @@ const (
 
 var errNoPlace = errors.New("too many callers have not shown a certificate yet")
 
-// capListener reads from only so many connections whose callers have not shown a certificate, and
-// from only so many of one address. Further ones wait in the order in which they came, and cost
-// no processor time meanwhile. If too many wait, a new one is closed at once.
+// capListener limits the connections whose callers have not shown a certificate yet, in total and
+// for each address. Further connections wait in the order in which they came, and cost no
+// processor time meanwhile. If too many wait, a new one is closed at once.
 type capListener struct {
 	net.Listener
 	gate  *Gate
@@ -138,7 +138,7 @@ func (c *capConn) Read(p []byte) (int, error) {
 func (c *capConn) leave() {
 	c.leaving.Do(func() {
 		close(c.left)
-		c.placed.Do(func() {}) // returns when a Read that waits has ended its wait
+		c.placed.Do(func() {}) // waits until a blocked Read has stopped waiting
 		if c.free != nil {
 			c.free()
 		}

@@ -13,14 +13,14 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// endedPath is where a node is told that the process of another has ended. Nodes of
-// versions before it answer 404, and what the dead one held ends by its TTL.
+// endedPath is where a node is told that the process of another has ended. Older
+// versions answer 404; the dead node's leases then end by their TTL.
 const endedPath = "/v1/ended"
 
 // Ended says that the process of a node has ended, with all that it had started.
 type Ended struct {
 	Node   string  `json:"node"`   // its ID
-	Leases []int64 `json:"leases"` // what it held. None: the caller only opens a connection
+	Leases []int64 `json:"leases"` // its leases. If empty, the caller only opens a connection
 }
 
 type endedRequest struct {
@@ -44,7 +44,7 @@ func (r *RPC) ended(w http.ResponseWriter, q *http.Request) {
 	if len(e.Leases) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(q.Context(), rpcWait*4/5) // it must still be answered
+	ctx, cancel := context.WithTimeout(q.Context(), rpcWait*4/5) // leave time to send the answer
 	defer cancel()
 	if err := r.cfg.Ended(ctx, e); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -64,11 +64,11 @@ func readEnded(body []byte, cluster string) (Ended, int) {
 	return q.Ended, http.StatusOK
 }
 
-// ErrNotEnded says that a node could not end what a dead one held.
+// ErrNotEnded says that a node could not revoke the leases of a dead node.
 var ErrNotEnded = errors.New("bootstrap: leases were not ended")
 
-// TellEnded has the node at addr end what a dead one held, and returns when that is done.
-// The errors are those of [Asker.Ask], and [ErrNotEnded].
+// TellEnded makes the node at addr revoke the leases of a dead node, and returns when
+// that is done. The errors are those of [Asker.Ask], and [ErrNotEnded].
 func (a *Asker) TellEnded(ctx context.Context, addr netip.AddrPort, e Ended) error {
 	body, err := json.Marshal(endedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Ended: e})
 	if err != nil {
@@ -84,7 +84,7 @@ func (a *Asker) TellEnded(ctx context.Context, addr netip.AddrPort, e Ended) err
 		return fmt.Errorf("tell %s: %w", addr, classify(err))
 	}
 	defer resp.Body.Close()
-	why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // whole, so that the connection stays
+	why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // read it all, so that the connection can be reused
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return nil

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// etcdWait is how long a member may take to speak on a new connection. Who is in a hurry tries
-// another one meanwhile.
+// etcdWait is how long a member may take to speak on a new connection. A caller in a hurry
+// tries another member meanwhile.
 const etcdWait = 5 * time.Second
 
 // ErrFull says that a member has as many guests as it takes.
@@ -37,7 +37,7 @@ type etcdStream struct {
 
 func (c *etcdStream) Read(p []byte) (int, error) { return c.r.Read(p) }
 
-// Close does not say goodbye: a member that hangs would hold it up.
+// Close sends no TLS close alert: a member that hangs would block it.
 func (c *etcdStream) Close() error { return c.raw.Close() }
 
 // The greeting is a SETTINGS frame of HTTP/2 with three settings from the experimental range. A gRPC
@@ -47,8 +47,9 @@ const (
 	greetingSize = 27
 )
 
-// Greet is the first word of a member on a connection of [RPCConfig.Etcd]. It names the member's
-// cluster by etcd's ID. With full it refuses the caller, and the connection is to be closed.
+// Greet sends a member's first message on a connection of [RPCConfig.Etcd]. It names the
+// member's cluster by etcd's ID. With full it refuses the caller, and the connection is to be
+// closed.
 func Greet(c net.Conn, cluster uint64, full bool) error {
 	b := binary.BigEndian.AppendUint32([]byte(greetingHead), uint32(cluster>>32))
 	b = binary.BigEndian.AppendUint32(append(b, 0xf0, 0xc2), uint32(cluster))
@@ -62,7 +63,7 @@ func Greet(c net.Conn, cluster uint64, full bool) error {
 
 // readGreeting waits until the member speaks, and takes its greeting out of r if it sent one.
 func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
-	for n := 1; n <= len(greetingHead); n++ { // no further than it matches: more may never come
+	for n := 1; n <= len(greetingHead); n++ { // stop at the first mismatch: more bytes may never come
 		if b, err := r.Peek(n); err != nil || b[n-1] != greetingHead[n-1] {
 			return 0, err
 		}
@@ -78,8 +79,8 @@ func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 }
 
 // Etcd connects to the member of the node whose cluster RPC is at addr. A member speaks first, and
-// only while it knows a leader. So the connection proves that this member serves; there is none to
-// a member that is starting, cut off, stopped or of an older version. The error for one that has
+// only while it knows a leader. So the connection proves that this member serves. Etcd fails for a
+// member that is starting, cut off, stopped or of an older version. The error for a member with
 // too many guests wraps [ErrFull].
 func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort) (*EtcdConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, etcdWait)
@@ -92,7 +93,7 @@ func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort) (*EtcdConn, error
 	conf := a.cfg.TLS.Clone()
 	conf.MinVersion, conf.NextProtos = tls.VersionTLS13, []string{EtcdProto}
 	t := tls.Client(raw, conf)
-	s := &etcdStream{Conn: t, r: bufio.NewReaderSize(t, 2*greetingSize), raw: raw} // larger reads pass the buffer by
+	s := &etcdStream{Conn: t, r: bufio.NewReaderSize(t, 2*greetingSize), raw: raw} // larger reads bypass the buffer
 	c := &EtcdConn{Conn: s, To: addr}
 	if c.Cluster, err = readGreeting(s.r); err == nil && !stop() {
 		err = context.Cause(ctx)

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// etcdSilence is for how long what was sent to a member may stay without the kernel's
-// acknowledgement, before the connection ends. TCP alone would wait for many minutes.
+// etcdSilence is how long data sent to a member may stay unacknowledged before the
+// connection ends. TCP alone would wait for many minutes.
 const etcdSilence = 2 * time.Second
 
 func boundSilence(c net.Conn) {

@@ -46,7 +46,7 @@ func (a *Asker) Files(ctx context.Context, addr string) (net.Conn, error) {
 	return filesConn{t, raw}, nil
 }
 
-// A filesConn closes without a goodbye, which a peer that hangs would hold up.
+// A filesConn closes without a TLS close alert, which a peer that hangs would block.
 type filesConn struct {
 	net.Conn
 	raw net.Conn

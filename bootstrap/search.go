@@ -21,19 +21,20 @@ const (
 	foundMax     = 64 // addresses of one name, or of one call of Discover
 )
 
-// A Search is what a join list has beside addresses, and how that becomes addresses. The zero value
-// has nothing.
+// A Search holds the entries of a join list that are not addresses, and resolves them. The zero
+// value is empty.
 type Search struct {
 	Names, Pools []Name // of [ParseJoin]
 
-	// Discover returns names or addresses of machines; they are used also beside an error. It may be nil.
+	// Discover returns names or addresses of machines. They are used even if it also returns an error. It
+	// may be nil.
 	Discover func(ctx context.Context) ([]string, error)
 
 	// Resolve asks DNS. If nil, the resolver of the system does.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
-// found is what one look brought.
+// found is the result of one lookup.
 type found struct {
 	at       []netip.AddrPort // gossip addresses, IPv4 first
 	loopback netip.Addr       // an address that was dropped
@@ -41,7 +42,7 @@ type found struct {
 }
 
 // add keeps the addresses that can be those of other machines. Debian has 127.0.1.1 for a machine's
-// own name, so loopback counts only for a node that is on loopback itself: local.
+// own name, so loopback counts only if local is set: the node itself is on loopback.
 func (f *found) add(local bool, addrs ...netip.AddrPort) {
 	for _, a := range addrs {
 		switch {
@@ -156,7 +157,7 @@ func (s Search) anybody(ctx context.Context, is string, port int) []netip.AddrPo
 	return nil
 }
 
-// causeOfLook is the error of a look for people, without the name that they know already.
+// causeOfLook returns the text of a lookup's error, without the name that was looked up.
 func causeOfLook(err error) string {
 	if e := (*net.DNSError)(nil); errors.As(err, &e) && e.Err != "" {
 		return e.Err

@@ -23,7 +23,7 @@ type SearchingClient struct {
 }
 
 // StartSearchingClient is [StartClient] with the machines of s beside cfg.Seeds. port is the gossip
-// port of those that name none; rpc returns where machines with these gossip addresses answer.
+// port for entries without one. rpc maps gossip addresses to cluster RPC addresses.
 func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip.AddrPort) []netip.AddrPort) *SearchingClient {
 	c := &SearchingClient{search: s, port: port, sources: s.sources()}
 	listed := cfg.Seeds
@@ -34,7 +34,7 @@ func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip
 	return c
 }
 
-// lookUp begins the looks that are due, and returns what the last ones brought.
+// lookUp starts the lookups that are due, and returns the addresses from the last ones.
 func (c *SearchingClient) lookUp(ctx context.Context) (at []netip.AddrPort) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,7 +78,7 @@ func (c *SearchingClient) Status() DriverStatus {
 	return status
 }
 
-// Close ends the questions and the looks, and waits for that.
+// Close stops the requests and lookups, and waits for them to end.
 func (c *SearchingClient) Close() {
 	c.Client.Close()
 	c.wg.Wait()

@@ -13,10 +13,10 @@ import (
 )
 
 // A member that has data and sees no majority of the join list may have been given
-// another address, and the others too. So it calls out on its own network where it
-// is, with each try to reach the others. The call is sealed with the gossip key. Who
-// hears it tries that address by gossip, as it does with a seed: a call that is
-// heard again later does no more than that.
+// another address, and the others too. So it broadcasts its address on its own
+// network, with each try to reach the others. This call is sealed with the gossip
+// key. A receiver tries that address by gossip, as it tries a seed. A replayed call
+// has no other effect.
 
 // callMagic begins each call. No packet of memberlist's begins so: with a label their first
 // byte is 244.
@@ -56,7 +56,7 @@ func callCipher(key []byte) cipher.AEAD {
 	return aead
 }
 
-// called takes a packet that is a call, and says whether it is one.
+// called handles the packet if it is a call, and reports whether it is.
 func (g *Gossip) called(packet []byte) bool {
 	if !bytes.HasPrefix(packet, callMagic) {
 		return false
@@ -80,7 +80,7 @@ func (g *Gossip) astray() bool {
 	return (g.self.Phase == "member" || g.self.Phase == "started") && there < rules.Quorum(len(g.cfg.Seeds)+len(g.cfg.Named))
 }
 
-// call says on the own network where this node is, to the ports of the join list.
+// call broadcasts this node's address on its own network, to the ports of the join list.
 func (g *Gossip) call() {
 	own := g.cfg.Self.Gossip
 	if own.Addr().IsLoopback() {
@@ -102,7 +102,7 @@ func (g *Gossip) call() {
 	}
 }
 
-// neighbours are the addresses at which all on the network of that one are reached.
+// neighbours returns the broadcast addresses of the networks that own is on.
 func neighbours(own netip.Addr) []netip.Addr {
 	interfaces, err := net.Interfaces()
 	if err != nil {
@@ -122,8 +122,8 @@ func neighbours(own netip.Addr) []netip.Addr {
 	return all
 }
 
-// everybody is the broadcast address of a network, or what IPv6 has in its place; the zero
-// Addr for a link between two.
+// everybody returns the broadcast address of a network, or the all-nodes address for IPv6.
+// For a point-to-point link it returns the zero Addr.
 func everybody(n *net.IPNet, zone string) netip.Addr {
 	ip := n.IP.To4()
 	if ip == nil {

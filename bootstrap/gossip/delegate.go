@@ -36,8 +36,8 @@ func (d delegate) NodeMeta(limit int) []byte {
 func (delegate) NotifyMsg([]byte)                {} // nobody sends any
 func (delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// exchange is what goes beside the member list in a full exchange: enough to
-// know whose list it is.
+// exchange is sent with the member list in a full exchange. It identifies the
+// sender.
 type exchange struct {
 	Format  int    `json:"f"`
 	Cluster string `json:"c"`
@@ -49,8 +49,9 @@ func (d delegate) LocalState(bool) []byte {
 	return b
 }
 
-// MergeRemoteState comes after the member list of the other side was taken in.
-// It cannot refuse any more (the alive delegate did that, one by one); it tells.
+// MergeRemoteState is called after the other side's member list was merged. It
+// is too late to refuse; NotifyAlive did that for each node. So it only logs and
+// counts strangers.
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	if err := checkExchange(d.g.cfg.Cluster, b); err != nil {
 		d.g.log.Debug("gossip with a stranger", "err", err)
@@ -75,9 +76,10 @@ func checkExchange(cluster string, b []byte) error {
 	return nil
 }
 
-// NotifyAlive refuses, by its error, a node that is not of this cluster. A
-// member of another cluster that has our name and secret is noted, so that it
-// can be asked and told about, and kept out: the two must never become one.
+// NotifyAlive refuses, by its error, a node that is not of this cluster. It
+// also refuses a member of another cluster with our name and secret: the two
+// clusters must never merge. Such a member is recorded, so that it can be asked
+// and reported.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	p, err := d.read(n)
 	if err != nil {
@@ -101,7 +103,7 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	for _, n := range nodes {
 		if n.State != memberlist.StateAlive {
-			continue // the dead are not taken in as they are told
+			continue // memberlist does not add dead nodes from the list
 		}
 		if _, err := d.read(n); err != nil {
 			d.g.strangers.Add(1)
@@ -130,8 +132,8 @@ func (d delegate) NotifyConflict(have, other *memberlist.Node) {
 
 func (delegate) AckPayload() []byte { return nil }
 
-// NotifyPingComplete is told of answers by UDP only, so their absence in a node
-// that is alive shows that UDP is blocked.
+// NotifyPingComplete is called only for answers by UDP. If a live node has
+// none, UDP is blocked.
 func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
 	d.g.ping(n.Name)
 }

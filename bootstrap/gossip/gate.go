@@ -5,10 +5,10 @@ import (
 	"sync"
 )
 
-// A Gate cuts a node off from the network and lets it back, as a pulled cable
-// does, for tests of what happens then. While it is shut, packets vanish in both
-// directions, connections made through it are closed, and new ones fail. The
-// zero Gate is open; a nil *Gate always is.
+// A Gate lets tests cut a node off from the network and reconnect it, like a
+// pulled cable. While it is shut, packets vanish in both directions, connections
+// made through it are closed, and new ones fail. The zero Gate is open; a nil
+// *Gate always is.
 type Gate struct {
 	mu    sync.Mutex
 	shut  bool
@@ -26,8 +26,8 @@ func (g *Gate) Shut() {
 	}
 }
 
-// ShutUDP drops packets and lets connections live, as a firewall does that knows
-// TCP only.
+// ShutUDP drops packets and keeps connections, like a firewall that allows only
+// TCP.
 func (g *Gate) ShutUDP() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -61,7 +61,7 @@ func (g *Gate) IsShut() bool {
 	return g.shut
 }
 
-// Add puts a connection under the gate and says whether it may live.
+// Add registers a connection with the gate. It returns false if the gate is shut.
 func (g *Gate) Add(c net.Conn) bool {
 	if g == nil {
 		return true
@@ -78,7 +78,7 @@ func (g *Gate) Add(c net.Conn) bool {
 	return true
 }
 
-// Forget takes a connection out from under the gate.
+// Forget unregisters a connection.
 func (g *Gate) Forget(c net.Conn) {
 	if g == nil {
 		return

@@ -28,8 +28,8 @@ const (
 // Unheard says what it means that a port of the node accepts no connection.
 const Unheard = "no other node can connect to this one for the moment"
 
-// Config is what [Start] needs. All but Seeds, Named, Logger and Gate is
-// demanded.
+// Config is what [Start] needs. All fields but Seeds, Named, Logger and Gate
+// are required.
 type Config struct {
 	Cluster string
 	Key     []byte // 32 bytes: AES-256
@@ -41,7 +41,7 @@ type Config struct {
 	Logger  *slog.Logger // discards if nil
 	Gate    *Gate        // for tests
 
-	tune   func(*memberlist.Config) // by tests that have no minutes
+	tune   func(*memberlist.Config) // lets tests shorten the timeouts
 	period time.Duration            // of re-joining; joinPeriod if it is 0
 }
 
@@ -53,10 +53,10 @@ type Conflict struct {
 	Seen        time.Time
 }
 
-// Gossip is this node among the others that hold the cluster's gossip key. It
-// shows who is there and under which address they can be asked, keeps trying to
-// reach the seeds and those it lost, and decides nothing. Its methods may be
-// called from any goroutine.
+// Gossip connects this node to the others that hold the cluster's gossip key.
+// It shows which nodes are alive, and their addresses. It keeps trying to reach
+// the seeds and lost peers. It decides nothing. Its methods may be called from
+// any goroutine.
 type Gossip struct {
 	cfg       Config
 	log       *slog.Logger
@@ -117,13 +117,13 @@ func (c *Config) check() error {
 	if c.Cluster == "" || len(c.Cluster) > memberlist.LabelMaxSize {
 		return fmt.Errorf("the cluster name %q cannot be a label", c.Cluster)
 	}
-	// What others would refuse, they must never hear.
+	// Never send a meta that other nodes would refuse.
 	_, err := decodeMeta(c.Cluster, c.Self.ID, c.Self.Gossip, encodeMeta(c.Cluster, c.Self))
 	return err
 }
 
-// memberlistConfig starts from memberlist's preset for local networks; what is
-// changed is changed for the reason beside it.
+// memberlistConfig starts from memberlist's preset for local networks. Each
+// change has its reason beside it.
 func (g *Gossip) memberlistConfig() *memberlist.Config {
 	d := delegate{g}
 	c := memberlist.DefaultLANConfig()
@@ -136,13 +136,13 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.Logger = newGossipLog(g.log)
 	c.Delegate, c.Events, c.Alive, c.Merge, c.Conflict, c.Ping = d, d, d, d, d, d
 	c.TCPTimeout = 5 * time.Second            // dead addresses swallow packets; a join waits that long for each
-	c.GossipInterval = 100 * time.Millisecond // few talk, so it costs little, and a goodbye is said four times within leaveWait
+	c.GossipInterval = 100 * time.Millisecond // cheap with few nodes, and a goodbye goes out four times within leaveWait
 	c.SuspicionMult = 3                       // of three nodes one can confirm: 3 s when the third agrees, 18 s when it is alone
-	c.PushPullInterval = 15 * time.Second     // little is lost for long, and three lists are small
+	c.PushPullInterval = 15 * time.Second     // repairs lost updates soon; three lists are small
 	c.GossipToTheDeadTime = 30 * time.Second  // the chance to refute
-	c.DeadNodeReclaimTime = 10 * time.Second  // a node may come back under another address (DHCP); never is the default
+	c.DeadNodeReclaimTime = 10 * time.Second  // a node may return at another address (DHCP); the default forbids that
 	c.UDPBufferSize = 1200                    // fits through tunnels and IPv6's least MTU
-	c.EnableCompression = false               // nothing to gain, and a decompressor less to feed
+	c.EnableCompression = false               // no gain, and less code that reads untrusted input
 	c.DisableTcpPings = false                 // UDP may be blocked while all else works
 	c.AwarenessMaxMultiplier = 4              // bounds the last probe after Shutdown, see the leak test
 	c.DelegateProtocolMin = 0                 // formats are told in the meta
@@ -173,8 +173,8 @@ func (g *Gossip) Conflicts() []Conflict {
 	return slices.Clone(g.conflicts)
 }
 
-// Strangers counts what was refused because it was not of this cluster though it
-// had the key.
+// Strangers counts refused messages that had the key but were not of this
+// cluster.
 func (g *Gossip) Strangers() int64 { return g.strangers.Load() }
 
 // Changed is closed at the next change of Peers or Conflicts.
@@ -203,7 +203,7 @@ func (g *Gossip) SetPhase(phase, member string) {
 	g.meta.Store(&b)
 	select {
 	case g.dirty <- struct{}{}:
-	default: // one that stands there takes the newest
+	default: // a signal is pending; announce will send the newest meta
 	}
 }
 
@@ -215,24 +215,24 @@ func (g *Gossip) announce() {
 			return
 		case <-g.dirty:
 		}
-		// An error is a time-out: those who missed it hear it in a full exchange.
+		// An error is a time-out. Nodes that missed the change get it in a full exchange.
 		if err := g.list.UpdateNode(announceWait); err != nil {
 			g.log.Debug("announce a change by gossip", "err", err)
 		}
 	}
 }
 
-// Close says goodbye, so that others need not find out, and stops. It joins
-// every goroutine of its own; memberlist's end soon after, at the latest with
-// the probe that is under way. It may be called again.
+// Close tells the other nodes that this one leaves, and stops. It joins every
+// goroutine of its own; memberlist's end soon after, at the latest with the
+// probe that is under way. It may be called again.
 func (g *Gossip) Close() error { return g.close() }
 
 func (g *Gossip) shutdown() error {
 	g.cancel()
 	g.joiner.stop()
 	g.wg.Wait()
-	// Leave comes first and once: memberlist panics on one after Shutdown. With
-	// nobody alive, or nobody reachable, it ends by itself or by its time-out.
+	// Leave comes first and once: memberlist panics on a Leave after Shutdown. If
+	// no peer is alive or reachable, Leave returns by itself or at its time-out.
 	if err := g.list.Leave(leaveWait); err != nil {
 		g.log.Debug("say goodbye by gossip", "err", err)
 	}

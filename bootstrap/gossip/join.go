@@ -12,17 +12,17 @@ import (
 
 const (
 	joinFirst  = 100 * time.Millisecond // between the first tries, while a cluster comes up
-	joinSlow   = 2 * time.Second        // which grows to this
+	joinSlow   = 2 * time.Second        // the pause grows to this
 	joinEarly  = time.Minute            // for so long after the start, or after new targets
-	joinPeriod = 15 * time.Second       // then once in this to twice this: memberlist itself never returns to the dead
+	joinPeriod = 15 * time.Second       // later pauses are 1 to 2 times this; memberlist itself never retries dead nodes
 	targetsMax = 64
 )
 
-// A JoinTry is how the tries to reach one address by gossip go.
+// A JoinTry is the result of the tries to reach one address by gossip.
 type JoinTry struct {
 	Addr  netip.AddrPort
 	Err   error     // of the last try; nil if it succeeded
-	Since time.Time // of the first of the tries that ended like the last one
+	Since time.Time // when the tries began to fail, or to succeed
 }
 
 // joiner is the state of the re-join loop.
@@ -36,9 +36,9 @@ type joiner struct {
 	wg      sync.WaitGroup
 }
 
-// AddTargets hands in addresses at which peers were known before, by gossip
-// port: the cached ones, and those of etcd's members. They are tried as the
-// seeds are, while nobody alive has them. Of too many the newest are kept.
+// AddTargets adds gossip addresses of known peers: the cached ones, and those
+// of etcd's members. They are tried like seeds while no live peer has them. If
+// there are too many, the newest are kept.
 func (g *Gossip) AddTargets(addrs ...netip.AddrPort) {
 	j := &g.joiner
 	j.mu.Lock()
@@ -71,7 +71,7 @@ func (j *joiner) wakeup() chan struct{} {
 	return j.more
 }
 
-// Tries is how gossip fares with each address it was told to join, sorted.
+// Tries returns the result for each address that gossip tried to join, sorted.
 func (g *Gossip) Tries() []JoinTry {
 	j := &g.joiner
 	j.mu.Lock()
@@ -107,7 +107,7 @@ func (g *Gossip) join() {
 		wait = min(2*wait, joinSlow)
 		changed := g.Changed()
 		if len(missing) > 0 {
-			changed = nil // it is being done
+			changed = nil // the loop is retrying already
 		}
 		select {
 		case <-g.ctx.Done():
@@ -120,8 +120,8 @@ func (g *Gossip) join() {
 	}
 }
 
-// missing is the targets at which nobody alive is known: the seeds, those handed
-// in, and where the dead were.
+// missing returns the targets without a live peer. Targets are the seeds, the
+// added addresses, and the addresses of dead peers.
 func (g *Gossip) missing() []netip.AddrPort {
 	g.joiner.mu.Lock()
 	targets := slices.Concat(g.cfg.Seeds, g.joiner.extra)
@@ -138,8 +138,8 @@ func (g *Gossip) missing() []netip.AddrPort {
 	return slices.DeleteFunc(slices.Compact(targets), func(a netip.AddrPort) bool { return alive[a] })
 }
 
-// try joins one address on a goroutine of its own, unless one is at it: an
-// address that swallows packets must not hold up the others.
+// try joins one address on its own goroutine, unless a try is already running.
+// An address that drops packets must not hold up the others.
 func (g *Gossip) try(a netip.AddrPort) {
 	j := &g.joiner
 	j.mu.Lock()

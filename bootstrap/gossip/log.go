@@ -16,8 +16,8 @@ const (
 )
 
 // gossipLog turns memberlist's lines into records: "[WARN] memberlist: text".
-// What strangers can provoke at will, by a port scan say, is shown once a minute
-// for each kind, else as debug.
+// Strangers can cause warnings at will, for example by a port scan. So each kind
+// is a warning once a minute, and a debug record otherwise.
 type gossipLog struct {
 	log *slog.Logger
 
@@ -39,8 +39,8 @@ func (g *gossipLog) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// first says whether a line of this kind was not shown of late. The kind is how
-// the line begins, before names and addresses.
+// first reports whether no line of this kind was shown recently. The kind is
+// the start of the line, before names and addresses.
 func (g *gossipLog) first(text string) bool {
 	kind := text[:min(len(text), 20)]
 	now := time.Now()
@@ -79,8 +79,8 @@ func parseGossipLine(line string) (slog.Level, string) {
 	return level, line
 }
 
-// everyday is what every restart in good order brings: the others still spread that
-// the node has left, and a packet was under way when the port was closed.
+// everyday reports lines that every clean restart causes. The others still spread
+// that the node has left, or a packet was under way when the port was closed.
 func everyday(text string) bool {
 	return strings.HasPrefix(text, "Refuting a dead message") || strings.HasSuffix(text, net.ErrClosed.Error())
 }

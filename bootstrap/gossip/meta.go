@@ -19,8 +19,8 @@ import (
 const MetaFormat = 1
 
 // A Peer is a node as gossip shows it. Gossip is a hint: it says where to ask,
-// never what to decide, for whoever holds the gossip key can say anything, and
-// a restarted node's old words stay for a while.
+// never what to decide. Any holder of the gossip key can claim anything, and a
+// restarted node's old data stays for a while.
 type Peer struct {
 	ID      string // node ID
 	Name    string // for people; at most 64 bytes arrive
@@ -43,9 +43,9 @@ var (
 	errStranger = errors.New("of another cluster")
 )
 
-// meta is the JSON of a node's gossip meta: short names, since memberlist has
-// room for 512 bytes, and panics beyond. Fields that a build does not know are
-// ignored, so that later ones can add some; a higher format only says so.
+// meta is the JSON of a node's gossip meta. The names are short, since
+// memberlist panics above 512 bytes. A build ignores unknown fields and accepts
+// a higher format, so later builds can add fields.
 type meta struct {
 	Format  int            `json:"f"`
 	Cluster string         `json:"c"`
@@ -71,8 +71,8 @@ func clusterHash(cluster string) string {
 	return hex.EncodeToString(h[:8])
 }
 
-// encodeMeta never exceeds what memberlist takes: what is only for people is cut
-// or left out.
+// encodeMeta never exceeds memberlist's limit. Fields that are only for people
+// are cut or left out.
 func encodeMeta(cluster string, p Peer) []byte {
 	m := meta{
 		Format: MetaFormat, Cluster: clusterHash(cluster), Name: rules.Tidy(p.Name, NameMax), Boot: rules.Tidy(p.Boot, shortMax), Phase: rules.Tidy(p.Phase, shortMax),
@@ -91,9 +91,9 @@ func encodeMeta(cluster string, p Peer) []byte {
 	return b
 }
 
-// decodeMeta reads the meta of a node of that cluster; errMeta or errStranger.
-// What it returns is safe to show: lengths are bounded and nothing is
-// unprintable.
+// decodeMeta reads the meta of a node of that cluster. The error wraps errMeta
+// or errStranger. The result is safe to show: lengths are bounded and nothing
+// is unprintable.
 func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, error) {
 	if len(b) > memberlist.MetaMaxSize {
 		return Peer{}, fmt.Errorf("%w: it has %d bytes", errMeta, len(b))

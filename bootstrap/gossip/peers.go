@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// note takes in what was heard of a peer.
+// note stores news about a peer.
 func (g *Gossip) note(p Peer, alive bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -32,7 +32,7 @@ func (g *Gossip) note(p Peer, alive bool) {
 	g.changed.Tell()
 }
 
-// dropOldest makes room by forgetting who is dead for longest.
+// dropOldest drops the peer that died first.
 func (g *Gossip) dropOldest() bool {
 	var oldest string
 	for id, p := range g.peers {

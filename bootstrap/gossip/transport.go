@@ -15,17 +15,17 @@ import (
 
 const (
 	streamsMax = 64      // incoming gossip streams at a time; a stranger can hold them for a time-out each
-	streamSize = 4 << 20 // bytes read from one stream: memberlist takes 20 MiB from anybody before it looks whether he has the key
+	streamSize = 4 << 20 // bytes read from one stream: memberlist reads up to 20 MiB before it checks the key
 	packetSize = 64 << 10
 )
 
 // ErrCut is the error of a connection through a [Gate] that is shut.
 var ErrCut = errors.New("this node is cut off")
 
-// transport carries memberlist's packets and streams. Unlike memberlist's own it
-// ends all it has begun when it is shut down, bounds what strangers can make it
-// hold, and uses sockets that were bound before, so that a port in use is known
-// before anything starts.
+// transport carries memberlist's packets and streams. It differs from
+// memberlist's own transport in three ways. Shutdown ends all its work.
+// Strangers can use only bounded resources. Its sockets are already bound, so a
+// port in use is found before anything starts.
 type transport struct {
 	tcp       net.Listener
 	udp       *net.UDPConn
@@ -96,7 +96,8 @@ func (t *transport) receive() {
 	}
 }
 
-// FinalAdvertiseAddr is asked for our own address each time it is told.
+// FinalAdvertiseAddr returns our own address. memberlist calls it each time it
+// announces that address.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.advertise.Addr().AsSlice(), int(t.advertise.Port()), nil
 }

@@ -12,7 +12,7 @@ import (
 // ErrPort is wrapped by the errors about a port that cannot be opened.
 var ErrPort = errors.New("bootstrap: port not available")
 
-// Check refuses ports that there are not, and one for two uses.
+// Check refuses ports that are out of range or used twice.
 func (p Ports) Check() error {
 	seen := map[int]string{}
 	for _, e := range []struct {
@@ -45,15 +45,15 @@ func Unusable(a netip.Addr) (why, do string) {
 	return "", ""
 }
 
-// Reachable says that a node may have told that address; see Unusable.
+// Reachable reports whether a node may advertise that address; see Unusable.
 func Reachable(a netip.AddrPort) bool {
 	why, _ := Unusable(a.Addr().Unmap())
 	return a.IsValid() && a.Port() != 0 && why == ""
 }
 
 // Respell returns another text for the address of a peer URL: an IPv4 address as IPv6 writes it, an
-// IPv6 address with all its zeros. etcd refuses a text that its list has for another member, so two
-// members that exchanged their addresses could never publish them.
+// IPv6 address with all its zeros. etcd refuses a text that its list has for another member, so
+// without this, two members that exchanged their addresses could never publish them.
 func Respell(url string) string {
 	scheme, at, ok := splitURL(url)
 	if !ok {

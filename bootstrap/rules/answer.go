@@ -8,8 +8,8 @@ import (
 )
 
 // AnswerFormat is the version of what a node attests of itself. A build reads
-// all versions and ignores fields that it does not know; a change that an older
-// build must not misread is a new format with the old fields left out.
+// all versions and ignores fields that it does not know. A change that an older
+// build would misread needs a new format that leaves out the old fields.
 const AnswerFormat = 1
 
 // MaxAnswer is the largest answer that is read, in bytes.
@@ -33,10 +33,10 @@ const (
 // ErrAnswer is wrapped by the errors about an answer that cannot be understood.
 var ErrAnswer = errors.New("bootstrap: not an answer")
 
-// Evidence says that a member of a cluster was seen. It is never forgotten: who
-// has it does not form another cluster.
+// Evidence says that a member of a cluster was seen. It is never forgotten: a
+// node with evidence does not form another cluster.
 type Evidence struct {
-	Roster Hash   `json:"roster"` // with which that cluster began
+	Roster Hash   `json:"roster"` // the first roster of that cluster
 	By     string `json:"by"`     // ID of the node that attested it
 }
 
@@ -51,8 +51,8 @@ type Counter struct {
 }
 
 // An Answer is what a node attests of itself over the cluster RPC, at the moment
-// when it was asked. Everything in it but Leaderless, AtOnce and what its member
-// knows was on the node's disk before.
+// when it was asked. All of it was on the node's disk first, except Leaderless,
+// AtOnce and the member's raft state.
 type Answer struct {
 	Format    int       `json:"format"`
 	ID        string    `json:"id"`
@@ -72,16 +72,16 @@ type Answer struct {
 	Started   bool      `json:"started,omitempty"` // it has started a member on Pledge; no proof that a cluster exists
 	Member    Hash      `json:"member,omitzero"`   // the roster of the cluster of which it is a member: a quorum has started
 	Aborted   []Hash    `json:"aborted,omitempty"` // rosters that it will never start by itself
-	Floor     int       `json:"floor,omitempty"`   // likewise all rosters up to this attempt, but its pledge
+	Floor     int       `json:"floor,omitempty"`   // it also never starts rosters up to this attempt, except its pledge
 	Evidence  *Evidence `json:"evidence,omitempty"`
 	Known     []Counter `json:"known,omitempty"` // what it knows of others
 
-	// Of nodes that come and go; all builds before leave these out.
+	// For membership changes; older builds leave these out.
 	Changes bool   `json:"changes,omitempty"` // this build lets others in and removes them
-	Home    Hash   `json:"home,omitzero"`     // the cluster into which it wants, or was let
-	Applies bool   `json:"applies,omitempty"` // it wants in, and never again starts under an ID that it had
+	Home    Hash   `json:"home,omitzero"`     // the cluster that it wants to join, or has joined
+	Applies bool   `json:"applies,omitempty"` // it wants to join, and never reuses an old raft ID
 	New     bool   `json:"new,omitempty"`     // it never had another address
-	RaftID  RaftID `json:"raft_id,omitempty"` // the highest with which it was let in
+	RaftID  RaftID `json:"raft_id,omitempty"` // the highest raft ID under which it was admitted
 	Leaving bool   `json:"leaving,omitempty"` // a person takes it out
 	AtOnce  bool   `json:"at_once,omitempty"` // and wants no successor for it
 
@@ -118,8 +118,8 @@ func Attest(s State, o Own) Answer {
 		Attempt: s.Attempt, Pledge: s.Pledge, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Member: s.MemberOf(),
 		Home: s.Home, Applies: s.applies(), New: s.Born != "" && s.Born == o.Advertise.PeerURL, RaftID: s.RaftID, Leaving: s.Left,
 	}
-	// Started is the word of a founder: others may start because of it. Who was let
-	// in has started something else.
+	// Only a founder attests Started, since other founders may start because of it.
+	// A node that joined later did not start the roster.
 	a.Started = s.Started && (s.RaftID == 0 || s.Member)
 	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member { // also older builds must learn that there is a cluster
 		a.Evidence = &Evidence{Roster: s.Home, By: s.ID}
@@ -193,7 +193,7 @@ func (a Answer) check() error {
 }
 
 // renounces tells whether the node will never start that roster by itself: it
-// has aborted it, or is bound elsewhere for good. No node takes that back.
+// has aborted it, or is bound elsewhere for good. A node never takes that back.
 func (a *Answer) renounces(r *Roster, h Hash) bool {
 	if slices.Contains(a.Aborted, h) {
 		return true

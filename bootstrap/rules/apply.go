@@ -9,10 +9,10 @@ const keepAborted = 128
 // before anybody is told of it. It changes nothing that s shares. A plan that
 // changes nothing returns a state that is equal to s.
 //
-// The start counter grows with every change of what the node is bound to. So a node
-// that saw the change also notices when the disk is set back to before it. The counter
-// of an old disk does not grow: it must not reach the number by which the disk was
-// found to be old.
+// The start counter grows with every change of the node's commitments. So a node that
+// saw the change also notices when the disk is set back to before it. The counter of
+// an old disk does not grow: it must not reach the number by which the disk was found
+// to be old.
 func Apply(s State, p Plan) State {
 	t := s.apply(p)
 	if t.Doubt > t.Starts {
@@ -74,16 +74,16 @@ func (s State) apply(p Plan) State {
 		if s.Home == (Hash{}) {
 			s.Home = s.Pledged()
 		}
-		// The pledge stays: to a founder that is late, an abort would say that the
-		// roster never became a cluster.
+		// The pledge stays. A late founder would take an abort to mean that the roster
+		// never became a cluster.
 		s.Started, s.Member, s.Discard, s.EtcdCluster, s.EtcdMember = false, false, true, 0, 0
 	}
 	return s
 }
 
-// abort remembers a roster. When the list is full the oldest entries become a
-// floor: no roster up to the highest attempt known is ever pledged to again, and
-// theirs were no higher.
+// abort remembers a roster. When the list is full, Floor replaces the oldest
+// entry. The node never again pledges itself to a roster up to its highest
+// attempt, and that covers the dropped entry.
 func (s State) abort(h Hash) State {
 	if slices.Contains(s.Aborted, h) {
 		return s
@@ -91,7 +91,7 @@ func (s State) abort(h Hash) State {
 	s.Aborted = append(slices.Clip(slices.Clone(s.Aborted)), h)
 	if own := s.Pledged(); len(s.Aborted) > keepAborted {
 		drop := 0
-		if s.Aborted[0] == own { // the floor does not speak for the pledge
+		if s.Aborted[0] == own { // Floor does not cover the pledge
 			drop = 1
 		}
 		s.Aborted = slices.Delete(s.Aborted, drop, drop+1)

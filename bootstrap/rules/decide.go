@@ -13,7 +13,7 @@ func Decide(s State, v View) Plan {
 	return d.plan
 }
 
-// decision is one call of Decide at work.
+// decision holds the working state of one call of Decide.
 type decision struct {
 	s    *State
 	v    *View
@@ -32,8 +32,8 @@ func (d *decision) seeds() Hash {
 	return d.join
 }
 
-// look notes the highest attempt and evidence of a cluster, whatever is decided
-// then. Neither is ever undone, so old answers are as good as new ones.
+// look records the highest attempt and any evidence of a cluster, whatever the
+// decision is. Neither is ever undone, so old answers are as good as new ones.
 func (d *decision) look() {
 	d.h = d.s.Pledged()
 	d.attempt = d.s.Attempt
@@ -64,7 +64,7 @@ func (d *decision) answer(i int) *Answer {
 	return n.Answer
 }
 
-// fresh is like answer, for those that answered in this round.
+// fresh is like answer, but only for an answer of this round.
 func (d *decision) fresh(i int) *Answer {
 	if !d.v.Nodes[i].Fresh {
 		return nil
@@ -97,7 +97,7 @@ func (d *decision) choose() (Kind, []Reason) {
 	}
 	s, v := d.s, d.v
 	switch {
-	case s.Discard && v.Data != DataNone: // it died between leaving and tidying up
+	case s.Discard && v.Data != DataNone: // the process died after it left the roster and before it cleaned up
 		return Release, nil
 	case s.Member:
 		return Restart, nil
@@ -157,7 +157,7 @@ func (d *decision) started() (Kind, []Reason) {
 // not heard of another cluster.
 func (d *decision) pledged() (Kind, []Reason) {
 	if d.member() != "" {
-		return Start, nil // also after our own abort: see DESIGN.md, the trap
+		return Start, nil // also after our own abort: see DESIGN.md, "all pledge"
 	}
 	aborted := d.s.HasAborted(d.h)
 	if aborted {
@@ -220,9 +220,10 @@ func (d *decision) holders() []string {
 	return ids
 }
 
-// refusal returns a roster that lists us and binds another node, but that we will
-// never join: we are bound to another roster, or that node has aborted this one.
-// Our abort lets the other node leave it. Otherwise it would wait for ever.
+// refusal returns a roster that this node should abort. The roster lists this
+// node, and another node is pledged to it. But this node is pledged to another
+// roster, or the other node has aborted it. Our abort lets the other node leave
+// it. Otherwise it would wait for ever.
 func (d *decision) refusal() *Roster {
 	for i := range d.v.Nodes {
 		a := d.fresh(i)
@@ -269,8 +270,8 @@ func (d *decision) outdated() []Reason {
 	return nil
 }
 
-// hopeless tells why our roster will not be unanimous any more, or why this node
-// must not wait for it longer.
+// hopeless returns why not all founders will agree to our roster, or why this
+// node must stop waiting for it.
 func (d *decision) hopeless(holders []string) []Reason {
 	if r := d.outdated(); r != nil {
 		return r
@@ -290,8 +291,8 @@ func (d *decision) hopeless(holders []string) []Reason {
 	return nil
 }
 
-// lost tells why a founder will not come to hold our roster, as far as can be
-// known.
+// lost returns why a founder will never pledge itself to our roster, as far as
+// this node knows.
 func (d *decision) lost(f Founder) (Reason, bool) {
 	for i := range d.v.Nodes {
 		n := &d.v.Nodes[i]

@@ -35,7 +35,7 @@ func (d *decision) blocked() []Reason {
 			}
 		}
 	}
-	if r == nil && s.Doubt > s.Starts { // another node once knew of a higher counter, and only a person can settle that
+	if r == nil && s.Doubt > s.Starts { // another node once saw a higher counter; only an operator can clear that
 		r = []Reason{{Code: "disk-old", Have: int(s.Starts), Want: int(s.Doubt), Ours: v.LogEnd}}
 	}
 	return r

@@ -8,7 +8,7 @@ import "slices"
 func (d *decision) changes() (Kind, []Reason) {
 	s, v := d.s, d.v
 	switch {
-	case s.Home != (Hash{}) && s.Discard && v.Data != DataNone: // it died between leaving and tidying up
+	case s.Home != (Hash{}) && s.Discard && v.Data != DataNone: // the process died after it left the cluster and before it cleaned up
 		return Expel, nil
 	case s.Started && (v.Removed || d.unlisted() || d.dropped()):
 		return Expel, []Reason{{Code: "removed", Roster: d.home()}}
@@ -22,7 +22,7 @@ func (d *decision) changes() (Kind, []Reason) {
 	return d.late()
 }
 
-// home returns this node's cluster, or the one that it wants to join.
+// home returns this node's cluster, or the cluster that it wants to join.
 func (d *decision) home() Hash {
 	if d.s.Home != (Hash{}) {
 		return d.s.Home
@@ -62,9 +62,10 @@ func (d *decision) homeward() (Kind, []Reason) {
 	return Join, d.joining()
 }
 
-// listed returns the answer by whose member list this node enters: one that lists it as
-// a learner, under the ID least or a higher one. Under a lower one it may have voted. Any
-// such list is safe. For speed it is that of the member with the longest log.
+// listed returns the answer with the member list by which this node enters. That list
+// must have this node as a learner, with the ID least or above. Under a lower ID the
+// node may have voted. Any such list is safe. For speed, listed prefers the member with
+// the longest log.
 func (d *decision) listed(least RaftID) *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -102,10 +103,10 @@ func (d *decision) unlisted() bool {
 	return !d.s.Member && d.s.RaftID == 0 && d.s.Home == (Hash{}) && d.s.Pledge != nil && d.removed()
 }
 
-// dropped reports whether the cluster has removed this node before it had the data. raft never tells
-// it that: its log is still empty, so its member knows no other one, and the leader does not call it
-// any more. The leader's node tells its list. That may be a moment old, so no other node may still
-// list this one.
+// dropped reports whether the cluster has removed this node before it had the data. raft never
+// reports that: the log is still empty, so the member knows no other member, and the leader no
+// longer calls it. So dropped uses the list of the leader's node. That list may be a moment old, so
+// no other node may still list this one.
 func (d *decision) dropped() bool {
 	if d.s.RaftID == 0 || d.s.Member || d.v.Ready || d.v.Data == DataNone {
 		return false
@@ -135,8 +136,9 @@ func (d *decision) removed() bool {
 	return false
 }
 
-// late decides for a node that never started and hears of a cluster: another one than
-// that of its pledge, or that one, which may have gone on without this node.
+// late decides for a node that never started and hears of a cluster. It may be
+// another cluster than the pledged one, or the pledged one, which may have gone on
+// without this node.
 func (d *decision) late() (Kind, []Reason) {
 	switch {
 	case d.plan.Evidence != nil:
@@ -175,8 +177,8 @@ func (d *decision) clusters() (home Hash, by []NodeRef) {
 	return home, by
 }
 
-// votes tells whether a member of our pledge's cluster lists this node, which never
-// started, as the voter that it was to be.
+// votes reports whether a member of our pledge's cluster still lists this node as a
+// voter, although it never started.
 func (d *decision) votes() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {
@@ -188,7 +190,7 @@ func (d *decision) votes() bool {
 	return false
 }
 
-// joining says what a node waits for that wants to join a cluster.
+// joining returns what a joining node waits for.
 func (d *decision) joining() []Reason {
 	home := d.plan.Home
 	var members, old []NodeRef
@@ -238,7 +240,7 @@ func (d *decision) place(lead *Answer) Reason {
 			r.Code, r.Nodes = "copy-taken", []NodeRef{d.ref(e.Node)}
 		}
 	}
-	if r.Code == "copy-taken" && r.Have < d.v.Voters { // that one gets a vote in a moment
+	if r.Code == "copy-taken" && r.Have < d.v.Voters { // that learner gets a vote in a moment
 		r.Code = "applies"
 	}
 	return r

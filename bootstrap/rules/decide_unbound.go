@@ -85,9 +85,9 @@ func (d *decision) candidates() []candidate {
 	return c
 }
 
-// isSeed tells whether that node itself answered in this round at an address of
-// the join list which it calls its own: not a VIP, a balancer or a NAT that leads
-// to it. This node is at its own address unless somebody else answers there.
+// isSeed reports whether the node answered in this round at an address of the
+// join list, and advertises that address. A VIP, a balancer or a NAT does not
+// count. This node counts at its own address unless another node answers there.
 func (d *decision) isSeed(f Founder) bool {
 	for i := range d.v.Seeds {
 		if s := &d.v.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
@@ -168,8 +168,8 @@ func (d *decision) agrees(r *Roster, c []candidate) bool {
 	return d.enoughSeeds(seeds)
 }
 
-// propose returns the roster of the first candidates that are not bound, if this node
-// is one of them.
+// propose returns a roster of the first candidates without a pledge, if this node is
+// one of them.
 func (d *decision) propose(c []candidate) *Roster {
 	var founders []Founder
 	seeds, self := 0, false

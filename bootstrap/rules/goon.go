@@ -1,7 +1,8 @@
 package rules
 
-// SafeToGoOn tells whether another machine may be exchanged after that of the member id: the
-// member has the vote that it is to get, and the cluster can lose any other machine with its disk.
+// SafeToGoOn reports whether the next machine may be replaced after the machine of member id. The
+// member must have its vote, if it is to get one. The cluster must survive the loss of any other
+// machine with its disk.
 //
 // l is the list of [DriverStatus], as the leader tells it, and want is how many voters the cluster
 // is to have; 0 if no number is written. With one or two voters no waiting makes it safe to lose

@@ -10,7 +10,7 @@ import (
 // CountEvery is the length of a round of [ListEntry.Silent] and Late: rounds closer to each other count as one.
 const CountEvery = 5 * time.Second
 
-// How many rounds of [ListEntry.Silent] and Late mean what. A round is 5 s.
+// Limits for [ListEntry.Silent] and Late, in rounds of 5 s.
 const (
 	goneVoter    = 120 // 10 minutes: longer than an upgrade that goes well
 	goneLearner  = 60
@@ -40,13 +40,13 @@ func Govern(s State, v View, l Leading) (Step, []Reason) {
 	return step, g.why
 }
 
-// governing is one call of Govern at work.
+// governing holds the working state of one call of Govern.
 type governing struct {
 	decision
 	l                *Leading
 	home             Hash
 	voters, learners []ListEntry
-	waiting          []*Answer // who wants in, in the order in which they are taken
+	waiting          []*Answer // the applicants, in the order of admission
 	want             int       // voters
 	why              []Reason
 }
@@ -84,7 +84,7 @@ func (g *governing) choose() Step {
 			return Step{Kind: StepAdmit, ID: a.RaftID, Node: a.ID, URL: a.Advertise.PeerURL, Why: "applies"}
 		}
 	}
-	for _, e := range g.voters { // a successor stands where it stood, and etcd takes no address or name twice
+	for _, e := range g.voters { // a successor has this voter's address or name, and etcd accepts neither twice
 		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
 			return g.remove(e, "makes-room")
 		}
@@ -96,8 +96,8 @@ func (g *governing) choose() Step {
 }
 
 // count decides how many voters are wanted: as many as the cluster was formed with, or as
-// the key says. The number changes once all nodes that run and stay are configured for the
-// same other one, and not while they differ.
+// the key says. The number changes once all live nodes that stay are configured with the
+// same new number.
 func (g *governing) count() Step {
 	g.want = g.l.Voters
 	if g.want == 0 && g.s.Pledge != nil && g.s.Pledged() == g.home {
@@ -119,7 +119,7 @@ func (g *governing) count() Step {
 		say = 0
 	}
 	switch {
-	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0: // write the key before a node can lead that knows no roster
+	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0: // write the key before a node without a roster can lead
 		return Step{Kind: StepVoters, Voters: cmp.Or(say, g.want), Why: "configured"}
 	case g.want == 0: // no roster, no key, and files that differ
 		g.want = len(g.voters)
@@ -146,8 +146,9 @@ func (g *governing) remove(e ListEntry, why string) Step {
 	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
 }
 
-// out returns the voter that goes next: a dead one, one that leaves, or, if there are too
-// many, one that the join list does not name, else the one with the highest node ID that does not lead.
+// out returns the next voter to remove. Dead voters come first, then voters that leave. If there are
+// too many voters, one that is not on the join list comes next. Last comes the follower with the
+// highest node ID.
 func (g *governing) out() (out ListEntry, goes bool) {
 	rank := 0
 	for _, e := range g.voters {
@@ -169,7 +170,7 @@ func (g *governing) out() (out ListEntry, goes bool) {
 	return out, rank > 0
 }
 
-// useless tells why a learner is to go, or "". needed says that its place is.
+// useless returns why a learner must go, or "". needed says that other nodes want its place.
 func (g *governing) useless(e ListEntry, needed bool) string {
 	a := g.of(e.Node)
 	switch {
@@ -202,10 +203,11 @@ func (g *governing) dead(e ListEntry) bool {
 	return g.silent(e) >= goneVoter || slices.Contains(g.l.Gone, e.Node) || g.displaced(e)
 }
 
-// displaced reports that this member does not answer and a new node waits at its address: one
-// with the same name, or, after goneStranger rounds, any. Before that the network may just have
-// given the address of a machine that is switched off to another one. A node that is the same host
-// name of the join list displaces the member at any address: that machine has another disk now.
+// displaced reports whether this member is silent and a new node waits at its address. A node with
+// the same name counts at once, any other after goneStranger rounds. The delay matters: the
+// member's machine may be only switched off, and its address reassigned. A node that is the same
+// host name of the join list displaces the member at any address: that machine has another disk
+// now.
 func (g *governing) displaced(e ListEntry) bool {
 	if g.of(e.Node) != nil {
 		return false
@@ -254,7 +256,7 @@ func (g *governing) of(node string) *Answer {
 	return nil
 }
 
-// name is how people call that node, as it last said.
+// name returns the last known name of that node.
 func (g *governing) name(node string) string {
 	for i := range g.v.Nodes {
 		if a := g.answer(i); a != nil && a.ID == node {
@@ -270,7 +272,7 @@ func (g *governing) name(node string) string {
 // full reports that the leader's database file is too large to grow for another copy.
 func (g *governing) full() bool { return g.l.Quota > 0 && g.l.Used > g.l.Quota/8*7 }
 
-// stands tells whether that member has this node's ID or address.
+// stands reports whether the member has the answering node's ID or address.
 func (a *Answer) stands(e ListEntry) bool {
 	return a.ID == e.Node || SameURL(a.Advertise.PeerURL, e.URL)
 }
@@ -278,8 +280,9 @@ func (a *Answer) stands(e ListEntry) bool {
 // succeeds tells whether the node can come in only once that member is gone.
 func (g *governing) succeeds(a *Answer, e ListEntry) bool { return a.stands(e) || g.sameMachine(a, e) }
 
-// sameMachine tells whether the node and that member are one host name of the join list. One machine
-// has one vote: beside its old one, the loss of its new disk would cost the cluster two.
+// sameMachine tells whether the node and that member are one host name of the join list. A machine
+// must have only one vote. With its old vote still listed, losing its new disk would cost the
+// cluster two.
 func (g *governing) sameMachine(a *Answer, e ListEntry) bool {
 	return a.Is != "" && a.ID != e.Node && a.Is == g.is(e.Node)
 }
@@ -290,8 +293,8 @@ func (g *governing) unnamed(e ListEntry) bool {
 	return g.named() && g.is(e.Node) == "" && !slices.ContainsFunc(g.v.Seeds, func(s Seed) bool { return s.Name == "" && addrText(s.Addr) == at })
 }
 
-// applicants returns the nodes that want to join, in the order in which they are let in:
-// first those that never had a raft ID, so that one which fails again and again holds up
+// applicants returns the nodes that want to join, in the order in which they are let in.
+// Nodes that never had a raft ID come first, so that a node that keeps failing holds up
 // no other.
 func (g *governing) applicants() []*Answer {
 	var l []*Answer
@@ -307,8 +310,8 @@ func (g *governing) applicants() []*Answer {
 	return l
 }
 
-// GoneIn is how long the member must still be silent until its silence alone lets
-// another one take its place.
+// GoneIn returns how much longer the member must be silent before it can be
+// replaced for that reason alone.
 func (e ListEntry) GoneIn() time.Duration {
 	rounds := goneVoter
 	if e.Learner {

@@ -12,7 +12,7 @@ const keepBoots = 4
 // Learn returns the state after a round of questions: where other nodes answer,
 // and their start counters. Every question of the round must have been sent
 // after the state was learned, or a node that restarts would seem to run twice.
-// The result is to be saved where it differs, and is what this node attests.
+// The caller saves the result if it differs, and the node attests it.
 func Learn(s State, nodes []Seen) State {
 	before := s.Peers
 	s.Peers = slices.Clone(s.Peers)
@@ -36,11 +36,11 @@ func Learn(s State, nodes []Seen) State {
 	return s
 }
 
-// forgetOne makes room for the node that has answered a. It forgets the node that was at its
-// address before, which has lost its disk, or a silent one, which may have. For one that is or
-// was a member it also forgets a node that never was: an old copy of that one's disk does no
-// harm. It never forgets founders of our roster. A copy of a forgotten node's disk is no longer
-// noticed.
+// forgetOne makes room for the node that answered a. It forgets the earlier node at that
+// address, which has lost its disk, or a silent node, which may have. If the new node has or
+// had a member, forgetOne may also forget a node that never had one. An old copy of such a disk
+// does no harm. It never forgets founders of our roster. A copy of a forgotten node's disk is
+// no longer noticed.
 func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 	at := slices.IndexFunc(s.Peers, func(k KnownNode) bool {
 		if s.Pledge != nil {

@@ -13,20 +13,20 @@ func (r RaftID) MarshalText() ([]byte, error) { return hexID(r).MarshalText() }
 // UnmarshalText reads hexadecimal digits.
 func (r *RaftID) UnmarshalText(b []byte) error { return (*hexID)(r).UnmarshalText(b) }
 
-// A ListEntry is one member on etcd's member list, which alone says who is one.
+// A ListEntry is one member on etcd's member list. Only that list defines membership.
 type ListEntry struct {
 	ID      RaftID `json:"id"`
 	Node    string `json:"node"` // node ID, which is the member's name
 	URL     string `json:"url"`  // where its raft is reached
 	Learner bool   `json:"learner,omitempty"`
 
-	// Near and Silent are what the node says whose member leads raft; others
-	// leave them out, and a [Member] never fills them in.
-	Near   bool `json:"near,omitempty"`   // in two rounds in a row it ran, followed this leader, and had what was committed a round before
-	Silent int  `json:"silent,omitempty"` // rounds of 5 s in a row in which it was not, nor said that it runs, while most voters answered
-	Late   int  `json:"late,omitempty"`   // the same, whatever it said
+	// Only the leader's node reports Near and Silent. Other nodes leave them out,
+	// and a [Member] never fills them in.
+	Near   bool `json:"near,omitempty"`   // for two rounds in a row it ran, followed this leader, and had the commits of the round before
+	Silent int  `json:"silent,omitempty"` // rounds of 5 s in a row without a sign that it runs, counted while most voters answer
+	Late   int  `json:"late,omitempty"`   // rounds in a row in which it was not Near, counted likewise
 
-	RPC netip.AddrPort `json:"rpc,omitzero"` // where its node answers the cluster RPC, likewise; not valid if that never answered
+	RPC netip.AddrPort `json:"rpc,omitzero"` // its node's cluster RPC address, also from the leader; invalid if the node never answered
 }
 
 // Raft is what a running member knows of its cluster from its own log. It may lag
@@ -48,9 +48,9 @@ type Raft struct {
 type Leading struct {
 	List    []ListEntry // as of now
 	Voters  int         // how many are wanted, by /quorate/v1/members/voters; 0 if that key is not there
-	Paused  bool        // /quorate/v1/members/pause exists: nobody is gone by silence
-	Gone    []string    // node IDs below /quorate/v1/members/gone/: a person's word that they do not come back
-	Corrupt []RaftID    // whom an alarm of etcd names as corrupt
+	Paused  bool        // /quorate/v1/members/pause exists: no member is removed for silence
+	Gone    []string    // node IDs below /quorate/v1/members/gone/: an operator says that they will not return
+	Corrupt []RaftID    // the members that an etcd alarm names as corrupt
 	Used    int64       // bytes of the database file
 	Quota   int64       // bytes that it may have; 0 if there is no limit
 	Resting []string    // filled in by the Driver: node IDs that must wait, since as learners they held up the cluster
@@ -74,14 +74,14 @@ const (
 	// /quorate/v1/members/voters.
 	StepVoters StepKind = "voters"
 	// StepReturned deletes the key below /quorate/v1/members/gone/ of a node that has
-	// come back all the same: else its next restart would cost it its place.
+	// returned. Otherwise its next restart would cost it its place.
 	StepReturned StepKind = "returned"
 )
 
 // A Step is one change of who is a member.
 type Step struct {
 	Kind   StepKind
-	ID     RaftID // whom it is about. [Govern] names the highest that a new one had, the [Driver] draws another above it
+	ID     RaftID // the member. For a new one [Govern] gives the node's highest old ID, and the [Driver] draws a higher one
 	Node   string // its node ID, which must be the member's name from the beginning
 	URL    string // where its raft is reached
 	Voters int    // of StepVoters

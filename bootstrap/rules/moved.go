@@ -7,20 +7,20 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Moved is the members that are not where the member list says, each with the URL at
-// which it is now.
+// Moved returns the members that are not at their listed address, each with its
+// current URL.
 //
-// After a move that nobody outlived the list cannot be corrected: that takes a
-// quorum, and a quorum takes members that find each other. So raft is told where a
-// member is by that member itself, over mutual TLS, and by nobody else: it answered in
-// this round, runs under the raft ID of the list, and is in the cluster of this node.
-// Nothing about who votes changes by that, and raft checks both IDs of whom it reaches.
+// If most members moved, the list cannot be corrected: that needs a quorum, and a
+// quorum needs members that find each other. So raft gets a member's address from that
+// member itself, over mutual TLS, and never from a third node. The member must have
+// answered in this round, run under the listed raft ID, and be in this node's cluster.
+// The voters stay the same, and raft checks the cluster ID and member ID of each peer.
 func Moved(s State, list []ListEntry, nodes []Seen) []ListEntry {
 	return Astray(s, list, nodes, nil)
 }
 
-// Astray is Moved, and the members that have moved on since raft was told where they are. Such a
-// one may be back at the address on the list, and raft still looks for it elsewhere.
+// Astray is like Moved, but adds members that moved again after raft was told their address.
+// Such a member may be back at its listed address; then raft must be told again.
 func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []ListEntry {
 	home := s.Cluster()
 	if home == (Hash{}) && s.Started {
@@ -62,8 +62,9 @@ func (a *Answer) within(home Hash) bool {
 	return a.Member == home || a.Home == home || a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home
 }
 
-// OffList is what a person must hear if this voter is at no address of the join list, and
-// nobody is where the list says: at this node's address of before, or for a minute.
+// OffList reports a problem if this voter's address is not on the join list and a listed
+// address does not answer. That address must be this node's old one, or have been silent
+// for a minute.
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
 	e, on := onList(list, s.ID)

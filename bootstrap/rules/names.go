@@ -21,8 +21,8 @@ func Holder(s State, v View, seed Seed) string {
 	return d.holder(&seed)
 }
 
-// holder returns the node that says that it is that host name, and against which DNS has nothing. Two
-// such nodes count as none, or one entry could count twice towards a majority.
+// holder returns the node that claims that host name, unless DNS contradicts it. Two such nodes count
+// as none, or one entry could count twice towards a majority.
 func (d *decision) holder(s *Seed) string {
 	if s.Pending {
 		return ""
@@ -47,7 +47,8 @@ func (s *Seed) allows(f Founder) bool {
 	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
 }
 
-// listedAs tells whether the node counts as a machine of the join list, by its address or as the host name is.
+// listedAs tells whether the node counts as a machine of the join list, by its address or by the host name in
+// is.
 func (d *decision) listedAs(f Founder, is string) bool {
 	for i := range d.v.Seeds {
 		if s := &d.v.Seeds[i]; is != "" && s.Name == is && d.holder(s) == f.ID {
@@ -106,8 +107,9 @@ func (d *decision) answers(node string) bool {
 	return false
 }
 
-// crowded tells why no cluster may form of an open list. Two rosters share a node only while fewer
-// than twice their size take part. A node that has fallen silent counts too: it may be pledged.
+// crowded returns why an open list must not form a cluster. Two rosters share a node only while
+// fewer than twice their size take part. A node that has fallen silent counts too: it may be
+// pledged.
 func (d *decision) crowded() []Reason {
 	if !d.v.Open() {
 		return nil
@@ -121,7 +123,7 @@ func (d *decision) crowded() []Reason {
 	switch {
 	case heard >= 2*d.v.Voters:
 		return []Reason{{Code: "nodes-many", Have: heard, Want: d.v.Voters}}
-	case heard == 1 && d.v.Blind: // with one voter it would form a cluster beside the one that it cannot find
+	case heard == 1 && d.v.Blind: // with one voter it could form a second cluster beside one that it cannot find
 		return []Reason{{Code: "nodes-unknown"}}
 	}
 	return nil
@@ -173,8 +175,8 @@ func (d *decision) nameMissing(s *Seed) Reason {
 	return r
 }
 
-// namesUnclaimed are the host names that no node has ever said to be. A cluster forms with a majority
-// of its list, so a slip in another name would else never be seen.
+// namesUnclaimed reports host names that no node has ever claimed. A majority of the list forms the
+// cluster, so a typo in another name would otherwise go unnoticed.
 func (d *decision) namesUnclaimed() []Reason {
 	var r []Reason
 	for i := range d.v.Seeds {
@@ -189,7 +191,7 @@ func (d *decision) namesUnclaimed() []Reason {
 	return r
 }
 
-// sameList is false for a node that has another join list: it cannot be a name of ours yet.
+// sameList is false for a node with another join list: it cannot claim a name on our list yet.
 func (d *decision) sameList(node string) bool {
 	for i := range d.v.Nodes {
 		if a := d.answer(i); a != nil && a.ID == node {

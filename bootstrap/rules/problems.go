@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Problems tells a plan's reasons to a person: what is waited for first, then
-// what should be mended although nothing waits for it.
+// Problems returns the plan's reasons as problems for an operator: first what
+// the node waits for, then the notices.
 func (p Plan) Problems() []problem.Problem {
 	out := make([]problem.Problem, 0, len(p.Waiting)+len(p.Notices))
 	for _, l := range [][]Reason{p.Waiting, p.Notices} {
@@ -20,7 +20,7 @@ func (p Plan) Problems() []problem.Problem {
 	return out
 }
 
-// Problem tells the reason to a person. Its code is the reason's.
+// Problem describes the reason for an operator. The code stays the same.
 func (r Reason) Problem() problem.Problem {
 	if tell, ok := texts[r.Code]; ok {
 		p := tell(r)
@@ -82,9 +82,9 @@ func (r Reason) because() string {
 	return ": " + r.Theirs
 }
 
-// keepLast is what to do about two disks of one node. Each may have acknowledged
-// in the node's name what the other does not have; both logs are beginnings of
-// one, so the longer has everything.
+// keepLast is the advice for two disks of one node. One disk may hold
+// acknowledged writes that the other lacks. Both logs are prefixes of the same
+// log, so the longer one has everything.
 func (r Reason) keepLast() string {
 	return "stop both; keep the data directory whose log ends last, by term, then by entry" + r.logEnd() + ": only that one surely has all that was acknowledged; empty the other, and start the node on the one you kept"
 }
@@ -146,7 +146,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	"no-cluster": func(r Reason) problem.Problem {
 		return problem.Problem{What: "no cluster answers yet", Why: "with start_alone a node without data never forms one: it joins the one that has data", Do: "start the node that has the data, or the cluster; if there is none yet, drop start_alone from the configuration of all nodes and restart them"}
 	},
-	// The cluster exists, and this node is not of it.
+	// The cluster exists, and this node is not a member.
 	"applies": func(r Reason) problem.Problem {
 		return problem.Problem{What: "waiting to be let into cluster " + r.Roster.Short(), Why: "nodes are let in one after the other, by " + r.who(), Do: "nothing: it takes seconds, or as long as the data needs"}
 	},
@@ -338,7 +338,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"disk-old": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node's disk is an old copy", Why: fmt.Sprintf("%s has seen its start %d, the disk says %d: a snapshot or backup was restored, or a copy runs elsewhere", r.who(), r.Want, r.Have),
-			// The copy first: what ran last may have the shorter log of the two.
+			// The advice about a copy comes first: the disk that ran last may have the shorter log.
 			Do: fmt.Sprintf("if a copy of this disk ran elsewhere, stop both and keep the one whose log ends last, by term, then by entry%s; if that is this one, set \"starts\" to %d in its state.json. If none did, put back the data directory that this node ran on last; if that is lost, empty the data directory: "+problem.AsNew,
 				r.logEnd(), r.Want)}
 	},

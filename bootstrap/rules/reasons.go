@@ -27,7 +27,7 @@ func (d *decision) ref(id string) NodeRef {
 	return r
 }
 
-// without is the founders of our roster that are not in ids.
+// without returns the founders of our roster that are not in ids.
 func (d *decision) without(ids []string) []NodeRef {
 	var r []NodeRef
 	for _, f := range d.s.Pledge.Founders {
@@ -42,8 +42,8 @@ func (d *decision) pledgesMissing(holders []string) []Reason {
 	return []Reason{{Code: "pledges-missing", Roster: d.h, Have: len(holders), Want: d.s.Pledge.Voters, Nodes: d.without(holders)}}
 }
 
-// abortsMissing is a node that has aborted its roster and waits for so many
-// others that it may be left, or for a member.
+// abortsMissing returns the reasons of a node that has aborted its roster. The
+// node waits for enough other aborts to leave the roster, or for a member.
 func (d *decision) abortsMissing() []Reason {
 	aborts := d.aborts()
 	r := []Reason{{Code: "aborts-missing", Roster: d.h, Have: len(aborts), Want: AbortQuorum(d.s.Pledge.Voters), Nodes: d.without(aborts)}}
@@ -56,7 +56,7 @@ func (d *decision) abortsMissing() []Reason {
 	return r
 }
 
-// quorumMissing is a member that has not been part of a quorum yet.
+// quorumMissing returns the reasons of a member that has not been part of a quorum yet.
 func (d *decision) quorumMissing() []Reason {
 	have := []string{d.s.ID}
 	for i := range d.v.Nodes {
@@ -168,7 +168,7 @@ func (d *decision) advertised(id string) string {
 	return ""
 }
 
-// differs is how another node was configured otherwise.
+// differs returns how another node's configuration differs from ours.
 func (d *decision) differs(i int, a *Answer) []Reason {
 	var r []Reason
 	who := []NodeRef{{a.ID, a.Name, d.v.Nodes[i].Addr}}
@@ -185,7 +185,7 @@ func (d *decision) foreign(e *Evidence) Reason {
 	return Reason{Code: "foreign-cluster", Roster: e.Roster, Ours: d.h.Short(), Nodes: []NodeRef{d.ref(e.By)}}
 }
 
-// notice collects what somebody should know although nothing waits for it.
+// notice collects warnings that block nothing.
 func (d *decision) notice() {
 	add := func(r Reason) { d.plan.Notices = append(d.plan.Notices, r) }
 	if d.v.Voters%2 == 0 {

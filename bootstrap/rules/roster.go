@@ -12,11 +12,11 @@ import (
 	"strings"
 )
 
-// MaxVoters is the largest number of voters of a cluster. Each further one makes
-// every write slower and survives nothing that seven do not.
+// MaxVoters is the largest number of voters of a cluster. More voters would slow
+// down every write, and seven already survive three failures.
 const MaxVoters = 7
 
-// ErrRoster is wrapped by the errors about a roster that cannot be one.
+// ErrRoster is wrapped by the errors about an invalid roster.
 var ErrRoster = errors.New("bootstrap: not a roster")
 
 // A Hash is a SHA-256; the zero value says that there is none, and its text is
@@ -86,8 +86,8 @@ func NewRoster(cluster string, seeds Hash, attempt int, founders ...Founder) Ros
 // Quorum is how many voters of n are a majority.
 func Quorum(n int) int { return n/2 + 1 }
 
-// AbortQuorum is how many of n founders must have aborted a roster before
-// anybody may leave it: as many as leave too few for a quorum.
+// AbortQuorum is how many of n founders must abort a roster before any node may
+// leave it. The remaining founders are then too few for a quorum.
 func AbortQuorum(n int) int { return n - Quorum(n) + 1 }
 
 // Hash identifies the roster: a SHA-256 over all of its fields, each with its
@@ -128,15 +128,14 @@ func (r Roster) Founder(id string) (Founder, bool) {
 	return Founder{}, false
 }
 
-// Equal tells whether two rosters are the same one. It is what comparing their
-// hashes says, sooner.
+// Equal reports whether two rosters are the same. It is faster than comparing
+// their hashes.
 func (r Roster) Equal(o Roster) bool {
 	return r.Cluster == o.Cluster && r.Voters == o.Voters && r.Seeds == o.Seeds && r.Attempt == o.Attempt && slices.Equal(r.Founders, o.Founders)
 }
 
-// Check tells why this is not a roster: a count that is wrong, founders out of
-// order or twice, or without what a founder must have. The error wraps
-// ErrRoster.
+// Check returns an error that wraps ErrRoster if the roster is invalid: a count
+// is wrong, or founders are out of order, duplicated or incomplete.
 func (r Roster) Check() error {
 	switch {
 	case r.Cluster == "" || len(r.Cluster) > 63:

@@ -5,9 +5,8 @@ import (
 	"fmt"
 )
 
-// rosterJSON is a roster in files and answers. The hash is written too, so that
-// a build that would hash it otherwise, or a file that somebody edited, is
-// noticed and not obeyed.
+// rosterJSON is a roster in files and answers. The hash is written too. So a
+// build with another hash function, or an edited file, is detected and refused.
 type rosterJSON struct {
 	Cluster  string    `json:"cluster"`
 	Voters   int       `json:"voters"`

@@ -12,8 +12,8 @@ import (
 )
 
 // StateFormat is the newest version of the state file. A build reads every
-// version from 1 to this one. It writes the oldest that holds what there is to
-// say, so that a cluster which never changed can go back to an older build.
+// version from 1 to this one. It writes the oldest version that can hold the
+// state, so that a cluster which never changed can go back to an older build.
 const StateFormat = 3
 
 // formedFormat is the version for nodes that have formed a cluster, or will.
@@ -49,9 +49,9 @@ type KnownNode struct {
 	Boots  []string       `json:"boots,omitempty"`
 }
 
-// State is what a node must remember across restarts, kept in one small file
-// in its data directory. [Decide] reads it, [Apply] and [Begin] change it, and
-// [SaveState] makes a change last before anything is done or said because of it.
+// State is what a node must remember across restarts, kept in one small file in
+// its data directory. [Decide] reads it, [Apply] and [Begin] change it, and
+// [SaveState] stores a change before the node acts on it or publishes it.
 //
 // The file is a promise: JSON with a format number; a build reads its
 // predecessors' files and writes back fields that it does not know.
@@ -63,9 +63,9 @@ type State struct {
 
 	Starts uint64 // start counter: how often a process began on this directory
 	Boot   string // boot ID of the last of them
-	Doubt  uint64 // above Starts: the counter that another node knew of this one, so the disk is an old copy and blocked until a person raises Starts to it
+	Doubt  uint64 // the highest start count that others saw; above Starts: an old disk, blocked until an operator raises Starts
 
-	// Ports are the ports that were chosen for this node where it was left to it.
+	// Ports are the ports that the node chose itself because none were configured.
 	Ports Ports
 
 	Attempt  int       // the highest attempt of any roster that this node pledged itself to or aborted
@@ -73,29 +73,29 @@ type State struct {
 	Started  bool      // it was allowed to start a member on Pledge, and perhaps has
 	Member   bool      // its member has taken part in a quorum: the cluster exists
 	Aborted  []Hash    // rosters that it never starts by itself; never undone
-	Floor    int       // likewise all rosters up to this attempt, but Pledge: Aborted keeps the last 128
+	Floor    int       // it also never starts rosters up to this attempt, except Pledge; Aborted keeps only the last 128
 	Evidence *Evidence // of a cluster other than that of Pledge; never undone
 	Discard  bool      // the member directory is of a roster that was released
 
 	EtcdCluster uint64 // etcd's cluster ID once it is a member, else 0
 	EtcdMember  uint64 // etcd's member ID, likewise
 
-	WALDir string // where the log is, if not in the data directory: what repairs the data knows no configuration
+	WALDir string // the log's directory, if not in the data directory; repair commands read no configuration
 
-	// What follows is of nodes that were not there when their cluster formed, or
-	// were taken off its list since. One of the first three makes the file format 3.
+	// These fields are for nodes that joined after their cluster formed, or were
+	// removed from it. Home, RaftID or Left makes the file format 3.
 
-	Home    Hash   // the cluster that it wants into or was let into, by the roster with which that began. Who has one never forms another
-	RaftID  RaftID // the highest ID with which it was let in. It starts no learner with an empty directory but under a higher one
+	Home    Hash   // the first roster of the cluster that it joins or has joined. With a Home it never forms another cluster
+	RaftID  RaftID // the highest ID under which it was admitted. An empty learner starts only under a higher ID
 	Left    bool   // a person took it out: it leaves its cluster, and does not apply again until a person says so
 	Returns bool   // it left only because its process ended: Left holds until the next start
-	Born    string // its first peer URL; empty if it had another one since, or if nobody knows
+	Born    string // its first peer URL; empty if that has changed or is unknown
 
 	Peers []KnownNode // other nodes by ID, at most 64
 
 	format  int // of the file it was read from; 0 for a new one
 	pledged struct {
-		of   *Roster // whose hash it is: Pledge, or it is out of date
+		of   *Roster // the roster that was hashed; if it is not Pledge, hash is out of date
 		hash Hash
 	}
 	unknown map[string]json.RawMessage
@@ -115,12 +115,12 @@ func randomID() string {
 
 var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
-// Begin is the change of state with which a process begins: the start counter
-// grows and the boot ID is its own. The result must be saved before anything is
-// started or told. d is what the member directory holds.
+// Begin returns the state for a new process: it raises the start counter and
+// sets the boot ID. The result must be saved before anything is started or
+// told. d is what the member directory holds.
 //
-// Nodes of format 1 kept no notes: all of them were single voters, and one that
-// has data is a member.
+// Format 1 did not record membership. All its nodes were single voters, so a
+// node with data is a member.
 func Begin(s State, boot string, d Data) State {
 	if s.Doubt <= s.Starts { // an old disk does not become a new one by starting often
 		s.Starts++
@@ -148,9 +148,9 @@ func (s State) writes() int {
 	return formedFormat
 }
 
-// MemberOf is the roster with which the cluster began of which the node is a
-// member, or the zero hash. A single voter of format 1 had no roster; it gets a
-// name nobody else has.
+// MemberOf returns the hash of the first roster of the node's cluster, or the
+// zero hash if the node is no member. A single voter of format 1 had no roster;
+// it gets a unique hash.
 func (s State) MemberOf() Hash {
 	switch {
 	case !s.Member:
@@ -164,8 +164,8 @@ func (s State) MemberOf() Hash {
 	}
 }
 
-// Grow is the state of a node that was alone, once it may have others beside it: the
-// cluster of which it is the only member is its home for good. Any other state stays as it is.
+// Grow returns the state of a single node that may now get peers: its own cluster becomes its
+// Home for good. Any other state stays as it is.
 func Grow(s State) State {
 	if s.Member && s.Pledge == nil && s.Home == (Hash{}) {
 		s.Home = s.MemberOf()
@@ -173,7 +173,7 @@ func Grow(s State) State {
 	return s
 }
 
-// Cluster is the cluster of which the node is, or into which it wants.
+// Cluster returns the node's cluster, or the cluster that it wants to join.
 func (s State) Cluster() Hash {
 	if s.Home != (Hash{}) {
 		return s.Home

@@ -124,9 +124,8 @@ func ParseState(b []byte) (State, error) {
 	return s, nil
 }
 
-// check tells why this cannot be the state of a node. A file that says two
-// things at once was not written by us, and what it leaves out may be what makes
-// acting on it safe.
+// check returns why the state is invalid. No node writes a contradictory file,
+// and such a file may lack facts that safety depends on.
 func (s State) check() error {
 	if !idPattern.MatchString(s.ID) {
 		return fmt.Errorf("its node ID %.32q is not 16 hexadecimal digits", s.ID)

@@ -19,10 +19,9 @@ const (
 	DataWhole
 )
 
-// A View is all that a decision is made from besides the node's own [State]:
-// what it knows of itself, and what others answered. It is gathered in rounds:
-// one round asks every address once, and what it brings is used for one decision
-// and then is no longer Fresh.
+// A View is the input of a decision besides the node's [State]: the node's own
+// facts, and the answers of others. Each round asks every address once. Its
+// answers serve one decision, and are no longer Fresh afterwards.
 type View struct {
 	Own
 	Data  Data
@@ -35,26 +34,27 @@ type View struct {
 	Removed bool // its cluster has removed the member, or does not list it under the ID with which it was to enter
 	Refused bool // entering failed in this process, so that the member never ran
 	AtOnce  bool // a person takes this node out and wants no successor for it
-	GiveUp  Hash // a person gives this node's data up: the cluster that it is to join. Whoever asks for it has seen that the others do without
-	Lonely  bool // for 10 minutes no member has answered that knows a leader
+	GiveUp  Hash // the cluster to join after an operator gave up this node's data. The caller has checked that no other node needs the data
+	Lonely  bool // for 10 minutes no member with a leader has answered
 
-	// Blind says that the list is open, and nothing that is to find machines has answered yet.
+	// Blind says that the list is open, and neither DNS nor Discover has answered yet.
 	Blind bool
 
 	Seeds []Seed // the machines of the join list, each once
 	Nodes []Seen // other nodes, and this one if another process answers with its ID
 }
 
-// A Seed is one machine of the join list, an address or a host name, and who answered there.
+// A Seed is one machine of the join list, an address or a host name, with the node that
+// answered there.
 type Seed struct {
-	Addr  netip.AddrPort // gossip address, as configured; of a name, the one of At that By or Fault is about
+	Addr  netip.AddrPort // the configured gossip address; for a name, the entry of At that By or Fault describes
 	By    string         // ID of the node that answered a direct call there in this round, "" if none
 	Fault Fault          // why none did
 	Text  string         // the error of the call, for people
 	For   time.Duration  // how long it has been so; for people, never for a decision
 
 	Name     string           // the host name with its port; empty for an address
-	Pending  bool             // DNS has not had its say on the name yet
+	Pending  bool             // DNS has not answered for the name yet
 	At       []netip.AddrPort // where DNS leads this node now; if nowhere, Text says why
 	All      []string         // IDs of all nodes that answered at one of At in this round
 	Loopback netip.Addr       // an answer of DNS that was dropped, for people
@@ -85,7 +85,7 @@ type Seen struct {
 	// Only evidence and aborts may come from older answers, since they are never
 	// undone.
 	Fresh bool
-	// Stable: it had the same boot ID at the look before, at least 500 ms ago.
+	// Stable: it has had the same boot ID for at least 500 ms.
 	Stable bool
 	// Silent: no answer for 60 s, and at least three questions failed.
 	Silent bool
@@ -138,28 +138,27 @@ type Plan struct {
 	Kind     Kind
 	Roster   *Roster   // Pledge, Start, Abort, Release: which one. Abort may name one to which the node never pledged itself
 	Evidence *Evidence // of a cluster other than that of the pledge, to be noted with whatever Kind says
-	Waiting  []Reason  // what is missing, from whom; why, if it is Blocked
-	Notices  []Reason  // what somebody should know or mend although nothing waits for it
+	Waiting  []Reason  // what the node waits for, or why it is Blocked
+	Notices  []Reason  // warnings that block nothing
 
 	Home Hash        // Join, Expel: the cluster into which the node wants
-	ID   RaftID      // Enter: under which it begins
+	ID   RaftID      // Enter: the raft ID to use
 	List []ListEntry // Enter: the cluster's members
 
 	etcdCluster, etcdMember uint64 // Settle
 	doubt                   uint64 // the highest start counter of this node that others saw, if it is above its own
 }
 
-// A Reason is why a plan is what it is, as data. [Reason.Problem] tells it to a
-// person.
+// A Reason explains a plan, as data. [Reason.Problem] turns it into text.
 type Reason struct {
 	Code   string         // stable, kebab-case
-	Nodes  []NodeRef      // whom it is about
+	Nodes  []NodeRef      // the nodes that it is about
 	Addr   netip.AddrPort // the address that it is about
 	Name   string         // the host name of the join list that it is about
-	Have   int            // so many ...
-	Want   int            // ... of so many
-	Ours   string         // what this node says ...
-	Theirs string         // ... and what the others do
+	Have   int            // the actual count
+	Want   int            // the required count
+	Ours   string         // this node's value
+	Theirs string         // the other node's value
 	Roster Hash
 	For    time.Duration // how long it has been so, if known
 }
