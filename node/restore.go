@@ -34,9 +34,9 @@ type Restored struct {
 	Wait time.Duration `json:"wait"` // how long nothing is served, in nanoseconds, because somebody may still hold a lock; a dry run of a running node says it as of now
 
 	// Of a restore in a running cluster:
-	Keys     int      `json:"keys,omitempty"`     // how many keys were put or deleted
-	Settings int      `json:"settings,omitempty"` // how many settings got a new version
-	Spared   []string `json:"spared,omitempty"`   // what stayed as it was, for people; nil on a single node
+	Keys     int    `json:"keys,omitempty"`     // how many keys were put or deleted
+	Settings int    `json:"settings,omitempty"` // how many settings got a new version
+	Spared   string `json:"spared,omitempty"`   // what stayed as it was, for people; empty on a single node
 }
 
 // Restore replaces this node's data. from is a name that Snapshots lists, data that an earlier

@@ -21,7 +21,7 @@ import (
 const withAllStopped = `set the cluster back with all nodes stopped, as docs/snapshots.md says`
 
 // spared is what a restore in a running cluster leaves as it is.
-var spared = []string{"locks", "elections", "queues", "topics", "schedules", "services", "files", "applications", "keys on leases"}
+const spared = "locks, elections, queues, topics, schedules, services, files, applications, keys on leases"
 
 // restoreCluster is Restore on a node that is one of several.
 func (n *Node) restoreCluster(ctx context.Context, from string, o RestoreOptions) (did Restored, err error) {

@@ -16,14 +16,14 @@ var (
 	// Do: change it, or leave it out.
 	ErrOption = errors.New("option not acceptable")
 
-	// ErrFull: a bounded queue has no room.
-	// Why: there are as many items in it as QueueOptions.Bound says.
-	// Do: enqueue again later; more consumers make room faster.
+	// ErrFull: a bounded queue has no room, or the database has none for topics.
+	// Why: the queue has as many items as QueueOptions.Bound says; topics wait while three quarters of the database are in use.
+	// Do: try again later; more consumers make room in a queue, lower TopicOptions in the database.
 	ErrFull = errors.New("queue full")
 
-	// ErrTaken: an item cannot be removed from its queue.
-	// Why: a consumer is working on it.
-	// Do: wait until it is settled, or end that consumer.
+	// ErrTaken: an item cannot be removed from its queue, or a subscriber from its topic.
+	// Why: a consumer is working on the item; a process runs as that subscriber.
+	// Do: wait until the item is settled, or end that process.
 	ErrTaken = errors.New("item taken")
 
 	// ErrNoItem: there is no item of that ID.

@@ -75,8 +75,8 @@ func restoredText(did node.Restored, dry bool) string {
 		verb = "would restore"
 	}
 	text := fmt.Sprintf("%s the data of %s from %s", verb, did.From.Time.Local().Format(time.DateTime), plain(did.From.Name))
-	if did.Spared != nil {
-		text += fmt.Sprintf("; keys: %d, settings: %d; left alone: %s", did.Keys, did.Settings, strings.Join(did.Spared, ", "))
+	if did.Spared != "" {
+		text += fmt.Sprintf("; keys: %d, settings: %d; left alone: %s", did.Keys, did.Settings, did.Spared)
 	}
 	if did.Lost > 0 {
 		text += fmt.Sprintf("; lost: %d revisions since", did.Lost)
