@@ -57,6 +57,9 @@ join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 # Answer DNS questions for NAME.service.peer and NAME.leader.peer there, by UDP and TCP; if not set, none.
 #dns: 127.0.0.1:8600
 
+# Other applications that use the cluster through this node, each with keys of its own; an application may have port, listen, group and quota.
+#apps: {patroni: {port: 2379, group: postgres}}
+
 # How long locks outlive a dead process, at least 2s and 1.5 timing.election.
 #ttl: 10s
 
@@ -66,6 +69,11 @@ join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 
 #snapshots:
 #  every: 1h                            # take a snapshot of the data this often, if something was written; -1s never
+
+#files:
+#  dir: /var/lib/peer-files             # the directory for peer files, which other users may read; if not set, files in data_dir
+#  space: 20GiB                         # how much all versions of files may take, or none to take no files; 1 GiB of the disk always stays free
+#  rate: 40MiB                          # how much of files a member writes a second while others write to the store, or none for no limit
 
 # The life of derived certificates, for those who must limit it.
 #cert_lifetime: 2160h
