@@ -8,7 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The key map; DESIGN.md has the whole table.
+// The key map; ../../DESIGN.md has the whole table.
 const (
 	Root     = "/quorate/v1/"
 	ProofKey = Root + "sys/proof" // never written; proofs read it

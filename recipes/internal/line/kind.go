@@ -21,7 +21,7 @@ type Kind struct {
 	Gated   bool // of queues: a condition holds their items back
 }
 
-// All kinds that there are. DESIGN.md has the keys of each.
+// All kinds that there are. ../../DESIGN.md has the keys of each.
 var (
 	Lock      = &Kind{path: "lock", Noun: "lock", topic: "lock", Rule: locked}
 	Election  = &Kind{path: "election", Noun: "leadership", topic: "election", Rule: exclusive, Yields: true}
