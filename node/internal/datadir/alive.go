@@ -15,14 +15,14 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// A process locks the file "alive" in the data directory at its first start there. Only the end
-// of the process frees it: the kernel drops the lock when no thread can run any more. The lock of
-// the directory proves less, since Close frees that one even while a callback still runs.
+// A process locks the file "alive" in the data directory at its first start there. The lock is
+// freed only when the process ends: the kernel drops it when no thread can run any more. The
+// directory's lock proves less, since Close frees it even while a callback still runs.
 
-// Alive is what a guard needs and the other files do not say.
+// Alive is the content of the file alive: the facts that a guard needs and that no other file has.
 type Alive struct {
 	Format  int       `json:"format"`
-	Life    string    `json:"life"` // of the process: the same is in its list of leases
+	Life    string    `json:"life"` // a random ID of the process; its list of leases has the same
 	Cluster string    `json:"cluster"`
 	TLS     pki.Files `json:"tls"`
 }
@@ -43,8 +43,8 @@ const aliveWait = time.Second
 // ErrOtherLives says that a process has the lock of the file alive.
 var ErrOtherLives = errors.New("an earlier process on the directory has not ended")
 
-// stayAlive takes the lock, and returns the random name of this process's life. Without the lock
-// nobody can prove the end of this process, and what it holds then lasts for its TTL.
+// stayAlive takes the lock, and returns this process's random ID. Without the lock, a guard
+// cannot prove that this process has ended, and its leases then last for their TTL.
 func (d Dir) stayAlive(cluster string, tls pki.Files) (life string, err error) {
 	alive.Lock()
 	defer alive.Unlock()
@@ -78,8 +78,8 @@ func (d Dir) stayAlive(cluster string, tls pki.Files) (life string, err error) {
 	return alive.life, nil
 }
 
-// absolute has the files found by a guard that runs elsewhere. Those of the user's own may be
-// named from where the program was started.
+// absolute makes the paths absolute, since a guard may have another working directory. The
+// user's own certificates may have relative paths.
 func absolute(f pki.Files) pki.Files {
 	for _, p := range []*string{&f.CAFile, &f.CertFile, &f.KeyFile, &f.ClientCertFile, &f.ClientKeyFile} {
 		if abs, err := filepath.Abs(*p); err == nil && *p != "" {

@@ -1,7 +1,7 @@
 // Package datadir owns a node's data directory. It knows each name in it, takes its lock, keeps it
 // private, and does every rename in it. No other package builds a path in the directory.
 //
-//	state.json          who the node is; see package bootstrap
+//	state.json          the node's identity; see package bootstrap
 //	etcd/               the member's data; its log is in WAL/wal if the node has a directory for that
 //	etcd.discarded/     data that were never part of a quorum
 //	etcd.next/          data that a restore is about to put in place
@@ -90,8 +90,8 @@ func (d Dir) HasMember() bool {
 	return err == nil
 }
 
-// MemberEmpty reports whether the member's directory is missing or has no data, as the mount point
-// of a disk that is not mounted.
+// MemberEmpty reports whether the member's directory is missing or has no data. The mount point of
+// an unmounted disk looks like that.
 func (d Dir) MemberEmpty() bool {
 	_, err := os.Stat(d.join(memberName, "member"))
 	return errors.Is(err, fs.ErrNotExist)
@@ -103,7 +103,7 @@ func (d Dir) LoadState() (bootstrap.State, error) { return bootstrap.LoadState(d
 // SaveState replaces the state file.
 func (d Dir) SaveState(s bootstrap.State) error { return bootstrap.SaveState(d.Path, s) }
 
-// SetStateAside renames a damaged state file. It stays for people who look for the cause.
+// SetStateAside renames a damaged state file. The file stays for diagnosis.
 func (d Dir) SetStateAside() error {
 	return os.Rename(d.join(stateName), d.join(stateName+".damaged"))
 }
@@ -121,7 +121,8 @@ func (d Dir) Create() error {
 	return Refuse("the data directory "+d.Path+" cannot be created", err.Error(), do+", or set DataDir elsewhere", err)
 }
 
-// Lock locks the directory against other nodes. The error wraps ErrInUse if one has it.
+// Lock locks the directory against other nodes. The error wraps ErrInUse if another node has the
+// lock.
 func (d Dir) Lock() (*dirlock.Dir, error) {
 	lock, err := dirlock.Lock(d.Path)
 	if errors.Is(err, dirlock.ErrInUse) {
@@ -141,7 +142,7 @@ func (d Dir) Lock() (*dirlock.Dir, error) {
 // Locked reports whether a node has the directory.
 func (d Dir) Locked() bool { return dirlock.Held(d.Path) }
 
-// Advice is what a person does about a file in the directory that cannot be written.
+// Advice returns what to do about a file in the directory that cannot be written.
 func (d Dir) Advice(err error) string {
 	if disk.IsFull(err) {
 		return disk.Room(d.Path, err)
@@ -164,7 +165,7 @@ func missing(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// otherFormat is why a small file of the data directory is not read.
+// otherFormat returns the error for a file of the data directory that has an unknown format.
 func otherFormat(has, known int) error {
 	if has > known {
 		return fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d: update this program", has, known)

@@ -14,8 +14,9 @@ import (
 // Files is the default directory for files. Package files owns all that is in it.
 func (d Dir) Files() string { return d.join("files") }
 
-// LockFiles takes a directory for files that is configured, and makes it if it is missing. A second node
-// there would remove the versions of the first. The error wraps ErrInUse if one has it.
+// LockFiles locks a configured directory for files, and creates it if it is missing. Without the lock, a
+// second node there would remove the first node's versions. The error wraps ErrInUse if another node has
+// the lock.
 func LockFiles(dir string) (unlock func(), err error) {
 	_, missing := os.Stat(dir)
 	if err = os.MkdirAll(dir, 0o750); err == nil && errors.Is(missing, fs.ErrNotExist) {

@@ -13,7 +13,8 @@ import (
 // A guard keeps the file "guard" locked. So the node notices when its guard was killed. The lock has
 // no other use.
 
-// ShowGuard takes that lock, until the file is closed. It returns nil if another guard has it.
+// ShowGuard takes that lock and holds it until the file is closed. It returns nil if another guard
+// has it.
 func (d Dir) ShowGuard() *os.File {
 	f, err := os.OpenFile(d.join(guardName), os.O_RDONLY|os.O_CREATE, 0o600)
 	if err != nil {
@@ -26,7 +27,7 @@ func (d Dir) ShowGuard() *os.File {
 	return f
 }
 
-// Guarded reports whether a guard has the lock. The error says that this is not known.
+// Guarded reports whether a guard has the lock. An error means that this is not known.
 func (d Dir) Guarded() (bool, error) {
 	f, err := os.Open(d.join(guardName))
 	if err != nil {
@@ -47,7 +48,7 @@ func (d Dir) OpenAlive() (*os.File, error) { return os.Open(d.join(aliveName)) }
 // the error is ErrOtherLives while a process has the lock.
 func (d Dir) LockAlive() (*os.File, error) {
 	f, err := os.OpenFile(d.join(aliveName), os.O_RDWR, 0)
-	if errors.Is(err, unix.EROFS) { // a disk that fails becomes read-only; some networks lock only what is open to write
+	if errors.Is(err, unix.EROFS) { // a failing disk becomes read-only; writing is tried first, since some network file systems need it for a lock
 		f, err = d.OpenAlive()
 	}
 	if err != nil {

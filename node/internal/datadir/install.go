@@ -19,10 +19,11 @@ import (
 // A restore replaces a node's data in three steps. A crash at any moment leaves the old or the new
 // data, whole:
 //
-//  1. The new data is written into etcd.next. Last comes a note that names its etcd cluster.
-//  2. The order: state.json names that cluster as the node's own.
-//  3. The old data is renamed, then the new. Each start finishes these renames, or, without an
-//     order, removes etcd.next.
+//  1. The new data is written into etcd.next. A note that names its etcd
+//     cluster is written last.
+//  2. The commit (Order): state.json names that cluster as the node's own.
+//  3. The old data is renamed, then the new. Each start finishes these renames,
+//     or removes etcd.next if there was no commit.
 const (
 	nextDir  = "etcd.next"
 	nextLog  = "wal.next" // in WALDir
@@ -35,7 +36,7 @@ const noteFormat = 1
 type nextNote struct {
 	Format  int    `json:"format"`       // noteFormat
 	Cluster string `json:"etcd_cluster"` // the ID of its etcd cluster, in hexadecimal digits
-	Kept    string `json:"kept"`         // the name under which the data before are kept
+	Kept    string `json:"kept"`         // the name under which the old data is kept
 }
 
 // A slot is a directory that a restore renames.
@@ -52,8 +53,8 @@ const (
 
 type move struct{ from, to slot }
 
-// installing returns the renames that are left to do after the order. etcd.next comes last: while
-// it exists, some are missing. It is pure.
+// installing returns the renames that are still to do after the commit. etcd.next is renamed
+// last, so the restore is unfinished while it exists. The function is pure.
 func installing(there func(slot) bool) (moves []move) {
 	if !there(dataNext) {
 		return nil
@@ -86,7 +87,7 @@ func (d Dir) path(p slot, kept string) string {
 	return filepath.Join(d.WAL, kept)
 }
 
-// Install finishes what a restore has ordered, and removes what one has begun.
+// Install finishes a committed restore, and removes the files of an uncommitted one.
 func (d Dir) Install(state bootstrap.State) error {
 	next := d.path(dataNext, "")
 	var note nextNote
@@ -111,12 +112,12 @@ func (d Dir) Install(state bootstrap.State) error {
 			return fmt.Errorf("put the restored data in place: %w", err)
 		}
 	}
-	// Of no more use, and no harm if it stays.
+	// The note is no longer needed, but does no harm if it stays.
 	os.Remove(filepath.Join(d.path(dataPlace, ""), noteName))
 	return nil
 }
 
-// DiscardNext removes data that were never ordered.
+// DiscardNext removes the new data of a restore that was never committed.
 func (d Dir) DiscardNext() error {
 	paths := []string{d.path(dataNext, "")}
 	if d.WAL != "" {
@@ -144,8 +145,9 @@ func (d Dir) NextLog() string {
 // NextReady reports whether the new data of a restore are whole.
 func (d Dir) NextReady() bool { return there(filepath.Join(d.Next(), noteName)) }
 
-// Order makes the new data the node's own. cluster and member are their IDs in etcd. From then on
-// nobody may use the old data, and Install does the rest. It returns the name that the old data get.
+// Order commits a restore: it makes the new data the node's own. cluster and member are the new etcd
+// IDs. From then on the old data must not be used, and Install does the rest. Order returns the name
+// under which the old data will be kept.
 func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time) (kept string, err error) {
 	kept = d.unusedKept(state.EtcdCluster, now)
 	note, err := json.Marshal(nextNote{Format: noteFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: kept})

@@ -27,8 +27,8 @@ func keptName(cluster uint64, now time.Time) string {
 	return keptOf(cluster) + now.UTC().Format(keptTime)
 }
 
-// unusedKept returns such a name that is free. If the cluster is not known, two names within one
-// second would be the same.
+// unusedKept returns such a name that is not in use. The check is needed because, with an
+// unknown cluster, two names made within one second are the same.
 func (d Dir) unusedKept(cluster uint64, now time.Time) string {
 	for ; ; now = now.Add(time.Second) {
 		name := keptName(cluster, now)
@@ -38,8 +38,8 @@ func (d Dir) unusedKept(cluster uint64, now time.Time) string {
 	}
 }
 
-// named returns the names in dir that begin with prefix, sorted. It is no glob: the path of a
-// directory may have brackets in it.
+// named returns the names in dir that begin with prefix, sorted. It uses no glob, because the
+// directory's path may contain brackets.
 func named(dir, prefix string) (names []string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
@@ -68,8 +68,8 @@ func (d Dir) Keep(cluster uint64, now time.Time) error {
 	return moveTo(d.Log(), d.path(logKept, name))
 }
 
-// halfKept returns the name that the directory of this log already has, if a process was killed
-// between the two renames of Keep; else name.
+// halfKept handles a process that was killed between the two renames of Keep. It returns the
+// name that the member's directory got then, or else name.
 func (d Dir) halfKept(cluster uint64, name string) string {
 	for _, kept := range slices.Backward(named(d.Path, keptOf(cluster))) { // by age
 		if missing(d.path(logKept, kept)) {
@@ -120,7 +120,7 @@ func (d Dir) RemoveKept(name string) error {
 
 // Discard adds .discarded to the name of the member's directory, and deletes the one that was
 // discarded before. The caller knows that neither was ever part of a quorum, so neither holds
-// anything that was acknowledged. The last one stays for people who look for a cause.
+// anything that was acknowledged. The last one stays for diagnosis.
 func (d Dir) Discard() error {
 	dirs := []string{d.Member()}
 	if d.WAL != "" {

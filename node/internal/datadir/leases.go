@@ -13,13 +13,13 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// Leases remembers the leases of this node in its data directory, so that
-// the next start can revoke what a killed process left, and its locks are free
-// at once. It is a hint: a lease that is missing here ends by its TTL, one that
-// is gone already is no error.
+// Leases records the leases of this node in its data directory. The next start
+// can then revoke what a killed process left, so that its locks are free at
+// once. The list is only a hint. A lease that is missing from it ends by its
+// TTL, and a lease that is already gone is no error.
 type Leases struct {
 	path string
-	life string // of this process, if the end of that can be proven
+	life string // this process's random ID; empty if its end cannot be proven
 	log  *slog.Logger
 
 	mu     sync.Mutex
@@ -41,8 +41,8 @@ type LeaseList struct {
 }
 
 // OpenLeases reads the leases that the previous process left. While that process lives, one of its
-// callbacks may still run under a lease: then they are not revoked, and end with their TTL. A guard
-// needs cluster and tls to reach the other nodes.
+// callbacks may still run under a lease. The leases are then not revoked, and end with their TTL. A
+// guard needs cluster and tls to reach the other nodes.
 func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases {
 	life, lifeErr := d.stayAlive(cluster, tls)
 	if lifeErr != nil {
@@ -60,7 +60,7 @@ func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases
 	return l
 }
 
-// NewLeases returns an empty list, for a temporary directory: no process comes back to that.
+// NewLeases returns an empty list. It is for a temporary directory, which no later process uses.
 func (d Dir) NewLeases(log *slog.Logger) *Leases { return &Leases{path: d.join(leaseName), log: log} }
 
 // ReadLeases reads the list of a directory, which may have none.
@@ -81,8 +81,8 @@ func (d Dir) ReadLeases() (c LeaseList, err error) {
 	return c, nil
 }
 
-// Record is recipes.Options.Record: it is called with the whole live set before a
-// new lease carries a key, and before somebody is told until when one lasts.
+// Record is recipes.Options.Record. It is called with the whole live set before a
+// new lease carries a key, and before a caller is told a lease's deadline.
 func (l *Leases) Record(live []int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -97,7 +97,7 @@ func (l *Leases) Inherited() []int64 {
 	return slices.Clone(l.old)
 }
 
-// ForgetInherited notes that they are revoked.
+// ForgetInherited notes that the inherited leases are revoked.
 func (l *Leases) ForgetInherited() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,7 +110,7 @@ func (l *Leases) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed = true; len(l.old)+len(l.live) > 0 {
-		_ = l.write() // without the note a guard takes the process for dead
+		_ = l.write() // without the note, a guard assumes that the process crashed
 	}
 }
 
@@ -121,8 +121,8 @@ func (l *Leases) Freeze() {
 	l.frozen = true
 }
 
-// write replaces the list. Where that fails it removes the old one, which may name a
-// lease that must not end early any more; an error says that the old one is still there.
+// write replaces the list. If that fails, it removes the old list, which may name a
+// lease that must no longer end early. An error means that the old list is still there.
 func (l *Leases) write() error {
 	if l.frozen {
 		return nil

@@ -13,9 +13,10 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// MakePrivate refuses a data directory that others can enter, since it holds keys. One that
-// this node has made is closed to its group again: Kubernetes opens a volume to the fsGroup
-// of a pod at each of its starts, with all that is in it.
+// MakePrivate refuses a data directory that other users can enter, since it holds keys. If
+// this node made the directory and only its group has access, MakePrivate removes that
+// access. Kubernetes causes this: at each start of a pod, it opens a volume and all its
+// files to the pod's fsGroup.
 func (d Dir) MakePrivate(log *slog.Logger) error {
 	fi, err := os.Stat(d.Path)
 	if err != nil {
@@ -45,7 +46,7 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	}
 	do := "chmod 0700 " + problem.Word(d.Path)
 	switch {
-	case owner != os.Geteuid() && !made: // a mount point, perhaps, whose mode is not this user's to change
+	case owner != os.Geteuid() && !made: // perhaps a mount point, whose mode this user cannot change
 		do = "set DataDir to a directory in it, such as " + problem.Word(filepath.Join(d.Path, "peer")) + ": the node makes that for itself"
 	case owner != os.Geteuid():
 		do = problem.Writable(d.Path, nil)
@@ -94,8 +95,8 @@ func closeFiles(paths []string) error {
 	return nil
 }
 
-// GiveFiles gives the files that root has made in a directory of another user to that user, whose
-// node could not start else. A person may have run the node once by hand.
+// GiveFiles gives files that root created in another user's directory to that user. Otherwise
+// that user's node could not start after a person ran it once by hand as root.
 func (d Dir) GiveFiles(log *slog.Logger) {
 	for _, dir := range []string{d.Path, d.WAL} {
 		if dir == "" {
@@ -107,13 +108,14 @@ func (d Dir) GiveFiles(log *slog.Logger) {
 	}
 }
 
-// CheckOwner refuses to leave files that the node cannot read.
+// CheckOwner refuses a user other than root and the directory's owner, since the node could not
+// read that user's files.
 func (d Dir) CheckOwner() error {
 	fi, err := os.Stat(d.Path)
 	if err != nil {
 		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), "name the directory of a node", err)
 	}
-	if st, ok := fi.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() && os.Geteuid() != 0 { // root gives it what it makes
+	if st, ok := fi.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() && os.Geteuid() != 0 { // root gives its files to the owner
 		return Refuse("the data directory "+d.Path+" belongs to another user", fmt.Sprintf("its owner is %d, this is %d, whose files the node could not read", st.Uid, os.Geteuid()),
 			"run the same command as root", nil)
 	}

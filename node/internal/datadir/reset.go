@@ -9,12 +9,13 @@ import (
 	"github.com/quorate/quorate/internal/durable"
 )
 
-// ownFiles are what a node keeps in its data directory, in the order in which Reset moves them. The
-// state file goes last: it says whose data the rest is.
+// ownFiles are the files that a node keeps in its data directory, in the order in which Reset moves
+// them. The state file goes last, since it says which node the other files belong to.
 var ownFiles = []string{memberName, memberName + discardedEnd, leaseName, tlsName, secretName, stateName}
 
-// Reset moves all that makes the node itself into a directory kept-…, and returns its path; "" if
-// there was nothing. The caller has the lock. A Reset that was cut short goes on under the same name.
+// Reset moves the node's identity and data into a directory kept-…, and returns its path; "" if there
+// was nothing. The caller holds the lock. After an interrupted Reset, the next one continues under
+// the same name.
 func (d Dir) Reset(now time.Time) (kept string, err error) {
 	files := slices.DeleteFunc(slices.Clone(ownFiles), func(f string) bool { return missing(d.join(f)) })
 	hasLog := d.WAL != "" && there(d.Log())
@@ -45,7 +46,7 @@ func (d Dir) Reset(now time.Time) (kept string, err error) {
 	return kept, durable.SyncDir(d.Path)
 }
 
-// halfReset returns the name under which a Reset that was cut short has kept a part, or "".
+// halfReset returns the name under which an interrupted Reset has kept some files, or "".
 func (d Dir) halfReset() string {
 	if there(d.Member()) {
 		return ""

@@ -16,7 +16,7 @@ import (
 
 // A Snapshot is a snapshot in the directory of snapshots, as its name tells.
 type Snapshot struct {
-	Revision int64 // the highest that its data knows; it grows over restores too, so it sorts them by history though clocks lie
+	Revision int64 // the highest revision in its data; it also grows across restores, so it sorts snapshots even if clocks are wrong
 	At       time.Time
 	Saved    bool // by hand: it stays until a person removes it
 }
@@ -57,15 +57,15 @@ func newestFirst(files []Snapshot) {
 	})
 }
 
-// Of those that a node took by itself stay the newest two, and the last one of each of the
-// latest dates and weeks. That is at most eight, and reaches back two to three weeks.
+// Of the automatic snapshots, the node keeps the newest two, and the last one of each of
+// the latest dates and weeks. These are at most eight, and reach back two to three weeks.
 const (
 	keptNewest = 2
 	keptDates  = 4
 	keptWeeks  = 4
 )
 
-// Surplus are the snapshots that are to go, of all that there are, newest first.
+// Surplus returns the snapshots to delete. files are all snapshots, newest first.
 func Surplus(files []Snapshot) (gone []Snapshot) {
 	dates, weeks, seen := map[string]bool{}, map[string]bool{}, 0
 	first := func(have map[string]bool, what string, most int) bool {
@@ -90,8 +90,9 @@ func Surplus(files []Snapshot) (gone []Snapshot) {
 	return gone
 }
 
-// Spare are the snapshots that may go for lack of space, in this order. Two stay: the newest,
-// and the last one of an earlier date, since the newest may hold the mistake already.
+// Spare returns the snapshots that may be deleted when space is short, in the order of
+// deletion. Two always stay: the newest, and the last one of an earlier date, since the
+// newest may already contain the mistake.
 func Spare(files []Snapshot) (may []Snapshot) {
 	var newest, earlier *Snapshot
 	for i, f := range files {
@@ -111,7 +112,7 @@ func Spare(files []Snapshot) (may []Snapshot) {
 
 const (
 	snapshotEvery = time.Hour
-	flashPerDay   = 1 << 30 // bytes that snapshots write at most
+	flashPerDay   = 1 << 30 // the most bytes of snapshots written in a day
 )
 
 // SnapshotEach is the time between two snapshots of so many bytes.
@@ -119,8 +120,8 @@ func SnapshotEach(every time.Duration, size int64) time.Duration {
 	return max(cmp.Or(every, snapshotEvery), time.Duration(float64(size)/flashPerDay*float64(24*time.Hour)))
 }
 
-// SnapshotAge reports whether the data has changed since the newest snapshot, and the age of that
-// as a multiple of each. A snapshot dated in the future counts as very old.
+// SnapshotAge reports whether the data has changed since the newest snapshot, and that snapshot's
+// age as a multiple of each. A snapshot dated in the future counts as very old.
 func SnapshotAge(files []Snapshot, revision int64, now time.Time, each time.Duration) (moved bool, age float64) {
 	const oldest = 1e9
 	if len(files) == 0 {
@@ -151,7 +152,7 @@ const snapshotTmp = ".tmp"
 // NewSnapshot is where a snapshot is written before it gets its name.
 func (d Dir) NewSnapshot() string { return d.Snapshot("new" + snapshotTmp) }
 
-// TempSnapshot creates a file for a snapshot that somebody sends.
+// TempSnapshot creates a file for an uploaded snapshot.
 func (d Dir) TempSnapshot() (*os.File, error) {
 	return os.CreateTemp(d.Snapshots(), "sent*"+snapshotTmp)
 }
