@@ -20,13 +20,12 @@ import (
 
 // Machines are the nodes of one cluster in this process, each as if on a machine
 // of its own that can lose its process or its network. They are numbered from 0.
-// The methods are called from the test's goroutine; what goes wrong fails the
-// test.
+// The methods are called from the test's goroutine; any error fails the test.
 type Machines struct {
 	t    testing.TB
 	wire *wire
 	all  []*machine
-	like node.Config // what a further node gets where its own configuration is empty
+	like node.Config // the defaults for the configuration of a node that is added later
 	join []string
 	dns  *resolver // nil if the join list has addresses
 }
@@ -40,7 +39,7 @@ type machine struct {
 	node     *node.Node // nil while it is down
 }
 
-// runs says whether the node does; the program under test may have closed it.
+// runs reports whether the node runs; the program under test may have closed it.
 func (x *machine) runs() bool {
 	if x.node == nil {
 		return false
@@ -53,8 +52,8 @@ func (x *machine) runs() bool {
 	}
 }
 
-// Cluster returns n real nodes that have formed one cluster over loopback and
-// are Ready: gossip, cluster RPC, mutual TLS and raft are what a product runs.
+// Cluster returns n real nodes that have formed one cluster over loopback and are
+// Ready: gossip, cluster RPC, mutual TLS and raft are the same as in production.
 // They are closed when the test ends; an error of Close, or a node that ended by
 // itself, fails the test.
 //
@@ -65,8 +64,8 @@ func (x *machine) runs() bool {
 // at 50 ms and 1 s, and no waiting for the disk. The test's log gets the nodes'
 // warnings and errors, but only errors of etcd and memberlist.
 //
-// The members speak raft through a relay that can cut them off, so nothing here
-// is a measure of speed. Cluster is not for testing/synctest bubbles.
+// The members speak raft through a relay that can cut them off, so do not measure
+// speed here. Cluster is not for testing/synctest bubbles.
 func Cluster(t testing.TB, n int, cfg ...node.Config) *Machines {
 	t.Helper()
 	return cluster(t, n, nil, cfg)
@@ -87,8 +86,8 @@ func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 	}
 	m.like = node.Config{
 		Cluster: "test", DataDir: m.tempDir(), Logger: slog.New(quiet{Handler: log.Handler()}),
-		// On a busy test machine a vote may take longer than a shorter election, which would
-		// then never end.
+		// On a busy test machine a vote may take longer than a short election time-out, and
+		// no election would ever finish.
 		Timing: node.Timing{Tick: 50 * time.Millisecond, Election: time.Second},
 		Secret: node.SecretText(node.NewSecret()),
 	}
@@ -149,7 +148,7 @@ func (m *Machines) add(c node.Config, block int) {
 	m.all = append(m.all, &machine{cfg: c, gate: &bootstrap.Gate{}})
 }
 
-// fill sets what was left out.
+// fill sets *p to v if *p is zero.
 func fill[T comparable](p *T, v T) {
 	var zero T
 	if *p == zero {
@@ -254,7 +253,7 @@ func (m *Machines) Leader() int {
 	}
 }
 
-// String says how the nodes are, for messages of tests.
+// String describes the state of the nodes, for test messages.
 func (m *Machines) String() string {
 	var b strings.Builder
 	for _, x := range m.all {

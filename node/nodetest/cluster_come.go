@@ -35,7 +35,7 @@ func (m *Machines) Wipe(i int) {
 		m.Kill(i)
 	}
 	dirs := []string{x.cfg.DataDir}
-	if x.cfg.WALDir != "" { // which may be a mount point
+	if x.cfg.WALDir != "" { // WALDir itself may be a mount point
 		inside, err := filepath.Glob(filepath.Join(x.cfg.WALDir, "*"))
 		if err != nil {
 			m.t.Fatalf("wipe %s: %v", x.cfg.Name, err)

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// quiet drops what etcd and memberlist warn of, in a cluster whose nodes are
-// killed and cut off on purpose: hundreds of lines for each that is away. Errors
-// pass, and what the node itself says.
+// quiet drops the warnings of etcd and memberlist. In a cluster whose nodes are
+// killed and cut off on purpose, they log hundreds of lines for each missing
+// node. Errors and the node's own messages pass.
 type quiet struct {
 	slog.Handler
 	foreign bool

@@ -41,7 +41,7 @@ func (m *Machines) Readdress(which ...int) {
 	}
 }
 
-// portsOf is the ports of a node whose block begins there.
+// portsOf returns the ports of a node whose first port is block.
 func portsOf(block int) *node.Ports {
 	return &node.Ports{Gossip: block, RPC: block + 1, Raft: block + 2}
 }

@@ -39,7 +39,7 @@ func (m *Machines) SilenceDNS(silent bool) {
 	m.dns.silent = silent
 }
 
-// firstHost is the address after which those of the machines follow.
+// firstHost is the base address: the machines get the addresses after it.
 var firstHost = netip.AddrFrom4([4]byte{127, 77, 0, 0})
 
 // resolver is the DNS of a ClusterByName.
@@ -48,7 +48,7 @@ type resolver struct {
 
 	mu     sync.Mutex
 	hosts  map[string]netip.Addr // by the node's name
-	last   netip.Addr            // that was given to a machine
+	last   netip.Addr            // the last address that a machine got
 	silent bool
 }
 

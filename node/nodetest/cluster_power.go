@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// Stop closes node i as a program does that ends in order, if the program has not done
-// so itself. Its data and its membership stay; see [Machines.Restart].
+// Stop closes node i as in an orderly shutdown, if the program has not done so itself.
+// Its data and its membership stay; see [Machines.Restart].
 func (m *Machines) Stop(i int) {
 	m.t.Helper()
 	x := m.at(i)
@@ -50,8 +50,8 @@ func (m *Machines) Kill(which ...int) {
 }
 
 // Restart starts node i on its data, after Stop or Kill; a node that runs is
-// stopped first. It does not wait for a quorum, without which a node starts as
-// well: see [node.Node.Ready].
+// stopped first. It does not wait for a quorum, since a node also starts
+// without one: see [node.Node.Ready].
 func (m *Machines) Restart(i int) *node.Node {
 	m.t.Helper()
 	if m.at(i).node != nil {
@@ -78,7 +78,7 @@ func (m *Machines) Heal(i int) {
 	m.connect(i)
 }
 
-// connect makes the network of machine i as isolated says.
+// connect cuts or restores the network of machine i, according to its field isolated.
 func (m *Machines) connect(i int) {
 	x := m.all[i]
 	if x.isolated {
@@ -89,8 +89,8 @@ func (m *Machines) connect(i int) {
 	m.wire.cut(i, x.isolated)
 }
 
-// close ends all nodes with the test, the leader last: a leader waits for the node to which it hands
-// over, and that one is stopping too.
+// close ends all nodes when the test ends. The leader goes last: otherwise it would wait to hand
+// over to a node that is stopping too.
 func (m *Machines) close() {
 	var last *machine
 	var wg sync.WaitGroup

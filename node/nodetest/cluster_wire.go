@@ -13,15 +13,16 @@ import (
 	"time"
 )
 
-// wire is what the members of a cluster speak raft through. In front of each
-// there is a tap, at the address that the others know. It ends TLS to learn by
-// its certificate which node calls, so that a node can be cut off in both
-// directions, and speaks TLS to the member behind. mu owns all fields.
+// wire carries the raft traffic between the members of a cluster. Each member
+// has a tap in front of it, at the address that the others know. The tap
+// terminates TLS and learns from the certificate which node is calling, so a
+// node can be cut off in both directions. It then speaks TLS to its member. mu
+// guards all fields.
 type wire struct {
 	mu     sync.Mutex
 	cuts   map[int]bool
 	taps   map[int]*tap
-	keys   map[string]int // whose client certificate has that public key
+	keys   map[string]int // the node's number, by the public key of its client certificate
 	relays map[*relay]struct{}
 }
 
@@ -68,7 +69,7 @@ func (w *wire) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.Config) 
 		if client = client.Clone(); client.ServerName == "" {
 			client.ServerName = public.Addr().String()
 		}
-		// Nothing here is secret, and keys against quantum computers take the race detector long.
+		// Nothing here is secret, and post-quantum key exchange is slow under the race detector.
 		client.CurvePreferences = []tls.CurveID{tls.CurveP256}
 		server = server.Clone()
 		server.CurvePreferences = []tls.CurveID{tls.X25519, tls.CurveP256}
@@ -77,7 +78,7 @@ func (w *wire) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.Config) 
 	}
 }
 
-// clientKey is what a node is known by when it calls another.
+// clientKey returns the public key that identifies a node when it calls another.
 func clientKey(client *tls.Config) (string, error) {
 	c, err := client.GetClientCertificate(&tls.CertificateRequestInfo{})
 	if err != nil {
@@ -109,7 +110,7 @@ func (w *wire) accept(i int, t *tap, at netip.AddrPort, server, client *tls.Conf
 	}
 }
 
-// add lets a connection in that comes to a member which is not cut off.
+// add accepts a connection, unless its target member is cut off.
 func (w *wire) add(r *relay) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -128,8 +129,9 @@ func (w *wire) drop(r *relay) {
 	delete(w.relays, r)
 }
 
-// connect dials the member and finds out who calls. A node that waits to be let in has no
-// member yet, and the others call it ten times a second: they are not worth a handshake.
+// connect dials the member and finds out which node is calling. It dials first to save a
+// handshake: a node that waits to be admitted has no member yet, and the others call it
+// ten times a second.
 func (w *wire) connect(r *relay, at netip.AddrPort, server, client *tls.Config) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 	defer cancel()
@@ -175,7 +177,7 @@ func (r *relay) copy() {
 	<-done
 }
 
-// close does not say goodbye in TLS's words, which could block.
+// close sends no TLS close alert, which could block.
 func (r *relay) close() {
 	for _, c := range []net.Conn{r.caller, r.member} {
 		switch c := c.(type) {

@@ -13,7 +13,7 @@ import (
 func init() { embed.SmallSegments() }
 
 // shortDir makes a temporary directory for sockets, whose paths have 107 bytes at most.
-// Where a build system has put TMPDIR far down, it is not in there.
+// If a build system has set a long TMPDIR, it uses /tmp instead.
 func shortDir() (string, error) {
 	where := os.TempDir()
 	if len(where) > 70 {
@@ -31,13 +31,13 @@ const virtualPrefix = "quorate-virtual-"
 
 var tidy = sync.OnceFunc(func() { sweep(memory) })
 
-// virtualDir makes a directory for a server in virtual time: in memory, unless
-// TMPDIR says where, or there is no such place.
+// virtualDir makes a directory for a server in virtual time. It is in memory,
+// unless TMPDIR is set or the system has no such file system.
 func virtualDir() (dir string, remove func(), err error) {
 	if os.Getenv("TMPDIR") == "" {
 		tidy()
 		if dir, err := os.MkdirTemp(memory, virtualPrefix); err == nil {
-			lock, _ := dirlock.Lock(dir) // without it the next sweep is an hour away
+			lock, _ := dirlock.Lock(dir) // without the lock, sweep still leaves it alone for an hour
 			return dir, func() { os.RemoveAll(dir); lock.Unlock() }, nil
 		}
 	}
@@ -45,9 +45,9 @@ func virtualDir() (dir string, remove func(), err error) {
 	return dir, func() { os.RemoveAll(dir) }, err
 }
 
-// sweep removes what test runs have left in memory that ended by a panic, a timeout or
-// Ctrl-C: it would stay there until the machine is started again. A directory that is
-// in use is locked a moment after it was made.
+// sweep removes the directories that test runs left in memory after a panic, a timeout
+// or Ctrl-C. They would otherwise stay until a reboot. A directory that is in use is
+// locked a moment after it was made.
 func sweep(where string) {
 	dirs, _ := filepath.Glob(filepath.Join(where, virtualPrefix+"*"))
 	for _, dir := range dirs {

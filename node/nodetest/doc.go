@@ -14,7 +14,7 @@
 // crashes, in thousands of orders. The words:
 //
 //   - [VirtualNode]: the server, and the first process on it. It is a
-//     recipes.Source, so the code under test takes it for a node.
+//     recipes.Source, so the code under test can use it as a node.
 //   - [Process]: another process on the same server, with its own etcd client,
 //     session and faults. It can crash, pause, and lose the raft leader.
 //   - [Fault]: something that goes wrong between a process and the server.
@@ -33,10 +33,10 @@
 // There is no network, no slow disk, no second member and no busy CPU. Faults are
 // made between the client and the server; the one member answers at once and never
 // forgets. A seed repeats the decisions about faults, call by call, but not the
-// schedule of goroutines that can run at the same instant. So a failure that needs
-// both may take a few repetitions (go test -count). A paused [Process] sends and
-// receives nothing, but its goroutines and timers go on, as they would not under
-// SIGSTOP. Test real processes, machines and disks with real ones.
+// schedule of goroutines that can run at the same instant. So a failure that
+// depends on both may take a few repetitions (go test -count). A paused [Process]
+// sends and receives nothing, but its goroutines and timers go on, as they would
+// not under SIGSTOP. Test real processes, machines and disks with real ones.
 //
 // Importing this package makes the segments of etcd's log small in this process.
 // Servers in virtual time keep their files in /dev/shm, if it exists and TMPDIR is

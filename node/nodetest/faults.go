@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// A Fault is a kind of what goes wrong between a process and the server.
+// A Fault is a kind of failure between a process and the server.
 type Fault string
 
 const (
 	// Delay: a request, an answer, a renewal or a watch's response takes up to
 	// Faults.MaxDelay. It stands for a slow network, a lost packet that is sent
-	// again, a collecting or starved process on either side.
+	// again, or a process on either side that collects garbage or gets no CPU.
 	Delay Fault = "delay"
 
 	// Error: a call is refused and has not been executed. It stands for a
@@ -22,13 +22,13 @@ const (
 	// too much to do (rpctypes.ErrTooManyRequests).
 	Error Fault = "error"
 
-	// Unknown: a write or a renewal is executed, now or up to MaxDelay later,
-	// and its caller gets an error. It stands for a connection that breaks
-	// before the answer (status Unavailable), for a deadline of the caller's
-	// that ends first (context.DeadlineExceeded, or rpctypes.ErrTimeout where
-	// there is none), for a request that lay in a queue of the network or of a
-	// deposed leader when its caller gave up, and for a leader that died after
-	// it had sent the entry on (rpctypes.ErrTimeoutDueToLeaderFail).
+	// Unknown: a write or a renewal is executed, now or up to MaxDelay later, and
+	// its caller gets an error. It stands for four cases. The connection breaks
+	// before the answer (status Unavailable). The caller's deadline ends first
+	// (context.DeadlineExceeded, or rpctypes.ErrTimeout without a deadline). The
+	// request is still queued in the network or at a deposed leader when its caller
+	// gives up. Or a leader dies after it has replicated the entry
+	// (rpctypes.ErrTimeoutDueToLeaderFail).
 	Unknown Fault = "unknown"
 
 	// LostWatch: a watch goes silent for up to MaxDelay, whatever happens, and
@@ -37,33 +37,33 @@ const (
 	// stands for a member that stops, and for a half-open connection.
 	LostWatch Fault = "lost-watch"
 
-	// Compaction: the server compacts its history, and a watch that is behind
-	// ends with rpctypes.ErrCompacted, the events it was about to deliver with
-	// it. It stands for a reader that is too slow, and for a compactor that ran
-	// while a connection was down. The compaction is real: reads of older
-	// revisions fail from then on.
+	// Compaction: the server compacts its history, and a watch that is behind ends
+	// with rpctypes.ErrCompacted. The events that it was about to deliver are lost.
+	// It stands for a reader that is too slow, and for a compactor that ran while a
+	// connection was down. The compaction is real: reads of older revisions fail
+	// from then on.
 	Compaction Fault = "compaction"
 
-	// NoLeader: for up to Faults.MaxNoLeader the process is where no raft
-	// leader is. It stands for an election, and for a process on the wrong side
-	// of a partition. Writes fail with rpctypes.ErrNoLeader and are not
-	// executed; reads are repeated, by the client, until their context ends or
-	// the leader is back, but serializable ones are answered; renewals wait as
-	// reads do. Watches hear nothing; those that clientv3.WithRequireLeader asks
-	// for end with ErrNoLeader after three election timeouts (3 s), and new ones
-	// are refused. The server does not stand still: leases expire on it, where a
-	// real cluster without a leader expires none.
+	// NoLeader: for up to Faults.MaxNoLeader the process reaches no raft leader. It
+	// stands for an election, and for a process on the wrong side of a partition.
+	// Writes fail with rpctypes.ErrNoLeader and are not executed; reads are
+	// repeated, by the client, until their context ends or the leader is back, but
+	// serializable ones are answered; renewals wait as reads do. Watches get no
+	// events. Watches opened with clientv3.WithRequireLeader end with ErrNoLeader
+	// after three election timeouts (3 s), and new ones are refused. The server
+	// does not stand still: leases expire on it, whereas a real cluster without a
+	// leader expires none.
 	NoLeader Fault = "no-leader"
 
-	// NoSpace: what puts a key, and the grant of a lease, is refused with
-	// rpctypes.ErrNoSpace and not executed. It stands for a disk that is nearly
-	// full, and for a database at its quota. It comes by VirtualNode.NoSpace alone.
+	// NoSpace: puts and lease grants are refused with rpctypes.ErrNoSpace and not
+	// executed. It stands for a disk that is nearly full, and for a database at its
+	// quota. Only VirtualNode.NoSpace causes it.
 	NoSpace Fault = "no-space"
 )
 
-// Faults says how often things go wrong: each a probability from 0 to 1, drawn
-// for each call, each response of a watch, and each watch that is opened. Their
-// sum is at most 1 to be meaningful.
+// Faults says how often things go wrong. Each rate is a probability between
+// 0 and 1. It is drawn for each call, each response of a watch, and each watch
+// that is opened. The sum should be at most 1.
 type Faults struct {
 	Delay      float64 // of a call or a response of a watch
 	Error      float64 // of a call
@@ -93,7 +93,7 @@ func (f Faults) withDefaults() Faults {
 	return f
 }
 
-// chosen is what an optional last argument comes to.
+// chosen returns the faults for an optional last argument.
 func chosen(f []Faults) *Faults {
 	c := DefaultFaults
 	if len(f) > 0 {
@@ -108,7 +108,7 @@ type site uint8
 
 const (
 	atRead   site = iota // a call without effects
-	atLocal              // one that a member answers alone
+	atLocal              // a call that one member answers alone
 	atWrite              // a call with effects, and a renewal
 	atPut                // a call with effects that needs space
 	atOpen               // a watch that is opened
@@ -116,7 +116,7 @@ const (
 )
 
 // verdict is one decision. Every decision draws the same number of values, so
-// that the n-th one of a method does not depend on what the others came to.
+// that the n-th one of a method does not depend on the results of earlier ones.
 type verdict struct {
 	fault   Fault         // "" = none
 	after   bool          // Delay: the answer is late, and not the request; Unknown: executed later
@@ -125,9 +125,9 @@ type verdict struct {
 	span    time.Duration // NoLeader
 }
 
-// dice makes the decisions of one process. Each method has a stream of its own,
-// from the seed, the process's name and the method's: what happens elsewhere
-// does not move it.
+// dice makes the decisions of one process. Each method has its own random
+// stream, derived from the seed, the process's name and the method's name. So
+// other calls do not affect it.
 type dice struct {
 	seed    int64
 	process string

@@ -18,7 +18,7 @@ type link struct {
 
 	mu         sync.Mutex
 	faults     *Faults       // nil = those of the VirtualNode
-	own        bool          // faults is the process's own word, nil meaning none
+	own        bool          // faults was set for this process; nil then means none
 	paused     chan struct{} // closed by resume; nil = running
 	leaderless time.Time     // until when
 
@@ -89,7 +89,7 @@ func (l *link) resume() {
 	}
 }
 
-// kill reports whether the process lived until now.
+// kill marks the process as dead, and reports whether it was alive until now.
 func (l *link) kill() (first bool) {
 	l.once.Do(func() { first = true; close(l.gone) })
 	return first
@@ -109,7 +109,7 @@ func (l *link) errDead() error {
 	return fmt.Errorf("process %s has ended: %w", l.name, context.Canceled)
 }
 
-// pass holds while the process is paused, and says whether it lives.
+// pass blocks while the process is paused. It returns an error if the process is dead.
 func (l *link) pass() error {
 	for {
 		l.mu.Lock()
@@ -142,7 +142,7 @@ func (l *link) sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// awaitLeader waits for a leader, for patience at the longest.
+// awaitLeader waits for a leader, for at most patience.
 func (l *link) awaitLeader(ctx context.Context, patience time.Duration) (found bool, err error) {
 	end := time.NewTimer(patience)
 	defer end.Stop()
@@ -169,7 +169,7 @@ func (l *link) awaitLeader(ctx context.Context, patience time.Duration) (found b
 	}
 }
 
-// decide draws for one call of method and notes what came of it.
+// decide draws the fault for one call of method, and records it.
 func (l *link) decide(method string, at site) verdict {
 	d := l.dice.decide(method, at, l.currentFaults())
 	if d.fault == "" {

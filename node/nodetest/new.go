@@ -15,17 +15,17 @@ import (
 )
 
 // readyTimeout bounds how long New and Cluster wait for the first linearizable
-// read. A single node needs milliseconds, a cluster two seconds, and on a machine
-// with ten times the work that it can do a minute.
+// read. A single node needs milliseconds, a cluster two seconds. On a machine
+// that is overloaded tenfold, a cluster needs a minute.
 const readyTimeout = 3 * time.Minute
 
 // New returns a running node that is closed when the test ends; an error of
 // Close, or a node that ended by itself, fails the test. The node is Ready.
 //
 // Without a Config, or where its fields are empty: a single node on a temporary
-// directory with a short path, raft's clock at 10 and 100 ms, no waiting for
-// the disk, a free port, and what the node logs from warnings on in the test's
-// log. A Config.EtcdConfig is called after these are set and has the last word.
+// directory with a short path, raft's clock at 20 and 100 ms, no waiting for
+// the disk, a free port, and the node's warnings and errors in the test's log.
+// A Config.EtcdConfig is called after these are set and can override them.
 //
 // New is not for testing/synctest bubbles, because of its sockets; [Virtual]
 // is.
@@ -86,7 +86,7 @@ func New(t testing.TB, cfg ...node.Config) *node.Node {
 }
 
 // testLog is a logger into the test's log. After stop, which runs when the node
-// is closed, nothing is written: a test that has ended takes no more lines.
+// is closed, nothing is written: a test must not log after it has ended.
 func testLog(t testing.TB, from slog.Level) (_ *slog.Logger, stop func()) {
 	w := &testWriter{to: t.Output()}
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: from})), w.stop

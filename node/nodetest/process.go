@@ -48,7 +48,7 @@ func (v *VirtualNode) newProcess(name string, incarnation int, o recipes.Options
 	return p
 }
 
-// Name is what the process was started as.
+// Name returns the name under which the process was started.
 func (p *Process) Name() string { return p.name }
 
 // Recipes returns the process's access to the recipes.
@@ -58,7 +58,7 @@ func (p *Process) Recipes() *recipes.Client { return p.recipes }
 func (p *Process) Etcd() *clientv3.Client { return p.etcd }
 
 // Context ends when the process crashes, and when the test's function returns.
-// What stands for the process's own work should run under it.
+// Run the process's own work under it.
 func (p *Process) Context() context.Context { return p.ctx }
 
 // Faults begins seeded faults in all that this process does. They replace earlier
@@ -87,7 +87,7 @@ func (p *Process) Crash() {
 	p.v.late.Go(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()             // nothing is waited for, and nothing can be given back
-		p.recipes.Close(ctx) // an error says just that
+		p.recipes.Close(ctx) // its error only says that
 		p.etcd.Close()
 	})
 	p.v.awaitIdle() // what it held is lost now; the rest of Close may take its time
@@ -108,7 +108,7 @@ func (p *Process) Pause() {
 // go on.
 func (p *Process) Resume() { p.link.resume() }
 
-// LoseLeader puts the process where no raft leader is, for d from now; see
+// LoseLeader cuts the process off from any raft leader for the time d; see
 // NoLeader. It returns at once.
 func (p *Process) LoseLeader(d time.Duration) {
 	p.v.note("%s is without a leader for %v", p.link.name, d)

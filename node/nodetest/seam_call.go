@@ -88,8 +88,8 @@ func refusal(d verdict) error {
 	return status.Error(codes.Unavailable, "connection error: desc = \"transport: Error while dialing: connect: connection refused\"")
 }
 
-// lose executes a call of which its caller hears an error: now, or, if d says
-// so, up to MaxDelay later.
+// lose executes a call, but returns an error to its caller. It executes the
+// call now or, if d says so, up to MaxDelay later.
 func lose[T any](ctx context.Context, l *link, d verdict, do func(context.Context) (T, error)) error {
 	if d.after {
 		l.v.later(d.wait, func(ctx context.Context) { do(ctx) })

@@ -58,9 +58,9 @@ func (f *faultyLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) 
 	return &faultyRenewals{Lease_LeaseKeepAliveClient: next, l: f.l, lease: f.LeaseClient, ctx: ctx, cancel: cancel}, nil
 }
 
-// faultyRenewals is a stream of renewals. What befalls a renewal before it is
-// executed happens in Send, the rest in Recv; a fault that ends the stream
-// cancels it, which wakes a Recv that waits for an answer that will not come.
+// faultyRenewals is a stream of renewals. Faults before a renewal is executed
+// happen in Send, all others in Recv. A fault that ends the stream cancels it.
+// That wakes a Recv that waits for an answer which will not come.
 type faultyRenewals struct {
 	pb.Lease_LeaseKeepAliveClient
 	l      *link
@@ -111,8 +111,8 @@ func (s *faultyRenewals) Send(in *pb.LeaseKeepAliveRequest) error {
 	return s.Lease_LeaseKeepAliveClient.Send(in)
 }
 
-// end makes Recv return err. Send itself says nothing, as a real one that has
-// put its message into a buffer.
+// end makes Recv return err. Send itself returns nil, like a real Send that has
+// buffered its message.
 func (s *faultyRenewals) end(err error) error {
 	s.cancel(broken{err})
 	return nil

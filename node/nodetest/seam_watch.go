@@ -172,8 +172,8 @@ func (f *faultyWatch) carry(r clientv3.WatchResponse) bool {
 	return f.deliver(r)
 }
 
-// leaderIsThere holds what a watch would say while there is no leader, and ends
-// a watch that requires one when that takes too long.
+// leaderIsThere holds back a watch's responses while there is no leader. If
+// that takes too long, it ends a watch that requires a leader.
 func (f *faultyWatch) leaderIsThere() bool {
 	patience := time.Duration(math.MaxInt64)
 	if f.requires {
@@ -186,7 +186,7 @@ func (f *faultyWatch) leaderIsThere() bool {
 	return found
 }
 
-// lost ends the watch, every second time with a word.
+// lost ends the watch, in half of the cases after a response with an error.
 func (f *faultyWatch) lost(d verdict) {
 	if f.l.pass() != nil {
 		return

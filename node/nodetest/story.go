@@ -16,8 +16,9 @@ func (v *VirtualNode) Injected() map[Fault]int {
 }
 
 // Bitten counts the faults that reached a caller of an etcd client: an error it
-// got, an answer it had to wait for, a watch that ended in its hands. It is
-// smaller than Injected, since clients repeat reads and renewals by themselves.
+// got, an answer it had to wait for, a watch that ended while it was reading.
+// It is smaller than Injected, since clients repeat reads and renewals by
+// themselves.
 func (v *VirtualNode) Bitten() map[Fault]int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -36,7 +37,7 @@ func (v *VirtualNode) bite(f Fault) {
 	v.bitten[f]++
 }
 
-// keptNotes is how much of its story a failed seed tells.
+// keptNotes is how many notes a failed seed prints.
 const keptNotes = 60
 
 // note remembers what was done to the processes, for the story.

@@ -24,8 +24,8 @@ const enough = 3
 // Virtual runs fn once for each seed from 1 to seeds, as the subtests seed=1,
 // seed=2 and so on, each on a fresh etcd server in virtual time: fn runs inside
 // a testing/synctest bubble, and the rules of that package hold in it. In
-// particular, every goroutine that fn starts must end; the ones that use v are
-// told to when fn returns, since v's processes end then (see
+// particular, every goroutine that fn starts must end; those that use v are
+// told to end when fn returns, since v's processes end then (see
 // [Process.Context]). fn may leave locks held.
 //
 // Seeds run on all cores at the same time, so fn must not share state between
@@ -45,7 +45,7 @@ func Virtual(t *testing.T, seeds int, fn func(t *testing.T, v *VirtualNode)) {
 	}
 	var next, failed atomic.Int64
 	var workers sync.WaitGroup
-	for range min(2*runtime.GOMAXPROCS(0), len(list)) { // twice: some wait for files
+	for range min(2*runtime.GOMAXPROCS(0), len(list)) { // twice the cores, since some workers wait for files
 		workers.Go(func() {
 			for failed.Load() < enough {
 				i := int(next.Add(1)) - 1

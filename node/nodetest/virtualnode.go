@@ -47,7 +47,7 @@ type VirtualNode struct {
 	dropped    int
 }
 
-// startVirtual starts what ends with t, which is a bubble's.
+// startVirtual starts a VirtualNode that ends with t. t must belong to a bubble.
 func startVirtual(t *testing.T, seed int64, dir string) *VirtualNode {
 	log, stop := testLog(t, slog.LevelError) // etcd warns of every request that is refused
 	v := &VirtualNode{
@@ -102,8 +102,8 @@ func (v *VirtualNode) all() []*Process {
 // VirtualNode a recipes.Source.
 func (v *VirtualNode) Recipes() *recipes.Client { return v.self.Recipes() }
 
-// Etcd returns the first process's etcd client. It meets faults, as everybody
-// does.
+// Etcd returns the first process's etcd client. It gets faults, like the client
+// of any process.
 func (v *VirtualNode) Etcd() *clientv3.Client { return v.self.Etcd() }
 
 // Self returns the first process, to crash or pause it, say.
@@ -116,12 +116,12 @@ func (v *VirtualNode) Server() *clientv3.Client { return v.member.Client() }
 // Seed returns the seed of this run.
 func (v *VirtualNode) Seed() int64 { return v.seed }
 
-// Rand returns a source of randomness that follows from the seed and is apart
-// from that of the faults. It must not be used by two goroutines at a time.
+// Rand returns a source of randomness that is derived from the seed and is
+// independent of the faults. It must not be used by two goroutines at a time.
 func (v *VirtualNode) Rand() *rand.Rand { return v.rand }
 
 // Process returns the process of that name, and starts it if there is none or
-// if it has crashed. opts are for a start; without an Owner, the name is it,
+// if it has crashed. opts apply only to a start. Owner defaults to the name,
 // and CloseEtcd has no effect. A start that is refused fails the test.
 func (v *VirtualNode) Process(name string, opts ...recipes.Options) *Process {
 	v.mu.Lock()
@@ -129,7 +129,7 @@ func (v *VirtualNode) Process(name string, opts ...recipes.Options) *Process {
 	p := v.processes[name]
 	switch {
 	case v.ended && p == nil:
-		return v.self // which has ended
+		return v.self // self has ended too
 	case v.ended, p != nil && !p.Crashed():
 		return p
 	}
@@ -143,9 +143,9 @@ func (v *VirtualNode) Process(name string, opts ...recipes.Options) *Process {
 	return p
 }
 
-// Faults begins seeded faults in all processes, those to come included, but not
-// in one that had its own word from Process.Faults or Process.Heal. Without an
-// argument, DefaultFaults.
+// Faults begins seeded faults in all processes, including future ones. It
+// leaves out processes on which Process.Faults or Process.Heal was called.
+// Without an argument it uses DefaultFaults.
 func (v *VirtualNode) Faults(f ...Faults) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -165,7 +165,7 @@ func (v *VirtualNode) Heal() {
 	}
 }
 
-// LoseLeader puts all processes where no raft leader is, for d from now; see
+// LoseLeader cuts all processes off from any raft leader for the time d; see
 // NoLeader. It returns at once.
 func (v *VirtualNode) LoseLeader(d time.Duration) {
 	v.note("no leader for %v", d)
@@ -176,8 +176,8 @@ func (v *VirtualNode) LoseLeader(d time.Duration) {
 	v.leaderMoved()
 }
 
-// NoSpace has the server refuse, for d from now, whatever needs space; see the Fault of
-// that name. It returns at once.
+// NoSpace makes the server refuse all calls that need space, for the time d; see the
+// Fault of that name. It returns at once.
 func (v *VirtualNode) NoSpace(d time.Duration) {
 	v.note("no space for %v", d)
 	v.count(NoSpace)
@@ -205,8 +205,8 @@ func (v *VirtualNode) leaderMoves() <-chan struct{} {
 	return v.moved.Next()
 }
 
-// LeaseOf returns the lease that the server has the key on, such as the Key of
-// a recipes.Held; 0 if there is no such key, or it has no lease.
+// LeaseOf returns the lease of a key on the server, such as the Key of a
+// recipes.Held. It returns 0 if there is no such key, or it has no lease.
 func (v *VirtualNode) LeaseOf(key string) clientv3.LeaseID {
 	r, err := v.Server().Get(context.Background(), key)
 	if err != nil {
@@ -219,7 +219,7 @@ func (v *VirtualNode) LeaseOf(key string) clientv3.LeaseID {
 	return clientv3.LeaseID(r.Kvs[0].Lease)
 }
 
-// ExpireLease ends a lease on the server now, without a word to its owner, and
+// ExpireLease ends a lease on the server now, without telling its owner, and
 // reports whether there was one. It stands for a lease whose time was up on the
 // server while its owner thought otherwise, and for etcdctl lease revoke.
 func (v *VirtualNode) ExpireLease(id clientv3.LeaseID) bool {
@@ -249,15 +249,15 @@ func (v *VirtualNode) compact() (rev int64, err error) {
 	rev = r.Header.Revision
 	_, err = v.Server().Compact(context.Background(), rev)
 	if errors.Is(err, rpctypes.ErrCompacted) {
-		err = nil // somebody was faster, and went further
+		err = nil // another compaction came first, and went further
 	}
 	return rev, err
 }
 
 // Elapse lets d of virtual time pass and returns when every goroutine of the
-// bubble waits for something: what was due has been done. Where several
-// goroutines do this, use it in place of synctest.Wait, which only one may call
-// at a time; Process.Crash calls it too.
+// bubble waits for something: all work that was due is then done. Several
+// goroutines may call it at once, unlike synctest.Wait, so use it instead;
+// Process.Crash calls it too.
 func (v *VirtualNode) Elapse(d time.Duration) {
 	time.Sleep(d)
 	v.awaitIdle()

@@ -9,18 +9,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A witness goes with one call of the etcd client, through all repetitions that
-// the client makes by itself. So in the end it knows which faults reached the
-// caller.
+// A witness follows one call of the etcd client through all of the client's own
+// retries. So in the end it knows which faults reached the caller.
 type witness struct {
 	mu      sync.Mutex
 	delayed bool
-	last    Fault // of those that make errors
+	last    Fault // the last fault that causes an error
 }
 
 type witnessKey struct{}
 
-// mark tells the witness of ctx's call, if there is one, of a fault.
+// mark records a fault with the witness of ctx's call, if there is one.
 func mark(ctx context.Context, f Fault) {
 	w, _ := ctx.Value(witnessKey{}).(*witness)
 	if w == nil || f == "" {
