@@ -14,14 +14,13 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// ownAddress is the address at which the others are told to reach this node. It is found at the start.
-// If the machine gets another one later, by DHCP, say, the node must be restarted. A node with data
-// also starts while the network is down and no address can be found: it then tells the address that
-// it had when its cluster formed. mine and unplugged belong to the state loop once Start has
-// returned.
+// ownAddress is the address that this node advertises. It is found at the start. If the machine gets
+// another address later, by DHCP for example, the node must be restarted. A node with data also starts
+// while the network is down and no address can be found. It then advertises the address that it had
+// when its cluster formed. After Start has returned, the state loop owns mine and unplugged.
 type ownAddress struct {
 	find      bootstrap.OwnAddr
-	mine      netip.Addr              // what the others are told; not valid for a single node
+	mine      netip.Addr              // the advertised address; not valid for a single node
 	unplugged bool                    // no address could be found at the start
 	problem   atomic.Pointer[Problem] // nil if there is none
 }
@@ -43,7 +42,7 @@ func (n *Node) ownAddr(o bootstrap.OwnAddr) (netip.Addr, error) {
 	return n.address.mine, nil
 }
 
-// lastAddr is the address that the node is known to have had.
+// lastAddr returns the node's last known address.
 func lastAddr(s bootstrap.State) netip.Addr {
 	if u, err := url.Parse(s.Born); err == nil && s.Born != "" {
 		if a, err := netip.ParseAddr(u.Hostname()); err == nil {
@@ -57,7 +56,7 @@ func lastAddr(s bootstrap.State) netip.Addr {
 	return netip.Addr{}
 }
 
-// look checks whether the others are still told the right address.
+// look checks whether the advertised address is still right.
 func (a *ownAddress) look() {
 	if !a.mine.IsValid() {
 		return
@@ -78,7 +77,8 @@ func (a *ownAddress) look() {
 	}
 }
 
-// stays reports whether the machine still has the address, beside one that it prefers now.
+// stays reports whether the machine still has the advertised address, although it prefers another
+// now.
 func (a *ownAddress) stays() bool {
 	addrs, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(addrs, func(x net.Addr) bool {
@@ -87,8 +87,8 @@ func (a *ownAddress) stays() bool {
 	})
 }
 
-// spelled returns the peer URL as the member m can publish it: in another spelling, if etcd's list
-// still has it for another member.
+// spelled returns the peer URL that the member m can publish. If etcd's list still has that URL
+// for another member, it returns a different spelling.
 func spelled(m *embed.Member, url string) string {
 	self := m.Status().ID
 	if slices.ContainsFunc(m.Members(), func(x embed.MemberInfo) bool { return x.ID != self && slices.Contains(x.PeerURLs, url) }) {

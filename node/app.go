@@ -10,11 +10,12 @@ import (
 	"runtime"
 )
 
-// An App is an application that uses the cluster through this node. What it sees looks like a whole
-// etcd: it has keys, leases, locks and all other recipes but files, and cannot name those of others.
+// An App is an application that uses the cluster through this node. The application sees what looks
+// like a whole etcd. It has its own keys, leases, locks and all other recipes but files, and cannot
+// reach those of other applications.
 //
-// Each has two sockets, as the node has: see [Node.AppSocket]. [Dial] works on them. docs/apps.md says
-// where an application differs from an etcd.
+// Like the node, each application has two sockets: see [Node.AppSocket]. [Dial] works on them.
+// docs/apps.md says where an application differs from an etcd.
 type App struct {
 	// Name is 1 to 32 of a-z, 0-9 and "-", and does not begin with "-". The same name on several
 	// nodes is the same application.
@@ -30,14 +31,14 @@ type App struct {
 	Listen string
 
 	// Group is a group, by name or number, whose members may use the sockets, and the port if it is
-	// on loopback. Root and the node's user always may. It needs Config.Socket, whose directory
-	// everybody may then pass through. If empty, the sockets are for the node's user, and a port on
-	// loopback is for all users of this machine.
+	// on loopback. Root and the node's user always may. It needs Config.Socket. All users then get
+	// search permission on that socket's directory. If empty, the sockets are for the node's user,
+	// and a port on loopback is for all users of this machine.
 	Group string
 
 	// Quota bounds what the application stores, in bytes, with its history of 30 s; at least 64 KiB.
 	// Beyond it writes fail with etcd's "database space exceeded", and deletions work. Each node
-	// learns every 30 s what others have written. If zero, 64 MiB.
+	// learns every 30 s what was written through other nodes. If zero, 64 MiB.
 	Quota int64
 
 	// Files is how many bytes the application's own [recipes.Files] may take on this machine. They
@@ -51,7 +52,8 @@ const (
 	appsDir         = "apps" // beside the control socket
 )
 
-// appName is what an application can be called. It becomes a part of paths, keys and certificates.
+// appName matches the valid names of applications. A name becomes part of paths, keys and
+// certificates.
 var appName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 
 const appNameRule = "use 1 to 32 of a-z, 0-9 and -, and begin with a letter or digit"
@@ -131,7 +133,7 @@ func (s sockets) placeApp(name string) (sockets, error) {
 	return placeSockets(Config{Socket: s.appControl(name)}, "")
 }
 
-// planApp also says who may use them.
+// planApp is like placeApp, but also sets the group and modes of the sockets.
 func (s sockets) planApp(a App) (sockets, error) {
 	own, err := s.placeApp(a.Name)
 	if err != nil || a.Group == "" {
@@ -144,7 +146,7 @@ func (s sockets) planApp(a App) (sockets, error) {
 	return own, nil
 }
 
-// planApps refuses applications whose sockets cannot be.
+// planApps returns an error if the sockets of an application cannot be created.
 func (s sockets) planApps(apps []App) error {
 	for _, a := range apps {
 		if _, err := s.planApp(a); err != nil {

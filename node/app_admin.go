@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// AppInfo describes an application. Quota and the ways in are those of the node that was asked; they are
-// empty if its configuration does not have the application.
+// AppInfo describes an application. Quota, Socket, Port, Group and TLS come from the configuration of
+// the node that was asked. They are empty if that configuration does not have the application.
 type AppInfo struct {
 	Name   string `json:"name"`
 	Keys   int64  `json:"keys"`
@@ -27,7 +27,7 @@ type AppInfo struct {
 
 // An AppCertificate lets its holder use the network ports of one application, on all nodes. Its parts are in PEM.
 type AppCertificate struct {
-	CA   string `json:"ca"` // by which the holder knows the nodes
+	CA   string `json:"ca"` // verifies the nodes' certificates
 	Cert string `json:"cert"`
 	Key  string `json:"key"` // secret
 }
@@ -40,8 +40,9 @@ type AppCertificateOptions struct {
 
 // RemoveAppOptions for [Node.RemoveApp]; the zero value is usable.
 type RemoveAppOptions struct {
-	// Force removes an application that still has leases, and revokes them. A program of it that still
-	// runs may then believe for a while that it holds a lock which another one has taken.
+	// Force removes an application that still has leases, and revokes them. If one of its programs
+	// still runs, that program may believe for a while that it holds a lock which another program has
+	// taken.
 	Force bool `json:"force,omitempty"`
 }
 
@@ -49,7 +50,8 @@ func (n *Node) appPart(name string) appwall.Part {
 	return appwall.PartOf(n.Etcd().ActiveConnection(), name)
 }
 
-// appNames returns the applications of this node and those that others have left in the store.
+// appNames returns the names of this node's applications and of all others that have data in the
+// store.
 func (n *Node) appNames(ctx context.Context) ([]string, error) {
 	names, err := appwall.Names(ctx, n.Etcd().ActiveConnection())
 	if err != nil {
@@ -62,7 +64,7 @@ func (n *Node) appNames(ctx context.Context) ([]string, error) {
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !appName.MatchString(name) }), nil
 }
 
-// knowApp refuses a name that is no application's. Revoking a misspelt one would seem to work.
+// knowApp refuses an unknown name. Otherwise revoking a misspelt name would seem to work.
 func (n *Node) knowApp(ctx context.Context, name string) error {
 	names, err := n.appNames(ctx)
 	if err != nil || slices.Contains(names, name) {
@@ -102,9 +104,9 @@ func (n *Node) Apps(ctx context.Context) ([]AppInfo, error) {
 	return all, nil
 }
 
-// RemoveApp deletes all that an application has stored. Its ways in stay while Config.Apps has it, and
-// its certificates stay as they are. It returns [ErrApp] if there is no such application, or if it has
-// leases: a program of it may still run.
+// RemoveApp deletes all that an application has stored. Its sockets and port stay while Config.Apps
+// has it, and its certificates stay as they are. It returns [ErrApp] if there is no such application,
+// or if it has leases: one of its programs may still run.
 func (n *Node) RemoveApp(ctx context.Context, name string, opts ...RemoveAppOptions) error {
 	if err := n.knowApp(ctx, name); err != nil {
 		return err
@@ -152,9 +154,9 @@ func (n *Node) AppCertificate(ctx context.Context, name string, opts ...AppCerti
 	return AppCertificate{CA: string(keys.CAPEM()), Cert: string(leaf.CertPEM), Key: string(key)}, nil
 }
 
-// RevokeAppCertificates ends all certificates that an application has got so far. All nodes refuse them
-// from then on, and close their connections within a second. A node that is cut off from the others
-// learns of it when it is back. It returns [ErrApp] if there is no such application.
+// RevokeAppCertificates revokes all certificates that were made for an application so far. All nodes
+// refuse them from then on, and close their connections within a second. A node that is cut off from
+// the others learns of it when it is back. It returns [ErrApp] if there is no such application.
 func (n *Node) RevokeAppCertificates(ctx context.Context, name string) error {
 	if err := n.knowApp(ctx, name); err != nil {
 		return err

@@ -18,7 +18,8 @@ import (
 	"github.com/quorate/quorate/node/internal/appport"
 )
 
-// startPort serves the application's port; keep opens it. local answers callers of this machine.
+// startPort sets up the servers of the application's port; keep opens the port. The handler local
+// serves a loopback port.
 func (s *servedApp) startPort(local http.Handler) (err error) {
 	cfg := appport.Config{App: s.Name, Addr: s.addr(), Log: s.n.log}
 	mux := http.NewServeMux()
@@ -32,7 +33,8 @@ func (s *servedApp) startPort(local http.Handler) (err error) {
 			return err
 		}
 		mux.Handle("/", s.routes(true))
-		// The certificate has proved the caller, so any host will do. A browser that has it still may not ask for other sites.
+		// The certificate has authenticated the caller, so any Host header is accepted. Cross-site requests are still
+		// refused, even from a browser that has the certificate.
 		h = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			web.Guard([]string{r.Host}, api.Exact(mux)).ServeHTTP(w, r)
 		})
@@ -59,8 +61,8 @@ func (s *servedApp) url() string {
 	return u.String()
 }
 
-// host is the address of the port. If it listens on all, it is the one at which other nodes reach this
-// one, and else the name of the machine.
+// host returns the address of the port. If the port listens on all addresses, host returns the node's
+// advertised address, or else the machine's name.
 func (s *servedApp) host() string {
 	if ip := s.addr().Addr(); !ip.IsUnspecified() {
 		return ip.String()
@@ -86,7 +88,7 @@ func (s *servedApp) portTLS() (*appport.TLS, error) {
 			return nil, fmt.Errorf("read the CA for application %s: %w", s.Name, err)
 		}
 		t.CAs.AppendCertsFromPEM(ca)
-		t.Certificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { // anew each time, since its owner renews it
+		t.Certificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { // read each time, since the user renews it
 			pair, err := tls.LoadX509KeyPair(c.files.CertFile, c.files.KeyFile)
 			return &pair, err
 		}

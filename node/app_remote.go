@@ -52,7 +52,7 @@ func (n *Node) serveApps(do func(context.Context, appRequest) (any, error)) http
 			answer(w, nil, refused("starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready"))
 			return
 		}
-		http.NewResponseController(w).SetReadDeadline(time.Time{}) // or the server's read timeout would end the call
+		http.NewResponseController(w).SetReadDeadline(time.Time{}) // otherwise the server's read timeout would end the call
 		v, err := do(r.Context(), req)
 		answer(w, v, err)
 	}
@@ -94,7 +94,7 @@ func (r Remote) askApps(ctx context.Context, method, path string, req appRequest
 		return r.decode(resp.Body, v)
 	case !errors.As(err, &no) || json.Unmarshal(no.body, &p) != nil || p.What == "":
 		return err
-	case p.Do == "": // no refusal: the store has failed
+	case p.Do == "": // not a refusal: the store has failed
 		return errors.New(p.What)
 	}
 	return &Error{Problem: p, Err: ErrApp}

@@ -55,7 +55,7 @@ func (s *servedApp) routes(remote bool) http.Handler {
 func (s *servedApp) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
 	p := Problem{Code: "app-only", What: "application " + s.Name + " may not use " + r.URL.Path, Why: "it concerns the whole node or cluster", Do: "ask on the node's own socket"}
 	if r.URL.Path == reportsPath {
-		http.Error(w, p.What+": "+p.Do, http.StatusForbidden) // which peer events prints
+		http.Error(w, p.What+": "+p.Do, http.StatusForbidden) // peer events prints this text
 		return
 	}
 	web.Answer(w, http.StatusForbidden, p)
@@ -75,7 +75,7 @@ func (s *servedApp) status() Status {
 	return told
 }
 
-// probe answers whether check passes. Its error is not told, since it names other machines.
+// probe answers whether check passes. It hides check's error, which may name other machines.
 func probe(check func(context.Context) error, failed string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)

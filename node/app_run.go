@@ -26,13 +26,13 @@ import (
 // apps are the applications of a running node. Start writes the list.
 type apps []*servedApp
 
-// A servedApp is one application with its ways in.
+// A servedApp is one application with its sockets and port.
 type servedApp struct {
 	App
 	n       *Node
 	sockets sockets
 	world   *appwall.World
-	callers *recipes.Client // holds for those who take part over HTTP, as Node.callers does
+	callers *recipes.Client // holds locks for HTTP callers, as Node.callers does
 	files   *files.Keeper
 	port    *appport.Port // nil without one
 
@@ -40,13 +40,13 @@ type servedApp struct {
 	cancel   context.CancelFunc
 	servers  []*http.Server
 	serving  sync.WaitGroup
-	problems atomic.Pointer[[]Problem] // that keep found last
+	problems atomic.Pointer[[]Problem] // the last result of keep
 
-	mu            sync.Mutex // keep does not run beside stop
+	mu            sync.Mutex // prevents keep from running during stop
 	control, etcd *listen.Socket
 }
 
-// startApps opens the ways in. If it fails, it leaves none open.
+// startApps opens the sockets and ports of all applications. If it fails, it leaves none open.
 func (n *Node) startApps() error {
 	var all apps
 	for _, a := range n.cfg.Apps {
@@ -61,7 +61,7 @@ func (n *Node) startApps() error {
 		}
 	}
 	n.apps = all
-	if problems := all.keep(); len(problems) > 0 { // which opens the ports
+	if problems := all.keep(); len(problems) > 0 { // keep opens the ports
 		n.swept.Store(&problems)
 	}
 	return nil
@@ -117,7 +117,7 @@ func (s *servedApp) limited(l net.Listener) net.Listener {
 func (s *servedApp) serve(l net.Listener, h http.Handler) {
 	server := &http.Server{
 		Handler: h, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: readTimeout, ReadTimeout: readTimeout,
-		IdleTimeout: 10 * time.Minute, // clients of etcd keep connections in pools, and a write on a closed one is not repeated
+		IdleTimeout: 10 * time.Minute, // etcd clients pool their connections, and do not repeat a write on a closed one
 		BaseContext: func(net.Listener) context.Context { return s.ctx }, ConnContext: withCaller,
 		ErrorLog: slog.NewLogLogger(s.n.log.Handler(), slog.LevelDebug),
 	}
@@ -126,7 +126,8 @@ func (s *servedApp) serve(l net.Listener, h http.Handler) {
 }
 
 // listen opens a socket in the application's directory. The group may enter that directory but not write
-// it, so it cannot put a socket of its own there. Others may pass through the two above it.
+// it, so it cannot put a socket of its own there. All users get search permission on the two directories
+// above it.
 func (s *servedApp) listen(path string) (net.Listener, error) {
 	dir := filepath.Dir(path)
 	all := filepath.Dir(dir)
@@ -148,13 +149,13 @@ func (s *servedApp) listen(path string) (net.Listener, error) {
 			return nil, failed(err)
 		}
 	}
-	if err := os.Chmod(dir, s.sockets.dirMode); err != nil { // also where an earlier start had a group
+	if err := os.Chmod(dir, s.sockets.dirMode); err != nil { // also if an earlier start had a group
 		return nil, failed(err)
 	}
 	return s.sockets.open(path)
 }
 
-// letPass lets everybody reach what is in a directory by its name, without listing it.
+// letPass gives all users search permission on a directory, but no permission to list it.
 func letPass(dir string) error {
 	const pass = 0o011
 	fi, err := os.Stat(dir)
@@ -164,7 +165,8 @@ func letPass(dir string) error {
 	return os.Chmod(dir, fi.Mode()|pass)
 }
 
-// keep opens ports that were taken and sockets that were removed, and returns what is still wrong.
+// keep opens ports that were in use and sockets that were removed. It returns the remaining
+// problems.
 func (all apps) keep() (problems []Problem) {
 	for _, s := range all {
 		own := s.keep()
@@ -212,7 +214,7 @@ func (s *servedApp) keep() (problems []Problem) {
 	return problems
 }
 
-// together calls do at the same time for the clients of all applications and for others.
+// together calls do concurrently for each application's client and for each client in others.
 func (all apps) together(others []*recipes.Client, do func(*recipes.Client) error) error {
 	clients := others
 	for _, s := range all {
@@ -229,7 +231,7 @@ func (all apps) together(others []*recipes.Client, do func(*recipes.Client) erro
 	return errors.Join(errs...)
 }
 
-// rest gives back what callers hold over HTTP, those of others too.
+// rest releases what HTTP callers hold, in all applications and in the clients in others.
 func (all apps) rest(ctx context.Context, others ...*recipes.Client) error {
 	return all.together(others, func(c *recipes.Client) error { return c.Rest(ctx) })
 }
@@ -240,9 +242,9 @@ func (all apps) resume() {
 	}
 }
 
-// close gives back what callers hold over HTTP, those of others too, and then closes all ways in. The
-// leases that applications have taken themselves stay: their programs go on, and renew them elsewhere
-// or after a restart.
+// close releases what HTTP callers hold, in all applications and in the clients in others. Then it
+// closes the applications' sockets and ports. Leases that applications took themselves stay: their
+// programs keep running, and renew them at another node or after a restart.
 func (all apps) close(ctx context.Context, others ...*recipes.Client) error {
 	err := all.together(others, func(c *recipes.Client) error { return c.Close(ctx) })
 	var stopped sync.WaitGroup
@@ -256,7 +258,7 @@ func (all apps) close(ctx context.Context, others ...*recipes.Client) error {
 	return err
 }
 
-// stop undoes start, however far that came.
+// stop undoes start, even a start that failed halfway.
 func (s *servedApp) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

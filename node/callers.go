@@ -16,12 +16,13 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Other processes of the machine hold locks through the control socket. They live on when this
-// process is killed, so what they hold must not end early then. It stands on the leases of a client
-// of its own: the node does not remember these, so neither the next start nor a [Guard] ends them.
+// Other processes on the machine hold locks through the control socket. They survive when this
+// process is killed, so their locks must not end early then. These locks therefore use the leases
+// of a separate client. The node does not record those leases, so neither the next start nor a
+// [Guard] revokes them.
 
-// callersTTL is the least TTL of these leases. A caller reads a line every two seconds, and each must
-// be good for five.
+// callersTTL is the minimum TTL of these leases. A caller reads a line every two seconds, and each
+// line must stay valid for five.
 const callersTTL = 10 * time.Second
 
 func (n *Node) startCallers() (err error) {
@@ -35,12 +36,12 @@ func (n *Node) startCallers() (err error) {
 	return nil
 }
 
-// notify makes events of what happens to locks.
+// notify adds a lock event to the node's events.
 func (n *Node) notify(e recipes.Event) {
 	n.events.add(Event{Type: e.Type, Name: e.Name, Text: e.Text, Fence: e.Fence})
 }
 
-// holds answers those who take part over HTTP.
+// holds returns the handlers through which HTTP callers hold locks and other recipes.
 func (n *Node) holds() *api.Holds {
 	return &api.Holds{Room: api.AtMost(maxHolds), Caller: n.caller, API: n.api(nil), Client: func() *recipes.Client {
 		if n.phase.Load() == Starting { // Start writes the client before the phase
@@ -77,8 +78,8 @@ func (n *Node) remoteCaller(r *http.Request) string {
 	return r.RemoteAddr
 }
 
-// closeClients gives back what this process and its callers hold. Callers are told to end their
-// work, and get the time for it.
+// closeClients releases what this process and its callers hold. Callers are told to end their
+// work, and get time to do so.
 func (n *Node) closeClients(ctx context.Context) error {
 	given := make(chan error, 1)
 	go func() { given <- n.apps.close(ctx, n.callers) }()

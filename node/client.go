@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// A client is a guest that never gets a member: see [Config].Client. It has no gossip and no cluster
-// RPC of its own, so no other node knows it.
+// A client is a guest that never gets a member: see [Config].Client. It runs neither gossip nor a
+// cluster RPC server, so no other node knows it.
 
 // A driver knows the other nodes. It is a [bootstrap.Driver], or a [bootstrap.Client] on a client.
 type driver interface {
@@ -42,8 +42,8 @@ func (n *Node) startClient() error {
 	return nil
 }
 
-// rpcAddrs returns where the machines with these gossip addresses answer the cluster RPC. A machine
-// with the configured gossip port has the configured ports; any other has its ports in a row.
+// rpcAddrs returns the cluster RPC addresses for these gossip addresses. A machine with the
+// configured gossip port has the configured ports. Any other machine has consecutive ports.
 func rpcAddrs(gossip []netip.AddrPort, p bootstrap.Ports) (addrs []netip.AddrPort) {
 	for _, a := range gossip {
 		port := a.Port() + 1
@@ -64,8 +64,8 @@ func isLocal(addr netip.Addr) bool {
 	})
 }
 
-// checkClientDir refuses the directory of a member. As a client that node would be silent, and its
-// cluster would miss a vote without being told why.
+// checkClientDir refuses the directory of a member. As a client, that node would not answer its
+// cluster, which would lose a vote without knowing why.
 func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 	if !s.Started && !s.Member && (s.Pledge == nil || s.Left) && !dir.HasMember() {
 		return nil
@@ -74,7 +74,7 @@ func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 		"give the client another DataDir, or none; to make this machine a client for good, run it without Client once more, and there: peer leave", nil)
 }
 
-// notMember is the refusal of a change that only a node with a place in its cluster can make.
+// notMember is the error for a change that a client cannot make.
 func notMember(why string) error {
 	return refused("node-client", "this node is a client", why, "run the command on the machine that you mean, or drop Client from the configuration of this one")
 }

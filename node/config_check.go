@@ -1,8 +1,8 @@
 package node
 
-// Check returns the configuration with its defaults filled in, or refuses what
-// [Start] would refuse about it alone. It touches no file and no network, so
-// Start may still find fault with either.
+// Check returns the configuration with its defaults filled in, or the error
+// that [Start] would find in the configuration itself. It touches no file and
+// no network, so Start may still fail because of those.
 func (c Config) Check() (Config, error) {
 	err := c.check()
 	return c, err

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/node/internal/files"
 )
 
-// The control socket speaks HTTP/1 from the moment Start has taken the data
-// directory, before any etcd runs, so that a node that cannot go on can say so:
+// The control socket speaks HTTP/1. It opens as soon as Start has locked the data
+// directory, before etcd runs, so that a blocked node can report why:
 //
 //	GET /v1/status            Status as JSON
 //	GET /v1/events            server-sent events; Last-Event-ID or ?after=ID
@@ -36,8 +36,8 @@ const (
 	readTimeout     = 5 * time.Second
 	readyTimeout    = 2 * time.Second
 	maxControlConns = 1024
-	maxStreams      = 192 // streams stay open: the rest is for short requests, such as the status
-	maxHolds        = 512 // likewise, apart from the streams
+	maxStreams      = 192 // streams stay open, so some connections are kept for short requests
+	maxHolds        = 512 // likewise, counted separately from streams
 )
 
 // control serves the control socket. It owns its goroutines: stop joins them.
@@ -70,7 +70,7 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 		Handler:           api.Exact(mux),
 		MaxHeaderBytes:    maxHeaderBytes,
 		ReadHeaderTimeout: readTimeout,
-		ReadTimeout:       readTimeout, // no request has a body to speak of
+		ReadTimeout:       readTimeout, // requests have small bodies
 		IdleTimeout:       time.Minute,
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ConnContext:       withCaller,
@@ -85,7 +85,8 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	return c
 }
 
-// routeOwn adds the routes by which callers take part in the cluster. A program can mount only the holds.
+// routeOwn adds the routes through which callers use the recipes. Of these, a program can mount only the
+// holds.
 func (n *Node) routeOwn(mux api.Mux) {
 	n.api(api.AtMost(maxStreams)).RouteKeys(mux)
 	n.api(nil).RouteRemovals(mux)

@@ -19,7 +19,7 @@ import (
 //	                            Answers with Restored.
 func (n *Node) routeRestore(mux *http.ServeMux) {
 	mux.HandleFunc("POST /v1/restore", func(w http.ResponseWriter, r *http.Request) {
-		http.NewResponseController(w).SetReadDeadline(time.Time{}) // a snapshot takes its time
+		http.NewResponseController(w).SetReadDeadline(time.Time{}) // uploading a snapshot takes long
 		q := r.URL.Query()
 		opts := RestoreOptions{DryRun: q.Get("dry_run") == "true", NoWait: q.Get("no_wait") == "true"}
 		from := q.Get("from")
@@ -39,7 +39,7 @@ func (n *Node) routeRestore(mux *http.ServeMux) {
 	})
 }
 
-// receive writes a snapshot that somebody sends into a file.
+// receive writes an uploaded snapshot into a file.
 func (s *snapshots) receive(body io.Reader) (path string, err error) {
 	if err := os.MkdirAll(s.dir.Snapshots(), 0o700); err != nil {
 		return "", s.failed(err)

@@ -37,7 +37,7 @@ func (n *Node) routeSnapshots(mux *http.ServeMux) {
 		out := &begunWriter{w: w}
 		if err := n.Snapshot(r.Context(), out); err != nil {
 			if out.begun {
-				panic(http.ErrAbortHandler) // the reader must not take it for whole
+				panic(http.ErrAbortHandler) // the reader must not think that the snapshot is complete
 			}
 			answer(w, nil, err)
 		}
@@ -58,12 +58,12 @@ func (b *begunWriter) Write(p []byte) (int, error) {
 	return b.w.Write(p)
 }
 
-// SetWriteDeadline lets a reader be given up that takes nothing any more: see [embed.Member.SendSnapshot].
+// SetWriteDeadline allows giving up on a reader that has stopped reading: see [embed.Member.SendSnapshot].
 func (b *begunWriter) SetWriteDeadline(t time.Time) error {
 	return http.NewResponseController(b.w).SetWriteDeadline(t)
 }
 
-// answer answers a request with v, or with why it is refused.
+// answer responds with v, or with the reason for the refusal.
 func answer(w http.ResponseWriter, v any, err error) {
 	if err == nil {
 		web.Answer(w, http.StatusOK, v)
@@ -77,5 +77,6 @@ func answer(w http.ResponseWriter, v any, err error) {
 	web.Answer(w, http.StatusConflict, p)
 }
 
-// refusals are the sentinels that a Remote's errors wrap, where it is not ErrSnapshot.
+// refusals maps problem codes to the sentinels that a Remote's errors wrap. All other codes wrap
+// ErrSnapshot.
 var refusals = map[string]error{"snapshot-space": embed.ErrNoSpace, "data-newer": embed.ErrVersion}

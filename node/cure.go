@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// withCure adds to an error the command that brings the node's data back: from a snapshot for a
-// single node, from the other nodes for one of several. The member itself knows of neither.
+// withCure adds to an error the command that recovers the node's data: from a snapshot for a
+// single node, from the other nodes in a cluster. The member itself knows neither way.
 func (n *Node) withCure(err error) error { return withCure(n.cfg, n.dir, err) }
 
 func withCure(cfg Config, dir datadir.Dir, err error) error {
@@ -50,7 +50,7 @@ func withRoom(dir string, err error) error {
 	return &Error{Problem: told, Err: err}
 }
 
-// cure is what brings the data of this node back, in one command.
+// cure returns the command that recovers this node's data.
 func cure(cfg Config, dir datadir.Dir) string {
 	if len(cfg.Join) > 0 {
 		return cureOfSeveral(dir)
@@ -58,7 +58,7 @@ func cure(cfg Config, dir datadir.Dir) string {
 	return cureOfOne(dir)
 }
 
-// cureOfSeveral is for a node whose data the others have.
+// cureOfSeveral returns the advice for a node of a cluster, where other nodes have the data.
 func cureOfSeveral(dir datadir.Dir) string {
 	return resetCommand(dir) + " and start it again: " + problem.AsNew
 }
@@ -71,7 +71,7 @@ func resetCommand(dir datadir.Dir) string {
 	return reset
 }
 
-// cureOfOne names the newest snapshot that is whole.
+// cureOfOne returns the advice for a single node. It names the newest intact snapshot.
 func cureOfOne(dir datadir.Dir) string {
 	files, _ := dir.ListSnapshots()
 	for _, f := range files {

@@ -1,11 +1,10 @@
 // Package node is the public face of Quorate: one [Node] is this process's part of
 // a coordination cluster.
 //
-// The nouns: a [Node] runs an etcd member in the process, or uses those of other
-// nodes, and gives locks, keys and watches by direct calls. Its [Status] says how it
-// is, with a [Problem] for each thing that a person may have to mend; its [Event]s say
-// what happened. Other processes of the same machine reach it through its sockets, by
-// [Dial] and [Remote].
+// The nouns: a [Node] runs an etcd member in the process, or uses those of other nodes, and gives
+// locks, keys and watches by direct calls. Its [Status] gives its state, with a [Problem] for each
+// thing that a person may have to fix; its [Event]s say what happened. Other processes of the same
+// machine reach it through its sockets, by [Dial] and [Remote].
 //
 // The smallest program:
 //
@@ -25,9 +24,9 @@
 //
 // # One of several
 //
-// With Config.Join a node is one of several on machines of their own. They find
-// each other by gossip, agree once on who forms the cluster, and form it. All need
-// the same Cluster, Join and Secret, and nothing else is deployed:
+// With Config.Join a node is one of several on machines of their own. They find each other by gossip,
+// agree once on which nodes form the cluster, and form it. All need the same Cluster, Join and Secret,
+// and nothing else is deployed:
 //
 //	n, err := node.Start(ctx, node.Config{
 //		Cluster: "acme", DataDir: "/var/lib/acme",
@@ -35,11 +34,10 @@
 //		Secret: node.SecretFile("/etc/acme/cluster.secret"),
 //	})
 //
-// One cluster forms per secret, name and join list, under any partition or crash.
-// The nodes that form it must be there at the same time, once. From then on a majority
-// of the voters can read and write, and a node with data starts from its disk without
-// asking anybody. A node that comes later, or whose disk was emptied, finds the cluster
-// and asks to be let in.
+// One cluster forms per secret, name and join list, under any partition or crash. The nodes that form
+// it must all run at the same time, once. From then on a majority of the voters can read and write,
+// and a node with data starts from its disk without asking other nodes. A node that comes later, or
+// whose disk was emptied, finds the cluster and asks to be let in.
 //
 // Any number of machines may have that configuration. Config.Voters of them vote, three
 // here, and one more keeps a copy of the data. The other nodes have no member: the members
@@ -58,18 +56,17 @@
 //
 // # Life of a node
 //
-// [Start] waits for nothing but this machine, so an error from it is something that
-// a person must mend here. Whether the other nodes are there is told by the running
-// node: [Node.Status] never blocks, [Node.Events] streams, and [Node.Ready] waits
-// until one linearizable read has succeeded. Recipes can be used at once. They wait
-// under their own ctx, and their errors say who is missing. A machine that is
-// switched on alone runs its own programs, and reads what is on its disk with
-// clientv3.WithSerializable. A script that exchanges or updates one machine after
-// another goes on once [Node.Settled] has returned nil.
+// [Start] waits for nothing but this machine, so an error from it is something that a person must fix
+// here. The running node reports whether the other nodes are there: [Node.Status] never blocks,
+// [Node.Events] streams, and [Node.Ready] waits until one linearizable read has succeeded. Recipes can
+// be used at once. They wait under their own ctx, and their errors say which nodes are missing. A
+// machine that is switched on alone runs its own programs, and reads what is on its disk with
+// clientv3.WithSerializable. A script that exchanges or updates one machine after another goes on once
+// [Node.Settled] has returned nil.
 //
-// [Node.Close] gives back what the node holds, stops it, and keeps its data and
-// its membership. [Node.Done] and [Node.Err] tell of a node that ended by
-// itself. Several nodes may live in one process.
+// [Node.Close] gives back what the node holds, stops it, and keeps its data and its membership.
+// [Node.Done] and [Node.Err] report that a node ended by itself. Several nodes may live in one
+// process.
 //
 // # What a host must know
 //
@@ -94,5 +91,5 @@
 //   - etcd's metrics are in the default Prometheus registry; [Gatherer] is that
 //     part of it. [Node.Collector] has the node's own, for the registry you choose.
 //
-// docs/linking.md has the whole list, and the way out of each.
+// docs/linking.md has the whole list, with a workaround for each item.
 package node

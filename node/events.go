@@ -46,10 +46,11 @@ type Event struct {
 
 // EventOptions says where a stream of events starts and ends.
 type EventOptions struct {
-	// After is the ID of the last event already seen. If it is not known here, or
-	// what came next is not, a reset event comes first and then what is kept. If
-	// empty, the stream starts with the events that are kept: the last 1,024 of
-	// locks and semaphores taken and given back, and the last 1,024 of all else.
+	// After is the ID of the last event already seen. If the node no longer has
+	// that event or a later one, the stream starts with a reset event, followed by
+	// the events that are kept. If empty, the stream starts with the events that
+	// are kept: the last 1,024 of locks and semaphores taken and given back, and
+	// the last 1,024 of all else.
 	After string
 	// Backlog ends the stream after the events that have already happened. If
 	// false, it goes on until its ctx ends or the node is closed.
@@ -72,17 +73,17 @@ func first[T any](opts []T) T {
 	return zero
 }
 
-// eventLog has the last events. It is owned by mu.
+// eventLog keeps the last events. mu guards it.
 type eventLog struct {
 	boot string
 	now  func() time.Time
 
 	mu     sync.Mutex
-	often  eventRing         // locks taken and given back: perhaps thousands a second, which must not push out the others
+	often  eventRing         // lock and release events; thousands a second must not push out the others
 	rare   eventRing         // all else
 	next   uint64            // n of the next event, from 1
 	counts map[string]uint64 // of all events since the start, by type
-	news   wait.News         // of events, and of the end
+	news   wait.News         // signals new events, and the close
 	closed bool
 }
 
@@ -169,8 +170,8 @@ func (l *eventLog) position(id string) (pos, forgotten uint64, known bool) {
 	return n, forgotten, n >= forgotten
 }
 
-// after returns copies of the events behind pos, the number of the last one that is
-// forgotten, and a channel that closes when there are more.
+// after returns copies of the events after pos, the number of the last dropped
+// event, and a channel that closes when there are more events.
 func (l *eventLog) after(pos uint64) (batch []numbered, forgotten uint64, wake <-chan struct{}, closed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,6 +1,6 @@
 package node
 
-// eventsKept is how many events of a kind a node remembers for those who come late.
+// eventsKept is how many events of each kind a node keeps for late readers.
 const eventsKept = 1024
 
 type numbered struct {
@@ -12,7 +12,7 @@ type numbered struct {
 type eventRing struct {
 	events    [eventsKept]numbered
 	added     uint64
-	forgotten uint64 // n of the last event that made room; 0 while there is none
+	forgotten uint64 // n of the last dropped event; 0 if none was dropped
 }
 
 func (r *eventRing) add(n uint64, e Event) {
@@ -22,7 +22,7 @@ func (r *eventRing) add(n uint64, e Event) {
 	r.added++
 }
 
-// after appends the events behind pos to batch, the newest first.
+// after appends the events after pos to batch, the newest first.
 func (r *eventRing) after(pos uint64, batch []numbered) []numbered {
 	for i := r.added; i > 0 && r.added-i < eventsKept; i-- {
 		e := r.events[(i-1)%eventsKept]

@@ -45,7 +45,7 @@ func (c *FilesConfig) check() (err error) {
 // Files returns the directory of that name which all machines have, [recipes.Client.Files] of this node.
 func (n *Node) Files(name string) *recipes.Files { return n.client.Files(name) }
 
-// nodeFiles is the node's part in files.
+// nodeFiles is the node's part of the Files recipe.
 type nodeFiles struct {
 	*files.Keeper
 	dir    string
@@ -89,7 +89,7 @@ func (n *Node) startFiles() {
 	}
 }
 
-// running returns the RPC addresses of the other nodes that seem to run, by their IDs.
+// running returns, by node ID, the RPC addresses of the other nodes that seem to run.
 func (n *Node) running() map[string]string {
 	addrs := map[string]string{}
 	for _, m := range n.seated() {
@@ -106,7 +106,7 @@ func (n *Node) running() map[string]string {
 	return addrs
 }
 
-// release ends all work on files, and gives their directory back.
+// release ends all work on files, and unlocks their directory.
 func (f *nodeFiles) release() {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -116,7 +116,7 @@ func (f *nodeFiles) release() {
 	}
 }
 
-// problems are those of files that this machine cannot get.
+// problems reports the files that this machine cannot fetch.
 func (f *nodeFiles) problems() []Problem {
 	all := filesProblems(f.Lags(), f.dir, "")
 	apps := f.Apps()

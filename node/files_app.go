@@ -32,7 +32,7 @@ func (s *servedApp) makeFilesDir(all, dir string) error {
 		if err := os.Chmod(dir, 0o700); !errors.Is(err, fs.ErrNotExist) { // an earlier start may have had a group
 			return err
 		}
-		return nil // the first version makes it
+		return nil // the directory is created with the first version
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err

@@ -17,13 +17,13 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A Guard lets go of what a process held that has died, through the other nodes of its
-// cluster: locks, elections and registrations are free at once, and not when their TTL is
-// over. It is for whoever knows that nothing runs any more that the process had started;
-// see peer guard, and docs/failover.md for what is never ended early.
+// A Guard releases what a dead process held, through the other nodes of its cluster.
+// Locks, elections and registrations are then free at once, and not only after their TTL.
+// The caller must know that nothing still runs that the dead process had started. See
+// peer guard, and docs/failover.md for what is never ended early.
 type Guard struct {
 	dir   datadir.Dir
-	asker *bootstrap.Asker // to the cluster of told; nil before
+	asker *bootstrap.Asker // for the cluster named in told; nil until first used
 	told  datadir.Alive
 	shown *os.File // see guarded.go
 	early []byte   // the content of the file alive at Begin; nil if there was none
@@ -33,9 +33,10 @@ type Guard struct {
 // never have run. Close frees what the Guard has open.
 func NewGuard(dataDir string) *Guard { return &Guard{dir: datadir.Dir{Path: dataDir}} }
 
-// Begin says that the program is about to start. What an earlier process has left is not the program's,
-// and the program may go into the background before it has a node: until it has one, the error of
-// Take wraps [fs.ErrNotExist]. Without Begin, Take returns what the last process left.
+// Begin says that the program is about to start. Leases that an earlier process left do not belong to
+// this program, and the program may go into the background before it has a node. So until the program
+// has a node, the error of Take wraps [fs.ErrNotExist]. Without Begin, Take returns what the last
+// process left.
 func (g *Guard) Begin() {
 	f, err := g.dir.OpenAlive()
 	if err != nil {
@@ -47,7 +48,8 @@ func (g *Guard) Begin() {
 	}
 }
 
-// isEarly reports that no node has begun since Begin: each writes a life of its own.
+// isEarly reports whether no node has started since Begin. Each start writes a new Life into the
+// file.
 func (g *Guard) isEarly(f io.ReaderAt) bool {
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<16))
 	return err == nil && g.early != nil && bytes.Equal(b, g.early)
@@ -69,8 +71,8 @@ func (g *Guard) hangUp() {
 	}
 }
 
-// A Legacy is what a dead process held. Until Release or Drop no other process of this
-// version starts on the directory, for a second at most.
+// A Legacy is what a dead process held. Until Release or Drop is called, a process of
+// this version that starts on the directory waits, for a second at most.
 type Legacy struct {
 	g      *Guard
 	lock   *os.File
@@ -80,12 +82,13 @@ type Legacy struct {
 	closed bool
 }
 
-// Empty tells whether there is nothing to let go of: the node gave everything back, or held
-// nothing that may end early.
+// Empty reports whether there is nothing to release: the node released everything itself,
+// or held nothing that may end early.
 func (l *Legacy) Empty() bool { return len(l.leases) == 0 }
 
-// Closed tells whether the process closed its node before it ended. What is left then could not be
-// given back, perhaps for want of a majority. A successor may be about to start.
+// Closed reports whether the process closed its node before it ended. If so, Close could not
+// release the remaining leases, perhaps because there was no majority. A new process may be about
+// to start.
 func (l *Legacy) Closed() bool { return l.closed }
 
 // Drop leaves everything to its TTL.
@@ -110,7 +113,8 @@ func (g *Guard) Take() (*Legacy, error) {
 }
 
 func (g *Guard) take(f *os.File) (*Legacy, error) {
-	// Who starts on the directory takes the lock of f only when its member runs, which may last.
+	// A starting process locks f only once its member runs, which may take long. So check the
+	// directory's lock too.
 	if g.dir.Locked() {
 		return nil, fmt.Errorf("%w: a process starts on %s", ErrInUse, g.dir.Path)
 	}
@@ -140,16 +144,16 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 	return l, nil
 }
 
-// Release has the other nodes end it, and returns when one of them has. ctx bounds it:
-// they wait for a raft leader if need be. Nobody who lives with the same directory is
-// disturbed: a process that starts meanwhile has leases of its own.
+// Release asks the other nodes to revoke the leases, and returns when one of them has
+// done so. They wait for a raft leader if necessary; ctx bounds the call. A process
+// that starts on the same directory meanwhile is safe: it has its own leases.
 func (l *Legacy) Release(ctx context.Context) error {
-	l.lock.Close() // nobody need wait for an answer to start
+	l.lock.Close() // a new process need not wait for the answer
 	return l.g.tell(ctx, l.was, bootstrap.Ended{Node: l.node, Leases: l.leases})
 }
 
-// Warm opens connections to the other nodes, for Release to need no handshake. They are
-// kept for half a minute.
+// Warm opens connections to the other nodes, so that Release needs no handshake. They
+// stay open for half a minute.
 func (g *Guard) Warm(ctx context.Context) error {
 	f, err := g.dir.OpenAlive()
 	if err != nil {
@@ -168,7 +172,7 @@ func (g *Guard) Warm(ctx context.Context) error {
 	return g.tell(ctx, is, bootstrap.Ended{Node: s.ID})
 }
 
-// tell tells all others at once; the first that did it is enough.
+// tell sends e to all other nodes at once. The first success is enough.
 func (g *Guard) tell(ctx context.Context, c datadir.Alive, e bootstrap.Ended) error {
 	others, err := g.others()
 	if err != nil {
@@ -200,7 +204,7 @@ func (g *Guard) tell(ctx context.Context, c datadir.Alive, e bootstrap.Ended) er
 	return errors.Join(errs...)
 }
 
-// others are the addresses at which the node last knew the others.
+// others returns the last known RPC addresses of the other nodes.
 func (g *Guard) others() ([]netip.AddrPort, error) {
 	s, err := g.dir.LoadState()
 	if err != nil {
@@ -222,7 +226,7 @@ func (g *Guard) others() ([]netip.AddrPort, error) {
 	return all, nil
 }
 
-// endLeases ends what another node's process held, which has ended.
+// endLeases revokes the leases of another node's process that has ended.
 func (n *Node) endLeases(ctx context.Context, e bootstrap.Ended) error {
 	if n.phase.Load() != Running {
 		return errors.New("this node is starting, or closed")

@@ -1,13 +1,14 @@
 package node
 
-// show tells the node that g looks after it. Without that the node only cannot say when g is gone.
+// show tells the node that g guards it. If that fails, the only effect is that the node cannot
+// report when g is gone.
 func (g *Guard) show() {
 	if g.shown == nil {
 		g.shown = g.dir.ShowGuard()
 	}
 }
 
-// lookForGuard reports that a guard has looked after this node and does so no more.
+// lookForGuard returns a problem if this node had a guard and that guard is gone.
 func (n *Node) lookForGuard() *Problem {
 	now, err := n.dir.Guarded()
 	if now {

@@ -9,18 +9,19 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// A guest is a node without a member. The members of other nodes serve it: its seat has an
-// [clientslot.Uplink] instead of a member. A node is a guest once the node whose member leads has said
-// that it has no place for it. It stays one until its own member serves.
+// A guest is a node without a member. The members of other nodes serve it: its seat holds a
+// [clientslot.Uplink] instead of a member. A node becomes a guest when the leader's node says that the
+// cluster has no place for it. It stays a guest until its own member serves.
 
 const (
 	guestTick = 500 * time.Millisecond
-	// placeWait is how long a node without a member waits for its place before others serve it. It
-	// may wait for long, say while a copy of the data would stop all writes.
+	// placeWait is how long a node without a member waits for a place before other nodes serve it.
+	// A place can take long, for example while copying the data would stop all writes.
 	placeWait = 15 * time.Second
-	// cutOffFor is how long the own member may know no leader before others serve its process.
+	// cutOffFor is how long this node's member may be without a leader before other nodes serve this
+	// process.
 	cutOffFor = time.Second
-	// partingFor is how long the calls by an uplink may take that this node needs no more.
+	// partingFor is how long running calls may go on over an uplink that is no longer needed.
 	partingFor = 5 * time.Second
 )
 
@@ -32,7 +33,7 @@ func (n *Node) serveGuest(c net.Conn) {
 	}
 }
 
-// beServed has the members of other nodes serve this process whenever its own does not.
+// beServed makes the members of other nodes serve this process whenever its own member does not.
 func (n *Node) beServed(ctx context.Context) {
 	w := n.fellows.way
 	t := time.NewTicker(guestTick)
@@ -77,7 +78,7 @@ func (n *Node) beServed(ctx context.Context) {
 			}
 			old := up
 			up = nil
-			n.loop.Go(func() { // calls under way end first
+			n.loop.Go(func() { // running calls end first
 				select {
 				case <-time.After(partingFor):
 				case <-ctx.Done():
@@ -105,13 +106,13 @@ func (n *Node) beServed(ctx context.Context) {
 	}
 	n.door.yield()
 	if up != nil {
-		n.host.lend(nil, false) // or its watches would go on there
+		n.host.lend(nil, false) // first, so that no watch is resumed on the closed uplink
 		up.Close()
 	}
 }
 
-// allNear reports whether so many vote as are wanted, and the node whose member leads finds all of
-// them up to date. Then the disk of a node that has no vote replaces that of no voter.
+// allNear reports whether the list has at least want voters, and the leader's node finds all of
+// them up to date. If so, a node without a vote cannot be the replacement of a voter's disk.
 func allNear(list []bootstrap.ListEntry, want int) bool {
 	voters := 0
 	for _, e := range list {
@@ -126,7 +127,7 @@ func allNear(list []bootstrap.ListEntry, want int) bool {
 	return voters >= want
 }
 
-// answers reports whether a member would serve this node. The next Dial gets its connection.
+// answers reports whether a member would serve this node. The next Dial reuses the connection.
 func (w *way) answers(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -160,8 +161,8 @@ func (n *Node) seated() []seatedAt {
 	return l
 }
 
-// lend has u serve this process in place of its own member. That takes the seat again when u is
-// nil, and when it serves, unless it is cut off.
+// lend makes u serve this process instead of its own member. The own member gets the seat back
+// when u is nil, or when the member serves and is not cut off.
 func (h *host) lend(u *clientslot.Uplink, cutOff bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -169,7 +170,7 @@ func (h *host) lend(u *clientslot.Uplink, cutOff bool) {
 	h.seatOne()
 }
 
-// seatOne decides who serves this process. The caller holds mu.
+// seatOne puts the member or the uplink into the seat. The caller holds mu.
 func (h *host) seatOne() {
 	switch {
 	case h.member != nil && (h.lent == nil || closed(h.ready) && !h.cutOff):

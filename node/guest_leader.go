@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	leaderWait  = 2 * time.Second        // for the first answer who leads
-	leaderMore  = 300 * time.Millisecond // and for the others after it
-	leadFirst   = 4 * time.Millisecond   // between two questions who leads
+	leaderWait  = 2 * time.Second        // for the first answer about the leader
+	leaderMore  = 300 * time.Millisecond // for the other answers after the first
+	leadFirst   = 4 * time.Millisecond   // between two requests for the leader
 	leadMost    = 500 * time.Millisecond
-	askAllAfter = time.Second      // how long the serving member alone is asked who leads, before all are too
-	oldFor      = 10 * time.Second // how long a refusal counts: who writes no more does not ask the leader again
+	askAllAfter = time.Second      // how long only the serving member is asked for the leader, before all members are
+	oldFor      = 10 * time.Second // how long a refusal counts: a node that stops writing does not ask the leader again
 )
 
 // Lead connects to the member that leads.
@@ -50,15 +50,16 @@ func (w *way) Lead(ctx context.Context, ask func(context.Context) (uint64, error
 	}
 }
 
-// findLeader returns where the leader is, if anybody knows. It asks the serving member, on the connection
-// that is there: if each of a thousand guests asked all members, the handshakes would take seconds.
+// findLeader returns the leader's address, if it is known. Unless all is set, it first asks the serving
+// member, over the existing connection. If each of a thousand guests asked all members, the handshakes
+// would take seconds.
 func (w *way) findLeader(ctx context.Context, ask func(context.Context) (uint64, error), all bool) netip.AddrPort {
 	if !all {
 		short, cancel := context.WithTimeout(ctx, askAllAfter)
 		id, err := ask(short)
 		cancel()
 		if err == nil && id == 0 {
-			return netip.AddrPort{} // an election
+			return netip.AddrPort{} // an election is going on
 		}
 		for _, m := range w.known() {
 			if err == nil && m.raft == id {
@@ -70,8 +71,8 @@ func (w *way) findLeader(ctx context.Context, ask func(context.Context) (uint64,
 	return at
 }
 
-// dialLeader connects to the member that is said to lead. If that one hangs, the others soon have another
-// leader, and it is given up then.
+// dialLeader connects to the reported leader. If that member hangs, the others soon elect a new leader,
+// and dialLeader then gives up.
 func (w *way) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var doubt sync.WaitGroup
@@ -103,14 +104,14 @@ func (w *way) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, erro
 	return w.leads, nil
 }
 
-// leadRefusal says that the member which leads takes no writes of this node.
+// leadRefusal says that the leader refuses this node's writes.
 type leadRefusal struct {
 	by   netip.AddrPort // not valid if there is no refusal
-	full bool           // it has too many guests; else it is of an older version
+	full bool           // the leader has too many guests; if false, it is of an older version
 	at   time.Time
 }
 
-// refusedByLeader returns the last refusal, while it counts.
+// refusedByLeader returns the last refusal, unless it is older than oldFor.
 func (w *way) refusedByLeader() leadRefusal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -144,16 +145,17 @@ func (w *way) Look(ctx context.Context, anew bool) {
 	}
 }
 
-// ask asks one member. The question goes on when nobody needs its answer any more: to end it would
-// close the connection, and the next one would cost a busy member a handshake. The asker's Close ends it.
+// ask asks one member. The request goes on even if its answer is no longer needed. Cancelling it would
+// close the connection, and the next request would cost a busy member a handshake. Closing the asker ends
+// the request.
 func (w *way) ask(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaderWait)
 	defer cancel()
 	return w.asker.Ask(ctx, at, bootstrap.Caller{})
 }
 
-// leader asks all members at the same time who leads. The one that says so of itself is believed
-// at once.
+// leader asks all members concurrently for the leader. A member that names itself is believed at
+// once.
 func (w *way) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
 	var late <-chan time.Time
 	list := slices.DeleteFunc(w.known(), func(m seatedAt) bool { return w.isForeign(m.rpc) })
@@ -201,8 +203,8 @@ collect:
 	return at, false
 }
 
-// there asks the voters on the list, and reports whether all of them run and know a leader. What the
-// leader's node tells of them may be seconds old.
+// there asks the voters on the list, and reports whether all of them run and know a leader. The list
+// itself comes from the leader's node, and may be seconds old.
 func (w *way) there(ctx context.Context, list []bootstrap.ListEntry) bool {
 	at := map[string]netip.AddrPort{}
 	for _, m := range w.known() {

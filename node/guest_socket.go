@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// door is etcd.sock on a node without a member. A member opens it itself.
+// door is etcd.sock on a node without a member. A member opens that socket itself.
 type door struct {
 	mu    sync.Mutex
 	stop  func()      // nil while it is closed
@@ -14,7 +14,7 @@ type door struct {
 	taken bool        // by a member, which runs, starts or ends
 }
 
-// open answers at etcd.sock by the seat, unless a member does.
+// open serves etcd.sock through the seat, unless a member has the socket.
 func (d *door) open(n *Node) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -49,7 +49,7 @@ func (d *door) yield() {
 	}
 }
 
-// free lets the socket be opened without a member.
+// free lets open use the socket again after the member has ended.
 func (d *door) free() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

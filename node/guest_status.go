@@ -9,17 +9,17 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// unservedGrace is how long a node may be without a member of other nodes before that is a problem:
-// the next one is found in less.
+// unservedGrace is how long a guest may be unserved before that is a problem. Finding the next
+// member takes less time.
 const unservedGrace = 2 * time.Second
 
-// guestFacts is how the members of other nodes serve this one.
+// guestFacts describes how the members of other nodes serve this node.
 type guestFacts struct {
-	is     bool           // this node needs them
-	by     netip.AddrPort // where the member is that serves it; not valid if none does
-	since  time.Time      // since when none does
-	leader leadRefusal    // if the member that leads takes no writes of this node
-	full   bool           // no member serves it, and one at least has too many guests
+	is     bool           // this node is a guest
+	by     netip.AddrPort // the serving member's address; not valid if there is none
+	since  time.Time      // since when no member serves this node
+	leader leadRefusal    // set if the leader refuses this node's writes
+	full   bool           // no member serves this node, and at least one has too many guests
 	why    string         // why no member serves this node
 }
 
@@ -36,7 +36,7 @@ func (w *way) facts() guestFacts {
 	return g
 }
 
-// name is how people call the node that answers at addr.
+// nameAt returns the name of the node at addr, or else the address.
 func (f facts) nameAt(addr netip.AddrPort) string {
 	at := slices.IndexFunc(f.driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.Founder.RPC == addr && n.Name != "" })
 	if at < 0 {
@@ -45,7 +45,7 @@ func (f facts) nameAt(addr netip.AddrPort) string {
 	return f.driver.Nodes[at].Name
 }
 
-// guestProblems are those of a node that the members of other nodes serve, or are to serve.
+// guestProblems returns the problems of a node that depends on the members of other nodes.
 func (f facts) guestProblems() []Problem {
 	switch g := f.guest; {
 	case !g.is:
@@ -70,5 +70,5 @@ func (f facts) guestProblems() []Problem {
 	return nil
 }
 
-// needless reports whether a problem of the driver's is none for a node that is served.
+// needless reports whether a problem of the driver does not matter for a guest.
 func needless(p Problem) bool { return p.Code == "copy-taken" }

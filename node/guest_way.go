@@ -20,26 +20,26 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// way is how this node's calls reach the members of other nodes. It is a [clientslot.Members].
+// way connects this node's calls to the members of other nodes. It is a [clientslot.Members].
 type way struct {
 	self  string // this node's ID
 	asker memberAsker
 	list  func() []seatedAt // the members of the cluster
 	log   *slog.Logger
 
-	looking atomic.Bool // who leads
+	looking atomic.Bool // a search for the leader is running
 
 	mu       sync.Mutex
 	serves   *link                        // for reads and watches
 	leads    *link                        // for writes
-	spare    *bootstrap.EtcdConn          // on which a member has just spoken; the next Dial takes it
+	spare    *bootstrap.EtcdConn          // a connection to a member that has just answered; the next Dial takes it
 	nextLead netip.AddrPort               // where Look has found the next leader
 	cluster  uint64                       // etcd's ID of the cluster that serves this node; 0 before the first
 	servedAt netip.AddrPort               // the member that served last
-	lost     time.Time                    // since when nobody serves
-	why      error                        // nobody does
-	refusal  leadRefusal                  // of the member that leads
-	last     []seatedAt                   // the members, as they were last told
+	lost     time.Time                    // since when no member serves this node
+	why      error                        // why no member serves it
+	refusal  leadRefusal                  // the leader's last refusal
+	last     []seatedAt                   // the last known list of members
 	avoid    map[netip.AddrPort]time.Time // members that did not answer, and until when they are tried last
 	foreign  map[netip.AddrPort]time.Time // members of another cluster, and until when that counts
 }
@@ -50,7 +50,7 @@ type memberAsker interface {
 	Etcd(context.Context, netip.AddrPort) (*bootstrap.EtcdConn, error)
 }
 
-// seatedAt is a member, and where its node answers the cluster RPC.
+// seatedAt is a member with the cluster RPC address of its node.
 type seatedAt struct {
 	node string
 	rpc  netip.AddrPort
@@ -60,9 +60,9 @@ type seatedAt struct {
 const (
 	avoidFor  = 10 * time.Second
 	nextAfter = 30 * time.Millisecond // of silence, after which the next member is tried too
-	fullPause = time.Second           // at least, after a full member has refused: each try costs it a handshake
-	// otherAfter is how long no member of its cluster must have served this node before it takes one of
-	// another cluster. That is longer than an election.
+	fullPause = time.Second           // the minimum pause after a full member has refused: each try costs it a handshake
+	// otherAfter is how long this node must be unserved by its own cluster before it accepts a member
+	// of another cluster. It is longer than an election.
 	otherAfter = 3 * time.Second
 )
 
@@ -101,7 +101,7 @@ func (w *way) Dial(ctx context.Context) (net.Conn, error) {
 	defer w.mu.Unlock()
 	if !w.ours(c) {
 		w.log.Warn("no member of this node's cluster answers, so it uses another cluster of the same name", "at", c.To)
-		if w.leads != nil { // or it would read in one cluster and write in the other
+		if w.leads != nil { // otherwise this node would read in one cluster and write in the other
 			w.leads.EtcdConn.Close()
 		}
 		w.leads, w.foreign = nil, nil
@@ -135,7 +135,7 @@ func (w *way) find(ctx context.Context) (*bootstrap.EtcdConn, error) {
 	return c, err
 }
 
-// connect makes one connection. It refuses a member of another cluster, unless any will do.
+// connect makes one connection. It refuses a member of another cluster, unless anyCluster is set.
 func (w *way) connect(ctx context.Context, at netip.AddrPort, anyCluster bool) (*bootstrap.EtcdConn, error) {
 	c, err := w.asker.Etcd(ctx, at)
 	if err != nil {
@@ -165,7 +165,7 @@ func (w *way) isForeign(at netip.AddrPort) bool {
 	return time.Now().Before(w.foreign[at])
 }
 
-// keep has the next Dial take c.
+// keep stores c for the next Dial.
 func (w *way) keep(c *bootstrap.EtcdConn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -184,7 +184,8 @@ func (w *way) Other(ctx context.Context) (net.Conn, error) {
 	defer cancel()
 	c, err := w.race(own, others, false)
 	if l != nil && errors.Is(err, errOtherCluster) {
-		// The serving member may be the last of its cluster. Then it knows no leader, and does not speak.
+		// The serving member may be the last of its cluster. Then it knows no leader, and sends no
+		// greeting.
 		own, cancel := context.WithTimeout(ctx, leaderWait)
 		defer cancel()
 		if c, err := w.connect(own, l.To, false); err == nil {
@@ -231,9 +232,9 @@ func (w *way) Leave() {
 	}
 }
 
-// known returns the members of the cluster. While no leader tells who they are, they are those of
-// before: the next leader is among them. A list without the member that served last may be that of
-// another cluster, so those of before stay known beside it.
+// known returns the members of the cluster. While no leader supplies a list, it returns the
+// previous members: the next leader is among them. A list that lacks the member that served last
+// may belong to another cluster. In that case the previous members are returned too.
 func (w *way) known() []seatedAt {
 	list := w.list()
 	w.mu.Lock()
@@ -253,8 +254,8 @@ func (w *way) known() []seatedAt {
 	return all
 }
 
-// members is where members answer, first the one that suits this node best. Each node has an order
-// of its own, so that the members share them.
+// members returns the members' addresses, the best one for this node first. Each node has its own
+// order, which spreads the guests over the members.
 func (w *way) members() []netip.AddrPort {
 	list := w.known()
 	rank := func(m seatedAt) string {
@@ -275,8 +276,8 @@ func (w *way) members() []netip.AddrPort {
 	return append(addrs, last...)
 }
 
-// race asks one member after the other, the next one at once after a refusal, and after a moment of
-// silence. It returns the first connection on which a member speaks.
+// race tries the members in order. It starts the next try at once after a refusal, or after a short
+// silence. It returns the first connection on which a member answers.
 func (w *way) race(ctx context.Context, addrs []netip.AddrPort, anyCluster bool) (*bootstrap.EtcdConn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -312,7 +313,7 @@ func (w *way) race(ctx context.Context, addrs []netip.AddrPort, anyCluster bool)
 				errs = append(errs, r.err)
 				continue
 			}
-			go func() { // who comes second is not needed
+			go func() { // close the connections that lost the race
 				for range under {
 					if r := <-results; r.c != nil {
 						r.c.Close()
@@ -325,7 +326,7 @@ func (w *way) race(ctx context.Context, addrs []netip.AddrPort, anyCluster bool)
 	}
 }
 
-// served returns where the member is that serves this node, or since when none does, and why.
+// served returns the serving member's address. If there is none, it returns since when and why.
 func (w *way) served() (at netip.AddrPort, since time.Time, why string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -347,14 +348,15 @@ func (w *way) failed(err error) {
 	}
 }
 
-// full reports whether nobody serves this node, and a member has refused it for having too many guests.
+// full reports whether no member serves this node, and a member has refused it for having too many
+// guests.
 func (w *way) full() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.serves == nil && errors.Is(w.why, bootstrap.ErrFull)
 }
 
-// forget ends the time in which nobody serves: this node has a member of its own, in that cluster.
+// forget clears the record of being unserved, because this node has its own member in that cluster.
 func (w *way) forget(cluster uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

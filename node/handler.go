@@ -22,18 +22,18 @@ type HandlerOptions struct {
 	Hosts []string
 
 	// Write adds the routes that change settings, enqueue items and begin runs of schedules.
-	// Everybody who can use the handler can then do that. What else the control socket can do,
-	// such as removing members, is never mounted.
+	// Everybody who can use the handler can then do that. The control socket's other
+	// functions, such as removing members, are never mounted.
 	Write bool
 
 	// Hold adds the routes by which callers hold locks and semaphores, lead, take the items of
 	// queues and the runs of schedules, and are listed as services, while their connection is open.
-	// Setting a setting under a hold needs Write too.
+	// Changing a setting under a hold needs Write too.
 	//
-	// A caller must ask GET /v1/holds/ID every few seconds: the node gives back what nobody has
-	// asked about for 30 s. An ID is known only to the handler that gave it out, so make the
-	// handler once, and let a load balancer keep each caller with one machine. Each handler
-	// serves up to 512 holds and waits at a time.
+	// A caller must ask GET /v1/holds/ID every few seconds: the node releases a hold after 30 s
+	// without such a request. An ID is known only to the handler that gave it out, so make the
+	// handler once, and let a load balancer keep each caller with one machine. Each handler serves
+	// up to 512 holds and waits at a time.
 	Hold bool
 
 	// Topics adds the topics and their messages, also to the page and to /metrics. With Write
@@ -41,11 +41,11 @@ type HandlerOptions struct {
 	Topics bool
 }
 
-// Handler returns what the control socket answers, to mount into the program's own
-// mux; docs/http.md has the routes. It only reads, unless Write or Hold is set. It knows the
+// Handler returns the routes of the control socket, to mount into the program's own mux;
+// docs/http.md has the routes. It only reads, unless Write or Hold is set. It knows the
 // paths without a prefix: if you mount it below one, cut that off by [http.StripPrefix].
 //
-// Whoever may use it sees the names, values and addresses of all that the cluster
+// Every user of the handler sees the names, values and addresses of all that the cluster
 // coordinates: put it behind the program's login. Web pages of other sites are refused.
 //
 // Streams last until their caller goes or the node ends, so [http.Server.Shutdown]
@@ -76,13 +76,13 @@ func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 	return page.Linked("/", web.Guard(o.Hosts, api.Exact(h)))
 }
 
-// routeReads adds all that changes nothing and tells no secret.
+// routeReads adds the routes that change nothing and show no secret.
 func (n *Node) routeReads(mux api.Mux, shown []kinds.Kind) {
 	streams := api.AtMost(maxStreams)
 	mux.HandleFunc("GET /v1/status", n.serveStatus)
 	mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, r *http.Request) {
 		if err := streams.Serve(func() { n.serveEvents(w, r) }); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable) // which peer events prints
+			http.Error(w, err.Error(), http.StatusServiceUnavailable) // peer events prints this text
 		}
 	})
 	mux.HandleFunc("GET /livez", n.serveLive)
@@ -93,7 +93,7 @@ func (n *Node) routeReads(mux api.Mux, shown []kinds.Kind) {
 	a.Route(mux)
 }
 
-// onlyOf leaves out the metrics of kinds that are not shown, since their labels have names.
+// onlyOf leaves out the metrics of kinds that are not shown, since their labels contain names.
 func onlyOf[F interface{ GetName() string }](shown []kinds.Kind, gather func() ([]F, error)) func() ([]F, error) {
 	hidden := slices.DeleteFunc(kinds.All(), func(k kinds.Kind) bool {
 		return slices.ContainsFunc(shown, func(s kinds.Kind) bool { return s.Name == k.Name })
@@ -125,7 +125,7 @@ func (n *Node) others() map[string]string {
 	return names
 }
 
-// api answers for this node.
+// api returns the HTTP API of this node.
 func (n *Node) api(streams api.Slots) api.API {
 	return api.API{ID: n.state.ID, Name: n.cfg.Name, Others: n.others, Streams: streams, Ended: n.done, Client: n.started, Members: func(ctx context.Context, fresh bool) any {
 		if fresh {

@@ -2,18 +2,18 @@ package node
 
 import "slices"
 
-// Health is what a Status comes to. The status page, peer status and the line that systemd shows
-// all take it from here, so that they never disagree.
+// Health is the summary of a Status. The status page, peer status and systemd's status line all
+// use it, so they never disagree.
 type Health struct {
 	// Text is for people: "in order", "needs attention", "no quorum", "waiting", "forming",
 	// "blocked" or "not running".
 	Text string
-	// Well: nobody need do anything.
+	// Well: no action is needed.
 	Well bool
 	// Doubt: raft still knows a leader, but too few voters answer. A leader without a majority steps
 	// down within an election time-out.
 	Doubt bool
-	// Missing are the members that do not answer this node. Before there is a cluster there are none.
+	// Missing are the members that do not answer this node. It is empty until the cluster has formed.
 	Missing []MemberStatus
 }
 
@@ -31,7 +31,7 @@ func (s Status) Health() Health {
 	}
 	h.Doubt = s.Quorum && has("no-quorum")
 	switch {
-	case s.Phase == Waiting && has("unserved"): // the cluster is there, and this node has no member that could say so
+	case s.Phase == Waiting && has("unserved"): // the cluster exists, but this node has no member that could report it
 		h.Text = "no quorum"
 	case s.Phase == Waiting || s.Phase == Forming || s.Phase == Blocked:
 		h.Text = string(s.Phase)
@@ -39,7 +39,7 @@ func (s Status) Health() Health {
 		h.Text = "not running"
 	case !s.Quorum:
 		h.Text = "no quorum"
-	case len(s.Problems) > 0 || len(h.Missing) > 0: // an older node tells of a missing member only after ten seconds
+	case len(s.Problems) > 0 || len(h.Missing) > 0: // an older node reports a missing member only after ten seconds
 		h.Text = "needs attention"
 	default:
 		h.Text, h.Well = "in order", true

@@ -16,8 +16,9 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// The host is a [bootstrap.ChangingMember]: it takes this node into a cluster that
-// runs, and carries out what is decided about its members while its own one leads.
+// The host is a [bootstrap.ChangingMember]. It takes this node into a running
+// cluster. While its member leads, it also carries out the driver's changes of
+// membership.
 var _ bootstrap.ChangingMember = (*host)(nil)
 
 // The leader's node decides by etcd's member list and by these keys. votersKey holds how many
@@ -30,8 +31,8 @@ const (
 	goneKey     = membersKeys + "gone/"
 )
 
-// Enter runs the member of a node that its cluster has let in: a new one with the member list, or,
-// without a list, the one whose data is in the directory.
+// Enter runs the member of a node that the cluster has admitted. With a list, it starts a new
+// member. Without one, it starts the member whose data is in the directory.
 func (h *host) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstrap.RaftID) error {
 	return h.try(func() error {
 		c := h.n.memberConfig(nil)
@@ -57,14 +58,14 @@ func (h *host) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstr
 func (h *host) serving(m *embed.Member) <-chan struct{} {
 	c := make(chan struct{})
 	h.tasks.Go(func() {
-		if _, err := m.List(context.Background()); err == nil { // which ends with the member
+		if _, err := m.List(context.Background()); err == nil { // the call ends with the member
 			close(c)
 		}
 	})
 	return c
 }
 
-// Raft is what the member knows now.
+// Raft returns the member's current raft state.
 func (h *host) Raft() bootstrap.Raft {
 	m, _ := h.current()
 	if m == nil {
@@ -86,7 +87,7 @@ func entries(l []embed.MemberInfo) []bootstrap.ListEntry {
 	return out
 }
 
-// Lead reads what the leader's node decides by.
+// Lead reads the facts that the leader's node needs for its decisions.
 func (h *host) Lead(ctx context.Context) (bootstrap.Leading, error) {
 	m, _ := h.current()
 	if m == nil {
@@ -114,7 +115,7 @@ func (h *host) Lead(ctx context.Context) (bootstrap.Leading, error) {
 		case key == pauseKey:
 			l.Paused = true
 		case key == votersKey:
-			fmt.Sscan(string(kv.Value), &l.Voters) // what is no number is none
+			fmt.Sscan(string(kv.Value), &l.Voters) // a value that is not a number counts as unset
 		}
 	}
 	if l.Voters == 0 && isCorrupt(m) { // the key cannot be written before the damaged member is gone
@@ -156,7 +157,7 @@ func alarmed(ctx context.Context, m *embed.Member, list []embed.MemberInfo) ([]b
 	return ids, nil
 }
 
-// Change makes one change of who is a member.
+// Change makes one change of membership.
 func (h *host) Change(ctx context.Context, s bootstrap.Step) error {
 	m, _ := h.current()
 	if m == nil {
@@ -187,7 +188,7 @@ func (h *host) Change(ctx context.Context, s bootstrap.Step) error {
 	return nil
 }
 
-// Redirect tells the member that another one is now at url.
+// Redirect tells the member that another member is now at url.
 func (h *host) Redirect(id bootstrap.RaftID, url string) error {
 	m, _ := h.current()
 	if m == nil {
@@ -205,7 +206,7 @@ func (h *host) Expel(ctx context.Context) error {
 		data.EtcdCluster = cluster
 	}
 	// A member that died or was removed may keep its files open for ever. Its directory is renamed
-	// all the same.
+	// anyway.
 	if died, err := h.stop(ctx); err != nil && !died {
 		return err
 	}

@@ -20,16 +20,17 @@ import (
 
 // Inspection says whether this build would start on a node's data.
 type Inspection struct {
-	Running  bool      `json:"running"`  // a node uses them just now
+	Running  bool      `json:"running"`  // a node uses the data now
 	Missing  bool      `json:"missing"`  // there is no data directory; Start makes it, and a wrong name looks the same
 	ID       string    `json:"id"`       // the node ID; empty if it never ran
-	Etcd     string    `json:"etcd"`     // the version of etcd that its data are of, as "3.7.0"; empty if there are none yet
+	Etcd     string    `json:"etcd"`     // the etcd version of the data, such as "3.7.0"; empty if there is no data yet
 	Problems []Problem `json:"problems"` // what Start would refuse; never nil
 }
 
-// Inspect reports what [Start] would refuse about cfg and its data, except for what only an open
-// port would show. So a new build can be tried before it replaces the old one. Inspect changes
-// nothing. It works beside a running node, and asks that one for what it cannot read itself.
+// Inspect reports why [Start] would refuse cfg and its data, except for faults that show only
+// when a port is opened. So a new build can be tried before it replaces the old one. Inspect
+// changes nothing. It works beside a running node, and asks that node for what it cannot read
+// itself.
 func Inspect(cfg Config) Inspection {
 	in := Inspection{Problems: []Problem{}}
 	if err := in.look(cfg); err != nil {
@@ -56,14 +57,14 @@ func (in *Inspection) look(cfg Config) error {
 	if err != nil {
 		return datadir.Refuse("the data directory "+cfg.DataDir+" cannot be read", err.Error(), "run it as the user who runs the node", err)
 	}
-	if fi.Mode().Perm()&0o007 != 0 { // what is open to its group alone, Start closes
+	if fi.Mode().Perm()&0o007 != 0 { // if only the group has access, Start fixes the mode
 		return dir.MakePrivate(slog.New(slog.DiscardHandler))
 	}
 	state, found, err := readState(cfg, dir)
 	if !found || err != nil {
 		return err
 	}
-	in.ID, in.Running = state.ID, dir.Locked() // also by a node without a member
+	in.ID, in.Running = state.ID, dir.Locked() // a node without a member locks it too
 	if dir.NextReady() {
 		return nil // a restore was ordered, and the start finishes it
 	}
@@ -83,7 +84,7 @@ func (in *Inspection) look(cfg Config) error {
 	return err
 }
 
-// ask asks the running node's etcd of which version its data are.
+// ask asks the running node's etcd for the version of its data.
 func (in *Inspection) ask(cfg Config) error {
 	s, err := placeSockets(cfg, cfg.DataDir)
 	if err != nil {

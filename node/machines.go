@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// machines returns on how many machines the cluster runs, as far as this node knows. Before it has
-// met the others, Join tells.
+// machines returns on how many machines the cluster runs, as far as this node knows. Until it has
+// met the others, it counts the machines in Join.
 func (n *Node) machines() int {
-	list, _ := n.cfg.joinList() // Start has read it
+	list, _ := n.cfg.joinList() // Start has checked the list
 	listed := hostsIn(list.Texts())
 	if len(n.cfg.Join) > 0 && list.Machines() == 0 {
 		listed = n.cfg.Voters
@@ -19,7 +19,7 @@ func (n *Node) machines() int {
 }
 
 // machinesOf counts the hosts at which the members reach each other. Several nodes of one machine,
-// as peer dev starts them, have the same.
+// as peer dev starts them, have the same host.
 func machinesOf(all []MemberStatus) int {
 	var addresses []string
 	for _, m := range all {

@@ -12,7 +12,7 @@ import (
 const leaveWait = 15 * time.Second
 
 // leaveOnClose takes a member out of its cluster until its next start, if Config.LeaveOnClose says
-// so. A node that cannot leave closes all the same, and stays a member.
+// so. A node that cannot leave closes anyway, and stays a member.
 func (n *Node) leaveOnClose() {
 	if !n.cfg.LeaveOnClose || n.phase.Load() != Running || n.life.Err() != nil || n.fellows.member == nil || !n.fellows.member.State().Started {
 		return
@@ -29,7 +29,7 @@ func (n *Node) part(ctx context.Context) error {
 		return err
 	}
 	n.giveBack(ctx)
-	if ctx.Err() != nil { // what is still held needs the member
+	if ctx.Err() != nil { // the locks that are still held need the member
 		return errors.New("its callbacks have not returned")
 	}
 	if err := n.fellows.member.Part(ctx); err != nil {
@@ -45,7 +45,7 @@ func (n *Node) part(ctx context.Context) error {
 	return errors.Join(err, last)
 }
 
-// lastVoter refuses to leave if the member list has nobody else.
+// lastVoter refuses to leave if the member list has no other member.
 func (n *Node) lastVoter() error {
 	if len(n.host.Raft().List) == 1 {
 		return errors.New("it is the only member")

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// stand fills in the state of each member, and whether it may be switched off, by what the
-// leader's node told in its last round.
+// stand fills in the state of each member, and whether it may be switched off. It uses the
+// last report of the leader's node.
 func (f facts) stand(all []MemberStatus) {
 	if f.driver == nil {
 		for i := range all {
@@ -54,10 +54,10 @@ func (f facts) stand(all []MemberStatus) {
 	}
 }
 
-// told returns the member list as the leader's node tells it. A node of an older version tells
-// nothing, and neither does a new leader before its first round. Then a member counts as near if
-// it answers this node and knows a leader. What the leader's node told may be seconds old, so a
-// member that this node has found silent since then is not near.
+// told returns the member list as the leader's node reports it. A node of an older version
+// reports nothing, and neither does a new leader before its first round. A member then counts as
+// near (up to date) if it answers this node and knows a leader. The report may be seconds old,
+// so a member that this node has found silent since then is not near.
 func (f facts) told() ([]bootstrap.ListEntry, bootstrap.RaftID) {
 	list, lead := slices.Clone(f.driver.List), f.driver.Leader
 	tells := !f.running || f.member.Leader == 0 || slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.Near })
@@ -83,7 +83,7 @@ func (f facts) told() ([]bootstrap.ListEntry, bootstrap.RaftID) {
 	return list, lead
 }
 
-// stateOf describes a member that the leader's node told of.
+// stateOf describes a member from the report of the leader's node.
 func stateOf(e bootstrap.ListEntry, leads bool) string {
 	switch {
 	case leads:

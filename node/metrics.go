@@ -20,8 +20,9 @@ func Gatherer() prometheus.Gatherer { return embed.Gatherer() }
 // registry; docs/alerts.md says which to alarm on. Nothing is registered anywhere unless you do
 // it. Of several nodes in one process, wrap each with a label of its own.
 //
-// The member that leads raft also tells of locks, queues, topics and schedules. For that it asks
-// the cluster, at most a tenth of the time, and leaves out what gets no answer within two seconds.
+// The member that leads raft also reports on locks, queues, topics and schedules. For that it asks
+// the cluster, at most a tenth of the time, and leaves out metrics that get no answer within two
+// seconds.
 func (n *Node) Collector() prometheus.Collector {
 	return &meter.Collector{Client: n.started, Files: n.files.Keeper, Now: func() meter.State {
 		s := n.Status()

@@ -39,7 +39,8 @@ func (n *Node) onPage(ctx context.Context) page.Node {
 	return p
 }
 
-// verdict is the health in the page's words, and whether there is a cluster of which too few answer.
+// verdict returns the node's health in the page's words. silent says that the cluster exists, but
+// too few members answer.
 func verdict(s Status) (text string, well, silent bool) {
 	h := s.Health()
 	switch {
@@ -79,8 +80,8 @@ func memberCells(m MemberStatus, now time.Time) []page.Cell {
 	return []page.Cell{name, state, page.Text(role), off, page.Text(at)}
 }
 
-// eventsOnPage are the last events, the newest first, without those of locks that come
-// and go: they would push out all else.
+// eventsOnPage returns the last events, newest first. It leaves out lock and release
+// events, which would push out all others.
 func (n *Node) eventsOnPage(now time.Time) (s page.Section, last string) {
 	s = page.Section{ID: "events", Title: "Last events", Heads: []string{"Time", "What", "Details"}, Folded: true}
 	var shown []Event
@@ -92,7 +93,7 @@ func (n *Node) eventsOnPage(now time.Time) (s page.Section, last string) {
 	slices.Reverse(shown)
 	for _, e := range shown[:min(len(shown), eventsShown)] {
 		text := page.Text(e.Text)
-		if e.problem != nil { // what to do stands above, while it is one
+		if e.problem != nil { // the advice is shown above while the problem lasts
 			text = page.Text(e.problem.What, e.problem.Why)
 		}
 		if e.Name != "" && !strings.Contains(e.Text, e.Name) {

@@ -6,14 +6,15 @@ import (
 )
 
 // passingGrace is how long a problem with other nodes must last before it is a warning and an event.
-// While nodes start, each waits for the others, and that is over in seconds. Status shows it at once.
+// While nodes start, each waits for the others, but only for seconds. Status shows the problem at
+// once.
 const passingGrace = 5 * time.Second
 
-// passing knows since when there are problems that may solve themselves. The state loop owns it.
+// passing records when each problem began that may solve itself. The state loop owns it.
 type passing map[string]time.Time // by code
 
-// lasting returns ps without those that may be over in a moment: the ones with that may pass and are
-// younger than passingGrace. fresh are those that are new, to be logged as what they are: news.
+// lasting returns ps without the problems that may pass and are younger than passingGrace. fresh are
+// the problems of that kind that have just appeared; they are logged as information only.
 func (s passing) lasting(ps []Problem, mayPass func(code string) bool, now time.Time) (told, fresh []Problem) {
 	for code := range s {
 		if !slices.ContainsFunc(ps, func(p Problem) bool { return p.Code == code }) {
@@ -38,7 +39,7 @@ func (s passing) lasting(ps []Problem, mayPass func(code string) bool, now time.
 	return told, fresh
 }
 
-// mayPass reports whether the problem is one with other nodes, and this node still goes on by itself.
+// mayPass reports whether the problem concerns other nodes, and this node is not blocked.
 func (f facts) mayPass(code string) bool {
 	return f.driver != nil && f.phase != Blocked && slices.ContainsFunc(f.driver.Problems, func(p Problem) bool { return p.Code == code })
 }

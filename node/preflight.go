@@ -16,9 +16,10 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// Preflight returns what [Start] would refuse before it begins: in the configuration, the data
-// directory, the sockets, the addresses and the ports. It changes nothing. A node that runs already
-// with this configuration is in order. It reads neither the secret nor certificates.
+// Preflight returns the error with which [Start] would refuse to begin. It checks the
+// configuration, the data directory, the sockets, the addresses and the ports, and changes nothing.
+// A node that already runs with this configuration is not an error. Preflight reads neither the
+// secret nor certificates.
 func (c Config) Preflight() error {
 	if err := c.check(); err != nil {
 		return err
@@ -92,11 +93,11 @@ func (c Config) checkNetwork() error {
 	opened.Close()
 	search, port := c.search(list, nil), opened.Ports.Gossip
 	find := bootstrap.OwnAddr{Explicit: c.Advertise, Listen: listen, Seeds: list.Addrs, Port: port, Unlisted: len(list.Addrs) < len(c.Join) || c.Discover != nil}
-	if _, _, err = find.Find(); err != nil && find.Unlisted && c.Discover == nil { // DNS may know the way
+	if _, _, err = find.Find(); err != nil && find.Unlisted && c.Discover == nil { // DNS may find the address
 		_, _, err = find.Locate(context.Background(), search, c.is(list, port), nil).Find()
 	}
 	if err != nil && c.Discover != nil && len(list.Addrs) == 0 {
-		return nil // Discover may know the way, and is not called here
+		return nil // Discover may find the address, but is not called here
 	}
 	if err != nil && kept != (bootstrap.Ports{}) {
 		return nil // Start goes on with the address that the node had
@@ -104,7 +105,8 @@ func (c Config) checkNetwork() error {
 	return err
 }
 
-// makeable returns why this user cannot make the directory; nil if it is there.
+// makeable returns why this user cannot create the directory. It returns nil if the directory
+// exists or can be created.
 func makeable(dir string) error {
 	if dir == "" {
 		return nil

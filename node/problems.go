@@ -15,15 +15,15 @@ const (
 	// leaderlessGrace is how long an election may go on before it is a problem
 	// to show.
 	leaderlessGrace = 2 * time.Second
-	// absentGrace is how long too few voters may answer before that is a problem: the
-	// time in which all of them are asked.
+	// absentGrace is how long too few voters may answer before that is a problem. It
+	// is the time needed to ask all of them.
 	absentGrace = 300 * time.Millisecond
-	// missingGrace is how long a member may be silent before that is worth an event, although there
-	// is quorum: a restart takes less. Status shows it at once.
+	// missingGrace is how long a member may be silent, while there is quorum, before that causes an
+	// event. A restart takes less time. Status shows the silent member at once.
 	missingGrace = 10 * time.Second
 )
 
-// earliest is a date that no right clock shows any more.
+// earliest is a date in the past: a clock that shows an earlier one is wrong.
 var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // diagnose returns the problems that the facts show, never nil. It is pure, so that a table test

@@ -16,9 +16,9 @@ import (
 // turnout says which voters answered the cluster RPC.
 type turnout struct {
 	voters  int
-	present int      // with this node's own
+	present int      // including this node
 	absent  []string // names, for people
-	cutOff  []string // present ones that raft's leader does not reach
+	cutOff  []string // present voters that raft's leader does not reach
 }
 
 func (t turnout) majority() bool { return t.present > t.voters/2 }
@@ -51,7 +51,7 @@ func (f facts) turnout() turnout {
 		n := f.node(m)
 		if n != nil && n.RPC {
 			t.present++
-			// During an election every node knows no leader, and that means nothing.
+			// During an election no node knows a leader, so that alone is not a fault.
 			if asked := f.now.Sub(f.driver.Asked); n.Leaderless && f.led-asked >= leaderlessGrace {
 				t.cutOff = append(t.cutOff, nameOf(m, n))
 			}
@@ -64,8 +64,8 @@ func (f facts) turnout() turnout {
 	return t
 }
 
-// node is what the driver knows of a member, nil if nothing. A member that has
-// never started has no name in etcd's list, and is known by its peer URL.
+// node returns what the driver knows of a member, or nil. A member that has
+// never started has no name in etcd's list, and is found by its peer URL.
 func (f facts) node(m embed.MemberInfo) *bootstrap.NodeStatus {
 	if f.driver == nil {
 		return nil
@@ -110,7 +110,7 @@ func (f facts) askedSince(d time.Duration) bool {
 }
 
 // noQuorum is the problem of a member without a leader. It is shown at once if
-// too few answer, and otherwise when an election would be over.
+// too few voters answer, and otherwise after the time that an election takes.
 func (f facts) noQuorum() (Problem, bool) {
 	if !f.running || f.phase == Stopped || f.phase == Blocked {
 		return Problem{}, false
@@ -135,8 +135,8 @@ func (f facts) noQuorum() (Problem, bool) {
 	return Problem{}, false
 }
 
-// inDoubt is the problem of too few voters that answer, while raft still knows a leader. A leader
-// without a majority steps down within an election time-out. If this one does not, raft works, and
+// inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader
+// without a majority steps down within an election time-out. If the leader stays, raft works, and
 // only the cluster RPC is blocked.
 func (f facts) inDoubt(t turnout) (Problem, bool) {
 	if t.majority() || len(t.absent) == 0 || !f.askedSince(f.led) {
@@ -150,7 +150,7 @@ func (f facts) inDoubt(t turnout) (Problem, bool) {
 		Why: strings.Join(t.absent, ", ") + " not answering; writes need a majority", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 }
 
-// silence returns for how long the voter that fell silent last has not answered.
+// silence returns the shortest time for which any silent voter has not answered.
 func (f facts) silence() time.Duration {
 	least := time.Duration(math.MaxInt64)
 	for _, m := range f.list {
@@ -161,8 +161,8 @@ func (f facts) silence() time.Duration {
 	return least
 }
 
-// missingMembers are the problems of a cluster that works without some of its members. What stays
-// the same while the same ones are away.
+// missingMembers returns the problems of a cluster that works without some of its members. The
+// field What does not change while the same members are missing.
 func (f facts) missingMembers() (ps []Problem) {
 	if !f.running || f.phase == Stopped || f.phase == Blocked || f.member.Leader == 0 || f.driver == nil || f.driver.Asked.IsZero() {
 		return nil
@@ -188,8 +188,8 @@ func (f facts) missingMembers() (ps []Problem) {
 	return ps
 }
 
-// silent are the voters, or the learners, that have not answered for as long as patience, why, and of
-// how many.
+// silent returns the names of the voters, or learners, that have not answered for at least patience.
+// It also returns the causes, and the total number of voters or learners.
 func (f facts) silent(learners bool) (names []string, why string, of int) {
 	var whys []string
 	for _, m := range f.list {
@@ -211,8 +211,7 @@ func (f facts) silent(learners bool) (names []string, why string, of int) {
 	return names, strings.Join(whys, "; "), of
 }
 
-// voterCutOff is the problem of voters that run and are of no use: raft's leader does not reach
-// them.
+// voterCutOff returns the problem of voters that run, but that raft's leader cannot reach.
 func (f facts) voterCutOff() (Problem, bool) {
 	if !f.running || f.phase == Stopped || f.phase == Blocked || f.member.Leader == 0 {
 		return Problem{}, false
@@ -226,7 +225,7 @@ func (f facts) voterCutOff() (Problem, bool) {
 		Do:  "open the raft port (4782 by default) for TCP between the nodes"}, true
 }
 
-// missing says who is not there, for errors about quorum.
+// missing names the missing nodes, for errors about quorum.
 func (n *Node) missing() string { return n.facts().missing() }
 
 func (f facts) missing() string {

@@ -37,7 +37,7 @@ type Remote struct {
 	Socket string // its path; "" is the one that [Dial] finds
 }
 
-// usualSocket is where the commands of peer look for a node, too.
+// usualSocket returns the default socket, which the commands of peer use too.
 func usualSocket() string { return cmp.Or(os.Getenv("PEER_SOCKET"), "/run/peer/peer.sock") }
 
 // Status is [Node.Status] of the remote node. It returns [ErrSocket] when
@@ -58,9 +58,9 @@ func (r Remote) Status(ctx context.Context) (Status, error) {
 	return s, nil
 }
 
-// Events is [Node.Events] of the remote node. Its last element has an error
-// when ctx ended or the connection did, which wraps io.EOF if the node is gone;
-// the stream can be resumed after the last ID.
+// Events is [Node.Events] of the remote node. Its last element has an error if
+// ctx or the connection ended. That error wraps io.EOF if the node is gone. The
+// stream can be resumed after the last ID.
 func (r Remote) Events(ctx context.Context, opts ...EventOptions) iter.Seq2[Event, error] {
 	o := first(opts)
 	return func(yield func(Event, error) bool) {
@@ -103,10 +103,10 @@ func (r Remote) Events(ctx context.Context, opts ...EventOptions) iter.Seq2[Even
 	}
 }
 
-// WaitReady waits until Start has returned in the remote node, and with quorum
-// until [Node.Ready] would return nil there. It also waits for a node that has
-// not been started yet. It returns an error that wraps ctx's when ctx ends
-// first, and [ErrNoQuorum] too if it was quorum that was missing.
+// WaitReady waits until Start has returned in the remote node. If quorum is
+// true, it waits until [Node.Ready] would return nil there. It also waits for a
+// node that has not been started yet. It returns an error that wraps ctx's when
+// ctx ends first, and [ErrNoQuorum] too if quorum was missing.
 func (r Remote) WaitReady(ctx context.Context, quorum bool) error {
 	if !quorum {
 		return r.wait(ctx, r.runs)
@@ -114,13 +114,13 @@ func (r Remote) WaitReady(ctx context.Context, quorum bool) error {
 	return r.wait(ctx, r.ready)
 }
 
-// WaitHealthy waits until [Node.Healthy] returns nil in the remote node, also while that starts. A
-// probe that restarts a node which hangs asks for it: a lack of quorum is no reason to restart anybody.
+// WaitHealthy waits until [Node.Healthy] returns nil in the remote node, which may still be starting.
+// Use it for a probe that restarts a hung node: a lack of quorum is no reason for a restart.
 func (r Remote) WaitHealthy(ctx context.Context) error {
 	return r.wait(ctx, func(ctx context.Context) error {
 		resp, err := r.get(ctx, "/livez", "")
 		if errors.Is(err, errOlder) {
-			return nil // it answers, and has no such question
+			return nil // the node answers, but is too old to have this route
 		}
 		if err != nil {
 			return err
@@ -149,7 +149,7 @@ func (r Remote) WaitSettled(ctx context.Context) error {
 
 // wait tries until ready returns nil, or ctx ends.
 func (r Remote) wait(ctx context.Context, ready func(context.Context) error) error {
-	var missing error // what the last try that ctx did not cut short said
+	var missing error // the error of the last try that ctx did not cut short
 	for {
 		err := ready(ctx)
 		if err == nil {
@@ -238,7 +238,7 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 	return resp, nil
 }
 
-// hungUp tells whether the other end closed the connection: while it was read, or written.
+// hungUp reports whether the other end closed the connection during a read or a write.
 func hungUp(err error) bool {
 	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
@@ -262,8 +262,8 @@ const statusPath = "/v1/status"
 
 var errOlder = errors.New("node: of an older version")
 
-// unknown is why nobody there knows a path of this version: a node that was not restarted
-// yet knows the status all the same, and etcd on its own socket does not.
+// unknown explains why the server does not know a path. An older node that was not
+// restarted yet still serves the status. etcd on its own socket does not.
 func (r Remote) unknown(ctx context.Context, path string) error {
 	if path != statusPath {
 		if _, err := r.Status(ctx); err == nil {
@@ -274,7 +274,7 @@ func (r Remote) unknown(ctx context.Context, path string) error {
 	return socketProblem("what answers on "+r.Socket+" is no control socket", "it does not know "+path, "name the node's peer.sock; etcd.sock beside it is for etcdctl", ErrSocket)
 }
 
-// unreachable is why there is no connection.
+// unreachable explains why there is no connection.
 func (r Remote) unreachable(err *net.OpError) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return socketProblem("this user may not use "+r.Socket, err.Err.Error()+": the socket is for the user of the node, and for a group if its configuration names one",
@@ -283,9 +283,9 @@ func (r Remote) unreachable(err *net.OpError) error {
 	return socketProblem("no node answers on "+r.Socket, err.Err.Error(), "start one with peer dev or peer run (systemctl start peer, where systemd runs it), or name its socket with --socket or PEER_SOCKET", errors.Join(ErrSocket, err))
 }
 
-// beside returns where the etcd socket is for this process: in the directory of the control socket.
-// The path that the node tells is the node's own. If one of the two processes runs in a container,
-// another node may be at that path here.
+// beside returns this process's path to the etcd socket, in the directory of the control socket.
+// The path that the node reports is valid only for the node. If one of the two processes runs in a
+// container, that path may lead to another node here.
 func beside(control, told string) string {
 	dir, err := filepath.Abs(filepath.Dir(control))
 	if fi, lerr := os.Lstat(control); err != nil || lerr != nil || fi.Mode()&fs.ModeSymlink != 0 {
@@ -294,9 +294,9 @@ func beside(control, told string) string {
 	return filepath.Join(dir, filepath.Base(told))
 }
 
-// reconnect is how soon a client is back when its node is. gRPC's own steps begin
-// at a second and grow to two minutes, which protects a server that many dial
-// over a network; a socket of this machine costs nothing.
+// reconnect makes a client reconnect soon after its node is back. gRPC's default
+// backoff begins at a second and grows to two minutes. That protects a server
+// with many clients on a network, but dialling a local socket costs nothing.
 var reconnect = grpc.ConnectParams{
 	Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 500 * time.Millisecond},
 	MinConnectTimeout: 5 * time.Second,
@@ -304,13 +304,13 @@ var reconnect = grpc.ConnectParams{
 
 // Dial connects to the node whose control socket is at that path, from another
 // process of the same machine, and returns a client for the same recipes that the
-// node has. The client is the caller's to close; closing it frees what it
-// holds. It outlives the node: when that is restarted, the client is back within
-// a second. It returns [ErrSocket] when no node answers; ctx bounds the dialling
+// node has. The caller must close the client, which releases what the client
+// holds. The client outlives the node, and reconnects within a second after a
+// restart. Dial returns [ErrSocket] when no node answers; ctx bounds the dialling
 // only.
 //
-// An empty path is that of the environment variable PEER_SOCKET, or else
-// /run/peer/peer.sock: where the commands of peer look, too.
+// An empty path means the environment variable PEER_SOCKET, or else
+// /run/peer/peer.sock, as for the commands of peer.
 func Dial(ctx context.Context, socket string, opts ...recipes.Options) (*recipes.Client, error) {
 	socket = cmp.Or(socket, usualSocket())
 	s, err := Remote{Socket: socket}.Status(ctx)

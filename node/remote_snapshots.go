@@ -61,7 +61,7 @@ func (r Remote) fetch(ctx context.Context, method, path string, body io.Reader, 
 	return nil
 }
 
-// ask returns the response if it is no refusal.
+// ask returns the response, or the node's refusal as an error.
 func (r Remote) ask(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
 	resp, err := r.call(ctx, method, path, "", body)
 	var refused *answerError

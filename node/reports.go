@@ -18,13 +18,13 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A process that uses the node through its socket holds locks on its own, so the node would not know
-// of them. It reports them, and they stand among the node's events.
+// A process that uses the node through its socket takes locks with its own client, so the node does
+// not see them. The process reports them, and the node adds them to its events.
 const (
 	reportsPath = "/v1/events"
 	reportWait  = time.Second // for one answer; a node that hangs must not hold up its users
-	reportsMost = 256         // events in one request, and those that may wait for it
-	reportText  = 512         // bytes of a text, of which the node keeps thousands
+	reportsMost = 256         // the most events in one request, and in the waiting list
+	reportText  = 512         // the most bytes of one text; the node keeps thousands of texts
 )
 
 // A report is one event of another process.
@@ -73,7 +73,7 @@ func brief(text string) string {
 }
 
 // A reporter tells the node what a client on its socket holds. It never blocks the client, and its
-// goroutine runs only while there is something to tell.
+// goroutine runs only while there is something to send.
 type reporter struct {
 	to    Remote
 	owner string
@@ -89,7 +89,7 @@ func (r *reporter) tell(e recipes.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.refused || len(r.waiting) >= reportsMost || !slices.Contains(reported, e.Type) {
-		return // who takes thousands a second is not followed event by event
+		return // a client that takes thousands of locks a second is not reported in full
 	}
 	r.waiting = append(r.waiting, Event{Type: e.Type, Name: e.Name, Text: e.Text, Fence: e.Fence})
 	if !r.sending {
@@ -131,7 +131,7 @@ func (r *reporter) post(told report) error {
 	return resp.Body.Close()
 }
 
-// reporting is a watcher whose Close, which is part of the client's, waits for the last report.
+// reporting is a watcher whose Close waits for the last report. The client's Close calls it.
 type reporting struct {
 	clientv3.Watcher
 	*reporter

@@ -12,10 +12,10 @@ import (
 // joins its cluster as a new machine does. Of cfg only DataDir and WALDir are used; if WALDir is empty,
 // the log is where the node had it. The error wraps [ErrInUse] if a node runs there.
 //
-// Nothing is deleted. Reset moves what the node had to DataDir/kept-<etcd's cluster ID>-<UTC time>
-// and returns that path, which is empty if there was nothing. A log in WALDir is moved to the same
-// name there. Remove both when you need the space. If root calls Reset, what it makes belongs to the
-// owner of DataDir.
+// Nothing is deleted. Reset moves what the node had to DataDir/kept-<etcd's cluster ID>-<UTC time> and
+// returns that path, which is empty if there was nothing. A log in WALDir is moved to the same name
+// there. Remove both when you need the space. If root calls Reset, the directories that it creates
+// belong to the owner of DataDir.
 func Reset(cfg Config) (kept string, err error) {
 	if cfg.DataDir == "" {
 		return "", refuse("DataDir is empty", "a node without one keeps nothing", "name the directory")

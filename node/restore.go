@@ -21,17 +21,17 @@ type RestoreOptions struct {
 	// DryRun changes nothing, and says what would be done.
 	DryRun bool
 
-	// NoWait does not wait until what others hold in the old data has ended. It is for when all who
-	// used this node have ended: a lock would have two holders else.
+	// NoWait skips the wait for the end of locks and other holds in the old data. Set it only if
+	// all programs that used this node have ended. Otherwise a lock could have two holders.
 	NoWait bool
 }
 
 // Restored says what a restore did, or would do.
 type Restored struct {
 	From SnapshotInfo  `json:"from"` // what was restored
-	Kept string        `json:"kept"` // the name of the data from before, which can be restored likewise; empty if there were none, or not yet
-	Lost int64         `json:"lost"` // how many revisions the data from before had since; 0 if that is not known
-	Wait time.Duration `json:"wait"` // how long nothing is served, in nanoseconds, because somebody may still hold a lock; a dry run of a running node says it as of now
+	Kept string        `json:"kept"` // the name of the replaced data, which can be restored too; empty if there was none, or not yet
+	Lost int64         `json:"lost"` // how many revisions newer the replaced data was; 0 if that is not known
+	Wait time.Duration `json:"wait"` // how long nothing is served, in nanoseconds, because a lock may still be held; a dry run on a running node gives the current value
 
 	// Of a restore in a running cluster:
 	Keys     int    `json:"keys,omitempty"`     // how many keys were put or deleted
@@ -39,22 +39,22 @@ type Restored struct {
 	Spared   string `json:"spared,omitempty"`   // what stayed as it was, for people; empty on a single node
 }
 
-// Restore replaces this node's data. from is a name that Snapshots lists, data that an earlier
-// restore has kept, or a file. The node goes on running: calls wait meanwhile, watches are told
-// that their history was compacted, and fences go on growing. Keys on leases are not restored. If
-// somebody may still hold a lock, lead or handle an item, nothing is served until that lease has
-// ended, however long its TTL is. A node that is closed meanwhile has its old data at its next start.
+// Restore replaces this node's data. from is a name that Snapshots lists, data that an earlier restore
+// has kept, or a file. The node goes on running: calls wait meanwhile, watches are told that their
+// history was compacted, and fences go on growing. Keys on leases are not restored. If a process may
+// still hold a lock, lead or handle an item, nothing is served until that lease has ended, however long
+// its TTL is. A node that is closed meanwhile has its old data at its next start.
 //
 // The replaced data is kept in DataDir, and can be restored in the same way. Queue items that were
 // finished since the snapshot come back, and the IDs of Enqueue since then are forgotten.
 //
-// All this is for a single node. Once its member was stopped, Restore no longer ends with ctx.
+// The above applies to a single node. Once its member has stopped, ctx no longer cancels Restore.
 //
-// In a cluster nothing is stopped, and nobody waits for a lease. One transaction makes the program's
+// In a cluster nothing is stopped, and Restore waits for no lease. One transaction makes the program's
 // own keys equal to the snapshot, and gives each setting a new version with the old value. Locks,
 // queues, all other recipes and all keys on leases stay as they are. At most 50,000 keys with 8 MiB may
 // differ. The node must have a member, and takes two snapshots that stay. Restored.Kept is then a
-// snapshot's name, @ and a revision; to restore that is the exact undo. If the error wraps
+// snapshot's name, @ and a revision; restoring that undoes this restore exactly. If the error wraps
 // [recipes.ErrUnknownOutcome], call Restore again.
 //
 // If a restore is refused, the error wraps [ErrSnapshot], and nothing has changed.
@@ -102,8 +102,9 @@ func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions)
 	return did, nil
 }
 
-// lostSince is how many revisions there were between the two; 0 if that is not known, as when
-// another restore was between them, which has let the revisions jump (see memberdir.NextRevision).
+// lostSince returns the number of revisions between was and now, or 0 if that is not known. It is
+// not known if another restore lies between them, because a restore makes the revision jump (see
+// memberdir.NextRevision).
 func lostSince(was, now int64) int64 {
 	if was == 0 || now < was || now-was >= 1<<40 {
 		return 0
@@ -121,7 +122,7 @@ func (n *Node) exchange(r *restoring, did *Restored) error {
 	err := n.awaitHolders(r, did, &state)
 	if err == nil {
 		n.state.EtcdCluster, n.state.EtcdMember, n.state.Starts = state.EtcdCluster, state.EtcdMember, state.Starts
-	} else if disk, lerr := n.dir.LoadState(); lerr == nil && disk.EtcdCluster != n.state.EtcdCluster { // the order is there all the same
+	} else if disk, lerr := n.dir.LoadState(); lerr == nil && disk.EtcdCluster != n.state.EtcdCluster { // the restore was committed despite the error
 		n.state.EtcdCluster, n.state.EtcdMember, n.state.Starts, err = disk.EtcdCluster, disk.EtcdMember, disk.Starts, nil
 	}
 	ierr := r.dir.Install(n.state)
@@ -131,11 +132,11 @@ func (n *Node) exchange(r *restoring, did *Restored) error {
 	if ierr == nil {
 		ierr = n.startSingle(ctx)
 	}
-	if ierr != nil { // the next start goes on
+	if ierr != nil { // the next start finishes the restore
 		n.end(fmt.Errorf("restore: %w", ierr))
 		return ierr
 	}
-	if n.life.Err() != nil { // nobody else would stop it
+	if n.life.Err() != nil { // nothing else would stop the new member
 		return errors.Join(ErrClosed, n.host.Stop(ctx))
 	}
 	n.awaitService()
@@ -152,7 +153,8 @@ func (n *Node) awaitService() {
 	}
 }
 
-// awaitHolders waits until all that was held in the old data has ended, and then gives the order.
+// awaitHolders waits until all leases of holders in the old data have ended, and then commits the
+// restore.
 func (n *Node) awaitHolders(r *restoring, did *Restored, state *bootstrap.State) error {
 	stopped := time.Now()
 	held, known := r.held(true)
@@ -173,10 +175,10 @@ func (n *Node) awaitHolders(r *restoring, did *Restored, state *bootstrap.State)
 	return err
 }
 
-// Restore is [Node.Restore] on the data directory of a single node that does not run, or does not
-// start. Of cfg it uses DataDir, WALDir and Logger. If WALDir is empty, the log is where the node
-// had it. Restore must run as the owner of the directory, or as root. It also works if the old data cannot be
-// read. It waits until what was held is free, as [Restored.Wait] of a dry run says.
+// Restore is [Node.Restore] on the data directory of a single node that does not run, or does not start. Of
+// cfg it uses DataDir, WALDir and Logger. If WALDir is empty, the log is where the node had it. Restore must
+// run as the owner of the directory, or as root. It also works if the old data cannot be read. It waits until
+// the old locks have expired; a dry run gives that time in [Restored.Wait].
 func Restore(ctx context.Context, cfg Config, from string, opts ...RestoreOptions) (did Restored, err error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -204,7 +206,7 @@ func Restore(ctx context.Context, cfg Config, from string, opts ...RestoreOption
 	dir.WAL = cmp.Or(dir.WAL, state.WALDir, dir.WALBeforeReset())
 	state.WALDir = dir.WAL
 	r := &restoring{dir: dir, log: cfg.Logger}
-	if err := r.dir.Install(state); err != nil { // what an earlier one has ordered
+	if err := r.dir.Install(state); err != nil { // finish a restore that was committed earlier
 		return did, err
 	}
 	if err := r.find(from); err != nil {
@@ -236,7 +238,7 @@ func Restore(ctx context.Context, cfg Config, from string, opts ...RestoreOption
 		}
 	}
 	if did.Kept, err = r.order(&state, known, time.Now()); err != nil {
-		return did, err // the next start sees whether there is an order
+		return did, err // the next start checks whether the restore was committed
 	}
 	return did, r.dir.Install(state)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// withAllStopped is the way back where one transaction will not do.
+// withAllStopped is the advice for a restore that one transaction cannot do.
 const withAllStopped = `set the cluster back with all nodes stopped, as docs/snapshots.md says`
 
 // spared is what a restore in a running cluster leaves as it is.
@@ -61,7 +61,7 @@ func (n *Node) restoreCluster(ctx context.Context, from string, o RestoreOptions
 
 // readWanted reads the keys to restore. from may end in @ and a revision.
 func (n *Node) readWanted(ctx context.Context, from string, did *Restored) (map[string]string, error) {
-	end, err := n.snapshots.begin(ctx) // so that no new snapshot pushes this one out meanwhile
+	end, err := n.snapshots.begin(ctx) // so that no new snapshot causes this one to be deleted meanwhile
 	if err != nil {
 		return nil, err
 	}
@@ -87,8 +87,9 @@ func (n *Node) readWanted(ctx context.Context, from string, did *Restored) (map[
 	return memberdir.SnapshotKeys(r.from.info.Path, at, setback.Restores)
 }
 
-// undoOf returns what restores the store as it was right before that revision. A snapshot that is
-// taken at once still has that in its history. If not, the snapshot before must do.
+// undoOf returns the name that restores the store as it was just before that revision. It takes a
+// snapshot at once, whose history normally still has that state. If not, it returns the earlier
+// snapshot.
 func (n *Node) undoOf(ctx context.Context, before SnapshotInfo, revision int64) string {
 	after, err := n.SaveSnapshot(ctx)
 	if err == nil {
@@ -101,7 +102,7 @@ func (n *Node) undoOf(ctx context.Context, before SnapshotInfo, revision int64) 
 	return fmt.Sprintf("%s@%d", after.Name, revision-1)
 }
 
-// room is how many bytes the database takes before its quota.
+// room returns how many bytes a request may add before the database reaches its quota.
 func room(s embed.Status) int64 {
 	switch {
 	case len(s.Alarms) > 0:

@@ -34,7 +34,7 @@ type origin struct {
 	kept memberdir.Kept
 }
 
-// find looks for what a person named: a name that Snapshots lists, data that were kept, or a file.
+// find resolves from: a name that Snapshots lists, kept data, or a file.
 func (r *restoring) find(from string) error {
 	name := from
 	if !strings.ContainsRune(from, filepath.Separator) {
@@ -128,8 +128,9 @@ func (r *restoring) takeIn(ctx context.Context) error {
 	return nil
 }
 
-// order founds an etcd cluster on the new data, and names it in state.json as the node's own. From
-// then on nobody may use the old data, and Install does the rest.
+// order commits the restore. It creates an etcd cluster on the new data, and records that cluster
+// in state.json as the node's own. From then on the old data must not be used, and Install does
+// the rest.
 func (r *restoring) order(state *bootstrap.State, known int64, now time.Time) (kept string, err error) {
 	next := embed.Config{Name: state.ID, Dir: r.dir.Next(), PeerURL: peerURL(cmp.Or(state.Ports.Raft, 1))}
 	taken, err := memberdir.RevisionAtRest(next.Dir)

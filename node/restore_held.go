@@ -15,19 +15,19 @@ import (
 	"github.com/quorate/quorate/internal/kinds"
 )
 
-// heldUnknown is how long a restore waits at least where the old data cannot say for how long
-// somebody may hold something.
+// heldUnknown is the minimum wait of a restore if the old data cannot tell how long its
+// leases last.
 const heldUnknown = time.Minute
 
-// heldKey reports whether a key on a lease gives its owner a right for as long as the lease lives:
-// to a lock, a leadership, or items of a queue. The locks and elections of etcd's own clients may
-// stand anywhere; the last part of their keys is the lease.
+// heldKey reports whether a key on a lease stands for a lock, a leadership, or items of a queue.
+// The locks and elections of etcd's own clients may have any prefix; the last part of their keys
+// is the lease.
 func heldKey(key []byte, lease int64) bool {
 	return kinds.IsClaim(key) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
 }
 
-// leaseIn is the lease that a key names in its last part, as all do that heldKey is about: it is
-// <lease> or <lease>.<n>. It is 0 if there is none.
+// leaseIn returns the lease that a key names in its last part, as <lease> or <lease>.<n>; 0 if
+// there is none. All keys that heldKey accepts have this form.
 func leaseIn(key []byte) int64 {
 	name, _, _ := bytes.Cut(key[bytes.LastIndexByte(key, '/')+1:], []byte("."))
 	lease, err := strconv.ParseInt(string(name), 16, 64)
@@ -37,9 +37,9 @@ func leaseIn(key []byte) int64 {
 	return lease
 }
 
-// held reads from the stopped member's data for how long somebody may still hold something, and
-// the highest revision. After peer reset it reads the data that this has kept. had says that the
-// node has had data before.
+// held reads two values from the stopped member's data: how long a process may still hold
+// something, and the highest revision. After peer reset, it reads the data that the reset kept.
+// had says that the node has had data before.
 func (r *restoring) held(had bool) (time.Duration, int64) {
 	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.dir.Member(), Log: r.dir.Log()}, heldKey)
 	if errors.Is(err, fs.ErrNotExist) && !had {
@@ -59,7 +59,8 @@ func (r *restoring) held(had bool) (time.Duration, int64) {
 	return old.Held, old.Revision
 }
 
-// heldNow is what held will find once the member is stopped, if others hold the same then.
+// heldNow predicts the result of held, assuming that the holders do not change until the member
+// stops.
 func (n *Node) heldNow(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
@@ -87,7 +88,7 @@ func heldIn(ctx context.Context, c *clientv3.Client) (most time.Duration, err er
 		}
 		for _, kv := range page.Kvs {
 			from = string(kv.Key) + "\x00"
-			lease := leaseIn(kv.Key)                       // a read of the keys alone does not say on which lease they are
+			lease := leaseIn(kv.Key)                       // a keys-only read does not return the lease
 			if !unseen[lease] || !heldKey(kv.Key, lease) { // keys of all kinds end in numbers
 				continue
 			}

@@ -9,7 +9,7 @@ import (
 // Secret is where the cluster secret comes from. The zero value is none. It
 // never prints what it holds.
 type Secret struct {
-	// A closure, because fmt prints unexported fields without asking.
+	// A closure, because fmt prints unexported fields without calling their String method.
 	read func() (pki.Secret, error)
 }
 

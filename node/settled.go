@@ -12,20 +12,21 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// How often a member without its place looks again: at first, and in the end.
+// The first and the longest pause between two checks whether the member has its place.
 const (
 	settleFirst = 50 * time.Millisecond
 	settleMost  = 3 * time.Second
 )
 
-// Settled waits until you may go on with the next machine, to exchange it or to update it: this
-// node is [Node.Ready], and it has its place in the cluster. After an exchange of its machine, or of
-// its disk, that means that it votes, or that it keeps the copy beside enough other voters, so that
-// the cluster outlives the loss of any other machine. A node that starts with its data has its place
-// at once. A node for which the cluster has no place is settled once all voters were there: its disk
-// may replace that of a voter. A node that has its place keeps it when another machine fails later.
+// Settled waits until you may go on with the next machine, to replace or update it. That is so when
+// this node is [Node.Ready] and has its place in the cluster. If its machine or disk was replaced,
+// the node must vote, or keep the extra copy while enough other nodes vote. The cluster then
+// survives the loss of any other machine. A node that starts with its data has its place at once. A
+// node for which the cluster has no place is settled once it has seen all voters running, because
+// its disk might be the replacement of a voter's. A node that has its place keeps it when another
+// machine fails later.
 //
-// Where one machine has the only vote, no waiting makes it safe to exchange that machine: call
+// If one machine has the only vote, waiting never makes it safe to replace that machine: call
 // [Node.Leave] there first.
 //
 // The errors are those of Ready. If ctx ends while only the place is missing, the error does not
@@ -70,8 +71,8 @@ func (n *Node) settle(ctx context.Context, m *embed.Member) {
 	n.settled.Store(m)
 }
 
-// hasPlace reports whether the cluster could lose another machine after that of this node. A voter
-// that started with its data has answered for it: what m.List reads passed through its own log.
+// hasPlace reports whether the cluster could now lose another machine. A voter that started with
+// its data has its place once m.List returns, because that read passed through its own log.
 func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 	members, err := m.List(ctx)
 	if err != nil {
@@ -94,7 +95,7 @@ func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 	}
 	want := 0
 	if len(r.Kvs) > 0 {
-		want, _ = strconv.Atoi(string(r.Kvs[0].Value)) // what is no number is none
+		want, _ = strconv.Atoi(string(r.Kvs[0].Value)) // a value that is not a number counts as unset
 	}
 	n.askOthers(ctx, time.Now(), freshWait)
 	f := n.facts()
@@ -102,7 +103,7 @@ func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 		return false // Status is a moment behind, and does not show the new vote yet
 	}
 	told, _ := f.told()
-	for i := range list { // the leader's node says who is near
+	for i := range list { // the leader's node says which members are up to date
 		list[i].Near = slices.ContainsFunc(told, func(e bootstrap.ListEntry) bool { return e.ID == list[i].ID && e.Near })
 	}
 	return bootstrap.SafeToGoOn(list, list[self].ID, want)

@@ -24,25 +24,25 @@ import (
 type SnapshotInfo struct {
 	Name     string    `json:"name"`           // of the file
 	Path     string    `json:"path"`           // where it is, as the node sees it
-	Time     time.Time `json:"time"`           // when it was taken, by the clock of then
-	Revision int64     `json:"revision"`       // the highest that its data knows; the newest has the highest
+	Time     time.Time `json:"time"`           // when it was taken, by the node's clock at that time
+	Revision int64     `json:"revision"`       // the highest revision in its data; the newest snapshot has the highest
 	Size     int64     `json:"size"`           // bytes
 	Saved    bool      `json:"saved"`          // it was taken on demand, and stays until it is removed
-	Etcd     string    `json:"etcd,omitempty"` // version of the cluster that it is of; from CheckSnapshot alone
+	Etcd     string    `json:"etcd,omitempty"` // the etcd version of its cluster; set only by CheckSnapshot
 }
 
 // Snapshot writes a snapshot of this node's data to w, as etcdctl snapshot save does. It needs
-// no quorum. It is first written into DataDir, so that a slow w holds nothing up; where there
-// is no room for that, w gets it straight from the database, whose file then grows with each
-// write until w has all.
+// no quorum. The snapshot is first written into DataDir, so that a slow w delays nothing. If
+// there is no room for that, w gets it straight from the database. The database file then
+// grows with each write until w has the whole snapshot.
 func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
 	return n.snapshots.send(ctx, w)
 }
 
-// SaveSnapshot takes a snapshot of this node's data into DataDir/snapshots. Unlike those that the
-// node takes by itself it stays until RemoveSnapshot. It needs no quorum. When it returns, the
-// file was read back from the disk and found whole. It returns an error that wraps
-// [github.com/quorate/quorate/embed.ErrNoSpace] without room for it.
+// SaveSnapshot takes a snapshot of this node's data into DataDir/snapshots. Unlike automatic
+// snapshots, it stays until RemoveSnapshot. It needs no quorum. When it returns, the file was
+// read back from the disk and found whole. It returns an error that wraps
+// [github.com/quorate/quorate/embed.ErrNoSpace] if there is no room for the file.
 func (n *Node) SaveSnapshot(ctx context.Context) (SnapshotInfo, error) {
 	return n.snapshots.take(ctx, true)
 }
@@ -79,15 +79,15 @@ func checkSnapshot(path string) (in SnapshotInfo, facts memberdir.SnapshotFacts,
 	return in, facts, nil
 }
 
-// snapshots takes, lists and deletes the snapshots of one node. turn has room for one value: whoever
-// changes them puts it there first.
+// snapshots takes, lists and deletes the snapshots of one node. turn is a lock with one slot: code
+// that changes snapshots takes it first.
 type snapshots struct {
 	n        *Node
 	every    time.Duration
 	dir      datadir.Dir // once Start has taken the data directory
 	turn     chan struct{}
 	problems atomic.Pointer[[]Problem]
-	reads    atomic.Pointer[string] // the name of the one that a restore reads
+	reads    atomic.Pointer[string] // the name of the snapshot that a restore is reading
 }
 
 func newSnapshots(n *Node) *snapshots {
@@ -192,8 +192,8 @@ func (u writerUntil) Write(p []byte) (int, error) {
 	return u.w.Write(p)
 }
 
-// makeRoom removes snapshots until so many bytes fit and writes still go on, or none is left
-// that may go.
+// makeRoom removes snapshots until size bytes fit without stopping writes, or until no
+// removable snapshot is left.
 func (s *snapshots) makeRoom(size int64) {
 	files, err := s.files()
 	if err != nil {
@@ -234,14 +234,14 @@ func (s *snapshots) list() ([]SnapshotInfo, error) {
 		path := s.dir.Snapshot(f.Name())
 		fi, err := os.Stat(path)
 		if err != nil {
-			continue // it has just gone
+			continue // it has just been removed
 		}
 		all = append(all, SnapshotInfo{Name: f.Name(), Path: path, Time: f.At, Revision: f.Revision, Size: fi.Size(), Saved: f.Saved})
 	}
 	return all, nil
 }
 
-// check reads the one of that name.
+// check reads the snapshot of that name.
 func (s *snapshots) check(name string) (SnapshotInfo, error) {
 	if _, ok := datadir.ParseSnapshot(name); !ok {
 		return SnapshotInfo{}, s.unknown(name, nil)

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	snapshotLook  = 5 * time.Second // between two checks whether one is due, or space is short
+	snapshotLook  = 5 * time.Second // between two checks whether a snapshot is due, or space is short
 	snapshotFirst = time.Minute     // none is taken sooner after a start: a node that restarts often would take many
 	snapshotAgain = 10 * time.Minute
 	snapshotOld   = 3 // intervals after which a missing snapshot is a problem of its own
@@ -64,8 +64,8 @@ func (s *snapshots) keep(ctx context.Context) {
 	}
 }
 
-// tell keeps what Status says of snapshots: why the last one failed, and how old the newest
-// is if that is too old.
+// tell records the snapshot problems for Status: why the last snapshot failed, and the age
+// of the newest if it is too old.
 func (s *snapshots) tell(err error, old time.Duration) {
 	var ps []Problem
 	if err != nil {

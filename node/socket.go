@@ -31,7 +31,7 @@ type sockets struct {
 	gid           int         // -1: unchanged
 }
 
-// placeSockets is where they are to be, and refuses what cannot be a socket's path.
+// placeSockets returns the paths of the sockets, and refuses paths that a socket cannot have.
 func placeSockets(cfg Config, dataDir string) (sockets, error) {
 	s := sockets{control: cfg.Socket, mode: 0o600, dirMode: 0o700, gid: -1}
 	if s.control == "" {
@@ -132,7 +132,8 @@ func (s sockets) prepareDir() error {
 	return err
 }
 
-// checkDir refuses a directory that is no place for a socket. The error is fs.ErrNotExist if there is none.
+// checkDir refuses a directory that is unsafe or unusable for a socket. The error is fs.ErrNotExist if
+// there is none.
 func (s sockets) checkDir() error {
 	dir := filepath.Dir(s.control)
 	fi, err := os.Stat(dir)
@@ -151,7 +152,7 @@ func (s sockets) checkDir() error {
 	return nil
 }
 
-// inTheWay words an error of listen.Stale.
+// inTheWay turns an error of listen.Stale into a Problem.
 func inTheWay(path string, err error) error {
 	switch {
 	case err == nil:
@@ -168,7 +169,7 @@ func notSocket(path string) error {
 	return socketProblem(path+" is not a socket", "a file of another kind is in its place", "move it away, or set Socket (--socket) elsewhere", ErrSocket)
 }
 
-// joinGroup is how this process may give something to SocketGroup.
+// joinGroup returns the advice for a failure to give a file to SocketGroup.
 func joinGroup(err error) string {
 	if errors.Is(err, syscall.EINVAL) { // in a user namespace there are few groups
 		return "set SocketGroup to this process's own group: in its user namespace (PrivateUsers= of the unit) there is no other"

@@ -10,7 +10,8 @@ import (
 )
 
 // loadState reads the node's identity from the state file, or makes a new one. A directory with
-// data but without a state file is refused: under a new ID its data would pass for another node's.
+// data but without a state file is refused: under a new ID its data would be mistaken for another
+// node's.
 func (n *Node) loadState() error {
 	s, found, err := readState(n.cfg, n.dir)
 	if found || err != nil {
@@ -38,13 +39,13 @@ func readState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 	return s, false, nil
 }
 
-// checkState refuses a data directory of another cluster, or of the other kind of node: its member
-// would run where it does not belong, and three former single nodes would be three clusters. It
-// also refuses the directory of a single node whose data is missing: perhaps the disk of the data
-// is not mounted. In a cluster the driver checks that.
+// checkState refuses a data directory of another cluster, or of the other kind of node. Its member
+// would run in the wrong cluster, and three former single nodes would be three clusters. It also
+// refuses the directory of a single node whose data is missing, perhaps because a disk is not
+// mounted. In a cluster the driver checks that.
 //
-// It writes nothing, since Inspect looks here too. If the data of a single node are to be those of a
-// cluster, it notes that in state, and returns true: Start must save that.
+// It writes nothing, since Inspect calls it too. If a single node's data is to start a cluster, it
+// notes that in state and returns true. Start must then save the state.
 func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool, err error) {
 	s := *state
 	if cfg.Client {
@@ -87,7 +88,7 @@ func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 }
 
 // noteSingle notes in the state file that the data belongs to a single node, so that no later start
-// takes it for something else.
+// mistakes it for something else.
 func (n *Node) noteSingle() error {
 	cluster, member := n.host.IDs()
 	if s := &n.state; s.Started && s.Member && s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == n.cfg.WALDir {

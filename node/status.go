@@ -21,22 +21,23 @@ const (
 	Stopped  Phase = "stopped"  // closed, or ended by itself: see Problems
 )
 
-// Status is how a node is, as this process knows it. It is a copy.
+// Status is the state of a node, as this process knows it. It is a copy.
 type Status struct {
 	Version      int            `json:"version"`             // StatusVersion
 	Name         string         `json:"name"`                // Config.Name
 	ID           string         `json:"id"`                  // the node ID
 	Cluster      string         `json:"cluster"`             // the cluster's name
-	Phase        Phase          `json:"phase"`               // where in its life
+	Phase        Phase          `json:"phase"`               // the phase of the node's life
 	Quorum       bool           `json:"quorum"`              // this member knows a raft leader, which steps down without a majority
 	Leader       string         `json:"leader"`              // the node ID of that leader; empty if none is known
-	ServedBy     string         `json:"served_by,omitempty"` // the name of the node whose member serves this one, which has none of its own; empty if it has
+	ServedBy     string         `json:"served_by,omitempty"` // the name of the node whose member serves this node; empty if this node's own member does
 	Members      []MemberStatus `json:"members"`             // etcd's member list; before there is one, the nodes that are known
-	Problems     []Problem      `json:"problems"`            // what a person may have to mend; never nil
+	Problems     []Problem      `json:"problems"`            // what a person may have to fix; never nil
 	Etcd         EtcdStatus     `json:"etcd"`                // the member in this process
-	Certificates CertStatus     `json:"certificates"`        // what members trust each other by
+	Certificates CertStatus     `json:"certificates"`        // the certificates by which members trust each other
 
-	// Machines is on how many machines the cluster runs. It is told to applications only, which see no Members.
+	// Machines is the number of machines on which the cluster runs. It is set only for applications, which see
+	// no Members.
 	Machines int `json:"machines,omitempty"`
 }
 
@@ -45,7 +46,7 @@ type Status struct {
 type MemberStatus struct {
 	ID      string `json:"id"`       // the node ID
 	Name    string `json:"name"`     // what people call it; empty if not known here
-	Role    string `json:"role"`     // voter or learner; empty if it is no member
+	Role    string `json:"role"`     // voter or learner; empty if it is not a member
 	Leader  bool   `json:"leader"`   // leads raft
 	Self    bool   `json:"self"`     // is this node
 	PeerURL string `json:"peer_url"` // where its raft is reached
@@ -54,24 +55,25 @@ type MemberStatus struct {
 	// Without a leader no voter may be stopped.
 	State      string `json:"state"`            // for people: leads, runs, up to date, silent, …
 	SafeToStop bool   `json:"safe_to_stop"`     // the cluster goes on without it: its machine may be switched off
-	Needed     string `json:"needed,omitempty"` // why not, for people
+	Needed     string `json:"needed,omitempty"` // why it is not safe to stop, for people
 
-	// Of other nodes of a cluster, and empty for a single node:
+	// The following fields describe other nodes of a cluster. They are empty for a single node.
 	Gossip  string     `json:"gossip,omitempty"`  // alive, dead, or never (not seen since this node started)
-	Since   *time.Time `json:"since,omitempty"`   // since when so
+	Since   *time.Time `json:"since,omitempty"`   // since when Gossip has this value
 	RPC     string     `json:"rpc,omitempty"`     // ok, or why it does not answer; empty if this node does not ask it
 	Address string     `json:"address,omitempty"` // its gossip address
-	Phase   string     `json:"phase,omitempty"`   // what it says of itself
+	Phase   string     `json:"phase,omitempty"`   // the phase that it reports
 	Version string     `json:"version,omitempty"` // of its program
 	Silent  bool       `json:"silent,omitempty"`  // it did not answer when last asked, and gossip shows it dead or may not have noticed yet
 }
 
-// inDoubt reports whether a member is silent that gossip still shows alive. Either may be late.
+// inDoubt reports whether a member is silent although gossip still shows it alive. Either source
+// may be out of date.
 func (s *Status) inDoubt() bool {
 	return slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Silent && m.Gossip == "alive" })
 }
 
-// nameOf is how people know the node with that ID.
+// nameOf returns the display name of the node with that ID.
 func (s *Status) nameOf(id string) string {
 	for _, m := range s.Members {
 		if m.ID == id {
@@ -81,9 +83,9 @@ func (s *Status) nameOf(id string) string {
 	return id
 }
 
-// CertStatus says by what certificates this node speaks to others.
+// CertStatus describes the certificates that this node uses with other nodes.
 type CertStatus struct {
-	Authority string     `json:"authority"`      // fingerprint of the derived authority, the same on all nodes; empty with certificates of one's own
+	Authority string     `json:"authority"`      // fingerprint of the derived authority, the same on all nodes; empty with certificates of your own
 	Ends      *time.Time `json:"ends,omitempty"` // when this node's certificates end; none if they have no practical end
 }
 
@@ -99,12 +101,12 @@ type EtcdStatus struct {
 	Applied   uint64   `json:"applied"`
 	DBSize    int64    `json:"db_size"`
 	DBInUse   int64    `json:"db_in_use"`
-	Quota     int64    `json:"quota"` // 0 if Config.EtcdConfig took it away
+	Quota     int64    `json:"quota"` // 0 if Config.EtcdConfig removed the quota
 	FreeDisk  int64    `json:"free_disk"`
 	Alarms    []string `json:"alarms"` // NOSPACE, CORRUPT
 }
 
-// Status returns how the node is. It never blocks and does no I/O.
+// Status returns the node's state. It never blocks and does no I/O.
 func (n *Node) Status() Status { return n.statusOf(n.facts()) }
 
 func (n *Node) statusOf(f facts) Status {
@@ -126,7 +128,7 @@ func (n *Node) statusOf(f facts) Status {
 		s.ServedBy = f.nameAt(f.guest.by)
 	}
 	if !f.running {
-		s.Quorum = f.phase == Running && f.driver != nil && f.driver.Leader != 0 // as the node says whose member leads
+		s.Quorum = f.phase == Running && f.driver != nil && f.driver.Leader != 0 // as the leader's node reports it
 		s.Leader = leaderOf(s)
 		return s
 	}

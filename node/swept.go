@@ -15,13 +15,13 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// sweptPeriod is how often a node looks whether its files are where others, and its own
-// next start, look for them.
+// sweptPeriod is how often a node checks that its files are still where other
+// processes, and its next start, expect them.
 const sweptPeriod = time.Second
 
 // watchFiles notices when somebody removes the files of the running node. It opens removed sockets
-// again, and reports removed data as a problem. It has a goroutine of its own, since it waits for
-// a disk that does not answer.
+// again, and reports removed data as a problem. It runs on its own goroutine, since a hung disk
+// would block it.
 func (n *Node) watchFiles(ctx context.Context) {
 	t := time.NewTicker(sweptPeriod)
 	defer t.Stop()
@@ -51,7 +51,7 @@ func (n *Node) keepSockets() *Problem {
 	l := n.control.socket
 	if !l.Found() {
 		if filepath.Dir(n.sockets.control) == n.dir.Path && !exists(n.dir.Path) {
-			return socketGone(n.sockets.control, errors.New("it was in the data directory, which is gone")) // a new one would be in the way of the person who puts it back
+			return socketGone(n.sockets.control, errors.New("it was in the data directory, which is gone")) // a new directory would be in the way when a person puts the old one back
 		}
 		again, err := n.sockets.listen()
 		if err != nil {
@@ -91,8 +91,8 @@ func socketGone(path string, err error) *Problem {
 		Do:  "make the directory " + filepath.Dir(path) + " for this node's user, and the socket comes back by itself; or restart the node, if what starts it makes that directory"}
 }
 
-// lookForData reports whether the next start would miss this node's data. Removed files live on
-// only while the member has them open.
+// lookForData returns a problem if the next start would not find this node's data. Removed
+// files exist only while the member has them open.
 func (n *Node) lookForData() *Problem {
 	err := n.lock.Keep()
 	if errors.Is(err, dirlock.ErrInUse) {
