@@ -1,6 +1,6 @@
 // Peer is a coordination service for the processes of one machine, and a command
-// line for the nodes inside other programs. Package command has all commands; here
-// are only signals and the exit code.
+// line for the nodes inside other programs. Package command has all commands; this
+// package handles only signals and the exit code.
 package main
 
 import (
@@ -15,16 +15,16 @@ import (
 func main() {
 	signals := make(chan os.Signal, 8)
 	wanted := []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGTSTP}
-	if len(os.Args) > 1 && os.Args[1] == "guard" { // they are meant for its program
+	if len(os.Args) > 1 && os.Args[1] == "guard" { // these signals are passed on to the guarded program
 		wanted = append(wanted, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 	}
 	for _, s := range wanted {
-		if !signal.Ignored(s) { // by nohup, or by a shell for what runs in its background
+		if !signal.Ignored(s) { // nohup ignores some, and so does a shell for its background jobs
 			signal.Notify(signals, s)
 		}
 	}
-	// Nobody reads this channel. Because of it a write to a closed pipe only fails, and does not
-	// end the process, which may be a node or hold a lock.
+	// This channel is never read. It makes a write to a closed pipe fail instead of ending the
+	// process, which may be a node or hold a lock.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	os.Exit(command.Run(command.WithSignals(context.Background(), signals), command.App(), os.Args))
 }

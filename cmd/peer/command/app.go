@@ -50,7 +50,7 @@ func appCommand(o Options) *cli.Command {
 	)
 }
 
-// askApps asks the node, bounded by --timeout. what says for errors what do does.
+// askApps runs do on the node, bounded by --timeout. what names the operation in errors.
 func (c *call) askApps(what string, do func(context.Context, node.Remote) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {

@@ -25,7 +25,7 @@ var wholeNode = []string{"dev", "events", "page", "member", "leave", "join", "re
 var appName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 
 // withAppFlag gives --app to the commands that work inside an application. The flag is left out of their
-// help, since the help of peer describes it once.
+// help, since peer's own help describes it.
 func withAppFlag(commands []*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		if !slices.Contains(wholeNode, c.Name) {
@@ -65,7 +65,7 @@ func (c *call) chosenApp() string {
 	return trimmed(os.Getenv(envApp))
 }
 
-// enterApp makes --socket that of the application.
+// enterApp sets --socket to the application's socket.
 func (c *call) enterApp() error {
 	name := c.chosenApp()
 	switch {
@@ -81,7 +81,7 @@ func (c *call) enterApp() error {
 	own := c.socket()
 	all := filepath.Join(filepath.Dir(own), "apps")
 	if above := filepath.Dir(filepath.Dir(own)); filepath.Base(above) == "apps" && absent(all) && !absent(filepath.Join(above, "..", "etcd.sock")) {
-		all = above // the socket is an application's already, as in a command under peer lock --app
+		all = above // the socket already belongs to an application, as in a command under peer lock --app
 	} else if !absent(own) && absent(filepath.Join(all, name)) && c.line.Last().Name != "wait-ready" {
 		return failure(codeError, "the node on "+own+" does not serve an application "+name, "it is not in apps of its configuration, or the node is still starting",
 			"see "+c.self("app ls")+"; or add it to apps, and restart the node")
@@ -94,8 +94,8 @@ func absent(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// clientApps are the applications of the node that a command with --config starts for itself: the chosen
-// one, with the quota that the file gives it.
+// clientApps returns the applications for the node that a command with --config starts. That is only the
+// chosen application, with the quota from the file.
 func (c *call) clientApps(inFile []node.App) []node.App {
 	a := node.App{Name: c.chosenApp()}
 	if !appName.MatchString(a.Name) {

@@ -18,18 +18,19 @@ const graceful = 5 * time.Second
 // sameMoment is how far apart two processes may receive the same signal.
 const sameMoment = 300 * time.Millisecond
 
-// A job is CMD when it runs for an item, a slot or a version. It has no terminal of its own, so that
-// Ctrl-C ends this process, which ends the job.
+// A job is one run of CMD for an item, a slot or a version. It has no terminal of its own. So Ctrl-C
+// ends this process, and this process ends the job.
 type job struct {
 	path     string
 	env      []string
 	stdin    io.Reader        // nil for none
-	deadline func() time.Time // until when this process has what it runs for; nil for ever
+	deadline func() time.Time // until when this process holds the item or slot; nil for no limit
 	ttl      time.Duration    // of the lease, if there is a deadline
 }
 
-// runJob runs CMD. The error is nil if it ended with 0, and an *exec.ExitError if it ended by itself
-// otherwise. It is the cause of ctx if that ended CMD, and wraps recipes.ErrLost if the lease did.
+// runJob runs CMD. The error is nil if CMD exited with 0, and an *exec.ExitError if it failed by
+// itself. If ctx ended CMD, the error is ctx's cause. If the end of the lease did, the error wraps
+// recipes.ErrLost.
 func (c *call) runJob(ctx context.Context, j job) error {
 	cmd := c.child(j.path)
 	cmd.Stdin, cmd.Env = j.stdin, append(cmd.Env, j.env...)
@@ -45,7 +46,7 @@ func (c *call) runJob(ctx context.Context, j job) error {
 	case code == 0:
 		return nil
 	}
-	// systemd ends CMD and this process together: then CMD has not failed.
+	// systemd sends its signal to CMD and this process together. In that case CMD has not failed.
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)

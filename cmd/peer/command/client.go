@@ -17,13 +17,13 @@ import (
 )
 
 // With --config a command of peer needs no daemon: it starts a client node in its own process, and
-// uses the sockets of that. Products do not get the flag, since they may have one of that name.
+// uses that node's sockets. Products do not get the flag, since they may have one of that name.
 
 // clientPatience is how long such a command looks for the cluster before it gives up.
 const clientPatience = 10 * time.Second
 
 // withClientFlag gives --config to the commands that talk to a node. The flag is left out of their
-// help, since the help of peer describes it once.
+// help, since peer's own help describes it.
 func withClientFlag(commands []*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		withClientFlag(c.Subcommands)
@@ -103,14 +103,15 @@ func (c *call) clientSettings() (*settings, error) {
 	return s, s.secret()
 }
 
-// secretEnv is the one variable that counts beside the file: on a laptop the secret is elsewhere.
+// secretEnv returns the only variable that is read in addition to the file. On a laptop the secret
+// is in another place than the file says.
 func secretEnv() []string {
 	const name = envPrefix + "SECRET_FILE"
 	return []string{name + "=" + os.Getenv(name)}
 }
 
 // awaitCluster waits until members serve n. The commands status, page and wait-ready go on without
-// that: they say themselves what is missing.
+// a member, since they report what is missing.
 func (c *call) awaitCluster(n *node.Node) error {
 	patience := clientPatience
 	if d := c.flags.Duration("timeout"); d > 0 {

@@ -16,13 +16,13 @@
 //     with the program's name and a colon.
 //   - Messages are lower case without a final period: what is wrong, why, and
 //     the next command.
-//   - Data for programs is asked for with -o json or -o yaml. Those formats
-//     only grow.
-//   - Nothing asks back, nothing is coloured, and nothing moves but the table of
-//     dev --nodes, on a terminal.
-//   - Exit codes: 0; 1 error; 2 usage; 3 condition false or time-out; 4 no
-//     quorum; 5 lock lost; 78 where a person must mend something; 128+n after
-//     signal n; peer lock ends with the code of its command.
+//   - Data for programs is asked for with -o json or -o yaml. Fields are only ever added
+//     to those formats.
+//   - No command prompts or uses colour. Only dev --nodes redraws its output: a table,
+//     on a terminal.
+//   - Exit codes: 0; 1 error; 2 usage; 3 condition false or time-out; 4 no quorum; 5
+//     lock lost; 78 if a person must fix something; 128+n after signal n; peer lock ends
+//     with the code of its command.
 package command
 
 import (
@@ -34,7 +34,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
-// DefaultSocket is where peer looks for a node when it is told nothing else.
+// DefaultSocket is where peer looks for a node by default.
 const DefaultSocket = "/run/peer/peer.sock"
 
 // Options adapts the commands to a product.
@@ -45,8 +45,8 @@ type Options struct {
 }
 
 // Commands returns the commands, new ones at each call. They must be run by
-// [Run]: a command that finds itself run by the library alone refuses, since
-// the library loses flags behind arguments and takes some names for commands.
+// [Run]. A command refuses to run under urfave/cli alone, because that library
+// loses flags after arguments and mistakes some names for commands.
 func Commands(opts ...Options) []*cli.Command {
 	var o Options
 	if len(opts) > 0 {
@@ -110,8 +110,8 @@ func App() *cli.App {
 	}
 }
 
-// peerCommands are the commands of the binary: those that products mount, and three for the
-// configuration and start of a node, which a product does by itself.
+// peerCommands returns the commands of the binary. These are the commands that products
+// mount, plus three that configure and start a node, which a product does by itself.
 func peerCommands() []*cli.Command {
 	all := withClientFlag(withAppFlag(Commands()))
 	return append([]*cli.Command{all[0], runCommand(), configCommand(), inspectCommand()}, all[1:]...)
@@ -125,7 +125,7 @@ type call struct {
 	app     *cli.App
 	line    line
 	signals *relay
-	lost    bool // what was held is lost already
+	lost    bool // the lock or other hold is already lost
 }
 
 // arg returns the argument of that index, or "".

@@ -54,7 +54,7 @@ func runConfigShow(c *call) error {
 	return c.printf("%s", s.yaml(c.flags.Bool("origin")))
 }
 
-// notes tells what a person should know of a configuration that is taken.
+// notes prints the warnings about a configuration that is accepted.
 func (c *call) notes(s *settings) {
 	for _, note := range s.notes() {
 		c.note("%s", note)
@@ -138,7 +138,7 @@ func (s *settings) readSecrets() error {
 	return nil
 }
 
-// yaml is the configuration as a file.
+// yaml returns the configuration as the text of a file.
 func (s *settings) yaml(origins bool) string {
 	var lines, from []string
 	width, was := 0, ""

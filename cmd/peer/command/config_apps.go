@@ -23,7 +23,8 @@ const (
 	roomForApps     = 384 << 20 // three quarters of the database
 )
 
-// setApps reads the applications from a mapping of names. at says where a part of it stands.
+// setApps reads the applications from a mapping of names. at returns the position of a part, for
+// errors.
 func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.Node) string) error {
 	if all.Kind != yaml.MappingNode {
 		return k.fault(origin, "has the wrong shape", "it takes the names of applications, each with its keys or with {}")
@@ -51,8 +52,8 @@ func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.N
 	return nil
 }
 
-// setAppsText reads them from the environment or a flag: "patroni port=2379 group=postgres,shop", or as
-// the file has them in one line.
+// setAppsText reads the applications from a variable or a flag. The text is like "patroni port=2379
+// group=postgres,shop", or is the file's YAML in one line.
 func (k key) setAppsText(s *settings, origin, text string) error {
 	if strings.HasPrefix(text, "{") {
 		var doc yaml.Node

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 )
 
-// A remark is what a person should know of a value that is taken as it is.
+// A remark is a warning about a configured value.
 type remark struct {
 	path string // of the key
 	text string
@@ -20,8 +20,8 @@ func (s *settings) doubt(k key, err error) {
 	s.remarks = append(s.remarks, remark{path: k.path, err: err})
 }
 
-// weigh refuses values that a person can hardly have meant, if the node is new. A node with data
-// goes on with a warning: it ran with this configuration before.
+// weigh refuses values that are almost certainly mistakes, if the node is new. A node with data
+// only gets a warning, because it ran with this configuration before.
 func (s *settings) weigh() error {
 	old := hasData(s.DataDir)
 	for i, r := range s.remarks {
@@ -35,7 +35,7 @@ func (s *settings) weigh() error {
 	return nil
 }
 
-// notes are what a person should know of a configuration that is taken.
+// notes returns the warnings about a configuration that is accepted.
 func (s *settings) notes() (texts []string) {
 	for _, r := range s.remarks {
 		if r.err == nil {
@@ -59,8 +59,8 @@ func hasData(dir string) bool {
 	return err == nil && bytes.Contains(state, []byte(`"pledge"`))
 }
 
-// place returns the path that a person meant by the value. If the path with exactly the given name
-// is in use, a directory called ~, say, the node goes on there.
+// place returns the path that the user meant by the value. If a path with exactly the given name
+// is in use, such as a directory called ~, the node keeps using it.
 func (s *settings) place(k key, origin, given string) string {
 	path, err := pathOf(given)
 	if path == given && err == nil {

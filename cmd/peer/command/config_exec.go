@@ -18,7 +18,8 @@ import (
 )
 
 var (
-	// execEntry finds where a command begins in a join list that is one text. It ends with the text.
+	// execEntry finds where a command begins in a join list that is given as one string. The command
+	// extends to the end of the string.
 	execEntry = regexp.MustCompile(`(?i)(?:^|[,;\s])(["']?exec:\s*[^\d\s])`)
 	// dnsEntry finds the spaces of "dns: app", which separate no entries.
 	dnsEntry = regexp.MustCompile(`(?i)\b(dns:)\s+`)
@@ -27,7 +28,7 @@ var (
 // outputMost is how much of a command's output is read, in bytes.
 const outputMost = 64 << 10
 
-// discovery makes Discover of the exec: entries of join, which package node refuses.
+// discovery builds Config.Discover from the exec: entries of join, which package node refuses.
 func (s *settings) discovery() error {
 	var rest []string
 	var commands [][]string
@@ -90,8 +91,8 @@ func commandWords(line string) ([]string, error) {
 	return argv, nil
 }
 
-// machinesBy runs a command and returns the first word of each line that it prints. What it printed
-// counts also if it fails: getent fails when one of its names is missing.
+// machinesBy runs a command and returns the first word of each line that it prints. The output
+// counts even if the command fails: getent fails when one of its names is missing.
 func machinesBy(ctx context.Context, argv []string) ([]string, error) {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	var stdout, stderr outputHead
@@ -104,7 +105,7 @@ func machinesBy(ctx context.Context, argv []string) ([]string, error) {
 	cmd.WaitDelay = time.Second
 	err := cmd.Run()
 	out := bytes.TrimPrefix(stdout.kept, []byte("\ufeff"))
-	if len(stdout.kept) == outputMost || ctx.Err() != nil { // half an address may be another one
+	if len(stdout.kept) == outputMost || ctx.Err() != nil { // a cut-off address could be a different valid address
 		out = out[:bytes.LastIndexByte(out, '\n')+1]
 	}
 	var found []string

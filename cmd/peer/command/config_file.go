@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// readFile takes the keys of a configuration file. A key that is unknown or there twice is an
+// readFile takes the keys of a configuration file. A key that is unknown or repeated is an
 // error: otherwise a misspelt key would be noticed only when the cluster needs it.
 func (s *settings) readFile(file string, text []byte) error {
 	text, err := inUTF8(file, text)

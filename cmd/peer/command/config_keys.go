@@ -28,21 +28,21 @@ type settings struct {
 	node.Config
 	secretFile string
 	dns        string
-	typedJoin  []string          // join with its exec: entries, once complete has made Discover of them
+	typedJoin  []string          // join including its exec: entries, once complete has turned them into Discover
 	base       string            // the configuration file, or "" if there is none
-	origins    map[string]string // of the keys that somebody has set, by path
+	origins    map[string]string // where each key was set, by path; only keys that were set
 	remarks    []remark
 }
 
-// A key is one thing that can be configured. The table below is all that is
-// known about it: the file, the environment, the flags, peer config and the
-// example file follow from it.
+// A key is one thing that can be configured. The table below defines all keys.
+// The file format, the variables, the flags, peer config and the example file
+// are derived from it.
 type key struct {
 	path     string // in the file, which nests at the dot: "timing.tick"
-	takes    string // what stands for the value in the help; "" if its flag takes none
+	takes    string // the placeholder for the value in the help; "" if its flag takes no value
 	usage    string // one line
 	sample   string // a value, as the file has it
-	fallback string // what peer run takes if it is not set; the node knows the others
+	fallback string // the default of peer run; package node has the other defaults
 	at       func(*settings) any
 }
 
@@ -107,10 +107,10 @@ func (k key) isList() bool  { _, ok := k.at(&settings{}).(*[]string); return ok 
 func (k key) group() string { g, _, _ := strings.Cut(k.path, "."); return g }
 func (k key) isPath() bool  { return slices.Contains([]string{"FILE", "DIR", "PATH"}, k.takes) }
 
-// set gives the key the value in texts, one or a list. origin says where the value stands.
+// set gives the key the value in texts, one or a list. origin says where the value was set.
 func (k key) set(s *settings, origin string, texts []string) error {
 	s.origins[k.path] = origin
-	s.remarks = slices.DeleteFunc(s.remarks, func(r remark) bool { return r.path == k.path }) // of a value that it replaces
+	s.remarks = slices.DeleteFunc(s.remarks, func(r remark) bool { return r.path == k.path }) // drop the remarks about the value that is replaced
 	var err error
 	given := strings.Join(texts, ",")
 	texts = slices.Clone(texts)
@@ -159,7 +159,7 @@ func (k key) set(s *settings, origin string, texts []string) error {
 	case *time.Duration:
 		if *to, err = duration.Parse(text); err != nil {
 			why := err.Error()
-			if looksSecret(text) { // which the error repeats
+			if looksSecret(text) { // the parser's error would repeat the secret
 				why = "it takes a number and a unit"
 			}
 			return k.fault(origin, "is "+shown(text), why)
@@ -230,7 +230,7 @@ func scalar(text string) string {
 	return quote(text)
 }
 
-// mend is an error of the configuration.
+// mend returns a configuration error, with exit code 78.
 func mend(what, why, do string) error { return failure(codeMend, what, why, do) }
 
 // shown quotes a text that came from outside, unless it may be a secret.

@@ -181,8 +181,8 @@ func (s *settings) readEnv(environ []string) error {
 // other services.
 var linkName = regexp.MustCompile(`_SERVICE_(HOST|PORT(_.*)?)$|_PORT_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?$`)
 
-// serviceLink reports whether a variable is not for us, but tells of a service called peer or
-// peer-something.
+// serviceLink reports whether a variable is such a link to a service called peer or
+// peer-something, and so not a setting of ours.
 func serviceLink(name, value string) bool {
 	scheme, _, ok := strings.Cut(value, "://")
 	return linkName.MatchString(name) || strings.HasSuffix(name, "_PORT") && ok && slices.Contains([]string{"tcp", "udp", "sctp"}, scheme)
@@ -197,7 +197,7 @@ func (k key) split(text string) []string {
 	if k.path != "join" {
 		return strings.Split(text, ",")
 	}
-	if at := execEntry.FindStringSubmatchIndex(text); at != nil { // a command has spaces and commas of its own
+	if at := execEntry.FindStringSubmatchIndex(text); at != nil { // a command may contain spaces and commas
 		before, command := strings.TrimRight(text[:at[2]], ",; \t\n"), text[at[2]:]
 		if before == "" {
 			return []string{command}
@@ -258,8 +258,8 @@ func (s *settings) complete() error {
 	return nil
 }
 
-// secret finds the cluster secret: where it was said to be, else in systemd's
-// credential, else in the usual file.
+// secret finds the cluster secret: in the configured file, else in systemd's
+// credential, else in the default file.
 func (s *settings) secret() error {
 	if dir := os.Getenv("CREDENTIALS_DIRECTORY"); s.secretFile == "" && dir != "" {
 		file := filepath.Join(dir, credential)
@@ -268,7 +268,7 @@ func (s *settings) secret() error {
 			err = fs.ErrNotExist
 		}
 		if err == nil {
-			// Its modes are systemd's affair: it lets this user alone read it, by an
+			// The file's mode is not checked. systemd lets only this user read it, with an
 			// access list that looks like an open mode.
 			s.secretFile, s.origins["secret_file"] = file, fromCredential
 			s.Secret = node.SecretText(string(text))

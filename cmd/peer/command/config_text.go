@@ -43,8 +43,8 @@ var (
 	equal = regexp.MustCompile(`^\s*([a-z_]+)\s*=`)
 )
 
-// slip finds, in a file that is not YAML or has no keys, the first fault that people cannot see or
-// do not know.
+// slip looks at a file that is not YAML or has no keys. It returns the first fault that is
+// invisible or little known.
 func slip(file string, text []byte) error {
 	for i, line := range strings.Split(string(text), "\n") {
 		c := code(line)

@@ -118,7 +118,7 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 			n.Close()
 			return endError(err)
 		case err := <-hangs:
-			if err == nil { // the signal came
+			if err == nil { // a signal is stopping the daemon
 				continue
 			}
 			up.tell("STOPPING=1", "STATUS=the node hangs")
@@ -132,12 +132,12 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 				return err
 			}
 			now := headline(s)
-			stays := now == last // one question that went unanswered is no news
+			stays := now == last // report a change only if it is seen twice: one request may go unanswered
 			last = now
 			if now != was && (stays || was == "") {
 				was = now
 				up.tell("STATUS=" + now)
-				if s.Phase == node.Running { // before that, problems are logged that say what it waits for
+				if s.Phase == node.Running { // before that, the logged problems say what the node waits for
 					up.log.Info(now)
 				}
 			}
@@ -165,8 +165,8 @@ func (s *settings) startError(err error) error {
 }
 
 // scarce reports whether the node did not start because the machine lacks disk space, memory or
-// open files. That can pass, when a log is rotated, say, and nobody may be there to start the node
-// then.
+// open files. That can pass, for example when a log is rotated. The node should then start without
+// a person's help.
 func scarce(err error) bool {
 	return errors.Is(err, rpctypes.ErrNoSpace) || slices.ContainsFunc([]error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.ENOMEM, syscall.ENFILE},
 		func(e error) bool { return errors.Is(err, e) })
@@ -214,7 +214,7 @@ func headline(s node.Status) string {
 	return line
 }
 
-// called is how people know a member.
+// called returns a member's display name.
 func called(m node.MemberStatus) string {
 	if m.Name != "" {
 		return plain(m.Name)
@@ -222,5 +222,5 @@ func called(m node.MemberStatus) string {
 	return m.ID
 }
 
-// supervisor tells systemd how the node is. Without systemd nobody listens.
+// supervisor reports the node's state to systemd. Without systemd the reports go nowhere.
 type supervisor struct{ log *slog.Logger }

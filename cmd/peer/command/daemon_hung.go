@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// A node that hangs for a minute ends, so that whatever runs the process starts it again. systemd's
-// watchdog and the probes of Kubernetes do the same from outside, but Docker restarts no container for
-// its health check.
+// A node that hangs for a minute ends, so that its supervisor starts it again. systemd's watchdog and
+// the probes of Kubernetes do the same from outside, but Docker does not restart a container whose
+// health check fails.
 const (
 	hungEvery = 10 * time.Second
 	hungLooks = 6
 )
 
 // hung returns the cause once healthy has failed hungLooks times in a row, and nil when ctx ends.
-// Healthy asks no other node, so a lack of quorum ends nobody.
+// Healthy asks no other node, so a lack of quorum ends no node.
 func hung(ctx context.Context, healthy func(context.Context) error) error {
 	t := time.NewTicker(hungEvery)
 	defer t.Stop()

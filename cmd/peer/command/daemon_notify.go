@@ -14,8 +14,8 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 )
 
-// While Start runs, the supervisor is asked every startBeat for startMore of time, so that it does
-// not end a node that replays a long log.
+// While Start runs, the supervisor is asked every startBeat to extend its time-out by startMore.
+// So it does not end a node that replays a long log.
 const (
 	startBeat = 10 * time.Second
 	startMore = 30 * time.Second
@@ -31,7 +31,7 @@ func (s supervisor) tell(lines ...string) {
 	}
 }
 
-// starting keeps the supervisor patient until the returned function is called.
+// starting extends the supervisor's start time-out until the returned function is called.
 func (s supervisor) starting() (started func()) {
 	more := fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", startMore.Microseconds())
 	s.tell("STATUS=starting", more)
@@ -69,8 +69,8 @@ func (s supervisor) feed(ctx context.Context, limit time.Duration, healthy func(
 // watchdog returns within which time the watchdog must be fed; 0 if there is none.
 func watchdog() (time.Duration, error) { return daemon.SdWatchdogEnabled(false) }
 
-// forJournal gives every line its level if w leads to the journal, which then
-// has no need of the time.
+// forJournal adds the level to every line if w leads to the journal. The lines
+// then need no time.
 func forJournal(w io.Writer) io.Writer {
 	f, ok := w.(*os.File)
 	if !ok {

@@ -9,10 +9,10 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// strandedLooks is for how many seconds a node stays that nobody can reach.
+// strandedLooks is how many seconds an unreachable node keeps running.
 const strandedLooks = 5
 
-// stranded counts the seconds in which nobody can reach the node because the directory of its
+// stranded counts the seconds in which the node is unreachable because the directory of its
 // socket was removed. systemd makes the directory of RuntimeDirectory= again at each start, which
 // the node itself may not do, so the node ends. Without systemd a restart would not help, and the
 // node goes on.

@@ -55,7 +55,7 @@ func runDev(c *call) error {
 	}
 	if dir := c.path("dir"); dir != "" {
 		if p, err := readPlan(dir, 1); len(p.Bases) > 1 {
-			return err // or their data would seem to be gone
+			return err // otherwise the nodes' data would seem to be gone
 		}
 	}
 	begin := time.Now()
@@ -70,11 +70,11 @@ func runDev(c *call) error {
 		return err
 	}
 	defer stopDNS()
-	return c.hold(n, func() { c.printf("%s%s", dns, c.welcome(n, time.Since(begin))) }) // the node matters more than these words
+	return c.hold(n, func() { c.printf("%s%s", dns, c.welcome(n, time.Since(begin))) }) // a failed print must not stop the node
 }
 
-// hold lets n work until the command is ended or the node ends by itself; ready
-// is called once it has quorum.
+// hold lets n run until the command is ended or the node ends by itself. It
+// calls ready once the node has quorum.
 func (c *call) hold(n *node.Node, ready func()) error {
 	first := make(chan error, 1)
 	wait, cancel := context.WithCancel(c.ctx)
@@ -115,8 +115,8 @@ func (c *call) startError(err error) error {
 	return &coded{codeMend, &problem.Error{Problem: told, Err: err}}
 }
 
-// endError adds the exit code to the reason why a node ended by itself. Most causes pass with a new
-// process; those that are listed here do not.
+// endError adds the exit code to the reason why a node ended by itself. A restart cures most
+// causes, but not those listed here.
 func endError(err error) error {
 	var p *problem.Error
 	if errors.As(err, &p) {

@@ -11,11 +11,11 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A board shows the nodes. On a terminal it is a table below the messages, always current;
-// elsewhere a line for each change.
+// A board shows the nodes. On a terminal it is a live table below the messages. Otherwise
+// it prints a line for each change.
 type board struct {
 	w       io.Writer
-	columns func() int // of the terminal; nil if it is none
+	columns func() int // the terminal's width; nil if the output is not a terminal
 	shown   int        // lines of the table on the terminal
 	was     []row
 }
@@ -38,7 +38,7 @@ func (b *board) say(text string) {
 	b.paint()
 }
 
-// rows shows what has changed. Errors are ignored: if nobody reads any more, the nodes go on.
+// rows shows what has changed. Errors are ignored: the nodes keep running if the output is closed.
 func (b *board) rows(now []row) {
 	if slices.Equal(now, b.was) {
 		return
@@ -95,7 +95,7 @@ func (b *board) paint() {
 	io.WriteString(b.w, out.String())
 }
 
-// unsaid leaves out the problems that headline has in other words: it names the missing members.
+// unsaid leaves out the problems about missing members, since headline already names those members.
 func unsaid(ps []node.Problem) []node.Problem {
 	return slices.DeleteFunc(slices.Clone(ps), func(p node.Problem) bool {
 		return p.Code == "voter-missing" || p.Code == "learner-missing"

@@ -22,8 +22,8 @@ type child struct {
 	plan
 }
 
-// childTimeout is how long a node tries to give back its locks when it stops. With quorum that takes
-// no time, and without it cannot be done.
+// childTimeout is how long a node tries to give back its locks when it stops. With quorum that is
+// quick. Without quorum it is impossible.
 const childTimeout = 2 * time.Second
 
 var errParentGone = errors.New("the process that started this node is gone")
@@ -37,8 +37,8 @@ func childCommand() *cli.Command {
 	}, runChild)
 }
 
-// runChild runs one node, as long as its stdin is open. So it ends with its parent, however that
-// ends.
+// runChild runs one node, as long as its stdin is open. So the node ends with its parent, even
+// if the parent is killed.
 func runChild(c *call) error {
 	var in child
 	d := json.NewDecoder(c.app.Reader)

@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/web"
 )
 
-// What can be done to a node of dev --nodes, and how a person is told of it.
+// verbs are the commands that act on a node of dev --nodes, with their help texts.
 var verbs = []struct{ name, usage, text string }{
 	{"kill", "kill a node of dev --nodes, as a power cut would", "Sends it KILL. What it held is free once its leases have ended."},
 	{"restart", "start a node of dev --nodes again", "A node that runs is stopped in good order first, a paused one is killed."},
@@ -112,8 +112,8 @@ func (f *fleet) do(a ask) error {
 	return errLater
 }
 
-// listen opens the socket on which the fleet is asked. The directory is locked,
-// so a socket that is there already is a dead process's.
+// listen opens the fleet's control socket. The directory is locked, so an
+// existing socket was left by a dead process.
 func (f *fleet) listen() (net.Listener, error) {
 	path := filepath.Join(f.dir, fleetSock)
 	if len(path) > 104 {
@@ -153,7 +153,7 @@ func (f *fleet) serve(ctx context.Context, l net.Listener) {
 	server := &http.Server{Handler: mux, ReadTimeout: 5 * time.Second, MaxHeaderBytes: 16 << 10}
 	stop := context.AfterFunc(ctx, func() { server.Close() })
 	defer stop()
-	server.Serve(l) // which ends by Close, and removes the socket
+	server.Serve(l) // it ends by Close, and removes the socket
 }
 
 // askFleet asks the parent of the nodes.

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A plan is what makes one cluster of the nodes of dev --nodes. It is kept in
+// A plan holds the settings that the nodes of dev --nodes share. It is kept in
 // the directory, so that a second start finds the same cluster.
 type plan struct {
 	Cluster string   `json:"cluster"`
@@ -33,9 +33,9 @@ const (
 	fleetHost = "127.0.0.1"
 )
 
-// runFleet starts n processes and stays with them.
+// runFleet starts n processes and supervises them.
 func runFleet(c *call, n int) (err error) {
-	if _, err := c.logger(); err != nil { // --log-level is the children's
+	if _, err := c.logger(); err != nil { // only to check --log-level, which is passed to the children
 		return err
 	}
 	dir := c.path("dir")
@@ -105,7 +105,7 @@ func loadPlan(dir string, n int) (plan, error) {
 	p = plan{Cluster: "dev", Secret: node.NewSecret()}
 	for range n {
 		// Gossip, cluster RPC and raft. While this process lives, package freeport gives these
-		// ports to nobody else, even if the node is down.
+		// ports to no other user, even if the node is down.
 		base, _, err := freeport.Block(3)
 		if err != nil {
 			return p, err
@@ -115,7 +115,7 @@ func loadPlan(dir string, n int) (plan, error) {
 	}
 	text, err := json.Marshal(p)
 	if err == nil {
-		err = durable.WriteFile(file, text, 0o600) // without the secret in it the nodes' data is of no use
+		err = durable.WriteFile(file, text, 0o600) // durable, because the nodes' data is useless without the secret
 	}
 	if err != nil {
 		return p, failure(codeMend, file+" cannot be written", err.Error(), "name another directory with --dir")

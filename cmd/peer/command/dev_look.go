@@ -15,7 +15,7 @@ const (
 	lookLimit  = 2 * time.Second        // for one look: the node may first ask another one that is paused
 )
 
-// watch looks at a node again and again.
+// watch polls a node's status.
 func (f *fleet) watch(ctx context.Context, n *devNode) {
 	t := time.NewTicker(lookPeriod)
 	defer t.Stop()

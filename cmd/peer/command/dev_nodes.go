@@ -38,12 +38,12 @@ type fleet struct {
 	looks   chan look
 	asks    chan ask
 
-	ready  bool // it has had quorum everywhere
+	ready  bool // all nodes have had quorum
 	ending bool
 	failed error
 }
 
-// A devNode is one of them.
+// A devNode is one node of the fleet.
 type devNode struct {
 	name, dir string
 	base      int
@@ -55,7 +55,7 @@ type devNode struct {
 	again   bool   // start it again then
 	waiting []chan error
 	seen    node.Status
-	fault   error // of the last look; then seen is older
+	fault   error // the error of the last poll; if set, seen is from an earlier one
 }
 
 type (
@@ -87,7 +87,7 @@ func newFleet(c *call, dir string, p plan) (*fleet, error) {
 	return f, nil
 }
 
-// run starts the nodes and stays until the command is ended and none is left.
+// run starts the nodes. It returns when the command has been ended and no node is left.
 func (f *fleet) run() error {
 	control, err := f.listen()
 	if err != nil {
@@ -166,7 +166,7 @@ func (f *fleet) start(n *devNode) error {
 		return fmt.Errorf("start %s: %w", n.name, err)
 	}
 	n.cmd, n.state, n.doom, n.again, n.seen, n.fault = cmd, "running", "", false, node.Status{}, nil
-	// A process that is gone already is told of by Wait.
+	// If the process has already ended, Wait reports it.
 	json.NewEncoder(stdin).Encode(child{Name: n.name, Dir: n.dir, Base: n.base, plan: f.plan})
 	go func() { f.exits <- exited{n, cmd.Wait()} }()
 	return nil
@@ -177,13 +177,14 @@ func (n *devNode) stop(doom string) {
 	n.state, n.doom = "stopping", doom
 	process := n.cmd.Process
 	n.signal(syscall.SIGTERM)
-	n.signal(syscall.SIGCONT) // a paused process hears nothing
+	n.signal(syscall.SIGCONT) // a paused process handles no signal
 	if n.kill == nil {
 		n.kill = time.AfterFunc(stopLimit, func() { process.Kill() })
 	}
 }
 
-// signal cannot reach a stranger's process: this one is our child, and not yet waited for.
+// signal sends s to the node. It cannot hit an unrelated process, because this one is our child and
+// has not been waited for.
 func (n *devNode) signal(s os.Signal) error {
 	if err := n.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("signal %s: %w", n.name, err)
@@ -247,7 +248,7 @@ func (f *fleet) ended(x exited) {
 	n.answer(err)
 }
 
-// answer tells those who wait for the end of the process.
+// answer sends err to the requests that wait for the end of the process.
 func (n *devNode) answer(err error) {
 	for _, w := range n.waiting {
 		w <- err

@@ -23,8 +23,8 @@ func (s *settings) dnsAddr() (netip.AddrPort, error) {
 	return addr, nil
 }
 
-// checkDNS returns why DNS questions could not be answered. It is in order if the node of this
-// configuration runs and has the port.
+// checkDNS returns why DNS questions could not be answered. It is not an error if the node of
+// this configuration already runs and has the port.
 func (s *settings) checkDNS(ctx context.Context) error {
 	addr, err := s.dnsAddr()
 	if !addr.IsValid() {

@@ -48,7 +48,7 @@ func failure(code int, what, why, do string) error {
 	return &coded{code, &problem.Error{Problem: problem.Problem{Code: "cli", What: what, Why: why, Do: do}}}
 }
 
-// exit is a code without a message: CMD's own, say.
+// exit returns an exit code without a message, such as CMD's own code.
 func exit(code int) error { return &coded{code, nil} }
 
 // usage is a usage error of a command that is already running.
@@ -118,7 +118,7 @@ func codeOf(err error) int {
 		return codeFalse
 	case errors.Is(err, context.Canceled): // the host's main ended ctx
 		return codeSignal + int(syscall.SIGINT)
-	case errors.As(err, &theirs): // of a command of the host's
+	case errors.As(err, &theirs): // from one of the host's own commands
 		return theirs.ExitCode()
 	}
 	return codeError

@@ -50,7 +50,7 @@ func runEvents(c *call) error {
 	return nil
 }
 
-// eventLine is an event for people: local time to the millisecond, and what.
+// eventLine formats an event for people, with the local time to the millisecond.
 func eventLine(e node.Event) string {
 	line := fmt.Sprintf("%s  %-16s  ", e.Time.Local().Format(time.StampMilli), e.Type)
 	if e.Name != "" {

@@ -77,7 +77,7 @@ func filesCommand(o Options) *cli.Command {
 	)...)
 }
 
-// filesGuard is the lock or leadership of the peer that runs this command.
+// filesGuard is the lock or leadership under which an outer peer runs this command.
 type filesGuard struct {
 	key   string
 	fence int64
@@ -111,7 +111,7 @@ func (c *call) changeFiles(verb string, change func(context.Context, *recipes.Fi
 		return err
 	}
 	return c.withClient(verb+" the files "+quote(name), func(ctx context.Context, client *recipes.Client) error {
-		// Files take any time. Without a majority, a person should hear that soon.
+		// A transfer of files has no time limit. But the user should learn soon if there is no majority.
 		ask, cancel := context.WithTimeout(ctx, defaultTimeout)
 		defer cancel()
 		f := client.Files(name)

@@ -13,7 +13,8 @@ type byteSize int64
 
 var sizeForm = regexp.MustCompile(`^(\d+(?:\.\d+)?) *(?:([kmgt])(i?)b?|b)(/s)?$`)
 
-// set reads a size such as 20GiB, 1.5 GB or none. A bare number is refused: nobody knows its unit.
+// set reads a size such as 20GiB, 1.5 GB or none. A bare number is refused, since its unit is
+// unclear.
 func (b *byteSize) set(text string) bool {
 	if text = strings.ToLower(text); text == "none" {
 		*b = -1

@@ -36,7 +36,7 @@ func guardCommand() *cli.Command {
 	}, runGuard)
 }
 
-// guardWait is how long the others may need to end what was held: for an election too.
+// guardWait is how long the other nodes may take to revoke the leases, including an election.
 const guardWait = 10 * time.Second
 
 func runGuard(c *call) error {
@@ -64,7 +64,7 @@ func runGuard(c *call) error {
 	return c.release(legacy)
 }
 
-// notFreed says why what a dead program held is not known.
+// notFreed explains why the leases of a dead program cannot be determined.
 func (c *call) notFreed(err error) error {
 	const what, wait = "nothing is freed early", "what was held ends by its TTL"
 	dir := problem.Word(c.path("data-dir"))
@@ -77,7 +77,7 @@ func (c *call) notFreed(err error) error {
 	return failure(1, what, err.Error(), wait)
 }
 
-// release frees what is left of a program of which nothing runs.
+// release frees what a program held. No process of that program may still run.
 func (c *call) release(l *node.Legacy) error {
 	if l.Empty() {
 		l.Drop()
@@ -91,5 +91,5 @@ func (c *call) release(l *node.Legacy) error {
 	return nil
 }
 
-// inUse says that a process has the directory: a successor of CMD, or a stranger.
+// inUse reports whether a process has the directory: a successor of CMD, or an unrelated process.
 func inUse(err error) bool { return errors.Is(err, node.ErrInUse) }

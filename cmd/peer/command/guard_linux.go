@@ -20,11 +20,12 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// warmEvery is how often the connections are used by which the others are told.
+// warmEvery is how often the guard uses its connections to the other nodes, to keep them open.
 const warmEvery = 20 * time.Second
 
-// guard runs CMD. Whatever CMD starts becomes a child of this process when its own parent
-// ends, also a daemon, so wait(2) knows when nothing of it runs any more.
+// guard runs CMD as a subreaper. Every process that CMD starts, even a daemon, becomes a
+// child of this process when its own parent ends. So wait(2) knows when none of them runs
+// any more.
 func (c *call) guard(g *node.Guard) error {
 	path, err := exec.LookPath(c.line.Cmd[0])
 	if err != nil {
@@ -44,12 +45,12 @@ func (c *call) guard(g *node.Guard) error {
 		if ok && !(fromTerminal(n) && inForeground(os.Stdin)) {
 			c.pass(cmd, n)
 		}
-		if n == syscall.SIGTSTP { // or the shell would wait for this process
+		if n == syscall.SIGTSTP { // otherwise the shell would wait for this process
 			syscall.Kill(syscall.Getpid(), syscall.SIGSTOP)
 		}
 	})
 	defer c.signals.take(nil)
-	defer context.AfterFunc(c.ctx, func() { // by a signal before that, or by the program that has this command
+	defer context.AfterFunc(c.ctx, func() { // ctx ends by an earlier signal, or by the host program
 		s := syscall.SIGTERM
 		if sig := (signalError{}); errors.As(context.Cause(c.ctx), &sig) {
 			if n, ok := sig.signal.(syscall.Signal); ok {
@@ -69,7 +70,7 @@ func (c *call) guard(g *node.Guard) error {
 	<-warmed
 	if left != nil {
 		if err := c.release(left); err != nil {
-			c.note("%v", err) // CMD's code stands
+			c.note("%v", err) // CMD's exit code is kept
 		}
 	}
 	if code != 0 {
@@ -94,9 +95,9 @@ func (c *call) pass(cmd int, s syscall.Signal) {
 	}
 }
 
-// keepWarm holds connections to the other nodes open. It says so if there is still no node
-// after a minute, for then the directory is the wrong one, and nobody would notice before
-// CMD has died.
+// keepWarm holds connections to the other nodes open. It warns if there is still no node
+// after a minute. The directory is then probably wrong, which would otherwise go unnoticed
+// until CMD dies.
 func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 	wait := time.Second
 	for i := 0; ; i++ {
@@ -115,14 +116,14 @@ func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 	}
 }
 
-// await waits for CMD, or the successor that it left its directory to, and returns the code
-// of the last one and, if it died, what is left of it when nothing that it had started runs
-// any more.
+// await waits for CMD, or for the successor that took over its directory, and returns the
+// exit code of the last of them. If that process died, await also returns what it held,
+// once none of its descendants runs any more.
 func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
-	var foreign error // a process has the directory that is no descendant
+	var foreign error // a process that is not a descendant has the directory
 	for gone, last := false, cmd; ; {
 		pid, status, err := reap(0)
-		if err != nil { // nobody is left
+		if err != nil { // no child is left
 			if foreign != nil {
 				c.keeps(foreign)
 			}
@@ -142,7 +143,7 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 		switch {
 		case inUse(err):
 			last, foreign = successor, err
-		case errors.Is(err, fs.ErrNotExist) && !killed: // perhaps it went into the background, and its node is to come
+		case errors.Is(err, fs.ErrNotExist) && !killed: // perhaps it went into the background, and has not started its node yet
 			last, foreign = successor, err
 			if code == 0 {
 				code = background
@@ -165,16 +166,17 @@ func (c *call) keeps(err error) { report(c.app.ErrWriter, c.app.Name, c.notFreed
 // successor stands for whichever descendant has the directory after CMD.
 const successor = 0
 
-// succession is how long a program that CMD has started may need to go on in its place.
+// succession is how long a process that CMD has started may need to take CMD's place.
 const succession = 5 * time.Second
 
-// taken is what the dead program held, or nil if that is nothing. Who closed its node, or had none,
-// may have ended for a successor, which has the directory a moment later: the error is then that it
-// is in use. code is that of the last descendant that has ended meanwhile.
+// taken returns what the dead program held, or nil if it held nothing. A program that closed its
+// node, or had none, may have made way for a successor. If a successor takes the directory a moment
+// later, the error says that it is in use. code is the exit code of the last descendant that ended
+// meanwhile.
 func taken(g *node.Guard) (left *node.Legacy, code int, err error) {
 	for end := time.Now().Add(succession); ; time.Sleep(20 * time.Millisecond) {
 		pid, status, none := reap(syscall.WNOHANG)
-		for pid > 0 { // who has ended is no successor
+		for pid > 0 { // a process that has ended is not a successor
 			code = statusCode(status)
 			pid, status, none = reap(syscall.WNOHANG)
 		}
@@ -195,8 +197,8 @@ func taken(g *node.Guard) (left *node.Legacy, code int, err error) {
 	}
 }
 
-// lapses tells whether the directory is free soon. A process that a dead one was starting has copies
-// of all its open files, with their locks, until it is loaded.
+// lapses reports whether the directory becomes free within a second. Between fork and exec, a child
+// still holds its dead parent's open files and their locks.
 func lapses(g *node.Guard) bool {
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		left, err := g.Take()
@@ -210,7 +212,7 @@ func lapses(g *node.Guard) bool {
 	return false
 }
 
-// reap waits for a child. The error says that there is none.
+// reap waits for a child. An error means that there is no child.
 func reap(options int) (pid int, status syscall.WaitStatus, err error) {
 	for {
 		if pid, err = syscall.Wait4(-1, &status, options, nil); !errors.Is(err, syscall.EINTR) {
@@ -219,8 +221,8 @@ func reap(options int) (pid int, status syscall.WaitStatus, err error) {
 	}
 }
 
-// killRest ends all descendants. Those of one that is killed become children of this
-// process, so that none is left when there is no child.
+// killRest kills all descendants. The children of a killed process become children
+// of this process. So no descendant is left once this process has no child.
 func killRest() {
 	for {
 		for _, p := range childrenOf(os.Getpid()) {
@@ -268,7 +270,7 @@ func aloneInGroup(ctx context.Context) error {
 		path = filepath.Dir(path)
 	}
 	group := filepath.Join("/sys/fs/cgroup", path)
-	for end := time.Now().Add(time.Second); ; { // who was killed may be on its way out
+	for end := time.Now().Add(time.Second); ; { // a killed process may need a moment to exit
 		others, err := processesIn(group)
 		if err != nil {
 			return err
@@ -283,7 +285,8 @@ func aloneInGroup(ctx context.Context) error {
 	}
 }
 
-// processesIn are those in a control group and below it, but this one, which must be there.
+// processesIn lists the other processes in a control group and its subgroups. It fails if this
+// process is not among them.
 func processesIn(group string) (others []string, err error) {
 	self := false
 	err = filepath.WalkDir(group, func(path string, d os.DirEntry, err error) error {

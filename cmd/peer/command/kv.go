@@ -177,8 +177,8 @@ func (c *call) refuseOwn(key string, prefix bool) error {
 	return nil
 }
 
-// An entry is a key with its value, for programs. What is not text is base64,
-// under a name that says so.
+// An entry is a key with its value, for programs. A key or value that is not
+// text is given in base64, in a field whose name says so.
 type entry struct {
 	Key         string `json:"key,omitempty"`
 	KeyBase64   string `json:"key_base64,omitempty"`

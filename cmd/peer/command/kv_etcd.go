@@ -14,13 +14,13 @@ import (
 // etcdCall is the ctx of one command's calls.
 type etcdCall = context.Context
 
-// withEtcd runs do on the node's etcd, bounded by --timeout. what says what it
-// does, for errors.
+// withEtcd runs do on the node's etcd, bounded by --timeout. what names the
+// operation in errors.
 func (c *call) withEtcd(what string, do func(clientv3.KV, etcdCall) error) error {
 	return c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(client.Etcd(), ctx) })
 }
 
-// reach is the error of a dial.
+// reach explains an error from dialling the node.
 func (c *call) reach(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil && c.ctx.Err() == nil {
 		return failure(codeFalse, what+": no answer within "+c.flags.Duration("timeout").String(), "the node on "+c.socket()+" accepts and is silent",
@@ -49,7 +49,7 @@ func pages(ctx context.Context, kv clientv3.KV, prefix string, keysOnly bool) it
 			if !yield(resp.Kvs, nil) || !resp.More {
 				return
 			}
-			if first { // the later pages show what the first one saw
+			if first { // read the later pages at the revision of the first
 				opts = append(opts, clientv3.WithRev(resp.Header.Revision))
 			}
 			from = string(resp.Kvs[len(resp.Kvs)-1].Key) + "\x00"

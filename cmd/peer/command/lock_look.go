@@ -84,7 +84,7 @@ func owner(c recipes.Contender) string {
 	return plain(c.Owner)
 }
 
-// since is how long ago that was; clocks of two machines may differ.
+// since returns how long ago t was. The clocks of two machines may differ.
 func since(t, now time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -92,8 +92,8 @@ func since(t, now time.Time) string {
 	return age(t, now)
 }
 
-// breakCommand makes the command that takes something away from the holder with a certain fence, by
-// do. all returns the holders and waiters.
+// breakCommand makes the command break, which calls do to take a lock or other hold from the holder
+// with a given fence. all returns the holders and waiters.
 func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, do func(ctx context.Context, c *recipes.Client, name string, fence int64) error) *cli.Command {
 	return command(&cli.Command{
 		Name: "break", Usage: "take a " + n.name + " away from its holder", ArgsUsage: "NAME FENCE",

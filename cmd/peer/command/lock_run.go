@@ -17,14 +17,14 @@ func (c *call) holding(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (
 	signals := make(chan os.Signal, 16)
 	c.signals.take(func(s os.Signal) {
 		if s == syscall.SIGTSTP {
-			// A stopped holder does not renew its lock, and a stopped CMD
-			// would make others wait for somebody's shell.
+			// A stopped holder does not renew its lock, and a stopped CMD would make others
+			// wait until a user resumes it.
 			c.note("not suspended: the lock is held")
 			return
 		}
 		select {
 		case signals <- s:
-		default: // CMD has 16 of them already
+		default: // 16 signals are already waiting for CMD
 		}
 	})
 	defer c.signals.take(nil)

@@ -17,11 +17,11 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A noun is a kind of things with names, such as locks. All nouns have the same commands ls, show
-// and watch. T is the library's type for one such thing. Programs get it as JSON, so its JSON names
+// A noun is a kind of named thing, such as locks. All nouns have the same commands ls, show and
+// watch. T is the library's type for one such thing. Programs get it as JSON, so its JSON names
 // must stay.
 type noun[T any] struct {
-	name  string // what one is called: "lock"
+	name  string // the singular: "lock"
 	about string // what ls lists: "locks that somebody holds"
 
 	heads []string                          // of the table that ls prints
@@ -114,8 +114,8 @@ func (n noun[T]) runWatch(c *call) error {
 	return nil
 }
 
-// printNext prints one more of a stream: a line of JSON, a document of YAML, or
-// the time and the first line of text.
+// printNext prints the next element of a stream: a line of JSON, a YAML
+// document, or the time and the first line of text.
 func (c *call) printNext(v any, text func(now time.Time) string) error {
 	switch c.format() {
 	case "json":
@@ -157,8 +157,8 @@ func askFlags(o Options, flags ...cli.Flag) []cli.Flag {
 	return append(flags, timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o))
 }
 
-// withClient runs do on a client of the node, bounded by --timeout. what says for errors what do
-// does. Errors that carry a problem stay as they are.
+// withClient runs do on a client of the node, bounded by --timeout. what names the operation in
+// errors. Errors that carry a problem stay as they are.
 func (c *call) withClient(what string, do func(context.Context, *recipes.Client) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {

@@ -39,8 +39,8 @@ func outputFlag(formats ...string) cli.Flag {
 
 func (c *call) format() string { return c.flags.String("output") }
 
-// printf writes to stdout. If that fails, because the disk is full, say, the command fails: half an
-// answer with exit code 0 would pass for a complete one.
+// printf writes to stdout. If the write fails, for example on a full disk, the command fails.
+// Otherwise half an answer with exit code 0 would look complete.
 func (c *call) printf(format string, args ...any) error {
 	if _, err := fmt.Fprintf(c.app.Writer, format, args...); err != nil {
 		return printError(err)
@@ -48,8 +48,8 @@ func (c *call) printf(format string, args ...any) error {
 	return nil
 }
 
-// errDeaf ends a command that nobody reads any more, as before "| head", without a message and with
-// the code of SIGPIPE.
+// errDeaf ends a command whose reader has gone, as with "| head". The command prints no message,
+// and exits with the code of SIGPIPE.
 var errDeaf = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("nobody reads any more")}
 
 func printError(err error) error {
@@ -59,8 +59,8 @@ func printError(err error) error {
 	return &coded{codeError, fmt.Errorf("print: %w", err)} // coded, so that it does not look like a failure of the node
 }
 
-// heard runs a command that prints changes, and ends it when nobody reads them any more, as before
-// "| head -1". The next write would notice that too, but it may be days away.
+// heard runs a command that prints changes, and ends it when its reader has gone, as with "| head
+// -1". The next write would notice that too, but it may be days away.
 func heard(run func(*call) error) func(*call) error {
 	return func(c *call) error {
 		out, ok := c.app.Writer.(*os.File)
@@ -150,8 +150,9 @@ func yamlNode(v any) *yaml.Node {
 	case json.Number:
 		n.Kind, n.Value = yaml.ScalarNode, v.String()
 	case string:
-		// Encode quotes words such as yes, which would not be read as strings. But it writes texts
-		// with line ends as blocks, not all of which can be read back, and does not quote <<.
+		// Encode quotes words such as yes, which would not be read as strings. But it does not
+		// quote <<. It also writes multi-line texts as blocks, and some of those cannot be read
+		// back.
 		if n.Encode(v); plain(v) != v || v == "<<" {
 			n = &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: v}
 		}

@@ -77,8 +77,8 @@ func runPage(c *call) error {
 }
 
 // pageHandler passes on only the requests that the page needs, since the socket can do more. It
-// refuses callers who do not know path, and web pages of other sites. Through ssh the port may be
-// another one.
+// refuses callers who do not know path, and web pages of other sites. It accepts any port, since
+// an ssh tunnel may change it.
 func (c *call) pageHandler(path string) http.Handler {
 	node := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {

@@ -85,7 +85,7 @@ func queueCommand(o Options) *cli.Command {
 // values is a queue as the command line sees it.
 type values = recipes.Queue[json.RawMessage]
 
-// withQueue runs do on the queue that is called for.
+// withQueue runs do on the queue that the command names.
 func (c *call) withQueue(verb string, do func(context.Context, *values) error) error {
 	name, err := c.name()
 	if err != nil {
@@ -156,8 +156,8 @@ func runEnqueue(c *call) error {
 	})
 }
 
-// valueOf returns a word as an item. JSON can hold only UTF-8. Other bytes are refused: they would be
-// replaced, and the name of a file, say, would not be that file's any more.
+// valueOf returns a word as an item. JSON can hold only UTF-8. Other bytes are refused: encoding
+// would replace them, and a file name, for example, would no longer name its file.
 func valueOf(word string) (json.RawMessage, error) {
 	if !utf8.ValidString(word) {
 		return nil, failure(codeError, "the item "+quote(word[:min(len(word), 100)])+" is not UTF-8", "items are JSON, which knows no other bytes", "convert it with iconv, or enqueue it as base64")

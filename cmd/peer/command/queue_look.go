@@ -59,7 +59,7 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 	return b.String()
 }
 
-// waitsText names the dead letters for which items wait, and the ways out.
+// waitsText names the dead letters for which items wait, and the commands that help.
 func waitsText(dead []string) string {
 	ids, letters := make([]string, len(dead)), "letters"
 	for i, id := range dead {

@@ -99,7 +99,7 @@ func (c *call) handle(d *recipes.Delivery[json.RawMessage], path string, ttl tim
 	case ctx.Err() != nil, errors.Is(err, recipes.ErrLost):
 		unsettled := c.settle(d, recipes.RetryAfter(0))
 		if c.ctx.Err() == nil && c.flags.Bool("loop") {
-			return unsettled // this item is lost, not those to come
+			return unsettled // only this item is lost; go on with the next
 		}
 		return errors.Join(err, unsettled)
 	case !errors.As(err, &ended):

@@ -65,7 +65,7 @@ func runRegister(c *call) error {
 		return err
 	}
 	in := recipes.Instance{Service: name, Addr: c.arg(1), ID: c.flags.String("id"), Zone: c.flags.String("zone"), Weight: c.flags.Int("weight"), Metadata: map[string]string{}}
-	if in.Weight == 0 { // which Register takes for 1
+	if in.Weight == 0 { // Register would treat 0 as 1
 		return c.usage("--weight is 0", "every instance that serves has a share of the work, at least 1")
 	}
 	for _, pair := range *c.flags.Generic("meta").(*many) {
@@ -94,7 +94,7 @@ func runRegister(c *call) error {
 	if err != nil {
 		return c.reach(c.ctx, "register "+quote(name), err)
 	}
-	defer done() // which deregisters
+	defer done() // this deregisters the instance
 	r, err := client.Register(c.ctx, in, opt)
 	if err != nil {
 		return c.registryError(err)
@@ -112,7 +112,7 @@ func runRegister(c *call) error {
 	return c.ctx.Err()
 }
 
-// manyFlag may be repeated. The library's own flag for that takes a,b for two values.
+// manyFlag is a flag that may be repeated. The library's own such flag splits a,b into two values.
 type manyFlag struct{ *cli.GenericFlag }
 
 func (f manyFlag) Apply(set *flag.FlagSet) error {
@@ -159,7 +159,7 @@ func runAssign(c *call) error {
 	})
 }
 
-// withService runs do on the service that is called for.
+// withService runs do on the service that the command names.
 func (c *call) withService(do func(*recipes.Service) error) error {
 	name, err := c.name()
 	if err != nil {

@@ -60,7 +60,7 @@ func serviceText(s recipes.ServiceInfo, _ time.Time) string {
 		case in.NotServing:
 			serving = "no"
 		case !in.Serves():
-			serving = "-" // it has no address, so nobody picks it
+			serving = "-" // it has no address, so it is never picked
 		}
 		zone, meta := "-", "-"
 		if in.Zone != "" {
@@ -98,8 +98,8 @@ func reasons(b *strings.Builder, all []recipes.Instance) {
 	t.Flush()
 }
 
-// appliedTable adds which settings the instances have applied: one line for all with the same
-// version and error.
+// appliedTable adds the settings that the instances have applied. Instances with the same
+// version and error share a line.
 func appliedTable(b *strings.Builder, all []recipes.Instance) {
 	type word struct{ setting, applied string }
 	who := map[word][]string{}

@@ -16,8 +16,8 @@ import (
 
 type signalsKey struct{}
 
-// oneStop is the time in which further signals count as one with the first. A terminal that closes
-// sends two, and so does timeout(1), and neither means to stop at once.
+// oneStop is the time after the first signal in which further signals are ignored. A closing
+// terminal sends two signals, and so does timeout(1). Neither asks for an immediate stop.
 const oneStop = 500 * time.Millisecond
 
 // WithSignals gives [Run] the signals that the process receives. The first one
@@ -77,7 +77,7 @@ func Run(ctx context.Context, app *cli.App, args []string) int {
 }
 
 func run(ctx context.Context, app *cli.App, args []string, r *relay) error {
-	if app.ExitErrHandler == nil { // the library's own exits the process
+	if app.ExitErrHandler == nil { // the library's default handler exits the process
 		app.ExitErrHandler = func(*cli.Context, error) {}
 		defer func() { app.ExitErrHandler = nil }()
 	}
@@ -110,7 +110,7 @@ type relay struct {
 	to func(os.Signal)
 }
 
-// take passes signals to f from now on, and to nobody if f is nil.
+// take passes signals to f from now on. If f is nil, it stops passing them on.
 func (r *relay) take(f func(os.Signal)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

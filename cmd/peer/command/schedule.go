@@ -139,7 +139,7 @@ func (c *call) runSlot(ctx context.Context, j *schedule.Job, path string, ttl ti
 			return context.Cause(ctx)
 		case <-time.After(50 * time.Millisecond):
 		}
-		if time.Until(j.Deadline()) > ttl/2 { // the cluster is back in time, and nobody else has the run
+		if time.Until(j.Deadline()) > ttl/2 { // the cluster is back in time, and no other process has the run
 			c.note("the run of %s begins again: %v", slot, err)
 			err = c.runJob(ctx, run)
 		}

@@ -59,7 +59,7 @@ func settingCommand(o Options) *cli.Command {
 // anySetting is a setting as the command line sees it.
 type anySetting = setting.Setting[json.RawMessage]
 
-// changeSetting runs do on the setting that is called for, and prints the new version.
+// changeSetting runs do on the setting that the command names, and prints the new version.
 func (c *call) changeSetting(verb string, do func(context.Context, *anySetting, setting.SetOptions) (int64, error)) error {
 	name, err := c.name()
 	if err != nil {

@@ -11,16 +11,16 @@ import (
 	"github.com/quorate/quorate/internal/durable"
 )
 
-// write brings the value into the file, in one step where that can be.
+// write writes the value to the file, atomically if possible.
 func (a applier) write(content string) error {
 	if a.file == "" {
 		return nil
 	}
 	if old, err := os.ReadFile(a.file); err == nil && string(old) == content {
-		return nil // programs that watch the file hear only of changes
+		return nil // programs that watch the file should see only real changes
 	}
 	err := a.replace(content)
-	// A file that is mounted by itself cannot be replaced, and its directory is often read-only.
+	// A bind-mounted file cannot be replaced, and its directory is often read-only.
 	if !errors.Is(err, syscall.EBUSY) && !errors.Is(err, syscall.EROFS) && !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
@@ -55,8 +55,8 @@ func (a applier) replace(content string) error {
 	return durable.SyncDir(filepath.Dir(a.file))
 }
 
-// overwrite writes into a file that is there, which is never empty meanwhile. If it is cut short, the
-// next look finds another content, and writes again.
+// overwrite writes into an existing file, which is never empty meanwhile. If the write is
+// interrupted, the next check finds the wrong content and writes again.
 func overwrite(file, content string) error {
 	f, err := os.OpenFile(file, os.O_WRONLY, 0)
 	if err != nil {

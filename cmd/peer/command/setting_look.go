@@ -77,7 +77,7 @@ func valueCell(v setting.Version[json.RawMessage]) string {
 	return plain(string(text))
 }
 
-// unescaped takes back what Go's JSON escapes for web pages.
+// unescaped undoes the HTML escaping of Go's JSON encoder.
 var unescaped = strings.NewReplacer(`\\`, `\\`, `\u003c`, "<", `\u003e`, ">", `\u0026`, "&")
 
 // contentOf is a value as a file: a text as it is, all else as indented JSON.

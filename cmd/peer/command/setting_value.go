@@ -42,8 +42,9 @@ func (c *call) settingValue() (json.RawMessage, error) {
 	return jsonOf(b, c.flags.String("file"), c.flags.Bool("text"))
 }
 
-// jsonOf returns the value of a setting that a person gave, perhaps in a file of that name. Text that
-// was probably meant as another value is an error: programs that expect that value could not use it.
+// jsonOf returns the JSON for a value that the user gave, perhaps in the named file. Text that was
+// probably meant as another kind of value is an error, since programs that expect that value could
+// not use it.
 func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 	bare := bytes.TrimSpace(bytes.TrimPrefix(b, []byte("\uFEFF"))) // editors on Windows write that mark
 	var v any
@@ -73,14 +74,16 @@ var foreign = map[string]string{"True": "true", "TRUE": "true", "False": "false"
 
 var (
 	remarks = regexp.MustCompile(`^\s*(?://[^\n]*|#[^\n]*|/\*(?s:.*?)\*/)`)
-	// likeJSON begins an object or a list as no other format does: "[section]" and "{ email" are none.
+	// likeJSON matches the start of a JSON object or list, but not of other formats, such as
+	// "[section]" or "{ email".
 	likeJSON = regexp.MustCompile(`^(?:\{\s*["}]|\[\s*[\[{"\]])`)
 	fraction = regexp.MustCompile(`^-?(?:\.[0-9]+|[0-9]+\.)$`)
 	plainKey = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]*$`)
 )
 
-// mistaken says what a text seems to be that is no JSON, and what to do about it. It is empty for what
-// is surely text: a sentence, a name, an address, the configuration of a program.
+// mistaken guesses what a text that is not JSON was meant to be, and says what to do about it. The
+// results are empty for plain text, such as a sentence, a name, an address or a program's
+// configuration.
 func mistaken(s, file string) (what, do string) {
 	if v, ok := foreign[s]; ok {
 		return "is " + quote(s) + ", which JSON does not know", "write " + v
@@ -108,13 +111,13 @@ func mistaken(s, file string) (what, do string) {
 	return "", ""
 }
 
-// isYAML reports whether s is a value in YAML. Nearly every text is YAML too, so it must have several
-// keys, or a value that is no text; named says that its file has the name of one.
+// isYAML reports whether s is a value in YAML. Nearly every text is valid YAML, so s must have
+// several keys, or a value that is not text. named says that the file name marks it as YAML.
 func isYAML(s string, named bool) bool {
 	d := yaml.NewDecoder(strings.NewReader(s))
 	var doc, more yaml.Node
 	if d.Decode(&doc) != nil || !errors.Is(d.Decode(&more), io.EOF) || len(doc.Content) != 1 {
-		return false // several documents are a text with a head, such as Markdown
+		return false // several documents mean a text with front matter, such as Markdown
 	}
 	top := doc.Content[0]
 	if top.Kind != yaml.MappingNode && top.Kind != yaml.SequenceNode {

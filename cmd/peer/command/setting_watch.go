@@ -95,19 +95,20 @@ func (c *call) applySetting() error {
 	return s.Apply(c.ctx, me, a.apply)
 }
 
-// registerAgent makes this process known where Applied looks for it; nil without --service.
+// registerAgent registers this process in the service that Applied checks. It returns nil without
+// --service.
 func (c *call) registerAgent(client *recipes.Client) (*recipes.Registration, error) {
 	if !c.flags.IsSet("service") {
 		return nil, nil
 	}
 	id := c.flags.String("id")
 	if id == "" {
-		id, _ = os.Hostname() // else a random one
+		id, _ = os.Hostname() // if this fails, the ID is random
 	}
 	return client.Register(c.ctx, recipes.Instance{Service: c.flags.String("service"), ID: id, Addr: recipes.NoAddr}, recipes.RegisterOptions{NoWait: true, Distinct: !c.flags.IsSet("id")})
 }
 
-// fileToWrite is where --file leads: a link to a file stays a link.
+// fileToWrite resolves the links in --file, so that a link to a file stays a link.
 func (c *call) fileToWrite() (string, error) {
 	if strings.TrimSpace(c.flags.String("file")) == "" {
 		return "", c.usage("--file is empty", "an unset variable, perhaps")
@@ -131,7 +132,7 @@ func (c *call) fileToWrite() (string, error) {
 	return filepath.Abs(file)
 }
 
-// apply takes one version.
+// apply applies one version.
 func (a applier) apply(ctx context.Context, v setting.Version[json.RawMessage]) error {
 	if v.Deleted {
 		left := "CMD does not run"

@@ -66,7 +66,7 @@ func runSnapshotSave(c *call) error {
 	}
 }
 
-// printer marks what fails as a failure to print.
+// printer marks write errors as failures to print.
 type printer struct{ w io.Writer }
 
 func (p printer) Write(b []byte) (int, error) {

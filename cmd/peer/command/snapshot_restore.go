@@ -90,8 +90,8 @@ func restoredText(did node.Restored, dry bool) string {
 	return text
 }
 
-// remoteRestore has the node restore its data. This process reads the file, since the node may run
-// as another user.
+// remoteRestore asks the node to restore its data. This process reads the file, since the node may
+// run as another user.
 func (c *call) remoteRestore(from string, opts node.RestoreOptions) (node.Restored, error) {
 	fi, err := os.Stat(from)
 	if err != nil || fi.IsDir() {

@@ -23,8 +23,8 @@ const (
 	lostTimeout  = 250 * time.Millisecond
 )
 
-// whyTimeout bounds the question to the node why a command got no answer. A live node answers it at
-// once, or soon on a busy machine.
+// whyTimeout bounds the request that asks the node why a command got no answer. A live node answers
+// at once, or soon on a busy machine.
 const whyTimeout = 5 * time.Second
 
 func socketFlag(o Options) cli.Flag {
@@ -51,8 +51,8 @@ func (c *call) withTimeout() (context.Context, context.CancelFunc, error) {
 	return ctx, cancel, nil
 }
 
-// socket is the path of the control socket, absolute, since children and
-// printed commands may be elsewhere.
+// socket returns the path of the control socket. It is absolute, since children
+// and printed commands may run in another directory.
 func (c *call) socket() string {
 	s := c.path("socket")
 	if s == "" { // PEER_SOCKET= is not a configuration error
@@ -120,7 +120,7 @@ func unanswered(err error) bool {
 	return errors.As(err, &e) && e.Code() == codes.Unavailable
 }
 
-// whyNoQuorum returns the reason that the node gives, or else known.
+// whyNoQuorum returns the reason that the node gives, or else the text known.
 func whyNoQuorum(s node.Status, known string) string {
 	for _, p := range s.Problems {
 		if p.Code == "no-quorum" {
@@ -133,5 +133,5 @@ func whyNoQuorum(s node.Status, known string) string {
 	return known
 }
 
-// self is how to call a command beside this one: "acme cluster status".
+// self returns how to call another of our commands, such as "acme cluster status".
 func (c *call) self(words string) string { return c.line.Beside(words) }

@@ -25,7 +25,7 @@ func statusCommand(o Options) *cli.Command {
 	}, runStatus)
 }
 
-// status asks the node for its status, bounded by --timeout. what says for errors why.
+// status asks the node for its status, bounded by --timeout. what names the operation in errors.
 func (c *call) status(what string) (s node.Status, err error) {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
@@ -112,7 +112,7 @@ func memberTable(w io.Writer, s node.Status, now time.Time) {
 	t.Flush()
 }
 
-// roleOf is the part that a node has in the cluster, also that of one without a member.
+// roleOf returns a node's role in the cluster, also for a node without a member.
 func roleOf(m node.MemberStatus) string {
 	if m.Role == "" && m.Phase == bootstrap.Served {
 		return m.Phase
@@ -120,8 +120,8 @@ func roleOf(m node.MemberStatus) string {
 	return orDash(m.Role)
 }
 
-// shortened keeps a reason from making its row wider than a screen; the reason stands in full below
-// the table.
+// shortened keeps a reason from making its row wider than a screen; the full reason is printed
+// below the table.
 func shortened(cell string) string {
 	if r := []rune(cell); len(r) > 2*tableLong {
 		return string(r[:2*tableLong-1]) + "…"
@@ -176,7 +176,8 @@ func there(s node.Status, h node.Health) string {
 	return fmt.Sprintf("%d of %d members", n-len(h.Missing), n)
 }
 
-// untold returns the missing members that no problem names: an older node takes ten seconds to do so.
+// untold returns the missing members that no problem names yet. An older node names them only after
+// ten seconds.
 func untold(s node.Status) []node.MemberStatus {
 	return slices.DeleteFunc(s.Health().Missing, func(m node.MemberStatus) bool {
 		return slices.ContainsFunc(s.Problems, func(p node.Problem) bool {

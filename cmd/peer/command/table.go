@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// A table lines up, for people, what was written to it: cells between tabs, rows
-// between line ends. It is printed by Flush.
+// A table aligns the text that is written to it. Tabs separate cells, and line
+// ends separate rows. Flush prints it.
 type table struct {
 	w    io.Writer
 	text strings.Builder
@@ -20,7 +20,7 @@ func (t *table) Write(b []byte) (int, error) { return t.text.Write(b) }
 
 const (
 	tableGap  = 2  // blanks between two columns
-	tableLong = 40 // characters that any cell may have without being odd
+	tableLong = 40 // a cell up to this length never counts as overlong
 )
 
 // Flush prints the table. A cell that is far longer than the others of its column does not widen
@@ -28,7 +28,7 @@ const (
 func (t *table) Flush() error {
 	lines := strings.Split(t.text.String(), "\n")
 	rows := make([][]string, len(lines))
-	var lengths [][]int // of the cells of each column; nothing comes after the last of a row
+	var lengths [][]int // the cell lengths of each column, without the last cell of each row
 	for i, line := range lines {
 		rows[i] = strings.Split(line, "\t")
 		for j, cell := range rows[i][:len(rows[i])-1] {
@@ -61,7 +61,7 @@ func (t *table) Flush() error {
 	return err
 }
 
-// usual is the length of the longest cell that is not odd in its column.
+// usual returns the length of the longest cell that is not overlong for its column.
 func usual(lengths []int) int {
 	sorted := slices.Sorted(slices.Values(lengths))
 	limit := max(tableLong, 2*sorted[len(sorted)/2])

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopGlance is how soon a CMD that was stopped at the terminal goes on.
+// stopGlance is how soon a CMD that was stopped at the terminal is continued.
 const stopGlance = 100 * time.Millisecond
 
 // lendTerminal makes CMD's process group the terminal's foreground group, so that an editor or a
@@ -20,7 +20,8 @@ const stopGlance = 100 * time.Millisecond
 // process of the foreground group: in a pipeline the other processes would lose the terminal. The
 // returned function takes the terminal back.
 //
-// Ctrl-Z would stop CMD, and nobody would continue its group. So a stopped CMD is continued at once.
+// Ctrl-Z would stop CMD, and no shell would continue its group. So a stopped CMD is continued at
+// once.
 func lendTerminal(cmd *exec.Cmd, note func(string, ...any)) (takeBack func()) {
 	in, ok := cmd.Stdin.(*os.File)
 	out, ok2 := cmd.Stdout.(*os.File)
@@ -43,17 +44,17 @@ func lendTerminal(cmd *exec.Cmd, note func(string, ...any)) (takeBack func()) {
 			}
 			front, err := unix.IoctlGetInt(tty, unix.TIOCGPGRP)
 			if err == nil && front != unix.Getpgrp() && unix.Kill(-front, 0) == unix.ESRCH {
-				if front == gone { // CMD has left something, for which we wait: Ctrl-C is ours again
+				if front == gone { // CMD's group is gone, but we still wait for processes that it left: take Ctrl-C back
 					setForeground(tty)
 				}
-				gone = front // a shell under the lock may be about to take it
+				gone = front // a shell under the lock may be about to take the terminal
 				continue
 			}
 			gone = 0
 			var info unix.Siginfo
 			err = unix.Waitid(unix.P_ALL, 0, &info, unix.WSTOPPED|unix.WNOHANG|unix.WNOWAIT, nil)
 			if err != nil || info.Signo == 0 {
-				continue // nobody is stopped
+				continue // no process is stopped
 			}
 			if front, err := unix.IoctlGetInt(tty, unix.TIOCGPGRP); err == nil && front != unix.Getpgrp() {
 				note("not suspended: the lock is held")
@@ -95,14 +96,14 @@ func columns(f *os.File) int {
 	if err != nil {
 		return 0
 	}
-	if size.Col == 0 { // a terminal that does not say
+	if size.Col == 0 { // a terminal that reports no size
 		return 80
 	}
 	return int(size.Col)
 }
 
-// deaf waits until the reader of the pipe f has gone, and returns false if ctx ends
-// before that, a second later at most.
+// deaf waits until the reader of the pipe f has gone. If ctx ends first, it returns
+// false within a second.
 func deaf(ctx context.Context, f *os.File) bool {
 	for fds := []unix.PollFd{{Fd: int32(f.Fd())}}; ctx.Err() == nil; {
 		n, err := unix.Poll(fds, 1000)
@@ -116,8 +117,8 @@ func deaf(ctx context.Context, f *os.File) bool {
 	return false
 }
 
-// childAttr puts a process into a group of its own, out of the way of Ctrl-C,
-// and lets it die with the thread that starts it.
+// childAttr puts a process into its own group, so that Ctrl-C does not reach
+// it. The process dies with the thread that starts it.
 func childAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }

@@ -16,9 +16,9 @@ func lendTerminal(*exec.Cmd, func(string, ...any)) (takeBack func()) { return fu
 // columns is 0: no terminal is known here.
 func columns(*os.File) int { return 0 }
 
-// deaf is false: here only a write tells that nobody reads any more.
+// deaf returns false: on this system only a write shows that the reader has gone.
 func deaf(context.Context, *os.File) bool { return false }
 
-// childAttr puts a process into a group of its own, out of the way of Ctrl-C.
-// That it ends with its parent is up to its stdin.
+// childAttr puts a process into its own group, so that Ctrl-C does not reach
+// it. The process notices its parent's end when its stdin closes.
 func childAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

@@ -12,7 +12,7 @@ import (
 // library's own flag knows no days, and refuses blanks.
 type timeFlag struct{ *cli.DurationFlag }
 
-// timeFlags puts a timeFlag in the place of each of the library's.
+// timeFlags replaces each of the library's duration flags with a timeFlag.
 func timeFlags(flags []cli.Flag) []cli.Flag {
 	for i, f := range flags {
 		if f, is := f.(*cli.DurationFlag); is {
@@ -33,7 +33,7 @@ func (f timeFlag) Apply(set *flag.FlagSet) error {
 	return nil
 }
 
-// timeValue gives the library what it reads.
+// timeValue converts a time to the form that the library reads.
 type timeValue struct{ flag.Value }
 
 func (v timeValue) Set(text string) error {

@@ -74,7 +74,7 @@ func runFollow(c *call) error {
 		if m.Missed > 0 {
 			c.note("%d missed: the topic has dropped them", m.Missed)
 		}
-		if err != nil { // written by hand, and no JSON
+		if err != nil { // the message was written by hand, and is not JSON
 			c.note("%v", err)
 			continue
 		}

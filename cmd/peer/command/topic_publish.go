@@ -70,7 +70,7 @@ func runPublish(c *call) error {
 	return c.awaitHandled(t, id)
 }
 
-// byteCount reads a size such as 512KiB. It returns 0 if the text is none.
+// byteCount reads a size such as 512KiB. It returns 0 if the text is not a size.
 func byteCount(text string) int {
 	text, unit := strings.ToLower(strings.TrimSpace(text)), 1
 	if number, ok := strings.CutSuffix(text, "kib"); ok {
@@ -138,7 +138,8 @@ func (c *call) publishLines(t *messages, o recipes.PublishOptions) (id string, e
 	}
 }
 
-// linesError says why stdin ended after so many lines; nil at its end.
+// linesError explains why reading stdin stopped after that many lines. It returns nil at the end of
+// the input.
 func linesError(err error, lines int) error {
 	if errors.Is(err, bufio.ErrTooLong) {
 		return failure(codeError, fmt.Sprintf("line %d is too large for a message; the lines before it were published", lines+1),

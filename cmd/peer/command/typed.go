@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// trimmed returns a value without the white space and quotes around it, which are there in Docker's
-// --env-file, and in text that was pasted from a page.
+// trimmed returns a value without the white space and quotes around it. Docker's --env-file keeps
+// them, and pasted text often has them.
 func trimmed(text string) string {
 	for {
 		was := text
@@ -32,8 +32,8 @@ func trimmed(text string) string {
 // unread matches what a shell would have replaced in the value, such as $HOME.
 var unread = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]*|\$[({][^)}]*[)}]?|\\[ '"()&$]`)
 
-// pathOf returns the path that a person meant by a text that no shell has read: ~ is a home
-// directory, and the scheme of a URL is left out.
+// pathOf returns the path that the user meant by a text that no shell has expanded. It
+// expands ~ to a home directory, and removes a URL scheme.
 func pathOf(text string) (string, error) {
 	path := text
 	for was := ""; path != was; {
@@ -53,7 +53,7 @@ func pathOf(text string) (string, error) {
 	return filepath.Join(home, rest), nil
 }
 
-// homeOf is the home directory of a user, or of this one.
+// homeOf is the home directory of a user, or of the current user if name is empty.
 func homeOf(name string) (string, error) {
 	if home := os.Getenv("HOME"); name == "" && filepath.IsAbs(home) {
 		return home, nil

@@ -20,17 +20,17 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// waitNotice is after how long a waiting command says for whom it waits.
+// waitNotice is how long a command waits before it says what it is waiting for.
 const waitNotice = 2 * time.Second
 
-// A taking is how a command gets what it holds while CMD runs.
+// A taking describes how to acquire the lock or semaphore under which CMD runs.
 type taking struct {
 	what      string // for people: lock "x"
 	wait, try func(context.Context) (*recipes.Held, error)
 	holders   func(context.Context) ([]recipes.Contender, error)
 }
 
-// underFlags are those of every command that runs CMD under something it holds.
+// underFlags returns the flags of all commands that run CMD under a lock or semaphore.
 func underFlags(o Options, own ...cli.Flag) []cli.Flag {
 	return append(own,
 		&cli.BoolFlag{Name: "try", Usage: "do not wait: end with 3 if it cannot be had now", DisableDefaultText: true},
@@ -88,7 +88,7 @@ func (c *call) child(path string) *exec.Cmd {
 	return &exec.Cmd{Path: path, Args: args, Env: env, Stdin: c.app.Reader, Stdout: c.app.Writer, Stderr: c.app.ErrWriter}
 }
 
-// take gets it, as the flags say.
+// take acquires t, as the flags say.
 func (c *call) take(ctx context.Context, t taking) (*recipes.Held, error) {
 	if c.flags.Bool("try") {
 		if !c.flags.IsSet("timeout") { // without quorum, there is no answer at all
@@ -127,7 +127,8 @@ func (c *call) takeError(err error) error {
 	return err
 }
 
-// toRun reads the arguments and flags that all commands have which run CMD under something.
+// toRun reads the arguments and flags that are common to all commands that run CMD under a lock or
+// other hold.
 func (c *call) toRun() (name string, ttl time.Duration, path string, err error) {
 	if name, err = c.name(); err == nil {
 		ttl, err = c.ttl()
@@ -148,8 +149,8 @@ func (c *call) findCommand() (string, error) {
 	return filepath.Abs(path)
 }
 
-// isShell says that only a shell understands cmd: a line of several words, or what is part
-// of the shell itself.
+// isShell reports whether only a shell understands cmd: it is a line of several words, or
+// a shell built-in.
 func isShell(cmd string) bool {
 	return strings.ContainsAny(cmd, " \t\n|&;<>()$`*?=~") ||
 		slices.Contains([]string{"cd", "exec", "export", "eval", "if", "for", "set", "source", "ulimit", "umask", "unset", "while"}, cmd)

@@ -42,8 +42,8 @@ func moduleVersion() string {
 	return buildOf(info).Version
 }
 
-// buildOf reads the build information, in a product's binary too, where Quorate
-// is a dependency and the revision is the product's.
+// buildOf reads the build information. It also works in a product's binary,
+// where Quorate is a dependency and the revision is the product's.
 func buildOf(info *debug.BuildInfo) build {
 	b := build{Version: "(devel)", Go: runtime.Version(), Etcd: etcdversion.Version, Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	if info == nil {

@@ -79,7 +79,7 @@ func runWaitReady(c *call) error {
 	return failure(codeFalse, fmt.Sprintf("the node was not ready within %v", limit), fmt.Sprintf("it is %s, quorum %v", s.Phase, s.Quorum), do)
 }
 
-// whyUnsettled says why a node that has quorum does not let the next machine go.
+// whyUnsettled says why you must not go on with the next machine, although the node has quorum.
 func whyUnsettled(s node.Status) string {
 	var gone []string
 	learns := false

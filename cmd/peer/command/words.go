@@ -14,12 +14,13 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A line is the command line of a call. It words advice as commands are called here.
+// A line is the command line of a call. It rewrites advice to use the command names of this
+// program.
 type line struct{ cmdline.Line }
 
-// here rewrites the commands in a text to how they are called here: the library names those of the
-// peer binary, and a product may have mounted them elsewhere. flags are added to commands that talk
-// to a node, unless they have flags already.
+// here rewrites the commands in a text to their names in this program. The library's messages name
+// the commands of the peer binary, but a product may have mounted them elsewhere. flags are added
+// to commands that talk to a node, unless they have flags already.
 func (l line) here(text, flags string) string {
 	commands := Commands()
 	text = docPages.ReplaceAllStringFunc(text, installed)
@@ -40,13 +41,13 @@ func (l line) here(text, flags string) string {
 	})
 }
 
-// docPages are those of the documentation that a text names.
+// docPages matches the documentation pages that a text names.
 var docPages = regexp.MustCompile(`\bdocs/[a-z-]+\.md\b`)
 
 // docDir is where the packages of peer install the documentation.
 var docDir = "/usr/share/doc/peer"
 
-// installed is where the page lies on this machine, or its name in the repository.
+// installed returns the page's path on this machine, or else its name in the repository.
 func installed(page string) string {
 	path := filepath.Join(docDir, page)
 	if _, err := os.Stat(path); err != nil {
@@ -62,7 +63,7 @@ func (l line) tell(err error) error {
 		return err
 	}
 	flags := ""
-	for i := len(l.Argv) - 1; i > 0 && cmdline.IsFlag(l.Argv[i]); i-- { // before the last word they are the product's
+	for i := len(l.Argv) - 1; i > 0 && cmdline.IsFlag(l.Argv[i]); i-- { // flags before the last command word belong to the product
 		if socket, ok := strings.CutPrefix(l.Argv[i], "--socket="); ok && socket != "" {
 			flags = "--socket " + problem.Word(socket)
 		}

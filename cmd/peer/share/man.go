@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 )
 
-// manual is a man page for peer and one for each of its commands, which also tells
-// of those below it. They say what --help says.
+// manual returns a man page for peer and one for each of its commands, including
+// their subcommands. The pages have the text of --help.
 func manual() (map[string]string, error) {
 	app := command.App()
 	top := visible(app.Commands)
@@ -54,7 +54,7 @@ func manual() (map[string]string, error) {
 // entry is a line of a list in the help: a command or flag, and what it is for.
 var entry = regexp.MustCompile(`^   (\S.*?)(?:  +(.*))?$`)
 
-// section tells what the help of one command says, under that heading.
+// section writes the help of one command under that heading.
 func section(b *strings.Builder, heading string, path []string) error {
 	help, err := run(append(path, "--help")...)
 	if err != nil {
@@ -82,7 +82,7 @@ func section(b *strings.Builder, heading string, path []string) error {
 	return nil
 }
 
-// roff is a line of text as the formatter prints it.
+// roff escapes a line of text for the man page formatter.
 func roff(line string) string {
 	line = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(line)
 	if strings.HasPrefix(line, ".") || strings.HasPrefix(line, "'") {

@@ -10,12 +10,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The library reads flags only up to the first argument, takes an argument
-// that is called like a subcommand (or help, or h) for that subcommand, and
-// drops the first --. None of this may happen to a lock called help, so the
-// command line is read here, and the library is shown only what it reads
-// right: command words, each followed by its flags. The arguments travel
-// beside it, in the context.
+// The library reads flags only up to the first argument, takes an argument that is
+// called like a subcommand (or help, or h) for that subcommand, and drops the
+// first --. That would break a lock called help. So this package reads the command
+// line, and gives the library only what it reads correctly: command words, each
+// followed by its flags. The arguments are passed separately, in the context.
 //
 // The rules:
 //
@@ -26,9 +25,10 @@ import (
 //     cannot swallow the next one.
 //   - After -- nothing is a flag. Where CMD is taken, a -- before the name
 //     makes the next word the name, and the -- after the name starts CMD.
-//   - Where a command takes CMD and also holds commands, a line with a -- is
-//     never one of those: whatever a script's "$NAME" is, lock "$NAME" -- CMD
-//     runs CMD. No CMD begins with -, so lock show -- --odd is one of those.
+//   - If a command takes CMD and also has subcommands, a line with a -- never
+//     calls a subcommand. So lock "$NAME" -- CMD runs CMD, whatever "$NAME" is.
+//     The exception: no CMD begins with -, so lock show -- --odd calls the
+//     subcommand show.
 //   - -h and --help work everywhere before CMD. The word help means the same where
 //     nothing but a command can stand: peer help lock, but not peer kv get help.
 
@@ -58,7 +58,7 @@ type given struct {
 type reader struct {
 	Line
 	flags []given
-	err   error // the first; reported only if the command is ours
+	err   error // the first error; reported only if the command is ours
 	asked bool  // help was asked for by the word help
 }
 
@@ -108,7 +108,8 @@ func Parse(root Level, args []string) (Line, error) {
 	return r.finish(args)
 }
 
-// isName reports whether word is an argument, and not a command, where both can stand before CMD.
+// isName reports whether word is an argument rather than a subcommand, at a place before CMD where
+// both are possible.
 func (r *reader) isName(word string, rest []string) bool {
 	i := slices.Index(rest, "--")
 	cmd := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
@@ -280,5 +281,5 @@ func (l Line) Mounted() []Level {
 	return path
 }
 
-// Beside is how to call a command beside this one: "acme cluster status".
+// Beside returns how to call another of our commands, such as "acme cluster status".
 func (l Line) Beside(words string) string { return PathName(l.Mounted()) + " " + words }

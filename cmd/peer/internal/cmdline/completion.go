@@ -10,10 +10,10 @@ import (
 )
 
 // CompleteFlag at the end of a command line asks for the words that may follow. The
-// scripts below ask so; the name is the library's.
+// scripts below use it. Its name comes from the library.
 const CompleteFlag = "--generate-bash-completion"
 
-// What stands behind -- is another program's command line, which the shell completes by itself.
+// The words after -- are another program's command line, which the shell completes by itself.
 var completions = map[string]string{
 	"bash": `_PROG_complete() {
 	local cur="${COMP_WORDS[COMP_CWORD]}" words=("${COMP_WORDS[@]:0:COMP_CWORD}")
@@ -71,8 +71,8 @@ func Script(shell, program string) (string, bool) {
 	return strings.ReplaceAll(script, "PROG", program), ok
 }
 
-// Complete prints the words that may come next in args, whose last one is being
-// typed if it begins with -.
+// Complete prints the words that may come next in args. If the last of args
+// begins with -, it is still being typed.
 func Complete(ctx context.Context, app *cli.App, args []string) error {
 	before, typed := args, ""
 	if last := args[len(args)-1]; len(args) > 1 && strings.HasPrefix(last, "-") {
@@ -80,7 +80,7 @@ func Complete(ctx context.Context, app *cli.App, args []string) error {
 	}
 	l, _ := Parse(AppLevel(app), before)
 	if l.Foreign {
-		if typed == "--" { // at which the library would run the command
+		if typed == "--" { // with --, the library would run the command
 			args = before
 		}
 		return RunLibrary(ctx, app, append(slices.Clone(args), CompleteFlag))

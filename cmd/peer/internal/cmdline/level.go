@@ -15,7 +15,7 @@ type Level struct {
 	Flags    []cli.Flag
 	Commands []*cli.Command
 	ours     bool // made by this package, so read by its rules
-	runs     bool // of ours, holds others and does something by itself too
+	runs     bool // a command of ours that has subcommands and also its own action
 	acts     bool // a level of the host's that may do something with an unknown word
 	helps    bool // a level to which the library adds help and h
 }

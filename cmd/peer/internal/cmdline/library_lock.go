@@ -9,14 +9,13 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// reading is held while the library reads a command line, because it then writes to flags and a
-// command that all apps of the process share. It is not held while Before, Action or After of the
-// product runs, since that may last. Nor is it held during a command.Run that a function of the product
-// calls, or that one would wait for ever.
+// reading is held while the library parses a command line, because the library then writes to flags and
+// a command that all apps of the process share. It is not held while the product's Before, Action or
+// After runs, since those may take long. It is also released during a command.Run that a function of
+// the product calls, which would otherwise wait for ever.
 var reading sync.Mutex
 
-// holder belongs to the run that holds reading: whether it does. It is read and written by who
-// holds reading.
+// holder points to the held flag of the run that has locked reading. reading guards it.
 var holder *bool
 
 // RunLibrary is app.RunContext for several apps at a time.
@@ -37,21 +36,23 @@ func read(held *bool) {
 	holder, *held = held, true
 }
 
-// rest lets other lines be read until resume is called. The caller holds reading.
+// rest releases reading until resume is called, so that other command lines can be parsed. The
+// caller holds reading.
 func rest(held *bool) (resume func()) {
 	*held = false
 	reading.Unlock()
 	return func() { read(held) }
 }
 
-// outside runs f while other lines can be read. readsHere knows it by its name.
+// outside runs f with reading released. readsHere looks for this function's name on the stack.
 func outside(held *bool, f func() error) error {
 	defer rest(held)()
 	return f()
 }
 
-// RestHere lets other lines be read if the library, while it reads one, has called the function that
-// this goroutine is in: the Action of a flag, OnUsageError, CommandNotFound, or the Set of a value.
+// RestHere releases reading if this goroutine holds it. That is the case in a function that the
+// library calls while it parses: the Action of a flag, OnUsageError, CommandNotFound, or the Set of
+// a value.
 func RestHere() (resume func()) {
 	if !readsHere() {
 		return func() {}
@@ -86,7 +87,7 @@ func readsHere() bool {
 	}
 }
 
-// allApart returns copies of the commands, whose functions run apart.
+// allApart returns copies of the commands whose functions are wrapped by apart.
 func allApart(held *bool, commands []*cli.Command) []*cli.Command {
 	all := make([]*cli.Command, len(commands))
 	for i, c := range commands {
@@ -98,8 +99,9 @@ func allApart(held *bool, commands []*cli.Command) []*cli.Command {
 	return all
 }
 
-// apart returns f, for which the library stops reading. held tells whether this run reads: if f
-// runs another line on the same app, that one finds functions that are apart already.
+// apart wraps f so that it runs with reading released. held says whether this run holds
+// reading. The check is needed because f may run another command line on the same app, whose
+// functions are then already wrapped.
 func apart[F ~func(*cli.Context) error](held *bool, f F) F {
 	if f == nil {
 		return nil

@@ -20,7 +20,7 @@ func unknownCommand(at Level, word string) (what, why string) {
 	return "unknown command " + strconv.Quote(word), "the nearest is " + Nearest(word, names)
 }
 
-// elsewhere has what commands are called in other tools, and here. The nearest by letters may do the
+// elsewhere maps command names of other tools to ours. The nearest name by spelling may do the
 // opposite: get is nearest to set.
 var elsewhere = map[string][]string{
 	"get":    {"show"},
@@ -42,12 +42,12 @@ func unknownFlag(path []Level, word string) (what, why string) {
 		names = append(names, flagNames(l.Flags)...)
 	}
 	if last := path[len(path)-1]; last.ours && !last.runs {
-		for _, c := range last.Commands { // one of them was to come
+		for _, c := range last.Commands { // the user may have left out the subcommand
 			names = append(names, flagNames(c.Flags)...)
 		}
 	}
 	near := Nearest(word, names)
-	if len(word) == 2 && len(near) == 2 { // another letter is as far as any
+	if len(word) == 2 && len(near) == 2 { // all one-letter flags are equally near
 		if i := slices.IndexFunc(names, func(n string) bool { return strings.HasPrefix(n, "-"+word) }); i >= 0 {
 			near = names[i]
 		}
@@ -85,8 +85,8 @@ func commandNames(at Level) []string {
 	return names
 }
 
-// Nearest returns the name with the fewest edits to word, whatever the case of its
-// letters; of equals the one that shares the longer beginning, then the first.
+// Nearest returns the name with the fewest edits to word, ignoring case. In a tie
+// it prefers the name with the longer common prefix, and then the first.
 func Nearest(word string, names []string) string {
 	best, least, shared := "", 0, 0
 	word = spoken(word)
@@ -99,7 +99,7 @@ func Nearest(word string, names []string) string {
 	return best
 }
 
-// spoken returns a name in one form, so that dataDir, data-dir and DATA_DIR are the same.
+// spoken normalizes a name, so that dataDir, data-dir and DATA_DIR are the same.
 func spoken(name string) string {
 	var b strings.Builder
 	for i, r := range name {

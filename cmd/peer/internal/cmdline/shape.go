@@ -7,9 +7,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// A shape is how many arguments a command takes. It is read off the text that
-// the help shows, so that the two cannot disagree: a bare word is required, a
-// word in brackets optional, and -- says that CMD follows, which [-- makes optional.
+// A shape is how many arguments a command takes. It is parsed from the help text, so
+// the two cannot disagree. A bare word is required, and a word in brackets is
+// optional. -- says that CMD follows, and [-- says that CMD may follow.
 type shape struct {
 	names    []string
 	min, max int
@@ -35,10 +35,10 @@ func shapeOf(takes string) shape {
 	return s
 }
 
-// Mark says that a command is ours. It stands among the flags, since a cli.Command has no other
-// place for it, and has no name, so nobody can give it.
+// Mark says that a command is ours. It is kept among the flags, since a cli.Command has no
+// other place for it. It has no name, so a user cannot set it.
 type Mark struct {
-	Acts bool // the command does something by itself though it holds others
+	Acts bool // the command has its own action, in addition to subcommands
 }
 
 func (Mark) String() string            { return "" }

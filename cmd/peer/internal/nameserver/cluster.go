@@ -14,14 +14,14 @@ import (
 
 const (
 	mostCopies = 1000            // services that are answered from a copy; for others the cluster is asked
-	copyLasts  = 2 * time.Minute // recipes closes a copy by then, if nobody reads it
+	copyLasts  = 2 * time.Minute // recipes closes an unread copy within this time
 	mostAsks   = 256             // questions that wait for the cluster
 )
 
 // found is what the cluster has under a name.
 type found struct {
-	endpoints []endpoint // that may be told
-	exists    bool       // an instance is registered, or somebody leads
+	endpoints []endpoint // those that may be in an answer
+	exists    bool       // an instance is registered, or the election has a leader
 	stale     bool       // it may be outdated
 	err       error      // why nothing is known
 }
@@ -46,8 +46,8 @@ func newCluster(n Node) *cluster {
 	return &cluster{node: n, asks: make(chan struct{}, mostAsks), most: mostCopies, copies: map[string]*serviceCopy{}}
 }
 
-// service returns the instances of a service, from a copy if there is room for one. That also
-// works without a majority.
+// service returns the instances of a service, from a copy if there is room for one. A copy
+// also works without a majority.
 func (c *cluster) service(ctx context.Context, asked, name string) (f found) {
 	var all []recipes.Instance
 	if s := c.copyOf(asked, name); s != nil {
@@ -70,9 +70,9 @@ func (c *cluster) service(ctx context.Context, asked, name string) (f found) {
 	return f
 }
 
-// copyOf returns the copy of a service, or nil. Only a name that exists gets a new one. An old one
-// is also read when the name is gone: after a restore it keeps the instances until they have
-// registered again.
+// copyOf returns the copy of a service, or nil. Only a name that exists gets a new copy. An
+// existing copy is still read when the name is gone: after a restore it keeps the instances until
+// they have registered again.
 func (c *cluster) copyOf(asked, name string) *recipes.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +95,7 @@ func (c *cluster) copyOf(asked, name string) *recipes.Service {
 	return s.service
 }
 
-// leader asks a majority each time. A node that is cut off must not send anybody to a former leader.
+// leader asks a majority each time. A node that is cut off must not send clients to a former leader.
 func (c *cluster) leader(ctx context.Context, _, name string) (f found) {
 	if name == "" {
 		return f
@@ -118,8 +118,8 @@ func (c *cluster) leader(ctx context.Context, _, name string) (f found) {
 	return f
 }
 
-// ask runs a read that needs a majority. Without one these wait, and must leave room for the
-// questions that a copy answers.
+// ask runs a read that needs a majority. Without a majority such reads wait. Their number is
+// limited, to leave room for the questions that a copy answers.
 func (c *cluster) ask(ctx context.Context, read func() error) error {
 	select {
 	case c.asks <- struct{}{}:

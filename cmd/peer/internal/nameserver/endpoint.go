@@ -24,7 +24,7 @@ func (e endpoint) hasHost() bool { return e.ip.IsValid() || e.host != "" }
 
 var hostName = regexp.MustCompile(`^([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}\.?$`)
 
-// at returns the endpoint of a host. It has no host if others cannot reach that one.
+// at returns the endpoint of a host. The endpoint has no host if other machines could not reach it.
 func at(host string, port uint16) endpoint {
 	e := endpoint{port: port, weight: 1}
 	ip, err := netip.ParseAddr(host)

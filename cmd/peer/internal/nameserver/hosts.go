@@ -55,8 +55,8 @@ func (h *host) isDone() bool {
 
 func (h *host) outdated() bool { return h.isDone() && time.Since(h.ended) > hostLasts }
 
-// addresses returns those of the endpoints, in their order. whole is false if a lookup has failed,
-// or is still under way.
+// addresses returns the IP addresses of the endpoints, in their order. whole is false if a lookup
+// has failed or is still running.
 func (hs *hosts) addresses(ctx context.Context, es []endpoint) (ips []netip.Addr, whole bool) {
 	lookups := map[string]*host{}
 	for _, e := range es {

@@ -81,9 +81,9 @@ func reachable(addr netip.AddrPort) netip.AddrPort {
 func openPorts(addr netip.AddrPort) (udp *net.UDPConn, tcp *net.TCPListener, err error) {
 	family := ""
 	if addr.Addr().Is4() {
-		family = "4" // else 0.0.0.0 would mean IPv6 too
+		family = "4" // otherwise 0.0.0.0 would mean IPv6 too
 	}
-	err = listen.Retry(func() (err error) { // port 0 gets another one with each try
+	err = listen.Retry(func() (err error) { // with port 0, each try gets another port
 		if tcp, err = net.ListenTCP("tcp"+family, net.TCPAddrFromAddrPort(addr)); err != nil {
 			return err
 		}

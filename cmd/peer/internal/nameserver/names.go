@@ -17,7 +17,7 @@ type names struct {
 	keys    map[string]map[string]struct{} // of each name
 	spelled map[string][]string            // the names by each of their spellings
 	parents map[string]int                 // how many spellings end in a dot and this text
-	current bool                           // they follow the cluster
+	current bool                           // the names are up to date with the cluster
 }
 
 func newNames() *names {
@@ -73,13 +73,13 @@ func (ns *names) spell(name string, n int) {
 
 // A match is what the names say about a question.
 type match struct {
-	names   []string // that fit best; the answer is clear only if that is one
+	names   []string // the best matches; the answer is clear only if there is exactly one
 	parent  bool     // longer names end in it
 	current bool
 }
 
-// find looks for what was asked, in lower case. A name that is written so fits best, then those
-// that differ in case, then those that have other characters in place of hyphens.
+// find looks up asked, which is in lower case. An exact match is best. Next come names that
+// differ in case, and then names that have other characters in place of hyphens.
 func (ns *names) find(asked string) match {
 	ns.mu.RLock()
 	defer ns.mu.RUnlock()
@@ -99,7 +99,8 @@ func (ns *names) find(asked string) match {
 	return m
 }
 
-// lower ignores case as DNS does: that of ASCII letters alone. Resolvers change it at random.
+// lower converts to lower case as DNS does, for ASCII letters only. Resolvers change the case at
+// random.
 func lower(name string) string {
 	b := []byte(name)
 	for i, c := range b {

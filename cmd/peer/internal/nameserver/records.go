@@ -12,7 +12,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// mostTold is how many endpoints one answer has. That many fit into a message over TCP.
+// mostTold is the most endpoints in one answer. That many fit into a message over TCP.
 const mostTold = 500
 
 // records answers with endpoints, of which there is at least one.
@@ -30,8 +30,8 @@ func (z *zone) records(ctx context.Context, q dns.Question, es []endpoint) answe
 	return answer{}
 }
 
-// shuffled returns the endpoints in a random order. Each comes first as often as its weight says,
-// since most programs take the first address.
+// shuffled returns the endpoints in a random order. An endpoint's chance to come first is
+// proportional to its weight, since most programs take the first address.
 func shuffled(es []endpoint) []endpoint {
 	type drawn struct {
 		endpoint

@@ -29,7 +29,7 @@ const (
 	writeTimeout    = 2 * time.Second
 )
 
-// A Node is the node whose cluster is told. *node.Node is one.
+// A Node is the node whose cluster the server answers for. *node.Node implements it.
 type Node interface {
 	recipes.Source
 	Status() node.Status
@@ -82,7 +82,7 @@ func Start(n Node, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// serve returns when d answers, since it cannot be shut down before.
+// serve starts d and returns once it is serving, since d cannot be shut down earlier.
 func (s *Server) serve(d *dns.Server) error {
 	started := make(chan error, 2)
 	d.Handler, d.NotifyStartedFunc = dns.HandlerFunc(s.handle), func() { started <- nil }
@@ -123,7 +123,7 @@ func (s *Server) reply(r *dns.Msg, udp bool) *dns.Msg {
 	m.Answer, m.Extra = a.records, a.extra
 	m.Authoritative = a.code == dns.RcodeSuccess || a.code == dns.RcodeNameError
 	if m.Authoritative && len(m.Answer) == 0 {
-		m.Ns = []dns.RR{s.zone.soa()} // says how long a resolver may remember that
+		m.Ns = []dns.RR{s.zone.soa()} // says how long a resolver may cache the empty answer
 	}
 	if opt := r.IsEdns0(); opt != nil {
 		if m.SetEdns0(largestQuestion, opt.Do()); a.note != nil {
@@ -137,7 +137,7 @@ func (s *Server) reply(r *dns.Msg, udp bool) *dns.Msg {
 		return m
 	}
 	m.Truncate(dns.MaxMsgSize)
-	m.Truncated = false // there is no larger way to ask; the records are a random choice
+	m.Truncated = false // TCP is the largest transport, and the records are a random sample
 	return m
 }
 
@@ -165,7 +165,7 @@ func (s *Server) answer(r *dns.Msg) answer {
 	return a
 }
 
-// A listener closes connections beyond its places at once.
+// A listener closes connections beyond its limits at once.
 type listener struct {
 	net.Listener
 	places listen.Places

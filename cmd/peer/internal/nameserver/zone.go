@@ -15,15 +15,15 @@ import (
 const (
 	origin  = "peer."
 	mailbox = "quorate." + origin
-	ttl     = 1 // seconds, also of the answer that there is nothing
+	ttl     = 1 // seconds, also for negative answers
 
-	// Where services and elections have their keys. Stored data keeps these places for ever.
+	// The key prefixes of services and elections. They are part of the stored format and never change.
 	serviceKeys  = "/quorate/v1/svc/"
 	electionKeys = "/quorate/v1/election/"
 )
 
-// An answer is a message without its frame. The zero value says that the name exists, and has no
-// records of that type.
+// An answer is the content of a DNS message. The zero value says that the name exists, and has
+// no records of that type.
 type answer struct {
 	code    int
 	records []dns.RR
