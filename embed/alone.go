@@ -12,16 +12,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Until a member has had its first quorum, after a power cut say, it answers on its socket what it
-// can from its own disk: reads that ask for no more (clientv3.WithSerializable, which etcdctl calls
-// --consistency=s), its status, and a snapshot. All else waits for the quorum, as calls in process do.
+// Before its first quorum, for example after a power cut, a member answers some requests on its socket
+// from its own disk. These are serializable reads (clientv3.WithSerializable, or --consistency=s in
+// etcdctl), its status, and a snapshot. All other requests wait for the quorum, as calls in process
+// do.
 
-// errAlone has a code that clients do not repeat by themselves, and that is no refusal for good.
+// errAlone has a code that clients neither retry by themselves nor take as a permanent refusal.
 var errAlone = status.Error(codes.Aborted, rpctypes.ErrNoLeader.Error()+
 	": this member has found no majority since its start, and has done nothing; it answers reads of its own copy (etcdctl get --consistency=s)")
 
-// awaitQuorum waits until the member can answer a request on the socket. Of the caller's time it
-// leaves some, so that the caller hears what it waited for.
+// awaitQuorum waits until the member can answer a request on the socket. It gives up before the
+// caller's deadline, so that the caller learns the reason.
 func (m *Member) awaitQuorum(ctx context.Context, req any) error {
 	if m.hadQuorum() || isLocal(req) {
 		return nil
@@ -57,13 +58,14 @@ func (s awaiting) RecvMsg(req any) error {
 	return s.m.awaitQuorum(s.Context(), req)
 }
 
-// hadQuorum is true where etcd itself serves: it does so only then.
+// hadQuorum reports whether the member has had a quorum. It is also true before
+// Srv is set: etcd's own listeners serve only after a quorum.
 func (m *Member) hadQuorum() bool {
 	s := m.gates.Quota.Srv.Load()
 	return s == nil || isClosed(s.ReadyNotify())
 }
 
-// isLocal tells whether a member answers a request without any other.
+// isLocal reports whether a member can answer a request without other members.
 func isLocal(req any) bool {
 	switch r := req.(type) {
 	case *pb.RangeRequest:

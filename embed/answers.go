@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// pulse is the reads by which is seen whether a member answers: one at a time, on a
-// goroutine of its own, since a read that waits for the disk heeds no context.
+// pulse runs the reads that show whether a member answers. One read runs at a time,
+// on its own goroutine, since a read that waits for the disk ignores its context.
 type pulse struct {
 	mu   sync.Mutex
 	last *beat
@@ -39,9 +39,9 @@ func (p *pulse) take(read func() error) *beat {
 	return b
 }
 
-// Answers returns nil if the member answers a read from its own disk within ctx, or
-// cannot because it rewrites the file of its database, which takes a slow disk a
-// minute. It asks no other member.
+// Answers returns nil if the member answers a read from its own disk within ctx. It
+// also returns nil while the database file is rewritten, which can take a minute on
+// a slow disk. It asks no other member.
 func (m *Member) Answers(ctx context.Context) error {
 	ended := m.gates.Rewrites.Count()
 	b := m.pulse.take(func() error {

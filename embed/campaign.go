@@ -6,17 +6,16 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A member that founds its cluster alone has nobody to wait for, but raft would
-// still let a random election timeout pass, up to a second and a half with the
-// usual timing. campaign makes it stand at once, by the message with which a
-// leader hands over. raft ignores the message until the entry that makes the
-// member a voter is applied, so it is repeated for a while; then raft's own
-// clock has to do.
+// campaign makes a member that founds its cluster alone stand for election at
+// once. Otherwise raft would wait for a random election timeout, up to 1.5 s
+// with the usual timing. campaign sends the message by which a leader hands
+// over. raft ignores it until the member is a voter, so campaign repeats it for
+// a while. After that, raft's own timer takes over.
 //
-// It is only for a member without a past. raft panics if it is to stand for
-// election while entries that it does not yet know to be applied are gone from
-// memory, and etcd drops them a moment before it tells raft, once there are a
-// hundred. A new member has one.
+// Only a new member may do this. raft panics at an election if entries are gone
+// from memory that it does not yet know to be applied. etcd drops entries a
+// moment before it tells raft, once there are a hundred. A new member has only
+// one entry.
 func (m *Member) campaign() {
 	const tries, pause = 20, 2 * time.Millisecond
 	self := m.srv.MemberID()

@@ -12,7 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// classify turns etcd's last word into our error. dir is where it writes most.
+// classify turns etcd's fatal log message into our error. dir is the directory
+// in which etcd writes most.
 func classify(msg string, cause error, dir string) error {
 	why := msg
 	if cause != nil {
@@ -22,7 +23,7 @@ func classify(msg string, cause error, dir string) error {
 	case disk.IsFull(cause):
 		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
 			disk.Room(dir, cause)+", then restart the process")
-	case failure.IsNoFiles(cause): // before the log's messages: its data is well
+	case failure.IsNoFiles(cause): // before the cases for the log: the data is not damaged
 		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process may open no more files", why,
 			failure.MoreFiles+", then restart the process")
 	case errors.Is(cause, syscall.ENOMEM):

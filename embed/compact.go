@@ -9,16 +9,17 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// etcd keeps every revision until it is told to forget; its own compactor acts
-// every five minutes at the earliest, and a busy queue fills the default quota
-// in two. This one acts every ten seconds and keeps at least thirty seconds of
-// history, for watches that resume; while history takes more than an eighth of the
-// room that the data leave it acts every second and keeps at least five, and as many
-// where the data alone take most of the quota.
+// etcd keeps every revision until it is compacted. etcd's own compactor runs every
+// five minutes at best, and a busy queue fills the default quota in two. This
+// compactor runs every ten seconds and keeps at least thirty seconds of history, for
+// watches that resume. While history takes more than an eighth of the room beside
+// the data, it runs every second and keeps at least five seconds. If the data alone
+// take most of the quota, it runs every five seconds and keeps five.
 //
 // Each compaction reads the whole database, a thousand keys at a time, and holds up all
-// writes meanwhile: for seconds if values are large and the disk has to be asked. So a
-// large one is compacted less often, and not because it is large.
+// writes meanwhile. That takes seconds if values are large and must be read from disk.
+// So large databases are compacted less often, and size alone never makes compaction
+// more frequent.
 const (
 	lookEvery      = time.Second
 	compactEvery   = 10 * time.Second
@@ -29,12 +30,12 @@ const (
 )
 
 // compactor decides what to compact. It has no clock and does nothing itself.
-// It is fed on every member, so that a new leader knows the past at once.
+// It gets samples on every member, so that a new leader knows the past at once.
 type compactor struct {
 	seen  []revisionAt // by time; the first may be older than keepHistory, no other is
 	last  time.Time    // of the latest decision to compact
 	asked int64        // the latest revision compacted at
-	live  int64        // the least in use since then: what no compaction frees; 0 before the first
+	live  int64        // the fewest bytes in use since then, which no compaction frees; 0 before the first
 }
 
 type revisionAt struct {
@@ -42,7 +43,7 @@ type revisionAt struct {
 	rev int64
 }
 
-// look is what the compactor is told about the member.
+// look is one sample of the member, for the compactor.
 type look struct {
 	at           time.Time
 	rev          int64 // the store's current revision
@@ -52,8 +53,8 @@ type look struct {
 
 // decide returns the revision to compact at, or 0.
 //
-// Whatever was written less than the promised history before l.at stays: the
-// target is a revision that the store already had when that history began.
+// The promised history before l.at always stays: the store already had the
+// target revision when that history began.
 func (c *compactor) decide(l look) int64 {
 	c.note(l)
 	c.live = min(c.live, l.inUse)
@@ -81,11 +82,11 @@ func compactEach(inUse int64) time.Duration {
 	return max(compactEvery, time.Duration(inUse/readPerSecond)*time.Second)
 }
 
-// failed takes back the latest decision: it is made again also if no revision comes after it,
-// as in a full database, which takes no writes until its history is gone.
+// failed takes back the latest decision, so that it is made again even without a new
+// revision. A full database takes no writes until its history is gone.
 func (c *compactor) failed() { c.asked, c.live = 0, 0 }
 
-// note remembers when a revision was first seen to have been reached.
+// note records when a revision was first seen.
 func (c *compactor) note(l look) {
 	if n := len(c.seen); n == 0 || c.seen[n-1].rev != l.rev {
 		c.seen = append(c.seen, revisionAt{l.at, l.rev})
@@ -125,7 +126,7 @@ func (m *Member) compact() {
 			leader: m.srv.Leader() == m.srv.MemberID(),
 		}
 		at := c.decide(l)
-		// Followers compact when the leader does, and do not know it before.
+		// Followers compact when the leader does, without warning, so they read ahead regularly.
 		soon := !l.leader && l.rev != read.rev && l.at.Sub(read.at) >= compactEach(l.inUse)
 		if soon || at != 0 && l.at.Sub(read.at) >= pressedHistory {
 			m.cfg.dir().ReadAhead(m.life, nil)

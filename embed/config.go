@@ -21,7 +21,7 @@ import (
 // EtcdConfig is etcd's own configuration, for the escape hatch of [Config].
 type EtcdConfig = etcdembed.Config
 
-// Config is what a member needs to know. Name, Dir and PeerURL are demanded by
+// Config is what a member needs to know. Name, Dir and PeerURL are required by
 // [Start]; Name and Dir by [StartVirtual], which uses only the fields that its
 // comment names.
 type Config struct {
@@ -50,16 +50,16 @@ type Config struct {
 	// founds a cluster alone. It is ignored when Dir holds a member.
 	InitialCluster map[string]string
 
-	// RaftID is set for a member that comes to a cluster which runs: the ID under
-	// which that cluster's list has it, see [Member.Admit]. InitialCluster are then
-	// members of the cluster, of which one must answer. Where Dir holds a member already,
-	// it must be the one with this ID.
+	// RaftID is set for a member that joins a running cluster. It is the member's ID on
+	// that cluster's list; see [Member.Admit]. InitialCluster are then members of the
+	// cluster, of which one must answer. If Dir already holds a member, that member must
+	// have this ID.
 	RaftID uint64
 	// Token distinguishes clusters founded with equal names and addresses. If
 	// empty, "quorate". It is ignored when Dir holds a member.
 	Token string
 
-	// PeerTLS are the certificates between members. It is demanded for an https
+	// PeerTLS are the certificates between members. It is required for an https
 	// PeerURL.
 	PeerTLS PeerTLS
 
@@ -85,24 +85,25 @@ type Config struct {
 	// alarm is lifted. If zero, 512 MiB. It should be equal on all members.
 	QuotaBytes int64
 
-	// MinFreeBytes is the free space on the disks of Dir and WALDir under which
-	// writes that need space are refused, long before the disk is full: a full
-	// disk kills the member. So they are where the inodes of a disk are nearly used up.
-	// If zero, 128 MiB; if negative, there is no guard.
+	// MinFreeBytes is the least free space on the disks of Dir and WALDir. Below it,
+	// writes that need space are refused, because a full disk kills the member. They
+	// are also refused when few inodes are left. If zero, 128 MiB; if negative, there
+	// is no guard.
 	MinFreeBytes int64
 
-	// Governed says that the program alone decides who is a member, by [Member.Admit],
-	// Promote and Remove: etcd's own check of such changes is off, which forbids some
-	// that are safe. Of etcd's clients, in the process and on Socket, one that wants a
-	// member removed is answered by Governed; all other changes are refused with
-	// [ErrGoverned]. If nil, etcd's clients change the members under etcd's check.
+	// Governed, if set, means that only the program changes the members, by
+	// [Member.Admit], Promote and Remove. etcd's own check of such changes is off,
+	// since it forbids some safe changes. If an etcd client, in process or on Socket,
+	// asks to remove a member, Governed is called. All other changes by clients are
+	// refused with [ErrGoverned]. If Governed is nil, etcd's clients change the
+	// members under etcd's check.
 	Governed func(ctx context.Context, remove uint64) error
 	// NoFsync never waits for the disk. A crash of the machine then loses
 	// acknowledged writes; it is for tests.
 	NoFsync bool
 
-	// Logger receives what this package and etcd have to say. If nil, nothing
-	// is logged.
+	// Logger receives the log of this package and of etcd. If nil, nothing is
+	// logged.
 	Logger *slog.Logger
 
 	// OnFatal is called once, with what Err returns, when the member dies by
@@ -110,8 +111,8 @@ type Config struct {
 	// soon as it returns, or after one second.
 	OnFatal func(error)
 
-	// EtcdConfig may change etcd's configuration and has the last word. Nothing
-	// is promised about a member whose configuration it changed.
+	// EtcdConfig may change etcd's configuration and is applied last. Nothing is
+	// promised about a member whose configuration it changed.
 	EtcdConfig func(*EtcdConfig)
 }
 
@@ -119,9 +120,9 @@ type Config struct {
 // read again at each handshake, so a file that is replaced atomically is used
 // at once; the CA is read once.
 type PeerTLS struct {
-	CertFile, KeyFile             string   // what this member shows to those who call it
-	ClientCertFile, ClientKeyFile string   // what it shows when it calls; if empty, CertFile and KeyFile
-	CAFile                        string   // who signs both
+	CertFile, KeyFile             string   // this member's server certificate
+	ClientCertFile, ClientKeyFile string   // its client certificate; if empty, CertFile and KeyFile
+	CAFile                        string   // the authority that signs both
 	ServerName                    string   // the name every member's certificate carries; if empty, the host of the URL
 	AllowedCNs                    []string // the common names of members; if empty, any that CAFile signed
 }
@@ -161,7 +162,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// check refuses what can be seen to be wrong without touching the machine.
+// check refuses a configuration that is wrong in itself. It does not touch the machine.
 func (c Config) check(virtual bool) error {
 	if err := fips.Check(); err != nil {
 		return &problem.Error{Problem: err.(*problem.Error).Problem, Err: errors.Join(ErrConfig, err)}

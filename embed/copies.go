@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// etcd sends copies of its database by itself: to clients that ask for a snapshot, and to members
-// that were away for so long that the log does not reach back. Each keeps the file open until its
-// reader has taken the last byte, so all are made known to rewrites.
+// etcd itself sends copies of its database: to clients that ask for a snapshot, and to members
+// that are further behind than the log reaches. Each copy keeps the file open until its reader
+// has the last byte. So all copies are registered with Rewrites.
 
 // sendCopy answers a process that asks for a snapshot on the socket.
 func (m *Member) sendCopy(next grpc.StreamHandler) grpc.StreamHandler {
@@ -31,7 +31,8 @@ func (m *Member) sendCopy(next grpc.StreamHandler) grpc.StreamHandler {
 	}
 }
 
-// copyStream ends with its context also while the other process takes nothing: gRPC would wait.
+// copyStream ends with its context, even while the other process reads nothing. gRPC alone
+// would wait.
 type copyStream struct {
 	*boundStream
 	of *inprocess.FileCopy
@@ -49,14 +50,14 @@ func (s *copyStream) SendMsg(m any) error {
 	}
 }
 
-// memberCopies stands before the client by which etcd sends to other members.
+// memberCopies wraps the HTTP client by which etcd sends to other members.
 type memberCopies struct {
 	of  *inprocess.Rewrites
 	via http.RoundTripper
 }
 
-// watchCopies makes the copies for other members known. With an etcd that keeps its client elsewhere
-// a rewrite of the file does not know of them, and all wait for it.
+// watchCopies registers the copies for other members with Rewrites. If this etcd keeps its client
+// elsewhere, a rewrite does not see those copies and blocks all calls until they end.
 func (m *Member) watchCopies() {
 	if t := m.private.pipeline; t != nil {
 		c := &memberCopies{&m.gates.Rewrites, t}
@@ -70,8 +71,8 @@ type sending struct{}
 // RoundTrip is called by etcd's own client, which sends the request as it is if this returns
 // ErrSkipAltProtocol.
 //
-// The copy reads the file already. If a rewrite has begun at that moment, it waits for the copy with
-// all of etcd's locks: so the copy is given up, and raft asks for another one.
+// The copy already reads the file. A rewrite that has just begun would wait for it while holding all
+// of etcd's locks. So the copy is given up, and raft asks for a new one.
 func (c *memberCopies) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Path != rafthttp.RaftSnapshotPrefix || req.Context().Value(sending{}) != nil {
 		return nil, http.ErrSkipAltProtocol
@@ -107,7 +108,7 @@ func (b takenBody) Read(p []byte) (int, error) {
 	return b.ReadCloser.Read(p)
 }
 
-// endingBody is an answer whose request's context ends with it.
+// endingBody is a response body that cancels its request's context on Close.
 type endingBody struct {
 	io.ReadCloser
 	end context.CancelCauseFunc

@@ -9,12 +9,12 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// dead holds the directories of members that died in this process. What is left
-// of such a member still has its files open and locked, and goroutines of it
-// may be about to write; only the end of the process ends them. Directories are
-// known by device and inode, so that a restored copy under the same name is a
-// new one, and another path to the same one is not. They are kept open: the inode of a
-// removed one would soon be that of another.
+// dead holds the directories of members that died in this process. Such a member still
+// has its files open and locked, and its goroutines may be about to write. Only the
+// end of the process ends them. Directories are identified by device and inode. So a
+// restored copy under the same name counts as new, and another path to the same
+// directory does not. They are kept open, or the inode of a removed directory could be
+// reused.
 var dead struct {
 	mu   sync.Mutex
 	dirs map[inode]deadDir
@@ -27,9 +27,8 @@ type deadDir struct {
 
 type inode struct{ dev, ino uint64 }
 
-// markDead keeps the member's directory from being used again in this process, and
-// the others from talking to what is left. The directory's lock is never given
-// back.
+// markDead blocks the member's directory for the rest of this process, and cuts
+// the member off from the others. The directory's lock is never given back.
 func (m *Member) markDead(cause error) {
 	if m.port != nil {
 		go m.port.Cut()

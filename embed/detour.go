@@ -11,9 +11,9 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 )
 
-// detours takes the requests that etcd sends to other members beside raft's messages to where
-// those are now, while the member list is wrong. The renewals of leases are among them: at an
-// address where nobody answers, one that is tried there hangs for longer than a short lease lives.
+// detours sends etcd's other requests, beside raft's messages, to a member's current address while
+// the member list is wrong. Lease renewals are among them. At a silent address, a renewal would
+// hang for longer than a short lease lives.
 type detours struct {
 	mu      sync.Mutex
 	members map[types.ID]detour
@@ -21,7 +21,7 @@ type detours struct {
 	via     http.RoundTripper
 }
 
-// A detour holds for as long as the list says what it said when it was made.
+// A detour holds until the member's entry in the list changes.
 type detour struct {
 	listed []string
 	to     url.URL
@@ -76,7 +76,7 @@ type detoured struct{}
 // RoundTrip is called by etcd's own transport, which sends the request as it is if this returns
 // ErrSkipAltProtocol.
 func (d *detours) RoundTrip(req *http.Request) (*http.Response, error) {
-	if req.Context().Value(detoured{}) != nil { // others may have moved to an address that one had
+	if req.Context().Value(detoured{}) != nil { // detour only once: another member may have had the new address
 		return nil, http.ErrSkipAltProtocol
 	}
 	id, now, ok := d.find(req.URL.Host)
@@ -87,7 +87,7 @@ func (d *detours) RoundTrip(req *http.Request) (*http.Response, error) {
 	there.URL.Host, there.Host = now, ""
 	resp, err := d.via.RoundTrip(there)
 	if err != nil && req.Context().Err() == nil {
-		d.forget(id) // whoever leads there may have moved on
+		d.forget(id) // the member may have moved again
 	}
 	return resp, err
 }

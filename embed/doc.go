@@ -19,29 +19,31 @@
 //
 // # What ends a member
 //
-// Stop does. So does etcd when it gives up (a failed write to its log, say): the
-// member then dies, Done is closed, Err says why, and the host lives on. What
-// is left of a dead member cannot be cleared away: goroutines, files and locks
-// of it stay until the process ends, a call that etcd was serving on the
-// caller's own goroutine may never return, and a second Start on the directory
-// is refused with [ErrRestartProcess].
+// Stop ends a member. etcd also ends it after a fatal error, such as a failed
+// write to its log. The member then dies: Done is closed, Err says why, and the
+// host lives on. A dead member cannot be cleaned up. Its goroutines, files and
+// locks stay until the process ends. A call that etcd was serving on the
+// caller's goroutine may never return. A second Start on the directory is
+// refused with [ErrRestartProcess].
 //
-// Two things end the process, and nothing in it can prevent them: a Go panic on
-// one of etcd's goroutines (OnFatal is told first, where etcd logs the panic),
-// and a page of the database that is gone from under its mapping, when somebody
-// truncates the file. A program that must outlive them runs the member in a
+// Two faults end the process, and nothing in it can prevent that. The first is
+// a Go panic on one of etcd's goroutines; if etcd logs the panic, OnFatal is
+// called first. The second is access to a mapped page of the database after the
+// file was truncated. A program that must outlive them runs the member in a
 // process of its own.
 //
 // # What a host should know
 //
-// The package installs no signal handler, exits by no path, replaces no logger
-// and registers no metric. Importing etcd registers about 74 metric families in
-// the default Prometheus registry and handlers under /debug on the default HTTP
-// mux; [Gatherer] is the registry narrowed to them. Starting a member makes etcd
-// register promhttp's two. etcd's transport between members obeys HTTPS_PROXY.
+// The package installs no signal handler, never exits the process, replaces no
+// logger and registers no metric. Importing etcd registers about 74 metric
+// families in the default Prometheus registry and handlers under /debug on the
+// default HTTP mux; [Gatherer] is the registry narrowed to them. Starting a
+// member makes etcd register promhttp's two families. etcd's transport between
+// members obeys HTTPS_PROXY.
 //
-// Writes are sent once, and what is refused for want of space was not sent. Reads
-// are repeated while the cluster is between leaders, until their context ends.
-// History is kept for thirty seconds, or five while more than an eighth of the quota
-// is in use: a watch that resumes from further back is told that it was compacted.
+// Writes are sent once. A write that is refused for lack of space was not sent.
+// Reads are repeated while the cluster is between leaders, until their context ends.
+// History is kept for thirty seconds, or five while history takes more than an
+// eighth of the room that the data leave. A watch that resumes from further back is
+// told that it was compacted.
 package embed

@@ -5,7 +5,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/failure"
 )
 
-// What errors.Is finds in the errors of this package. Each of them travels in a
+// The sentinel errors of this package, for errors.Is. Each comes in a
 // *problem.Error that says what is wrong, why, and what to do next.
 var (
 	ErrConfig         = failure.ErrConfig         // configuration is refused

@@ -52,7 +52,7 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	e.QuotaBackendBytes = c.QuotaBytes
 	e.AutoCompactionRetention = "0" // off: its shortest period is five minutes, ours is in compact.go
 	e.UnsafeNoFsync = c.NoFsync     // only when asked for
-	e.EnableGRPCGateway = false     // a JSON door nobody asked for
+	e.EnableGRPCGateway = false     // no JSON API is needed here
 	e.EnablePprof = false           // no debug handlers
 	e.Logger = "zap"
 	e.ZapLoggerBuilder = etcdembed.NewZapLoggerBuilder(lg) // never etcd's own, whose Fatal ends the process
@@ -77,7 +77,7 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 		c.EtcdConfig(e)
 	}
 	if e.QuotaBackendBytes == 0 {
-		e.QuotaBackendBytes = storage.DefaultQuotaBytes // what etcd takes it for, and we count with it too
+		e.QuotaBackendBytes = storage.DefaultQuotaBytes // etcd's default for 0; our own checks need the same number
 	}
 	return e, nil
 }
@@ -90,7 +90,7 @@ func socketOptions(e *etcdembed.Config) []grpc.ServerOption {
 	}, e.GRPCAdditionalServerOptions...)
 }
 
-// peerTLS is how members speak to each other; the zero value over http.
+// peerTLS returns the TLS settings between members, or the zero value for http.
 func (c Config) peerTLS() transport.TLSInfo {
 	if !strings.HasPrefix(c.PeerURL, "https:") {
 		return transport.TLSInfo{}
@@ -102,8 +102,8 @@ func (c Config) peerTLS() transport.TLSInfo {
 		ClientCertAuth: true, // both sides prove themselves
 		ServerName:     c.PeerTLS.ServerName,
 		AllowedCNs:     c.PeerTLS.AllowedCNs, // the role is in the common name
-		// Names in a client certificate would be held against the address it
-		// comes from, and addresses are never identity here.
+		// etcd would check the names in a client certificate against the caller's
+		// address. Here an address is never an identity.
 		SkipClientSANVerify: true,
 	}
 }
@@ -123,7 +123,7 @@ func setGates(g featuregate.MutableFeatureGate) error {
 }
 
 func initialCluster(c Config) string {
-	if c.InitialCluster == nil || c.RaftID != 0 { // who comes to a cluster has a log, and etcd does not read this
+	if c.InitialCluster == nil || c.RaftID != 0 { // a joining member has a log, so etcd does not read this
 
 		return c.Name + "=" + c.PeerURL
 	}

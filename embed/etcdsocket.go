@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// etcdSocket is where etcd's socket is served. etcd itself would open it after the first quorum only, and
-// go on to listen where nobody finds it if its file was taken away, as when /run is tidied up.
+// etcdSocket is where etcd's socket is served. etcd itself would open it only after the first quorum. It
+// would also not notice if the socket file is deleted, as when /run is cleaned.
 type etcdSocket struct {
 	mu     sync.Mutex
 	now    *listen.Socket // nil if there is none
@@ -29,7 +29,7 @@ type etcdSocket struct {
 	closed bool
 }
 
-// open listens at the member's socket. Who calls waits until it is served.
+// open listens at the member's socket. Callers wait until it is served.
 func (d *etcdSocket) open(c Config) error {
 	l, err := net.Listen("unix", c.Socket)
 	if err != nil {
@@ -44,7 +44,7 @@ func (d *etcdSocket) open(c Config) error {
 	return nil
 }
 
-// shut listens no more. What another process has put in the socket's place stays.
+// shut stops listening. If another process has replaced the socket file, that file stays.
 func (d *etcdSocket) shut() {
 	if d.now != nil {
 		d.now.Close()
@@ -64,15 +64,15 @@ func (d *etcdSocket) hangUp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.calls != nil {
-		t := time.AfterFunc(inprocess.DeadPatience, d.calls.Stop) // for a process that takes no answer
+		t := time.AfterFunc(inprocess.DeadPatience, d.calls.Stop) // for a process that does not read its answer
 		defer t.Stop()
 		d.calls.GracefulStop()
 	}
 }
 
-// KeepSocket serves Config.Socket at a new file if the one that it had is gone, and says
-// whether it did. It returns ErrSocket if it cannot, say because the directory is gone
-// too or another process has the path. Who has a Socket should call it now and then.
+// KeepSocket creates Config.Socket again if its file is gone, and reports whether it
+// did. It returns ErrSocket if it cannot, say because the directory is gone too or
+// another process has the path. A program with a Socket should call it now and then.
 func (m *Member) KeepSocket() (again bool, err error) {
 	d := &m.socket
 	d.mu.Lock()
@@ -84,7 +84,7 @@ func (m *Member) KeepSocket() (again bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	defer unlock() // who comes later finds that somebody listens
+	defer unlock() // a later process sees that the socket is in use
 	if err := d.open(m.cfg); err != nil {
 		return false, err
 	}
@@ -129,6 +129,6 @@ func (m *Member) answer(l net.Listener) {
 	})
 }
 
-// reservedFiles is how many of the files that this process may open are not for callers
-// on the socket, as etcd has it.
+// reservedFiles is how many file descriptors are kept back from callers on the socket,
+// as in etcd.
 const reservedFiles = 150

@@ -26,32 +26,32 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// When a process dies and its machine lives on, the kernel ends its connections and
-// refuses new ones, at once. A member that sees both of its raft leader does not wait for
-// an election timeout: it forgets the leader, and asks for votes when its turn comes
-// (failoverRule). It asks whether it would be voted for, which those refuse who still hear
-// from the leader: a wrong guess deposes nobody.
+// When a process dies and its machine lives on, the kernel at once closes its connections
+// and refuses new ones. A member that sees both signs from its raft leader does not wait
+// for an election timeout. It forgets the leader, and asks for votes when its turn comes
+// (failoverRule). It asks for pre-votes first. Members that still hear from the leader
+// refuse them, so a wrong guess deposes no leader.
 type failover struct {
 	off  bool
-	kept uint64 // so many log entries stay in memory behind those that took effect
+	kept uint64 // how many applied log entries stay in memory
 
 	mu      sync.Mutex
-	streams map[uint64]int // by member: its requests for messages that are open here; 0: not any more
-	ended   chan struct{}  // some member has none any more
-	refused chan struct{}  // this member refused a vote before the vote
+	streams map[uint64]int // by member: its open message streams to this member; 0: all have ended
+	ended   chan struct{}  // the last stream of some member has ended
+	refused chan struct{}  // this member refused a pre-vote
 }
 
 func newFailover() *failover {
 	return &failover{streams: map[uint64]int{}, ended: make(chan struct{}, 1), refused: make(chan struct{}, 1)}
 }
 
-// follow takes what matters here out of etcd's configuration. Without pre-votes who asks
-// would depose a leader that lives.
+// follow reads the relevant settings from etcd's configuration. Without pre-votes, a
+// wrong guess would depose a live leader.
 func (h *failover) follow(c *etcdembed.Config) {
 	h.off, h.kept = !c.PreVote, c.SnapshotCatchUpEntries
 }
 
-// watch stands before the handler of the raft port and counts each member's streams.
+// watch wraps the handler of the raft port and counts each member's streams.
 func (h *failover) watch(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/") {
@@ -98,7 +98,7 @@ func (h *failover) lost(id uint64) bool {
 	return ok && n == 0
 }
 
-// succeed looks after the leader's process for as long as the member lives.
+// succeed watches for the end of the leader's process, for as long as the member lives.
 func (m *Member) succeed() {
 	for {
 		select {
@@ -137,8 +137,8 @@ func (m *Member) isGone(id uint64) bool {
 	return false
 }
 
-// proof judges how connections to all addresses of a member went. A process that lives
-// and one whose files are being closed may look alike for a moment.
+// proof judges the results of connecting to all addresses of a member. For a moment, a
+// live process and a process that is closing its files may look alike.
 func proof(answers []error) (gone, unsure bool) {
 	gone = true
 	for _, err := range answers {
@@ -171,14 +171,14 @@ func (m *Member) knock(peerURL string) error {
 	return err
 }
 
-// inherit forgets the dead leader, and sees to that there is another one.
+// inherit forgets the dead leader and starts an election.
 func (m *Member) inherit(dead uint64) {
 	self := uint64(m.srv.MemberID())
 	s := failoverRule{dead: dead, turn: turnOf(self, dead, m.Members()), election: m.cfg.Election}
 	var handed, settled uint64 // see ask
 	doom := sync.OnceFunc(func() { m.gates.Leaderships.Doom(dead) })
 	select {
-	case <-m.failover.refused: // of an earlier time
+	case <-m.failover.refused: // drop an old signal
 	default:
 	}
 	for began := time.Now(); ; {
@@ -221,27 +221,27 @@ func (m *Member) inherit(dead uint64) {
 }
 
 // forget and hup are messages for the dead leader's term alone. raft drops them once
-// somebody is voted for in the next one: to ask again then would begin anew.
+// a vote of the next term has begun. Asking again then would restart that vote.
 func forget(self, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgForgetLeader.Enum(), To: &self, From: &self, Term: &term}
 }
 
 func hup(self, term uint64) *raftpb.Message {
-	local := uint64(raft.LocalAppendThread) // from others raft ignores it
+	local := uint64(raft.LocalAppendThread) // raft ignores it from other senders
 	return &raftpb.Message{Type: raftpb.MsgHup.Enum(), To: &self, From: &local, Term: &term}
 }
 
-// ask has raft ask the others whether they would vote for this member.
+// ask makes raft ask the other members for pre-votes.
 //
-// raft panics if it is to stand while log entries that it does not know to have taken
-// effect are gone from memory. What boundLog drops is so far behind that raft knows of it:
-// see beyond. etcd drops all that is further behind than kept. So raft must know of enough
-// entries, and none may take effect before it has the message:
-//   - settled is how far raft knows. etcd had been handed the entries up to there before
-//     it was told that there is no leader, and raft tells it nothing before it is through
-//     with what came before.
-//   - no entry changes the database while this holds its lock. Those of a log that is read
-//     again after a start change nothing; a member is ready when they are over.
+// raft panics at an election if entries are gone from memory that it does not know to be
+// applied. boundLog drops only older entries: see beyond. etcd drops all but the last
+// kept applied entries. So raft must know of enough entries, and no entry may be applied
+// before raft has the message:
+//   - raft knows that the entries up to settled are applied. etcd got them before it
+//     learned that there is no leader, and raft sends a batch only when the previous
+//     one is done.
+//   - No entry changes the database while ask holds its lock. Entries that are replayed
+//     after a start change nothing, so ask does nothing until the member is ready.
 func (m *Member) ask(term, settled uint64) (asked bool, err error) {
 	select {
 	case <-m.srv.ReadyNotify():

@@ -6,8 +6,8 @@ import (
 )
 
 // A failoverRule says what a member does, and when, after its raft leader's process has
-// ended. All its times follow the election timeout, which people set by how long a
-// message takes: with fixed ones two members that are far apart would stand in one term
+// ended. All its times scale with the election timeout, which operators set by the
+// network's latency. With fixed times, two distant members would stand in the same term
 // again and again.
 type failoverRule struct {
 	dead     uint64
@@ -20,13 +20,13 @@ type failoverRule struct {
 
 // A move is what to do now.
 type move struct {
-	over bool          // nothing any more
+	over bool          // nothing is left to do
 	ask  bool          // ask for votes; else only forget the leader
 	wait time.Duration // until the next one
 }
 
-// next is the move so long after the end was proven, with that leader known, 0 for
-// none. luck is from 0 to 1, and other for each member.
+// next returns the move at time at after the leader's end was proven. leader is
+// the known leader, or 0. luck is a random number from 0 to 1.
 func (s *failoverRule) next(at time.Duration, leader uint64, luck float64) move {
 	switch {
 	case at >= s.election: // raft's own clock takes over
@@ -36,7 +36,7 @@ func (s *failoverRule) next(at time.Duration, leader uint64, luck float64) move 
 	case leader != s.dead:
 		return move{over: true}
 	case s.forgotten && at > s.election/25:
-		return move{over: true} // it lives. Earlier, what it had sent may still be read.
+		return move{over: true} // the leader lives; an earlier message could be an old one
 	}
 	first := s.election/400 + time.Duration(s.turn)*s.election/8
 	if s.turn < 0 || at < first {
@@ -50,18 +50,19 @@ func (s *failoverRule) next(at time.Duration, leader uint64, luck float64) move 
 	return move{ask: true, wait: s.pause + time.Duration(luck*float64(s.pause))}
 }
 
-// unable is called when this member could not ask yet, which is soon over. It returns when to
-// try again: no pause has begun.
+// unable is called when this member could not ask yet, which passes soon. It resets the pause
+// and returns when to try again.
 func (s *failoverRule) unable() (wait time.Duration) {
 	s.pause = 0
 	return s.election / 200
 }
 
-// prefer is called when this member has refused somebody its vote: its own log is the
-// better one, so it need not wait for its turn.
+// prefer is called when this member has refused a pre-vote. Its own log is better, so
+// it need not wait for its turn.
 func (s *failoverRule) prefer() { s.turn = min(s.turn, 0) }
 
-// turnOf is when a member asks for votes: all voters but the dead one do, by their IDs.
+// turnOf returns a member's place in the order of asking for votes. All voters but the
+// dead one ask, ordered by ID.
 func turnOf(self, dead uint64, members []MemberInfo) int {
 	var ids []uint64
 	for _, m := range members {
@@ -73,8 +74,8 @@ func turnOf(self, dead uint64, members []MemberInfo) int {
 	return slices.Index(ids, self)
 }
 
-// mayStand says whether raft still has all log entries in memory that it does not know to
-// have taken effect: see ask. One more may be taking effect.
+// mayStand reports whether memory still holds all log entries that raft does not know to
+// be applied: see ask. One more entry may be being applied.
 func mayStand(settled, applied, kept uint64) bool {
 	return settled > 0 && applied < settled+kept
 }

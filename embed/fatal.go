@@ -14,12 +14,12 @@ import (
 // of os.Exit or panic. It records the first one and then holds the calling
 // goroutine for ever.
 //
-// Why holding is safe, and ending it by runtime.Goexit is not: to every other
-// goroutine a held one is a slow one, which etcd must bear anyway. No lock it
-// holds is released, and none of its deferred calls runs. Goexit runs them, and
-// etcd's deferred calls assume success: txn.End, for one, lets the backend
-// commit half of an entry with the index that says it was applied, and the
-// restarted member would skip the other half.
+// Holding is safe. To every other goroutine a held goroutine is just slow,
+// which etcd must tolerate anyway. It releases no lock and runs no deferred
+// call. runtime.Goexit is not safe: it runs the deferred calls, and etcd's
+// assume success. For example, txn.End lets the backend commit half of an entry
+// with the index that marks it as applied. The restarted member would skip the
+// other half.
 //
 // A held goroutine is never freed. That is the price, and why a member that
 // died cannot be started again in this process.
@@ -28,7 +28,7 @@ type lastWord struct {
 	dir  string        // of the log
 	said chan struct{} // closed once err is set
 	err  error
-	// doomed is told of a panic that goes on, on the panicking goroutine.
+	// doomed is called, on the panicking goroutine, for a panic that will end the process.
 	doomed func(error)
 	hold   func() // never returns
 }
@@ -76,7 +76,7 @@ func saySoon(f func()) {
 }
 
 // panicking reports whether this goroutine is inside a deferred call of a Go
-// panic. A deferred call that recovered still runs on top of it.
+// panic. That is still true after the deferred call has recovered.
 func panicking() bool {
 	pcs := make([]uintptr, 256)
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs)])

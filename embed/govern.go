@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// governed is etcd's service of members where the program decides who is one; see
-// Config.Governed. etcd's clients read the list, and ask for removals.
+// governed is etcd's cluster service when the program decides on members; see
+// Config.Governed. etcd's clients may read the list and ask for removals.
 type governed struct {
 	pb.ClusterClient
 	m *Member
@@ -53,8 +53,8 @@ func (governed) MemberPromote(context.Context, *pb.MemberPromoteRequest, ...grpc
 	return nil, errGoverned(&pb.MemberPromoteRequest{})
 }
 
-// errGoverned is the refusal of a request that would change who is a member, nil for
-// others.
+// errGoverned returns the refusal of a request that changes the members, or nil for
+// other requests.
 func errGoverned(req any) error {
 	refused := func(what, do string) error {
 		return problem.Refuse(ErrGoverned, "members-governed", what, "the nodes see to that by themselves", do)

@@ -17,8 +17,8 @@ import (
 )
 
 // guests are the nodes without a member that this member serves, on connections which the caller
-// has accepted. They have a gRPC server of their own: the one of the socket is etcd's, which may
-// have another one with certificates that guests lack.
+// has accepted. They have their own gRPC server. The socket's server is etcd's, and etcd may
+// have a second one with certificates that guests lack.
 type guests struct {
 	mu    sync.Mutex
 	conns chan net.Conn // nil until the first
@@ -30,16 +30,16 @@ type guests struct {
 // guestsMost is how many connections of guests a member takes. A refused guest tries the next member.
 const guestsMost = 2048
 
-// guestPlaces is guestsMost, or less in a process that may open only so many files. Half of them
-// stay free: a member that cannot open its next log file dies.
+// guestPlaces is guestsMost, or less in a process with a low limit of open files. Half of the
+// files stay free: a member that cannot open its next log file dies.
 func guestPlaces(files uint64) int64 { return int64(min(files/2, guestsMost)) }
 
 // ServeGuest serves etcd's protocol on one connection of another node until that ends. The caller
 // closes c.
 //
 // A member that has had no quorum yet, or finds no leader within half an election time-out, returns
-// without a word. Else it calls greet before it speaks, with full if it has too many guests; it
-// returns then, and also if greet fails.
+// without sending anything. Otherwise it calls greet first, with full set if it has too many
+// guests. It returns at once if it is full or if greet fails.
 func (m *Member) ServeGuest(c net.Conn, greet func(full bool) error) {
 	if m.life.Err() != nil || !m.hadQuorum() || !m.knowsLeader(m.cfg.Election/2) {
 		return
@@ -99,7 +99,7 @@ func (g *guests) listener(m *Member) chan<- net.Conn {
 			grpc.StaticStreamWindowSize(clientslot.Window), grpc.StaticConnWindowSize(clientslot.Window))...)
 		v3lockpb.RegisterLockServer(s, m.calls.Locks)
 		v3electionpb.RegisterElectionServer(s, m.calls.Elections)
-		g.steps.began = time.Now().Add(-time.Minute) // so that the process stood still until the first step
+		g.steps.began = time.Now().Add(-time.Minute) // so stood is true until the first step
 		g.steps.most = min(stoodFor, m.cfg.Election/3)
 		m.tasks.Go(func() { s.Serve(&handedListener{g.conns, m.life}) })
 		m.tasks.Go(func() {
@@ -114,8 +114,9 @@ func (g *guests) listener(m *Member) chan<- net.Conn {
 // fromGuest refuses a write where this member does not lead.
 func (m *Member) fromGuest(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if writes(req) {
-		// A process that stood still takes itself for the leader for a moment, and raft would hand
-		// on what it takes then, after what others have written meanwhile. Only a majority knows.
+		// After a pause, a process believes for a moment that it still leads. raft would forward
+		// its writes, and they would land after newer writes of other nodes. Only a majority can
+		// confirm the leader.
 		if m.guests.steps.stood() && m.srv.LinearizableReadNotify(ctx) != nil || m.srv.Leader() != m.srv.MemberID() {
 			return nil, clientslot.ErrNotLeading
 		}
@@ -166,7 +167,7 @@ func (l *handedListener) Accept() (net.Conn, error) {
 func (l *handedListener) Close() error   { return nil }
 func (l *handedListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// handed is a connection whose giver wants to know when it ends.
+// handed is a connection that signals when it is closed.
 type handed struct {
 	net.Conn
 	once   sync.Once
@@ -181,13 +182,13 @@ func (c *handed) Close() error {
 // steps notices that this process stood still: it was paused, or had no processor.
 type steps struct {
 	began       time.Time     // set before anything else is called, like most
-	most        time.Duration // a longer pause is noticed; in a shorter one no other member becomes the leader
+	most        time.Duration // a longer pause is noticed; a shorter one is too short for an election
 	last, doubt atomic.Int64  // nanoseconds since began
 }
 
 const (
 	stoodFor = 300 * time.Millisecond
-	stepsIn  = 6 // the longest pause that is not noticed
+	stepsIn  = 6 // steps for each period of most
 	doubtFor = time.Second
 )
 

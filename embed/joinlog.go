@@ -19,15 +19,15 @@ import (
 // joinWait bounds the question for the cluster's ID.
 const joinWait = 5 * time.Second
 
-// joinLog makes the log of a member that was let into a cluster which runs, if it has
-// none: the log's head says which member of which cluster this is, and the leader
-// sends the rest.
+// joinLog creates the log of a member that was admitted to a running cluster, if it
+// has none. The log's head has the member ID and the cluster ID. The leader sends the
+// rest.
 //
-// etcd would ask the other members who this one is, and take the first answer. Who
-// lags may still list this address under a raft ID that has voted, and a member that
-// votes again with an empty log breaks what its first vote was for. Here the caller
-// says which ID it is, and the others are only asked for the cluster's, which never
-// changes.
+// etcd would ask the other members for this member's ID, and take the first answer.
+// A late member may still list this address with an old raft ID that has voted.
+// Voting again under that ID with an empty log would break raft's safety. Here the
+// caller sets the ID. The other members are only asked for the cluster ID, which
+// never changes.
 func joinLog(ctx context.Context, c Config) error {
 	if c.RaftID == 0 {
 		return nil
@@ -44,8 +44,8 @@ func joinLog(ctx context.Context, c Config) error {
 	return c.dir().CreateLog(c.RaftID, uint64(cluster))
 }
 
-// askCluster returns the cluster's ID as the first member says it that answers. All
-// are asked at the same time: one that swallows packets holds nobody up.
+// askCluster returns the cluster ID from the first member that answers. All are
+// asked at the same time, so a member that drops packets causes no delay.
 func askCluster(ctx context.Context, c Config) (types.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinWait)
 	defer cancel()

@@ -14,10 +14,10 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// etcd has a learner refuse all callers on its socket who want more than to read its copy.
-// Here it serves the processes of its machine as the other members do, and hands to the raft
-// leader what the others hand there, too. The interceptor in which etcd refuses stands behind
-// these two, which pass it by.
+// In etcd, a learner refuses everything on its socket but local reads. Here a learner serves
+// the processes of its machine like any other member, and forwards to the raft leader in the
+// same way. learnerUnary and learnerStream run before the interceptor in which etcd refuses,
+// and bypass it.
 
 func (m *Member) learnerUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if !m.learns() {
@@ -74,7 +74,7 @@ func (m *Member) learns() bool {
 	}
 }
 
-// led returns the stream, which also ends for want of a leader if it requires one.
+// led returns the stream. If the stream requires a leader, it also ends when the leader stays away.
 func (m *Member) led(ss grpc.ServerStream) grpc.ServerStream {
 	if !inprocess.IncomingRequiresLeader(ss.Context()) {
 		return ss
@@ -83,7 +83,8 @@ func (m *Member) led(ss grpc.ServerStream) grpc.ServerStream {
 	return &boundStream{ServerStream: ss, ctx: ledContext{m.gates.Absences.Bound(metadata.NewOutgoingContext(ss.Context(), md))}}
 }
 
-// ledContext says by Err that it ended for want of a leader, as etcd's does for a stream.
+// ledContext reports ErrNoLeader from Err when the leader stayed away, like etcd's
+// context for a stream.
 type ledContext struct{ context.Context }
 
 func (c ledContext) Err() error {

@@ -7,10 +7,10 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// logWatch listens to etcd's log for what etcd says nowhere else: that it stops because
-// this member was removed from the cluster, and that the connection to another broke. A
-// member that was away when it was removed learns it from its peers' refusals, and its
-// own list still has it.
+// logWatch reads two events from etcd's log that etcd reports nowhere else: this member
+// was removed from the cluster, or the connection to another member broke. A member
+// that was away during its removal learns it only from its peers' refusals; its own
+// list still has it.
 type logWatch struct {
 	zapcore.LevelEnabler
 	removed *atomic.Bool

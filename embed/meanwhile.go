@@ -9,9 +9,9 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// A process that was served by the members of others gets a member of its own. That one has to copy
-// the data first, which may take minutes. Until then the others go on answering on the socket, or
-// the locks of its callers would be lost.
+// A process that was served by the members of others gets a member of its own. The new member has
+// to copy the data first, which may take minutes. Until then the other members go on answering on
+// the socket, or the locks of its callers would be lost.
 
 // meanwhile returns the slot that answers on the socket, nil if this member does.
 func (m *Member) meanwhile() *clientslot.Slot {
@@ -47,7 +47,7 @@ func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	})
 }
 
-// whileAlive makes a call that ends with the member, whose end would wait for it else.
+// whileAlive makes a call that ends with the member. Otherwise Stop would wait for the call.
 func (m *Member) whileAlive(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -17,9 +17,9 @@ import (
 )
 
 // Changes of the cluster's list of members, for the program that governs it (see
-// Config.Governed). Each is proposed once. Where nobody answers, because the leader was
-// lost meanwhile, say, a linearizable read of the list tells what became of it: nil
-// means that the list is as asked. After an error it may still come to be so.
+// Config.Governed). Each is proposed once. If no answer comes, for example because the
+// leader was lost, a linearizable read of the list shows the outcome. nil means that
+// the list is as asked. After an error the change may still take effect.
 
 // List is the cluster's list of members as a quorum has it, by ID.
 func (m *Member) List(ctx context.Context) ([]MemberInfo, error) {
@@ -30,7 +30,7 @@ func (m *Member) List(ctx context.Context) ([]MemberInfo, error) {
 		if err == nil {
 			return infos(l), nil
 		}
-		if ctx.Err() != nil || !wait.Sleep(m.life, inprocess.FirstPause) { // between two leaders it may go on at once
+		if ctx.Err() != nil || !wait.Sleep(m.life, inprocess.FirstPause) { // retry: a new leader may come at any moment
 			return nil, fmt.Errorf("read the member list: %w", err)
 		}
 	}
@@ -66,9 +66,9 @@ func (m *Member) Remove(ctx context.Context, id uint64) error {
 	}, func(l []MemberInfo) bool { return entry(l, id) == nil })
 }
 
-// HandOn lets another voter lead, if this member does. raft asks that one once and gives
-// up after an election timeout: one that does not know yet that it has a vote is asked
-// again.
+// HandOn transfers leadership to another voter, if this member leads. raft asks that
+// voter once and gives up after an election timeout. The voter may not know yet that it
+// has a vote, so HandOn tries again.
 func (m *Member) HandOn(ctx context.Context, to uint64) error {
 	self := uint64(m.srv.MemberID())
 	for {
@@ -87,7 +87,7 @@ func (m *Member) HandOn(ctx context.Context, to uint64) error {
 	}
 }
 
-// change proposes one change. Of ctx's time a third is left to find out what became of it.
+// change proposes one change. It keeps a third of ctx's time to find out the outcome.
 func (m *Member) change(ctx context.Context, what string, propose func(context.Context) ([]*membership.Member, error), done func([]MemberInfo) bool) error {
 	try, cancel := ctx, context.CancelFunc(func() {})
 	if end, ok := ctx.Deadline(); ok {
@@ -115,7 +115,7 @@ func entry(l []MemberInfo, id uint64) *MemberInfo {
 	return nil
 }
 
-// infos is etcd's list in our words, by ID.
+// infos converts etcd's member list, and sorts it by ID.
 func infos(l []*membership.Member) []MemberInfo {
 	out := make([]MemberInfo, 0, len(l))
 	for _, x := range l {

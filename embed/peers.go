@@ -26,7 +26,7 @@ func (m *Member) otherPeerURLs() (urls []string) {
 	return urls
 }
 
-// callSilence bounds what this member sends by calling others: databases,
-// among other things. It is longer, because the kernel counts the time that
-// a receiver waits for its disk as silence.
+// callSilence bounds the silence on outgoing connections, which also carry
+// databases. It is longer than the bound on incoming ones, because the kernel
+// counts a receiver's wait for its disk as silence.
 var callSilence = 10 * time.Second

@@ -19,11 +19,13 @@ const freshBytes = 160 << 20
 // freshFiles is how many files and directories that makes.
 const freshFiles = 16
 
-// locks give back the directories a member holds, and last its socket's place, if it has one.
+// locks are the functions that unlock a member's directories. If it has a socket, the last
+// one unlocks its path.
 type locks []func()
 
-// unlock gives them back. etcd locks the files of its log too, which are open a moment longer
-// in a program that is being started: a next member would die of that, as of damaged data.
+// unlock releases the locks. It first waits for child processes that are being started: they
+// still hold etcd's locked log files for a moment. The next member would die of that, as if
+// its data were damaged.
 func (l locks) unlock() {
 	if len(l) > 0 {
 		listen.Settle()
@@ -34,8 +36,9 @@ func (l locks) unlock() {
 }
 
 // prepare makes sure, before etcd touches anything, that the directories are
-// ours, usable and this member's, and that the socket can be made. Whatever
-// can be refused here can be mended and tried again in the same process.
+// ours, usable and this member's, and that the socket can be made. After a
+// refusal here, the cause can be fixed and the start tried again in the same
+// process.
 func prepare(c Config) (held locks, err error) {
 	defer func() {
 		if err != nil {
@@ -112,10 +115,11 @@ func checkFresh(c Config) error {
 	return nil
 }
 
-// checkData reads the data before etcd does. What it refuses costs nothing: the
-// directory is untouched and can be tried again. etcd would panic on much of
-// it, partly on goroutines of its own where nobody can recover; and it would
-// run another member's data under our name, and write that name into it.
+// checkData reads the data before etcd does. A refusal costs nothing: the
+// directory is untouched and can be tried again. etcd would panic on many of
+// these faults, partly on its own goroutines, where no recover is possible. It
+// would also run another member's data under our name, and write that name into
+// it.
 func checkData(c Config) error {
 	switch found, err := memberdir.Inspect(c.dir(), c.owner()); {
 	case err != nil:
@@ -131,9 +135,9 @@ func checkData(c Config) error {
 	return nil
 }
 
-// Examine says what Start would refuse of the data in the directories of c, and of which etcd
-// version they are, as "3.7.0"; empty where there are none yet. It changes nothing. Data that a
-// running member uses wrap [ErrDirInUse].
+// Examine returns the error that Start would return for the data in the directories of c. It
+// also returns their etcd version, such as "3.7.0", or "" if there are no data yet. It changes
+// nothing. If a running member uses the data, the error wraps [ErrDirInUse].
 func Examine(c Config) (version string, err error) {
 	found, err := memberdir.Inspect(c.dir(), c.owner())
 	return found.Version, err

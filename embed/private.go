@@ -17,13 +17,13 @@ import (
 type private struct {
 	raft      raft.Node            // takes no lock of etcd's; for the quick failover
 	log       *raft.MemoryStorage  // for the bound of the log in memory
-	copies    *atomic.Int64        // of the database, on their way to members; for the same
+	copies    *atomic.Int64        // counts copies of the database on their way to members; also for that bound
 	transport rafthttp.Transporter // to the other members; for Redirect
 	pipeline  *http.Transport      // sends the copies; for rewrites, which must know of them
 	requests  *http.Transport      // sends renewals of leases to the leader; for detours
 }
 
-// privateOf reads the fields of srv. missing names those that it has not.
+// privateOf reads the fields of srv. missing names the fields that this etcd lacks.
 func privateOf(srv *etcdserver.EtcdServer) (p private, missing []string) {
 	lacks := func(name string, is bool) {
 		if is {

@@ -13,8 +13,9 @@ import (
 // client. etcd checks those limits only where a call is made, so every member applies it, also one
 // of an older build. The limits of clients stay as they are.
 //
-// Nobody answers: nil says only that raft has the proposal, which may get lost. The caller learns the
-// outcome from a key that the transaction writes. It must also see to it that no key is written twice.
+// There is no answer: nil says only that raft has the proposal, which may get lost. The caller learns
+// the outcome from a key that the transaction writes. It must also make sure that no key is written
+// twice.
 func (m *Member) Propose(ctx context.Context, txn *pb.TxnRequest) error {
 	if err := m.guard.refusal(); err != nil {
 		return err

@@ -8,13 +8,13 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// logMost is how many bytes of raft's log stay in memory behind the last entry that took effect,
-// for members that are late. etcd keeps 5,000 entries there, however large they are: a setting of
-// 1 MiB that changes each minute would take 5 GiB after some days.
+// logMost is how many bytes of raft's log stay in memory after they were applied, for members
+// that are late. etcd keeps 5,000 entries there, however large they are: a setting of 1 MiB that
+// changes each minute would take 5 GiB after some days.
 const logMost = 64 << 20
 
-// boundLog drops from memory what is beyond most. Who needs it gets a copy of the database, as
-// who is behind etcd's own bound.
+// boundLog drops log entries beyond most bytes from memory. A member that needs a dropped
+// entry gets a copy of the database, as it does with etcd's own bound.
 func (m *Member) boundLog(most int) {
 	log, copies := m.private.log, m.private.copies
 	if log == nil || copies == nil {
@@ -29,7 +29,7 @@ func (m *Member) boundLog(most int) {
 			return
 		}
 		applied := m.srv.AppliedIndex()
-		if applied == last || copies.Load() != 0 { // who is sent a copy of the database needs all after it
+		if applied == last || copies.Load() != 0 { // a member that gets a copy of the database needs all later entries
 			continue
 		}
 		last = applied
@@ -39,12 +39,12 @@ func (m *Member) boundLog(most int) {
 	}
 }
 
-// beyond is the last log entry that need not stay in memory, 0 for none. It counts from raft's
-// last snapshot, which is never more than 100 entries behind what has taken effect:
-//   - Who lacks entries is told to ask for the database as of that snapshot, and needs what
-//     comes after it.
-//   - raft panics if an entry is gone that it does not know to have taken effect. It learns of
-//     that a step later, and a step has one entry, or 1 MiB of them at most.
+// beyond returns the last log entry that need not stay in memory, or 0. It counts back
+// from raft's last snapshot, which is at most 100 entries behind the applied index:
+//   - A member that lacks entries gets the database as of that snapshot, and needs all
+//     later entries.
+//   - raft panics if an entry is gone that it does not know to be applied. It learns that
+//     one step later, and a step has one entry or at most 1 MiB of entries.
 func beyond(log *raft.MemoryStorage, most int) uint64 {
 	first, _ := log.FirstIndex()
 	s, _ := log.Snapshot()
@@ -53,7 +53,7 @@ func beyond(log *raft.MemoryStorage, most int) uint64 {
 		return 0
 	}
 	entries, err := log.Entries(first, last+1, math.MaxUint64)
-	if err != nil { // a copy of the database took their place
+	if err != nil { // a copy of the database has replaced them
 		return 0
 	}
 	size := 0

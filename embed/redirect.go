@@ -7,11 +7,11 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// Redirect has this member look for another one at url, whatever the member list says,
-// until that one's entry in the list changes. It is for members that cannot correct the
-// list, since they must find each other first. Who is reached there must still have a
-// certificate of this cluster, and both IDs. It may be repeated: etcd forgets it when
-// it reads the log of an earlier change of the list again.
+// Redirect makes this member reach member id at url, whatever the member list says,
+// until that entry of the list changes. It is for members that must find each other
+// before they can correct the list. The peer at url must still have a certificate of
+// this cluster, and the right cluster ID and member ID. Redirect may be repeated: etcd
+// forgets it when it replays an earlier change of the list.
 func (m *Member) Redirect(id uint64, url string) error {
 	urls, err := types.NewURLs([]string{url})
 	if err != nil {

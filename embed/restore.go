@@ -24,14 +24,14 @@ func TakeKept(ctx context.Context, dir string, kept memberdir.Kept) error {
 	})
 }
 
-// playMost is how long nothing may move while a log is played.
+// playMost is how long the replay of a log may make no progress.
 const playMost = time.Minute
 
 // play has a member without a network apply its log up to end.
 func play(ctx context.Context, c Config, end uint64) error {
 	m := newMember(c)
 	started := make(chan error, 1)
-	go func() { // which etcd may hold for ever
+	go func() { // etcd may hold this goroutine for ever
 		defer func() {
 			if p := recover(); p != nil {
 				started <- m.panicked(p)

@@ -8,19 +8,18 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// When the file of one member's database reaches the quota, etcd refuses writes
-// in the whole cluster, and goes on to when everything was deleted: the file does
-// not shrink by itself, and the alarm stays. A person would have to compact the
-// history, then rewrite the file of each member, then lift the alarm, in that
-// order. Here it is enough to delete: the compactor forgets what was deleted, and
-// this does the rest.
+// When one member's database file reaches the quota, etcd refuses writes in the
+// whole cluster. Deleting keys does not end that: the file does not shrink, and
+// the alarm stays. An operator would have to compact the history, rewrite each
+// member's file, and lift the alarm, in that order. Here deleting is enough: the
+// compactor drops the history, and this file does the rest.
 
 // QuotaResume is how much of the quota may be in use, in bytes, for writes to go
 // on after it was reached.
 func QuotaResume(quota int64) int64 { return quota / 4 * 3 }
 
-// relief is what a member does about a quota that was reached. It is pure.
-// Between the two bounds lies what a rewritten file has beyond its content.
+// relief decides what a member does after the quota was reached. It is pure.
+// The gap between the two bounds allows for the overhead of a rewritten file.
 func relief(l look, size int64) (shrink, lift bool) {
 	roomy := l.quota / 8 * 7
 	return size > roomy && l.inUse <= QuotaResume(l.quota), l.leader && size <= roomy
@@ -43,7 +42,7 @@ func (m *Member) shrink() {
 		if m.cfg.QuotaBytes <= 0 || !slices.Contains(m.samples.last.Load().alarms, pb.AlarmType_NOSPACE.String()) || time.Since(failed) < shrinkAgain {
 			continue
 		}
-		m.gates.Quota.Reached.Store(true) // who wants to write need not ask the database, which has no time
+		m.gates.Quota.Reached.Store(true) // so writers check the alarm instead of the busy database
 		done := make(chan error, 1)
 		// Attached to the server, which therefore does not close the file meanwhile.
 		m.srv.GoAttach(func() { done <- m.relieve() })
@@ -62,8 +61,8 @@ func (m *Member) shrink() {
 // relieve looks at the database once. While its file is rewritten, nothing else
 // is written, and nothing read.
 func (m *Member) relieve() error {
-	// What one commit frees counts as free from the next on, and without writes
-	// there is none. This changes nothing and asks for one.
+	// Pages that a commit frees count as free only after the next commit, and
+	// without writes there is none. This call changes no data and forces a commit.
 	m.srv.KV().Commit()
 	be := m.srv.Backend()
 	shrink, lift := relief(look{inUse: be.SizeInUse(), quota: m.cfg.QuotaBytes, leader: m.srv.Leader() == m.srv.MemberID()}, be.Size())
@@ -81,8 +80,8 @@ func (m *Member) relieve() error {
 		return err
 	}
 	defer end()
-	// By the server, which takes in no copy of the leader's meanwhile, as one that was
-	// away may be sent: the rewritten file would take the copy's place on the disk.
+	// Use the server's Defragment, which accepts no copy from the leader meanwhile.
+	// Otherwise the rewritten file could replace that copy on the disk.
 	return m.srv.Defragment()
 }
 

@@ -22,8 +22,8 @@ import (
 // an error there is none.
 //
 // It is refused with [ErrNoSpace] if twice [Config.MinFreeBytes] would not stay free
-// beside it. It ends with ctx and with the member. It gives way to writes: while somebody
-// writes all the time, 500 MiB take a minute or two.
+// beside it. It ends with ctx and with the member. It gives way to writes: under constant
+// writes, 500 MiB take a minute or two.
 func (m *Member) SaveSnapshot(ctx context.Context, path string) (memberdir.SnapshotFacts, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -57,8 +57,8 @@ func (m *Member) saveSnapshot(ctx context.Context, path string) (facts memberdir
 	return memberdir.FinishSnapshot(ctx, path, was, p)
 }
 
-// grown tells whether the database, which had was bytes in use when a copy of it began, has grown so
-// much that the copy should end soon: until then no page that is freed is used again.
+// grown reports whether the database has grown so much during a copy that the copy should end soon.
+// Freed pages are not reused until it ends. was is the number of bytes in use when the copy began.
 func grown(was, now, quota int64) bool {
 	room := quota - was
 	if quota < 0 {
@@ -67,10 +67,10 @@ func grown(was, now, quota int64) bool {
 	return now-was > room/16
 }
 
-// SendSnapshot writes what SaveSnapshot would to w, but straight from the database, for
-// where there is no room for a file. While it is sent the database's file grows with each
-// write, so w should be fast. One that takes nothing any more and has a SetWriteDeadline, as
-// connections do, is given up when the file must be rewritten.
+// SendSnapshot writes a snapshot to w straight from the database, for a disk without room
+// for a file. Meanwhile the database file grows with each write, so w should be fast. If w
+// is stuck and has a SetWriteDeadline method, as connections do, it is cut off when the file
+// must be rewritten.
 func (m *Member) SendSnapshot(ctx context.Context, w io.Writer) error {
 	ctx, cancel := m.within(ctx)
 	defer cancel()
@@ -91,7 +91,7 @@ func (m *Member) SendSnapshot(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// Revision is the store's, which grows by one with each write.
+// Revision returns the store's revision, which grows by one with each write.
 func (m *Member) Revision() int64 { return m.srv.KV().Rev() }
 
 // endingWriter fails once ctx has ended, and calls taken after each write.
@@ -123,8 +123,8 @@ type reader struct {
 	db backend.Backend
 }
 
-// reading opens a read transaction that nothing waits for. do must end with ctx, which must end
-// with the member. For cut see copying.
+// reading opens a read transaction that blocks no other call. do must end with ctx, which must
+// end with the member. For cut, see Rewrites.Copying.
 func (m *Member) reading(ctx context.Context, cut func(), do func(reader) error) error {
 	c, err := m.gates.Rewrites.Copying(ctx, cut)
 	if err != nil {
@@ -145,7 +145,8 @@ func (m *Member) reading(ctx context.Context, cut func(), do func(reader) error)
 	return do(reader{tx, c, db})
 }
 
-// roomFor tells whether a file of size bytes may go on growing that has so many.
+// roomFor returns a function that checks whether the disk has room for the rest
+// of a file of size bytes.
 func (m *Member) roomFor(path string, size int64) func(written int64) error {
 	if m.guard.min < 0 {
 		return func(int64) error { return nil }

@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// prepareSocket makes the path of a unix socket free and this member's until unlock: what
-// a killed process left is removed, a socket somebody listens on is refused. etcd itself
-// would remove either, and whatever is there when it stops.
+// prepareSocket frees the path of a unix socket and reserves it for this member until
+// unlock. It removes a socket that a killed process left, and refuses a socket that is in
+// use. etcd itself would remove both, and also any file at that path when it stops.
 func prepareSocket(path string) (unlock func(), err error) {
 	if len(path) > maxSocketPath {
 		return nil, problem.Refuse(ErrSocket, "socket-path-long", fmt.Sprintf("the socket path %s is too long", path),

@@ -13,10 +13,10 @@ import (
 type spaceGuard struct {
 	min     int64 // bytes; negative: no guard
 	dirs    []string
-	free    atomic.Int64 // the least of the disks, at the last look
-	files   atomic.Int64 // the same of inodes
-	noFiles atomic.Bool  // those are nearly used up
-	low     atomic.Bool  // either
+	free    atomic.Int64 // the lowest value of the disks, at the last check
+	files   atomic.Int64 // the same for free inodes
+	noFiles atomic.Bool  // inodes are nearly used up
+	low     atomic.Bool  // space or inodes are low
 }
 
 func newSpaceGuard(min int64, dirs ...string) *spaceGuard {
@@ -51,8 +51,8 @@ func (g *spaceGuard) look() {
 }
 
 // spaceLow decides whether writes are refused. Once they are, they stay so
-// until an eighth more than the minimum is free: otherwise each write that is
-// let in would close the gate behind it.
+// until an eighth more than the minimum is free. Otherwise each accepted write
+// would start the refusals again.
 func spaceLow(was bool, free, min int64) bool {
 	if min < 0 {
 		return false

@@ -17,8 +17,9 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// Status is how a member is. Sizes are in bytes. What etcd keeps behind a lock
-// (sizes, alarms, members) is as of the last look, at most about a second ago.
+// Status describes a member. Sizes are in bytes. Sizes, alarms and members are
+// behind locks of etcd's, so they come from a sample that is at most about a
+// second old.
 type Status struct {
 	ID, ClusterID uint64
 	Leader        uint64 // 0: none is known
@@ -78,7 +79,7 @@ func (m *Member) Members() []MemberInfo {
 func (m *Member) LeaderChanged() <-chan struct{} { return m.srv.LeaderChangedNotify() }
 
 // PeerLost gets a value when a connection to another member broke: its process ended, or the
-// network did. It is for one reader, and the first sign of either.
+// network did. It is the earliest sign of both. Only one goroutine may read it.
 func (m *Member) PeerLost() <-chan struct{} { return m.lost }
 
 // CheckCorruption compares this member's data with the others'. It needs a
@@ -122,8 +123,9 @@ func (m *Member) SetPeerURL(ctx context.Context, url string) error {
 	return nil
 }
 
-// sampler keeps what etcd guards by locks that may be held for long, while it
-// defragments or waits for a disk, so that Status need not wait.
+// sampler caches values that etcd guards by locks, so that Status need not
+// wait. etcd may hold these locks for long, while it defragments or waits for a
+// disk.
 type sampler struct {
 	s    *etcdserver.EtcdServer
 	last atomic.Pointer[sampled]
@@ -150,8 +152,8 @@ func (p *sampler) look() {
 	case <-p.s.ReadyNotify():
 		at.alarms = p.alarms()
 	default:
-		// A new member is sent all the data before it is ready, and etcd then exchanges what
-		// keeps the alarms, without a lock. No alarm changes before that.
+		// A new member is sent all the data before it is ready, and etcd then replaces its
+		// alarm store without a lock. No alarm changes before that.
 	}
 	at.members = infos(p.s.Cluster().Members())
 	if self := entry(at.members, uint64(p.s.MemberID())); self != nil {
@@ -193,7 +195,7 @@ func (m *Member) sample() {
 	}
 }
 
-// Misplaced returns what a next start would look for and not find: the log or the
-// database, if somebody removed or moved it while the member runs, which goes on with the
-// files that it has open. It returns "" while all is in its place. It reads directories.
+// Misplaced returns the path of the log or the database if it was removed or moved while
+// the member runs. The member goes on with its open files, but the next start would not
+// find them. Misplaced returns "" if both are in place. It reads directories.
 func (m *Member) Misplaced() string { return m.cfg.dir().Misplaced() }

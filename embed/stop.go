@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// watchFate waits for whatever ends the member.
+// watchFate waits for the event that ends the member.
 func (m *Member) watchFate() {
 	var listeners, port <-chan error
 	if m.etcd != nil {
@@ -22,7 +22,7 @@ func (m *Member) watchFate() {
 		case <-m.stopping:
 			select {
 			case <-m.done:
-			case <-m.last.said: // it dies of being stopped
+			case <-m.last.said: // etcd had a fatal error during the stop
 				m.die(m.last.err)
 			}
 			return
@@ -74,7 +74,7 @@ func (m *Member) fail(err error) {
 	m.tellFatal(err)
 	select {
 	case <-m.closed:
-	case <-m.last.said: // etcd gave up on the way
+	case <-m.last.said: // etcd had a fatal error while closing
 		m.markDead(m.last.err)
 	}
 }
@@ -83,8 +83,8 @@ func (m *Member) fail(err error) {
 func (m *Member) die(err error) {
 	m.markDead(err)
 	m.finish(err)
-	// Cut it off: a leader whose apply loop is held would otherwise keep its
-	// followers content with heartbeats and serve nobody.
+	// Cut it off: a leader whose apply loop is held would otherwise go on sending
+	// heartbeats but serve no request.
 	go m.srv.PauseSending()
 	m.closeEtcd()
 	m.tellFatal(err)
@@ -110,16 +110,15 @@ func (m *Member) tellFatal(err error) {
 	}
 }
 
-// reportEnd says the last word of a process that a panic of etcd's is about to
-// end.
+// reportEnd reports the cause before etcd's panic ends the process.
 func (m *Member) reportEnd(err error) {
 	m.finish(err)
 	m.tellFatal(err)
 }
 
-// closeEtcd closes the server, then what etcd put around it, without waiting.
-// This order takes milliseconds; Etcd.Close first waits seconds for open
-// streams, and for ever on a member that was never ready (etcd#9533).
+// closeEtcd closes the server, then etcd's listeners, without waiting. This
+// order takes milliseconds; Etcd.Close first waits seconds for open streams,
+// and for ever on a member that was never ready (etcd#9533).
 func (m *Member) closeEtcd() {
 	m.closeEtcdOne.Do(func() {
 		go func() {
@@ -135,10 +134,10 @@ func (m *Member) closeEtcd() {
 	})
 }
 
-// stopServer stops the server after it has handed leadership on. etcd would wait
-// for that for two elections and five seconds more, but raft gives it up after
-// one: by then the member that was to lead has stopped too, as when all do at
-// once. What still waits ends with the server.
+// stopServer hands leadership on and stops the server. It waits for one election
+// timeout, after which raft gives the transfer up. The next leader has then
+// probably stopped too, as when all members stop at once. etcd itself would wait
+// for two elections and five seconds. A pending transfer ends with the server.
 func (m *Member) stopServer() {
 	handed := make(chan struct{})
 	go func() {
@@ -192,7 +191,7 @@ func (m *Member) Stop(ctx context.Context) error {
 }
 
 // Abandon is Stop without handing leadership on: the others find out by
-// themselves, as they do when a process is killed. It is for tests of that.
+// themselves, as they do when a process is killed. It is for tests.
 func (m *Member) Abandon(ctx context.Context) error {
 	m.abrupt.Store(true)
 	return m.Stop(ctx)

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// header is that of an answer which this member gives by itself.
+// header returns the header for an answer that this package builds itself.
 func (w *World) header(ctx context.Context) (*pb.ResponseHeader, error) {
 	a, err := w.kv.Range(ctx, &pb.RangeRequest{Key: w.wall.prefix, CountOnly: true, Serializable: true})
 	return a.GetHeader(), err
@@ -21,8 +21,8 @@ type clusterService struct {
 	*World
 }
 
-// MemberList names what the caller can reach, since some clients go on with that list: the way by which
-// it came, and over the network the ports of the other nodes too.
+// MemberList lists only addresses that the caller can reach, since some clients connect to them next.
+// It lists the caller's own endpoint and, for a caller on the network, the ports of the other nodes.
 func (s clusterService) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	header, err := s.header(ctx)
 	if err != nil {
@@ -73,7 +73,8 @@ func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	}, nil
 }
 
-// Alarm tells the application's own lack of space. It ends by itself, so it cannot be set or cleared.
+// Alarm reports the application's own lack of space. That alarm ends by itself, so it cannot be set
+// or cleared.
 func (s maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.Action != pb.AlarmRequest_GET {
 		return nil, refusal(pb.Maintenance_Alarm_FullMethodName)

@@ -32,7 +32,7 @@ func (s kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServe
 		return err
 	}
 	ctx := passed(out.Context())
-	if !r.Serializable { // the stream may last, but not the wait for a majority
+	if !r.Serializable { // the stream may be long, but the wait for a majority is bounded
 		bound, cancel := context.WithTimeout(ctx, answerTimeout)
 		_, err := s.kv.Range(bound, &pb.RangeRequest{Key: r.Key, CountOnly: true})
 		cancel()
@@ -117,7 +117,7 @@ func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	return a, err
 }
 
-// admit keeps a translated put off the leases of others, and returns what it adds to the store.
+// admit keeps a translated put off foreign leases, and returns the bytes that it adds to the store.
 func (s kvService) admit(ctx context.Context, r *pb.PutRequest) (cost int64, err error) {
 	if r.Lease, err = s.leases.own(ctx, r.Lease); err != nil {
 		return 0, err
@@ -143,7 +143,8 @@ func (s kvService) take(ctx context.Context, r proto.Message, cost int64) error 
 	return s.quota.take(ctx, cost)
 }
 
-// txnCost is what a transaction has added by its answer a. Without an answer it is the most that it can add.
+// txnCost returns the bytes that a transaction added, according to its answer a. Without an answer it
+// returns the maximum.
 func txnCost(r *pb.TxnRequest, a *pb.TxnResponse, costs map[*pb.PutRequest]int64) int64 {
 	branch := func(ops []*pb.RequestOp) (sum int64) {
 		for i, op := range ops {

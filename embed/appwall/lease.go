@@ -75,7 +75,7 @@ func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	if err := s.quota.take(ctx, leaseCost); err != nil {
 		return nil, err
 	}
-	// This goes on if the caller leaves. A lease without a mark would be counted by nobody, perhaps for years.
+	// The grant goes on if the caller leaves. No quota would count a lease without a mark, perhaps for years.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()

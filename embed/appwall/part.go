@@ -107,9 +107,9 @@ func (p Part) revoke(ctx context.Context, id int64) error {
 	return err
 }
 
-// Remove deletes the application's keys, and reports whether it did. While the application has leases
-// somebody may hold a lock: then Remove does nothing, unless force is set, which revokes them too. The
-// number of revocations stays, or revoked certificates would count again.
+// Remove deletes the application's keys, and reports whether it did. While the application has leases,
+// a client may hold a lock, so Remove does nothing. With force it revokes the leases too. The count of
+// certificate revocations stays, or revoked certificates would count again.
 func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 	w, marks := newWall(p.name, nil), p.note("lease/")
 	remove := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: w.prefix, RangeEnd: w.end}}}}}
@@ -146,7 +146,7 @@ func (p Part) RevokeCertificates(ctx context.Context) error {
 	return err
 }
 
-// portTTL is how long the other nodes name the port of a node that is down. A restart takes less.
+// portTTL is how long other nodes still list the port of a node that is down. A restart takes less.
 const portTTL = time.Minute
 
 // Announce tells the other nodes this node's network port, from now until the world is closed.
@@ -168,7 +168,7 @@ func (w *World) Announce() {
 	})
 }
 
-// announce renews the lease, or gets a new one, and writes the URL unless it was told on that lease.
+// announce renews the lease or gets a new one. It writes the URL if that lease does not have it yet.
 func (w *World) announce(lease *int64, told *string) error {
 	ctx, cancel := context.WithTimeout(w.life, answerTimeout)
 	defer cancel()

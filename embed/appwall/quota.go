@@ -28,7 +28,7 @@ const (
 )
 
 // quota bounds what an application stores, history included: writing one key again and again fills the
-// store as well. It counts what is there every 30 s, while somebody writes. In between it adds up the
+// store as well. While clients write, it counts the stored bytes every 30 s. In between it adds up the
 // writes of this node.
 type quota struct {
 	most  int64
@@ -75,15 +75,15 @@ func (q *quota) take(ctx context.Context, cost int64) error {
 	return rpctypes.ErrGRPCNoSpace
 }
 
-// refund takes back what was counted and not written.
+// refund takes back the cost of a write that did not happen.
 func (q *quota) refund(cost int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.written = max(0, q.written-cost)
 }
 
-// refresh asks the store for what is out of date. One caller asks, and the others go on with the old
-// figures meanwhile. Where there are none yet, each caller asks.
+// refresh reloads the figures that are out of date. One caller asks the store, and the others use
+// the old figures meanwhile. If there are no figures yet, each caller asks.
 func (q *quota) refresh(ctx context.Context) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()

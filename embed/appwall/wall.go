@@ -103,7 +103,8 @@ func (w wall) watch(r *pb.WatchCreateRequest) error {
 	return w.span(&r.Key, &r.RangeEnd)
 }
 
-// strip cuts the prefix off the keys of an answer. A key without it can only be our fault: it is emptied.
+// strip cuts the prefix off the keys of an answer. A key without the prefix is a bug in this package;
+// strip empties it.
 func (w wall) strip(kvs ...*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		if kv == nil {

@@ -72,7 +72,7 @@ type World struct {
 	maintenance pb.MaintenanceClient
 
 	server *grpc.Server
-	pipe   *bufconn.Listener // by which own and the gateway reach server, so they pass the wall too
+	pipe   *bufconn.Listener // connects own and the gateway to server, so they pass the wall too
 	own    *clientv3.Client
 	json   *grpc.ClientConn
 
@@ -153,7 +153,7 @@ func (c knownFields) Unmarshal(data mem.BufferSlice, v any) error {
 // unary bounds a call as etcd does. The node's own client would wait for a majority for ever.
 func unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	bound := passed(ctx)
-	if strings.HasPrefix(info.FullMethod, "/etcdserverpb.") { // the others wait for locks
+	if strings.HasPrefix(info.FullMethod, "/etcdserverpb.") { // the other services may wait for locks
 		var cancel context.CancelFunc
 		bound, cancel = context.WithTimeout(bound, answerTimeout)
 		defer cancel()

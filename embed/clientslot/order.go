@@ -12,13 +12,13 @@ import (
 // time. Here the next call may reach another member, which may be behind. So the slot remembers the
 // highest revision that it has seen, and repeats an older answer after a read on a majority.
 type revisions struct {
-	all atomic.Int64 // of whoever served
+	all atomic.Int64 // from any occupant
 	far atomic.Int64 // of the members of other processes
 }
 
 type answer interface{ GetHeader() *pb.ResponseHeader }
 
-// note remembers a revision that by has told.
+// note records a revision that the occupant by has returned.
 func (r *revisions) note(by *occupant, rev int64) {
 	raise(&r.all, rev)
 	if by.far {
@@ -32,8 +32,8 @@ func raise(to *atomic.Int64, rev int64) {
 	}
 }
 
-// floor is the revision that an answer of by must have. The own member is held only to what others
-// have told: it must answer from its copy also when it has no majority.
+// floor returns the lowest revision that an answer from by may have. For the local member only
+// revisions from remote members count: it must answer from its copy even without a majority.
 func (r *revisions) floor(by *occupant) int64 {
 	if by.far {
 		return r.all.Load()
@@ -41,7 +41,7 @@ func (r *revisions) floor(by *occupant) int64 {
 	return r.far.Load()
 }
 
-// noted makes one call on whatever is in the slot, and remembers the revision of its answer.
+// noted makes one call on the slot's occupant, and records the revision of the answer.
 func noted[T answer](ctx context.Context, s *Slot, f func(*occupant) (T, error)) (T, error) {
 	return on(ctx, s, func(by *occupant) (T, error) {
 		v, err := f(by)
@@ -50,7 +50,7 @@ func noted[T answer](ctx context.Context, s *Slot, f func(*occupant) (T, error))
 	})
 }
 
-// forward is noted for a read of one member's copy: its answer is not older than any before it.
+// forward is like noted, for a serializable read. Its answer is never older than an earlier answer.
 func forward[T answer](ctx context.Context, s *Slot, read func(*occupant) (T, error)) (T, error) {
 	return noted(ctx, s, func(by *occupant) (T, error) {
 		for probed := false; ; probed = true {
@@ -66,7 +66,7 @@ func forward[T answer](ctx context.Context, s *Slot, read func(*occupant) (T, er
 				var zero T
 				return zero, err
 			}
-			if rev := r.GetHeader().GetRevision(); rev < floor { // a majority has less: the cluster was set up anew
+			if rev := r.GetHeader().GetRevision(); rev < floor { // the majority has a lower revision: the cluster was set up anew
 				s.seen.all.Store(rev)
 				s.seen.far.Store(0)
 			}

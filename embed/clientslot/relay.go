@@ -117,7 +117,7 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 	}
 }
 
-// passed is the context of a call with what its caller demands of the next one.
+// passed returns the context for the relayed call. It keeps the caller's demand for a leader.
 func passed(ctx context.Context) context.Context {
 	if !inprocess.IncomingRequiresLeader(ctx) {
 		return ctx
@@ -125,7 +125,7 @@ func passed(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }
 
-// coded is an error as a connection carries it.
+// coded returns err as a gRPC status error.
 func coded(err error) error {
 	if _, ok := status.FromError(err); ok {
 		return err
@@ -140,7 +140,7 @@ func coded(err error) error {
 	return status.FromContextError(err).Err()
 }
 
-// methodOf returns what is known of a method of etcd's, nil if that is nothing.
+// methodOf returns the descriptor of an etcd method, or nil if the method is unknown.
 func methodOf(name string) protoreflect.MethodDescriptor {
 	if name == "" {
 		return nil

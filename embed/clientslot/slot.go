@@ -18,10 +18,10 @@ import (
 // a member took the slot.
 var ErrNoMember = errors.New("embed: no member yet")
 
-// A Slot is where the member of this process will be: it has a client from the
-// start, while it is still being found out which cluster the member is in. Calls
-// wait for a member under their own context; the member may be exchanged, which
-// happens when a formation is given up before it had a quorum.
+// A Slot holds the member of this process. It has a client from the start, even
+// while the node still looks for its cluster. Calls wait for a member until
+// their context ends. The member may be exchanged, for example when a new
+// cluster is given up before its first quorum.
 //
 // mu owns the fields below it.
 type Slot struct {
@@ -34,9 +34,9 @@ type Slot struct {
 	mu     sync.Mutex
 	client *clientv3.Client
 	served *occupant
-	taken  chan struct{} // closed while somebody serves
+	taken  chan struct{} // closed while the slot has an occupant
 
-	namespaceClosed chan struct{} // closed when somebody next closes a namespace's watcher
+	namespaceClosed chan struct{} // closed at the next Close of a namespace's watcher
 }
 
 // An occupant serves the calls of a slot: the member of this process, or an [Uplink].
@@ -67,8 +67,9 @@ func (s *Slot) newClient() *clientv3.Client {
 	return c
 }
 
-// kept and keptWatcher are what all users of the slot's client share: who closes the
-// client, as is the habit with those on a connection, ends nothing of the others'.
+// kept and keptWatcher are shared by all users of the slot's client. Users often
+// close a client out of habit; that must not end the leases and watches of other
+// users.
 type kept struct{ clientv3.Lease }
 
 func (kept) Close() error { return nil }
@@ -78,8 +79,8 @@ type keptWatcher struct {
 	slot *Slot
 }
 
-// Client is the slot's client, which Close ends. If somebody has closed it, the next call
-// returns another: some helpers of clientv3 refuse a closed one.
+// Client is the slot's client, which Close ends. If a user has closed it, the next call
+// returns a new client: some helpers of clientv3 refuse a closed one.
 func (s *Slot) Client() *clientv3.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +91,7 @@ func (s *Slot) Client() *clientv3.Client {
 	return s.client
 }
 
-// tell has the client name the member's socket.
+// tell sets the client's endpoint to the member's socket.
 func (s *Slot) tell() {
 	if s.served != nil {
 		s.client.SetEndpoints(s.served.calls.Endpoint)
@@ -134,14 +135,14 @@ func (s *Slot) Close() {
 	s.client.Close()
 }
 
-// now returns who is in the slot, nil if nobody is.
+// now returns the slot's occupant, or nil.
 func (s *Slot) now() *occupant {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.served
 }
 
-// wait returns who is in the slot as soon as somebody is.
+// wait returns the slot's occupant as soon as there is one.
 func (s *Slot) wait(ctx context.Context) (*occupant, error) {
 	for {
 		s.mu.Lock()
@@ -160,7 +161,7 @@ func (s *Slot) wait(ctx context.Context) (*occupant, error) {
 	}
 }
 
-// on makes one call on whatever is in the slot.
+// on makes one call on the slot's occupant.
 func on[T any](ctx context.Context, s *Slot, f func(m *occupant) (T, error)) (T, error) {
 	m, err := s.wait(ctx)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// The halves of a slot's client: each call goes to the same call of the member
-// in the slot, with all that the member's own client adds to it.
+// The services of a slot's client. Each call goes to the slot's occupant, with
+// the same rules as on the member's own client.
 
 type slotKV struct{ slot *Slot }
 
@@ -106,7 +106,7 @@ func (c slotConn) Invoke(ctx context.Context, method string, in, out any, o ...g
 	return inprocess.Hand(out, r)
 }
 
-// NewStream makes watches that outlive a change of the member's, as the client's own do.
+// NewStream opens a stream. Its watches survive a change of member, like the client's own.
 func (c slotConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
 	if method == pb.Watch_Watch_FullMethodName {
 		return inprocess.NewWatches(ctx, c.slot.watcher), nil

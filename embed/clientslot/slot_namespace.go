@@ -9,11 +9,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Closing what clientv3/namespace makes of a watcher closes the watcher below, waits until that has
-// ended the watches, and looks whether it is closed itself whenever one of them says something. All
-// users of a slot share one watcher, which cannot know whose Close it is. So each watch of a
-// namespace then says that there is nothing new, a few times: those of the closed one end at that,
-// and the others may get such a response at any time.
+// Close on a clientv3/namespace watcher closes the watcher below it and waits for its watches to
+// end. Each of these watches checks for the Close whenever it gets a response. All users of a slot
+// share one watcher, which cannot know whose Close it got. So after a Close, every namespace watch
+// gets a few empty responses. The watches of the closed namespace end at them. Other watches must
+// accept such a response at any time anyway.
 
 const namespaceWatcher = "go.etcd.io/etcd/client/v3/namespace.(*watcherPrefix)."
 
@@ -43,7 +43,7 @@ func (w keptWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpO
 	return out
 }
 
-// Close ends nothing of the others', and lets namespaces that are closed end their own.
+// Close leaves the watches of other users open. It lets a closed namespace end its own watches.
 func (w keptWatcher) Close() error {
 	if ofNamespace("Close") {
 		w.slot.mu.Lock()
@@ -54,8 +54,8 @@ func (w keptWatcher) Close() error {
 	return nil
 }
 
-// closedTold is how often a watch speaks after a Close: each time that somebody reads it at that
-// moment, it goes on by chance.
+// closedTold is how many empty responses a watch gets after a Close. One is not enough: if a
+// consumer reads at that moment, the watch may go on by chance.
 const closedTold = 40
 
 // pass hands the responses of a namespace's watch on.

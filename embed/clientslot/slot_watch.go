@@ -9,16 +9,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// slotWatcher watches on whatever is in the slot when Watch is called. A watch that was
-// opened while nobody was there is registered when somebody comes. One on the member of
-// this process ends with it. One on an [Uplink] goes on with the next occupant, behind the
-// last event that it told.
+// slotWatcher opens each watch on the slot's current occupant. If the slot is empty, the
+// watch is registered once there is an occupant. A watch on the local member ends with
+// that member. A watch on an [Uplink] resumes on the next occupant, after its last
+// delivered event.
 type slotWatcher struct {
 	slot     *Slot
 	closing  chan struct{}
 	once     sync.Once
 	waiting  sync.WaitGroup // goroutines of watches that are not on this process's own member
-	progress atomic.Bool    // somebody has asked for progress
+	progress atomic.Bool    // RequestProgress has been called
 }
 
 // Watch is clientv3.Watcher's.
@@ -65,16 +65,16 @@ func (w *slotWatcher) isClosing() bool {
 	}
 }
 
-// following is a watch that may go on elsewhere.
+// following is a watch that may resume on another occupant.
 type following struct {
 	w        *slotWatcher
 	out      chan clientv3.WatchResponse
-	next     int64 // the first revision that was not told; 0: from now on
-	created  bool  // the caller is still to hear that it was created
-	progress bool  // the caller wants to hear of progress
+	next     int64 // the first revision that was not delivered; 0: from now on
+	created  bool  // the caller still waits for the created response
+	progress bool  // the caller wants progress responses
 }
 
-// follow tells what comes from by until that ends, and reports whether the watch may go on after it.
+// follow delivers the responses from by until they end, and reports whether the watch may resume.
 func (f *following) follow(ctx context.Context, by *occupant, in clientv3.WatchChan) bool {
 	for {
 		var r clientv3.WatchResponse
@@ -104,8 +104,8 @@ func (f *following) follow(ctx context.Context, by *occupant, in clientv3.WatchC
 	}
 }
 
-// wanted notes how far the watch has come, and reports whether the caller is to hear of r. A
-// client that connects anew may begin before the last event that it told.
+// wanted records the position of the watch, and reports whether the caller should get r.
+// After a reconnect, clientv3 may repeat events that were already delivered.
 func (f *following) wanted(r *clientv3.WatchResponse) bool {
 	if r.Err() != nil {
 		return true
@@ -141,8 +141,8 @@ func (w *slotWatcher) RequestProgress(ctx context.Context) error {
 	return o.calls.Watcher.RequestProgress(ctx)
 }
 
-// Close joins the watches that are not on this process's own member. That ends the
-// others, so it must stop before.
+// Close waits for the watches that are not on the local member. The member ends
+// its own watches, so it must stop first.
 func (w *slotWatcher) Close() error {
 	w.once.Do(func() { close(w.closing) })
 	w.waiting.Wait()

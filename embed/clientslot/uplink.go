@@ -25,28 +25,28 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// Members is how an [Uplink] reaches the members of other processes. On each connection that it
-// returns a member has begun to speak, which proves that this member serves.
+// Members is how an [Uplink] reaches the members of other processes. Each returned connection
+// has had a first message from its member, which proves that the member serves.
 type Members interface {
 	Dial(context.Context) (net.Conn, error)  // for reads and watches, from now on
-	Other(context.Context) (net.Conn, error) // to another member than that, for a second opinion
+	Other(context.Context) (net.Conn, error) // to a different member than Dial's, for a second opinion
 	Leave()                                  // ends the connection of Dial, and avoids its member for a while
 
-	// Return ends the connection of Dial if that is not to the first choice, and serves says of a
-	// connection to the first choice that it does. serves closes its connection.
+	// Return ends the connection of Dial if it is not to the first choice and the first choice
+	// serves. serves tests a connection to the first choice, and closes it.
 	Return(ctx context.Context, serves func(net.Conn) bool)
 
 	// Lead connects to the member that leads raft, for writes. ask returns the raft ID of the leader
 	// as the member of Dial knows it, 0 for none; that costs no new connection.
 	Lead(ctx context.Context, ask func(context.Context) (uint64, error)) (net.Conn, error)
-	// Look ends that connection if another member leads, or anew.
+	// Look ends the connection of Lead if another member leads, or if anew is set.
 	Look(ctx context.Context, anew bool)
 }
 
-// An Uplink serves a process that has no member by those of other processes. Reads and watches
-// go to one member, and are repeated on another one if that fails. Writes go to the member that
-// leads raft, and are sent once: a follower would hand them on, perhaps after a pause or a
-// partition, when their sender has long written more.
+// An Uplink serves a process that has no member through the members of other processes. Reads
+// and watches go to one member, and are repeated on another one if that fails. Writes go to the
+// member that leads raft, and are sent once. A follower would forward them, perhaps after a
+// pause or a partition, when the sender has long made newer writes.
 type Uplink struct {
 	to    Members
 	life  context.Context
@@ -63,7 +63,7 @@ type Uplink struct {
 	dialed  atomic.Int64 // how often the leader was dialed
 	heard   atomic.Int64 // when a read was last answered, since began
 	doubted atomic.Bool  // another member is being asked for a second opinion
-	excused time.Time    // until when needless second opinions count; of who has set doubted
+	excused time.Time    // until when needless second opinions count; owned by the goroutine that set doubted
 }
 
 const (
@@ -78,10 +78,10 @@ const (
 )
 
 // Window is how many bytes may be on their way between a member and another node. If it is not fixed,
-// gRPC measures the line with a ping after nearly each message, which doubles the packets.
+// gRPC measures the link with a ping after nearly each message, which doubles the packets.
 const Window = 4 << 20
 
-// NewUplink makes the way to the members that to reaches. The caller closes it.
+// NewUplink returns an Uplink to these members. The caller closes it.
 func NewUplink(to Members) (*Uplink, error) {
 	u := &Uplink{to: to, began: time.Now()}
 	u.life, u.end = context.WithCancelCause(context.Background())
@@ -106,7 +106,7 @@ func NewUplink(to Members) (*Uplink, error) {
 		return nil, errors.Join(err, u.far.Close())
 	}
 	conn := u.far.ActiveConnection()
-	conn.Connect() // a process that asks nothing yet also wants to know whether it is served
+	conn.Connect() // even an idle process needs to know whether it is served
 	u.watches = &countingWatcher{Watcher: u.far.Watcher}
 	u.calls = &inprocess.Calls{
 		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.watches, Auth: conn, Cluster: pb.NewClusterClient(conn), Maintenance: pb.NewMaintenanceClient(conn),
@@ -129,8 +129,8 @@ func (u *Uplink) Close() error {
 	return err
 }
 
-// PutUplink lets calls go by u until another one takes the slot. Watches go on there, once u is
-// closed.
+// PutUplink sends calls through u until another occupant takes the slot. Once u is closed,
+// watches resume on that occupant.
 func (s *Slot) PutUplink(u *Uplink) { s.put(&occupant{calls: u.calls, far: true}) }
 
 // repeated makes one read, and repeats it until ctx ends: a connection that breaks is no answer.
@@ -155,8 +155,8 @@ func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T,
 	}
 }
 
-// led makes one write on the member that leads raft. One that refuses it, since another member
-// leads, has done nothing.
+// led makes one write on the raft leader. A member that refuses it with ErrNotLeading has done
+// nothing, so led tries again.
 func led[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
 	defer u.whenLate(u.lookForLeader)()
 	for {
@@ -169,14 +169,14 @@ func led[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, erro
 		if !isNotLeading(err) || ctx.Err() != nil {
 			return v, err
 		}
-		if u.dialed.Load() == dialed { // else another write has seen to it
+		if u.dialed.Load() == dialed { // else another write has already reconnected
 			u.leaveFollower(ctx)
 		}
 	}
 }
 
-// leaveFollower ends the connection to a member that does not lead. It waits until gRPC has noticed:
-// a write that was sent there before would fail, and nobody would know whether it took effect.
+// leaveFollower ends the connection to a member that does not lead. It waits until gRPC has noticed.
+// A write on the old connection would fail, and its outcome would be unknown.
 func (u *Uplink) leaveFollower(ctx context.Context) {
 	u.to.Look(ctx, true)
 	ctx, cancel := context.WithTimeout(ctx, inprocess.MaxPause)

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// farKV is the keys by an uplink. The embedded client is for reads.
+// farKV is the KV service through an uplink. The embedded client is for reads.
 type farKV struct {
 	pb.KVClient
 	leader pb.KVClient
@@ -44,8 +44,8 @@ func (k *farKV) Compact(ctx context.Context, in *pb.CompactionRequest, _ ...grpc
 	return led(ctx, k.u, func(ctx context.Context) (*pb.CompactionResponse, error) { return k.leader.Compact(ctx, in) })
 }
 
-// farLease is the leases by an uplink. The embedded client is for reads. A follower would have to
-// ask the leader for a renewal by HTTP.
+// farLease is the lease service through an uplink. The embedded client is for reads. A follower
+// would have to ask the leader for a renewal by HTTP.
 type farLease struct {
 	pb.LeaseClient
 	leader pb.LeaseClient

@@ -12,18 +12,18 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A member that does not answer at all is left sooner than one that answers and cannot serve,
-// since that may be an election.
+// The uplink leaves a silent member sooner than a member that answers but cannot serve. The
+// second case may be only an election.
 const (
-	overdue   = 250 * time.Millisecond // after which an unanswered call is a doubt
+	overdue   = 250 * time.Millisecond // an unanswered call starts a check after this time
 	noAnswer  = 150 * time.Millisecond
 	noService = time.Second
 	doubtMost = time.Second // between two looks
 )
 
 // A second opinion costs a member a handshake. If all members are slow because they are busy, each of a
-// thousand nodes would ask for one again and again, and keep them busy. So after some that were not
-// needed a node asks for one only so often.
+// thousand nodes would ask for one again and again, and keep them busy. So after a few needless second
+// opinions, a node limits their rate.
 const (
 	falseAlarms   = 3
 	falseAlarmFor = 5 * time.Second
@@ -43,8 +43,8 @@ func (u *Uplink) whenLate(look func(since time.Time)) (done func()) {
 	return func() { t.Stop(); cancel() }
 }
 
-// compare asks another member what this one has not answered since then, and moves there if that
-// one does.
+// compare runs when the serving member has answered no read after since. It asks another member,
+// and moves there if that member answers.
 func (u *Uplink) compare(since time.Time) {
 	if !u.doubted.CompareAndSwap(false, true) {
 		return
@@ -77,7 +77,7 @@ func (u *Uplink) compare(since time.Time) {
 	}
 }
 
-// answers reads on a connection of its own, which it closes.
+// answers reports whether a read on conn succeeds. It closes conn.
 func answers(ctx context.Context, conn net.Conn) bool {
 	defer conn.Close()
 	once := make(chan net.Conn, 1)

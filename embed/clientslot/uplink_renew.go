@@ -19,7 +19,7 @@ func (l *farLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb
 	if l.u.life.Err() != nil {
 		return nil, context.Cause(l.u.life)
 	}
-	if !inprocess.RequiresLeader(ctx) { // clientv3's KeepAlive does: it has one stream for long, with many leases on their way
+	if !inprocess.RequiresLeader(ctx) { // clientv3's KeepAlive requires a leader; it keeps one long stream for many leases
 		return &renewals{ctx: ctx, l: l, due: make(chan int64, renewalsDue)}, nil
 	}
 	s, err := l.leader.LeaseKeepAlive(ctx)
@@ -31,14 +31,14 @@ func (l *farLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb
 	return r, nil
 }
 
-// leadStream renews leases on the leader. A renewal that is late is a doubt whether that one still
-// leads: a process that only holds a lock asks nothing else.
+// leadStream renews leases on the leader. A late renewal starts a check of the leader, because a
+// process that only holds a lock makes no other calls.
 type leadStream struct {
 	inprocess.LivingStream
 	u      *Uplink
 	dialed int64 // which connection it is on
 	mu     sync.Mutex
-	done   func() // ends the doubt; nil if nothing is asked
+	done   func() // ends the check; nil if no renewal is pending
 }
 
 func (s *leadStream) Send(in *pb.LeaseKeepAliveRequest) error {
@@ -71,8 +71,8 @@ func (s *leadStream) answered() {
 	}
 }
 
-// renewals is a keep-alive stream of the caller's that costs the leader no stream of its own: Send notes
-// the lease, Recv renews it. Each KeepAliveOnce opens one, and so does each proof of a session.
+// renewals is a caller's keep-alive stream that opens no new stream on the leader. Send notes the lease,
+// Recv renews it. Each KeepAliveOnce opens one, and so does each proof of a session.
 type renewals struct {
 	grpc.ClientStream // only for the methods that nobody calls
 	ctx               context.Context
@@ -137,8 +137,8 @@ func (l *farLease) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveRespo
 	return l.renewOn(ctx, &keptStream{Lease_LeaseKeepAliveClient: s, end: end}, id)
 }
 
-// renewOn has s to itself, and keeps it only after its answer has come. So no caller ever gets the
-// answer to an earlier request, which would prove a lease for longer than it lives.
+// renewOn uses s exclusively, and keeps it for reuse only after the answer has come. So no caller
+// ever gets the answer to an earlier request, which would prove a lease for longer than it lives.
 func (l *farLease) renewOn(ctx context.Context, s *keptStream, id int64) (r *pb.LeaseKeepAliveResponse, err error) {
 	stop := context.AfterFunc(ctx, s.end)
 	if err = s.Send(&pb.LeaseKeepAliveRequest{ID: id}); err == nil || err == io.EOF { // then Recv says why
@@ -184,7 +184,7 @@ func (r *renewer) keep(s *keptStream) {
 	s.used, r.idle = time.Now(), s
 }
 
-// expire ends a stream that nobody has used for long, since it keeps the connection to the leader open.
+// expire ends a stream that has long been idle, since it keeps the connection to the leader open.
 func (r *renewer) expire() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,9 +17,9 @@ import (
 // proofKey is read, never written: a read of an absent key takes the same way through a majority.
 var proofKey = []byte("/quorate/v1/sys/proof")
 
-// tend asks a question now and then, unless others have. Without one nobody would notice that the
-// member hangs which serves the watches. It also has each watch hear how far the store has come, so
-// that the watch can go on from there when older history is gone.
+// tend makes a read now and then, unless other reads were answered. Otherwise a hanging member with
+// only watches would go unnoticed. tend also requests progress for each watch, so that the watch
+// can resume after older history is compacted.
 func (u *Uplink) tend() {
 	for heard := u.heard.Load(); wait.Sleep(u.life, askEvery); heard = u.heard.Load() {
 		u.renewer.expire()
@@ -32,9 +32,9 @@ func (u *Uplink) tend() {
 	}
 }
 
-// goBack looks now and then whether the first choice among the members serves again. Else, after some
-// faults, all nodes would be with the one member that never failed. The time is random, so that they
-// do not move at once.
+// goBack checks now and then whether the first choice among the members serves again. Otherwise,
+// after some faults, all nodes would use the one member that never failed. The interval is random, so
+// that nodes do not all move at once.
 func (u *Uplink) goBack() {
 	for wait.Sleep(u.life, returnEvery/2+rand.N(returnEvery)) {
 		ctx, cancel := context.WithTimeout(u.life, dialPatience)
@@ -43,8 +43,8 @@ func (u *Uplink) goBack() {
 	}
 }
 
-// countingWatcher knows whether watches are open. clientv3 has a stream for those that require a
-// leader and one for the others, and would open either for a request of progress alone.
+// countingWatcher knows whether watches are open. clientv3 has one stream for watches that
+// require a leader and one for the rest. A progress request alone would open such a stream.
 type countingWatcher struct {
 	clientv3.Watcher
 	plain, led atomic.Int64

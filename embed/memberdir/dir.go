@@ -26,7 +26,7 @@ type Dir struct {
 }
 
 // WAL is where the log is. etcd replaces the directory it is given, which a
-// mount point and our lock do not survive, so it gets one inside.
+// mount point and our lock do not survive, so etcd gets a subdirectory.
 func (at Dir) WAL() string {
 	if at.Log != "" {
 		return filepath.Join(at.Log, "wal")
@@ -61,7 +61,7 @@ func (at Dir) Clear() error {
 	return nil
 }
 
-// CreateLog makes a log with nothing but its head, which says whose it is.
+// CreateLog makes a log with nothing but its head, which has the member ID and the cluster ID.
 func (at Dir) CreateLog(member, cluster uint64) error {
 	head, err := proto.Marshal(&pb.Metadata{NodeID: &member, ClusterID: &cluster})
 	if err != nil {
@@ -90,10 +90,10 @@ func (at Dir) CheckID(id uint64) error {
 		fmt.Sprintf("it is of the one with raft ID %s, this is %x", log.member, id), "give this member its own directory")
 }
 
-// ForgetRepairs removes copies of segments. etcd makes one, of 64 MB, each time that
-// it cuts the torn end off a log, and never removes any: they would fill the disk of a
-// machine that is switched off at the wall each night. Nothing reads them; the last is
-// kept for people who wonder.
+// ForgetRepairs removes old copies of log segments. etcd makes a 64 MB copy each time
+// it cuts a torn end off the log, and never removes any. They would fill the disk of a
+// machine that loses power each night. Nothing reads them; the newest is kept for
+// diagnosis.
 func (at Dir) ForgetRepairs(log *slog.Logger) {
 	files, _ := os.ReadDir(at.WAL()) // sorted, and so by age
 	copies := slices.DeleteFunc(files, func(e fs.DirEntry) bool { return !strings.HasSuffix(e.Name(), ".wal.broken") })
@@ -104,8 +104,8 @@ func (at Dir) ForgetRepairs(log *slog.Logger) {
 	}
 }
 
-// FreeBytes is what this user may still write on the disk of path, or of the directory it
-// is to be in.
+// FreeBytes returns how much this user may still write on the disk of path. If path does
+// not exist, its directory counts.
 func FreeBytes(path string) (int64, error) {
 	free, err := disk.Look(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -29,7 +29,7 @@ func ImportSnapshot(ctx context.Context, dir, file string) error {
 	return copyFile(ctx, file, to, fi.Size()-fi.Size()%512) // without the checksum
 }
 
-// Kept is where the data are that a member left behind.
+// Kept locates the data that a member left behind.
 type Kept struct {
 	Dir string // as Config.Dir was
 	Log string // the directory of the log's files; if empty, in Dir
@@ -50,10 +50,9 @@ func (k Kept) HasLog() bool {
 	return there || err != nil
 }
 
-// ImportKept writes the data of kept into the new directory dir, for NewCluster. They are played to the
-// end of the log, which has what was acknowledged last:
-// after a kill most of it is in no database. kept stays as it is. play has a
-// member with that quota apply the log in dir up to entry end.
+// ImportKept writes the data of kept into the new directory dir, for NewCluster. It applies the log to
+// its end, because after a kill the latest acknowledged writes are only in the log. kept stays as it
+// is. play must make a member with that quota apply the log in dir up to entry end.
 func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int64, end uint64) error) error {
 	log := cmp.Or(kept.Log, Dir{Data: kept.Dir}.WAL())
 	for from, to := range map[string]string{filepath.Dir(Dir{Data: kept.Dir}.DB()): "snap", log: "wal"} {
@@ -76,7 +75,7 @@ func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int6
 	if err := play(room, end); err != nil {
 		return err
 	}
-	// What belongs to the log goes with it.
+	// The snapshot files belong to the log, and are removed with it.
 	left, err := filepath.Glob(filepath.Join(dir, "member", "snap", "*.snap*"))
 	if err != nil {
 		return err
@@ -128,9 +127,9 @@ func commitAll(dir string) (end uint64, err error) {
 	}
 }
 
-// playRoom is a quota that the data in dir cannot reach while their log is played. It is no larger
-// than that, since etcd reserves as much address space at once: some boards have 512 GiB of it for
-// a process, and systemd can give it less.
+// playRoom is a quota that the data in dir cannot reach while their log is played. It must not be
+// much larger, since etcd reserves that much address space at once. Some boards have 512 GiB of it
+// for a process, and systemd can give it less.
 func playRoom(dir string) (int64, error) {
 	const playSpare = 512 << 20
 	sum := int64(playSpare)
@@ -140,7 +139,7 @@ func playRoom(dir string) (int64, error) {
 		}
 		fi, err := e.Info()
 		if err == nil && !e.IsDir() {
-			sum += 2 * fi.Size() // what the log has takes more room in the database
+			sum += 2 * fi.Size() // log entries take more room in the database
 		}
 		return err
 	})
@@ -171,8 +170,8 @@ func copyDir(ctx context.Context, from, to string) error {
 	return nil
 }
 
-// copyFile copies so many bytes in steps that are synced, so that a member on the same disk
-// goes on.
+// copyFile copies size bytes in synced steps, so that a member on the same disk is not
+// blocked.
 func copyFile(ctx context.Context, from, to string, size int64) error {
 	in, err := os.Open(from)
 	if err != nil {

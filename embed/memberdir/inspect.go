@@ -21,15 +21,15 @@ type Owner struct {
 	Alone bool // it founds its cluster alone, or has founded it so
 }
 
-// Found is what was found in directories that a member can be started on.
+// Found describes directories on which a member can be started.
 type Found struct {
 	Version string // of etcd, as in "3.7.0"; empty where there are no data yet
-	Fresh   bool   // nothing that a member needs
-	Unborn  bool   // what a member left that never was one
+	Fresh   bool   // there are no data
+	Unborn  bool   // left by a member that died in its first start; see unborn
 }
 
-// Inspect reads the data without changing them, and refuses what owner must not be started on.
-// Data that a running member uses wrap embed.ErrDirInUse.
+// Inspect reads the data without changing them, and refuses data on which owner must not
+// start. If a running member uses the data, the error wraps embed.ErrDirInUse.
 func Inspect(at Dir, owner Owner) (found Found, err error) {
 	hasLog, hasDB, err := present(at)
 	switch {
@@ -38,7 +38,7 @@ func Inspect(at Dir, owner Owner) (found Found, err error) {
 	case !hasDB && !hasLog:
 		return Found{Fresh: true}, nil
 	case !hasDB:
-		if log, err := readLog(at.WAL()); err == nil && log.unborn() { // killed in enter, or right after
+		if log, err := readLog(at.WAL()); err == nil && log.unborn() { // killed in joinLog, or right after
 			return Found{Unborn: true}, nil
 		}
 		return found, dbGone(at)
@@ -98,9 +98,9 @@ func isLog(dir string) (bool, error) {
 	return slices.ContainsFunc(names, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") }), nil
 }
 
-// checkLogPlace refuses to look for the log where it never was: WALDir is set,
-// and the member began without it. Taken for a member whose log is lost, it
-// would be said to be damaged, and a person might empty a sound directory.
+// checkLogPlace refuses a WALDir that was set after the member began without
+// one. Otherwise the log would seem lost and the data damaged, and an operator
+// might empty a sound directory.
 func checkLogPlace(at Dir) error {
 	inside := Dir{Data: at.Data}.WAL()
 	if at.Log == "" {
@@ -114,7 +114,7 @@ func checkLogPlace(at Dir) error {
 		fmt.Sprintf("move it, while the member is stopped: mkdir -pm 0700 %s && mv %s %s; or leave WALDir out", problem.Word(at.Log), problem.Word(inside), problem.Word(at.WAL())))
 }
 
-// dbGone is a log without its database.
+// dbGone returns the error for a log without its database.
 func dbGone(at Dir) error {
 	why := fmt.Sprintf("there is a log in %s, but no database at %s", at.WAL(), at.DB())
 	if at.Log == "" {
@@ -124,7 +124,7 @@ func dbGone(at Dir) error {
 		"if the data directory was emptied to begin anew, empty "+at.Log+" too; else restore a snapshot into an empty data directory, or let this node join anew")
 }
 
-// logGone is a database without its log.
+// logGone returns the error for a database without its log.
 func logGone(at Dir) error {
 	return failure.DamagedSo(fmt.Sprintf("there is a database at %s, but no log in %s", at.DB(), at.WAL()), nil,
 		"if the log has a directory of its own, set WALDir to it and see that its disk is mounted; if it is lost, move the data directory aside and restore a snapshot, or let this node join anew")
@@ -145,9 +145,9 @@ func unreadable(what, path string, err error) error {
 }
 
 // unborn reports whether a member was stopped or killed in its first instant,
-// after it made its log and before it wrote who its founders are. etcd would
-// start it without any voter, and so without a leader for ever. It has said
-// nothing to anybody: no entry, no term, no vote, nothing applied.
+// after it made its log and before it wrote its founders into it. etcd would
+// start it without any voter, and so without a leader for ever. It cannot have
+// sent a message: it has no entry, no term, no vote, nothing applied.
 func unborn(db *dbFacts, log *logFacts) bool {
 	return log.unborn() && db.applied == 0 && len(db.names) == 0
 }
@@ -157,16 +157,16 @@ func (l *logFacts) unborn() bool { return l.clean && l.last == 0 && !l.voted }
 // Directory is what a member directory holds, as Look finds it.
 type Directory struct {
 	Log    bool // there is a log
-	Unborn bool // the log has nothing but its head: its member never said anything to anybody
+	Unborn bool // the log has nothing but its head: its member never sent a message
 
 	ClusterID, MemberID uint64 // of the log; 0 without one
 	LastIndex, LastTerm uint64 // of its last entry; a term that cannot be read is 0
 }
 
-// Look reads what is in the directories at without changing them, while no
-// member runs there. It returns an error that wraps ErrDamaged if the log or
-// the database makes no sense, and then what it found in the log; one that wraps
-// ErrConfig if the log is not where WALDir says; and others if they cannot be read now.
+// Look reads what is in the directories at without changing them, while no member runs
+// there. If the log or the database is damaged, the error wraps ErrDamaged, and the
+// result has what Look found in the log. If the log is not in WALDir, the error wraps
+// ErrConfig. Other errors mean that the data cannot be read now.
 func Look(at Dir) (Directory, error) {
 	hasLog, hasDB, err := present(at)
 	if err != nil || !hasLog && !hasDB {

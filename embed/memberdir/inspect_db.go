@@ -44,8 +44,9 @@ func (d *dbFacts) checkVersion() error {
 	return nil
 }
 
-// checkLogless refuses a database without a log, as where the log's disk is not mounted.
-// One that has nothing in it is left by a first start that was cut off before it made the log.
+// checkLogless refuses a database without a log, as where the log's disk is not mounted. An
+// empty database is accepted: it is left by a first start that was cut off before it made the
+// log.
 func (d *dbFacts) checkLogless(at Dir) error {
 	if d.applied == 0 {
 		return nil
@@ -65,10 +66,10 @@ func (d *dbFacts) checkName(at Dir, owner Owner, log *logFacts) error {
 		"give this node its own directory; never copy one node's data to another")
 }
 
-// checkFounder refuses a log and a database of two members, as where only one of them was put
-// back after a restore: etcd would take entries of the one for applied because the other has as
-// many. A member that founded its cluster alone is on its own list from the first entry on; one
-// that came later has itself still to come.
+// checkFounder refuses a log and a database of different members, for example if only one of
+// them was put back after a restore. etcd would skip the log's entries as applied, going by the
+// database's index. The check covers only a member that founded its cluster alone: it is on its
+// own list from the first entry. A member that joined later may not be on its list yet.
 func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
 	id := log.member.String()
 	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
@@ -79,9 +80,9 @@ func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
 }
 
 // checkIndex refuses a log that has lost entries which the database has. etcd
-// would start with it, because it takes the loss for a write that was under way
-// and cuts the log there; and would then skip as "already applied", and
-// acknowledge, as many new writes as were lost.
+// would take the loss for a torn write, cut the log there, and start. It would
+// then acknowledge as many new writes as were lost, but skip them as "already
+// applied".
 func (d *dbFacts) checkIndex(log *logFacts) error {
 	if log.last >= d.applied {
 		return nil
@@ -93,8 +94,8 @@ func (d *dbFacts) checkIndex(log *logFacts) error {
 func readDB(path string) (*dbFacts, error) {
 	facts := &dbFacts{names: map[string]string{}}
 	err := viewDB(path, func(tx *bolt.Tx) error {
-		// As etcd's opening of it walks over all pages, but there on another
-		// goroutine.
+		// etcd walks over all pages when it opens the file, but on a goroutine where a
+		// panic cannot be recovered.
 		if err := tx.ForEach(func(_ []byte, b *bolt.Bucket) error { b.Stats(); return nil }); err != nil {
 			return err
 		}
@@ -106,9 +107,9 @@ func readDB(path string) (*dbFacts, error) {
 	return facts, nil
 }
 
-// viewDB reads the file of a database without changing it. A page that is not there is a
-// fault signal, a page that makes no sense a panic; on this goroutine both become errors.
-// It holds no lock afterwards, whatever happens.
+// viewDB reads the file of a database without changing it. A missing page causes a fault
+// signal, and a damaged page a panic. On this goroutine both become errors. It holds no
+// lock afterwards, whatever happens.
 func viewDB(path string, look func(*bolt.Tx) error) (err error) {
 	var file *os.File
 	defer func() {
@@ -153,7 +154,7 @@ func viewDB(path string, look func(*bolt.Tx) error) (err error) {
 	return nil
 }
 
-// appliedIndex is that of the last log entry which a database has in it.
+// appliedIndex returns the index of the last log entry that the database has applied.
 func appliedIndex(tx *bolt.Tx) uint64 {
 	if b := tx.Bucket(schema.Meta.Name()); b != nil {
 		if v := b.Get(schema.MetaConsistentIndexKeyName); len(v) == 8 {

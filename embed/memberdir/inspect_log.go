@@ -19,7 +19,7 @@ import (
 
 // logFacts is what the log says about itself.
 type logFacts struct {
-	member  types.ID // whose it is
+	member  types.ID // the member that owns it
 	cluster types.ID // of which cluster
 	last    uint64   // index of its last entry or snapshot
 	term    uint64   // of that entry; 0 if it is not known

@@ -15,17 +15,18 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// AtRest is what the data of a stopped member say.
+// AtRest holds facts from the data of a stopped member.
 type AtRest struct {
-	Revision int64         // no client was told of a higher one
-	Held     time.Duration // the longest lease on which a key hangs that was asked about
+	Revision int64         // no client has seen a higher revision
+	Held     time.Duration // the longest TTL of a lease with a selected key
 }
 
-// ReadAtRest reads the data of a stopped member: the database, and what only the log has. After a
-// kill that is all that was acknowledged in the last 100 ms. asked says which keys Held is about.
+// ReadAtRest reads the data of a stopped member: the database, and the newer entries of the log.
+// After a kill, the writes of the last 100 ms are only in the log. asked selects the keys for
+// Held.
 //
-// If a part cannot be read, ReadAtRest returns what the rest says, and an error, which wraps
-// fs.ErrNotExist if there are no data.
+// If a part cannot be read, ReadAtRest returns the facts from the rest, and an error. The
+// error wraps fs.ErrNotExist if there are no data.
 func ReadAtRest(k Kept, asked func(key []byte, lease int64) bool) (AtRest, error) {
 	l := leases{asked: asked, ttl: map[int64]int64{}, keys: map[string][]int64{}}
 	applied := uint64(0)
@@ -52,11 +53,11 @@ func RevisionAtRest(dir string) (at int64, err error) {
 	return at, err
 }
 
-// leases are those that live, and the keys on them that were asked about.
+// leases holds the live leases, and the selected keys on them.
 type leases struct {
 	asked    func(key []byte, lease int64) bool
 	ttl      map[int64]int64    // in seconds, by the lease
-	keys     map[string][]int64 // the leases on which a key may hang
+	keys     map[string][]int64 // the leases to which each key may be attached
 	revision int64
 }
 
@@ -93,7 +94,7 @@ func (l *leases) read(tx *bolt.Tx) error {
 	})
 }
 
-// leased finds the keys that hang on a lease, of those that are asked about.
+// leased returns the selected keys that are attached to a lease.
 func leased(keys *bolt.Bucket, asked func(key []byte, lease int64) bool) (map[string]int64, error) {
 	held := map[string]int64{}
 	err := keys.ForEach(func(rev, v []byte) error {
@@ -111,8 +112,8 @@ func leased(keys *bolt.Bucket, asked func(key []byte, lease int64) bool) (map[st
 	return held, err
 }
 
-// keyAndLease reads these two out of an encoded KeyValue, and passes over its value, which may
-// be large.
+// keyAndLease reads these two out of an encoded KeyValue, and skips its value, which may be
+// large.
 func keyAndLease(b []byte) (key []byte, lease int64, err error) {
 	const keyField, leaseField = 1, 6
 	for len(b) > 0 {

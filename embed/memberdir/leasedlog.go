@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// follow applies to l what the log has after entry applied. Whether a transaction took effect is
-// not known, so l takes all of its puts for done and none of its deletions: a key is perhaps taken
-// for held that is free, and never the other way round. So it is with entries that no majority has.
+// follow applies the log entries after applied to l. It cannot know which branch of a transaction
+// ran, so it counts all of its puts and none of its deletions. So a free key may count as held, but
+// never the other way round. Entries that no majority has are applied too.
 func (l *leases) follow(dir string, applied uint64) error {
 	names, err := segments(dir)
 	if err != nil {
@@ -91,7 +91,7 @@ func (l *leases) followSegment(path string, applied uint64) (last uint64, err er
 	}
 }
 
-// apply does what a request did, as far as l is about it.
+// apply applies a request's effect on leases and selected keys.
 func (l *leases) apply(r *pb.InternalRaftRequest) {
 	l.revision++ // at most
 	switch {

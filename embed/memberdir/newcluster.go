@@ -27,15 +27,15 @@ import (
 	"github.com/quorate/quorate/internal/durable"
 )
 
-// earliest is a date that no right clock shows any more.
+// earliest is a date in the past; a clock before it is wrong.
 var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// revisionsASecond is more than any etcd writes in one.
+// revisionsASecond is more revisions than any etcd writes in a second.
 const revisionsASecond = 1 << 20
 
-// NextRevision is the revision with which data go on that were set back, where known is the
-// highest that anybody was told of. It goes by the clock, so that two copies of the same data
-// that go on apart do not give the same revisions; and where the clock is wrong, far above known.
+// NextRevision returns the revision at which restored data go on. known is the highest revision
+// that any client has seen. The result follows the clock, so two separate restores of the same
+// data give different revisions. If the clock is wrong, the result is far above known.
 func NextRevision(known int64, now time.Time) int64 {
 	if at := now.Unix() * revisionsASecond; !now.Before(earliest) && at > known+revisionsASecond {
 		return at
@@ -46,16 +46,16 @@ func NextRevision(known int64, now time.Time) int64 {
 // Founder is the one member of a new cluster.
 type Founder struct{ Name, PeerURL, Token string }
 
-// NewCluster makes the database in data, which no member uses, the beginning of a new cluster in
-// which this member is alone. It goes on at revision at; watches from before are told that it was
-// compacted. Leases are gone, and the keys that hung on them are deleted. log is the directory
-// to be made for the log, which belongs where the member has its log before the member starts.
+// NewCluster turns the unused database in data into a new cluster with this member alone. It goes
+// on at revision at; older watches get a compaction error. All leases and their keys are deleted.
+// NewCluster creates the log in the directory log. The caller must move it to the member's log
+// directory before the start.
 //
 // The cluster and the member get new IDs, whatever f says: with the old ones etcd would replay
-// a log of theirs over the data.
+// an old log over the data.
 func NewCluster(data string, f Founder, log string, at int64) (clusterID, memberID uint64, err error) {
 	defer func() {
-		if p := recover(); p != nil { // etcd's logger where it knows no other way
+		if p := recover(); p != nil { // etcd reports some errors by a panic of its logger
 			err = fmt.Errorf("found a cluster on %s: %v", data, p)
 		}
 	}()
@@ -90,7 +90,7 @@ func NewCluster(data string, f Founder, log string, at int64) (clusterID, member
 	}
 }
 
-// newIdentity is this member in a cluster that never was.
+// newIdentity returns this member and the ID of a new cluster.
 func newIdentity(c Founder) (*membership.Member, types.ID, error) {
 	urls, err := types.NewURLsMap(c.Name + "=" + c.PeerURL)
 	if err != nil {
@@ -108,10 +108,10 @@ func strictLogger() *zap.Logger {
 	return zap.New(zapcore.NewNopCore(), zap.WithFatalHook(zapcore.WriteThenPanic))
 }
 
-const foundedIndex, foundedTerm = 1, 1 // of the entry that says who the member is
+const foundedIndex, foundedTerm = 1, 1 // of the entry that adds the member
 
 // foundAlone leaves self alone in the member list, and forgets what only the old cluster knew. The
-// cluster's version stays, or nobody could join.
+// cluster's version stays, or no member could join.
 func foundAlone(tx *bolt.Tx, self *membership.Member) error {
 	for _, name := range [][]byte{schema.Members.Name(), schema.MembersRemoved.Name(), schema.Alarm.Name()} {
 		if err := tx.DeleteBucket(name); err != nil && tx.Bucket(name) != nil {
@@ -141,8 +141,8 @@ func foundAlone(tx *bolt.Tx, self *membership.Member) error {
 	)
 }
 
-// dropLeased deletes all leases and, as of revision at, the keys that hang on them. A key whose
-// lease is missing would stay for ever, and so would a lease that a process goes on renewing.
+// dropLeased deletes all leases, and deletes their keys at revision at. A key without its lease
+// would stay for ever. So would a kept lease that an old process goes on renewing.
 func dropLeased(tx *bolt.Tx, at int64) error {
 	keys := tx.Bucket(schema.Key.Name())
 	held, err := leased(keys, func([]byte, int64) bool { return true })
@@ -172,8 +172,8 @@ func dropLeased(tx *bolt.Tx, at int64) error {
 	return err
 }
 
-// beginLog writes a log that says who the member is. It begins with a snapshot record: without
-// one, who joins later would be sent the log from its first entry, and not the database.
+// beginLog writes a log that adds the member. It begins with a snapshot record. Without that,
+// a member that joins later would get the log from its first entry instead of the database.
 func beginLog(dir string, self *membership.Member, cluster types.ID) error {
 	id := uint64(self.ID)
 	who, err := json.Marshal(self)

@@ -5,14 +5,13 @@ import (
 	"os"
 )
 
-// smallDB is read in no time, wherever it is.
+// smallDB is the size below which a database needs no read-ahead.
 const smallDB = 4 << 20
 
-// ReadAhead has the kernel keep the file of the database in memory, as far as there is room,
-// for who is about to read all of it. bolt maps the file, and has the kernel read nothing but
-// what is touched: a page of 4 KiB at a time, which takes minutes for a large database that
-// was not used for a while. A compaction does so while it holds up all writes. Who is in no
-// hurry has a throttle.
+// ReadAhead loads the database into the page cache, as far as there is room, before it is
+// read whole. bolt maps the file and turns off the kernel's read-ahead. Reading a large, cold
+// database in pages of 4 KiB takes minutes, and a compaction holds up all writes meanwhile.
+// Background work passes a throttle.
 func (at Dir) ReadAhead(ctx context.Context, p *throttle) {
 	f, err := os.Open(at.DB())
 	if err != nil {

@@ -24,7 +24,8 @@ type Tx interface {
 }
 
 // CopyDB writes what tx sees into the empty file path, without free pages. It does what
-// bolt.Compact does, but on one transaction, so that it can end half-way and look at the disk.
+// bolt.Compact does, but on one transaction, so that it can end half-way and check the free
+// space.
 func CopyDB(tx Tx, path string, room func(written int64) error, p *throttle) (was Content, err error) {
 	if err := room(0); err != nil {
 		return was, err
@@ -54,8 +55,8 @@ func CopyDB(tx Tx, path string, room func(written int64) error, p *throttle) (wa
 // copier writes pairs in steps.
 type copier struct {
 	db       *bolt.DB
-	file     *os.File // the same
-	out      int64    // how much of it the disk has
+	file     *os.File // the file of db
+	out      int64    // bytes written to the disk
 	room     func(written int64) error
 	throttle *throttle
 	tx       *bolt.Tx // the step under way, or nil
@@ -76,7 +77,7 @@ func (c *copier) put(bucket, k, v []byte) (err error) {
 		if c.into, err = c.tx.CreateBucketIfNotExists(bucket); err != nil {
 			return err
 		}
-		c.into.FillPercent = 1 // pairs come in order, and none later
+		c.into.FillPercent = 1 // pairs come in order, and none is added later
 		c.bucket = bucket
 	}
 	if k == nil {

@@ -20,12 +20,12 @@ import (
 
 // SnapshotFacts is what a snapshot says about itself.
 type SnapshotFacts struct {
-	// Revision is the highest that its data knows of: of the last key that was
-	// written, or of a compaction.
+	// Revision is the highest revision in the data: of the last write, or of a
+	// compaction.
 	Revision int64
 	Size     int64  // bytes, with the checksum
 	Version  string // of the cluster that it was taken from, as in "3.7.0"; empty if that had none yet
-	Auth     bool   // etcd's own users are turned on in it, which no member of ours serves
+	Auth     bool   // etcd's own users are turned on in it; our members refuse that
 
 	content Content
 }
@@ -36,9 +36,9 @@ type Content struct {
 	keys int64
 }
 
-// CheckSnapshot reads the whole file path and says what it holds. It returns an error that
-// wraps [ErrSnapshot] if that is no snapshot of etcd, or one that is damaged or cut short,
-// and one that wraps [ErrVersion] if a newer etcd wrote it.
+// CheckSnapshot reads the whole file path and says what it holds. The error wraps
+// [ErrSnapshot] if the file is no etcd snapshot, is damaged or is cut short. It wraps
+// [ErrVersion] if a newer etcd wrote it.
 func CheckSnapshot(path string) (SnapshotFacts, error) { return checkSnapshot(path, nil) }
 
 func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {

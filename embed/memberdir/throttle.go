@@ -8,21 +8,21 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// throttle has work that is in no hurry rest while others write. Both want the same disk and the
-// same processors: a sync of any file holds up that of the log, and so the write that waits for
-// it. After a stint the work rests sixteen times as long, so it goes on for one seventeenth of
-// the time. Where nobody writes it does not rest.
+// throttle pauses background work while clients write. Both need the same disk and processors: a
+// sync of any file delays the sync of the log, and so the write that waits for it. After each
+// stint the work rests sixteen times as long, so it runs for one seventeenth of the time.
+// Without writes it does not rest.
 type throttle struct {
 	ctx    context.Context
 	writes func() uint64 // grows with each write
 	seen   uint64
 	busy   time.Time   // when a write was last seen
 	since  time.Time   // when the stint under way began
-	Hurry  func() bool // if it is not nil: there is no time to rest
+	Hurry  func() bool // if set and true, the work does not rest
 }
 
 const (
-	shortStint = 100 * time.Microsecond // no rest is worth it after less
+	shortStint = 100 * time.Microsecond // shorter stints get no rest
 	restFactor = 16
 	longRest   = 100 * time.Millisecond // on a slow disk: 512 MiB then rest for a minute
 	quietAfter = time.Second

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// New makes etcd's logger: it writes to l, and hands etcd's last words to
-// hook instead of ending the process. Nothing global is touched.
+// New makes etcd's logger: it writes to l, and hands etcd's Fatal and Panic
+// entries to hook instead of ending the process. Nothing global is touched.
 func New(l *slog.Logger, hook zapcore.CheckWriteHook, ears ...zapcore.Core) *zap.Logger {
 	return zap.New(zapcore.NewTee(append(ears, &slogCore{h: l.Handler(), repeats: &repeats{}})...),
 		zap.AddCaller(),
@@ -22,10 +22,10 @@ func New(l *slog.Logger, hook zapcore.CheckWriteHook, ears ...zapcore.Core) *zap
 
 // slogCore is a zapcore.Core on a slog.Handler. zap's named fields become
 // attributes, its namespaces groups; its levels above Error become Error, since
-// slog has none and the hook says the rest.
+// slog has none and the hook handles them.
 type slogCore struct {
 	h       slog.Handler
-	repeats *repeats // of all that come of one newZap
+	repeats *repeats // shared by all cores of one logger
 }
 
 func (c *slogCore) Enabled(l zapcore.Level) bool {
@@ -62,8 +62,8 @@ func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 
 func (c *slogCore) Sync() error { return nil }
 
-// slogLevel makes etcd's information debug: it tells of every step, a hundred of
-// them a start, and the product's own log would drown in that.
+// slogLevel maps etcd's info level to debug. etcd logs about a hundred steps at
+// each start, which would bury the product's own log.
 func slogLevel(l zapcore.Level) slog.Level {
 	switch {
 	case l <= zapcore.InfoLevel:

@@ -8,9 +8,8 @@ import (
 )
 
 // lasting are warnings that etcd repeats, some with every heartbeat, for as long as
-// something is as it is: a machine that is off for a weekend would fill the log of
-// the others. Each is logged once an hour for each other member, and as debug
-// between.
+// their cause lasts. A machine that is off for a weekend would fill the log of the
+// others. Each is logged once an hour for each other member, and as debug between.
 var lasting = map[string]bool{
 	"dropped internal Raft message since sending buffer is full":                     true, // if its network swallows packets
 	"timed out waiting for read index response (local node might have slow network)": true,
@@ -22,13 +21,14 @@ var lasting = map[string]bool{
 
 const lastingAgain = time.Hour
 
-// repeats is when each lasting warning was logged. There are as few as members.
+// repeats records when each lasting warning was logged. Its size grows only
+// with the number of members.
 type repeats struct {
 	mu     sync.Mutex
 	logged map[string]time.Time
 }
 
-// again says whether a warning is a lasting one that was logged of late.
+// again says whether a warning is a lasting one that was logged recently.
 func (r *repeats) again(e zapcore.Entry, fields []zapcore.Field) bool {
 	if e.Level != zapcore.WarnLevel || !lasting[e.Message] {
 		return false

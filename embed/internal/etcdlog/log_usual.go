@@ -8,10 +8,10 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// usual are warnings and errors of etcd's about what is normal in a member like
-// ours. They are logged as debug: a log that cries at every start and stop is
-// not read when it matters. An entry stands here only if what goes wrong under
-// the same words is seen elsewhere too.
+// usual are warnings and errors of etcd about normal events in a member like
+// ours. They are logged as debug: people stop reading a log that warns at every
+// start and stop. A message belongs here only if a real fault with the same
+// text is also reported elsewhere.
 var usual = map[string]string{
 	"Running http and grpc server on single port. This is not recommended for production.": "one unix socket is what we want; its clients are few",
 	"simple token is not cryptographically signed":                                         "auth is refused, so no token is ever made",
@@ -39,8 +39,8 @@ var usual = map[string]string{
 // that lasts there is no quorum, which Status says.
 const stillApplying = " since there are still pending configuration changes to apply"
 
-// waited reports whether a slow request only waited for a leader: those who read while the first one is
-// elected do. If that lasts there is no quorum, which Status says.
+// waited reports whether a slow request only waited for a leader, as reads do during the first
+// election. If that lasts there is no quorum, which Status says.
 func waited(e zapcore.Entry, fields []zapcore.Field) bool {
 	return e.Message == "apply request took too long" && slices.ContainsFunc(fields, func(f zapcore.Field) bool {
 		err, ok := f.Interface.(error)
@@ -48,7 +48,7 @@ func waited(e zapcore.Entry, fields []zapcore.Field) bool {
 	})
 }
 
-// calm is the level of a message.
+// calm returns the level at which a message is logged.
 func calm(e zapcore.Entry) zapcore.Level {
 	_, ok := usual[e.Message]
 	if (ok || strings.HasSuffix(e.Message, stillApplying)) && (e.Level == zapcore.WarnLevel || e.Level == zapcore.ErrorLevel) {

@@ -9,17 +9,18 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// MoreFiles is what helps where isNoFiles.
+// MoreFiles is the advice for errors that match IsNoFiles.
 const MoreFiles = "raise the limit of open files (LimitNOFILE= of the unit, or ulimit -n)"
 
 func IsNoFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// IsScarce says that the process had not enough of something, which says nothing of its data.
+// IsScarce reports whether the process ran out of files or memory. Such an error says nothing
+// about the data.
 func IsScarce(err error) bool { return IsNoFiles(err) || errors.Is(err, syscall.ENOMEM) }
 
-// Scarce is the refusal where isScarce.
+// Scarce returns the refusal for errors that match IsScarce.
 func Scarce(err error) error {
 	if errors.Is(err, syscall.ENOMEM) {
 		return problem.RefuseCause(ErrConfig, err, "no-memory", "the member cannot start because its process gets no more memory", err.Error(),
@@ -33,7 +34,7 @@ func Damaged(why string, cause error) error {
 	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); move the data directory aside and restore a snapshot, or let this node join anew")
 }
 
-// DamagedSo is damage for which there may be another cure than the usual one.
+// DamagedSo is like Damaged, with other advice.
 func DamagedSo(why string, cause error, do string) error {
 	return problem.RefuseCause(ErrDamaged, cause, "data-damaged", "the member's data is damaged", why, do)
 }

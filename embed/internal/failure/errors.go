@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/dirlock"
 )
 
-// What errors.Is finds in the errors of this package. Each of them travels in a
+// The sentinel errors of package embed, for errors.Is. Each comes in a
 // *problem.Error that says what is wrong, why, and what to do next.
 var (
 	ErrConfig         = errors.New("configuration is refused")

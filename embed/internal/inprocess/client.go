@@ -24,16 +24,16 @@ import (
 )
 
 // A Seam puts something between an in-process client and the server, for tests
-// that inject faults. Each function gets what it stands in front of; nil means
-// nothing in between. What a KV seam returns is subject to the client's own
-// read-retry, like an answer of the server.
+// that inject faults. Each function gets the service that it wraps; nil wraps
+// nothing. What a KV seam returns is subject to the client's own read-retry,
+// like an answer of the server.
 type Seam struct {
 	KV      func(pb.KVClient) pb.KVClient
 	Lease   func(pb.LeaseClient) pb.LeaseClient
 	Watcher func(clientv3.Watcher) clientv3.Watcher
 }
 
-// Gates are what each call into one member passes, in process and on its sockets alike.
+// Gates are the checks that each call into a member passes, in process and on its sockets alike.
 type Gates struct {
 	Store       store
 	Quota       quotaGate
@@ -62,11 +62,11 @@ type ServerConfig struct {
 
 	// Space returns the refusal of a write that needs space on the disk, or nil.
 	Space func() error
-	// Cluster, if not nil, stands in front of etcd's service of members.
+	// Cluster, if not nil, wraps etcd's cluster service.
 	Cluster func(pb.ClusterClient) pb.ClusterClient
 }
 
-// Server is one etcd server as clients see it: the shared half of them all.
+// Server is the part that all in-process clients of one etcd server share.
 type Server struct {
 	s     *etcdserver.EtcdServer
 	kv    pb.KVClient
@@ -112,18 +112,18 @@ type Calls struct {
 	Lease       pb.LeaseClient
 	Cluster     pb.ClusterClient
 	Maintenance pb.MaintenanceClient
-	Auth        grpc.ClientConnInterface // and whatever is not known here
+	Auth        grpc.ClientConnInterface // also gets all unknown methods
 	Watcher     clientv3.Watcher
 	Locks       v3lockpb.LockServer
 	Elections   v3electionpb.ElectionServer
 	Health      *health.Server
 	Life        context.Context
-	Endpoint    string // what clients name as theirs
+	Endpoint    string // the endpoint that clients report
 }
 
-// calls puts what a client needs around the server: the seam inside, then
-// reads that outlive a change of leader, no write that is sent twice, no call
-// that outlives the member.
+// calls wraps the server's services for a client. The seam is innermost. Around
+// it, reads are retried across a change of leader, writes are sent once, and
+// every call ends with the member.
 func (v *Server) calls(seam Seam) *Calls {
 	kv, lease := v.kv, v.lease
 	if seam.KV != nil {
@@ -159,12 +159,12 @@ func (v *Server) calls(seam Seam) *Calls {
 	return r
 }
 
-// FirstKeepAlive is clientv3's "answer to the first keep-alive"; one second
-// stands for its default of five.
+// FirstKeepAlive is clientv3's timeout for the first keep-alive answer. One
+// second here selects its default of five.
 const FirstKeepAlive = time.Second
 
-// NewClient is v3client.New with its faults mended: see calls, and a watcher
-// that cannot deadlock, and lease renewals without goroutines.
+// NewClient is like v3client.New, without its faults. It adds the rules of
+// calls, a watcher that cannot deadlock, and lease renewals without goroutines.
 func (v *Server) NewClient(seam Seam) (*clientv3.Client, *Calls) {
 	r := v.calls(seam)
 	return r.Client(v.s.Logger().Named("client")), r

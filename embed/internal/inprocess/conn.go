@@ -20,9 +20,10 @@ import (
 // inProcess is the endpoint of clients whose member has no socket.
 const inProcess = "in-process"
 
-// Connected returns an etcd client of a member's life whose connection makes its calls
-// by to. It never connects to anything. What clientv3.NewKV and its like make of the
-// client goes by that connection; the client's own halves are the caller's to set.
+// Connected returns an etcd client that ends with life. Its connection passes all
+// calls to the parameter to, and never dials. Services made by clientv3.NewKV and
+// similar functions use that connection. The caller must set the client's own
+// services.
 func Connected(life context.Context, log *zap.Logger, to grpc.ClientConnInterface) *clientv3.Client {
 	c, err := clientv3.New(clientv3.Config{Context: life, Logger: log, Endpoints: []string{inProcess}, DialOptions: []grpc.DialOption{
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, in, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, o ...grpc.CallOption) error {
@@ -35,14 +36,14 @@ func Connected(life context.Context, log *zap.Logger, to grpc.ClientConnInterfac
 			return nil, errors.New("calls are made in process, there is nothing to connect to")
 		}),
 	}})
-	if err != nil { // none that these options can bring
+	if err != nil { // these options cannot cause one
 		return clientv3.NewCtxClient(life, clientv3.WithZapLogger(log))
 	}
 	return c
 }
 
-// Invoke is grpc.ClientConnInterface's: it reaches what the client itself reaches, with
-// its rules.
+// Invoke implements grpc.ClientConnInterface, with the same services and rules as the
+// client.
 func (r *Calls) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
 	answer, err := r.answer(ctx, in)
 	if err == errOther {
@@ -54,7 +55,7 @@ func (r *Calls) Invoke(ctx context.Context, method string, in, out any, o ...grp
 	return Hand(out, answer)
 }
 
-// errOther is the answer to a request of another service than those of answer.
+// errOther is returned by answer for a request of a service that it does not handle.
 var errOther = errors.New("another service")
 
 func (r *Calls) answer(ctx context.Context, in any) (any, error) {
@@ -170,7 +171,7 @@ func (local) Header() (metadata.MD, error) { return nil, nil }
 func (local) Trailer() metadata.MD         { return nil }
 func (local) CloseSend() error             { return nil }
 
-// renewing is a stream of lease renewals as a connection has it.
+// renewing adapts a stream of lease renewals to grpc.ClientStream.
 type renewing struct {
 	local
 	to pb.Lease_LeaseKeepAliveClient
@@ -187,7 +188,7 @@ func (s renewing) RecvMsg(m any) error {
 	return Hand(m, r)
 }
 
-// asking is a request with an answer in parts as a connection has it.
+// asking adapts a call with a streamed answer to grpc.ClientStream.
 type asking[In, Out any] struct {
 	local
 	ask    func(context.Context, *In, ...grpc.CallOption) (grpc.ServerStreamingClient[Out], error)

@@ -11,15 +11,15 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// watches is a stream of watches as a connection has it, on the client's own watcher:
-// what clientv3.NewWatcher makes of a client in process watches by it. Sending never
-// waits for who reads, or the two could wait for each other (etcd#18879).
+// watches is a gRPC watch stream on top of the client's own watcher.
+// clientv3.NewWatcher uses it for an in-process client. Sending never waits for the
+// reader, or the two could deadlock (etcd#18879).
 type watches struct {
 	local
 	to  clientv3.Watcher
 	out chan watched
 
-	// Of the one goroutine that sends.
+	// Owned by the one goroutine that sends.
 	open    map[int64]context.CancelFunc
 	nextID  int64
 	created chan struct{} // closed once the last watch has said that it was created
@@ -96,8 +96,9 @@ func (w *watches) create(r *pb.WatchCreateRequest) {
 	}()
 }
 
-// follow passes on what a watch says. What ends one for a reason other than a compaction
-// ends all of the stream, as on a connection: the member has stopped, or has no leader.
+// follow passes on a watch's responses. If the watch is cancelled, but not by a
+// compaction, the whole stream ends, as on a connection. The member has then stopped or
+// has no leader.
 func (w *watches) follow(id int64, from clientv3.WatchChan) {
 	compacted := false
 	for e := range from {
@@ -113,7 +114,8 @@ func (w *watches) follow(id int64, from clientv3.WatchChan) {
 	}
 }
 
-// begin says that a watch was created, or why not: clients go by the order of these answers.
+// begin sends a watch's created response, or its refusal. Clients match these responses to
+// their requests by order.
 func (w *watches) begin(id int64, from clientv3.WatchChan) {
 	first, ok := <-from
 	switch {

@@ -10,14 +10,14 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// copyAnswers gives callers answers that are theirs to write into. A connection copies each
-// answer; in process, etcd hands out its own memory in two places:
-//   - a read of keys only has the keys of the store's index. A program that edits one in
-//     place, as for where the next page begins, would rename it on this member alone;
-//   - a put that keeps the value and returns what was there has the bytes that all
-//     watches of the key are given.
+// copyAnswers gives callers answers that they may modify. A connection copies each
+// answer. In process, etcd hands out its own memory in two places:
+//   - A keys-only read returns the keys of the store's index. A program that edits such a
+//     key, for example to find the next page, would rename it on this member alone.
+//   - A put that keeps the value and returns the previous one shares those bytes with all
+//     watches of the key.
 //
-// Whatever else an answer holds was decoded or made for it.
+// All other parts of an answer are decoded or built for that answer.
 type copyAnswers struct {
 	pb.KVClient
 	server pb.KVServer
@@ -33,7 +33,7 @@ func (k copyAnswers) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.C
 	return r, err
 }
 
-// RangeStream is what etcd's adapter lacks. The service changes the request.
+// RangeStream is missing in etcd's adapter. The request is cloned because the service changes it.
 func (k copyAnswers) RangeStream(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
 	return stream(ctx, k.life, k.store, func(out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
 		return k.server.RangeStream(proto.Clone(in).(*pb.RangeRequest), ownParts{out})

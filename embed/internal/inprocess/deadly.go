@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Deadly refuses requests that etcd takes and then dies of. Those that are written into the log end
-// all members, and again at each start. TestEveryRPC looks for more of them.
+// Deadly refuses requests that etcd accepts and then crashes on. If such a request reaches the log,
+// it ends all members, and again at each start. TestEveryRPC looks for more of them.
 func Deadly(s *etcdserver.EtcdServer, req any) error {
 	switch r := req.(type) {
 	case *pb.StatusRequest:
@@ -41,8 +41,8 @@ func Deadly(s *etcdserver.EtcdServer, req any) error {
 	return nil
 }
 
-// isValue refuses numbers that stand for nothing. etcd reads its log for them when it changes the
-// version of its database, and panics at one.
+// isValue refuses unknown enum values. etcd scans its log when it changes the version of its
+// database, and panics at such a value.
 func isValue(e protoreflect.Enum) error {
 	if d := e.Descriptor(); d.Values().ByNumber(e.Number()) == nil {
 		return status.Errorf(codes.InvalidArgument, "%d is no %s", e.Number(), d.Name())

@@ -15,8 +15,8 @@ import (
 )
 
 // retryKV repeats reads over a change of leader until their context ends, and
-// sends every write exactly once. A guarded write that is sent again reports
-// "not acquired" while its first sending holds, so only the caller, who knows
+// sends every write exactly once. A repeated guarded write would report "not
+// acquired" although the first one succeeded. So only the caller, which knows
 // what its key means, may try again.
 type retryKV struct {
 	pb.KVClient
@@ -27,8 +27,8 @@ func (r *retryKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Call
 	return read(ctx, r.Caller, func(ctx context.Context) (*pb.RangeResponse, error) { return r.KVClient.Range(ctx, in, o...) })
 }
 
-// RangeStream reads what a majority has by a read of its own, which is repeated; the rest
-// needs this member alone.
+// RangeStream first makes a small read with the request's consistency, which is retried.
+// The stream itself then needs only this member.
 func (r *retryKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
 	return &lazy[pb.RangeStreamResponse]{open: func() (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
 		if _, err := r.Range(ctx, &pb.RangeRequest{Key: in.Key, CountOnly: true, Serializable: in.Serializable}, o...); err != nil {
@@ -70,7 +70,7 @@ type Caller struct {
 	Life        context.Context
 	Leaderships *leaderships
 	Log         *slog.Logger
-	server      *etcdserver.EtcdServer // asked for its leader; nil where etcd has asked it
+	server      *etcdserver.EtcdServer // asked for its leader; nil if etcd has already checked that
 }
 
 // Once makes one call that ends when ctx or the member does.
@@ -82,7 +82,7 @@ func Once[T any](ctx context.Context, c Caller, f func(context.Context) (T, erro
 	return Call(ctx, c, f)
 }
 
-// Call is once for calls that are known to have a leader if they require one.
+// Call is like Once, but does not check for a leader.
 func Call[T any](ctx context.Context, c Caller, f func(context.Context) (T, error)) (v T, err error) {
 	var zero T
 	if c.Life.Err() != nil {
@@ -97,7 +97,7 @@ func Call[T any](ctx context.Context, c Caller, f func(context.Context) (T, erro
 		return zero, context.Cause(c.Life)
 	}
 	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-		err = rpctypes.ErrGRPCTimeout // etcd's own time was over, not the caller's
+		err = rpctypes.ErrGRPCTimeout // etcd's own timeout expired, not the caller's
 	}
 	return v, err
 }
@@ -141,7 +141,7 @@ func read[T any](ctx context.Context, c Caller, f func(context.Context) (T, erro
 	}
 }
 
-// Passing reports whether an error is one that a later try may not meet.
+// Passing reports whether an error is temporary.
 func Passing(err error) bool {
 	switch rpctypes.Error(err) {
 	case rpctypes.ErrNoLeader, rpctypes.ErrNotLeader, rpctypes.ErrLeaderChanged,
@@ -188,8 +188,8 @@ func NeedsSpace(t *pb.TxnRequest) bool {
 }
 
 // guardKV refuses what needs space while the disk is nearly full, or the database at
-// its quota. Deletes and compaction pass: they are how space is made. What reads the
-// store does so while that is open.
+// its quota. Deletes and compaction pass: they are how space is made. Calls that
+// read the store keep it open meanwhile.
 type guardKV struct {
 	pb.KVClient
 	space func() error

@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// clientv3.WithRequireLeader has a call fail with ErrNoLeader, rather than wait, while its
-// member knows of no raft leader. etcd's server sees to that for calls on the socket; these
-// are its rules, and clientv3's, for those in process.
+// clientv3.WithRequireLeader makes a call fail with ErrNoLeader, rather than wait, while
+// its member knows no raft leader. etcd's server does that for calls on the socket. This
+// file applies the same rules, and clientv3's, to calls in process.
 
 // leaderPatience is how long clientv3 repeats a refused call that it may repeat.
 const leaderPatience = 2500 * time.Millisecond
@@ -36,7 +36,7 @@ func (c Caller) leader(ctx context.Context) error {
 	return rpctypes.ErrGRPCNoLeader
 }
 
-// awaitLeader does so after some patience.
+// awaitLeader is like leader, but first waits up to leaderPatience for a leader.
 func (c Caller) awaitLeader(ctx context.Context) error {
 	for end := time.Now().Add(leaderPatience); ; {
 		err := c.leader(ctx)
@@ -49,7 +49,7 @@ func (c Caller) awaitLeader(ctx context.Context) error {
 	}
 }
 
-// absences end the streams that require a leader once there was none for some elections.
+// absences ends the streams that require a leader after several election timeouts without one.
 type absences struct{ leaderships }
 
 // Follow looks for a leader as etcd does for the streams on the socket.
@@ -65,8 +65,8 @@ func (a *absences) Follow(life context.Context, s *etcdserver.EtcdServer, electi
 	}
 }
 
-// Bound returns ctx, which also ends, with ErrNoLeader as its cause, for want of a leader
-// if it requires one.
+// Bound returns ctx. If ctx requires a leader, the result also ends when the leader stays
+// away, with ErrNoLeader as its cause.
 func (a *absences) Bound(ctx context.Context) context.Context {
 	if a == nil || !RequiresLeader(ctx) {
 		return ctx

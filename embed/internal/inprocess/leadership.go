@@ -12,16 +12,16 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A write goes to the raft leader. If that one dies or steps down, the write may
-// get lost on the way, and etcd waits for its answer until the caller's time is
-// over. So a write belongs to a leadership, which ends when there is another leader and
-// this member has done all that was passed on to that one, and a little later.
+// A write goes to the raft leader. If the leader dies or steps down, the write may get
+// lost, and etcd waits for the answer until the caller's deadline. So each write
+// belongs to a leadership. A leadership ends shortly after there is a new leader and
+// this member has applied all that the new leader took over.
 //
-// Where the leader's process is known to have ended, nobody passes on any more what that
-// one had: its leadership ends sooner. What is written from then on waits for the next leader.
+// If the leader's process is known to have ended, it can forward no more writes, so its
+// leadership ends sooner. Later writes wait for the next leader.
 //
-// Whoever is told that a leadership ended knows no more than after any other error of
-// a write: it may have taken effect, and still may.
+// A write whose leadership ended has an unknown outcome, as after any other error. It
+// may have taken effect, and still may.
 type leaderships struct {
 	now atomic.Pointer[leadership]
 
@@ -36,7 +36,7 @@ type orphaned struct {
 }
 
 type leadership struct {
-	ctx context.Context // of the member's life
+	ctx context.Context // derived from the member's life
 	end context.CancelCauseFunc
 }
 
@@ -59,8 +59,8 @@ func (r *leaderships) Doom(leader uint64) {
 	r.orphaned = append(r.orphaned, orphaned{r.now.Load(), leader})
 }
 
-// Orphan begins a leadership after the leader was forgotten, unless it has done so or another leader
-// has begun one.
+// Orphan begins a new leadership after the leader was forgotten. It does nothing if a new leadership
+// has begun since Doom.
 func (r *leaderships) Orphan(life context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -92,11 +92,11 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 		}
 		changed = s.LeaderChangedNotify()
 		if !led {
-			continue // the first leader: what was written before has waited for it
+			continue // the first leader: earlier writes have waited for it
 		}
 		old, dead := r.next(life), r.takeOrphaned()
-		// A new leader answers no read before it has committed what it took over,
-		// and a read waits until this member has done that too.
+		// A new leader answers no read before it has committed what it took over, and a
+		// read waits until this member has applied that.
 		for pause := time.Millisecond; s.LinearizableReadNotify(life) != nil && wait.Sleep(life, pause); {
 			pause = min(2*pause, MaxPause)
 		}
@@ -107,10 +107,10 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 // orphanShare divides the grace for a dead leader's writes: 2 ms with the usual timing.
 const orphanShare = 250
 
-// end ends the leadership before this leader's, and earlier those of leaders that are dead.
+// end ends the previous leadership after grace. It ends the leaderships of dead leaders earlier.
 func end(life context.Context, grace time.Duration, leader uint64, old *leadership, dead []orphaned) {
 	// A write that began as the leader was forgotten went to the next one, with the read above. It
-	// gets a moment for its answer; if that is too short, it ends as the lost ones do.
+	// gets a moment for its answer; if that is too short, it fails like a lost write.
 	wait.Sleep(life, grace/orphanShare)
 	late := []*leadership{old}
 	for _, o := range dead {

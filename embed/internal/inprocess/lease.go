@@ -87,9 +87,9 @@ func (s *LivingStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	return resp, err
 }
 
-// directLease is the lease half of the server without gRPC: a renewal is a
-// direct call, made by whoever waits for its answer. etcd's own adapter starts
-// two goroutines and four channels for each KeepAliveOnce.
+// directLease is the lease service without gRPC. A renewal is a direct call on
+// the goroutine that waits for its answer. etcd's own adapter starts two
+// goroutines and four channels for each KeepAliveOnce.
 type directLease struct {
 	pb.LeaseClient
 	s     *etcdserver.EtcdServer
@@ -113,7 +113,7 @@ func (l *directLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) 
 
 // renewals is a keep-alive stream without goroutines: Send notes the lease,
 // Recv renews it. Send never blocks. clientv3 sends each of its leases at most
-// twice a second, so what waits is bounded by its leases.
+// twice a second, so the number of its leases bounds the queue.
 type renewals struct {
 	grpc.ClientStream // only for the methods nobody calls in process
 	ctx               context.Context
@@ -183,9 +183,9 @@ func (r *renewals) next() (id int64, ok, closed bool) {
 	return id, true, r.closed
 }
 
-// renew fills the header before it renews, like etcd's lease server: filled
-// after, a lease revoked at revision 3 could be answered "alive" at revision 4,
-// and the term could be a later leader's than the one that renewed.
+// renew fills the header before it renews, like etcd's lease server. With a
+// later header, a lease revoked at revision 3 could be answered "alive" at
+// revision 4, and the term could be a later leader's than the one that renewed.
 func (r *renewals) renew(id int64) (*pb.LeaseKeepAliveResponse, error) {
 	resp := &pb.LeaseKeepAliveResponse{ID: id, Header: &pb.ResponseHeader{
 		ClusterId: uint64(r.s.Cluster().ID()),
@@ -209,7 +209,7 @@ func (r *renewals) Header() (metadata.MD, error) { return nil, nil }
 func (r *renewals) Trailer() metadata.MD         { return nil }
 
 // renewError gives etcd's errors the codes they have on the wire, by which
-// clientv3 tells a passing one from a final one.
+// clientv3 tells a temporary error from a final one.
 func renewError(err error) error {
 	switch {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):

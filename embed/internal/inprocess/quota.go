@@ -16,19 +16,19 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// quotaGate makes etcd's "no space" a refusal. etcd looks at the quota before it
-// sends a write, and again when the write's turn comes. What finds the quota reached
-// only then takes effect, and is answered as if it had not: a lock would be held by
-// nobody, and a queue have an item twice.
+// quotaGate makes sure that "no space" means that a write had no effect. etcd checks
+// the quota before it proposes a write, and again when it applies it. A write that
+// fails only the second check takes effect, but is reported as refused. A lock would
+// then have no holder, or a queue would get an item twice.
 type quotaGate struct {
 	Srv     atomic.Pointer[etcdserver.EtcdServer] // nil until the member runs
-	Reached atomic.Bool                           // at some time: alarms are worth a look
+	Reached atomic.Bool                           // the quota was reached at some time, so check the alarms
 }
 
 var errQuotaReached = status.Error(codes.Unavailable, "the database reached its quota during this write, and nobody knows whether it took effect")
 
-// Spend makes a call that may need space. "No space" is said only of what was not
-// sent.
+// Spend makes a call that may need space. It returns "no space" only for a write
+// that was not sent.
 func Spend[T any](ctx context.Context, g *quotaGate, req any, next func(context.Context) (T, error)) (T, error) {
 	if g.isFull(ctx, req) {
 		var zero T
@@ -42,8 +42,8 @@ func Spend[T any](ctx context.Context, g *quotaGate, req any, next func(context.
 	return v, err
 }
 
-// isFull says whether the cluster has no space for req, and sees that all members
-// know.
+// isFull reports whether the cluster has no space for req. If so, it raises the
+// alarm for all members.
 func (g *quotaGate) isFull(ctx context.Context, req any) bool {
 	s := g.Srv.Load()
 	if s == nil || !takesSpace(req) {
@@ -55,7 +55,7 @@ func (g *quotaGate) isFull(ctx context.Context, req any) bool {
 	quota := s.Cfg.QuotaBackendBytes
 	full := quota > 0 && s.Backend().Size()+int64(new(storage.BackendQuota).Cost(req)) >= quota
 	if full && !isAlarmed(s) {
-		// If this is not heard, the next write says it again.
+		// If this call fails, the next write raises the alarm again.
 		s.Alarm(ctx, &pb.AlarmRequest{MemberID: uint64(s.MemberID()), Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE})
 	}
 	return full
@@ -75,10 +75,10 @@ func takesSpace(req any) bool {
 	return false
 }
 
-// Past makes the call of next without etcd's own look at the quota. That is a look at the
-// database with which the server began, also when a copy of the leader's has long taken
-// its place: a member whose old file was full would refuse for ever, and raise the alarm
-// for all each time.
+// Past makes the call of next without etcd's own quota check. That check uses the
+// database with which the server started, even after a copy from the leader has replaced
+// it. A member whose old file was full would refuse writes for ever, and raise the alarm
+// each time.
 func (g *quotaGate) Past(ctx context.Context, req any, next grpc.UnaryHandler) (any, error) {
 	s := g.Srv.Load()
 	if s == nil {

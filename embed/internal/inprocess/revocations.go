@@ -8,20 +8,21 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Only the raft leader ends leases that nobody renewed. But one that was stopped for
-// longer than a lease lasts finds them all overdue when it goes on, and asks whether it
-// still leads only if its clock has not ticked lately (isActive in etcd's server.go;
-// etcd#15247). By the time it proposes to end them it may follow the next leader, who has
-// renewed them all, and raft hands the proposals on to that one.
+// Only the raft leader revokes expired leases. But a leader that was paused for longer
+// than a lease lasts finds all leases overdue when it resumes. It checks that it still
+// leads only if its clock has not ticked lately (isActive in etcd's server.go;
+// etcd#15247). By the time it proposes the revocations, it may follow a new leader that
+// has renewed the leases. raft then forwards the proposals to that leader.
 //
-// So a member that hands a proposal on has no business ending leases, unless a client
-// asked it to: revocations remember who was asked for, and keeps others from leaving.
+// So a follower must not forward a revocation unless a client asked for it.
+// revocations records the leases that clients asked to revoke; the raft port drops
+// all other revocations.
 type revocations struct {
 	mu    sync.Mutex
 	asked map[int64]int // by lease: the calls that are under way
 }
 
-// Ask notes a client's call to end a lease, until done.
+// Ask records a client's call to revoke a lease, until done is called.
 func (r *revocations) Ask(lease int64) (done func()) {
 	r.add(lease, 1)
 	return func() { r.add(lease, -1) }

@@ -19,30 +19,30 @@ const (
 	// a database: one of the default quota, at a megabyte a second.
 	rewriteMost = 10 * time.Minute
 
-	// copyStill is how long nothing of a copy may be taken while somebody waits to rewrite the file.
+	// copyStill is how long a copy may make no progress while a rewrite waits.
 	copyStill = 10 * time.Second
 )
 
-// Rewrites keeps apart who rewrites (defragments) the file of the database and who copies it. bolt
-// closes no file that is being read, and etcd takes all its locks before it asks bolt to: all reads
-// and writes would wait for the reader, who may be a process that somebody has paused. So a rewrite
-// waits here, before any lock of etcd's is taken.
+// Rewrites keeps rewrites (defragmentation) and copies of the database file apart. bolt cannot
+// close a file that is being read, and etcd takes all its locks before it tries. All reads and
+// writes would then wait for the reader, which may be a paused process. So a rewrite waits here,
+// before any lock of etcd's is taken.
 type Rewrites struct {
 	mu      sync.Mutex
 	copies  map[*FileCopy]struct{} // under way
 	busy    bool                   // the file is being rewritten
-	waiting int                    // rewrites: no copy begins before them
+	waiting int                    // waiting rewrites; no copy begins before them
 	changed chan struct{}          // closed when one of these changes; nil if nobody waits
 
-	begun, ended atomic.Int64              // how often the file was rewritten; nothing is read meanwhile, however healthy the disk
-	since        atomic.Pointer[time.Time] // the last one
+	begun, ended atomic.Int64              // counts of rewrites; a rewrite blocks all reads, even on a healthy disk
+	since        atomic.Pointer[time.Time] // when the last rewrite began
 }
 
 // A FileCopy is a copy of the database under way.
 type FileCopy struct {
 	of    *Rewrites
-	taken atomic.Int64 // when some of it was last taken, in nanoseconds
-	cut   func()       // ends a copy that waits for its reader; nil for one that waits for nobody
+	taken atomic.Int64 // when the reader last made progress, in nanoseconds
+	cut   func()       // ends a copy that waits for its reader; nil if the copy has no reader
 }
 
 var (
@@ -50,8 +50,8 @@ var (
 	ErrCutOff   = fmt.Errorf("this copy of the database was ended: nothing of it was taken for %v, and its file is to be rewritten", copyStill)
 )
 
-// Begin waits until nobody copies the file, and keeps copies out until end is called. Of the time of
-// ctx it leaves some, so that the caller hears what it waited for.
+// Begin waits until no copy is running, and blocks new copies until end is called. It gives up
+// before the deadline of ctx, so that the caller learns the reason.
 func (r *Rewrites) Begin(ctx context.Context) (end func(), err error) {
 	if last, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
@@ -84,7 +84,7 @@ func (r *Rewrites) Begin(ctx context.Context) (end func(), err error) {
 	}, nil
 }
 
-// Copying waits until nobody rewrites the file, and keeps it from being rewritten until the copy has
+// Copying waits until no rewrite is running or waiting, and blocks rewrites until the copy has
 // ended. cut is called if the copy stands still while a rewrite waits.
 func (r *Rewrites) Copying(ctx context.Context, cut func()) (*FileCopy, error) {
 	r.mu.Lock()
@@ -97,8 +97,8 @@ func (r *Rewrites) Copying(ctx context.Context, cut func()) (*FileCopy, error) {
 	return r.add(cut), nil
 }
 
-// CopiedAlready is copying for a copy that reads the file already. It is refused while the file is
-// being rewritten, which waits for it then.
+// CopiedAlready is like Copying, for a copy that already reads the file. It fails during a
+// rewrite, because that rewrite would wait for the copy.
 func (r *Rewrites) CopiedAlready(cut func()) (c *FileCopy, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,7 +154,7 @@ func (r *Rewrites) tell() {
 	}
 }
 
-// cutStill ends copies whose reader takes nothing any more.
+// cutStill ends copies whose reader has stopped reading.
 func (r *Rewrites) cutStill() {
 	for c := range r.copies {
 		if c.cut != nil && time.Since(time.Unix(0, c.taken.Load())) >= copyStill {
@@ -163,13 +163,14 @@ func (r *Rewrites) cutStill() {
 	}
 }
 
-// Excuse tells whether a read had to wait that began when so many had ended.
+// Excuse reports whether a rewrite may have delayed a read. ended is the result
+// of Count when the read began.
 func (r *Rewrites) Excuse(ended int64) bool {
 	since := r.since.Load()
 	return r.begun.Load() > ended && since != nil && time.Since(*since) < rewriteMost
 }
 
-// CutOff is err, or why the copy under ctx was ended.
+// CutOff returns err, or ErrCutOff as a status if the copy under ctx was cut off.
 func CutOff(ctx context.Context, err error) error {
 	if err != nil && context.Cause(ctx) == ErrCutOff {
 		return status.Error(codes.Aborted, ErrCutOff.Error())

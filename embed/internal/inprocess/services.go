@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// service is one of etcd's services beside keys, leases and watches, in the place of
-// a connection to it: each call is made once, and ends with the member.
+// service stands in for a connection to an etcd service other than keys, leases and
+// watches. Each call is made once, and ends with the member.
 type service struct {
 	Caller
 	store  *store
@@ -51,13 +51,13 @@ func (service) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _
 	return nil, status.Error(codes.Unimplemented, method)
 }
 
-// Hand copies a message, which a connection would write and read.
+// Hand copies a message, as a connection would.
 func Hand(to, from any) error {
 	proto.Merge(to.(proto.Message), from.(proto.Message))
 	return nil
 }
 
-// maintenance differs from etcd's service in what that cannot do in process.
+// maintenance replaces the calls of etcd's service that do not work in process.
 type maintenance struct {
 	pb.MaintenanceClient
 	Caller
@@ -77,8 +77,8 @@ func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grp
 	})
 }
 
-// Defragment does not tell gRPC's health service, as etcd's does: there is none, and
-// etcd panics.
+// Defragment skips the report to gRPC's health service. In process there is none,
+// and etcd's own Defragment would panic.
 func (m *maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest, _ ...grpc.CallOption) (*pb.DefragmentResponse, error) {
 	return Once(ctx, m.Caller, func(ctx context.Context) (*pb.DefragmentResponse, error) {
 		end, err := m.rewrites.Begin(ctx)

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// store keeps etcd's database open for as long as it is read. A read of a closed one is a
-// panic, which ends the process, or waits for ever. etcd does not see to that: it means to
-// have no more calls when it stops.
+// store keeps etcd's database open for as long as it is read. A read of a closed database
+// panics or waits for ever. etcd does not prevent it: it assumes that no calls are left
+// when it stops.
 type store struct {
 	mu      sync.RWMutex
 	closing bool
@@ -21,8 +21,8 @@ type store struct {
 	services []*grpc.Server // on the socket
 }
 
-// Enter is to be called before a read that may come while the server stops, and leave after
-// it. Without ok the store is being closed. A nil store is left to itself.
+// Enter must be called before a read that may overlap the server's stop, and Leave after
+// it. If ok is false, the store is being closed. A nil store allows every read.
 func (s *store) Enter() (ok bool) {
 	if s == nil {
 		return true
@@ -51,9 +51,9 @@ func Reading[T any](s *store, f func() (T, error)) (T, error) {
 	return f()
 }
 
-// Keep has the server wait for the readers before it closes its store. They end with the
-// member, which has ended by then or is about to; but not one who sends to another process
-// that takes nothing, until it is cut off.
+// Keep makes the server wait for the readers before it closes its store. Readers end with
+// the member, which has ended by then or is about to. A reader that sends to a stuck
+// process does not end, so it is cut off after DeadPatience.
 func (s *store) Keep(e *etcdserver.EtcdServer) {
 	wait := sync.OnceFunc(func() {
 		<-e.StoppingNotify()
@@ -87,7 +87,7 @@ func (s *store) cut() {
 }
 
 // WhileOpen answers other members' requests that read the store only while it is open.
-// Messages of raft do not, and go on until the server has ended.
+// raft's messages do not read it, and go on until the server has ended.
 func (s *store) WhileOpen(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if q.URL.Path == "/version" || q.URL.Path == etcdserver.PeerHashKVPath {
@@ -101,6 +101,6 @@ func (s *store) WhileOpen(h http.Handler) http.Handler {
 	})
 }
 
-// DeadPatience is how long Stop waits for a member that died: most likely, what
-// has not ended by then never will.
+// DeadPatience is how long Stop waits for a member that died. A goroutine that
+// has not ended by then most likely never will.
 const DeadPatience = time.Second

@@ -7,9 +7,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// stream returns an answer in parts that serve sends. It ends with ctx, with the member,
-// and when serve returns; it keeps the store open meanwhile. A part waits until it is
-// taken, so no more than one is in memory.
+// stream returns a client stream of the messages that serve sends. It ends with ctx,
+// with the member, and when serve returns; it keeps the store open meanwhile. A message
+// waits until it is received, so no more than one is in memory.
 func stream[T any](ctx context.Context, life context.Context, store *store, serve func(grpc.ServerStreamingServer[T]) error) (grpc.ServerStreamingClient[T], error) {
 	if life.Err() != nil {
 		return nil, context.Cause(life)
@@ -40,7 +40,7 @@ func stream[T any](ctx context.Context, life context.Context, store *store, serv
 type taker[T any] struct {
 	local
 	parts chan *T
-	err   error // of the end; written before parts is closed
+	err   error // why the stream ended; written before parts is closed
 }
 
 func (f *taker[T]) Recv() (*T, error) {
@@ -78,8 +78,7 @@ func (s *sender[T]) Send(p *T) error {
 	}
 }
 
-// lazy is an answer in parts that is asked for when the first is wanted: on a connection,
-// too, errors come with the parts.
+// lazy opens the stream at the first Recv. On a connection, too, errors come from Recv.
 type lazy[T any] struct {
 	grpc.ServerStreamingClient[T]
 	open func() (grpc.ServerStreamingClient[T], error)

@@ -22,11 +22,11 @@ var errWatcherClosed = errors.New("watcher is closed")
 // store and one goroutine to itself, so no watch can wait for another. DESIGN.md
 // of this package says why it replaces clientv3's own.
 //
-// It differs from the watcher of a remote client in this: a watch ends with
-// ErrStopped when the server stops (a remote one waits for the server to come
-// back); revisions are never fragmented (WithFragment has no effect); events
-// wait in the store and not in memory when the consumer is slow, so a consumer
-// too far behind a compaction gets ErrCompacted; a learner serves watches.
+// It differs from a remote client's watcher in four ways. A watch ends with
+// ErrStopped when the server stops; a remote watch waits for the server to
+// return. Revisions are never fragmented, so WithFragment has no effect. Events
+// for a slow consumer wait in the store, not in memory, so a consumer behind a
+// compaction gets ErrCompacted. A learner serves watches.
 type watcher struct {
 	server   *etcdserver.EtcdServer
 	election time.Duration
@@ -49,7 +49,7 @@ type watcher struct {
 	ended    cause // why there are no new watches, if not 0
 	watches  map[*watch]struct{}
 	required int  // how many of watches require a leader
-	seen     bool // one of them was opened, so there was a leader, since the last look
+	seen     bool // such a watch was opened since the last check, so there was a leader
 }
 
 // newWatcher returns a watcher on s, which must have been started. life closes
@@ -74,8 +74,8 @@ func startWatcher(s *etcdserver.EtcdServer, life <-chan struct{}, election time.
 	if w.election <= 0 {
 		w.election = time.Second
 	}
-	// The server waits for what is attached to it before it closes its store,
-	// and supervise waits for every pump: no pump reads a closed store.
+	// The server waits for attached goroutines before it closes its store, and
+	// supervise waits for every pump: no pump reads a closed store.
 	supervise := sync.OnceFunc(w.supervise)
 	s.GoAttach(supervise)
 	select {
@@ -117,10 +117,10 @@ func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 
 // RequestProgress asks for a progress response in all open watches whose ctx has
 // the same outgoing metadata as ctx (clientv3 has one stream, and so one scope of
-// progress, for each metadata). It does not block: each watch answers when it
-// has delivered everything up to the revision the store had at the request; the
-// answers to several requests may be one. A watch of a revision that is still to
-// come answers after that revision.
+// progress, for each metadata). It does not block: each watch answers when it has
+// delivered everything up to the revision the store had at the request; the
+// answers to several requests may be one. A watch that starts at a future
+// revision answers after that revision.
 func (w *watcher) RequestProgress(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -176,7 +176,7 @@ func (w *watcher) Close() error {
 	}
 }
 
-// add takes h in, or says why it cannot.
+// add registers h, or returns why it cannot.
 func (w *watcher) add(h *watch) cause {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -186,8 +186,8 @@ func (w *watcher) add(h *watch) cause {
 	case w.ended != 0:
 		return w.ended
 	}
-	// Adding under the lock under which ended is set: nothing is added once
-	// somebody waits.
+	// ended is set under the same lock, so no watch is added once the wait has
+	// begun.
 	w.pumps.Add(1)
 	w.all.Add(1)
 	w.watches[h] = struct{}{}
@@ -221,14 +221,15 @@ func (w *watcher) header(rev int64) *pb.ResponseHeader {
 	}
 }
 
-// failure is the last response of a watch, whose Err is made from reason: an
-// error of package rpctypes if reason is the text of one.
+// failure returns the last response of a watch. If reason is the text of an
+// rpctypes error, Err returns that error.
 func (w *watcher) failure(reason string) *clientv3.WatchResponse {
 	return &clientv3.WatchResponse{Header: w.header(0), Canceled: true, CancelReason: reason}
 }
 
-// final is the last response of a watch that ended for c; nil if it ends
-// without one, as clientv3's do when they are cancelled or closed.
+// final returns the last response of a watch that ended for c. It returns nil
+// for a cancelled or closed watch, which gets no last response in clientv3
+// either.
 func (w *watcher) final(c cause) *clientv3.WatchResponse {
 	switch c {
 	case causeStopped:
@@ -249,7 +250,7 @@ func (w *watcher) progressInterval() time.Duration {
 	return v3rpc.GetProgressReportInterval() // 10 minutes and up to a tenth more
 }
 
-// refused is the channel of a watch that never was.
+// refused returns the channel of a watch that was never opened.
 func refused(final *clientv3.WatchResponse) clientv3.WatchChan {
 	out := make(chan clientv3.WatchResponse, 1)
 	if final != nil {

@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// response is the consumer's own copy of r: the store gives the same KeyValue
-// to all watchers, and the bytes of a key are those in its index, so a consumer
-// that writes into what it got would damage both.
+// response returns the consumer's own copy of r. The store gives the same
+// KeyValue to all watchers, and the bytes of a key are those in its index. A
+// consumer that modified them would damage both.
 func (h *watch) response(r mvcc.WatchResponse) clientv3.WatchResponse {
 	out := clientv3.WatchResponse{Header: h.w.header(r.Revision)}
 	if len(r.Events) == 0 {
@@ -31,7 +31,7 @@ func (h *watch) response(r mvcc.WatchResponse) clientv3.WatchResponse {
 // previous is the key as it was before kv; nil if that has been compacted
 // meanwhile, as it is for remote clients.
 func (h *watch) previous(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
-	// Not under the watch's context: it must not turn into a missing value.
+	// Not under the watch's context: its end must not look like a missing value.
 	r, err := h.w.server.Watchable().Range(context.Background(), kv.Key, nil, mvcc.RangeOptions{Rev: kv.ModRevision - 1})
 	if err != nil || len(r.KVs) == 0 {
 		return nil
@@ -78,7 +78,7 @@ func watchRange(op clientv3.Op) (key, end []byte) {
 	return key, end
 }
 
-// filters are what drops the events op does not want.
+// filters returns the filters that drop the events op does not want.
 func filters(op clientv3.Op) (f []mvcc.FilterFunc) {
 	if op.IsFilterPut() {
 		f = append(f, func(e *mvccpb.Event) bool { return e.Type == mvccpb.Event_PUT })

@@ -66,12 +66,12 @@ func newWatch(ctx context.Context, w *watcher, op clientv3.Op, scope string, req
 func (h *watch) open(op clientv3.Op) (err error) {
 	key, end := watchRange(op)
 	h.stream = h.w.stream()
-	// Not with the user's context: the store ends the trace span it finds there
-	// when the watch is cancelled, and that one is the user's.
+	// Not with the user's context: on cancel, the store would end the user's trace
+	// span.
 	h.id, err = h.stream.Watch(context.Background(), clientv3.AutoWatchID, key, end, op.Rev(), filters(op)...)
 	if err == nil && op.IsCreatedNotify() {
-		// The revision is read after the watch was registered, so whatever comes
-		// after it will be seen.
+		// The revision is read after the watch was registered, so the watch sees all
+		// later revisions.
 		h.out <- clientv3.WatchResponse{Header: h.w.header(h.stream.Rev()), Created: true}
 	}
 	return err
@@ -100,13 +100,13 @@ func (h *watch) requestProgress() {
 func (h *watch) wake() {
 	select {
 	case h.poke <- struct{}{}:
-	default: // it will look at everything when it takes that one
+	default: // a signal is pending; the pump checks everything when it gets that
 	}
 }
 
-// run is the watch's goroutine. When out is closed nothing is left in the store,
-// unless the server stops or has died: then the consumer is told first, because
-// the store of a dead server may never let go of its lock.
+// run is the watch's goroutine. Normally it cleans up in the store before it
+// closes out. If the server stops or has died, it tells the consumer first: a
+// dead server's store may never release its lock.
 func (h *watch) run() {
 	defer h.w.all.Done()
 	defer h.w.pumps.Done()
@@ -167,7 +167,7 @@ func (h *watch) pump() *clientv3.WatchResponse {
 		case r := <-h.stream.Chan():
 			mvcc.ReportEventReceived(len(r.Events))
 			if r.WatchID != h.id {
-				continue // of the stream's user before us; giveBack leaves none
+				continue // from an earlier user of the stream; giveBack should leave none
 			}
 			if r.CompactRevision != 0 {
 				return h.compacted(r)

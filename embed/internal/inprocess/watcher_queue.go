@@ -2,10 +2,9 @@ package inprocess
 
 import clientv3 "go.etcd.io/etcd/client/v3"
 
-// queued passes on what a watch says and keeps in memory what its consumer has not taken,
-// without bound. It is for virtual time alone: there a watch that stays behind in the store
-// can end the process, because etcd then waits for as long as its work has taken, which is
-// no time at all, and a ticker of that panics.
+// queued passes on a watch's responses, and buffers unread ones in memory without bound. It
+// is only for virtual time. There, a watch that lags in the store can end the process: etcd
+// sets a ticker to the time that its work took, which is zero, and that panics.
 func (h *watch) queued(in clientv3.WatchChan) clientv3.WatchChan {
 	out := make(chan clientv3.WatchResponse, 1)
 	h.w.all.Go(func() {
@@ -19,7 +18,7 @@ func (h *watch) queued(in clientv3.WatchChan) clientv3.WatchChan {
 			}
 			closing := h.w.closing
 			if in != nil {
-				closing = nil // what the watch has to say of that comes first
+				closing = nil // deliver the watch's last responses first
 			}
 			select {
 			case r, ok := <-in:
@@ -33,7 +32,7 @@ func (h *watch) queued(in clientv3.WatchChan) clientv3.WatchChan {
 			case <-h.ctx.Done():
 				return
 			case <-closing:
-				for _, r := range queue { // as far as the consumer is there
+				for _, r := range queue { // only while the consumer keeps up
 					select {
 					case out <- r:
 					default:

@@ -7,9 +7,9 @@ import "time"
 // the streams of remote clients.
 const leaderlessElections = 3
 
-// supervise ends the watches when the watcher closes, the server stops, or,
-// those that require it, when the leader stays away. It counts elections only
-// while a watch requires a leader.
+// supervise ends all watches when the watcher closes or the server stops. It
+// ends those that require a leader when the leader stays away. It counts
+// elections only while a watch requires a leader.
 func (w *watcher) supervise() {
 	defer close(w.supervised)
 	ticker := time.NewTicker(w.election)
@@ -52,8 +52,8 @@ func (w *watcher) supervise() {
 	}
 }
 
-// closingCause is why the watcher is closed: a server that stopped is the better
-// answer than its client's end, which follows from it.
+// closingCause returns why the watcher is closed. A stopped server takes
+// priority, since it causes the client's end.
 func (w *watcher) closingCause() cause {
 	select {
 	case <-w.server.StoppingNotify():
@@ -65,8 +65,8 @@ func (w *watcher) closingCause() cause {
 	}
 }
 
-// unrequired reports that no watch requires a leader. One that is added just
-// after it leaves its mark in w.require.
+// unrequired reports that no watch requires a leader. A watch that is added
+// just afterwards signals w.require.
 func (w *watcher) unrequired() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

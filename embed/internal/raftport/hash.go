@@ -15,13 +15,13 @@ import (
 
 // Comparable answers other members' requests for a hash of the data only where equal data
 // have equal hashes. The leader compares them each minute; where they differ, the cluster
-// refuses all writes until a person has looked.
+// refuses all writes until an operator acts.
 //
-// etcd leaves out of a hash what a compaction drops, by the set of revisions that it keeps.
-// An empty set means to it that there was no compaction, so then it takes in whatever is
-// still there. That differs between members: one that has made the compaction at the end of
-// the last key has its tombstone in that set, one that is about to has an empty one. So a
-// revision at which there is no key is not compared.
+// etcd's hash leaves out what a compaction drops, using the set of revisions that the
+// compaction keeps. etcd takes an empty set to mean no compaction, and then hashes all that
+// is still there. Take a compaction at the deletion of the last key. A member that has done
+// it has the tombstone in the set; a member that is about to do it has an empty set. Their
+// hashes differ, so a revision without keys is not compared.
 func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if q.URL.Path != etcdserver.PeerHashKVPath {
@@ -37,7 +37,7 @@ func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
 			err = hasKeys(q.Context(), kv(), in.Revision)
 		}
 		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest) // the one who asks knows etcd's errors, and passes over this member
+			http.Error(w, err.Error(), http.StatusBadRequest) // the caller knows etcd's errors, and skips this member
 			return
 		}
 		q.Body = io.NopCloser(bytes.NewReader(body))

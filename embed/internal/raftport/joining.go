@@ -14,19 +14,19 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A member answers on its socket once it has met an entry in the log in which it makes itself
-// known. One that comes to a running cluster proposes that entry as soon as it hears the leader.
-// If the leader then sends it a copy of the data, the entry may be in there already. The member
-// never meets it, and etcd proposes it again after seven seconds, for which nobody is answered.
+// A member answers on its socket once it has applied the log entry that publishes its name. A
+// joining member proposes that entry as soon as it hears the leader. If the leader then sends a
+// copy of the data, the copy may already contain the entry. The member then never applies it.
+// etcd tries again after seven seconds; until then no caller gets an answer.
 //
-// So the leader takes that entry when the member has the data: only then does it know the others,
-// and ask them for their messages.
+// So the leader accepts that entry only when the member has the data. The sign is the member's
+// request for messages: without the data it does not know the other members.
 type joining struct {
 	mu    sync.Mutex
 	asked map[string]chan struct{} // by the member's ID; closed once it has asked this one for messages
 }
 
-// of returns what closes once that member has asked for messages.
+// of returns a channel that is closed once that member has asked for messages.
 func (c *joining) of(id string) chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -48,11 +48,11 @@ func (c *joining) came(id string) {
 	}
 }
 
-// joiningMost is below the time after which etcd takes its proposal for lost. Waiting holds up one of
-// the four connections by which the member sends until it is asked for messages itself.
+// joiningMost is below the time after which etcd takes its proposal for lost. The wait blocks one of
+// the four connections that the member uses before its streams are open.
 const joiningMost = 5 * time.Second
 
-// AfterData stands before the handler of the raft port.
+// AfterData wraps the handler of the raft port; see joining.
 func AfterData(h http.Handler) http.Handler {
 	c := &joining{}
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
@@ -79,14 +79,14 @@ func AfterData(h http.Handler) http.Handler {
 	})
 }
 
-// makesKnown tells whether a member makes itself known by a raft message.
+// makesKnown reports whether a raft message proposes the entry that publishes a member's name.
 func makesKnown(message []byte) bool {
 	if kind, ok := MessageType(message); ok && kind != raftpb.MsgProp {
 		return false
 	}
 	var m raftpb.Message
 	if proto.Unmarshal(message, &m) != nil {
-		return false // not ours to judge
+		return false // etcd reports a damaged message
 	}
 	for _, e := range m.GetEntries() {
 		var r pb.InternalRaftRequest

@@ -18,27 +18,26 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// Port is where the other members reach this one. It stands in for etcd's
-// own listener, whose TLS side ends for good at the first connection that it
-// cannot accept, say because the process may open no more files: the member
-// would be deaf from then on, one core busy, and nobody told. This one waits and
-// goes on.
+// Port is where the other members reach this one. It replaces etcd's own
+// listener, whose TLS side ends for good at the first failed accept, for example
+// when the process is out of files. The member would then be unreachable and
+// keep one core busy, without any report. Port waits and accepts again.
 type Port struct {
 	log       *slog.Logger
 	srv       *http.Server
 	listeners []net.Listener
 	loops     sync.WaitGroup
 	conns     sync.WaitGroup
-	Failed    chan error // gets what ended a listener that nobody closed
+	Failed    chan error // gets the error of a listener that ended without Close
 	founding  *founding  // nil unless the member founds its cluster
 }
 
 // founding answers for a member that founds its cluster with others, until it has started. Each
 // founder asks the others for their member lists during its start, and waits a second for each. All
-// start at the same time, so one that has no list yet says so at once. Raft's own calls wait.
+// start at the same time, so a founder without a list says so at once. Raft's own calls wait.
 type founding struct {
 	member  http.Handler
-	started chan struct{} // member is there
+	started chan struct{} // closed once member is set
 	end     func()        // of the port
 	ended   chan struct{}
 }
@@ -66,29 +65,30 @@ func (f *founding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.member.ServeHTTP(w, r)
 }
 
-// handshakeWait is how long a caller may take to prove who it is, and unproven how
-// many may be at that, in all and from one address.
+// handshakeWait is how long a caller may take to authenticate. unproven limits the
+// callers that have not done so yet, and unprovenPerHost limits them for each
+// address.
 const (
 	handshakeWait   = 10 * time.Second
 	unproven        = 256
 	unprovenPerHost = 64
 )
 
-// Open listens where ec says, and takes that out of it. Who calls waits
-// until serve, but see founding.
+// Open listens on the peer URLs of ec, and removes them from ec. Callers wait
+// until Serve, but see founding.
 func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds bool) (*Port, error) {
 	p := &Port{log: log, Failed: make(chan error, len(ec.ListenPeerUrls))}
 	p.srv = &http.Server{
 		ReadHeaderTimeout: handshakeWait, // bounds the handshake too; a body may be a whole database and has no bound
 		IdleTimeout:       rafthttp.ConnReadTimeout,
-		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug), // strangers can make it speak at will
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug), // strangers can cause these lines at will
 		ConnState:         p.connState,
 	}
 	lc := net.ListenConfig{
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: probeEvery, Interval: probeEvery, Count: 3},
 		Control:         giveUpAfter(max(answerSilence, election)),
 	}
-	lc.SetMultipathTCP(false) // the kernel has no bound of silence for it
+	lc.SetMultipathTCP(false) // the kernel has no silence timeout for multipath TCP
 	for _, u := range ec.ListenPeerUrls {
 		var l net.Listener
 		err := listen.Retry(func() (err error) {
@@ -121,7 +121,7 @@ func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds
 	return p, nil
 }
 
-// Serve lets callers in to h.
+// Serve starts to pass requests to h.
 func (p *Port) Serve(h http.Handler) {
 	if p.founding == nil {
 		p.accept(h)
@@ -146,7 +146,7 @@ func (p *Port) connState(c net.Conn, s http.ConnState) {
 	switch s {
 	case http.StateNew:
 		p.conns.Add(1)
-	case http.StateActive: // it has asked for something, so it is a member
+	case http.StateActive: // it has sent a request, so it is a member
 		if t, ok := c.(*tls.Conn); ok {
 			c = t.NetConn()
 		}
@@ -156,7 +156,7 @@ func (p *Port) connState(c net.Conn, s http.ConnState) {
 	}
 }
 
-// Cut ends all connections and lets nobody in any more.
+// Cut ends all connections and accepts no new ones.
 func (p *Port) Cut() {
 	for _, l := range p.listeners {
 		l.Close() // first, so that no connection comes in behind the sweep below
@@ -168,19 +168,19 @@ func (p *Port) Cut() {
 	p.srv.Close()
 }
 
-// Close is cut, and waits until everything that served has ended.
+// Close calls Cut, and waits until all handlers have ended.
 func (p *Port) Close() {
 	p.Cut()
 	p.conns.Wait()
 }
 
-// raftListener lets only so many in who have not proven who they are, says when
-// nobody gets in, and bounds how long a write may wait for a member that does not
-// read.
+// raftListener limits the callers that have not authenticated yet, and logs when
+// accepting fails. It also bounds how long a write may wait for a member that
+// does not read.
 type raftListener struct {
 	net.Listener
 	log    *slog.Logger
-	said   time.Time // when nobody got in; of the one goroutine that accepts
+	said   time.Time // the last warning; owned by the goroutine that accepts
 	places listen.Places
 }
 
@@ -206,8 +206,8 @@ func (l *raftListener) Accept() (net.Conn, error) {
 	}
 }
 
-// refusal has http.Server wait a moment and go on, whatever the kernel had not for one
-// connection: files or memory.
+// refusal makes http.Server wait a moment and accept again when the kernel was out of
+// files or memory.
 type refusal struct{ error }
 
 func (refusal) Timeout() bool   { return false }
@@ -216,7 +216,7 @@ func (r refusal) Unwrap() error { return r.error }
 
 type raftConn struct {
 	net.Conn
-	leave func() // the places of those who have not proven who they are
+	leave func() // frees the connection's place among the unauthenticated callers
 }
 
 func (c *raftConn) Write(b []byte) (int, error) {

@@ -22,7 +22,7 @@ func revokes(message []byte) (leases []int64) {
 	}
 	var m raftpb.Message
 	if proto.Unmarshal(message, &m) != nil {
-		return nil // not ours to judge
+		return nil // etcd reports a damaged message
 	}
 	for _, e := range m.GetEntries() {
 		var r pb.InternalRaftRequest
@@ -33,8 +33,8 @@ func revokes(message []byte) (leases []int64) {
 	return leases
 }
 
-// mayRevoke tells whether a raft message can have a revocation in it. It looks for the field
-// alone: each write that a follower hands on would else be decoded once more.
+// mayRevoke tells whether a raft message can have a revocation in it. It only looks for the
+// field. Otherwise each write that a follower forwards would be decoded once more.
 func mayRevoke(message []byte) (may bool) {
 	const entries, data, leaseRevoke = 7, 4, 9
 	whole := eachField(message, entries, func(entry []byte) bool {
@@ -45,8 +45,8 @@ func mayRevoke(message []byte) (may bool) {
 	return may || !whole
 }
 
-// eachField gives the content of each field of that number to do. It ends with false where do does, or
-// where b is damaged.
+// eachField passes the content of each field with that number to do. It returns false if do does, or
+// if b is damaged.
 func eachField(b []byte, number protowire.Number, do func([]byte) bool) bool {
 	for len(b) > 0 {
 		found, kind, n := protowire.ConsumeTag(b)
@@ -78,11 +78,12 @@ func MessageType(message []byte) (raftpb.MessageType, bool) {
 	return raftpb.MessageType(v), n > 0
 }
 
-// KeepLeases stands before the handler of the raft port. Messages leave this member by
-// the answers to the others' long requests, and by requests of its own while those are
-// not open. In the second case the receiver has to judge, who cannot know what was asked
-// for there: then each revocation is lost, as any message may be, and the lease ends when
-// its time is over.
+// KeepLeases wraps the handler of the raft port, and drops revocations that no client
+// asked for. A member normally sends messages as answers to the other members' long
+// requests, and filters them itself. While those streams are closed, it sends its own
+// requests, and the receiver must filter. The receiver cannot know what clients asked
+// for, so it drops every revocation. raft may lose any message, and the lease then ends
+// by its TTL.
 //
 // isAsked reports whether a client wants that lease ended. sent, if not nil, is told of each
 // message that leaves by an answer.
@@ -108,14 +109,14 @@ func KeepLeases(h http.Handler, isAsked func(lease int64) bool, sent func(messag
 	})
 }
 
-// outgoing is the answer to another member's request for messages: frames of eight
-// bytes that say how long a message is, and the message.
+// outgoing is the answer to another member's request for messages. It consists of
+// frames: eight bytes of length, then the message.
 type outgoing struct {
 	http.ResponseWriter
 	isAsked func(lease int64) bool
 	sent    func(message []byte)
 	log     *slog.Logger
-	refused bool   // what is written says why there are no messages
+	refused bool   // the body is an error text, not frames
 	begun   []byte // a frame that is not whole yet
 }
 

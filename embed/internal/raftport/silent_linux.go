@@ -13,7 +13,7 @@ import (
 )
 
 // giveUpAfter makes the kernel end the connections of a listener when what was
-// sent has not been answered for d. Those it accepts inherit it.
+// sent has not been answered for d. Accepted connections inherit it.
 func giveUpAfter(d time.Duration) func(network, address string, c syscall.RawConn) error {
 	return func(_, _ string, c syscall.RawConn) error {
 		var err error
@@ -50,8 +50,8 @@ func BoundCalls(life context.Context, peerURLs func() []string, silence time.Dur
 	}
 }
 
-// addrsOf are the addresses of the other members. One that is a name is left
-// out: what it stands for when it is called is not known here.
+// addrsOf returns the addresses of the other members. Host names are left out:
+// their addresses are not known here.
 func addrsOf(peerURLs []string) map[netip.AddrPort]bool {
 	others := map[netip.AddrPort]bool{}
 	for _, s := range peerURLs {
@@ -99,7 +99,7 @@ func boundCall(fd int, others map[netip.AddrPort]bool, d time.Duration) {
 	setGiveUp(own, d) // last: it marks the connection as done
 }
 
-// remoteOf is who is at the other end of a TCP connection, or nobody.
+// remoteOf returns the remote address of a TCP connection, or the zero value.
 func remoteOf(fd int) netip.AddrPort {
 	sa, err := unix.Getpeername(fd)
 	if err != nil {

@@ -8,9 +8,8 @@ import (
 	"time"
 )
 
-// giveUpAfter does nothing where the kernel has no such bound: the probes end
-// connections that are quiet, and those with something to send end when TCP
-// gives them up.
+// giveUpAfter does nothing where the kernel has no such bound. The probes end
+// quiet connections. Connections with unsent data end when TCP gives up.
 func giveUpAfter(time.Duration) func(network, address string, c syscall.RawConn) error { return nil }
 
 // BoundCalls has no way here to find the connections.
