@@ -21,7 +21,7 @@ func appCommand(o Options) *cli.Command {
 		Usage: "other applications on this cluster, such as Patroni or Traefik",
 		Description: "An application has what looks like a whole etcd, with keys and locks of its own. apps in\n" +
 			"the node's configuration gives it sockets, and perhaps a port. Other commands work\n" +
-			"inside it on its socket: apps/NAME/peer.sock beside the node's own.",
+			"inside it on its socket, which is in apps/NAME/ beside the node's own.",
 	},
 		command(&cli.Command{
 			Name: "ls", Usage: "list the applications, with what they store",
