@@ -173,7 +173,7 @@ func TestExplain(t *testing.T) {
 		{"base_port: 4780\n", "base_port is set without join | "},
 		{"cluster: acme\njoin: [10.0.0.1]\nbase_port: 1\nports: {raft: 2}\n", "base_port is set together with ports | they say the same thing twice (base_port is set in f:3, ports.raft is set in f:4)"},
 		{"cluster: Acme\njoin: [10.0.0.1]\n", ""},
-		{"cluster: acme\njoin: [gw-a]\n", "the join address \"gw-a\" cannot be used | "},
+		{"cluster: acme\njoin: [gw-a]\n", "join has only the host name gw-a | "},
 	} {
 		s := fresh()
 		if err := s.readFile("f", []byte(tt.file)); err != nil {
