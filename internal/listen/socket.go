@@ -94,12 +94,12 @@ func (s *Socket) Addr() net.Addr { return s.current().Addr() }
 
 // Close is net.Listener's. If another process has put its socket at the path, that one stays.
 func (s *Socket) Close() error {
-	own := s.Found()
-	l := s.current()
-	if u, ok := l.(*net.UnixListener); ok && !own {
+	s.mu.Lock() // several servers may share it, and each closes it
+	defer s.mu.Unlock()
+	if u, ok := s.now.(*net.UnixListener); ok && !s.found() {
 		u.SetUnlinkOnClose(false)
 	}
-	return l.Close()
+	return s.now.Close()
 }
 
 // Found reports whether others find the socket at its path. If the path cannot be examined, the
@@ -107,6 +107,10 @@ func (s *Socket) Close() error {
 func (s *Socket) Found() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return s.found()
+}
+
+func (s *Socket) found() bool {
 	now, err := os.Lstat(s.now.Addr().String())
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)
