@@ -97,8 +97,10 @@ func (w *fleet) soon(what string, ok func() bool) time.Duration {
 }
 
 // TestThreeForm is the whole of this package on loopback.
+//
+// The tests of this file do not run in parallel. A question has one second, handshake included, and
+// under the race detector the handshakes of two clusters on one processor take longer.
 func TestThreeForm(t *testing.T) {
-	t.Parallel()
 	w, secret, sockets := newFleet(t), pki.NewSecret(), bases(t, 3)
 	join := joinOf(sockets)
 	var nodes []*vnode
@@ -135,7 +137,6 @@ func TestThreeForm(t *testing.T) {
 // two that wait for a third: each says what is wrong, and nothing is formed with
 // them.
 func TestStrangersStayOut(t *testing.T) {
-	t.Parallel()
 	w, secret, sockets := newFleet(t), pki.NewSecret(), bases(t, 4)
 	join := joinOf(sockets[:3])
 	a := w.startReal(1, sockets[0], join, "acme", secret)
@@ -159,7 +160,6 @@ func TestStrangersStayOut(t *testing.T) {
 
 // TestCutOffWhileForming cuts one of three off at its start and lets it in.
 func TestCutOffWhileForming(t *testing.T) {
-	t.Parallel()
 	w, secret, sockets := newFleet(t), pki.NewSecret(), bases(t, 3)
 	join := joinOf(sockets)
 	a := w.startReal(1, sockets[0], join, "acme", secret)

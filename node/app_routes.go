@@ -12,7 +12,7 @@ import (
 )
 
 // nodeOnly are the routes of the control socket that concern the whole node or cluster.
-var nodeOnly = []string{"/v1/events", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/v1/files", "/metrics"}
+var nodeOnly = []string{"/v1/events", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/metrics"}
 
 // routes returns the routes of the control socket, inside the application. remote says that a network is
 // between the callers and the node.
