@@ -11,7 +11,7 @@ import (
 )
 
 // An App is an application that uses the cluster through this node. The application sees what looks
-// like a whole etcd. It has its own keys, leases, locks and all other recipes but files, and cannot
+// like a whole etcd. It has its own keys, leases, locks and all other recipes, and cannot
 // reach those of other applications.
 //
 // Like the node, each application has two sockets: see [Node.AppSocket]. [Dial] works on them.

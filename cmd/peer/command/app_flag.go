@@ -73,8 +73,6 @@ func (c *call) enterApp() error {
 		return c.usage("--app is empty", "an unset variable, perhaps")
 	case name == "":
 		return nil
-	case slices.ContainsFunc(c.flags.Lineage(), func(l *cli.Context) bool { return l.Command != nil && l.Command.Name == "files" }):
-		return c.usage("an application has no files", "they belong to the whole cluster; drop --app, and unset "+envApp)
 	case !appName.MatchString(name):
 		return c.usage("no application is called "+shown(name), "--app and "+envApp+" take 1 to 32 of a-z, 0-9 and -")
 	}
