@@ -99,7 +99,8 @@ func (l httpLocks) take(wait context.Context, path string) (*hold, error) {
 func (l httpLocks) once(ctx context.Context, client int, path string, keep time.Duration, r *rand.Rand) {
 	wait, cancel := context.WithTimeout(ctx, 100*time.Millisecond+upTo(r, time.Second)+keep)
 	defer cancel()
-	o := l.rec.Call(history.Op{Client: client, Kind: judge.Acquire, Name: path})
+	name := "http-lock" + path // the resource tells by the first part which load a write belongs to
+	o := l.rec.Call(history.Op{Client: client, Kind: judge.Acquire, Name: name})
 	h, err := l.take(wait, path)
 	if o.Result, o.Error = answered(err); err != nil {
 		l.rec.Return(o)
@@ -111,10 +112,10 @@ func (l httpLocks) once(ctx context.Context, client int, path string, keep time.
 
 	careless, until := r.IntN(2) == 0, time.Now().Add(keep)
 	cut := careless && keep > 0 && r.IntN(3) == 0
-	value, err := l.resource.Read(path, h.fence)
-	for err == nil && (l.look(client, path, h) || careless) {
+	value, err := l.resource.Read(name, h.fence)
+	for err == nil && (l.look(client, name, h) || careless) {
 		value++
-		if err = l.resource.Write(path, h.fence, value); time.Now().After(until) || ctx.Err() != nil {
+		if err = l.resource.Write(name, h.fence, value); time.Now().After(until) || ctx.Err() != nil {
 			break
 		}
 		if cut && time.Until(until) < keep/2 {
@@ -123,10 +124,10 @@ func (l httpLocks) once(ctx context.Context, client int, path string, keep time.
 		sleep(ctx, min(keep, 20*time.Millisecond))
 	}
 	if err != nil && !errors.Is(err, resource.ErrFence) {
-		l.rec.Note(history.Op{Client: client, Kind: judge.Write, Name: path, Result: history.Wrong, Error: err.Error()})
+		l.rec.Note(history.Op{Client: client, Kind: judge.Write, Name: name, Result: history.Wrong, Error: err.Error()})
 	}
 	if !cut && r.IntN(2) == 0 {
-		o = l.rec.Call(history.Op{Client: client, Kind: judge.Release, Name: path, Fence: h.fence})
+		o = l.rec.Call(history.Op{Client: client, Kind: judge.Release, Name: name, Fence: h.fence})
 		valid := h.valid()
 		o.Result, o.Error = answered(l.ask(context.WithoutCancel(ctx), http.MethodDelete, "/v1/holds/"+h.id, "", nil))
 		if o.Result == history.OK && !valid { // the answer may be that of a release which began earlier
@@ -136,8 +137,8 @@ func (l httpLocks) once(ctx context.Context, client int, path string, keep time.
 	}
 }
 
-func (l httpLocks) look(client int, path string, h *hold) bool {
-	o := history.Op{Client: client, Kind: judge.Look, Name: path, Fence: h.fence, Result: history.No, Call: history.Now()}
+func (l httpLocks) look(client int, name string, h *hold) bool {
+	o := history.Op{Client: client, Kind: judge.Look, Name: name, Fence: h.fence, Result: history.No, Call: history.Now()}
 	if h.valid() {
 		o.Result = history.OK
 	}
