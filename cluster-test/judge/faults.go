@@ -57,6 +57,9 @@ func pauses(h, ops []history.Op, f func(from, to history.Op)) {
 	}
 }
 
+// Killed reports whether the fault kills the process of a node. To kill its commands does not.
+func Killed(f history.Op) bool { return strings.HasPrefix(f.Item, "kill") && f.Item != "kill commands" }
+
 // ended says whether the fault ended the process. One that does costs others
 // something only if it befalls all.
 func ended(f history.Op, process string) bool {

@@ -200,7 +200,7 @@ func (s service) expire(ttl time.Duration) {
 	const election = int64(4 * time.Second) // and its timeout, on a busy machine
 	bound := int64(ttl + time.Second)
 	for _, kill := range s.troubles {
-		if !strings.HasPrefix(kill.Item, "kill") || len(kill.Items) > 0 {
+		if !Killed(kill) || len(kill.Items) > 0 {
 			continue
 		}
 		until := kill.Call + bound

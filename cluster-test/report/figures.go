@@ -113,7 +113,7 @@ func handovers(h []history.Op, led bool) (all []time.Duration) {
 		alone = 5 * time.Second
 	}
 	for _, f := range h {
-		if f.Kind != judge.Fault || !strings.HasPrefix(f.Item, "kill") || f.Live != led || f.Result != history.OK {
+		if f.Kind != judge.Fault || !judge.Killed(f) || f.Live != led || f.Result != history.OK {
 			continue
 		}
 		held, next := map[string]history.Op{}, map[string]history.Op{}
