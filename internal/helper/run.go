@@ -14,10 +14,13 @@ import (
 // inherit it, so on Linux they are found wherever they went.
 const markVariable = "QUORATE_RUN"
 
+// anySession selects the processes of all sessions.
+const anySession = -1
+
 // A Run is a command and what it starts.
 type Run struct {
 	Group   int    // its process group; 0 if it has not begun, or is known to have ended
-	Session int    // the command's; 0 if that does not matter
+	Session int    // the command's. It is 0 if the session began outside the PID namespace, as in some containers
 	Mark    string // in the environment of its processes
 }
 
@@ -36,7 +39,7 @@ func NewRun(env []string) (Run, []string) {
 // Signal sends s to the group, and on Linux to the processes that left it.
 func (r *Run) Signal(s syscall.Signal) {
 	r.SignalGroup(s)
-	r.signal(s, 0)
+	r.signal(s, anySession)
 }
 
 // SignalStrays sends s to the processes that left the group, but not the session, as daemons do.
@@ -59,7 +62,7 @@ func (r *Run) SignalGroup(s syscall.Signal) {
 }
 
 // Over reports whether no living process is left, neither in the group nor, on Linux, outside it.
-func (r *Run) Over() bool { return r.groupOver() && r.none(0) }
+func (r *Run) Over() bool { return r.groupOver() && r.none(anySession) }
 
 // SessionOver is Over without what has a session of its own, as daemons do.
 func (r *Run) SessionOver() bool { return r.groupOver() && r.none(r.Session) }

@@ -9,7 +9,7 @@ import (
 )
 
 // strays returns the living processes that have the mark and left the group; those of one session,
-// unless that is 0, and with own none that belong to a run within this one. Each is held by a descriptor,
+// unless that is anySession, and with own none that belong to a run within this one. Each is held by a descriptor,
 // so that a signal reaches no other process which gets its number. Processes of other users do not show
 // their environment to a user without privileges.
 func (r *Run) strays(session int, own bool) (all []*os.Process) {
@@ -17,7 +17,7 @@ func (r *Run) strays(session int, own bool) (all []*os.Process) {
 		return nil
 	}
 	for pid := range processes() {
-		if f := stat(pid); session != 0 && (len(f) < 4 || string(f[3]) != strconv.Itoa(session)) {
+		if f := stat(pid); session != anySession && (len(f) < 4 || string(f[3]) != strconv.Itoa(session)) {
 			continue
 		}
 		if pid == os.Getpid() || !r.marked(pid, own) {

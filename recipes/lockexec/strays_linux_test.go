@@ -54,3 +54,16 @@ func TestStrays(t *testing.T) {
 		})
 	}
 }
+
+// In a container the session may have begun outside, and then has the number 0.
+func TestStraysInAContainer(t *testing.T) {
+	t.Parallel()
+	container := []string{"--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"}
+	if out, err := exec.Command("unshare", append(container, "true")...).CombinedOutput(); err != nil {
+		t.Skipf("no PID namespace: %v: %s", err, out)
+	}
+	out, err := exec.CommandContext(t.Context(), "unshare", append(container, os.Args[0], "-test.v", "-test.run=^TestStrays$/daemon")...).CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "PASS: TestStrays/daemon") {
+		t.Errorf("%v: %s", err, out)
+	}
+}
