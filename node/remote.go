@@ -221,7 +221,7 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 	if errors.As(err, &op) && op.Op == "dial" && ctx.Err() == nil {
 		return nil, r.unreachable(op)
 	}
-	if errors.Is(err, io.EOF) || hungUp(err) {
+	if (errors.Is(err, io.EOF) || hungUp(err)) && ctx.Err() == nil {
 		return nil, r.ended(err)
 	}
 	if err != nil {
@@ -239,8 +239,9 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 }
 
 // hungUp reports whether the other end closed the connection during a read or a write.
+// If the reader of net/http notices that first, it closes our end under the writer.
 func hungUp(err error) bool {
-	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed)
 }
 
 // ended is the error for a connection that broke before the whole answer was there.
