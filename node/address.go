@@ -15,25 +15,30 @@ import (
 )
 
 // ownAddress is the address that this node advertises. It is found at the start. If the machine gets
-// another address later, by DHCP for example, the node must be restarted. A node with data also starts
+// another address later, by DHCP for example, the node begins again. A node with data also starts
 // while the network is down and no address can be found. It then advertises the address that it had
 // when its cluster formed. After Start has returned, the state loop owns mine and unplugged.
 type ownAddress struct {
 	find      bootstrap.OwnAddr
 	mine      netip.Addr              // the advertised address; not valid for a single node
 	unplugged bool                    // no address could be found at the start
+	next      netip.Addr              // the machine's new address at the last look; not valid if it has none
 	problem   atomic.Pointer[Problem] // nil if there is none
 }
 
 // ownAddr returns the address at which the others reach this node.
 func (n *Node) ownAddr(o bootstrap.OwnAddr) (netip.Addr, error) {
 	addr, _, err := o.Find()
+	was := n.address.mine // valid in a renewal
+	n.address.forget()
 	n.address.find, n.address.mine = o, addr
 	var p *Error
-	if err == nil || !errors.As(err, &p) || errors.Is(err, bootstrap.ErrJoin) || o.Check() != nil || !n.state.Member && !n.state.Started {
+	if err == nil || !errors.As(err, &p) || errors.Is(err, bootstrap.ErrJoin) || o.Check() != nil {
 		return addr, err
 	}
-	was := lastAddr(n.state)
+	if !was.IsValid() && (n.state.Member || n.state.Started) {
+		was = lastAddr(n.state)
+	}
 	if !was.IsValid() {
 		return addr, err
 	}
@@ -56,16 +61,40 @@ func lastAddr(s bootstrap.State) netip.Addr {
 	return netip.Addr{}
 }
 
-// look checks whether the advertised address is still right.
-func (a *ownAddress) look() {
-	if !a.mine.IsValid() {
+func (a *ownAddress) forget() {
+	a.mine, a.next, a.unplugged = netip.Addr{}, netip.Addr{}, false
+	a.problem.Store(nil)
+}
+
+// followAddress makes the node begin again if its machine has a new address. What the process holds
+// stays, if the others are reached within its TTL.
+func (n *Node) followAddress() {
+	if !n.address.look() {
 		return
+	}
+	old := n.setup()
+	n.renewLater(renewal{why: "this machine's address is " + n.address.next.String() + " now", check: func() error {
+		if n.setup() != old {
+			return errRenewed
+		}
+		return nil
+	}}, nil)
+}
+
+// errRenewed ends a renewal whose work another one has done.
+var errRenewed = errors.New("the node has begun again meanwhile")
+
+// look checks whether the advertised address is still right. It reports whether the machine has
+// another one, and it is the first look that sees it.
+func (a *ownAddress) look() (moved bool) {
+	if !a.mine.IsValid() {
+		return false
 	}
 	addr, _, err := a.find.Find()
 	switch {
 	case err != nil: // there is no network
 	case addr == a.mine || a.stays():
-		a.unplugged = false
+		a.unplugged, a.next = false, netip.Addr{}
 		a.problem.Store(nil)
 	default:
 		why := "it changed while this node ran"
@@ -73,8 +102,10 @@ func (a *ownAddress) look() {
 			why = "it had none when this node started"
 		}
 		a.problem.Store(&Problem{Code: "advertise", What: fmt.Sprintf("this machine's address is %s, and the others are told %s", addr, a.mine),
-			Why: why, Do: "restart this node"})
+			Why: why, Do: "wait a moment: the node tells them the new one by itself"})
+		moved, a.next = addr != a.next, addr
 	}
+	return moved
 }
 
 // stays reports whether the machine still has the advertised address, although it prefers another

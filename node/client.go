@@ -31,14 +31,14 @@ func (n *Node) startClient() error {
 	if err != nil {
 		return err
 	}
-	f := &fellows{asker: bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: n.cfg.Cluster, Gate: n.hook.Gate})}
+	f := &cluster{asker: bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: n.cfg.Cluster, Gate: n.hook.Gate})}
 	f.way = &way{self: n.state.ID, asker: f.asker, list: n.seated, log: n.log}
 	rpc := func(gossip []netip.AddrPort) []netip.AddrPort { return rpcAddrs(gossip, n.cfg.ports()) }
 	f.driver = bootstrap.StartSearchingClient(bootstrap.ClientConfig{
 		State: n.state, Cluster: n.cfg.Cluster, Ask: f.asker.Ask, Local: isLocal, Save: n.dir.SaveState, Logger: n.log,
 		Seeds: func(context.Context) []netip.AddrPort { return rpc(list.Addrs) },
 	}, n.cfg.search(list, n.hook.Resolve), n.cfg.ports().Gossip, rpc)
-	n.fellows = f
+	n.publish(func(s *setup) { s.cluster = f })
 	return nil
 }
 

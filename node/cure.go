@@ -14,7 +14,7 @@ import (
 
 // withCure adds to an error the command that recovers the node's data: from a snapshot for a
 // single node, from the other nodes in a cluster. The member itself knows neither way.
-func (n *Node) withCure(err error) error { return withCure(n.cfg, n.dir, err) }
+func (n *Node) withCure(err error) error { return withCure(*n.config(), n.dir, err) }
 
 func withCure(cfg Config, dir datadir.Dir, err error) error {
 	var e *Error
@@ -25,13 +25,13 @@ func withCure(cfg Config, dir datadir.Dir, err error) error {
 	switch {
 	case errors.Is(err, embed.ErrDamaged):
 		first, _, _ := strings.Cut(e.Do, "; ") // what follows is the member's own advice
-		told.Do = first + "; if the data is lost, " + cure(cfg, dir)
+		told.Do = first + "; if the data is lost, " + recovery(cfg, dir)
 	case errors.Is(err, bootstrap.ErrStateDamaged):
-		told.Do = cure(cfg, dir)
+		told.Do = recovery(cfg, dir)
 	case errors.Is(err, embed.ErrVersion):
-		told.Do = "install that version again; else " + cure(cfg, dir)
+		told.Do = "install that version again; else " + recovery(cfg, dir)
 	case errors.Is(err, embed.ErrOtherMember):
-		told.Do = "give this node its own directory; if it has no other, " + cure(cfg, dir)
+		told.Do = "give this node its own directory; if it has no other, " + recovery(cfg, dir)
 	default:
 		return err
 	}
@@ -50,12 +50,12 @@ func withRoom(dir string, err error) error {
 	return &Error{Problem: told, Err: err}
 }
 
-// cure returns the command that recovers this node's data.
-func cure(cfg Config, dir datadir.Dir) string {
+// recovery returns the command that recovers this node's data.
+func recovery(cfg Config, dir datadir.Dir) string {
 	if len(cfg.Join) > 0 {
 		return cureOfSeveral(dir)
 	}
-	return cureOfOne(dir)
+	return recoveryOfOne(dir)
 }
 
 // cureOfSeveral returns the advice for a node of a cluster, where other nodes have the data.
@@ -71,8 +71,8 @@ func resetCommand(dir datadir.Dir) string {
 	return reset
 }
 
-// cureOfOne returns the advice for a single node. It names the newest intact snapshot.
-func cureOfOne(dir datadir.Dir) string {
+// recoveryOfOne returns the advice for a single node. It names the newest intact snapshot.
+func recoveryOfOne(dir datadir.Dir) string {
 	files, _ := dir.ListSnapshots()
 	for _, f := range files {
 		if _, err := CheckSnapshot(dir.Snapshot(f.Name())); err == nil {

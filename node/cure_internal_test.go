@@ -25,7 +25,7 @@ func TestCure(t *testing.T) {
 			"the node comes back as a new one and gets a copy of the data; do so on one node at a time"},
 	} {
 		n := &Node{cfg: tt.cfg, dir: datadir.Dir{Path: "/a b", WAL: tt.cfg.WALDir}, state: bootstrap.State{ID: "0123456789abcdef", Ports: bootstrap.Ports{Raft: 7}}}
-		n.host = &host{n: n}
+		n.host = &memberRunner{n: n}
 		var got *Error
 		if err := n.withCure(lost); !errors.As(err, &got) || !errors.Is(err, embed.ErrDamaged) || got.Do != tt.want {
 			t.Errorf("got\n%v\nwant\n%s", err, tt.want)

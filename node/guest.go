@@ -35,7 +35,7 @@ func (n *Node) serveGuest(c net.Conn) {
 
 // beServed makes the members of other nodes serve this process whenever its own member does not.
 func (n *Node) beServed(ctx context.Context) {
-	w := n.fellows.way
+	w := n.cluster().way
 	t := time.NewTicker(guestTick)
 	defer t.Stop()
 	var up *clientslot.Uplink
@@ -43,15 +43,15 @@ func (n *Node) beServed(ctx context.Context) {
 	var hurried time.Time
 	for ctx.Err() == nil {
 		m, exchanged := n.host.current()
-		rounds := n.fellows.driver.Changed()
+		rounds := n.cluster().driver.Changed()
 		ready := n.host.Ready()
-		d := n.fellows.driver.Status()
+		d := n.cluster().driver.Status()
 		if d.Plan != bootstrap.Join || m != nil {
 			waits = time.Time{}
 		} else if waits.IsZero() {
 			waits = time.Now()
 		}
-		if !n.guestSettled.Load() && d.Plan == bootstrap.Join && n.host.guest() && allNear(d.List, n.cfg.Voters) &&
+		if !n.guestSettled.Load() && d.Plan == bootstrap.Join && n.host.guest() && allNear(d.List, n.config().Voters) &&
 			(n.cfg.Client || w.there(ctx, d.List)) { // a client has no disk that could replace a voter's
 			n.guestSettled.Store(true)
 		}
@@ -88,7 +88,7 @@ func (n *Node) beServed(ctx context.Context) {
 		}
 		if _, since, _ := w.served(); n.cfg.Client && up != nil && !since.IsZero() && time.Since(since) >= guestTick && time.Since(hurried) >= leaderWait {
 			hurried = time.Now()
-			n.fellows.driver.Hurry() // its list of members may be old, and the next round ten seconds away
+			n.cluster().driver.Hurry() // its list of members may be old, and the next round ten seconds away
 		}
 		if up != nil && m == nil {
 			n.door.open(n)
@@ -140,7 +140,11 @@ func (w *way) answers(ctx context.Context) bool {
 
 // seated returns the members of this node's cluster whose address is known.
 func (n *Node) seated() []seatedAt {
-	d := n.fellows.driver.Status()
+	c := n.cluster()
+	if c == nil {
+		return nil
+	}
+	d := c.driver.Status()
 	at := map[string]seatedAt{}
 	for _, x := range d.Nodes {
 		if x.Founder.RPC.IsValid() {
@@ -154,7 +158,7 @@ func (n *Node) seated() []seatedAt {
 			m, known = seatedAt{node: e.Node, rpc: e.RPC}, true
 		}
 		m.raft = uint64(e.ID)
-		if known && e.Node != n.state.ID {
+		if known && e.Node != d.State.ID {
 			l = append(l, m)
 		}
 	}
@@ -163,7 +167,7 @@ func (n *Node) seated() []seatedAt {
 
 // lend makes u serve this process instead of its own member. The own member gets the seat back
 // when u is nil, or when the member serves and is not cut off.
-func (h *host) lend(u *clientslot.Uplink, cutOff bool) {
+func (h *memberRunner) lend(u *clientslot.Uplink, cutOff bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lent, h.cutOff = u, cutOff
@@ -171,7 +175,7 @@ func (h *host) lend(u *clientslot.Uplink, cutOff bool) {
 }
 
 // seatOne puts the member or the uplink into the seat. The caller holds mu.
-func (h *host) seatOne() {
+func (h *memberRunner) seatOne() {
 	switch {
 	case h.member != nil && (h.lent == nil || closed(h.ready) && !h.cutOff):
 		h.seat.Put(h.member)
@@ -183,7 +187,7 @@ func (h *host) seatOne() {
 }
 
 // guest reports whether the members of other nodes serve this process.
-func (h *host) guest() bool {
+func (h *memberRunner) guest() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.lent != nil && (h.member == nil || !closed(h.ready) || h.cutOff)

@@ -23,11 +23,11 @@ type guestFacts struct {
 	why    string         // why no member serves this node
 }
 
-func (n *Node) guestFacts(d *bootstrap.DriverStatus) guestFacts {
+func (n *Node) guestFacts(c *cluster, d *bootstrap.DriverStatus) guestFacts {
 	if !n.host.guest() && !d.Guest {
 		return guestFacts{}
 	}
-	return n.fellows.way.facts()
+	return c.way.facts()
 }
 
 func (w *way) facts() guestFacts {

@@ -16,10 +16,10 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// The host is a [bootstrap.ChangingMember]. It takes this node into a running
+// The memberRunner is a [bootstrap.ChangingMember]. It takes this node into a running
 // cluster. While its member leads, it also carries out the driver's changes of
 // membership.
-var _ bootstrap.ChangingMember = (*host)(nil)
+var _ bootstrap.ChangingMember = (*memberRunner)(nil)
 
 // The leader's node decides by etcd's member list and by these keys. votersKey holds how many
 // voters are wanted. Below goneKey are the IDs of nodes that do not come back; these keys and
@@ -33,7 +33,7 @@ const (
 
 // Enter runs the member of a node that the cluster has admitted. With a list, it starts a new
 // member. Without one, it starts the member whose data is in the directory.
-func (h *host) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstrap.RaftID) error {
+func (h *memberRunner) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstrap.RaftID) error {
 	return h.try(func() error {
 		c := h.n.memberConfig(nil)
 		c.RaftID = uint64(id)
@@ -55,7 +55,7 @@ func (h *host) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstr
 
 // serving returns a channel that closes once the member has answered a linearizable read. That
 // proves more than etcd's own notice, and comes seconds earlier.
-func (h *host) serving(m *embed.Member) <-chan struct{} {
+func (h *memberRunner) serving(m *embed.Member) <-chan struct{} {
 	c := make(chan struct{})
 	h.tasks.Go(func() {
 		if _, err := m.List(context.Background()); err == nil { // the call ends with the member
@@ -66,7 +66,7 @@ func (h *host) serving(m *embed.Member) <-chan struct{} {
 }
 
 // Raft returns the member's current raft state.
-func (h *host) Raft() bootstrap.Raft {
+func (h *memberRunner) Raft() bootstrap.Raft {
 	m, _ := h.current()
 	if m == nil {
 		return bootstrap.Raft{Removed: h.removed.Load()}
@@ -88,7 +88,7 @@ func entries(l []embed.MemberInfo) []bootstrap.ListEntry {
 }
 
 // Lead reads the facts that the leader's node needs for its decisions.
-func (h *host) Lead(ctx context.Context) (bootstrap.Leading, error) {
+func (h *memberRunner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 	m, _ := h.current()
 	if m == nil {
 		return bootstrap.Leading{}, errNoMember
@@ -158,7 +158,7 @@ func alarmed(ctx context.Context, m *embed.Member, list []embed.MemberInfo) ([]b
 }
 
 // Change makes one change of membership.
-func (h *host) Change(ctx context.Context, s bootstrap.Step) error {
+func (h *memberRunner) Change(ctx context.Context, s bootstrap.Step) error {
 	m, _ := h.current()
 	if m == nil {
 		return errNoMember
@@ -189,7 +189,7 @@ func (h *host) Change(ctx context.Context, s bootstrap.Step) error {
 }
 
 // Redirect tells the member that another member is now at url.
-func (h *host) Redirect(id bootstrap.RaftID, url string) error {
+func (h *memberRunner) Redirect(id bootstrap.RaftID, url string) error {
 	m, _ := h.current()
 	if m == nil {
 		return errNoMember
@@ -200,7 +200,7 @@ func (h *host) Redirect(id bootstrap.RaftID, url string) error {
 var errNoMember = errors.New("node: no member runs here")
 
 // Expel ends the member after the cluster has removed it, and keeps its data under another name.
-func (h *host) Expel(ctx context.Context) error {
+func (h *memberRunner) Expel(ctx context.Context) error {
 	data, _ := h.Look()
 	if cluster, _ := h.IDs(); cluster != 0 {
 		data.EtcdCluster = cluster

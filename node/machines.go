@@ -10,10 +10,11 @@ import (
 // machines returns on how many machines the cluster runs, as far as this node knows. Until it has
 // met the others, it counts the machines in Join.
 func (n *Node) machines() int {
-	list, _ := n.cfg.joinList() // Start has checked the list
+	s := n.setup()
+	list, _ := s.cfg.joinList() // Start has checked the list
 	listed := hostsIn(list.Texts())
-	if len(n.cfg.Join) > 0 && list.Machines() == 0 {
-		listed = n.cfg.Voters
+	if len(s.cfg.Join) > 0 && list.Machines() == 0 && !s.paired {
+		listed = s.cfg.Voters
 	}
 	return max(machinesOf(n.Status().Members), listed)
 }

@@ -14,7 +14,7 @@ const leaveWait = 15 * time.Second
 // leaveOnClose takes a member out of its cluster until its next start, if Config.LeaveOnClose says
 // so. A node that cannot leave closes anyway, and stays a member.
 func (n *Node) leaveOnClose() {
-	if !n.cfg.LeaveOnClose || n.phase.Load() != Running || n.life.Err() != nil || n.fellows.member == nil || !n.fellows.member.State().Started {
+	if !n.cfg.LeaveOnClose || n.phase.Load() != Running || n.life.Err() != nil || n.cluster().member == nil || !n.cluster().member.State().Started {
 		return
 	}
 	ctx, cancel := context.WithTimeout(n.life, leaveWait)
@@ -32,7 +32,7 @@ func (n *Node) part(ctx context.Context) error {
 	if ctx.Err() != nil { // the locks that are still held need the member
 		return errors.New("its callbacks have not returned")
 	}
-	if err := n.fellows.member.Part(ctx); err != nil {
+	if err := n.cluster().member.Part(ctx); err != nil {
 		return err
 	}
 	var last error // when all close at once, the others may go first

@@ -14,7 +14,7 @@ func TestPassing(t *testing.T) {
 	start := time.Unix(0, 0)
 	waits, full := Problem{Code: "settling"}, Problem{Code: "space-low"}
 	f := facts{phase: Waiting, driver: &bootstrap.DriverStatus{Problems: []Problem{waits}}}
-	s := passing{}
+	s := youngProblems{}
 	for _, tt := range []struct {
 		at    time.Duration
 		phase Phase

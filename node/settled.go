@@ -78,7 +78,7 @@ func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 	if err != nil {
 		return false
 	}
-	if n.fellows == nil {
+	if n.cluster() == nil {
 		return true
 	}
 	list := entries(members)

@@ -13,7 +13,7 @@ import (
 // data but without a state file is refused: under a new ID its data would be mistaken for another
 // node's.
 func (n *Node) loadState() error {
-	s, found, err := readState(n.cfg, n.dir)
+	s, found, err := readState(*n.config(), n.dir)
 	if found || err != nil {
 		n.state = s
 		return err
@@ -34,7 +34,7 @@ func readState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 		return s, false, withCure(cfg, dir, err)
 	}
 	if dir.HasMember() {
-		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which says whose data it is, is gone", cure(cfg, dir), nil)
+		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which says whose data it is, is gone", recovery(cfg, dir), nil)
 	}
 	return s, false, nil
 }
@@ -65,7 +65,7 @@ func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
 		if dir.MemberEmpty() {
 			return false, datadir.Refuse("the data of this node is gone from "+dir.Member(), "state.json says that there was some, and the node would begin with nothing",
-				"mount that directory if it has a disk of its own; if the data is lost, "+cure(cfg, dir), nil)
+				"mount that directory if it has a disk of its own; if the data is lost, "+recovery(cfg, dir), nil)
 		}
 	case s.Pledge == nil && !letIn && len(cfg.Join) > 0:
 		data, err := lookAt(dir)

@@ -113,7 +113,7 @@ func (n *Node) lookForData() *Problem {
 	p := &Problem{Code: "data-gone", What: "the data of this node is gone from " + gone,
 		Why: "it was removed, moved or unmounted while the node ran, which goes on with the files that it has open; once it ends, they are lost"}
 	back := "do not restart it; if the data was moved or unmounted, put it back"
-	if len(n.cfg.Join) > 0 {
+	if len(n.config().Join) > 0 {
 		p.Do = back + "; if it was removed, the other nodes have it: once this one is restarted, " + problem.AsNew
 		return p
 	}

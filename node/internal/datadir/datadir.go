@@ -10,6 +10,7 @@
 //	files/              directories that all machines have, unless they are elsewhere
 //	tls/                derived certificates
 //	cluster.secret      the secret of a single node
+//	paired.json         the cluster and secret that the node got by pairing
 //	leases.json         leases that the next start may end
 //	lock, alive, guard  files that are locked by the node, its process, and its guard
 //	peer.sock           the control socket, unless it is elsewhere
@@ -74,6 +75,9 @@ func (d Dir) TLS() string { return d.join(tlsName) }
 
 // Secret is the file with the secret of a single node.
 func (d Dir) Secret() string { return d.join(secretName) }
+
+// Paired is the file of a node that is paired.
+func (d Dir) Paired() string { return d.join("paired.json") }
 
 // Socket is the default place of the control socket.
 func (d Dir) Socket() string { return d.join("peer.sock") }

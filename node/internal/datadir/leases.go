@@ -60,6 +60,16 @@ func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases
 	return l
 }
 
+// Redirect tells a guard the cluster and certificates that the node has after a renewal.
+func (l *Leases) Redirect(d Dir, cluster string, tls pki.Files) {
+	if l.life == "" { // a guard does nothing for this process
+		return
+	}
+	if _, err := d.stayAlive(cluster, tls); err != nil {
+		l.log.Warn("the end of this process cannot be proven: what it holds then lasts for its TTL", "dir", d.Path, "err", err)
+	}
+}
+
 // NewLeases returns an empty list. It is for a temporary directory, which no later process uses.
 func (d Dir) NewLeases(log *slog.Logger) *Leases { return &Leases{path: d.join(leaseName), log: log} }
 

@@ -1,0 +1,145 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+const (
+	pairedFormat = 1
+	pairedVoters = 3 // one or two machines have one vote and a copy; the third makes three votes
+)
+
+// paired is the content of paired.json. The file takes the place of Cluster, Secret and Join on a
+// node whose configuration has no Join. To change it on a running node, write it in a renewal.
+type paired struct {
+	Format  int      `json:"format"`
+	Cluster string   `json:"cluster"`
+	Secret  string   `json:"secret"`
+	Trust   string   `json:"trust,omitempty"` // a second secret that is believed, while the secret changes
+	Join    []string `json:"join"`            // gossip addresses at which the other machines were
+	Anew    bool     `json:"anew,omitempty"`  // the data in the directory are from before the pairing
+}
+
+// readPaired reads paired.json. It returns nil if there is none.
+func readPaired(dir datadir.Dir) (*paired, error) {
+	b, err := os.ReadFile(dir.Paired())
+	if missingFile(err) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, datadir.Refuse(dir.Paired()+" cannot be read", err.Error(), problem.Writable(dir.Path, err), err)
+	}
+	p, err := parsePaired(b)
+	if err != nil {
+		do := "copy that file from another machine of the cluster, with mode 0600"
+		if p.Format > pairedFormat {
+			do = "install the newer version again"
+		}
+		return nil, datadir.Refuse(dir.Paired()+" cannot be used", err.Error(), do, nil)
+	}
+	return &p, nil
+}
+
+// parsePaired reads the file's content. Its errors never quote a secret.
+func parsePaired(b []byte) (p paired, err error) {
+	err = json.Unmarshal(b, &p)
+	switch {
+	case p.Format > pairedFormat:
+		return p, fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d", p.Format, pairedFormat)
+	case err != nil || p.Format != pairedFormat:
+		return p, errors.New("it is damaged")
+	}
+	return p, p.check()
+}
+
+func (p paired) check() error {
+	if pki.CheckCluster(p.Cluster) != nil {
+		return errors.New("the name of its cluster is damaged")
+	}
+	if _, err := pki.ParseSecret(p.Secret); err != nil {
+		return errors.New("its secret is damaged")
+	}
+	if _, err := pki.ParseSecret(p.Trust); err != nil && p.Trust != "" {
+		return errors.New("its second secret is damaged")
+	}
+	return nil
+}
+
+// write replaces paired.json. After a crash the directory has the old file or the new one.
+func (p paired) write(dir datadir.Dir) error {
+	p.Format = pairedFormat
+	if p.Join == nil {
+		p.Join = []string{}
+	}
+	b, err := json.Marshal(p)
+	if err == nil {
+		err = durable.WriteOwned(dir.Paired(), append(b, '\n'), 0o600)
+	}
+	if err != nil {
+		return datadir.Refuse(dir.Paired()+" cannot be written", err.Error(), dir.Advice(err), err)
+	}
+	return nil
+}
+
+// apply returns the configuration of a paired node. cfg has no Join, and has not been checked, so
+// its Timing is still the program's own.
+//
+// The addresses go to Discover and not to Join. Any of them may belong to another machine by now,
+// so none counts as a machine. That is safe: with StartAlone no node forms a cluster.
+func (p paired) apply(cfg Config) Config {
+	cfg.Cluster, cfg.Secret = p.Cluster, SecretText(p.Secret)
+	cfg.StartAlone, cfg.Voters = true, pairedVoters
+	cfg.Discover = func(context.Context) ([]string, error) { return p.Join, nil }
+	return cfg
+}
+
+// withPairing returns cfg, checked, as Start would use it on its data directory. p is nil unless the
+// node is paired. It writes nothing.
+func withPairing(cfg Config) (_ Config, p *paired, err error) {
+	given := cfg
+	if err := cfg.check(); err != nil || len(cfg.Join) > 0 || cfg.DataDir == "" {
+		return cfg, nil, err
+	}
+	if p, err = readPaired(cfg.dataDir()); p == nil {
+		return cfg, nil, err
+	}
+	cfg.Timing = given.Timing
+	cfg = p.apply(cfg)
+	return cfg, p, cfg.check()
+}
+
+// loadPairing publishes the configuration in force. If Accept has given up the node's data, it
+// moves them aside first. The flag is cleared only after that, so the next start finishes what a
+// crash has interrupted.
+func (n *Node) loadPairing() error {
+	cfg := n.cfg
+	cfg.Timing = n.timing
+	cfg, p, err := withPairing(cfg)
+	if err != nil {
+		return err
+	}
+	if p != nil && p.Anew {
+		if _, err := n.dir.Reset(time.Now()); err != nil {
+			return err
+		}
+		p.Anew = false
+		if err := p.write(n.dir); err != nil {
+			return err
+		}
+	}
+	if p != nil {
+		cfg.Listen, cfg.BasePort = n.hook.PairedListen, n.hook.PairedPort
+	}
+	n.publish(func(s *setup) { s.cfg, s.paired = cfg, p != nil })
+	return nil
+}
