@@ -69,7 +69,7 @@ func (s *servedApp) host() string {
 	}
 	for _, m := range s.n.Status().Members {
 		if u, err := url.Parse(m.PeerURL); err == nil && m.Self {
-			if ip, err := netip.ParseAddr(u.Hostname()); err == nil && (len(s.n.cfg.Join) > 0 || !ip.IsLoopback()) {
+			if ip, err := netip.ParseAddr(u.Hostname()); err == nil && (len(s.n.config().Join) > 0 || !ip.IsLoopback()) {
 				return ip.String()
 			}
 		}

@@ -74,7 +74,7 @@ func (s *servedApp) start() (err error) {
 	}
 	cfg := appwall.Config{
 		Name: s.Name, Quota: s.quota(), Store: n.Etcd().ActiveConnection(), Log: n.log,
-		NodeID: n.state.ID, NodeName: n.cfg.Name, SocketURL: (&url.URL{Scheme: "unix", Path: s.sockets.etcd}).String(),
+		NodeID: n.id(), NodeName: n.cfg.Name, SocketURL: (&url.URL{Scheme: "unix", Path: s.sockets.etcd}).String(),
 	}
 	if s.Port != 0 {
 		cfg.PortURL = s.url
@@ -86,7 +86,7 @@ func (s *servedApp) start() (err error) {
 		return err
 	}
 	s.callers, err = recipes.New(s.world.Client(), recipes.Options{
-		TTL: max(n.cfg.TTL, callersTTL), Owner: n.cfg.Name, Node: n.state.ID, Machines: n.machines, Logger: n.log.With("app", s.Name), Files: s.files,
+		TTL: max(n.cfg.TTL, callersTTL), Owner: n.cfg.Name, CurrentNode: n.id, Machines: n.machines, Logger: n.log.With("app", s.Name), Files: s.files,
 	})
 	if err != nil {
 		return fmt.Errorf("start recipes for application %s: %w", s.Name, err)

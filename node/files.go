@@ -3,8 +3,10 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"path/filepath"
 	"slices"
 
@@ -61,7 +63,7 @@ func (n *Node) openFiles() (err error) {
 		}
 	}
 	n.files.Keeper = files.New(n.life, files.Config{
-		ID: n.state.ID, Name: n.cfg.Name, Dir: n.files.dir, Space: c.Space, Rate: max(cmp.Or(c.Rate, defaultFilesRate), 0),
+		ID: n.id, Name: n.cfg.Name, Dir: n.files.dir, Space: c.Space, Rate: max(cmp.Or(c.Rate, defaultFilesRate), 0),
 		Client: n.cfg.Client, TTL: n.cfg.TTL, Log: n.log,
 		Event: func(name, text string) { n.events.add(Event{Type: "files_changed", Name: name, Text: text}) },
 		Revision: func() (int64, bool) {
@@ -75,12 +77,18 @@ func (n *Node) openFiles() (err error) {
 }
 
 func (n *Node) startFiles() {
-	c := files.Cluster{Recipes: n.client}
-	if f := n.fellows; f != nil {
-		c.Dial, c.Nodes = f.asker.Files, n.running
-		if !n.cfg.Client {
-			c.RPC = f.own.RPC.String()
+	c := files.Cluster{Recipes: n.client, Nodes: n.running}
+	c.RPC = func() string {
+		if f := n.cluster(); f != nil && !n.cfg.Client {
+			return f.own.RPC.String()
 		}
+		return ""
+	}
+	c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+		if f := n.cluster(); f != nil {
+			return f.asker.Files(ctx, addr)
+		}
+		return nil, errors.New("this node is alone")
 	}
 	n.files.Start(c)
 	for _, s := range n.apps {
@@ -91,11 +99,15 @@ func (n *Node) startFiles() {
 
 // running returns, by node ID, the RPC addresses of the other nodes that seem to run.
 func (n *Node) running() map[string]string {
+	c := n.cluster()
+	if c == nil {
+		return nil
+	}
 	addrs := map[string]string{}
 	for _, m := range n.seated() {
 		addrs[m.node] = m.rpc.String()
 	}
-	for _, x := range n.fellows.driver.Status().Nodes {
+	for _, x := range c.driver.Status().Nodes {
 		switch {
 		case x.Foreign || !x.Gossip && !x.RPC && !x.GossipSince.IsZero():
 			delete(addrs, x.ID)

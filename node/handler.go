@@ -127,7 +127,7 @@ func (n *Node) others() map[string]string {
 
 // api returns the HTTP API of this node.
 func (n *Node) api(streams api.Slots) api.API {
-	return api.API{ID: n.state.ID, Name: n.cfg.Name, Others: n.others, Streams: streams, Ended: n.done, Client: n.started, Members: func(ctx context.Context, fresh bool) any {
+	return api.API{ID: n.id, Name: n.cfg.Name, Others: n.others, Streams: streams, Ended: n.done, Client: n.started, Members: func(ctx context.Context, fresh bool) any {
 		if fresh {
 			n.askAnew(ctx)
 		}

@@ -45,7 +45,8 @@ func Inspect(cfg Config) Inspection {
 }
 
 func (in *Inspection) look(cfg Config) error {
-	if err := cfg.check(); err != nil {
+	cfg, pairing, err := withPairing(cfg)
+	if err != nil {
 		return err
 	}
 	dir := cfg.dataDir()
@@ -65,8 +66,8 @@ func (in *Inspection) look(cfg Config) error {
 		return err
 	}
 	in.ID, in.Running = state.ID, dir.Locked() // a node without a member locks it too
-	if dir.NextReady() {
-		return nil // a restore was ordered, and the start finishes it
+	if dir.NextReady() || pairing != nil && pairing.Anew {
+		return nil // a restore or a pairing was ordered, and the start finishes it
 	}
 	c := embed.Config{Name: state.ID, Dir: dir.Member(), WALDir: cfg.WALDir}
 	if len(cfg.Join) > 0 {

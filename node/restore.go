@@ -59,7 +59,7 @@ type Restored struct {
 //
 // If a restore is refused, the error wraps [ErrSnapshot], and nothing has changed.
 func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions) (did Restored, err error) {
-	if len(n.cfg.Join) > 0 {
+	if len(n.config().Join) > 0 {
 		return n.restoreCluster(ctx, from, first(opts))
 	}
 	end, err := n.snapshots.begin(ctx)
@@ -68,6 +68,9 @@ func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions)
 	}
 	defer end()
 	m, _ := n.host.current()
+	if len(n.config().Join) > 0 {
+		return did, &Error{Problem: Problem{Code: "restore-cluster", What: "nothing was restored", Why: "this node was paired meanwhile", Do: "run the command again"}, Err: ErrSnapshot}
+	}
 	if m == nil || n.life.Err() != nil {
 		return did, ErrClosed
 	}

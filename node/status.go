@@ -111,8 +111,8 @@ func (n *Node) Status() Status { return n.statusOf(n.facts()) }
 
 func (n *Node) statusOf(f facts) Status {
 	s := Status{
-		Version: StatusVersion, Name: n.cfg.Name, ID: n.state.ID, Cluster: n.clusterName(),
-		Phase: f.phase, Members: f.members(n.state.ID, n.cfg.Name), Problems: diagnose(f),
+		Version: StatusVersion, Name: n.cfg.Name, ID: n.id(), Cluster: n.clusterName(),
+		Phase: f.phase, Members: f.members(n.id(), n.cfg.Name), Problems: diagnose(f),
 		Etcd: EtcdStatus{Socket: n.etcdSocket, Alarms: []string{}},
 	}
 	f.stand(s.Members)

@@ -48,7 +48,7 @@ func (c *Client) acquire(ctx context.Context, r request) (*Held, error) {
 	ctx, cancel := wait.Either(ctx, c.engine.Open) // Close ends the wait too
 	defer cancel()
 	r.began = c.engine.Clock.Now()
-	r.value.Version, r.value.Node, r.value.Since = line.Version, c.opt.Node, time.Now().UTC().Truncate(time.Millisecond)
+	r.value.Version, r.value.Node, r.value.Since = line.Version, c.Node(), time.Now().UTC().Truncate(time.Millisecond)
 	r.value.Owner = cmp.Or(r.value.Owner, c.opt.Owner)
 	r.value.Owner = r.value.Owner[:min(len(r.value.Owner), maxOwner)]
 	k := c.engine.Keeper(r.ttl, r.delay)

@@ -5,4 +5,9 @@ package recipes
 func (c *Client) Owner() string { return c.opt.Owner }
 
 // Node returns Options.Node: the ID of the node that this process uses; empty if that is unknown.
-func (c *Client) Node() string { return c.opt.Node }
+func (c *Client) Node() string {
+	if c.opt.CurrentNode != nil {
+		return c.opt.CurrentNode()
+	}
+	return c.opt.Node
+}

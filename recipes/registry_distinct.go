@@ -26,7 +26,7 @@ func (r *Registration) compare(p *post) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.in.ID == r.base {
-		r.in.ID += "-" + r.c.opt.Node
+		r.in.ID += "-" + r.c.Node()
 		r.changedLocked()
 	}
 	return nil
@@ -35,5 +35,5 @@ func (r *Registration) compare(p *post) error {
 // isTwin reports whether an instance of another node was registered under our ID, which it may have
 // changed since. One whose node is unknown may be a former process of this machine.
 func (r *Registration) isTwin(in Instance) bool {
-	return in.Node != "" && in.Node != r.c.opt.Node && (in.ID == r.base || in.ID == r.base+"-"+in.Node)
+	return in.Node != "" && in.Node != r.c.Node() && (in.ID == r.base || in.ID == r.base+"-"+in.Node)
 }

@@ -84,7 +84,7 @@ func (c *Client) Register(ctx context.Context, in Instance, opts ...RegisterOpti
 	if in.ID == "" {
 		in.ID = strings.ToLower(rand.Text()[:12])
 	}
-	in.Applied, in.Node, in.Why = nil, c.opt.Node, "" // by this process, nothing is applied yet
+	in.Applied, in.Node, in.Why = nil, c.Node(), "" // by this process, nothing is applied yet
 	in, err := in.checked()
 	if err == nil {
 		err = c.reachable(in)
@@ -114,7 +114,7 @@ func (c *Client) Register(ctx context.Context, in Instance, opts ...RegisterOpti
 		c: c, k: c.engine.Keeper(ttl, 0), service: in.Service, id: fmt.Sprintf("service %q, instance %q", in.Service, in.ID), ttl: ttl, gone: make(chan struct{}),
 		in: in, sick: h != nil, declared: 1, dirty: make(chan struct{}, 1),
 	}
-	if o.Distinct && c.opt.Node != "" {
+	if o.Distinct && c.Node() != "" {
 		r.base = in.ID
 	}
 	r.ctx, r.cancel = context.WithCancel(c.engine.Open)

@@ -27,7 +27,8 @@ type API struct {
 	// Client is nil while the node is still starting.
 	Client func() *recipes.Client
 	// ID and Name are the node's own. /me looks by them whether the leader is here.
-	ID, Name string
+	ID   func() string // may be nil
+	Name string
 	// Others returns the names of all other nodes that are known, by their IDs. It may be nil.
 	Others func() map[string]string
 	// Members returns the members as the node knows them. If fresh, it asks the other nodes first.

@@ -83,7 +83,7 @@ func (a API) isMe(leader recipes.Candidate, value string) bool {
 	switch {
 	case asked && (value != a.Name || value != nameOf(leader)):
 		return value == nameOf(leader)
-	case leader.Node != "" && leader.Node == a.ID:
+	case leader.Node != "" && a.ID != nil && leader.Node == a.ID():
 		return true
 	}
 	var others map[string]string

@@ -120,7 +120,7 @@ func TestMeAmongNamesakes(t *testing.T) {
 				others := maps.Clone(names)
 				delete(others, id)
 				mux := http.NewServeMux()
-				api.API{ID: id, Name: names[id], Others: func() map[string]string { return others }, Client: v.Recipes}.Route(mux)
+				api.API{ID: func() string { return id }, Name: names[id], Others: func() map[string]string { return others }, Client: v.Recipes}.Route(mux)
 				if code, _ := get(mux, "/v1/elections/"+path); code == 200 {
 					yes += id
 				}

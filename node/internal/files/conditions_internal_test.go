@@ -24,7 +24,7 @@ type standing struct {
 }
 
 func newStanding(t *testing.T) standing {
-	k := New(t.Context(), Config{ID: "self", Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Event: func(_, _ string) {}})
+	k := New(t.Context(), Config{ID: func() string { return "self" }, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Event: func(_, _ string) {}})
 	k.etcd = NewEtcd(t)
 	return standing{k, t}
 }
@@ -66,7 +66,7 @@ func TestCommitConditions(t *testing.T) {
 
 func TestCensusIsAwaited(t *testing.T) {
 	t.Parallel()
-	p := &put{Keeper: New(t.Context(), Config{ID: "self"}), name: "x", census: census{taken: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}}}
+	p := &put{Keeper: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", census: census{taken: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}}}
 	p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]has{"self": {Has: filekeys.Has{Sums: []string{""}}}}
 	if got, _, _ := p.count(map[string]string{"slow": "address"}); got != (tally{whole: 1, coming: 1}) {
 		t.Errorf("%+v", got)

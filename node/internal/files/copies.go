@@ -73,7 +73,7 @@ func (p *put) count(running map[string]string) (t tally, copies []clientv3.Cmp, 
 			t.coming, lacking = t.coming+1, append(lacking, m.Name+": not yet")
 		}
 	}
-	if _, known := p.view.machines[p.cfg.ID]; !known {
+	if _, known := p.view.machines[p.cfg.ID()]; !known {
 		t.coming++
 	}
 	for _, node := range p.census.awaited {
@@ -189,7 +189,7 @@ func (k *Keeper) forward(ctx context.Context, change func(context.Context, Remot
 		return filekeys.Version{}, err
 	}
 	defer leave()
-	if k.Nodes == nil || k.app != "" && !k.takes() {
+	if k.RPC() == "" && !k.cfg.Client || k.app != "" && !k.takes() {
 		return filekeys.Version{}, errTakesNone()
 	}
 	if _, err := ask(ctx, func(ctx context.Context) (any, error) { // then the members are known

@@ -11,7 +11,6 @@ package files
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"net/http"
@@ -38,13 +37,14 @@ const (
 
 // Config is what a Keeper knows of its node.
 type Config struct {
-	ID, Name string
-	Dir      string
-	Space    int64 // bytes; 0 for no limit, negative if this machine takes no files
-	Rate     int64 // bytes a second while others write to the store; 0 for no limit
-	Client   bool  // the node has no port
-	TTL      time.Duration
-	Log      *slog.Logger
+	ID     func() string // it changes when the node gives up its data for another cluster
+	Name   string
+	Dir    string
+	Space  int64 // bytes; 0 for no limit, negative if this machine takes no files
+	Rate   int64 // bytes a second while others write to the store; 0 for no limit
+	Client bool  // the node has no port
+	TTL    time.Duration
+	Log    *slog.Logger
 
 	// Revision returns that of the member on this machine, and false if there is none.
 	Revision func() (int64, bool)
@@ -54,10 +54,10 @@ type Config struct {
 	Look func(dir string) (disk.Free, error)
 }
 
-// A Cluster is how a Keeper reaches the others. A single node has only Recipes.
+// A Cluster is how a Keeper reaches the others. The answers change when the node begins again.
 type Cluster struct {
 	Recipes *recipes.Client
-	RPC     string // this node's address
+	RPC     func() string // this node's address; empty for a single node and a client
 	// Dial connects to the RPC port of another node, for files.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Nodes returns the RPC addresses of the other nodes that seem to run, by their IDs.
@@ -114,6 +114,14 @@ func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 
 func (k *Keeper) poke() { wait.Poke(k.due) }
 
+// Moved tells the Keeper, and those of the applications, that the node may have a new ID or address.
+func (k *Keeper) Moved() {
+	k.poke()
+	for _, app := range k.Apps() {
+		app.poke()
+	}
+}
+
 // takes reports whether this machine keeps files at all.
 func (k *Keeper) takes() bool { return k.cfg.Space >= 0 }
 
@@ -123,15 +131,15 @@ func (k *Keeper) serves() bool { return k.takes() && !k.cfg.Client }
 // Start begins to keep the files.
 func (k *Keeper) Start(c Cluster) {
 	k.Cluster, k.etcd = c, c.Recipes.Etcd()
-	if k.app != "" && c.RPC != "" {
-		k.RPC = hidden
+	k.RPC = func() string {
+		if addr := c.RPC(); k.app == "" || addr == "" {
+			return addr
+		}
+		return hidden
 	}
 	k.web.app = k.app
 	k.web.Transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			if c.Dial == nil {
-				return nil, errors.New("this node is alone")
-			}
 			ctx, cancel := wait.Either(ctx, k.life)
 			defer cancel()
 			return c.Dial(ctx, addr)

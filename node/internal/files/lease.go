@@ -38,7 +38,7 @@ func (k *Keeper) renewLease() error {
 	}
 	// The lease of an earlier process of this node tells of versions that may be gone, and its next keeps
 	// other machines from putting.
-	old, err := k.etcd.Get(ctx, filekeys.MachineKey(k.cfg.ID))
+	old, err := k.etcd.Get(ctx, filekeys.MachineKey(k.cfg.ID()))
 	if err != nil {
 		return err
 	}

@@ -106,7 +106,7 @@ func (r *round) look() {
 		}
 	}
 	r.endAttempts(wanted)
-	if r.serves() && (len(names) == 0 || !r.write(filekeys.MachineKey(r.cfg.ID), filekeys.Encode(filekeys.Machine{V: filekeys.Format, Name: r.cfg.Name, RPC: r.RPC}))) {
+	if r.serves() && (len(names) == 0 || !r.write(filekeys.MachineKey(r.cfg.ID()), filekeys.Encode(filekeys.Machine{V: filekeys.Format, Name: r.cfg.Name, RPC: r.RPC()}))) {
 		return
 	}
 	for name, ks := range names {
@@ -158,7 +158,7 @@ func (r *round) want(of version, put string, counts bool) bool {
 	if r.cfg.Client && (r.follows[of.name] == 0 || !counts) {
 		return false
 	}
-	a, source := r.attempts[of], r.view.source(r.cfg.ID, of)
+	a, source := r.attempts[of], r.view.source(r.cfg.ID(), of)
 	if a == nil {
 		a = &attempt{}
 		r.attempts[of] = a
@@ -255,7 +255,7 @@ func (r *round) tell(name string, ks keys) bool {
 				clientv3.Compare(clientv3.ModRevision(filekeys.Next(name)), "=", ks.next.revision),
 			}
 		}
-		if !r.write(filekeys.HasKey(r.cfg.ID, name), value, unchanged...) {
+		if !r.write(filekeys.HasKey(r.cfg.ID(), name), value, unchanged...) {
 			return false
 		}
 	}
@@ -326,7 +326,7 @@ func (r *round) write(key, value string, conditions ...clientv3.Cmp) bool {
 // dropOrphan deletes a next of this node whose put has ended.
 func (r *round) dropOrphan(name string, next record) {
 	r.mu.Lock()
-	orphan := next.Node == r.cfg.ID && !r.puts[next.Put]
+	orphan := next.Node == r.cfg.ID() && !r.puts[next.Put]
 	r.mu.Unlock()
 	if !orphan {
 		return

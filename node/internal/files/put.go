@@ -103,7 +103,7 @@ func (k *Keeper) change(ctx context.Context, name, by string, t filekeys.Terms, 
 		return v, err
 	}
 	defer leave()
-	p := &put{Keeper: k, name: name, terms: t, stage: unanswered, record: filekeys.Record{V: filekeys.Format, By: by, Node: k.cfg.ID, Put: rand.Text()}}
+	p := &put{Keeper: k, name: name, terms: t, stage: unanswered, record: filekeys.Record{V: filekeys.Format, By: by, Node: k.cfg.ID(), Put: rand.Text()}}
 	defer func() { err = p.explain(ctx, err) }()
 	k.mu.Lock()
 	k.puts[p.record.Put] = true

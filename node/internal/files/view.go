@@ -50,7 +50,7 @@ func (k *Keeper) follow(prefix string, at *int64, take func(self string, c recip
 		k.busy.own.Add(int64(len(changes)))
 		k.mu.Lock()
 		for _, c := range changes {
-			take(k.cfg.ID, c)
+			take(k.cfg.ID(), c)
 		}
 		if *at = fresh.Revision; !fresh.StaleSince.IsZero() {
 			*at = 0
@@ -117,21 +117,21 @@ func (v *view) source(self string, of version) bool {
 
 // others returns the machines from which a version can be fetched.
 func (k *Keeper) others(of version, try int) store.Others {
-	return store.Others{Self: k.cfg.ID, Try: uint64(try), Web: k.web, Peers: func() (peers []store.Peer) {
+	return store.Others{Self: k.cfg.ID(), Try: uint64(try), Web: k.web, Peers: func() (peers []store.Peer) {
 		var addrs map[string]string
 		if k.app != "" && k.Nodes != nil {
 			addrs = k.Nodes()
 		}
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		source := k.view.source(k.cfg.ID, of)
+		source := k.view.source(k.cfg.ID(), of)
 		for node, m := range k.view.machines {
 			h := k.view.has[of.name][node]
 			if k.app != "" {
 				m.RPC = addrs[node]
 			}
 			// One that has failed brings no share. Without a source, its parts may be the last ones.
-			if _, failed := h.Wrong[of.sum]; node != k.cfg.ID && m.RPC != "" && !(failed && source) {
+			if _, failed := h.Wrong[of.sum]; node != k.cfg.ID() && m.RPC != "" && !(failed && source) {
 				peers = append(peers, store.Peer{ID: node, Addr: m.RPC, Whole: h.Whole(of.sum)})
 			}
 		}

@@ -24,6 +24,12 @@ type Hook struct {
 	// Resolve takes the place of DNS for the names in Config.Join.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 
+	// PairedListen and PairedPort are Config.Listen and Config.BasePort of a paired node, which
+	// has no such fields. With PairedListen set, the node broadcasts nothing: it calls PairedCall.
+	PairedListen string
+	PairedPort   int
+	PairedCall   func() []netip.AddrPort
+
 	// CloseMost is what Close has beyond CloseTimeout, if not the usual bound.
 	CloseMost time.Duration
 
