@@ -29,6 +29,22 @@ func SecretText(text string) Secret {
 // text.
 func NewSecret() string { return pki.NewSecret().Text() }
 
+// Fingerprint reads the secret, and returns the 8 hexadecimal digits by which [MemberStatus] names it.
+// Nothing about the secret follows from them. It is empty for the zero value. The errors are those that
+// Start has for this secret.
+func (s Secret) Fingerprint() (string, error) {
+	secret, err := s.load()
+	return secret.Fingerprint(), err
+}
+
+// load reads the secret. It returns the zero secret if there is none.
+func (s Secret) load() (pki.Secret, error) {
+	if s.read == nil {
+		return pki.Secret{}, nil
+	}
+	return s.read()
+}
+
 // String says whether there is a secret, and no more.
 func (s Secret) String() string {
 	if s.read == nil {

@@ -65,6 +65,11 @@ type MemberStatus struct {
 	Phase   string     `json:"phase,omitempty"`   // the phase that it reports
 	Version string     `json:"version,omitempty"` // of its program
 	Silent  bool       `json:"silent,omitempty"`  // it did not answer when last asked, and gossip shows it dead or may not have noticed yet
+
+	// The secrets of a node of a cluster, by their [Secret.Fingerprint]. Other nodes tell them by gossip, so they
+	// may be seconds old. They are empty for a node of an older version, and for all others on a client.
+	Shows      string `json:"shows,omitempty"`       // of its Config.Secret
+	AlsoTrusts string `json:"also_trusts,omitempty"` // of its Config.AlsoTrust; empty if it has none
 }
 
 // inDoubt reports whether a member is silent although gossip still shows it alive. Either source
@@ -112,10 +117,11 @@ func (n *Node) Status() Status { return n.statusOf(n.facts()) }
 func (n *Node) statusOf(f facts) Status {
 	s := Status{
 		Version: StatusVersion, Name: n.cfg.Name, ID: n.id(), Cluster: n.clusterName(),
-		Phase: f.phase, Members: f.members(n.id(), n.cfg.Name), Problems: diagnose(f),
+		Phase: f.phase, Members: f.members(n.id(), n.cfg.Name), Problems: f.otherSecret(diagnose(f)),
 		Etcd: EtcdStatus{Socket: n.etcdSocket, Alarms: []string{}},
 	}
 	f.stand(s.Members)
+	f.tellSecrets(s.Members)
 	if c := n.identity.load(); c != nil {
 		if c.keys != nil {
 			s.Certificates.Authority = c.keys.Fingerprint()

@@ -61,8 +61,10 @@ func (g *Gossip) called(packet []byte) bool {
 	if !bytes.HasPrefix(packet, callMagic) {
 		return false
 	}
-	if at, ok := openCall(g.cfg.Key, g.cfg.Cluster, packet); ok && at != g.cfg.Self.Gossip {
-		g.AddTargets(at)
+	for _, key := range g.cfg.keys() {
+		if at, ok := openCall(key, g.cfg.Cluster, packet); ok && at != g.cfg.Self.Gossip {
+			g.AddTargets(at)
+		}
 	}
 	return true
 }

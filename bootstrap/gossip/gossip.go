@@ -28,12 +28,13 @@ const (
 // Unheard says what it means that a port of the node accepts no connection.
 const Unheard = "no other node can connect to this one for the moment"
 
-// Config is what [Start] needs. All fields but Seeds, Named, Logger and Gate
+// Config is what [Start] needs. All fields but Secrets, Seeds, Named, Logger and Gate
 // are required.
 type Config struct {
 	Cluster string
 	Key     []byte // 32 bytes: AES-256
 	Self    Peer   // ID, Name, Boot, Phase, Version and the addresses of this node
+	Secrets Secrets
 	TCP     net.Listener
 	UDP     *net.UDPConn // of [Bind]; both are closed with the Gossip, also when it does not start
 	Seeds   []netip.AddrPort
@@ -43,6 +44,21 @@ type Config struct {
 
 	tune   func(*memberlist.Config) // lets tests shorten the timeouts
 	period time.Duration            // of re-joining; joinPeriod if it is 0
+}
+
+// Secrets describes the cluster secrets of this node. It has two while the secret changes.
+type Secrets struct {
+	Shows      string // the fingerprint of the secret behind Config.Key
+	AlsoTrusts string // the fingerprint of the secret behind AlsoKey
+	AlsoKey    []byte // a second key for what arrives; nothing is encrypted with it. May be nil
+}
+
+// keys returns the keys that open what arrives, the own one first.
+func (c *Config) keys() [][]byte {
+	if c.Secrets.AlsoKey == nil {
+		return [][]byte{c.Key}
+	}
+	return [][]byte{c.Key, c.Secrets.AlsoKey}
 }
 
 // A Conflict is one node ID seen alive at two addresses: a copied disk, or a
@@ -88,6 +104,7 @@ func Start(cfg Config) (_ *Gossip, err error) {
 	if cfg.period == 0 {
 		cfg.period = joinPeriod
 	}
+	cfg.Self.Shows, cfg.Self.AlsoTrusts = cfg.Secrets.Shows, cfg.Secrets.AlsoTrusts
 	if err := cfg.check(); err != nil {
 		cfg.TCP.Close()
 		cfg.UDP.Close()
@@ -111,8 +128,10 @@ func Start(cfg Config) (_ *Gossip, err error) {
 }
 
 func (c *Config) check() error {
-	if len(c.Key) != 32 {
-		return fmt.Errorf("the key has %d bytes, not 32", len(c.Key))
+	for _, key := range c.keys() {
+		if len(key) != 32 {
+			return fmt.Errorf("the key has %d bytes, not 32", len(key))
+		}
 	}
 	if c.Cluster == "" || len(c.Cluster) > memberlist.LabelMaxSize {
 		return fmt.Errorf("the cluster name %q cannot be a label", c.Cluster)
@@ -129,6 +148,8 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = g.cfg.Self.ID
 	c.Label = g.cfg.Cluster // authenticated with each packet and stream
+	// NewKeyring fails only for the length of a key, which check has seen.
+	c.Keyring, _ = memberlist.NewKeyring(g.cfg.keys(), g.cfg.Key)
 	c.SecretKey = g.cfg.Key
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = true, true // plaintext is neither heard nor spoken
 	c.Transport = g.transport

@@ -26,6 +26,7 @@ type gossiper struct {
 type gossipOptions struct {
 	cluster string
 	key     []byte
+	secrets gossip.Secrets
 	id      string
 	member  string
 	seeds   []netip.AddrPort
@@ -54,7 +55,7 @@ func startGossip(t *testing.T, o gossipOptions) *gossiper {
 	at := func(port int) netip.AddrPort { return netip.AddrPortFrom(o.advertise, uint16(port)) }
 	g := &gossiper{addr: at(p.Gossip), id: o.id, gate: &gossip.Gate{}}
 	c := gossip.Config{
-		Cluster: o.cluster, Key: o.key, Seeds: o.seeds, TCP: o.sockets.TCP, UDP: o.sockets.UDP, Gate: g.gate, Logger: o.log,
+		Cluster: o.cluster, Key: o.key, Secrets: o.secrets, Seeds: o.seeds, TCP: o.sockets.TCP, UDP: o.sockets.UDP, Gate: g.gate, Logger: o.log,
 		Self: gossip.Peer{ID: o.id, Name: "n-" + o.id[:2], Boot: bootstrap.NewBoot(), Phase: "waiting", Member: o.member, Version: "0.0.1", Gossip: at(p.Gossip), RPC: at(p.RPC), Raft: at(p.Raft)},
 	}
 	if o.quick {

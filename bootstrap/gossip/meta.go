@@ -32,6 +32,9 @@ type Peer struct {
 	RPC     netip.AddrPort
 	Raft    netip.AddrPort
 
+	// The fingerprints of its secrets; see [Secrets]. An older build tells none.
+	Shows, AlsoTrusts string
+
 	Alive   bool      // gossip reaches it, by UDP or TCP
 	Foreign bool      // a member of another cluster with our name and secret; gossip keeps it out
 	Since   time.Time // when Alive last changed
@@ -56,6 +59,8 @@ type meta struct {
 	Version string         `json:"v,omitempty"`
 	RPC     netip.AddrPort `json:"r"`
 	Raft    netip.AddrPort `json:"t"`
+	Shows   string         `json:"s,omitempty"`
+	Also    string         `json:"a,omitempty"`
 }
 
 // The longest texts in a meta, in bytes.
@@ -77,6 +82,7 @@ func encodeMeta(cluster string, p Peer) []byte {
 	m := meta{
 		Format: MetaFormat, Cluster: clusterHash(cluster), Name: rules.Tidy(p.Name, NameMax), Boot: rules.Tidy(p.Boot, shortMax), Phase: rules.Tidy(p.Phase, shortMax),
 		Member: rules.Tidy(p.Member, HashLen), Version: rules.Tidy(p.Version, shortMax), RPC: p.RPC, Raft: p.Raft,
+		Shows: fingerprint(p.Shows), Also: fingerprint(p.AlsoTrusts),
 	}
 	for _, drop := range []func(){func() { m.Name = "" }, func() { m.Version, m.Phase = "", "" }, func() { m.Boot, m.Member = "", "" }} {
 		if b, err := json.Marshal(m); err == nil && len(b) <= memberlist.MetaMaxSize {
@@ -116,11 +122,21 @@ func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, erro
 	}
 	return Peer{
 		ID: id, Name: rules.Tidy(m.Name, NameMax), Boot: rules.Tidy(m.Boot, shortMax), Phase: rules.Tidy(m.Phase, shortMax), Member: m.Member, Version: rules.Tidy(m.Version, shortMax),
-		Gossip: unmap(gossip), RPC: unmap(m.RPC), Raft: unmap(m.Raft),
+		Gossip: unmap(gossip), RPC: unmap(m.RPC), Raft: unmap(m.Raft), Shows: fingerprint(m.Shows), AlsoTrusts: fingerprint(m.Also),
 	}, nil
 }
 
 var shortHash = regexp.MustCompile(`^[0-9a-f]{16}$`)
+
+var secretPrint = regexp.MustCompile(`^[0-9a-f]{8}$`)
+
+// fingerprint returns text if it is the fingerprint of a secret, else "".
+func fingerprint(text string) string {
+	if secretPrint.MatchString(text) {
+		return text
+	}
+	return ""
+}
 
 func unmap(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port())

@@ -55,8 +55,14 @@ func caKey(seed hidden) ed25519.PrivateKey {
 	return ed25519.NewKeyFromSeed(b[:])
 }
 
-// CAPEM is the CA certificate in PEM. It is public.
-func (k *Keys) CAPEM() []byte { return certPEM(k.ca.Raw) }
+// CAPEM is the certificate of each CA that is trusted, in PEM: the own one, then that of
+// [Keys.Also]. It is public.
+func (k *Keys) CAPEM() []byte {
+	if k.also != nil {
+		return append(certPEM(k.ca.Raw), certPEM(k.also.ca.Raw)...)
+	}
+	return certPEM(k.ca.Raw)
+}
 
 // Fingerprint is "sha256:" and the hexadecimal SHA-256 of the CA certificate,
 // the same on every machine with this secret and cluster name.

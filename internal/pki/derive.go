@@ -33,6 +33,8 @@ type Keys struct {
 	formation hidden
 	seed      hidden // of the CA's Ed25519 key
 	ca        *x509.Certificate
+	secret    string // the fingerprint of the secret
+	also      *Keys  // of a second secret that is trusted too; else nil
 }
 
 // CheckCluster refuses a cluster name that is not 1 to 63 of a-z, 0-9 and "-",
@@ -72,7 +74,7 @@ func Derive(s Secret, cluster string) (*Keys, error) {
 	if s.IsZero() {
 		return nil, secretError("secret-empty", "there is no secret", "none was given", doNew)
 	}
-	k := &Keys{cluster: cluster}
+	k := &Keys{cluster: cluster, secret: s.Fingerprint()}
 	secret := s.hidden.reveal()
 	prk, err := hkdf.Extract(sha256.New, secret[:], []byte(format+"/"+cluster))
 	if err != nil {

@@ -126,19 +126,26 @@ func (s Secret) Equal(o Secret) bool {
 	return subtle.ConstantTimeCompare(a[:], b[:]) == 1
 }
 
-// String is "pki.Secret(" and 8 hexadecimal digits that are the same wherever
-// the secret is, so that two machines can be compared. Nothing about the secret
-// follows from them.
-func (s Secret) String() string {
+// Fingerprint is 8 hexadecimal digits that are the same wherever the secret is, so that two
+// machines can be compared. Nothing about the secret follows from them. It is empty for the zero value.
+func (s Secret) Fingerprint() string {
 	if s.IsZero() {
-		return "pki.Secret(none)"
+		return ""
 	}
 	b := s.hidden.reveal()
 	f, err := hkdf.Key(sha256.New, b[:], []byte(format), "fingerprint", 4)
 	if err != nil { // only for lengths that HKDF cannot give
-		return "pki.Secret(hidden)"
+		return "hidden"
 	}
-	return "pki.Secret(" + hex.EncodeToString(f) + ")"
+	return hex.EncodeToString(f)
+}
+
+// String is "pki.Secret(", the fingerprint, and ")".
+func (s Secret) String() string {
+	if s.IsZero() {
+		return "pki.Secret(none)"
+	}
+	return "pki.Secret(" + s.Fingerprint() + ")"
 }
 
 // GoString is String.

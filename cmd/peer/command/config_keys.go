@@ -27,6 +27,7 @@ const (
 type settings struct {
 	node.Config
 	secretFile string
+	alsoFile   string
 	dns        string
 	typedJoin  []string          // join including its exec: entries, once complete has turned them into Discover
 	base       string            // the configuration file, or "" if there is none
@@ -55,6 +56,7 @@ var keys = []key{
 	{"leave_on_close", "BOOL", "leave the cluster before the node stops, and join again at the next start; for pods without volumes", "true", "", func(s *settings) any { return &s.LeaveOnClose }},
 	{"client", "", "never vote and never keep data: for jobs and tools; it opens no port, and needs no data_dir", "true", "", func(s *settings) any { return &s.Client }},
 	{"secret_file", "FILE", "the secret, made by peer secret new; if not set, systemd's credential, else " + defaultSecret, defaultSecret, "", func(s *settings) any { return &s.secretFile }},
+	{"also_trust", "FILE", "a second secret that is accepted too, while the secret changes", defaultAlso, "", func(s *settings) any { return &s.alsoFile }},
 	{"data_dir", "DIR", "the directory for this node's data", defaultDataDir, defaultDataDir, func(s *settings) any { return &s.DataDir }},
 	{"wal_dir", "DIR", "a directory for etcd's write-ahead log alone, on a faster disk; fixed with the first start", "/srv/fast/peer", "", func(s *settings) any { return &s.WALDir }},
 	{"listen", "IP", "listen on this address alone", "10.0.0.1", "", func(s *settings) any { return &s.Listen }},
@@ -165,8 +167,11 @@ func (k key) set(s *settings, origin string, texts []string) error {
 			return k.fault(origin, "is "+shown(text), why)
 		}
 	}
-	if k.path == "secret_file" && looksSecret(text) {
+	if (k.path == "secret_file" || k.path == "also_trust") && looksSecret(text) {
 		return k.fault(origin, "holds a secret", "it takes the path of a file that holds it, so that nobody sees it here")
+	}
+	if k.path == "also_trust" {
+		s.AlsoTrust = s.alsoTrust()
 	}
 	return nil
 }

@@ -65,6 +65,9 @@ func statusTable(s node.Status, now time.Time) string {
 	} else if s.Certificates.Ends != nil {
 		fmt.Fprintf(&b, "\ncertificates of your own, %s\n", ending(s.Certificates.Ends, now))
 	}
+	if secretsDiffer(s.Members) {
+		b.WriteString("\n" + secretsTable(s.Members))
+	}
 	if s.Etcd.Version != "" {
 		used := mib(s.Etcd.DBInUse)
 		if s.Etcd.Quota > 0 {

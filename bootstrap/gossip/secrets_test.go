@@ -1,0 +1,23 @@
+package gossip_test
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap/gossip"
+)
+
+// In round 2 of a change two nodes encrypt with different keys. They hear each other, and learn how far the other is.
+func TestGossipTwoKeys(t *testing.T) {
+	t.Parallel()
+	old, fresh := gossipKey(), gossipKey()
+	a := startGossip(t, gossipOptions{key: old, secrets: gossip.Secrets{Shows: "0000000a", AlsoTrusts: "0000000b", AlsoKey: fresh}})
+	b := startGossip(t, gossipOptions{key: fresh, secrets: gossip.Secrets{Shows: "0000000b", AlsoTrusts: "0000000a", AlsoKey: old}, seeds: []netip.AddrPort{a.addr}})
+	if try := b.untilTried(t, a.addr); try.Err != nil {
+		t.Fatalf("the nodes do not understand each other: %v", try.Err)
+	}
+	if p := a.until(t, "a sees b", alive(1))[0]; p.Shows != "0000000b" || p.AlsoTrusts != "0000000a" {
+		t.Errorf("b is shown as %+v", p)
+	}
+	b.until(t, "b sees a", alive(1))
+}

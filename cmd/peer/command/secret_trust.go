@@ -1,0 +1,107 @@
+package command
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/node"
+)
+
+// The unit hands over defaultAlso as a credential, so that this file can be root's alone, like the secret's.
+const (
+	defaultAlso    = "/etc/peer/also.secret"
+	alsoCredential = "also.secret"
+)
+
+// alsoText returns systemd's copy of the file of also_trust, if there is one.
+func (s *settings) alsoText() (string, bool) {
+	dir := os.Getenv("CREDENTIALS_DIRECTORY")
+	if s.alsoFile != defaultAlso || dir == "" {
+		return "", false
+	}
+	text, err := readConfig(filepath.Join(dir, alsoCredential))
+	return string(text), err == nil && string(text) != noCredential
+}
+
+// alsoTrust returns the second secret, as the key also_trust names it.
+func (s *settings) alsoTrust() node.Secret {
+	if text, ok := s.alsoText(); ok {
+		return node.SecretText(text)
+	}
+	if s.alsoFile == "" {
+		return node.Secret{}
+	}
+	return node.SecretFile(s.alsoFile)
+}
+
+// checkAlsoTrust reads the file of also_trust, and tells which secrets the node would use.
+func (c *call) checkAlsoTrust(s *settings) error {
+	if s.alsoFile == "" {
+		return nil
+	}
+	also, err := s.AlsoTrust.Fingerprint()
+	if errors.Is(err, fs.ErrNotExist) {
+		return mend("also_trust names "+s.alsoFile+", which is not there", "also_trust is set in "+s.origins["also_trust"],
+			"put the second secret there; if the change of the secret is over, drop also_trust")
+	}
+	if err != nil {
+		return s.explain(err)
+	}
+	shows, err := s.Secret.Fingerprint()
+	switch {
+	case err != nil:
+		return s.explain(err)
+	case shows == also:
+		c.note("also_trust holds the same secret as secret_file, %s, so this node trusts no second one; in round 2 of a change, exchange the two files", shows)
+	default:
+		c.note("this node shows secret %s, and also trusts %s", shows, also)
+	}
+	return nil
+}
+
+// secretsDiffer reports whether the secret is changing: a node trusts two, or two nodes show different ones.
+func secretsDiffer(all []node.MemberStatus) bool {
+	return slices.ContainsFunc(all, func(m node.MemberStatus) bool {
+		return m.AlsoTrusts != "" || m.Shows != "" && slices.ContainsFunc(all, func(o node.MemberStatus) bool { return o.Shows != "" && o.Shows != m.Shows })
+	})
+}
+
+// secretsTable shows how far each node is in a change of the secret, and what may be done next.
+func secretsTable(all []node.MemberStatus) string {
+	var b strings.Builder
+	t := newTable(&b)
+	fmt.Fprintln(t, "NAME\tSHOWS SECRET\tALSO TRUSTS")
+	for _, m := range all {
+		shows, also := m.Shows, orDash(m.AlsoTrusts)
+		if shows == "" {
+			shows, also = "not known", "not known"
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\n", called(m), shows, also)
+	}
+	t.Flush()
+	return b.String() + secretsAdvice(all) + "\n"
+}
+
+// secretsAdvice says which round is complete. A node does not know which of its two secrets is the new one.
+func secretsAdvice(all []node.MemberStatus) string {
+	first, same := all[0], true
+	var unknown []string
+	for _, m := range all {
+		if m.Shows == "" {
+			unknown = append(unknown, called(m))
+		}
+		same = same && m.Shows == first.Shows && m.AlsoTrusts == first.AlsoTrusts
+	}
+	switch {
+	case len(unknown) > 0:
+		return "the secret is changing; before the next round see peer status on " + strings.Join(unknown, ", ")
+	case same:
+		return fmt.Sprintf("a round is complete: if %s is the new secret, exchange the two on each node; if it is the old one, drop also_trust", first.AlsoTrusts)
+	}
+	return "the secret is changing; begin the next round only when all rows are the same"
+}

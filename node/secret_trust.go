@@ -1,0 +1,99 @@
+package node
+
+import (
+	"errors"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/pki"
+)
+
+// deriveKeys returns the keys of secret, which also trust Config.AlsoTrust. It keeps them for gossip and Status.
+func (n *Node) deriveKeys(secret pki.Secret) (*pki.Keys, error) {
+	keys, err := pki.Derive(secret, n.clusterName())
+	if err != nil {
+		return nil, err
+	}
+	also, err := n.cfg.AlsoTrust.load()
+	if p := (*Error)(nil); errors.As(err, &p) {
+		p.What = "AlsoTrust: " + p.What
+		if errors.Is(err, fs.ErrNotExist) {
+			p.Do = "put the second secret there; if the change of the secret is over, drop AlsoTrust"
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if keys, err = keys.AlsoTrusting(also); err != nil {
+		return nil, err
+	}
+	n.identity.secrets.Store(keys)
+	return keys, nil
+}
+
+// gossipSecrets returns what gossip needs to know of the secrets, beside its own key.
+func (n *Node) gossipSecrets() gossip.Secrets {
+	keys := n.identity.secrets.Load()
+	s := gossip.Secrets{Shows: keys.SecretFingerprint()}
+	if also := keys.Also(); also != nil {
+		key := also.GossipKey()
+		s.AlsoTrusts, s.AlsoKey = also.SecretFingerprint(), key[:]
+	}
+	return s
+}
+
+// tellSecrets fills in which secrets each node uses. Other nodes tell that by gossip.
+func (f facts) tellSecrets(all []MemberStatus) {
+	for i := range all {
+		m := &all[i]
+		if m.Self && f.driver != nil && f.keys != nil {
+			m.Shows, m.AlsoTrusts = f.keys.SecretFingerprint(), f.keys.Also().SecretFingerprint()
+		} else if at := slices.IndexFunc(f.peers, func(p gossip.Peer) bool { return p.ID == m.ID }); at >= 0 {
+			m.Shows, m.AlsoTrusts = f.peers[at].Shows, f.peers[at].AlsoTrusts
+		}
+	}
+}
+
+// otherSecret adds the problem "other-secret" if members run with a secret that does not fit this node's.
+// Without a quorum it replaces the problems that follow from it: their advice, to start the missing
+// machines, is wrong then.
+func (f facts) otherSecret(ps []Problem) []Problem {
+	if !f.running || f.driver == nil || f.phase == Stopped {
+		return ps
+	}
+	var names []string
+	for _, m := range f.list {
+		if n := f.node(m); n != nil && refusesSecret(*n) {
+			names = append(names, nameOf(m, n))
+		}
+	}
+	if len(names) == 0 {
+		return ps
+	}
+	slices.Sort(names)
+	has := func(code string) bool { return slices.ContainsFunc(ps, func(p Problem) bool { return p.Code == code }) }
+	switch {
+	case has("no-quorum"):
+		ps = slices.DeleteFunc(ps, func(p Problem) bool { return p.Code == "no-quorum" || p.Code == "seed-other-secret" })
+	case has("seed-other-secret"):
+		return ps
+	}
+	p := Problem{Code: "other-secret", What: "this node has another secret than " + strings.Join(names, ", "),
+		Why: "they run, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
+		Do:  "give the machine that is behind the cluster's secret, and restart it; a paired one needs a code: peer invite on another, peer accept there. Its data stay"}
+	if f.keys != nil {
+		p.Why += "; this node shows secret " + f.keys.SecretFingerprint()
+	}
+	if f.ownTLS {
+		p.What = "this node has certificates of another CA than " + strings.Join(names, ", ")
+		p.Why, p.Do = "they run, but one side does not accept the other's certificate", "compare tls.ca_file, tls.server_name and tls.allowed_cns on these machines"
+	}
+	return slices.Insert(ps, 0, p)
+}
+
+// refusesSecret reports whether a node runs, and TLS with it fails because of the authority.
+func refusesSecret(n bootstrap.NodeStatus) bool { return !n.RPC && n.RPCFault == rules.FaultSecret }
