@@ -25,6 +25,7 @@ type Guard struct {
 	dir   datadir.Dir
 	asker *bootstrap.Asker // for the cluster named in told; nil until first used
 	told  datadir.Alive
+	ca    []byte   // the authorities that asker trusts; they change with the secret
 	shown *os.File // see guarded.go
 	early []byte   // the content of the file alive at Begin; nil if there was none
 }
@@ -181,12 +182,14 @@ func (g *Guard) tell(ctx context.Context, c datadir.Alive, e bootstrap.Ended) er
 	if len(others) == 0 {
 		return fmt.Errorf("no other node is known in %s", g.dir.Path)
 	}
-	if g.asker == nil || c.Cluster != g.told.Cluster || c.TLS.CAFile != g.told.TLS.CAFile {
+	ca, _ := os.ReadFile(c.TLS.CAFile) // tlsConfigs reports an error
+	if g.asker == nil || c.Cluster != g.told.Cluster || c.TLS.CAFile != g.told.TLS.CAFile || ca != nil && !bytes.Equal(ca, g.ca) {
 		_, client, err := (&certificates{files: c.TLS}).tlsConfigs()
 		if err != nil {
 			return err
 		}
 		g.hangUp()
+		g.ca = ca
 		g.asker, g.told = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: c.Cluster}), c
 	}
 	answers := make(chan error, len(others))

@@ -18,7 +18,7 @@ func (n *Node) deriveKeys(secret pki.Secret) (*pki.Keys, error) {
 	if err != nil {
 		return nil, err
 	}
-	also, err := n.cfg.AlsoTrust.load()
+	also, err := n.config().AlsoTrust.load()
 	if p := (*Error)(nil); errors.As(err, &p) {
 		p.What = "AlsoTrust: " + p.What
 		if errors.Is(err, fs.ErrNotExist) {

@@ -94,7 +94,7 @@ func (c *call) clientSettings() (*settings, error) {
 	if len(s.Join) == 0 {
 		return nil, mend("the configuration "+file+" has no join", "with --config the command finds the cluster by it", "name the file of a cluster; a node alone is reached by --socket")
 	}
-	s.Config = node.Config{Client: true, Cluster: s.Cluster, Join: s.Join, Voters: s.Voters, BasePort: s.BasePort, Ports: s.Ports, TLS: s.TLS, Apps: c.clientApps(s.Apps),
+	s.Config = node.Config{Client: true, Cluster: s.Cluster, Join: s.Join, Voters: s.Voters, BasePort: s.BasePort, Ports: s.Ports, TLS: s.TLS, AlsoTrust: s.AlsoTrust, Apps: c.clientApps(s.Apps),
 		Logger: slog.New(slog.DiscardHandler)}
 	s.remarks = slices.DeleteFunc(s.remarks, func(r remark) bool { return r.path != "join" && r.path != "cluster" })
 	if err := s.weigh(); err != nil {
@@ -107,7 +107,8 @@ func (c *call) clientSettings() (*settings, error) {
 // is in another place than the file says.
 func secretEnv() []string {
 	const name = envPrefix + "SECRET_FILE"
-	return []string{name + "=" + os.Getenv(name)}
+	const also = envPrefix + "ALSO_TRUST"
+	return []string{name + "=" + os.Getenv(name), also + "=" + os.Getenv(also)}
 }
 
 // awaitCluster waits until members serve n. The commands status, page and wait-ready go on without

@@ -75,6 +75,9 @@ func runConfigCheck(c *call) error {
 	if err := s.readSecrets(); err != nil {
 		return err
 	}
+	if err := c.checkAlsoTrust(s); err != nil {
+		return err
+	}
 	if err := s.Preflight(); err != nil {
 		return s.startError(err)
 	}
