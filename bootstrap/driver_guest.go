@@ -24,10 +24,10 @@ func (d *Driver) circle() (asked []Peer, others map[string]bool) {
 	for _, p := range d.peers() {
 		switch {
 		case !p.Alive && !p.Foreign:
-		case p.Foreign || p.Member != "" || slices.Contains(d.cfg.Seeds, p.Gossip) || d.founder(p.ID) || d.listedByName(p.ID):
-			asked = append(asked, p)
-		default:
+		case d.spare(p):
 			spare = append(spare, p)
+		default:
+			asked = append(asked, p)
 		}
 	}
 	// All nodes choose the same ones.
@@ -42,6 +42,24 @@ func (d *Driver) circle() (asked []Peer, others map[string]bool) {
 		others[p.ID] = true
 	}
 	return append(asked, spare[:few]...), others
+}
+
+// crowd returns the number of machines without a place, if this node is one of them and is not
+// among the few that are asked. Otherwise it returns 0. No decision of the cluster waits for such a node.
+func (d *Driver) crowd() int {
+	if d.bound() || d.state.Pledge != nil {
+		return 0
+	}
+	asked, others := d.circle()
+	if slices.ContainsFunc(asked, d.spare) || len(others) == 0 {
+		return 0
+	}
+	return len(others) + 1
+}
+
+// spare tells whether the node has no place in the cluster or on the join list.
+func (d *Driver) spare(p Peer) bool {
+	return !p.Foreign && p.Member == "" && !slices.Contains(d.cfg.Seeds, p.Gossip) && !d.founder(p.ID) && !d.listedByName(p.ID)
 }
 
 // unfit ranks guests for a free place; lower is better. A guest that lost a place before may fail
@@ -109,10 +127,13 @@ func (d *Driver) host() (netip.AddrPort, bool) {
 }
 
 // from returns how this node identifies itself in requests. A guest stays anonymous if
-// gossip shows its host alive. Otherwise the host would wake up and ask back for each of a
-// thousand guests.
+// gossip shows its host alive, and so does the crowd while it looks for the leader. Otherwise the
+// members would wake up and ask back for each of a thousand guests.
 func (d *Driver) from() Caller {
 	if a, ok := d.host(); ok && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.RPC == a }) {
+		return Caller{}
+	}
+	if d.crowd() > 0 && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.Member != "" }) {
 		return Caller{}
 	}
 	return Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.news.Load()}

@@ -242,7 +242,11 @@ func (a *app) watchAnswers(end <-chan struct{}) {
 // watchStalls records when this process was not run, whoever was at fault: only
 // then may a context end late.
 func (a *app) watchStalls(end <-chan struct{}) {
-	const tick, long = 10 * time.Millisecond, 100 * time.Millisecond
+	const long = 100 * time.Millisecond
+	tick := long / 10
+	if a.Machines > 6 {
+		tick = long / 2 // the ticks of forty processes would fill a processor
+	}
 	t := time.NewTicker(tick)
 	defer t.Stop()
 	last := history.Now()

@@ -216,7 +216,7 @@ func (n *Node) launch() error {
 		args = n.command(app.PeerArg, "guard", "--data-dir", n.cfg.Data(), "--", n.bin, program)
 	}
 	n.cfg.Life++
-	p, err := n.c.site.spawn(Launch{Args: args, Log: filepath.Join(n.cfg.Dir, "log"), guarded: guarded})
+	p, err := n.c.site.spawn(Launch{Args: args, Log: filepath.Join(n.cfg.Dir, "log"), guarded: guarded, nice: n.c.nice()})
 	if err == nil && guarded {
 		err = p.under()
 	}
@@ -225,6 +225,15 @@ func (n *Node) launch() error {
 	}
 	n.process = p
 	return nil
+}
+
+// nice is the priority of the nodes. All packets pass the switch in this process. With a fortieth of
+// the processors it would hold them up for seconds, as no network does.
+func (c *Cluster) nice() int {
+	if len(c.all) > Voters+2 {
+		return 15
+	}
+	return 0
 }
 
 // command is the application's program with other arguments, on the node's machine.

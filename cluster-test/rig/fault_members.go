@@ -36,7 +36,7 @@ func (c *Cluster) whole(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-time.After(50 * time.Millisecond):
+		case <-time.After(time.Duration(len(c.Nodes)) * 50 * time.Millisecond / Voters): // asking costs each node time
 		case <-ctx.Done():
 			return fmt.Errorf("the cluster is not whole again: %w (%w)", open, context.Cause(ctx))
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/node"
+	"golang.org/x/sys/unix"
 )
 
 // A process is one life of a node's program.
@@ -57,6 +58,9 @@ func (s *Site) spawn(l Launch) (*process, error) {
 	}
 	if err := p.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", filepath.Base(l.Args[0]), err)
+	}
+	if l.nice != 0 {
+		unix.Setpriority(unix.PRIO_PGRP, p.cmd.Process.Pid, l.nice) // it fails only if the process has ended
 	}
 	if p.program = p.cmd.Process; !l.guarded {
 		close(p.known)

@@ -17,6 +17,7 @@ type Launch struct {
 	Hidden bool   // it has an empty network of its own, which takes no root where user namespaces work
 
 	guarded bool // Args are peer guard, and process.under must follow
+	nice    int  // its priority, as for nice(1)
 }
 
 // A Program is a process of the run beside the nodes of a [Cluster]. It ends with the site, if
