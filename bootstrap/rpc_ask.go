@@ -66,7 +66,7 @@ func NewAsker(cfg AskConfig) *Asker {
 	a.t = &http.Transport{
 		Proxy: nil, DialContext: a.dial, TLSClientConfig: c, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
 		TLSHandshakeTimeout: rpcWait, ResponseHeaderTimeout: rpcWait, MaxResponseHeaderBytes: rpcHeader,
-		MaxIdleConnsPerHost: 1, MaxConnsPerHost: 4, IdleConnTimeout: rpcIdle / 2, // shorter than the server's
+		MaxIdleConnsPerHost: 2, MaxConnsPerHost: 4, IdleConnTimeout: rpcIdle / 2, // shorter than the server's
 	}
 	return a
 }

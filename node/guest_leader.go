@@ -20,6 +20,8 @@ const (
 	leaderMore  = 300 * time.Millisecond // for the other answers after the first
 	leadFirst   = 4 * time.Millisecond   // between two requests for the leader
 	leadMost    = 500 * time.Millisecond
+	lookStep    = 50 * time.Millisecond
+	lookMost    = time.Second      // a guest with the shortest TTL still finds the next leader in time
 	askAllAfter = time.Second      // how long only the serving member is asked for the leader, before all members are
 	oldFor      = 10 * time.Second // how long a refusal counts: a node that stops writing does not ask the leader again
 )
@@ -133,7 +135,11 @@ func (w *way) Look(ctx context.Context, anew bool) {
 		return
 	}
 	if !anew {
+		if time.Now().Before(w.looks.next) {
+			return
+		}
 		at, ok := w.leader(ctx)
+		w.looks.note(ok && at == l.To)
 		if anew = ok && at != l.To; anew {
 			w.mu.Lock()
 			w.nextLead = at // the serving member may be the one that hangs
@@ -145,13 +151,55 @@ func (w *way) Look(ctx context.Context, anew bool) {
 	}
 }
 
+// looks spaces the searches for the leader while writes are slow and the leader stays the same. A
+// leader with a slow disk would otherwise be asked ten times a second by each guest.
+type looks struct {
+	next  time.Time
+	pause time.Duration
+}
+
+func (l *looks) note(same bool) {
+	if !same || time.Since(l.next) > oldFor {
+		l.pause = 0
+	}
+	l.next = time.Now().Add(l.pause)
+	if same {
+		l.pause = min(l.pause+lookStep, lookMost)
+	}
+}
+
+// question is a request to one member that is under way. All who want to ask that member share it.
+type question struct {
+	done   chan struct{}
+	answer bootstrap.Answer
+	err    error
+}
+
 // ask asks one member. The request goes on even if its answer is no longer needed. Cancelling it would
-// close the connection, and the next request would cost a busy member a handshake. Closing the asker ends
-// the request.
+// close the connection, and the next request would cost a busy member a handshake. So would a second
+// request at the same time. Closing the asker ends the request.
 func (w *way) ask(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, error) {
+	w.mu.Lock()
+	if q := w.asking[at]; q != nil {
+		w.mu.Unlock()
+		<-q.done
+		return q.answer, q.err
+	}
+	if w.asking == nil {
+		w.asking = map[netip.AddrPort]*question{}
+	}
+	q := &question{done: make(chan struct{})}
+	w.asking[at] = q
+	w.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaderWait)
 	defer cancel()
-	return w.asker.Ask(ctx, at, bootstrap.Caller{})
+	q.answer, q.err = w.asker.Ask(ctx, at, bootstrap.Caller{})
+	w.mu.Lock()
+	delete(w.asking, at)
+	w.mu.Unlock()
+	close(q.done)
+	return q.answer, q.err
 }
 
 // leader asks all members concurrently for the leader. A member that names itself is believed at

@@ -28,6 +28,7 @@ type way struct {
 	log   *slog.Logger
 
 	looking atomic.Bool // a search for the leader is running
+	looks   looks       // belongs to that search
 
 	mu       sync.Mutex
 	serves   *link                        // for reads and watches
@@ -41,6 +42,7 @@ type way struct {
 	refusal  leadRefusal                  // the leader's last refusal
 	last     []seatedAt                   // the last known list of members
 	avoid    map[netip.AddrPort]time.Time // members that did not answer, and until when they are tried last
+	asking   map[netip.AddrPort]*question
 	foreign  map[netip.AddrPort]time.Time // members of another cluster, and until when that counts
 }
 

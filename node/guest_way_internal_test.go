@@ -180,3 +180,30 @@ func TestMembersFull(t *testing.T) {
 		}
 	})
 }
+
+// A leader that is slow for long is asked seldom. A member that hangs has one question at a time.
+func TestWaySparesSlowMembers(t *testing.T) {
+	inWayTime(t, func(t *testing.T) {
+		w, f := newFakeWay()
+		reached(t)(w.Lead(t.Context(), leaderIs(1)))
+		for range 600 {
+			w.Look(t.Context(), false)
+			time.Sleep(100 * time.Millisecond)
+		}
+		f.change(func() {
+			if f.asked > 3*80 {
+				t.Errorf("%d questions in a minute", f.asked)
+			}
+			f.asked, f.members[2].hangs = 0, true
+		})
+		for range 10 {
+			go w.ask(t.Context(), fakeAddr(2))
+		}
+		time.Sleep(2 * leaderWait)
+		f.change(func() {
+			if f.asked != 1 {
+				t.Errorf("%d questions at once to one member", f.asked)
+			}
+		})
+	})
+}
