@@ -216,7 +216,7 @@ func (n *Node) launch() error {
 		args = n.command(app.PeerArg, "guard", "--data-dir", n.cfg.Data(), "--", n.bin, program)
 	}
 	n.cfg.Life++
-	p, err := n.c.site.spawn(Launch{Args: args, Log: filepath.Join(n.cfg.Dir, "log"), guarded: guarded, nice: n.c.nice()})
+	p, err := n.c.site.spawn(Launch{Args: args, Log: filepath.Join(n.cfg.Dir, "log"), guarded: guarded, nice: n.c.nice(n.i < together)})
 	if err == nil && guarded {
 		err = p.under()
 	}
@@ -227,13 +227,16 @@ func (n *Node) launch() error {
 	return nil
 }
 
-// nice is the priority of the nodes. All packets pass the switch in this process. With a fortieth of
-// the processors it would hold them up for seconds, as no network does.
-func (c *Cluster) nice() int {
-	if len(c.all) > Voters+2 {
-		return 15
+// nice is the priority of a node. All packets pass the switch in this process, and all calls pass
+// the members. With a fortieth of two processors each, they would be slower than any real machine.
+func (c *Cluster) nice(member bool) int {
+	switch {
+	case len(c.all) <= Voters+2:
+		return 0
+	case member:
+		return 5
 	}
-	return 0
+	return 19
 }
 
 // command is the application's program with other arguments, on the node's machine.

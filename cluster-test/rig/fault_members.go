@@ -54,6 +54,7 @@ func (c *Cluster) lacks(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", n.Name(), err)
 		}
+		n.renice(c.nice(isMember(s)))
 		if s.Leader == s.ID {
 			seen = s
 		}

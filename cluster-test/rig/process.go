@@ -59,9 +59,7 @@ func (s *Site) spawn(l Launch) (*process, error) {
 	if err := p.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", filepath.Base(l.Args[0]), err)
 	}
-	if l.nice != 0 {
-		unix.Setpriority(unix.PRIO_PGRP, p.cmd.Process.Pid, l.nice) // it fails only if the process has ended
-	}
+	p.renice(l.nice)
 	if p.program = p.cmd.Process; !l.guarded {
 		close(p.known)
 	}
@@ -232,4 +230,12 @@ func (p *process) explain(err error) error {
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	return fmt.Errorf("%w; the last in %s:\n%s", err, p.log, strings.Join(lines[max(0, len(lines)-5):], "\n"))
+}
+
+// renice sets the priority of the process and its group, unless nice is 0. Only root can raise a
+// priority again, and a run without that is only slower.
+func (p *process) renice(nice int) {
+	if nice != 0 {
+		unix.Setpriority(unix.PRIO_PGRP, p.cmd.Process.Pid, nice)
+	}
 }
