@@ -1,0 +1,188 @@
+package api_test
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node/internal/api"
+	"github.com/quorate/quorate/recipes"
+)
+
+// A host is a node's side of HTTP in virtual time. Its connections keep nothing that is not read.
+type host struct {
+	t      *testing.T
+	began  time.Time
+	conns  chan net.Conn
+	server *http.Server
+	served sync.WaitGroup
+}
+
+func (h *host) Accept() (net.Conn, error) {
+	c, ok := <-h.conns
+	if !ok {
+		return nil, net.ErrClosed
+	}
+	return c, nil
+}
+func (h *host) Close() error   { close(h.conns); return nil }
+func (h *host) Addr() net.Addr { return &net.UnixAddr{} }
+
+// uptime is the virtual machine's.
+func (h *host) uptime() (time.Duration, bool) { return time.Since(h.began), true }
+
+// serve has a process's recipes hold for callers.
+func serve(t *testing.T, client func() *recipes.Client, room int, options ...func(*api.Holds)) *host {
+	h := &host{t: t, began: time.Now().Add(-time.Hour), conns: make(chan net.Conn)}
+	mux := http.NewServeMux()
+	a := api.API{Name: "box1", Client: client, Streams: api.AtMost(10)}
+	a.Route(mux)
+	a.RouteRemovals(mux)
+	holds := &api.Holds{Client: client, API: api.API{Client: client}, Caller: func(*http.Request) string { return "box1:4711" }, Room: api.AtMost(room), Uptime: h.uptime}
+	for _, set := range options {
+		set(holds)
+	}
+	holds.Route(mux)
+	h.server = &http.Server{Handler: api.Exact(mux), ReadTimeout: 5 * time.Second}
+	h.served.Go(func() { h.server.Serve(h) })
+	return h
+}
+
+func (h *host) stop() {
+	h.server.Close()
+	h.served.Wait()
+}
+
+func (h *host) dial() net.Conn {
+	ours, theirs := net.Pipe()
+	h.conns <- theirs
+	return ours
+}
+
+// ask sends a short request.
+func (h *host) ask(method, path string) (int, string) {
+	h.t.Helper()
+	c := h.dial()
+	defer c.Close()
+	go fmt.Fprintf(c, "%s %s HTTP/1.0\r\nHost: localhost\r\n\r\n", method, path)
+	r, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil {
+		h.t.Errorf("%s %s: %v", method, path, err)
+		return 0, ""
+	}
+	b, _ := io.ReadAll(r.Body)
+	return r.StatusCode, string(b)
+}
+
+// said is a line.
+type said struct {
+	Event, Hold, Code, What, Why, Do string
+	Fence                            int64
+	From, Until                      float64
+
+	ID      string // of an item
+	Attempt int
+	Value   json.RawMessage
+}
+
+// A caller takes part, by the rules of the protocol.
+type caller struct {
+	h      *host
+	conn   net.Conn
+	status int
+	lines  chan said // closed at the end of the answer
+
+	mu   sync.Mutex
+	last said // the last line that says held
+	over bool // it has read that it lost the hold, or has closed the connection
+}
+
+// take sends a POST, and reads the answer.
+func (h *host) take(path string) *caller { return h.takeSlowly(path, 0) }
+
+// takeSlowly is take for a caller that rests after each line.
+func (h *host) takeSlowly(path string, rest time.Duration) *caller {
+	c := &caller{h: h, conn: h.dial(), lines: make(chan said, 1000)}
+	h.served.Go(func() {
+		defer close(c.lines)
+		go fmt.Fprintf(c.conn, "POST %s HTTP/1.1\r\nHost: localhost\r\n\r\n", path)
+		r, err := http.ReadResponse(bufio.NewReader(c.conn), nil)
+		if err != nil {
+			return
+		}
+		c.status = r.StatusCode
+		if r.StatusCode != http.StatusOK {
+			var e said
+			b, _ := io.ReadAll(r.Body)
+			json.Unmarshal(b, &e)
+			c.lines <- e
+			return
+		}
+		for in := bufio.NewScanner(r.Body); in.Scan(); {
+			var e said
+			if err := json.Unmarshal(in.Bytes(), &e); err != nil {
+				h.t.Errorf("line %q: %v", in.Text(), err)
+			}
+			c.reads(e)
+			select {
+			case c.lines <- e:
+			default: // the test does not look any more
+			}
+			time.Sleep(rest)
+		}
+		c.reads(said{Event: "lost"})
+	})
+	return c
+}
+
+func (c *caller) reads(e said) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch e.Event {
+	case "held":
+		c.last = e
+	case "lost":
+		c.over = true
+	}
+}
+
+func (c *caller) close() {
+	c.reads(said{Event: "lost"})
+	c.conn.Close()
+}
+
+// until waits for the event.
+func (c *caller) until(event string) said {
+	c.h.t.Helper()
+	for e := range c.lines {
+		if e.Event == event {
+			return e
+		}
+		if e.Event == "" || e.Event == "lost" || e.Event == "stop" {
+			c.h.t.Errorf("waiting for %s: %d %+v", event, c.status, e)
+			return said{}
+		}
+	}
+	c.h.t.Errorf("the answer ended without %s", event)
+	return said{}
+}
+
+// holds is what a caller goes by: the last line that it has read, and the clock.
+func (c *caller) holds() bool {
+	_, holds := c.hold()
+	return holds
+}
+
+// hold is the last line that says held, and whether that counts.
+func (c *caller) hold() (last said, counts bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now, _ := c.h.uptime()
+	return c.last, !c.over && c.last.From <= now.Seconds() && now.Seconds() < c.last.Until
+}
