@@ -28,7 +28,7 @@ func (c *Client) enterCallback(h *Held) bool {
 }
 
 // leaveCallback releases h after its callback, and waits up to releaseTimeout for the
-// confirmation. Its error says that h was lost before.
+// confirmation. It returns an error if h was already lost.
 func (c *Client) leaveCallback(ctx context.Context, h *Held) error {
 	if err := c.endCallback(h); err != nil {
 		return err
@@ -105,12 +105,11 @@ func (c *Client) running() (n int) {
 	return n
 }
 
-// Close ends the client. New calls and waiting ones return ErrClosed. What is held is lost at
-// once, with ErrClosed. Close waits for callbacks of Do until ctx ends. Then it revokes the
-// leases, so that others get the locks without waiting for a TTL. It never revokes a lease
-// under which a callback still runs: that one expires, and Close says so in its error. Nor does
-// it give back a lock that was not released although somebody asked for its Held.Deadline: that
-// time is kept.
+// Close ends the client. New and waiting calls return ErrClosed. All held locks are lost at once,
+// with ErrClosed. Close waits for callbacks of Do until ctx ends. Then it revokes the leases, so
+// that others get the locks without waiting for a TTL. It never revokes a lease under which a
+// callback still runs: that one expires, and Close says so in its error. It also keeps a held lock
+// whose Held.Deadline was read, so that the deadline stays true.
 //
 // When Close returns, every goroutine of the client has ended. If the cluster does not answer,
 // that takes a second or two longer than ctx. Another call waits for the first one.
@@ -144,7 +143,7 @@ func (c *Client) Close(ctx context.Context) error {
 	return err
 }
 
-// takeBack ends all that is held. The claims are withdrawn now, or after their callbacks.
+// takeBack ends every Held of the client. The claims are withdrawn now, or after their callbacks.
 func (c *Client) takeBack() {
 	c.mu.Lock()
 	var mine []*Held

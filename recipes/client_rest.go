@@ -7,13 +7,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Rest gives back what this client holds, so that others have it without waiting for a TTL, as
+// Rest releases everything that this client holds, so that others need not wait for a TTL. Use it
 // before this machine is taken out of service. Contexts of callbacks end at once, with an error
-// that wraps ErrLost, and their locks are free as soon as they have returned. What was taken
-// without a callback, or whose Held.Deadline somebody knows, ends with its TTL. From then on
-// calls wait, until Resume.
+// that wraps ErrLost, and their locks are free as soon as they have returned. A lock that was taken
+// without a callback, or whose Held.Deadline was read, ends with its TTL. From then on calls wait,
+// until Resume.
 //
-// Rest returns once all is given back. If ctx ends first, that goes on.
+// Rest returns once everything is released. If ctx ends first, the release continues in the
+// background.
 func (c *Client) Rest(ctx context.Context) error {
 	c.engine.Rest()
 	if err := c.engine.Given(ctx); err != nil {

@@ -1,14 +1,15 @@
 // Package recipes lets processes work together through an etcd cluster. A [Client] gives them:
 //
-//   - locks: [Client.Mutex], [Client.RWMutex], [Client.Semaphore] and [Client.LockAll]. What was
-//     acquired is a [Held];
+//   - locks: [Client.Mutex], [Client.RWMutex], [Client.Semaphore] and [Client.LockAll]. An acquired
+//     lock is a [Held];
 //   - leaders: [Client.Election]. The winner gets a [Leadership];
-//   - jobs: [NewQueue] and [NewConditionQueue], which holds jobs back until there are enough, say.
+//   - jobs: [NewQueue] and [NewConditionQueue], which holds jobs back until a condition is met.
 //     Each job comes as a [Delivery];
-//   - messages: [NewTopic] tells each subscriber each [Message], in order;
+//   - messages: [NewTopic] delivers each [Message] to each subscriber, in order;
 //   - services: [Client.Register] makes an [Instance] known, and a [Service] is the local copy from
 //     which others pick one. [Registration.RunAssigned] divides lasting work among the instances;
-//   - plain keys: [Client.Keys] is the local copy of all keys under a prefix, told as changes.
+//   - plain keys: [Client.Keys] is the local copy of all keys under a prefix, and reports their
+//     changes.
 //
 // The directory examples of the module has a whole program for each.
 //
@@ -18,7 +19,7 @@
 //
 // # Words
 //
-//   - A lease is etcd's: its keys go when nobody renews it in time, the TTL.
+//   - A lease is an etcd lease: its keys are deleted if nobody renews it within its TTL.
 //   - A session is the life of one lease. It is proven again and again, and is live, suspect (nothing
 //     new is granted) or lost. A Client outlives its sessions.
 //   - A claim is a leased key in a line. The lowest create revision holds.
@@ -33,7 +34,8 @@
 // Election. Promised: one leader per fence. Not promised: that a paused former leader has stopped.
 //
 // Semaphore. Promised: the weights held together never exceed a limit that applied at some moment since
-// the last holder asked. Otherwise it is as a lock. Not promised: that a lower limit ends present holders.
+// the last holder asked. In all else it works like a lock. Not promised: that a lower limit ends
+// present holders.
 //
 // Queue. Promised: an acknowledged enqueue is delivered at least once, a settled item never again, in the
 // order of priority, then of commit. Not promised: effects that happen exactly once, except those of
@@ -50,10 +52,10 @@
 // Assigned work. Promised: among all instances, at most one call for a key runs at a time, as under a lock
 // of its own. Not promised: that there is no pause when a key moves.
 //
-// Keys. Promised: what a reader was told, added up, is the store at the revision it was told last. Not
-// promised: each value in between.
+// Keys. Promised: the changes that a reader got add up to the store at the last reported revision.
+// Not promised: each value in between.
 //
 // A lock protects keys in etcd fully, if each transaction has [Held.Guard] as a condition. It protects an
-// outside resource if that refuses any [Held.Fence] lower than one it has seen. A holder that is paused
-// between looking at Valid and acting acts too late; no lock service can prevent that.
+// outside resource if that refuses any [Held.Fence] lower than one it has seen. A holder may be
+// paused after it checked Valid, and then act too late. No lock service can prevent that.
 package recipes

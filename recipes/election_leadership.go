@@ -88,8 +88,8 @@ func (l *Leadership) Proclaim(ctx context.Context, value string) error {
 	return l.proclaimError(ctx, unknown)
 }
 
-// proclaim replaces the value that we know, and no other. A late try finds another value, or no
-// key, and changes nothing. It returns whether the new value stands there now.
+// proclaim replaces the value only if it is still the one that we know. A late try finds another
+// value, or no key, and changes nothing. It returns whether the new value stands there now.
 func (l *Leadership) proclaim(ctx context.Context, value string) (bool, error) {
 	tctx, cancel := context.WithTimeout(ctx, line.TryTimeout)
 	defer cancel()
@@ -117,7 +117,7 @@ func (l *Leadership) proclaim(ctx context.Context, value string) (bool, error) {
 	return string(l.known.Value.Value) == value, nil // an earlier try got through
 }
 
-// proclaimError says what ended ctx, which ends with the leadership too.
+// proclaimError says why ctx ended. The end of the leadership also ends ctx.
 func (l *Leadership) proclaimError(ctx context.Context, unknown error) error {
 	return fmt.Errorf("proclaim the leader of %q: %w", l.req.name, errors.Join(context.Cause(ctx), unknown))
 }

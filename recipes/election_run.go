@@ -16,7 +16,7 @@ import (
 // Resign), when the health check fails, and with ctx. context.Cause says which.
 //
 // Run gives the leadership back after lead has returned. So the next leader begins after this
-// one has ended, unless a leadership is lost. Run goes on as lead's result says:
+// one has ended, unless a leadership is lost. The result of lead decides what Run does next:
 //
 //   - nil: this candidate stands in line again, behind the others.
 //   - ErrStandDown: Run returns nil.
@@ -52,7 +52,7 @@ func (e *Election) Run(ctx context.Context, value string, lead func(ctx context.
 		case !t.led && !stuck:
 			e.c.engine.Log.Warn("cannot stand for election", "election", e.req.name, "error", t.err)
 		case failed > 0:
-			e.c.engine.Log.Warn("a term has failed, others lead first", "election", e.req.name, "error", t.err, "pause", rest)
+			e.c.engine.Log.Warn("the leader's callback failed; other candidates lead first", "election", e.req.name, "error", t.err, "pause", rest)
 		case t.cause != nil:
 			e.c.engine.Log.Info("a term was ended", "election", e.req.name, "why", t.cause, "error", t.err)
 		}

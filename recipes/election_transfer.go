@@ -18,14 +18,14 @@ import (
 // Transfer gives the leadership to another candidate. It names that candidate the successor, to
 // which all others yield, and then resigns (see Resign).
 //
-// to is the candidate's owner (Options.Owner), with or without its last colon and what follows:
-// "box2" means "box2:4711" too. If several candidates match, the first in line counts. to can
-// also be the ID of the node that the candidate uses, which tells machines of one name apart, or
-// the key of its claim. If it is empty, the next one in line leads.
+// to is the candidate's owner (Options.Owner). The last colon and the text after it may be left
+// out: "box2" also matches "box2:4711". If several candidates match, the first in line counts. to
+// can also be the ID of the node that the candidate uses, or the key of its claim. The node's ID
+// distinguishes machines that share a name. If it is empty, the next one in line leads.
 //
-// If no such candidate stands in line, the error wraps ErrNoCandidate; one whose health check
-// fails does not stand there. This leader then goes on leading, as after any error but one of
-// Resign.
+// If no such candidate stands in line, the error wraps ErrNoCandidate. A candidate whose health
+// check fails is not in line. After any error, except an error of Resign, this leader keeps
+// leading.
 func (l *Leadership) Transfer(ctx context.Context, to string) error {
 	if to != "" {
 		actx, cancel := context.WithCancel(ctx)
@@ -37,9 +37,9 @@ func (l *Leadership) Transfer(ctx context.Context, to string) error {
 	return l.Resign(ctx)
 }
 
-// Transfer asks the leader to give way to another candidate; for to see Leadership.Transfer.
-// Under Run the context of the leader's callback ends. A leadership without a callback ends at
-// once.
+// Transfer asks the leader to give way to another candidate. Leadership.Transfer explains the
+// argument to. Under Run the context of the leader's callback ends. A leadership without a callback
+// ends at once.
 //
 // Transfer returns when the leader has gone, or at once if to leads already. If ctx ends first,
 // the request to the leader still stands. The error wraps ErrNoCandidate if nobody leads, if no
@@ -130,7 +130,7 @@ func (c *Client) rewrite(ctx context.Context, leader line.Entry, claims []line.E
 	return r.Header.Revision, nil
 }
 
-// A wish says who should lead next.
+// A wish is a request that a certain candidate should lead next.
 type wish struct {
 	election string
 	to       string // empty: the next one in line
@@ -143,7 +143,7 @@ type wish struct {
 // already. It is a pure function.
 func (w wish) marks(order []line.Entry) (marked []line.Entry, err error) {
 	if len(order) == 0 {
-		return nil, w.refused("nobody leads", "nobody stands in line", "wait for a leader: "+line.Election.Command("watch", w.election))
+		return nil, w.refused("nobody leads", "the election has no candidates", "wait for a leader: "+line.Election.Command("watch", w.election))
 	}
 	leader := order[0]
 	switch {
@@ -151,7 +151,7 @@ func (w wish) marks(order []line.Entry) (marked []line.Entry, err error) {
 	case isNamed(leader, w.to):
 		return nil, nil
 	case leader.Foreign():
-		return nil, w.refused("the leader cannot be asked to give way", "it is one of etcd's own elections: "+leader.Key, "end its process")
+		return nil, w.refused("the leader cannot be asked to resign", "it is one of etcd's own elections: "+leader.Key, "end its process")
 	default:
 		leader.Value.Asked = cmp.Or(w.by, "somebody")
 		marked = append(marked, leader)
@@ -161,11 +161,11 @@ func (w wish) marks(order []line.Entry) (marked []line.Entry, err error) {
 	}
 	i := slices.IndexFunc(order[1:], func(e line.Entry) bool { return isNamed(e, w.to) }) + 1
 	if i == 0 {
-		return nil, w.refused(fmt.Sprintf("%q is no candidate", w.to), "nobody of that name stands in line; one whose health check fails leaves it", "look who does: "+line.Election.Command("show", w.election))
+		return nil, w.refused(fmt.Sprintf("%q is not a candidate", w.to), "no candidate has that name; a candidate leaves the election while its health check fails", "list the candidates: "+line.Election.Command("show", w.election))
 	}
 	heir := order[i]
 	if heir.Foreign() {
-		return nil, w.refused(heir.Key+" cannot be named the next leader", "it is one of etcd's own elections, which know no heirs", "end the processes that stand before it")
+		return nil, w.refused(heir.Key+" cannot be named the next leader", "it is one of etcd's own elections, where no successor can be named", "stop the candidates that are ahead of it")
 	}
 	heir.Value.Heir = w.rev
 	return append(marked, heir), nil
@@ -177,7 +177,7 @@ func (w wish) refused(what, why, do string) error {
 	}, Err: ErrNoCandidate}
 }
 
-// isNamed reports whether name means this claim, when a person says it.
+// isNamed reports whether name, as a person typed it, matches this claim.
 func isNamed(e line.Entry, name string) bool {
 	owner := e.Value.Owner
 	if i := strings.LastIndexByte(owner, ':'); i >= 0 && name == owner[:i] {

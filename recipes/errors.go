@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
-// What errors.Is finds. The errors themselves say what is wrong, why, and what
-// to do next; docs/errors.md is made from these comments.
+// Sentinel errors, for errors.Is. The returned errors say what is wrong, why, and what to do next;
+// docs/errors.md is made from these comments.
 var (
 	// ErrLocked: somebody else holds it, or stands in line for it.
 	// Why: a call that only tries does not wait.
@@ -23,7 +23,7 @@ var (
 	// Do: stop the work that needs it, then acquire it again; a longer TTL survives longer pauses.
 	ErrLost = errors.New("lost")
 
-	// ErrReleased: the cause of a context that ended because its holder gave back what it held.
+	// ErrReleased: the cause of a context that ended because its holder released it.
 	// Why: Release was called, or a callback returned.
 	// Do: nothing, this is the ordinary end.
 	ErrReleased = errors.New("released")
@@ -35,12 +35,13 @@ var (
 
 	// ErrNoQuorum: a wait ended while no majority of the members answered.
 	// Why: too many of them are down or cut off.
-	// Do: look who is missing with `peer status`, and start or reconnect them.
+	// Do: see who is missing with `peer status`, and start or reconnect them.
 	ErrNoQuorum = line.ErrNoQuorum
 
 	// ErrUnknownOutcome: a request may or may not have taken effect.
 	// Why: its answer was lost, or did not come in time.
-	// Do: find out whether it did before you repeat what must not happen twice; leftovers are removed in the background.
+	// Do: if it must not happen twice, check whether it took effect before you repeat it; leftovers
+	// are removed in the background.
 	ErrUnknownOutcome = line.ErrUnknownOutcome
 
 	// ErrName: a name is empty or too long.
@@ -49,7 +50,7 @@ var (
 	ErrName = errors.New("name not acceptable")
 
 	// ErrTTL: a TTL is below MinTTL, or a LockOptions.Delay below 0.
-	// Why: etcd keeps no lease shorter than an election takes.
+	// Why: an etcd lease must last longer than an election.
 	// Do: give 2 s or more, or none for the default.
 	ErrTTL = errors.New("TTL not acceptable")
 
@@ -59,13 +60,13 @@ var (
 	ErrWeight = errors.New("weight not acceptable")
 
 	// ErrValue: a candidate's value is too long.
-	// Why: every process that looks at the election keeps it, so it has at most 64 KiB.
-	// Do: keep the data elsewhere, and say where in the value.
+	// Why: every process that watches the election stores it, so the limit is 64 KiB.
+	// Do: store the data elsewhere, and put its location in the value.
 	ErrValue = errors.New("value not acceptable")
 
 	// ErrNoCandidate: there is no leader to step down, or no candidate of that name to take over.
 	// Why: the candidate never campaigned, its health check fails, or it uses etcd's own election, which cannot be asked.
-	// Do: look who stands with `peer election show NAME`.
+	// Do: list the candidates with `peer election show NAME`.
 	ErrNoCandidate = errors.New("no such candidate")
 
 	// ErrStandDown: returned by the callback of Election.Run, it makes Run return nil.
@@ -82,7 +83,7 @@ func checkName(noun, name string) error {
 }
 
 func nameError(kind, name string, err error) error {
-	p := problem.Problem{Code: "name", What: fmt.Sprintf("the %s's name is empty", kind), Why: "the name is part of a key, and an empty one would stand for every " + kind, Do: "give a name of 1 to 255 bytes"}
+	p := problem.Problem{Code: "name", What: fmt.Sprintf("the %s's name is empty", kind), Why: "the name is part of a key, and an empty name would match every " + kind, Do: "give a name of 1 to 255 bytes"}
 	if name != "" {
 		p.What = fmt.Sprintf("the %s's name is %d bytes long", kind, len(name))
 		p.Why = fmt.Sprintf("names have at most %d bytes", line.MaxName)
@@ -94,7 +95,7 @@ func ttlError(ttl time.Duration) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "ttl",
 		What: fmt.Sprintf("a TTL of %v is refused", ttl),
-		Why:  fmt.Sprintf("etcd keeps no lease shorter than an election takes; the minimum is %v", MinTTL),
+		Why:  fmt.Sprintf("an etcd lease must last longer than an election; the minimum is %v", MinTTL),
 		Do:   fmt.Sprintf("give a TTL of %v or more, or none for %v", MinTTL, DefaultTTL),
 	}, Err: ErrTTL}
 }
@@ -105,7 +106,7 @@ func delayError(d time.Duration) error {
 	}, Err: ErrTTL}
 }
 
-// lockedError says who holds what a call only tried to take.
+// lockedError is the error of a failed try. It names the holder.
 func (r request) lockedError(order []line.Entry) error {
 	p := problem.Problem{Code: "locked", What: r.what() + " is held", Why: "its limit is 0", Do: "wait for it with Lock, or try again later"}
 	if r.kind.Limited {
@@ -148,7 +149,7 @@ func (c *Client) waitError(ctx context.Context, r request, during string, quorum
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, err) {
 		err = errors.Join(err, cause)
 	}
-	why, do := during, "wait longer, or look who holds it: "+r.kind.Command("show", r.name)
+	why, do := during, "wait longer, or see who holds it: "+r.kind.Command("show", r.name)
 	if !known {
 		err = errors.Join(err, ErrUnknownOutcome)
 		why += "; the request may still arrive and is withdrawn in the background"
@@ -156,7 +157,7 @@ func (c *Client) waitError(ctx context.Context, r request, during string, quorum
 	if !quorum {
 		err = errors.Join(err, ErrNoQuorum)
 		why += "; no majority of the members answers" + c.engine.WhoIsMissing()
-		do = "look who is missing: peer status"
+		do = "see who is missing: peer status"
 	}
 	return &problem.Error{Problem: problem.Problem{
 		Code: "not-acquired",

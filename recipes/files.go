@@ -21,26 +21,27 @@ import (
 var (
 	// ErrNoNode: files need a node on this machine, and the client has none.
 	// Why: it was made by New on a plain etcd client, or its node is of an older version.
-	// Do: take the client of node.Start or node.Dial; update the node.
+	// Do: use the client of node.Start or node.Dial; update the node.
 	ErrNoNode = errors.New("no node")
 
 	// ErrFiles: a directory cannot be a version of files, or there is no former version to go back to.
 	// Why: it is empty, unreadable or being written; or it has a device, a name that is not UTF-8, or a link that leads outside.
-	// Do: what the text says; the version that counted stays.
+	// Do: follow the error's advice; the current version stays.
 	ErrFiles = filekeys.ErrRefused
 
 	// ErrNoRoom: this machine cannot take a version of files, or no second one can.
 	// Why: a disk is nearly full, files.space is reached, or the others cannot reach this machine; the text names each.
-	// Do: make room, and put it again; the version that counted stays.
+	// Do: make room, and put it again; the current version stays.
 	ErrNoRoom = filekeys.ErrNoRoom
 )
 
 // Files is a directory that all machines have. A new version comes as a whole, and the old one stays
-// until then. The data travel between the nodes; the store has one small record. Make as many handles as
-// you like.
+// until then. The data travels between the nodes; the store has one small record. Make as many
+// handles as you like.
 //
-// A version keeps files, directories, the right to run, links that stay inside, and times in seconds. It
-// does not keep owners, other modes or attributes. Files are not encrypted on the disks.
+// A version keeps files, directories, the executable bit, links that stay inside, and times in
+// seconds. It does not keep owners, other modes or attributes. Files are not encrypted on the
+// disks.
 type Files struct {
 	c    *Client
 	name string
@@ -50,21 +51,22 @@ type Files struct {
 // A FilesVersion is one version of [Files].
 type FilesVersion struct {
 	Number int64     `json:"number"`        // grows by one with each version; 0 if there is none
-	Dir    string    `json:"dir,omitempty"` // where it lies on this machine, to read only; empty if it is not here
+	Dir    string    `json:"dir,omitempty"` // its read-only path on this machine; empty if it is not here
 	Size   int64     `json:"size"`          // of all its files, in bytes
 	Files  int       `json:"files"`         // how many, without directories and links
 	By     string    `json:"by,omitempty"`  // the name of the node that put it
-	At     time.Time `json:"at,omitzero"`   // when it began to count, by the clock of that node
+	At     time.Time `json:"at,omitzero"`   // when it became current, by the clock of that node
 }
 
 // PutOptions for [Files.Put] and [Files.Back]; the zero value is usable.
 type PutOptions struct {
-	// Guard is a Held, a Leadership or a Delivery. If what it stands for is lost, the former version
-	// stays, and the error wraps ErrLost.
+	// Guard is a Held, a Leadership or a Delivery. If the guard is lost, the former version stays,
+	// and the error wraps ErrLost.
 	Guard interface{ Guard() clientv3.Cmp }
 
-	// Copies is how many machines must have all of the version before it counts. If fewer have room,
-	// these are enough. It is at least 2: one machine is enough only where no other takes files.
+	// Copies is how many machines must have the whole version before it becomes current. If fewer
+	// machines have room, those are enough. It is at least 2. One machine is enough only if no
+	// other machine accepts files.
 	Copies int
 }
 
@@ -81,7 +83,7 @@ func (f *Files) node(ctx context.Context) (filekeys.Node, context.Context, conte
 		return nil, nil, nil, f.err
 	case f.c.opt.Files == nil:
 		return nil, nil, nil, problem.Refuse(ErrNoNode, "no-node", "the files "+f.name+" cannot be used", "this client has no node, and files travel between nodes",
-			"take the client of node.Start or node.Dial")
+			"use the client of node.Start or node.Dial")
 	case f.c.engine.Open.Err() != nil:
 		return nil, nil, nil, line.ClosedError()
 	}
@@ -104,8 +106,9 @@ func termsOf(opts []PutOptions) (t filekeys.Terms, err error) {
 }
 
 // Put copies dir and makes it the next version. Nobody may write to dir meanwhile. Put returns once enough
-// machines have the version on their disks and it counts; the others follow. Puts of one name take turns.
-// The same content again is no new version: Put waits for its copies, and returns the one that counts.
+// machines have the version on their disks and it is current. The other machines follow. Puts of
+// one name run one after the other. Unchanged content makes no new version: Put waits for enough
+// copies, and returns the current version.
 //
 // After an error the former version stays, unless it wraps ErrUnknownOutcome. Others are ErrFiles,
 // ErrNoRoom, ErrLost and ErrNoNode. Without a majority Put waits for as long as ctx lasts.
@@ -115,8 +118,8 @@ func (f *Files) Put(ctx context.Context, dir string, opts ...PutOptions) (FilesV
 	})
 }
 
-// Back makes the former version count again, under the next number. A second Back undoes the first.
-// Errors are those of Put; ErrFiles if there is no former version, or no machine has it.
+// Back makes the former version current again, under the next number. A second Back undoes the
+// first. Errors are those of Put; ErrFiles if there is no former version, or no machine has it.
 func (f *Files) Back(ctx context.Context, opts ...PutOptions) (FilesVersion, error) {
 	return f.change(ctx, opts, func(ctx context.Context, n filekeys.Node, t filekeys.Terms) (filekeys.Version, error) {
 		return n.Back(ctx, f.name, t)
@@ -137,10 +140,10 @@ func (f *Files) change(ctx context.Context, opts []PutOptions, do func(context.C
 	return FilesVersion(v), err
 }
 
-// Remove takes the files from all machines, for good: Back does not bring them back. It writes a version
-// that says so, also for a name that the cluster does not know, since disks may have files of a former
-// cluster. A program that follows them keeps its directory, and is not called. Of the options only Guard
-// counts.
+// Remove deletes the files from all machines, for good: Back does not bring them back. It writes a
+// version that marks the deletion. It does so even for a name that the cluster does not know, since
+// disks may have files of a former cluster. A program that follows them keeps its directory, and is
+// not called. Of the options only Guard counts.
 func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 	t, err := termsOf(opts)
 	if err := errors.Join(f.err, err); err != nil {
@@ -248,7 +251,7 @@ type reader struct {
 	worked        bool   // it has read a version before
 }
 
-// take locks a version and gives it to the program. again says that an error may pass.
+// take locks a version and gives it to the program. again says that the error may be temporary.
 func (r *reader) take(ctx context.Context, v filekeys.Version) (again bool, err error) {
 	release, err := r.node.Hold(v.Dir)
 	if errors.Is(err, filekeys.ErrGone) { // and a newer one follows, unless this process sees another disk than the node
@@ -258,7 +261,7 @@ func (r *reader) take(ctx context.Context, v filekeys.Version) (again bool, err 
 	}
 	if err != nil {
 		return !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist), problem.RefuseCause(ErrFiles, err, "files-unreadable", "this process cannot read "+v.Dir,
-			"the node keeps the files there, and it is another user or sees other disks", "set files.dir to a directory that this user may read, and mount it at the same path into containers")
+			"the node keeps the files there, but it runs as another user or sees other disks", "set files.dir to a directory that this user may read, and mount it at the same path into containers")
 	}
 	err = r.use(ctx, FilesVersion(v))
 	r.failed()

@@ -13,12 +13,12 @@ import (
 	"github.com/quorate/quorate/internal/filekeys"
 )
 
-// FilesInfo describes the files of one name: the version that counts, and who has it.
+// FilesInfo describes the files of one name: the current version, and the machines that have it.
 type FilesInfo struct {
 	Name string `json:"name"`
 	FilesVersion
 	Deleted  bool           `json:"deleted,omitempty"` // that version has removed them
-	Next     *FilesVersion  `json:"next,omitempty"`    // a version that is on its way, and does not count yet
+	Next     *FilesVersion  `json:"next,omitempty"`    // a version that is on its way, and is not current yet
 	Machines []FilesMachine `json:"machines"`          // by name; never nil
 }
 
@@ -28,12 +28,12 @@ type FilesMachine struct {
 	Name    string `json:"name"`          // of its node
 	ID      string `json:"id"`            // likewise
 	Number  int64  `json:"number"`        // of the version that its programs read; 0 if it has none
-	Current bool   `json:"current"`       // that is the version that counts, with no known damage
+	Current bool   `json:"current"`       // it has the current version, with no known damage
 	Why     string `json:"why,omitempty"` // why it cannot get that version; empty while it fetches it
 }
 
-// Info returns the version that counts, and who has it. It asks a majority. A name that was never put has
-// Number 0.
+// Info returns the current version, and the machines that have it. It asks a majority. A name that
+// was never put has Number 0.
 func (f *Files) Info(ctx context.Context) (FilesInfo, error) {
 	if f.err != nil {
 		return FilesInfo{}, f.err

@@ -23,7 +23,7 @@ type gate struct {
 }
 
 // errNoReturn is the result of a user's function that ended its goroutine, as t.FailNow does.
-var errNoReturn = errors.New("it ended its goroutine instead of returning")
+var errNoReturn = errors.New("the function ended its goroutine instead of returning")
 
 // unfit says that the health check failed.
 type unfit struct{ why error }
@@ -44,7 +44,7 @@ func (g *gate) ask(ctx context.Context) *unfit {
 	for {
 		if g.answer == nil {
 			g.answer = make(chan error, 1)
-			go func(answer chan<- error) { // ends when the check returns, which is up to its author
+			go func(answer chan<- error) { // ends when the user's check returns
 				err := errNoReturn
 				defer func() { answer <- err }()
 				ctx, cancel := context.WithTimeoutCause(ctx, g.limit, silent)

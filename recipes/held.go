@@ -75,14 +75,14 @@ func (h *Held) TTL() time.Duration { return h.s.TTL() }
 func (h *Held) Valid() bool { return !h.ended.Load() && h.s.Alive() }
 
 // Deadline returns until when the lock is held if the cluster stops answering; it moves on
-// while the cluster answers. It lies before the earliest end of the lease on the server, by a
-// tenth of the TTL and at least 250 ms. After a loss or a release it does not change.
+// while the cluster answers. It is a tenth of the TTL, and at least 250 ms, before the earliest end
+// of the lease on the server. After a loss or a release it does not change.
 //
 // You may give this time to something that outlives the process, such as an address with a
-// lifetime in the kernel. From the first call on, only a release or Break ends the lease early,
-// neither a restart of the process nor Client.Close. After these, the next holder waits for the
-// TTL; so do the next holders of other locks on the same TTL. The first call may write to disk,
-// and waits for that until the deadline at most. If the disk refuses, the deadline is now.
+// lifetime in the kernel. From the first call on, only a release or Break frees the lock early.
+// After a restart of the process or Client.Close, the next holder waits for the TTL. So do the next
+// holders of this client's other locks with the same TTL. The first call may write to disk, and
+// waits for that until the deadline at most. If the disk refuses, the deadline is now.
 func (h *Held) Deadline() time.Time {
 	h.mu.Lock()
 	ended := h.ended.Load()
@@ -152,8 +152,8 @@ type tied struct {
 	cancel context.CancelCauseFunc
 }
 
-// Guard returns a condition for any etcd transaction: that this claim stands. So no former
-// holder can write under it.
+// Guard returns a condition for any etcd transaction: that this claim still exists. So a former
+// holder's write is refused.
 func (h *Held) Guard() clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(h.cl.Key), "=", h.fence)
 }
@@ -217,8 +217,8 @@ func (h *Held) beyond(ctx context.Context) (context.Context, context.CancelFunc)
 	return context.WithDeadline(parent, until)
 }
 
-// giveBack starts the release, once, and does not wait for it. Its error says that the lock was
-// lost before.
+// giveBack starts the release, once, and does not wait for it. It returns an error if the lock was
+// already lost.
 func (h *Held) giveBack() (*line.Withdrawal, error) {
 	return h.giveBackFor(h.ctx) // which has ended when it is looked at, so nothing waits
 }
@@ -250,7 +250,7 @@ func (h *Held) giveBackFor(ctx context.Context) (*line.Withdrawal, error) {
 	return w, nil
 }
 
-// releasedError is why contexts end with a release. Its text is made only for who reads it.
+// releasedError is the cause of contexts that a release ends. Its text is built only on demand.
 type releasedError struct{ h *Held }
 
 func (e releasedError) Error() string { return e.h.req.what() + ": " + ErrReleased.Error() }
@@ -291,7 +291,7 @@ func (h *Held) report(why error) {
 	h.req.tell(h.c, "lost", why.Error(), h.fence)
 }
 
-// ending is a Held as the kernel ends it, without showing users these methods.
+// ending gives package line the methods that end a Held, and hides them from users.
 type ending Held
 
 func (h *ending) Lose(why error) bool { return (*Held)(h).lose(why) }

@@ -28,7 +28,7 @@ type request struct {
 	began line.Instant
 }
 
-// what names the thing for people: lock "x".
+// what names the request in messages: lock "x".
 func (r request) what() string { return fmt.Sprintf("%s %q", r.kind.Noun, r.name) }
 
 // tell reports an event, such as lock_lost.
@@ -124,7 +124,7 @@ func (r request) refusal(cl *line.Claim) (err error) {
 	return err
 }
 
-// ahead says for people what the claim waits for.
+// ahead describes what the claim waits for, for messages.
 func ahead(cl *line.Claim) (why string) {
 	cl.Position(func(p line.Position) {
 		switch {
@@ -162,9 +162,9 @@ func (c *Client) refusedNow(ctx context.Context, r request) error {
 			}
 			return nil
 		case line.Refused(err):
-			return fmt.Errorf("look who holds %s: %w", r.what(), err)
+			return fmt.Errorf("read the holders of %s: %w", r.what(), err)
 		case !wait.Pause(ctx, try):
-			return c.ended(ctx, r, "nobody could say who holds it", false, true)
+			return c.ended(ctx, r, "its holder could not be read", false, true)
 		}
 	}
 }
@@ -250,8 +250,8 @@ func (c *Client) await(ctx context.Context, k *line.Keeper, r request, cl *line.
 	}
 }
 
-// ended says why a wait is over: the client was closed, or ctx ended. answered says whether the
-// cluster has answered so far; known, whether no request is open.
+// ended says why a wait is over: the client was closed, or ctx ended. answered: the cluster has
+// replied so far. known: no request is open.
 func (c *Client) ended(ctx context.Context, r request, during string, answered, known bool) error {
 	if c.engine.Open.Err() != nil {
 		return line.ClosedError()

@@ -25,7 +25,7 @@ import (
 // The copy is in memory: it is meant for up to 100,000 keys and 64 MiB.
 type Keys struct{ copy line.Reader[keysShown] }
 
-// A Change is what became of a key since a reader of [Keys.Watch] was last told.
+// A Change says how a key has changed since [Keys.Watch] last yielded.
 type Change struct {
 	Key      string
 	Value    []byte // shared: do not change it
@@ -34,7 +34,7 @@ type Change struct {
 }
 
 // Keys returns the copy of all keys that begin with prefix. The prefix must end in a separator,
-// such as / or %2F: "/app" would also take in "/apple". One that does not is reported by
+// such as / or %2F: "/app" would also match "/apple". A prefix without a separator is reported by
 // Freshness.Err, which wraps ErrOption.
 func (c *Client) Keys(prefix string) *Keys {
 	k := &Keys{}
@@ -47,8 +47,8 @@ func (c *Client) Keys(prefix string) *Keys {
 	return k
 }
 
-// Get returns the value of a key, which is written in full, with the prefix, and the revision
-// that wrote it; nil and 0 if there is no such key under the prefix. Do not change the value.
+// Get returns the value of a key and the revision that wrote it. Give the full key, including the
+// prefix. Get returns nil and 0 if there is no such key under the prefix. Do not change the value.
 func (k *Keys) Get(key string) (value []byte, revision int64) {
 	e, _ := k.copy.Look().Data.tree.Get(entry{key: key})
 	return e.value, e.revision
@@ -66,17 +66,17 @@ func (k *Keys) All() iter.Seq2[string, []byte] {
 func (k *Keys) Fresh() Freshness { return Freshness(k.copy.Look().Fresh) }
 
 // Turn returns a number that changes whenever the copy shows something new, keys or their
-// Freshness. It takes a few nanoseconds: whoever keeps what was decoded from the keys compares
-// it to know whether to look again.
+// Freshness. It takes a few nanoseconds. If you cache decoded values, compare Turn to know whether
+// to decode again.
 func (k *Keys) Turn() uint64 { return k.copy.Look().Data.turn }
 
-// Watch yields all keys, and then what has changed since the turn before, in the order of the
-// keys, whenever something has. A turn without changes tells that the Freshness is another.
+// Watch first yields all keys. After that, each turn yields the changes since the turn before, in
+// key order. A turn without changes means that the Freshness has changed.
 //
 // All turns together make up the store as of the last Freshness.Revision, whatever happened to
-// the connection and however slow the reader is. Deletions are told too. It is a state and no
-// log: of several values that follow quickly it may skip all but the last. If the cluster is
-// set up anew or restored, the difference to its new keys is told.
+// the connection and however slow the reader is. Deletions are reported too. Watch follows a state,
+// not a log: if a key changes quickly, it may yield only the last value. If the cluster is
+// recreated or restored, Watch yields the difference to the new keys.
 //
 // It ends with ctx, or when the client is closed; then the last Freshness has ErrClosed.
 func (k *Keys) Watch(ctx context.Context) iter.Seq2[[]Change, Freshness] {

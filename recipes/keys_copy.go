@@ -38,8 +38,8 @@ type keysShown struct {
 	step *keysStep // from the state before; nil if not every change since then is known
 }
 
-// A keysStep is what changed from one state to the next. The first reader looks it up, for all;
-// each gets a slice of its own.
+// A keysStep is what changed from one state to the next. The first reader computes it for all
+// readers. Each reader gets its own slice.
 type keysStep struct {
 	after uint64 // the turn of the state before
 	once  sync.Once
@@ -65,8 +65,8 @@ func newKeysCopy(v *line.View) *line.Copy[keysShown] {
 	return line.NewCopy(v, fmt.Sprintf("the keys under %q", v.Prefix), &keysCopy{turns: &v.Engine.Turns, tree: noKeys()})
 }
 
-// Replace takes all keys. What has changed is not known one by one. If the cluster has other
-// data, readers are told the difference as after any gap.
+// Replace takes all keys. It does not know the single changes. If the cluster has other data,
+// readers get the difference, as after any gap.
 func (c *keysCopy) Replace(kvs []*mvccpb.KeyValue, _ bool) { c.take(treeOf(kvs)) }
 
 // Inherit shares the tree of an earlier copy. No event is applied to it before all keys are
@@ -116,7 +116,7 @@ func treeOf(kvs []*mvccpb.KeyValue) *btree.BTreeG[entry] {
 	return t
 }
 
-// since returns what a reader who knows was has to be told, in the order of the keys.
+// since returns the changes that a reader needs who last saw the state was, in key order.
 func (now keysShown) since(was keysShown) []Change {
 	if s := now.step; s != nil && s.after == was.turn {
 		s.once.Do(func() { s.cs = now.compare(was) })

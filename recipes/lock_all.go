@@ -23,8 +23,8 @@ type HeldAll struct {
 // takes them in the order of their names, so that two calls never wait for each other. Code
 // that takes some of these locks one by one should use the same order.
 //
-// If one lock is lost while LockAll waits for another, it gives all back and begins anew.
-// Errors are as with Mutex.Lock; nothing is held then.
+// If one lock is lost while LockAll waits for another, it releases all and starts again. Errors are
+// as with Mutex.Lock; nothing is held then.
 func (c *Client) LockAll(ctx context.Context, names []string, opts ...LockOptions) (*HeldAll, error) {
 	names = slices.Clone(names)
 	slices.Sort(names)

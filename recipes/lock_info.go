@@ -30,13 +30,13 @@ type Contender struct {
 	Node  string `json:"node,omitempty"` // ID of the node that it uses, if known: machines may share a name
 	Fence int64  `json:"fence"`          // the value of Held.Fence, also while it waits
 
-	// Since is when it began to wait, by the clock of its own machine; zero if unknown. It is
-	// for people, who know how well their clocks agree. A holder that did not have to wait has
-	// held the lock since then.
+	// Since is when it began to wait, by the clock of its own machine; zero if unknown. It is for
+	// display only, since clocks may differ. A holder that did not have to wait has held the lock
+	// since then.
 	Since time.Time `json:"since,omitzero"`
 
 	Shared bool   `json:"shared,omitempty"` // of an RWMutex: for reading
-	Weight int    `json:"weight,omitempty"` // of a semaphore: how much of it
+	Weight int    `json:"weight,omitempty"` // of a semaphore: its number of units
 	Key    string `json:"key"`
 }
 
@@ -85,7 +85,7 @@ type teller[T any] func(name string, order []line.Entry, lim line.Limit) T
 
 // lookAt asks the server for one line.
 func lookAt[T any](ctx context.Context, c *Client, r request, tell teller[T]) (info T, err error) {
-	err = c.engine.Ask(ctx, "look who holds "+r.what(), func(ctx context.Context) error {
+	err = c.engine.Ask(ctx, "read the holders of "+r.what(), func(ctx context.Context) error {
 		order, lim, _, err := c.engine.ReadLine(ctx, r.kind, r.name)
 		if err == nil {
 			info = tell(r.name, order, lim)

@@ -21,7 +21,7 @@ func (c *Client) RWMutex(name string, opts ...LockOptions) *RWMutex {
 	return &RWMutex{w, r}
 }
 
-// RLock waits in line until it holds the lock for reading. Otherwise it is as Lock.
+// RLock waits in line until it holds the lock for reading. In all else it works like Lock.
 func (m *RWMutex) RLock(ctx context.Context) (*Held, error) { return m.reader.Lock(ctx) }
 
 // TryRLock takes the lock for reading if it need not wait. Otherwise the error wraps ErrLocked.

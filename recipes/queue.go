@@ -11,8 +11,8 @@ import (
 )
 
 // QueueOptions are options for NewQueue. The zero value is ready to use. Consumers use
-// MaxAttempts, Backoff, TTL, AtOnce and PerSecond; enqueues use the others. All processes should
-// give a queue the same options.
+// MaxAttempts, Backoff, TTL, AtOnce and PerSecond; enqueues use the other fields. All processes
+// should give a queue the same options.
 type QueueOptions struct {
 	// MaxAttempts is how often an item is handled before it goes to the dead letters. If zero,
 	// 10; if negative, there is no limit. If a process dies while it has an item, that counts
@@ -40,16 +40,17 @@ type QueueOptions struct {
 	Window time.Duration
 
 	// Owner names a consumer to others in place of the client's Options.Owner, for a process that
-	// consumes for another. It is cut after 255 bytes.
+	// consumes on behalf of another. It is cut after 255 bytes.
 	Owner string
 
 	// AtOnce is how many items all consumers together work on at the same time. If zero, there
 	// is no limit.
 	//
-	// Each consumer has an even part of this limit and of PerSecond. If there are too few parts,
-	// the oldest consumers have them. The part of an idle consumer is not lent to others, and a
-	// process remains a consumer for a minute after its last Receive. While consumers come and
-	// go, a limit can be passed for a moment. Where that must not be, take a Semaphore.
+	// Each consumer has an equal share of this limit and of PerSecond. If the limit is below the
+	// number of consumers, only the oldest consumers get a share. The share of an idle consumer is
+	// not lent to others, and a process remains a consumer for a minute after its last Receive.
+	// While consumers come and go, a limit can be exceeded for a moment. If that is not acceptable,
+	// use a Semaphore.
 	AtOnce int
 
 	// PerSecond is how many items all consumers together begin in any second. They may all begin
@@ -64,9 +65,9 @@ const (
 	defaultWindow   = 10 * time.Minute
 )
 
-// A Queue holds values of type T, as JSON, for processes to work on. Each is handled at least
-// once: again if its consumer died or failed before it was settled. A Queue is only a handle:
-// make as many as you like.
+// A Queue holds values of type T, as JSON, for processes to work on. Each value is handled at least
+// once. It is delivered again if its consumer died or failed before it was settled. A Queue is only
+// a handle: make as many as you like.
 //
 // It is made for jobs, not for streams. It holds up to about 100,000 items, and every process
 // that consumes keeps a copy.
@@ -85,16 +86,14 @@ type queue struct {
 	err    error     // what was wrong with the name or the options
 }
 
-// NewQueue returns the queue of that name: 1 to 255 bytes, any of them. src is a
-// node or a *Client. A bad name or option is reported by the methods, as ErrName,
-// ErrTTL or ErrOption.
+// NewQueue returns the queue of that name: any 1 to 255 bytes. src is a node or a *Client. A bad
+// name or option is reported by the methods, as ErrName, ErrTTL or ErrOption.
 //
-// Values pass through encoding/json, which changes some without an error. Bytes that
-// are no UTF-8, as in old file names, are lost from a string: use []byte. Fields that
-// are not exported are left out: export them, or give T the method MarshalJSON and its
-// counterpart. A number in an any, as in map[string]any, comes out as a float64, which
-// rounds integers beyond 2^53: use map[string]int64 or a struct. A Queue[[]byte] keeps
-// whatever you encode yourself.
+// Values pass through encoding/json, which changes some without an error. Bytes that are not UTF-8,
+// as in old file names, are lost from a string: use []byte. Fields that are not exported are left
+// out: export them, or give T the method MarshalJSON and its counterpart. A number in an any, as in
+// map[string]any, comes out as a float64, which rounds integers beyond 2^53: use map[string]int64
+// or a struct. A Queue[[]byte] keeps whatever you encode yourself.
 func NewQueue[T any](src Source, name string, opts ...QueueOptions) *Queue[T] {
 	return &Queue[T]{q: newQueue(src.Recipes(), line.Queue, name, opts...)}
 }
@@ -120,11 +119,11 @@ func newQueue(c *Client, kind *line.Kind, name string, opts ...QueueOptions) *qu
 	}
 	if q.err == nil && (o.Backoff < 0 || o.Bound < 0 || o.Window < MinTTL) {
 		q.err = optionError(fmt.Sprintf("queue %q: a back-off, bound or window below its minimum", name),
-			fmt.Sprintf("a back-off or bound cannot be negative, and a window has at least %v", MinTTL), "leave them out, or give more")
+			fmt.Sprintf("a back-off or bound cannot be negative, and a window has at least %v", MinTTL), "leave them out, or give larger values")
 	}
 	if q.err == nil && (o.AtOnce < 0 || o.PerSecond < 0 || math.IsNaN(o.PerSecond)) {
 		q.err = optionError(fmt.Sprintf("queue %q: a limit of %d at once and %v a second", name, o.AtOnce, o.PerSecond),
-			"a limit is a number above 0, or 0 for none", "leave it out, or give more")
+			"a limit is a number above 0, or 0 for none", "leave it out, or give a larger value")
 	}
 	return q
 }
@@ -140,23 +139,23 @@ type ItemOptions struct {
 	Priority int
 
 	// Delay is how long nobody can take the item, to the millisecond. Consumers that see the
-	// enqueue measure it themselves. Those that start later use the time of day, so there the
-	// clocks must agree.
+	// enqueue measure the delay themselves. Consumers that start later use the wall clock, so their
+	// clocks must agree with the producer's.
 	Delay time.Duration
 
-	// Key keeps items with the same key in order: each is delivered after the one before, by
-	// commit, is settled. Other items overtake them. Up to 255 bytes. If empty, the item is in
-	// no such order.
+	// Key keeps items with the same key in order: each item is delivered only after the one
+	// committed before it is settled. Other items overtake them. Up to 255 bytes. If empty, the
+	// item is in no such order.
 	Key string
 
 	// After names up to 50 items of this queue that must be done before, each by its Receipt.Ref
 	// or its ItemOptions.ID. While one of them is in the queue or a dead letter, this item waits.
 	// Priorities count among the items that can begin; they are not inherited.
 	//
-	// A Ref that the queue does not have counts as done: also that of a removed item, or of
-	// another queue. An ID must be that of an item, of a dead letter, or of an enqueue within
-	// QueueOptions.Window. Any other name is refused with ErrOption. So is After together with a
-	// Key, or in a strict queue.
+	// A Ref that the queue does not have counts as done. That includes the Ref of a removed item,
+	// or of an item of another queue. An ID must belong to an item, a dead letter, or an enqueue
+	// within QueueOptions.Window. Any other name is refused with ErrOption. So is After together
+	// with a Key, or in a strict queue.
 	After []string
 }
 
@@ -171,7 +170,7 @@ type Receipt struct {
 // be delivered at least once.
 //
 // If the error wraps ErrUnknownOutcome, v may be in the queue, or may still get there. A second
-// enqueue may then double it, unless it has an ItemOptions.ID. With an ID, Enqueue itself
+// enqueue may then duplicate it, unless it has an ItemOptions.ID. With an ID, Enqueue itself
 // repeats unanswered requests until ctx ends.
 func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...ItemOptions) (Receipt, error) {
 	rs, err := q.enqueue(ctx, []T{v}, false, opts)
@@ -181,9 +180,9 @@ func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...ItemOptions) (Recei
 	return rs[0], nil
 }
 
-// EnqueueAll puts all vs into the queue, in this order and with the same options. If it fails
-// half way, for want of room, say, the first of them are in the queue, and the receipts are
-// theirs.
+// EnqueueAll puts all vs into the queue, in this order and with the same options. It may fail half
+// way, for example if the queue is full. The first items are then in the queue, and EnqueueAll
+// returns their receipts.
 func (q *Queue[T]) EnqueueAll(ctx context.Context, vs []T, opts ...ItemOptions) ([]Receipt, error) {
 	return q.enqueue(ctx, vs, true, opts)
 }

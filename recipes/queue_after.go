@@ -25,7 +25,7 @@ func (q *queue) checkAfter(o ItemOptions) error {
 		return nil
 	case q.opt.Strict || o.Key != "":
 		return optionError(fmt.Sprintf("queue %q: an item that waits for others, with a key or in a strict queue,", q.name),
-			"a requeued dead letter stands behind the items of its key; if one of those waits for it, both wait for ever",
+			"a requeued dead letter goes behind the other items of its key; if one of those items waits for it, both wait for ever",
 			"leave out the key, and let the item also wait for the one before it")
 	case len(o.After) > backlog.MostAfter:
 		return q.tooManyError(len(o.After))
@@ -41,8 +41,8 @@ func (q *queue) tooManyError(n int) error {
 		fmt.Sprintf("one item can wait for %d; for more, put items in between that each wait for some of them", backlog.MostAfter), "give fewer")
 }
 
-// refsOf turns the names in ItemOptions.After into the IDs in the keys of items. An ItemOptions.ID
-// goes first, because it may have any form, that of a Ref too.
+// refsOf turns the names in ItemOptions.After into the IDs in the keys of items. It tries each name
+// as an ItemOptions.ID first, because such an ID may look like a Ref.
 func (q *queue) refsOf(ctx context.Context, names []string) (refs []string, err error) {
 	keys := make([]string, len(names))
 	for i, name := range names {
@@ -152,8 +152,8 @@ func (q *queue) dependents(b *backlog.Backlog, id string) (es []edit) {
 	return es
 }
 
-// wake ends the rests of the followers of former dead letters. If it fails, they are tried when
-// their rests are over. So the caller has succeeded all the same.
+// wake ends the pauses of followers that waited for a former dead letter. If it fails, they are
+// tried when their pauses are over. So the caller's operation still succeeds.
 func (q *queue) wake(ctx context.Context, ids []string) {
 	b, err := q.followers(ctx)
 	var ops []clientv3.Op

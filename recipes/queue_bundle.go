@@ -42,7 +42,7 @@ func (b bundle) op() clientv3.Op {
 // succeeded is the answer to a transaction whose condition was met.
 var succeeded = &pb.ResponseOp{Response: &pb.ResponseOp_ResponseTxn{ResponseTxn: &pb.TxnResponse{Succeeded: true}}}
 
-// done tells the writes their answer. If the presence is gone, nothing has happened: done returns
+// done passes the answer to the writes. If the presence is gone, nothing has happened: done returns
 // the writes, which must be sent again, each with a comparison of its own.
 func (b bundle) done(r *pb.ResponseOp, rev int64) (again []*write) {
 	if len(b) == 1 {

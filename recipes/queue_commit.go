@@ -47,8 +47,8 @@ type write struct {
 	sent int // in how many tries it may have taken effect
 }
 
-// writes commits many writes in one transaction. While one is under way, the next ones gather.
-// All queues of a client share it.
+// writes commits many writes in one transaction. While a transaction is under way, it collects the
+// next writes. All queues of a client share it.
 type writes struct {
 	c *Client
 
@@ -126,8 +126,8 @@ func (g *writes) run() {
 	}
 }
 
-// gather waits for a moment until so many writes wait: those who have just got their answers often
-// have more to write, and every group costs all members a round.
+// gather waits a moment for more writes. Callers that just got their answers often write again, and
+// every group costs all members a raft round.
 func (g *writes) gather(enough int, moment time.Duration) {
 	g.mu.Lock()
 	g.enough = min(enough, fullGroup)
@@ -222,7 +222,7 @@ func (g *writes) cutLocked() (group []*write) {
 }
 
 // send commits one group, and returns the writes to send again. If the server refuses a group,
-// nothing of it has taken effect: send halves it until the write to blame is alone.
+// nothing of it has taken effect: send halves it until it has found the refused write.
 func (g *writes) send(group []*write) (again []*write) {
 	bs := bundled(group)
 	ops := make([]clientv3.Op, len(bs))

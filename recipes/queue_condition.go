@@ -18,27 +18,27 @@ import (
 // waited, as a Queue does. Use it to handle the results of a hundred sensors together, or to
 // start when everybody has reported. It has the methods of Queue.
 //
-// Each opening counts for all processes. The first consumer that sees the condition met writes
-// down up to which item the queue is open, and only one can do that. So the queue needs a
-// consumer to open. An item that failed was let through already; a requeued one waits like a
-// new one.
+// Each opening applies to all processes. The first consumer that sees the condition met records the
+// last item that is let through. Only one consumer can succeed in that. So the queue opens only if
+// it has a consumer. An item that failed does not wait for the condition again. A requeued dead
+// letter waits like a new item.
 type ConditionQueue[T any] struct{ *Queue[T] }
 
 // A Condition says when a condition queue opens: as soon as one of its parts is met. With the
 // zero value, only ConditionQueue.Open opens it.
 type Condition struct {
-	// Size opens the queue when this many items wait, for the oldest of them.
+	// Size opens the queue when this many items wait. It lets that many through, the oldest first.
 	Size int
 
-	// IDs opens the queue when an item with each of these ItemOptions.IDs waits, for all items
-	// up to the last of them. The next generation waits for the same IDs. But an ID is
-	// remembered for QueueOptions.Window, also beyond the opening: an item that repeats it
-	// earlier is dropped (Receipt.Duplicate), and the queue stays closed. So the Window should
-	// be at most half the time between two generations.
+	// IDs opens the queue when an item with each of these ItemOptions.IDs waits. It lets all items
+	// through up to the last of those. The next generation waits for the same IDs. But an ID is
+	// remembered for QueueOptions.Window, also beyond the opening: an item that repeats it earlier
+	// is dropped (Receipt.Duplicate), and the queue stays closed. So the Window should be at most
+	// half the time between two generations.
 	IDs []string
 
-	// After opens the queue this long after the oldest waiting item was enqueued, for all that
-	// wait.
+	// After opens the queue this long after the oldest waiting item was enqueued. It lets all
+	// waiting items through.
 	After time.Duration
 
 	// Once leaves the queue open after its first opening. Otherwise each opening lets the

@@ -56,7 +56,7 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 		case ctx.Err() != nil:
 			return fmt.Errorf("consume queue %q: %w", q.name, context.Cause(ctx))
 		}
-		q.c.engine.Log.Warn("no longer a consumer; beginning again", "queue", q.name, "error", k.held.Err())
+		q.c.engine.Log.Warn("the consumer lost its place; starting again", "queue", q.name, "error", k.held.Err())
 	}
 }
 
@@ -124,8 +124,8 @@ func (k *consumer) work(ctx context.Context, t *take, p *pace, handle handler) {
 	more, err = handle(ctx, t)
 }
 
-// fit reports whether to handle the item: its payload exists, and not too many consumers have
-// died of it.
+// fit reports whether to handle the item: its payload exists, and not too many consumers have died
+// while they had it.
 func (k *consumer) fit(ctx context.Context, t *take) bool {
 	if t.isGone() || errors.Is(k.held.Err(), ErrLost) {
 		return false // another consumer may have it by now

@@ -21,8 +21,8 @@ const (
 	lastAnswers = time.Second            // how long a stopping consumer waits for items that it asked for
 )
 
-// A consumer takes items for this process while its presence, a leased key, stands. That key
-// goes last. Items of a consumer without a presence are free.
+// A consumer takes items for this process while its presence, a leased key, stands. That key is
+// deleted last. Items of a consumer without a presence are free.
 //
 // An item's own key says who has it. So the consumer learns from the copy which items it got,
 // not from the answers to its transactions: these may come late, or not at all.
@@ -236,8 +236,9 @@ func (k *consumer) askFor(it *backlog.Item) ask {
 	}
 }
 
-// transaction returns the transaction that takes the items. If together is true, the items that
-// are sure are its condition: the members have less to do, but if one has changed, none is taken.
+// transaction returns the transaction that takes the items. If together is true, the items marked
+// sure share one condition. That costs the members less, but if one of these items has changed,
+// none is taken.
 func (k *consumer) transaction(asks []ask, together bool) (ifs []clientv3.Cmp, then []clientv3.Op) {
 	ifs = append(make([]clientv3.Cmp, 0, len(asks)+2), k.held.Guard(), line.Absent(k.of.pausedKey()))
 	then = make([]clientv3.Op, len(asks))
@@ -251,7 +252,7 @@ func (k *consumer) transaction(asks []ask, together bool) (ifs []clientv3.Cmp, t
 	return ifs, then
 }
 
-// ask takes the items its, and tries until it gets an answer. Sending it twice changes nothing.
+// ask takes the given items, and tries until it gets an answer. Sending it twice changes nothing.
 func (k *consumer) ask(its []*backlog.Item, asks []ask) {
 	for together := true; ; {
 		ifs, then := k.transaction(asks, together)

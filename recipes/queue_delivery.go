@@ -31,9 +31,9 @@ type Delivery[T any] struct {
 //
 // The context of handle ends with ctx, and when this process loses its lease: another process
 // may get the item then. A result after that settles the item only if it is nil or a Reject,
-// and in time. Any other error gives the item back, and the attempt does not count. Consume
-// returns when all calls of handle have; Client.Close waits for them. A panic in handle ends
-// the program, as on any goroutine.
+// and in time. Any other error gives the item back, and the attempt does not count. Consume returns
+// when all calls of handle have returned; Client.Close waits for them. A panic in handle ends the
+// program, as on any goroutine.
 //
 // A single process with n = 1 gets the items in order: by priority, then by commit. With more,
 // they begin in about that order.
@@ -99,7 +99,7 @@ func (d *Delivery[T]) Guard() clientv3.Cmp { return d.t.guard() }
 func (d *Delivery[T]) Context(parent context.Context) context.Context { return d.t.context(parent) }
 
 // Deadline returns until when this process has the item if the cluster stops answering. See
-// Held.Deadline, also for what follows from the first call.
+// Held.Deadline, also for the side effects of the first call.
 func (d *Delivery[T]) Deadline() time.Time { return d.t.k.held.Deadline() }
 
 // Settle ends a delivery of Receive. result means the same as the result of a handler; see
@@ -125,9 +125,8 @@ func (d *Delivery[T]) Settle(result error) error {
 	return d.t.endTurn(<-c)
 }
 
-// awaitTurn waits for a Settle that is under way. If two ran at the same time, and one had to
-// be sent twice, it would take the other's work for its own. It returns false if the item is
-// settled.
+// awaitTurn waits for a Settle that is under way. If two ran at the same time, a repeated request
+// could mistake the other's result for its own. It returns false if the item is settled.
 func (t *take) awaitTurn() bool {
 	for {
 		t.k.q.mu.Lock()

@@ -21,7 +21,7 @@ import (
 //
 // Remove also removes all items that wait for it, directly or through others (ItemOptions.After).
 // Those go first. So if it fails half way, some of them are gone, and the rest still wait. An item
-// that is enqueued meanwhile or later takes a removed one for done.
+// that is enqueued meanwhile or later treats a removed item as done.
 func (q *Queue[T]) Remove(ctx context.Context, id string) error {
 	return q.q.edit(ctx, "remove", id, func(ctx context.Context) ([]edit, error) {
 		b, err := q.q.read(ctx)
@@ -69,9 +69,9 @@ func (q *Queue[T]) DeadLetters(ctx context.Context, n int) ([]Item[T], error) {
 	return itemsOf[T](ctx, q.q, its)
 }
 
-// Requeue puts a dead letter back into the queue, behind the others, with all its attempts
-// again. If several have that ItemOptions.ID, all go back. It works even if a bounded queue is
-// full. The error wraps ErrNoItem if there is none.
+// Requeue puts a dead letter back into the queue, behind the others, and resets its attempts. If
+// several have that ItemOptions.ID, all go back. It works even if a bounded queue is full. The
+// error wraps ErrNoItem if there is none.
 func (q *Queue[T]) Requeue(ctx context.Context, id string) error {
 	return q.q.editDead(ctx, "requeue", id, keepFollowers, func(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
 		return []clientv3.Op{clientv3.OpDelete(string(kv.Key)), clientv3.OpPut(q.q.itemKey(it.ID), backlog.WithState(kv.Value, backlog.State{Version: backlog.Version, At: time.Now().UnixMilli()}))}
@@ -145,7 +145,7 @@ func (q *queue) deadItem(kv *mvccpb.KeyValue) *backlog.Item {
 	return &backlog.Item{ID: string(kv.Key[len(q.prefix+deadPart):]), Value: kv.Value}
 }
 
-// What editDead does with the items that wait for a dead letter.
+// These values say what editDead does with the items that wait for a dead letter.
 const (
 	keepFollowers   = false
 	removeFollowers = true
@@ -223,8 +223,8 @@ func (q *queue) apply(ctx context.Context, what string, e edit) error {
 	return nil
 }
 
-// edit changes all that find returns for an ID. Where something has changed meanwhile, it looks
-// again, until nothing is left of what it found at first. It ignores what came later: a
+// edit applies the edits that find returns for an ID. If a key has changed meanwhile, it calls find
+// again, until all keys from the first call are dealt with. It ignores keys that came later: a
 // requeued dead letter may have died again already.
 func (q *queue) edit(ctx context.Context, verb, id string, find func(context.Context) ([]edit, error)) error {
 	if id == "" { // all items without an ItemOptions.ID have it

@@ -9,16 +9,17 @@ import (
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
-// What errors.Is finds, of the queues.
+// Sentinel errors of the queues, for errors.Is.
 var (
-	// ErrOption: an option cannot be meant as it is.
+	// ErrOption: an option is not valid.
 	// Why: it is below its minimum, or contradicts another; the text says which.
 	// Do: change it, or leave it out.
 	ErrOption = errors.New("option not acceptable")
 
 	// ErrFull: a bounded queue has no room, or the database has none for topics.
 	// Why: the queue has as many items as QueueOptions.Bound says; topics wait while three quarters of the database are in use.
-	// Do: try again later; more consumers make room in a queue, lower TopicOptions in the database.
+	// Do: try again later; more consumers make room in a queue, and lower TopicOptions make room in
+	// the database.
 	ErrFull = errors.New("queue full")
 
 	// ErrTaken: an item cannot be removed from its queue, or a subscriber from its topic.
@@ -28,7 +29,7 @@ var (
 
 	// ErrNoItem: there is no item of that ID.
 	// Why: it was settled or removed, or there never was one.
-	// Do: look what there is with Peek or DeadLetters.
+	// Do: list the items with Peek or DeadLetters.
 	ErrNoItem = errors.New("no such item")
 )
 
@@ -40,13 +41,13 @@ func fullError(queue string, bound int) error {
 
 func takenError(queue, id, owner string) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "item-taken", What: fmt.Sprintf("item %q of queue %q cannot be removed", id, queue), Why: owner + " is working on it", Do: "wait until it is settled, or end that consumer",
+		Code: "item-taken", What: fmt.Sprintf("item %q of queue %q cannot be removed", id, queue), Why: owner + " is working on it", Do: "wait until it is settled, or stop that consumer",
 	}, Err: ErrTaken}
 }
 
 func noItemError(what string) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "no-item", What: what + ": there is none", Why: "it was settled or removed, or there never was one", Do: "look what there is with Peek or DeadLetters",
+		Code: "no-item", What: what + ": there is none", Why: "it was settled or removed, or there never was one", Do: "list the items with Peek or DeadLetters",
 	}, Err: ErrNoItem}
 }
 
@@ -62,7 +63,7 @@ func (b *batch) failed(ctx context.Context, err error) error {
 	p := problem.Problem{Code: "not-enqueued", What: fmt.Sprintf("nothing was put into queue %q", b.q.name), Why: err.Error(), Do: "enqueue it again"}
 	switch {
 	case line.TooLarge(err):
-		p.Do = "keep the data elsewhere, and enqueue where it is"
+		p.Do = "store the data elsewhere, and enqueue its location"
 	case line.NoSpace(err):
 		p.Do = line.MakeSpace
 	}

@@ -40,8 +40,8 @@ func (q *queueing) nextID(o ItemOptions, since int64) string {
 	return backlog.NewID(o.Priority, since, o.Delay > 0 || len(o.After) > 0, q.process, q.items.Add(1))
 }
 
-// reached is a revision that the store has reached. An old one is right too, but who looks for
-// the first items of a queue then reads more.
+// reached is a revision that the store has reached. An old revision is correct too, but a search
+// for the first items of a queue then reads more.
 type reached struct {
 	rev  atomic.Int64
 	when atomic.Int64 // a line.Instant
@@ -59,8 +59,8 @@ func (r *reached) told(rev int64, now line.Instant) {
 	r.when.Store(int64(now))
 }
 
-// revision returns what the last answer said. If that is long ago, it asks the nearest member,
-// which needs no majority.
+// revision returns the revision of the last answer. If that answer is old, it asks the nearest
+// member, which needs no majority.
 func (r *reached) revision(ctx context.Context, e *line.Engine, now line.Instant) int64 {
 	when := r.when.Load()
 	if when != 0 && now-line.Instant(when) < line.Instant(reachedFor) || !r.when.CompareAndSwap(when, max(int64(now), 1)) {

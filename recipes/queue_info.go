@@ -31,7 +31,7 @@ type QueueInfo struct {
 	Taken     int             `json:"taken"`               // items that a consumer has
 	Dead      int             `json:"dead"`                // dead letters
 	Paused    bool            `json:"paused"`
-	Oldest    time.Time       `json:"oldest,omitzero"` // since when that ready item can be taken which waits longest, by the clock of who enqueued it; zero if there is none
+	Oldest    time.Time       `json:"oldest,omitzero"` // when the longest-waiting ready item became ready, by its producer's clock; zero if there is none
 	Consumers []QueueConsumer `json:"consumers"`       // longest present first
 }
 
@@ -122,9 +122,9 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 const watchPause = 100 * time.Millisecond
 
 // Peek asks the server for the next n items that nobody has taken, in the order of delivery,
-// delayed and waiting ones last. It takes none of them. It reads little more than it returns, and
-// what stands before that: items that are taken or delayed. It reads the whole queue if fewer than
-// n items are ready, or if one of them has ItemOptions.After.
+// delayed and waiting ones last. It takes none of them. It reads little more than the items that it
+// returns, plus the taken or delayed items before them. It reads the whole queue if fewer than n
+// items are ready, or if one of them has ItemOptions.After.
 func (q *Queue[T]) Peek(ctx context.Context, n int) ([]Item[T], error) {
 	its, err := q.q.first(ctx, max(n, 0))
 	if err != nil {
@@ -153,7 +153,7 @@ func itemsOf[T any](ctx context.Context, q *queue, its []*backlog.Item) ([]Item[
 	return shown, nil
 }
 
-// itemOf returns an item as users see it. The error says why its value is no T.
+// itemOf returns an item as users see it. The error says why its value is not a T.
 func itemOf[T any](id string, s backlog.State, l backlog.Label, payload []byte) (Item[T], error) {
 	it := Item[T]{ID: id, Priority: l.Priority, Key: string(l.Key), Attempt: s.Attempt, Why: s.Why}
 	if l.ID != "" {
@@ -233,7 +233,7 @@ func (q *queue) info(ctx context.Context) (QueueInfo, error) {
 	return q.fill(ctx, i)
 }
 
-// fill adds what a backlog does not know.
+// fill adds the facts that a backlog does not have.
 func (q *queue) fill(ctx context.Context, i QueueInfo) (_ QueueInfo, err error) {
 	i.Name, i.Path = q.name, q.prefix
 	if len(i.WaitsFor) > 0 {

@@ -12,9 +12,9 @@ import (
 // Op returns an operation that enqueues v as part of a transaction of yours, such as that of
 // Delivery.OnAck. Op itself asks nobody. The error wraps ErrOption if the queue has a Bound.
 //
-// Call Op anew for each item. A second commit of the same operation changes nothing while the item
-// is in the queue, but enqueues it again afterwards. So a transaction that you may send twice
-// needs a condition that holds only once. That of OnAck has one.
+// Call Op again for each item. A second commit of the same operation changes nothing while the item
+// is in the queue, but enqueues it again afterwards. So a transaction that you may send twice needs
+// a condition that holds only once. The transaction of OnAck has such a condition.
 func (q *Queue[T]) Op(v T) (clientv3.Op, error) {
 	if q.q.err != nil {
 		return clientv3.Op{}, q.q.err

@@ -19,7 +19,7 @@ func (q *queue) ask(ctx context.Context, read func(context.Context) error) error
 	return q.c.engine.Ask(ctx, fmt.Sprintf("read queue %q", q.name), read)
 }
 
-// backlogOf returns the queue that these keys are, in their order.
+// backlogOf builds a backlog from these keys, in their order.
 func (q *queue) backlogOf(kvs []*mvccpb.KeyValue) *backlog.Backlog {
 	b := backlog.New(q.kind.Gated)
 	b.Reset(kvs, len(q.prefix+"q/"), q.c.engine.Clock.Now(), time.Now())
@@ -36,9 +36,9 @@ func (q *queue) read(ctx context.Context) (b *backlog.Backlog, err error) {
 	return b, err
 }
 
-// first returns the first n items that nobody has, in the order of delivery. The consumers stand
-// before the items, and the items about in that order. So it reads on only until no other item
-// can come before those.
+// first returns the first n items that nobody has, in the order of delivery. The consumers' keys
+// sort before the items' keys, and the items sort roughly in delivery order. So it stops reading
+// once no unread item can come before those n.
 func (q *queue) first(ctx context.Context, n int) (its []*backlog.Item, err error) {
 	prefix := q.prefix + "q/"
 	err = q.ask(ctx, func(ctx context.Context) error {
@@ -73,9 +73,9 @@ const (
 	mostSingly = 2000 // values that summary reads one by one; rather than more, it reads them all
 )
 
-// summary returns the queue without most of the items that are as they were put, and their
-// number: they are all ready. It reads their keys alone, which the server has in memory. The
-// oldest of them is in the queue.
+// summary returns the queue without most of its untouched items, and the number of those items.
+// Untouched items are all ready. It reads only their keys, which the server has in memory. The
+// returned queue includes the oldest of them.
 func (q *queue) summary(ctx context.Context) (b *backlog.Backlog, untouched int, err error) {
 	if q.kind.Gated { // whether an item is ready depends on others
 		b, err = q.read(ctx)

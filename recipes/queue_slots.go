@@ -142,8 +142,8 @@ func (q *queue) slots(ctx context.Context, s *slots, n int, all bool) (ns []int,
 	return ns, cmp.Or(err, full)
 }
 
-// needless returns receipts for the first items of a batch that need no room, because they were
-// enqueued before. If there are none, it returns full.
+// needless returns receipts for the first items of a batch if they are duplicates, which need no
+// room. If there are none, it returns full.
 func (b *batch) needless(ctx context.Context, full error) (rs []Receipt, err error) {
 	if b.o.ID == "" || !errors.Is(full, ErrFull) {
 		return nil, full
@@ -152,7 +152,7 @@ func (b *batch) needless(ctx context.Context, full error) (rs []Receipt, err err
 	for i, it := range b.items {
 		ids[i] = clientv3.OpGet(b.q.idKey(it.id))
 	}
-	err = b.q.c.engine.Ask(ctx, fmt.Sprintf("look what queue %q has got", b.q.name), line.Bounded(func(ctx context.Context) error {
+	err = b.q.c.engine.Ask(ctx, fmt.Sprintf("read the contents of queue %q", b.q.name), line.Bounded(func(ctx context.Context) error {
 		r, err := b.q.c.engine.Etcd.Txn(ctx).Then(ids...).Commit()
 		if err != nil {
 			return err

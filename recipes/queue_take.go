@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
-// A take is an item that was handed out. It is over when the item's key changes. Only its
-// consumer changes that, while the consumer's presence stands.
+// A take is an item that was handed out. It is over when the item's key changes. While the
+// consumer's presence exists, only that consumer changes the key.
 type take struct {
 	k       *consumer
 	id      string

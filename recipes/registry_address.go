@@ -18,7 +18,7 @@ func badAddress(why, do string, args ...any) error {
 	return &addressError{why, fmt.Sprintf(do, args...)}
 }
 
-// ports are those that a URL means which names none.
+// ports are the default ports of URL schemes.
 var ports = map[string]string{"http": "80", "https": "443", "ws": "80", "wss": "443"}
 
 // addressOf reads an address as people write it, also a URL or one that was pasted with blanks
@@ -56,7 +56,7 @@ func addressOf(text string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// isBlank also knows what pages have around a text and editors do not show.
+// isBlank also matches the invisible characters that come with text copied from web pages.
 func isBlank(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
 // splitAddress returns the two parts. usual is the port if the address has none.
@@ -69,7 +69,7 @@ func splitAddress(addr, usual string) (host, port string, err error) {
 	case err == nil && ip.Is6() && usual != "":
 		return ip.String(), usual, nil
 	case err == nil && ip.Is6():
-		return "", "", badAddress("an IPv6 address stands in brackets, with a port behind them", "write [%s]:8080, say", ip)
+		return "", "", badAddress("an IPv6 address is written in brackets, followed by a port", "write [%s]:8080, say", ip)
 	case strings.Count(addr, ":") > 1:
 		return "", "", badAddress("it has several colons", "write host:port, and an IPv6 address in brackets: [2001:db8::1]:8080")
 	}
@@ -83,7 +83,8 @@ func splitAddress(addr, usual string) (host, port string, err error) {
 	return "", "", badAddress("it has no port", "write %s:8080, say", host)
 }
 
-// checkHost refuses hosts that no machine can have, and those that mean another one to each.
+// checkHost refuses hosts that no machine can have, and hosts that mean a different machine to each
+// caller.
 func checkHost(host, port string) error {
 	if host == "" || host == "*" {
 		return badAddress("it has no host: it is an address to listen on", "write the name or address of this machine before it, such as 10.0.0.1:%s", port)
@@ -93,15 +94,15 @@ func checkHost(host, port string) error {
 		case ip.IsUnspecified():
 			return badAddress("it has no host: it is an address to listen on", "write an address of this machine, such as 10.0.0.1:%s", port)
 		case ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-			return badAddress("it means many machines, and none answers at it", "write an address of this machine, such as 10.0.0.1:%s", port)
+			return badAddress("it stands for many machines, not for one that can answer", "write an address of this machine, such as 10.0.0.1:%s", port)
 		case ip.Zone() != "" || ip.Is6() && ip.IsLinkLocalUnicast():
-			return badAddress("it is an address within one network card's link, and other machines call their card otherwise", "write a routable address of this machine")
+			return badAddress("it is a link-local address, and other machines have other names for their network interfaces", "write a routable address of this machine")
 		}
 		return nil
 	}
 	labels := strings.Split(strings.TrimSuffix(host, "."), ".")
 	if last := labels[len(labels)-1]; len(labels) > 1 && last != "" && strings.Trim(last, "0123456789") == "" {
-		return badAddress(host+" is no IPv4 address", "write four numbers from 0 to 255 without zeros before them, such as 10.0.0.1:%s", port)
+		return badAddress(host+" is not an IPv4 address", "write four numbers from 0 to 255 without leading zeros, such as 10.0.0.1:%s", port)
 	}
 	for _, r := range host {
 		if r > unicode.MaxASCII && unicode.IsLetter(r) {
@@ -122,17 +123,17 @@ func checkPort(host, port string) error {
 	instead := net.JoinHostPort(host, "8080")
 	if strings.Trim(port, "0123456789") == "" {
 		if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 {
-			return badAddress("its port is "+port+", and ports go from 1 to 65535", "write the one at which this process listens, as in %s", instead)
+			return badAddress("its port is "+port+", and ports go from 1 to 65535", "write the port on which this process listens, as in %s", instead)
 		}
 		return nil
 	}
 	if _, err := net.LookupPort("tcp", port); err != nil {
-		return badAddress(fmt.Sprintf("its port is %q, which is no number, and no service has that name", port), "write a number, as in %s", instead)
+		return badAddress(fmt.Sprintf("its port is %q, which is not a number, and no service has that name", port), "write a number, as in %s", instead)
 	}
 	return nil
 }
 
-// isLocal reports whether an address of [addressOf] is this machine on every machine.
+// isLocal reports whether an address of [addressOf] always means the caller's own machine.
 func isLocal(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
@@ -151,7 +152,7 @@ func (c *Client) reachable(in Instance) error {
 	}
 	_, port, _ := net.SplitHostPort(in.Addr)
 	return addressRefused(in.Addr, &addressError{
-		fmt.Sprintf("the cluster has %d machines, and on each of them this is the machine itself", n),
+		fmt.Sprintf("the cluster has %d machines, and each of them would reach itself at this address", n),
 		"write an address at which the others reach this process, such as 10.0.0.1:" + port + ", and have it listen there",
 	})
 }

@@ -2,15 +2,15 @@ package recipes
 
 import "github.com/quorate/quorate/recipes/internal/rendezvous"
 
-// Assign returns the instance whose work the key is, from the local copy: of all that are not
-// NotServing, whatever their zone and address. Every process that sees the same instances gets
-// the same answer. If one of n comes or goes, about one key in n moves. The error wraps
-// ErrNoInstance if there is none.
+// Assign returns the instance that is responsible for the key, from the local copy. It chooses
+// among all instances that are not NotServing, whatever their zone and address. Every process that
+// sees the same instances gets the same answer. If one of n comes or goes, about one key in n
+// moves. The error wraps ErrNoInstance if there is none.
 //
 // For a moment after a change two instances can both believe that a key is theirs. Where work on
 // a key must not overlap, or goes on for long, use [Registration.RunAssigned]. Assign takes a time
-// in proportion to the number of instances. It knows one key alone, so Instance.EvenShares does not
-// count here.
+// in proportion to the number of instances. It sees only one key, so it ignores
+// Instance.EvenShares.
 func (s *Service) Assign(key string) (Instance, error) {
 	now := s.copy.Look()
 	if r := now.Data.assign(key); r != nil {
@@ -19,7 +19,7 @@ func (s *Service) Assign(key string) (Instance, error) {
 	return Instance{}, s.nobody(now)
 }
 
-// assign returns whose work the key is; nil if there is nobody.
+// assign returns the instance that is responsible for the key; nil if there is nobody.
 func (s shown) assign(key string) (best *record) {
 	k, most := rendezvous.Hash(key), uint64(0)
 	for _, r := range s.records {
@@ -33,7 +33,7 @@ func (s shown) assign(key string) (best *record) {
 	return best
 }
 
-// shares returns for each key whose work it is, by the ID of the instance. The keys must be different.
+// shares returns the ID of the responsible instance for each key. The keys must be different.
 func (s shown) shares(keys []string) []string {
 	to := make([]string, len(keys))
 	ids, weights, even := []string{}, []int{}, true
@@ -69,14 +69,14 @@ func (s shown) shares(keys []string) []string {
 	return to
 }
 
-// A worker is what counts of an instance where keys are shared out.
+// A worker has the fields of an instance that decide its share of the keys.
 type worker struct {
 	id     string
 	weight int
 	even   bool
 }
 
-// workers returns those among whom the keys are shared.
+// workers returns the instances that share the keys.
 func (s shown) workers() []worker {
 	all := make([]worker, 0, len(s.records))
 	for _, r := range s.records {

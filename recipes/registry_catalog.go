@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
-// crowd is from how many instances on quick changes are shown together.
+// crowd is the number of instances from which quick changes are published in batches.
 const crowd = 1000
 
 // A catalog is what this process knows of the instances of one service.
@@ -75,7 +75,8 @@ func (c *catalog) serve(zone string) {
 	})
 }
 
-// Replace takes all instances. If the cluster has other data, those of before are awaited.
+// Replace takes all instances. If the cluster has other data, the former instances are kept until
+// they register again.
 func (c *catalog) Replace(kvs []*mvccpb.KeyValue, anew bool) {
 	awaited := c.formers.records
 	if anew {
@@ -96,8 +97,8 @@ func (c *catalog) Inherit(was shown) {
 	c.take(rs)
 }
 
-// Change takes the events since then. Each showing walks over all instances, at about 30 ns
-// each: while thousands restart, a process would do nothing else.
+// Change takes the events since then. Publishing a state walks over all instances, at about 30 ns
+// each. Without batches, a process would do nothing else while thousands restart.
 func (c *catalog) Change(events []*clientv3.Event) time.Duration {
 	for _, e := range events {
 		if e.Type == mvccpb.Event_DELETE {

@@ -67,7 +67,7 @@ func ProbeHTTP(address string) func(context.Context) error {
 	}
 }
 
-// redirected says where a redirect leads, without what may be secret in it.
+// redirected says where a redirect leads, without the parts that may be secret.
 func redirected(resp *http.Response) string {
 	to, err := resp.Location()
 	if err != nil || resp.StatusCode < 300 || resp.StatusCode > 399 {

@@ -7,9 +7,9 @@ import (
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
-// compare looks whether another node has an instance with the same ID, and then adds this node's to
-// ours. It runs after each put of a claim: of two processes that register at the same time, the one
-// whose put came later sees the other.
+// compare checks whether another node has an instance with the same ID. If so, it appends this
+// node's ID to ours. It runs after each put of a claim: of two processes that register at the same
+// time, the one whose put came later sees the other.
 func (r *Registration) compare(p *post) error {
 	ctx, cancel := p.cl.Session.During(r.ctx)
 	defer cancel()
@@ -33,7 +33,7 @@ func (r *Registration) compare(p *post) error {
 }
 
 // isTwin reports whether an instance of another node was registered under our ID, which it may have
-// changed since. One whose node is unknown may be a former process of this machine.
+// changed since. An instance with an unknown node may be a former process of this machine.
 func (r *Registration) isTwin(in Instance) bool {
 	return in.Node != "" && in.Node != r.c.Node() && (in.ID == r.base || in.ID == r.base+"-"+in.Node)
 }

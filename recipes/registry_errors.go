@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
-// What errors.Is finds of the registry.
+// Sentinel errors of the registry, for errors.Is.
 var (
 	// ErrInstance: an instance, or its health check, cannot be registered as it is.
 	// Why: others cannot reach its address, a number is out of range, or it is too large.
@@ -17,8 +17,8 @@ var (
 	ErrInstance = errors.New("instance not acceptable")
 
 	// ErrNoInstance: nobody can be picked for a service.
-	// Why: none is registered, or none of those that are serves.
-	// Do: see who there is with `peer registry show NAME`.
+	// Why: no instance is registered, or no registered instance serves.
+	// Do: list the instances with `peer registry show NAME`.
 	ErrNoInstance = errors.New("no instance")
 )
 
@@ -37,7 +37,7 @@ func noInstance(service, why string) error {
 func (c *Client) notRegistered(ctx context.Context, r *Registration, began line.Instant) error {
 	err, why, do := ctx.Err(), "the cluster is slow to answer", "wait longer"
 	if s, _ := r.k.Look(); (s == nil || !s.IsLive()) && c.engine.Clock.Now()-began >= line.Instant(line.Silence) {
-		err, why, do = errors.Join(err, ErrNoQuorum), "no majority of the members answers"+c.engine.WhoIsMissing(), "look who is missing: peer status"
+		err, why, do = errors.Join(err, ErrNoQuorum), "no majority of the members answers"+c.engine.WhoIsMissing(), "see who is missing: peer status"
 	}
 	return &problem.Error{Problem: problem.Problem{
 		Code: "not-registered",

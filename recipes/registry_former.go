@@ -11,9 +11,9 @@ import (
 // old ones. The registered processes still run. Each notices within a third of its TTL, and
 // registers again. Until then readers see the instances of before, marked as stale.
 
-var errFormer = errors.New("the cluster was set up anew or restored, and some instances have not registered again yet")
+var errFormer = errors.New("the cluster was recreated or restored, and some instances have not registered again yet")
 
-// formers are the instances of before that the cluster does not have yet.
+// formers are the former instances that the cluster does not have yet.
 type formers struct {
 	records  []*record // one for each ID, by ID
 	since    time.Time
@@ -37,7 +37,8 @@ func (f *formers) take(id string) *usage {
 	return use
 }
 
-// among returns all that readers see: now, one for each ID, and those still awaited.
+// among returns the records that readers see: those in now, one for each ID, and those still
+// awaited.
 func (f *formers) among(now []*record) []*record {
 	if len(f.records) == 0 {
 		return now
@@ -48,8 +49,8 @@ func (f *formers) among(now []*record) []*record {
 }
 
 // await keeps those of rs that the cluster does not have, for a time in which they can
-// register again. That time begins anew with each Reset, since nobody can while the cluster is
-// away.
+// register again. That time starts again with each Reset, since nobody can register while the
+// cluster is unreachable.
 func (c *catalog) await(rs []*record) {
 	f := &c.formers
 	f.records = nil

@@ -36,7 +36,7 @@ func (s *Service) Info(ctx context.Context) (info ServiceInfo, err error) {
 	if s.copy.Err != nil {
 		return info, s.copy.Err
 	}
-	err = s.c.engine.Ask(ctx, "look who is registered at service "+s.name, func(ctx context.Context) error {
+	err = s.c.engine.Ask(ctx, "read the instances of service "+s.name, func(ctx context.Context) error {
 		kvs, _, err := s.c.engine.Snapshot(ctx, s.prefix)
 		info = serviceInfo(s.name, s.prefix, kvs)
 		return err

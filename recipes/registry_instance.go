@@ -43,8 +43,8 @@ type Instance struct {
 	// Node is the ID of the node that the process uses, if known. Register sets it.
 	Node string `json:"node,omitempty"`
 
-	// EvenShares says how RunAssigned divides the keys once all instances that serve have set it:
-	// with equal weights, no instance has two keys more than another.
+	// EvenShares makes RunAssigned divide the keys evenly, once all serving instances have set it.
+	// With equal weights, the shares differ by one key at most.
 	EvenShares bool `json:"even_shares,omitempty"`
 
 	// Applied says which version of a setting it has applied, by the setting's name. Only
@@ -53,7 +53,7 @@ type Instance struct {
 }
 
 // NoAddr is the Addr of an instance that nobody calls, such as an agent or a worker. It is
-// listed and watched, and never picked. An empty Addr is refused, since it may be forgotten.
+// listed and watched, and never picked. An empty Addr is refused, since it may be an oversight.
 const NoAddr = "-"
 
 // Serves reports whether the instance can be picked: it has an address, and is not NotServing.
@@ -109,7 +109,7 @@ func decodeInstance(service, last string, b []byte) (Instance, bool) {
 	}, true
 }
 
-// texts converts metadata of any type to strings. What is no string is shown as JSON.
+// texts converts metadata of any type to strings. Values that are not strings become JSON.
 func texts(v any) map[string]string {
 	fields, ok := v.(map[string]any)
 	switch {
@@ -150,10 +150,10 @@ func (in Instance) checked() (Instance, error) {
 	}
 	value := in.encode()
 	if len(value) > maxInstance {
-		return in, instanceError(fmt.Sprintf("the instance takes %d bytes", len(value)), fmt.Sprintf("every reader keeps a copy; the limit is %d", maxInstance), "keep large metadata elsewhere, and give its place here")
+		return in, instanceError(fmt.Sprintf("the instance takes %d bytes", len(value)), fmt.Sprintf("every reader keeps a copy; the limit is %d", maxInstance), "keep large metadata elsewhere, and put its location here")
 	}
 	if read, ok := decodeInstance(in.Service, in.ID, []byte(value)); !ok || !read.equal(in) {
-		return in, instanceError("the instance is refused", "its ID, zone or metadata is not text in UTF-8", "encode what is not text, as base64 for example")
+		return in, instanceError("the instance is refused", "its ID, zone or metadata is not text in UTF-8", "encode binary data, for example as base64")
 	}
 	return in, nil
 }

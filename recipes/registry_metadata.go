@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Each write of a registration goes through the log of every member, and is told to every
-// reader of the service. These are the shortest times between two that calls of one kind cause.
+// Each write of a registration goes through the log of every member, and reaches every reader of
+// the service. So each kind of call has a minimum time between its writes.
 const (
 	metadataEvery = time.Second
 	appliedEvery  = 100 * time.Millisecond
@@ -14,26 +14,26 @@ const (
 
 // SetMetadata changes one field of the instance's Metadata; an empty value removes it. It does
 // not wait, and may be called as often as you like: others see the change within about a second
-// while the cluster answers, and of several in one second only the last. Wait and Update wait
-// for it too. The error wraps ErrInstance if the field is no text, or makes the instance too
-// large; nothing is changed then.
+// while the cluster answers. Of several changes within one second, they see only the last. Wait and
+// Update wait for it too. The error wraps ErrInstance if the field is not valid text, or makes the
+// instance too large; nothing is changed then.
 func (r *Registration) SetMetadata(key, value string) error {
 	return r.change(metadataEvery, func(in *Instance) {
 		in.Metadata = with(in.Metadata, key, value)
 	})
 }
 
-// An Applied is what an instance says of a setting.
+// An Applied is an instance's report on a setting.
 type Applied struct {
 	Version int64  `json:"version"`
 	Write   string `json:"write,omitempty"`   // tells it from a version of that number in a store that was lost
 	Error   string `json:"error,omitempty"`   // why the instance does not use that version
-	Refused bool   `json:"refused,omitempty"` // it never will: the error is no failure that may pass
+	Refused bool   `json:"refused,omitempty"` // the instance will never use it: the error is permanent
 }
 
-// SetApplied says what became of a setting at this instance; the zero Applied removes that.
+// SetApplied publishes this instance's report on a setting; the zero Applied removes the report.
 // setting.Setting.Apply calls it. It works as SetMetadata does, but others see the change within
-// about a tenth of a second. Whoever registers has applied nothing yet.
+// about a tenth of a second. A new registration has no reports.
 func (r *Registration) SetApplied(setting string, a Applied) error {
 	return r.change(appliedEvery, func(in *Instance) {
 		in.Applied = with(in.Applied, setting, a)
@@ -51,8 +51,9 @@ func with[V comparable](m map[string]V, key string, value V) map[string]V {
 	return all
 }
 
-// change declares what f changes, unless another such change was declared less than every ago:
-// then it waits for that time. f must copy the maps that it changes.
+// change declares the change that f makes. If another such change was declared within the interval
+// every, the declaration is delayed until that interval is over. f must copy the maps that it
+// changes.
 func (r *Registration) change(every time.Duration, f func(*Instance)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -65,8 +65,8 @@ func (s *shown) near(zone string) *group {
 	return &s.serving
 }
 
-// A group is a set of instances to pick from. It never changes. Its data lie close together,
-// since most of 10,000 instances are in no cache.
+// A group is a set of instances to pick from. It never changes. Its data is contiguous in memory,
+// since 10,000 instances do not fit the processor's cache.
 type group struct {
 	records []*record
 	uses    []*usage // of each record

@@ -27,7 +27,7 @@ type post struct {
 	compared bool // whether the instances of other nodes were looked at since the put
 }
 
-// A step is the next thing to do, so that the server has what is declared.
+// A step is the next action that brings the server to the declared state.
 type step uint8
 
 const (
@@ -135,7 +135,7 @@ func (r *Registration) put(p *post, value string, version int) error {
 	return nil
 }
 
-// desert lets the first n leases go on which the registration stood.
+// desert releases the first n leases that the registration has used.
 func (r *Registration) desert(n int) {
 	for _, leave := range r.stays[:n] {
 		leave()
@@ -145,8 +145,8 @@ func (r *Registration) desert(n int) {
 
 // replace returns the operations that remove the former claims in the transaction that puts the
 // new one. Readers go by the newest claim of an ID: they see no gap, and no late put looks
-// newer. The former claims are void on the new lease until their withdrawals have voided them
-// on their own.
+// newer. Void keys on the new lease block the former claims, until their withdrawals have written
+// void keys on the old leases.
 func (r *Registration) replace(by *line.Claim) (ops []clientv3.Op) {
 	for _, old := range r.former[max(len(r.former)-maxFormer, 0):] {
 		ops = append(ops, old.ReplacedBy(by)...)

@@ -22,9 +22,9 @@ type RegisterOptions struct {
 	// Check says whether the instance can serve. If nil, it can while this process lives.
 	Check *Check
 
-	// Distinct is for IDs that are names of machines, which may share a name: if another node has
-	// an instance with the same ID, the ID of this process's node is added to it. Needs a client
-	// that knows its node; see Options.Node.
+	// Distinct is for IDs that are machine names, since machines may share a name. If another node
+	// has an instance with the same ID, the ID of this process's node is added to it. Needs a
+	// client that knows its node; see Options.Node.
 	Distinct bool
 
 	// NoWait makes Register return at once. The instance is registered as soon as the cluster
@@ -71,8 +71,8 @@ type Registration struct {
 // wait.
 //
 // If ctx ends first, the error wraps ctx's error, and ErrNoQuorum if no majority of the members
-// answers. The instance is then removed, as by Close. ErrInstance, ErrName and ErrTTL report
-// what can never be registered.
+// answers. The instance is then removed, as by Close. ErrInstance, ErrName and ErrTTL report an
+// instance that can never be registered.
 //
 // After a process died, others see it for its TTL and up to a second more. Each time the raft
 // leader changes meanwhile, the TTL begins anew, after an election and an election timeout.
@@ -203,7 +203,7 @@ const (
 	reasonEvery   = time.Minute // how often it changes while the check goes on failing: each may have its own text
 )
 
-// setSick takes the result of the check, and tells people when it changes.
+// setSick takes the result of the check, and logs each change.
 func (r *Registration) setSick(sick bool, why error) {
 	text, changed := r.diagnose(sick, why)
 	switch {
@@ -217,7 +217,7 @@ func (r *Registration) setSick(sick bool, why error) {
 	}
 }
 
-// diagnose declares the result of the check. It returns the reason, and whether that is news.
+// diagnose declares the result of the check. It returns the reason, and whether it has changed.
 func (r *Registration) diagnose(sick bool, why error) (text string, changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,15 +17,15 @@ import (
 // askKeys is how often RunAssigned asks for the keys.
 const askKeys = time.Second
 
-// RunAssigned calls work for each key that is the work of this instance by [Service.Assign], on a
-// goroutine of its own. All instances of the service call it with the same keys and so share them
-// out. It asks keys again every second, so the set may change; slices.Values makes one of a list.
+// RunAssigned calls work for each key that [Service.Assign] gives to this instance, each on its own
+// goroutine. All instances of the service call it with the same keys and so share them out. It
+// reads keys again every second, so the set may change. For a fixed list, use slices.Values.
 //
 // Promised: among all instances, at most one call for a key runs at a time. Each runs under a lock,
-// as by Mutex.Do with the registration's TTL. So work's context ends when the key becomes another's,
-// or is no longer in keys, and the other one begins once work has returned. The context also ends
-// when the lock is lost, before another can have it; see [Held.Context]. As with any lock, a
-// process that was paused may act too late: have outside resources compare [Held.Fence].
+// as by Mutex.Do with the registration's TTL. So work's context ends when the key moves to another
+// instance, or is no longer in keys. The other instance begins once work has returned. The context
+// also ends when the lock is lost, before another can have it; see [Held.Context]. As with any
+// lock, a process that was paused may act too late: have outside resources compare [Held.Fence].
 //
 // While the context of work has not ended, its result says how to go on:
 //
@@ -33,17 +33,17 @@ const askKeys = time.Second
 //   - an error: RunAssigned logs it, and calls work again after a pause: half a second at first,
 //     up to half a minute if it fails again and again.
 //
-// By that rule some instances have many more keys than others. If all that serve were registered with
-// Instance.EvenShares, each has its part by weight, or one key more. Then one to four others can move
-// when a key comes or goes, and more when an instance does: 3.6 instead of 3 where a fourth instance
-// takes its part of twelve keys.
+// By default some instances may have many more keys than others. If all serving instances have
+// Instance.EvenShares, each gets its share by weight, or one key more. The price is that more keys
+// move. When a key comes or goes, one to four other keys can move. When a fourth instance joins
+// three that share twelve keys, 3.6 keys move instead of 3.
 //
 // RunAssigned returns when ctx ends, or the registration or the client is closed, and all calls of
 // work have returned. The error says which, and wraps ctx's error or ErrClosed.
 //
 // The lock of a key is the Mutex "<service>/<key>", so `peer lock ls` shows who works on what. It
 // takes about 40 KB of memory, and writes when the key moves: with more than a few thousand keys,
-// take the numbers of groups as keys.
+// put them into groups and assign the groups.
 func (r *Registration) RunAssigned(ctx context.Context, keys iter.Seq[string], work func(ctx context.Context, key string, h *Held) error) error {
 	open, cancel := wait.Either(ctx, r.ctx)
 	w := workplace{r: r, work: work, mine: map[string]context.CancelCauseFunc{}}
@@ -78,7 +78,7 @@ type workplace struct {
 	running sync.WaitGroup
 }
 
-// share begins with the keys that have become ours, and ends those that are no longer.
+// share starts work on newly assigned keys, and stops work on keys that have moved away.
 func (w *workplace) share(ctx context.Context, now shown, keys iter.Seq[string]) {
 	ours, id := map[string]bool{}, w.r.Instance().ID
 	all := slices.Compact(slices.Sorted(keys))
@@ -119,7 +119,7 @@ func (w *workplace) tend(ctx context.Context, key string) {
 	}
 }
 
-// turn is one call of work, as the term of a leader.
+// turn is one call of work. It resembles the term of a leader.
 func (w *workplace) turn(ctx context.Context, lock *Mutex, key string) (t term) {
 	ended := make(chan struct{})
 	go func() { // of its own, since work may end it, as t.FailNow does

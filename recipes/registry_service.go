@@ -31,9 +31,9 @@ type ServiceOptions struct {
 // stay, marked as stale. The first read waits for the cluster for up to a second. After that it
 // gets what is on the disk of the member that was asked, also marked as stale.
 //
-// If the cluster is set up anew, or restored, under running processes, those register again.
-// Until an instance has, it is still listed, marked as stale, for as long as the client's TTL,
-// but at least 10 s.
+// If the cluster is recreated or restored, running processes register again. Until an instance has
+// done so, it is still listed and marked as stale. That lasts for the client's TTL, but at least 10
+// s.
 type Service struct {
 	c      *Client
 	name   string
@@ -45,12 +45,12 @@ type Service struct {
 
 // Freshness says how current a local copy is.
 type Freshness struct {
-	// Revision of the cluster's store that the copy shows. It goes back only if the cluster's
-	// data did, after the restore of a snapshot, say.
+	// Revision of the cluster's store that the copy shows. It goes back only if the cluster's data
+	// did, for example after a restore.
 	Revision int64
 
-	// StaleSince is since when the copy may be outdated; zero while it follows the cluster. A
-	// process that is cut off from the majority notices that within about three election
+	// StaleSince is the time from which the copy may be outdated; zero while it follows the
+	// cluster. A process that is cut off from the majority notices that within about three election
 	// timeouts.
 	StaleSince time.Time
 

@@ -39,7 +39,7 @@ type TransportOptions struct {
 
 // RoundTripper returns a transport that sends requests to the instances of the service. An
 // http.Client that uses it sends http://mail/inbox to one that serves "mail". Requests to other
-// hosts, after a redirect, say, go there.
+// hosts, for example after a redirect, are sent to those hosts.
 //
 // If no connection to an instance can be made, the request goes to another one, and that
 // instance is passed over for 3 s. A request that may have been sent is repeated once, at
@@ -145,8 +145,8 @@ func (t *transport) send(req *http.Request, body *draft, r *record) (resp *http.
 }
 
 // A hunt finds instances for a request, never the same one twice: first those that were
-// reachable, and among them the ones in the zone. If nobody is reachable, without a network,
-// say, it looks at each instance a few times in all, not at all instances for each attempt.
+// reachable, and among them the ones in the zone. Even if no instance is reachable, it looks at
+// each one only a few times in total. It does not scan all instances for each attempt.
 type hunt struct {
 	s      *Service
 	policy Policy

@@ -20,10 +20,9 @@ type Semaphore struct {
 	err error
 }
 
-// Semaphore returns the semaphore of that name, 1 to 255 bytes. limit is how much of it there
-// is, at least 1. All processes should give the same limit; after any call of SetLimit, that
-// one applies instead. Its methods return ErrName, ErrTTL or ErrWeight for a bad name, TTL or
-// limit.
+// Semaphore returns the semaphore of that name, 1 to 255 bytes. limit is its number of units, at
+// least 1. All processes should give the same limit; after any call of SetLimit, that one applies
+// instead. Its methods return ErrName, ErrTTL or ErrWeight for a bad name, TTL or limit.
 func (c *Client) Semaphore(name string, limit int, opts ...LockOptions) *Semaphore {
 	s := &Semaphore{c: c}
 	s.req, s.err = c.request(line.Semaphore, name, opts)
@@ -34,15 +33,15 @@ func (c *Client) Semaphore(name string, limit int, opts ...LockOptions) *Semapho
 	return s
 }
 
-// Acquire waits in line until it holds weight of the semaphore, at least 1. Otherwise it is as
-// Mutex.Lock. The error wraps ErrWeight if weight is above the limit, also if the limit is
-// lowered during the wait. The fence names the holder, for Break. It does not order holders,
+// Acquire waits in line until it holds weight units of the semaphore, at least 1. In all else it
+// works like Mutex.Lock. The error wraps ErrWeight if weight is above the limit, also if the limit
+// is lowered during the wait. The fence names the holder, for Break. It does not order holders,
 // since several hold at a time.
 func (s *Semaphore) Acquire(ctx context.Context, weight int) (*Held, error) {
 	return s.acquire(ctx, weight, false)
 }
 
-// TryAcquire takes weight of the semaphore if it need not wait. Otherwise the error wraps
+// TryAcquire takes weight units of the semaphore if it need not wait. Otherwise the error wraps
 // ErrLocked. It always asks the server.
 func (s *Semaphore) TryAcquire(ctx context.Context, weight int) (*Held, error) {
 	return s.acquire(ctx, weight, true)
@@ -60,7 +59,7 @@ func (s *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Held, e
 	return s.c.acquire(ctx, r)
 }
 
-// Do calls fn while it holds weight of the semaphore, as Mutex.Do does.
+// Do calls fn while it holds weight units of the semaphore, as Mutex.Do does.
 func (s *Semaphore) Do(ctx context.Context, weight int, fn func(ctx context.Context, h *Held) error) error {
 	return s.c.do(ctx, func(ctx context.Context) (*Held, error) { return s.Acquire(ctx, weight) }, fn)
 }
@@ -77,7 +76,7 @@ func (s *Semaphore) Break(ctx context.Context, fence int64) error {
 // nobody gets any of it until the limit is raised.
 //
 // A lower limit takes nothing from present holders. A call of Acquire that begins after
-// SetLimit has returned waits until what is held fits the new limit. An earlier one may still
+// SetLimit has returned waits until the held units fit the new limit. An earlier one may still
 // succeed under the old limit.
 //
 // If the error wraps ErrUnknownOutcome, the limit may still change to n, but not after the next

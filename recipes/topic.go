@@ -14,11 +14,11 @@ import (
 )
 
 // TopicOptions are the limits of a topic. The zero value is ready to use. The first limit that is
-// reached drops the oldest messages, also those that a subscriber has not had; see Message.Missed.
+// reached drops the oldest messages, also those that a subscriber has not read; see Message.Missed.
 //
-// Limits count for all processes. A process stores those that it gives when it first publishes, and
-// one that gives none uses those of the others. Only publishers drop messages, so a topic without
-// new messages keeps its old ones.
+// Limits apply to all processes. A process stores its limits when it first publishes. A process
+// that gives no limits uses the stored ones. Only publishers drop messages, so a topic without new
+// messages keeps its old ones.
 type TopicOptions struct {
 	// Keep is the age at which messages are dropped. Whole seconds, rounded up. If zero, 7 days; at
 	// least a minute.
@@ -27,8 +27,8 @@ type TopicOptions struct {
 	// Bound is how many messages are kept, or a few more. If zero, 10,000; at most 100,000.
 	Bound int
 
-	// Bytes is how much the messages take, or a little more. If zero, 16 MiB; at most 64 MiB. Every
-	// process that uses the topic has them in memory.
+	// Bytes limits the total size of the messages; it may be exceeded a little. If zero, 16 MiB; at
+	// most 64 MiB. Every process that uses the topic has them in memory.
 	Bytes int
 }
 
@@ -38,9 +38,10 @@ const (
 	mostTopicBytes = 64 << 20
 )
 
-// A Topic tells each of its subscribers each message, in one order for all. Messages are values of
-// type T, as JSON; NewQueue says what that changes. They are kept within the limits of TopicOptions,
-// so a subscriber may be away for a while. A Topic is only a handle: make as many as you like.
+// A Topic delivers each message to each subscriber. All subscribers see the same order. Messages
+// are values of type T, as JSON; NewQueue says what that changes. They are kept within the limits
+// of TopicOptions, so a subscriber may be away for a while. A Topic is only a handle: make as many
+// as you like.
 //
 // To have each value handled by one of several processes, take a Queue.
 type Topic[T any] struct {
@@ -69,8 +70,8 @@ func (t *topic) lockName(subscriber string) string {
 	return lockOf("topic", url.PathEscape(t.name)+"/"+url.PathEscape(subscriber))
 }
 
-// NewTopic returns the topic of that name: 1 to 255 bytes, any of them. src is a node or a *Client.
-// A bad name or option is reported by the methods, as ErrName or ErrOption.
+// NewTopic returns the topic of that name: any 1 to 255 bytes. src is a node or a *Client. A bad
+// name or option is reported by the methods, as ErrName or ErrOption.
 func NewTopic[T any](src Source, name string, opts ...TopicOptions) *Topic[T] {
 	return &Topic[T]{t: newTopic(src.Recipes(), name, firstOption(opts))}
 }
@@ -90,11 +91,11 @@ func newTopic(c *Client, name string, o TopicOptions) *topic {
 	switch {
 	case t.err != nil:
 	case o.Keep != 0 && o.Keep < leastTopicKeep:
-		t.err = optionError(fmt.Sprintf("topic %q: to keep messages for %v", name, o.Keep), "a subscriber that starts again would miss some", "give a minute or more, or nothing for 7 days")
+		t.err = optionError(fmt.Sprintf("topic %q: to keep messages for %v", name, o.Keep), "a subscriber that starts again would miss some", "give a minute or more, or leave it out for 7 days")
 	case o.Bound < 0 || o.Bound > mostTopicBound:
-		t.err = optionError(fmt.Sprintf("topic %q: a bound of %d messages", name, o.Bound), why, "give 1 to 100000, or nothing for 10000")
+		t.err = optionError(fmt.Sprintf("topic %q: a bound of %d messages", name, o.Bound), why, "give 1 to 100000, or leave it out for 10000")
 	case o.Bytes < 0 || o.Bytes > mostTopicBytes:
-		t.err = optionError(fmt.Sprintf("topic %q: a bound of %d bytes", name, o.Bytes), why, "give up to 64 MiB, or nothing for 16 MiB")
+		t.err = optionError(fmt.Sprintf("topic %q: a bound of %d bytes", name, o.Bytes), why, "give up to 64 MiB, or leave it out for 16 MiB")
 	}
 	return t
 }
@@ -114,7 +115,7 @@ type PublishOptions struct {
 }
 
 // Publish adds v to the topic, and returns its Message.ID. Then v is on the disks of a majority.
-// The messages of calls that follow each other are told in that order. No order is promised for
+// Messages of consecutive calls are delivered in the order of the calls. No order is promised for
 // calls at the same time; these share one write, so many publishers are cheap.
 //
 // Publish repeats unanswered requests until ctx ends, and never publishes v twice. If the error wraps

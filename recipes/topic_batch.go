@@ -16,8 +16,9 @@ import (
 
 // A topicBatch is the messages that one key gets. It is sent until it is answered.
 //
-// Each try demands that the key is absent, and that the key turn is as it was known at the first try.
-// No batch is dropped under the turn in which it was put. So no try succeeds after another has.
+// Each try demands that the key is absent, and that the topic's key "turn" is unchanged since the
+// first try. No batch is dropped under the turn in which it was put. So no try succeeds after
+// another has.
 type topicBatch struct {
 	p      *publisher
 	w      write

@@ -80,8 +80,8 @@ func endCause(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// read passes each message behind the cursor to each, until that returns an error or ctx ends. An
-// outdated copy is the beginning of the log, so it is safe to read on in it.
+// read calls the function each for every message after the cursor, until it returns an error or ctx
+// ends. An outdated copy is the beginning of the log, so it is safe to read on in it.
 func (t *topic) read(ctx context.Context, at topiclog.Cursor, each func(topiclog.Message) error) error {
 	var some []topiclog.Message
 	var seen int64 // the newest revision of the copy

@@ -10,11 +10,11 @@ import (
 	"github.com/quorate/quorate/recipes/internal/topiclog"
 )
 
-// What errors.Is finds, of the topics.
+// Sentinel errors of the topics, for errors.Is.
 var (
 	// ErrNoSubscriber: a topic has no named subscriber, or none of that name.
 	// Why: a subscriber is known from its first Subscribe until Forget.
-	// Do: look who subscribes with `peer topic show NAME`.
+	// Do: list the subscribers with `peer topic show NAME`.
 	ErrNoSubscriber = errors.New("no such subscriber")
 )
 
@@ -22,17 +22,17 @@ func (t *topic) showCommand() string { return "peer topic show " + problem.Name(
 
 func (t *topic) noSubscriberError(what string) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "no-subscriber", What: what, Why: "a subscriber is known from its first start until it is forgotten", Do: "look who subscribes: " + t.showCommand(),
+		Code: "no-subscriber", What: what, Why: "a subscriber is known from its first start until it is forgotten", Do: "list the subscribers: " + t.showCommand(),
 	}, Err: ErrNoSubscriber}
 }
 
 func (t *topic) takenError(subscriber, owner string) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "subscriber-taken", What: fmt.Sprintf("subscriber %q of topic %q cannot be forgotten", subscriber, t.name), Why: owner + " has that name", Do: "end that process first",
+		Code: "subscriber-taken", What: fmt.Sprintf("subscriber %q of topic %q cannot be forgotten", subscriber, t.name), Why: owner + " is using that name", Do: "stop that process first",
 	}, Err: ErrTaken}
 }
 
-// unreadable is the error for what a newer version has written.
+// unreadable is the error for data that a newer version has written.
 func (t *topic) unreadable(what, why string) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "topic-format", What: fmt.Sprintf("%s of topic %q cannot be read", what, t.name), Why: why, Do: "use the newest version that runs in the cluster",
@@ -56,9 +56,9 @@ func (t *topic) notPublished(ctx context.Context, began line.Instant, err error)
 		p.What = fmt.Sprintf("it is not known whether topic %q has got the message", t.name)
 		p.Do = "look into the topic first, or publish with a PublishOptions.ID, which is safe to repeat"
 	case errors.Is(err, ErrLost):
-		p.Why, p.Do = "what its guard stands for is not held any more", "acquire that again first"
+		p.Why, p.Do = "the lock or leadership of its guard is no longer held", "acquire that again first"
 	case line.TooLarge(err):
-		p.Do = "keep the data elsewhere, and publish where it is"
+		p.Do = "store the data elsewhere, and publish its location"
 	case line.NoSpace(err):
 		p.Do = line.MakeSpace
 	}

@@ -18,17 +18,18 @@ import (
 
 // SubscribeOptions are options for Subscribe, Follow and Last. The zero value is ready to use.
 type SubscribeOptions struct {
-	// Only chooses messages by their path. "+" stands for one part, and "/" at the end for all
+	// Only chooses messages by their path. "+" matches one part, and a final "/" matches everything
 	// below: web/+/errors, or web/. If empty, all messages are chosen, also those without a path.
 	Only string
 
 	// Since begins with the first kept message that was published at this time or later, by its
-	// publisher's clock. After begins behind the message with this ID. A subscriber that has a
-	// stored place goes on there, whatever these say.
+	// publisher's clock. After begins after the message with this ID. A subscriber that has a
+	// stored position resumes there, and ignores both fields.
 	Since time.Time
 	After string
 
-	// TTL and Owner are those of the lock under which Subscribe has its name; see LockOptions.
+	// TTL and Owner apply to the lock that Subscribe holds on the subscriber's name; see
+	// LockOptions.
 	TTL   time.Duration
 	Owner string
 }
@@ -42,9 +43,9 @@ type Message[T any] struct {
 	Value  T         `json:"value"`
 
 	// Missed is how many messages right before this one were dropped before this subscriber had
-	// them, whatever their paths. It is too low in two cases. Behind a SubscribeOptions.After that
-	// was dropped itself, it is 1 for any number. And a full database cannot count what is dropped;
-	// then later Numbers are too low as well.
+	// them, whatever their paths. It is too low in two cases. If the message named by
+	// SubscribeOptions.After was dropped too, Missed is 1, however many were dropped. And a full
+	// database cannot count dropped messages; then later Numbers are too low as well.
 	Missed int64 `json:"missed,omitempty"`
 
 	// Attempt is how often this process has called the handler for it, including this time. It is 0
@@ -55,7 +56,7 @@ type Message[T any] struct {
 	ops  []clientv3.Op
 }
 
-// messageOf returns a message as users see it. The error says why its value is no T.
+// messageOf returns a message as users see it. The error says why its value is not a T.
 func messageOf[T any](m topiclog.Message) (*Message[T], error) {
 	out := &Message[T]{ID: m.Place.ID(), Number: m.Number, Path: m.Path, At: time.UnixMilli(m.At), Missed: m.Missed}
 	if err := json.Unmarshal(m.Value, &out.Value); err != nil {
@@ -103,10 +104,11 @@ func (t *topic) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, rev i
 	return kv, rev, err
 }
 
-// checkReached refuses a place that the store has not reached: a reader would skip all messages up to it.
+// checkReached refuses a position that the store has not reached: a reader would skip all messages
+// up to it.
 func (t *topic) checkReached(p topiclog.Place, rev int64) error {
 	if p.Rev > rev {
-		return t.idError(p.ID(), "this cluster has not given it out")
+		return t.idError(p.ID(), "this cluster has not issued that ID")
 	}
 	return nil
 }
@@ -116,8 +118,8 @@ func (t *topic) checkReached(p topiclog.Place, rev int64) error {
 // the cluster has answered once.
 //
 // It yields nothing while the cluster does not answer, and then goes on where it was. When ctx ends or
-// the client is closed, the last pair has the error and no message. If a value is no T, its pair has
-// both an error and the message, and you may go on.
+// the client is closed, the last pair has the error and no message. If a value is not a T, its pair
+// has both an error and the message, and you may go on.
 func (t *Topic[T]) Follow(ctx context.Context, opts ...SubscribeOptions) iter.Seq2[*Message[T], error] {
 	o := firstOption(opts)
 	at, err := t.t.beginFollow(ctx, o)
@@ -167,8 +169,8 @@ func (t *topic) beginFollow(ctx context.Context, o SubscribeOptions) (topiclog.C
 	return t.begin(ctx, start, cut)
 }
 
-// begin returns a cursor at the start. The copy must have the key cut as it was just read: what was
-// dropped before a reader began is not missed.
+// begin returns a cursor at the start. The copy must contain the key "cut" as it was just read. So
+// messages that were dropped before the reader began do not count as missed.
 func (t *topic) begin(ctx context.Context, start topiclog.Start, cut *mvccpb.KeyValue) (topiclog.Cursor, error) {
 	ctx, cancel := wait.Either(ctx, t.c.engine.Open)
 	defer cancel()
@@ -177,7 +179,7 @@ func (t *topic) begin(ctx context.Context, start topiclog.Start, cut *mvccpb.Key
 }
 
 // Last asks the server for the newest n messages that the options choose, and returns them in order.
-// It reads the whole topic. A value that is no T is returned as the zero value.
+// It reads the whole topic. A value that is not a T is returned as the zero value.
 func (t *Topic[T]) Last(ctx context.Context, n int, opts ...SubscribeOptions) ([]*Message[T], error) {
 	o := firstOption(opts)
 	start, err := t.t.start(o)

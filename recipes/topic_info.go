@@ -34,14 +34,14 @@ type TopicInfo struct {
 	Subscribers []TopicSubscriber `json:"subscribers"` // the named ones, sorted by name
 }
 
-// TopicLimits are the TopicOptions that count for a topic.
+// TopicLimits are the TopicOptions that apply to a topic.
 type TopicLimits struct {
 	KeepSeconds int64 `json:"keep_seconds"`
 	Bound       int   `json:"bound"`
 	Bytes       int   `json:"bytes"`
 }
 
-// A TopicSubscriber is a named subscriber, as of its stored place. That is up to a second old.
+// A TopicSubscriber is a named subscriber, as of its stored position. That is up to a second old.
 type TopicSubscriber struct {
 	Name     string `json:"name"`
 	Owner    string `json:"owner,omitempty"`   // of the process that has the name; empty if none has
@@ -75,7 +75,7 @@ func (t *topic) lockPrefix() string {
 	return line.Lock.All() + url.PathEscape(name[:min(len(name), 190)])
 }
 
-// subscribers reads their places and the claims on their locks.
+// subscribers reads the subscribers' positions and the claims on their locks.
 func (t *topic) subscribers(ctx context.Context) (marks, locks []*mvccpb.KeyValue, err error) {
 	err = t.ask(ctx, func(ctx context.Context) (err error) {
 		if marks, _, err = t.c.engine.Snapshot(ctx, t.markKey("")); err == nil && len(marks) > 0 {
@@ -210,9 +210,10 @@ func (c *Client) Topics(ctx context.Context) ([]TopicInfo, error) {
 	}
 }
 
-// Handled waits until all named subscribers are behind the message with that ID, up to a second longer
-// than they need. That includes those for which no process runs; see Forget. A subscriber is also behind
-// a message that it has rejected, not chosen, or missed; Info has the counts.
+// Handled waits until all named subscribers have passed the message with that ID. It may notice
+// that up to a second late. It also waits for subscribers that no process runs; see Forget. A
+// subscriber has also passed a message that it rejected, filtered out, or missed; Info has the
+// counts.
 //
 // If ctx ends first, the error names the subscribers that are not done. If the topic has none, it wraps
 // ErrNoSubscriber at once.
@@ -271,12 +272,12 @@ func (t *topic) handled(ctx context.Context, id string) error {
 		names += fmt.Sprintf(" and %d more", len(late)-10)
 	}
 	return &problem.Error{Problem: problem.Problem{
-		Code: "not-handled", What: fmt.Sprintf("message %s of topic %q was not handled by all before the caller's context ended (%v)", id, t.name, ctx.Err()),
-		Why: "not done: " + names, Do: "wait longer, or look whether they run: " + t.showCommand(),
+		Code: "not-handled", What: fmt.Sprintf("message %s of topic %q was not handled by all subscribers before the caller's context ended (%v)", id, t.name, ctx.Err()),
+		Why: "not done: " + names, Do: "wait longer, or check that they run: " + t.showCommand(),
 	}, Err: endCause(ctx)}
 }
 
-// appendLate appends the subscriber of that key, quoted, unless it is behind p.
+// appendLate appends the subscriber of that key, quoted, unless it has passed p.
 func (t *topic) appendLate(late []string, key string, value []byte, p topiclog.Place) []string {
 	name, ok := line.NameOf(key[len(t.markKey("")):])
 	if m, _ := topiclog.DecodeMark(value); ok && m.Place.Compare(p) < 0 {
@@ -285,9 +286,9 @@ func (t *topic) appendLate(late []string, key string, value []byte, p topiclog.P
 	return late
 }
 
-// Forget deletes a subscriber's place. Nothing else does. Handled no longer waits for the subscriber,
-// and its name is a new one if it comes again. The error wraps ErrTaken while a process has the name,
-// and ErrNoSubscriber if there is no such subscriber.
+// Forget deletes a subscriber's position. Nothing else does. Handled no longer waits for the
+// subscriber, and it counts as new if it comes again. The error wraps ErrTaken while a process has
+// the name, and ErrNoSubscriber if there is no such subscriber.
 func (t *Topic[T]) Forget(ctx context.Context, subscriber string) error {
 	return t.t.forget(ctx, subscriber)
 }
@@ -306,7 +307,8 @@ func (t *topic) forget(ctx context.Context, subscriber string) error {
 			return t.noSubscriberError(fmt.Sprintf("topic %q has no subscriber %q", t.name, subscriber))
 		}
 		var r *clientv3.TxnResponse
-		// With the revision, a request that arrives late cannot delete the place of a later process.
+		// With the revision, a request that arrives late cannot delete the position of a later
+		// process.
 		ifs := []clientv3.Cmp{line.Absent(lock).WithPrefix(), clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)}
 		err = t.c.engine.Ask(ctx, fmt.Sprintf("forget subscriber %q of topic %q", subscriber, t.name), line.Bounded(func(ctx context.Context) (err error) {
 			r, err = t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(clientv3.OpDelete(key)).Else(clientv3.OpGet(lock, clientv3.WithPrefix())).Commit()

@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	markEvery    = time.Second // least time between two writes of a place
+	markEvery    = time.Second // least time between two writes of a position
 	markAfter    = 500         // handled messages after which it is written anyway
 	mostUnmarked = 1000        // handled messages that are not stored; then the handler waits
 	longestMark  = 2 * time.Second
 )
 
-// A marker stores how far a subscriber has come, during one term under its lock.
+// A marker stores the position of a subscriber, during one term under its lock.
 type marker struct {
 	t    *topic
 	key  string
@@ -47,7 +47,7 @@ func newMarker(t *topic, subscriber string, h *Held) *marker {
 	return &marker{t: t, key: t.markKey(subscriber), held: h, writing: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 }
 
-// begin stores a first place. rev is the revision of the key that it replaces.
+// begin stores a first position. rev is the revision of the key that it replaces.
 func (k *marker) begin(ctx context.Context, m topiclog.Mark, rev int64) error {
 	k.done, k.rev = m, rev
 	err := k.store(ctx, m, nil)
@@ -70,7 +70,7 @@ func (k *marker) doubt(err error) {
 // pendingLocked reports whether the subscriber has come further than the store knows.
 func (k *marker) pendingLocked() bool { return k.done.Place.Compare(k.stored.Place) > 0 }
 
-// pass notes that the subscriber is behind a message. handled says that a handler had it.
+// pass notes that the subscriber has passed a message. handled says that a handler had it.
 func (k *marker) pass(m topiclog.Mark, handled bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -86,8 +86,8 @@ func (k *marker) pass(m topiclog.Mark, handled bool) {
 	}
 }
 
-// room waits while too much is not stored, so that a crash repeats no more than that. It returns an
-// error if the handler must not be called any more.
+// room waits while too many handled messages are not stored yet. That limits how many a crash
+// repeats. It returns an error if the handler must not be called any more.
 func (k *marker) room(ctx context.Context) error {
 	for ctx.Err() == nil {
 		if !k.held.Valid() { // after a pause of the process, ctx ends later
@@ -108,8 +108,8 @@ func (k *marker) room(ctx context.Context) error {
 	return endCause(ctx)
 }
 
-// keep stores the place in the background, until ctx ends. stop stores it a last time, and returns why
-// that failed.
+// keep stores the position in the background, until ctx ends. stop stores it a last time, and
+// returns why that failed.
 func (k *marker) keep(ctx context.Context) (stop func() error) {
 	running, cancel := context.WithCancel(ctx)
 	var keeping sync.WaitGroup
@@ -118,7 +118,7 @@ func (k *marker) keep(ctx context.Context) (stop func() error) {
 			if err := k.flush(running); err == nil || running.Err() != nil {
 				failures = 0
 			} else if failures++; wait.Pause(running, failures) && failures == 1 {
-				k.t.c.engine.Log.Warn("the place of a subscriber is not stored", "key", k.key, "error", err)
+				k.t.c.engine.Log.Warn("the position of a subscriber is not stored", "key", k.key, "error", err)
 			}
 		}
 	})
@@ -131,7 +131,7 @@ func (k *marker) keep(ctx context.Context) (stop func() error) {
 	}
 }
 
-// awaitDue waits until the place is to be written. It returns false if ctx ends first.
+// awaitDue waits until the position must be written. It returns false if ctx ends first.
 func (k *marker) awaitDue(ctx context.Context) bool {
 	for ctx.Err() == nil {
 		k.mu.Lock()
@@ -156,7 +156,7 @@ func (k *marker) awaitDue(ctx context.Context) bool {
 	return false
 }
 
-// flush stores the place, unless the store has it.
+// flush stores the position, unless it is stored already.
 func (k *marker) flush(ctx context.Context) error {
 	k.writing <- struct{}{}
 	defer func() { <-k.writing }()
@@ -169,7 +169,7 @@ func (k *marker) flush(ctx context.Context) error {
 	return k.write(ctx, m, handled, nil)
 }
 
-// store writes the place behind the message that is being handled, together with ops.
+// store writes the position after the message that is being handled, together with ops.
 func (k *marker) store(ctx context.Context, m topiclog.Mark, ops []clientv3.Op) error {
 	k.writing <- struct{}{}
 	defer func() { <-k.writing }()
@@ -182,15 +182,15 @@ func (k *marker) store(ctx context.Context, m topiclog.Mark, ops []clientv3.Op) 
 	return k.write(ctx, m, handled, ops)
 }
 
-// write stores m, which covers so many of the handled messages, and carries out ops with it. It repeats
-// its request until that is answered. The caller holds k.writing.
+// write stores m, which covers the given number of handled messages, and carries out ops with it.
+// It repeats its request until that is answered. The caller holds k.writing.
 func (k *marker) write(ctx context.Context, m topiclog.Mark, handled int, ops []clientv3.Op) error {
 	k.mu.Lock()
 	k.written = time.Now()
 	k.mu.Unlock()
 	for {
 		// The guard keeps former holders out. The revision keeps out this holder's own late writes,
-		// which would move the place back, or carry out ops twice.
+		// which would move the position back, or carry out ops twice.
 		ifs := []clientv3.Cmp{k.held.Guard(), clientv3.Compare(clientv3.ModRevision(k.key), "=", k.rev)}
 		then := append(slices.Clip(ops), clientv3.OpPut(k.key, m.Encode()))
 		txn, rev, err := k.send(ctx, clientv3.OpTxn(ifs, then, []clientv3.Op{clientv3.OpGet(k.key), clientv3.OpGet(k.held.Key())}), len(ops))

@@ -26,8 +26,8 @@ type publishing struct {
 	topics map[string]*publisher
 }
 
-// A publisher is one client's part in a topic, for all its handles. It puts the messages that come at
-// the same time into one batch, and keeps the topic within its limits.
+// A publisher is one client's state for a topic, shared by all its handles. It puts the messages
+// that come at the same time into one batch, and keeps the topic within its limits.
 type publisher struct {
 	t    *topic
 	turn atomic.Int64 // revision of the key turn, as the last refusal told it
@@ -154,8 +154,9 @@ func (p *publisher) takeLocked() *topicBatch {
 	return b
 }
 
-// next sends the open batch after another has ended. If that had several callers, it waits for them
-// first, a quarter of that round at most: they often have more, and each round costs all members.
+// next sends the open batch after another has ended. If the ended batch had several callers, next
+// first waits for them, for a quarter of its round trip at most. They often publish again, and each
+// round costs all members work.
 func (p *publisher) next(callers int, took time.Duration) {
 	p.mu.Lock()
 	var due *topicBatch

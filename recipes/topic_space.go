@@ -21,8 +21,9 @@ const (
 )
 
 // topicSpace keeps a client's topics from filling the database. Dropped messages stay there as history
-// until the members compact it, which they do every few seconds once three quarters are in use. From
-// there on publishers wait. With less, they could wait for more than a minute.
+// until the members compact it, which they do every few seconds once three quarters are in use.
+// Publishers wait from that level on. With a lower threshold they could wait for more than a
+// minute.
 type topicSpace struct {
 	mu      sync.Mutex
 	written int  // bytes since the last question

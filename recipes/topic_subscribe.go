@@ -17,24 +17,27 @@ import (
 const longestTopicPause = time.Minute // between two calls of a handler that fails
 
 // Subscribe calls handle for each message, one after the other, until ctx ends or the client is closed;
-// the error says which. The subscriber's place is stored under its name, 1 to 255 bytes, so it goes on
-// where it stopped, also in another process. A new name begins with the oldest message that is kept, or
-// as the options say.
+// the error says which. The subscriber's position is stored under its name, 1 to 255 bytes, so it
+// resumes where it stopped, also in another process. A new name begins with the oldest message that
+// is kept, or as the options say.
 //
-// One process at a time has a name; others with that name wait in line, as for a Mutex. To share the
-// work, move each message into a queue, by Queue.Op and Message.OnAck. The result of handle decides:
+// Only one process at a time can use a name; others with that name wait in line, as for a Mutex. To
+// share the work, move each message into a queue, by Queue.Op and Message.OnAck. The result of
+// handle decides:
 //
 //   - nil: the message is done;
-//   - Reject(reason): it is skipped, which is logged and counted. So is a value that is no T;
+//   - Reject(reason): it is skipped, which is logged and counted. So is a value that is not a T;
 //   - RetryAfter(d): handle is called for it again after d;
-//   - any other error: again after a second, then later, up to a minute. What follows waits.
+//   - any other error: again after a second, then later, up to a minute. Later messages wait.
 //
 // The context of handle ends with ctx, and when this process may lose the name. Subscribe then stands in
-// line again. It does so too at a message of a newer format, so that a newer program goes on.
+// line again. It also does so at a message of a newer format, so that a newer program can take
+// over.
 //
-// The place is stored once a second, and before Subscribe returns; if that fails, the error also wraps
-// ErrUnknownOutcome. After a crash the next process repeats what was handled in the last two seconds and
-// not stored yet, 1,000 messages at most. Only the operations of Message.OnAck take effect exactly once.
+// The position is stored once a second, and before Subscribe returns; if that fails, the error also
+// wraps ErrUnknownOutcome. After a crash the next process repeats what was handled in the last two
+// seconds and not stored yet, 1,000 messages at most. Only the operations of Message.OnAck take
+// effect exactly once.
 func (t *Topic[T]) Subscribe(ctx context.Context, name string, handle func(context.Context, *Message[T]) error, opts ...SubscribeOptions) error {
 	return t.t.subscribe(ctx, name, firstOption(opts), func(ctx context.Context, h *Held, raw topiclog.Message, attempt int) ([]clientv3.Op, error) {
 		m, err := messageOf[T](raw)
@@ -47,10 +50,10 @@ func (t *Topic[T]) Subscribe(ctx context.Context, name string, handle func(conte
 	})
 }
 
-// OnAck adds operations to the transaction that moves the subscriber behind this message. They take
-// effect once or not at all, and are dropped unless the handler returns nil. If the server refuses them,
-// the handler has failed. There may be up to 100, and none may touch a key twice. Each message with
-// operations costs a write. OnAck has no effect outside Subscribe.
+// OnAck adds operations to the transaction that moves the subscriber past this message. They take
+// effect once or not at all, and are dropped unless the handler returns nil. If the server refuses
+// them, the handler has failed. There may be up to 100, and none may touch a key twice. Each
+// message with operations costs a write. OnAck has no effect outside Subscribe.
 func (m *Message[T]) OnAck(ops ...clientv3.Op) { m.ops = append(m.ops, ops...) }
 
 // Fence returns the fencing token of the subscriber's lock: a process that has the name later has a
@@ -72,7 +75,7 @@ func (m *Message[T]) Guard() clientv3.Cmp {
 }
 
 // Deadline returns until when this process has the subscriber's name if the cluster stops answering. See
-// Held.Deadline, also for what follows from the first call. It is zero outside Subscribe.
+// Held.Deadline, also for the side effects of the first call. It is zero outside Subscribe.
 func (m *Message[T]) Deadline() time.Time {
 	if m.held == nil {
 		return time.Time{}
@@ -80,7 +83,8 @@ func (m *Message[T]) Deadline() time.Time {
 	return m.held.Deadline()
 }
 
-// A topicHandler works on one message. The operations are carried out with the step behind it.
+// A topicHandler works on one message. The operations are committed together with the subscriber's
+// new position.
 type topicHandler func(ctx context.Context, h *Held, m topiclog.Message, attempt int) ([]clientv3.Op, error)
 
 // A subscription is one call of Subscribe.
@@ -91,7 +95,7 @@ type subscription struct {
 	start  topiclog.Start
 	handle topicHandler
 
-	unstored error // why the place was not stored at the end of the last term
+	unstored error // why the position was not stored at the end of the last term
 }
 
 func (t *topic) subscribe(ctx context.Context, name string, o SubscribeOptions, handle topicHandler) error {
@@ -122,7 +126,7 @@ func (t *topic) subscribe(ctx context.Context, name string, o SubscribeOptions, 
 		default:
 			stuck++
 		}
-		t.c.engine.Log.Warn("a subscriber stands in line again", "topic", t.name, "subscriber", name, "error", err)
+		t.c.engine.Log.Warn("a subscriber waits for its name again", "topic", t.name, "subscriber", name, "error", err)
 		if stuck > 0 {
 			wait.Sleep(open, topicPause(stuck))
 		}
@@ -158,7 +162,8 @@ func (s *subscription) serve(ctx context.Context, h *Held) error {
 	return s.t.read(ctx, at, func(m topiclog.Message) error { return s.step(ctx, storing, k, m) })
 }
 
-// resume reads the subscriber's place. That of a new name is stored first, so that Handled waits for it.
+// resume reads the subscriber's position. A new subscriber's position is stored first, so that
+// Handled waits for it.
 func (s *subscription) resume(ctx context.Context, k *marker) (topiclog.Cursor, error) {
 	kv, rev, err := s.t.get(ctx, k.key)
 	if err != nil {
@@ -167,7 +172,7 @@ func (s *subscription) resume(ctx context.Context, k *marker) (topiclog.Cursor, 
 	if kv != nil {
 		mark, err := topiclog.DecodeMark(kv.Value)
 		if err != nil {
-			return topiclog.Cursor{}, s.t.unreadable(fmt.Sprintf("the place of subscriber %q", s.name), err.Error())
+			return topiclog.Cursor{}, s.t.unreadable(fmt.Sprintf("the position of subscriber %q", s.name), err.Error())
 		}
 		if mark.Place.Rev > rev { // the key was copied from another cluster: all messages here are new
 			return topiclog.Cursor{}, k.begin(ctx, topiclog.Mark{}, kv.ModRevision)
@@ -189,7 +194,7 @@ func (s *subscription) resume(ctx context.Context, k *marker) (topiclog.Cursor, 
 	return at, k.begin(ctx, topiclog.Mark{Place: at.Place, Number: at.Number}, 0)
 }
 
-// step moves the subscriber behind one message.
+// step moves the subscriber past one message.
 func (s *subscription) step(ctx, storing context.Context, k *marker, m topiclog.Message) error {
 	mark := k.last()
 	mark.Place, mark.Number = m.Place, m.Number

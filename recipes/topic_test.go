@@ -249,7 +249,7 @@ func TestTopicRefuses(t *testing.T) {
 		check(recipes.ErrName, recipes.NewTopic[string](v, "").Handled(ctx, ""))
 		check(recipes.ErrTTL, tp.Subscribe(ctx, "s", nil, recipes.SubscribeOptions{TTL: time.Second}))
 		check(recipes.ErrOption, tp.Handled(ctx, ""))
-		if _, err := tp.Publish(ctx, strings.Repeat("x", 3<<20)); err == nil || !strings.Contains(err.Error(), "keep the data elsewhere") {
+		if _, err := tp.Publish(ctx, strings.Repeat("x", 3<<20)); err == nil || !strings.Contains(err.Error(), "store the data elsewhere") {
 			t.Errorf("3 MiB: %v", err)
 		}
 		if all := must(v.Recipes().Topics(ctx)); len(all) != 0 {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	trimAt     = 1.0 / 32    // of the limits: a process that has published so much trims the topic
-	trimWaitAt = 1.0 / 16    // and from here on its publishers wait for that
+	trimAt     = 1.0 / 32    // a process trims the topic after it has published this fraction of the limits
+	trimWaitAt = 1.0 / 16    // from this fraction on, its publishers wait for the trim
 	mostDrops  = 100         // batches in one transaction
 	trimGrace  = time.Second // how long Close waits for a trim
 )
@@ -148,9 +148,9 @@ func (p *publisher) awaitTrim(ctx context.Context, needed func() bool) error {
 	return endCause(ctx)
 }
 
-// trim drops what is beyond the limits once the copy has revision rev, and returns those limits. The
-// given ones replace those in the store unless they were announced before; stored says that they are
-// announced now. It repeats its requests until they are answered.
+// trim drops the messages beyond the limits once the copy has revision rev, and returns those
+// limits. This client's limits replace the stored ones, unless they were announced before; stored
+// says that they are announced now. It repeats its requests until they are answered.
 func (t *topic) trim(ctx context.Context, rev int64, given topiclog.Limits, announced bool) (_ topiclog.Limits, stored bool, _ error) {
 	upTo := int64(-1) // the newest batch to drop; fixed, so that the trim ends while others publish
 	for try := 1; ; {
@@ -204,7 +204,7 @@ func batchesBefore(bs []topiclog.Batch, rev int64) []topiclog.Batch {
 }
 
 // drop deletes the oldest batches and counts their messages, unless another process has changed the
-// key cut. It returns the revision of its own change or of the other's.
+// key "cut". It returns the revision of its own change or of the other's.
 func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs []topiclog.Batch) (int64, error) {
 	var ops []clientv3.Op
 	for _, b := range bs {
@@ -240,6 +240,6 @@ func (t *topic) dropUncounted(ctx context.Context, bs []topiclog.Batch) (int64, 
 	if err != nil {
 		return 0, err
 	}
-	t.c.engine.Log.Warn("the database is full: messages were dropped without a count", "topic", t.name, "batches", len(bs))
+	t.c.engine.Log.Warn("the database is full: messages were dropped without being counted", "topic", t.name, "batches", len(bs))
 	return r.Header.Revision, nil
 }

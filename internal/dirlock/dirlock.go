@@ -1,8 +1,8 @@
 // Package dirlock lets one process use a directory at a time.
 //
 // The lock is flock(2) on the file "lock" in the directory. The kernel drops it
-// when the process ends, however it ends, so a lock is never stale; what is in
-// the file only tells people whom to look for.
+// when the process ends, however it ends, so a lock is never stale; the file's content only tells
+// people which process holds it.
 package dirlock
 
 import (
@@ -19,9 +19,9 @@ import (
 )
 
 var (
-	// ErrInUse is what errors.Is finds when another holder has the directory.
+	// ErrInUse says that another holder has the directory.
 	ErrInUse = errors.New("directory is in use")
-	// ErrGone is what errors.Is finds when the directory that is held is not at its path any more.
+	// ErrGone says that the locked directory is no longer at its path.
 	ErrGone = errors.New("directory is gone")
 )
 
@@ -56,8 +56,8 @@ func Lock(dir string) (*Dir, error) {
 	if f.Truncate(0) == nil {
 		_, _ = f.WriteAt([]byte(self.String()), 0)
 	}
-	// Who tidies up old files, as systemd-tmpfiles does in /tmp, goes past a directory that
-	// is locked itself. It would take away what the holder needs next.
+	// Cleaners of old files, such as systemd-tmpfiles in /tmp, skip a directory that is itself
+	// locked. Without that lock they could remove files that the holder needs.
 	d, err := os.Open(dir)
 	if err == nil {
 		share(d)
@@ -65,8 +65,8 @@ func Lock(dir string) (*Dir, error) {
 	return &Dir{f: f, dir: d}, nil
 }
 
-// share locks the directory d. Held may have it for a moment, and a cleaner for longer: such a
-// directory is in use all the same, so there is no error.
+// share locks the directory d. The function Held may have that lock for a moment, and a cleaner for
+// longer. The directory can still be used then, so share returns no error.
 func share(d *os.File) {
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if unix.Flock(int(d.Fd()), unix.LOCK_SH|unix.LOCK_NB) != unix.EWOULDBLOCK {
@@ -75,7 +75,8 @@ func share(d *os.File) {
 	}
 }
 
-// Held tells whether a process has the directory. It takes no lock that would keep another from it.
+// Held tells whether a process has the directory. It takes no lock that would keep another process
+// out.
 func Held(dir string) bool {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -85,10 +86,10 @@ func Held(dir string) bool {
 	return errors.Is(unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
-// Keep sees that others still find the lock. Where only its file was removed, by somebody
-// who took it for stale, it takes a new one, before another process does. It returns
-// ErrGone if the directory was removed, moved or covered by another, and ErrInUse if
-// another process has it by now. It must not be called at the same time as Unlock.
+// Keep makes sure that other processes still find the lock. Somebody may have removed the lock file
+// because it looked stale. Keep then locks a new file, before another process does. It returns
+// ErrGone if the directory was removed, moved or covered by another, and ErrInUse if another
+// process has it by now. It must not be called at the same time as Unlock.
 func (l *Dir) Keep() error {
 	path := l.f.Name()
 	now, err := os.Stat(path)
@@ -120,9 +121,8 @@ func (l *Dir) Keep() error {
 	return nil
 }
 
-// Unlock gives the directory back. A second call does nothing. The file stays:
-// removing it would let a third process lock a new file while a second one
-// waits with the old one open.
+// Unlock releases the directory. A second call does nothing. The file stays: removing it would let
+// a third process lock a new file while a second one waits with the old one open.
 func (l *Dir) Unlock() error {
 	if l == nil || l.f == nil {
 		return nil
@@ -131,7 +131,7 @@ func (l *Dir) Unlock() error {
 	l.f = nil
 	_ = l.dir.Close() // an *os.File that is nil has an error for that
 	_ = f.Truncate(0)
-	// Closing drops the lock too, but not while a program is being started that has a copy
-	// of all open files until it is loaded.
+	// Closing alone is not enough: between fork and exec, a child still has a copy of the open
+	// file.
 	return errors.Join(unix.Flock(int(f.Fd()), unix.LOCK_UN), f.Close())
 }

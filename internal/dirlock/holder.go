@@ -11,8 +11,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A note in the lock file tells people who holds it: a line with the pid, which is all
-// that earlier versions write and read, and one that says where that pid means something.
+// A note in the lock file tells people who holds it. The first line has the pid; earlier versions
+// write and read only that. The second line says in which namespace and on which host the pid is
+// valid.
 type note struct {
 	pid     int
 	process string // no other process has it
@@ -53,7 +54,7 @@ func inUse(dir string, by note) error {
 	switch {
 	case by.process == self.process:
 		p.Why = "this process already uses it"
-		p.Do = "close what uses it first, or give this one a directory of its own"
+		p.Do = "first close the node that uses it, or give this one a directory of its own"
 	case by.process == "" && (by.pid == self.pid || by.pid <= 1): // of an earlier version, in another container
 	case by.process == "" || by.space == self.space && by.host == self.host:
 		if by.pid > 0 {
@@ -65,7 +66,7 @@ func inUse(dir string, by note) error {
 		if by.host != "" {
 			p.Why += "; its host name is " + by.host
 		}
-		p.Do = "wait if that one is about to end, as while a container is replaced by its successor; else stop it, or give this one a volume of its own"
+		p.Do = "wait if that process is about to end, for example while a container is replaced; otherwise stop it, or give this one a volume of its own"
 	}
 	return &problem.Error{Problem: p, Err: ErrInUse}
 }

@@ -9,9 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Place lets one at a time look what is at path and put its own there: of two that found the
-// same stale socket the second would remove the first one's. The lock is a file beside it,
-// which goes with it. Where another has it the error wraps ErrInUse.
+// Place lets one process at a time check path and create its socket there. Otherwise two processes
+// could find the same stale socket, and the second would remove the first one's new socket. The
+// lock is a file beside path, which is removed on unlock. If another process has the lock, the
+// error wraps ErrInUse.
 func Place(path string) (unlock func(), err error) {
 	name := path + ".lock"
 	for {
@@ -38,6 +39,6 @@ func Place(path string) (unlock func(), err error) {
 		if now, err := os.Lstat(name); err == nil && os.SameFile(mine, now) {
 			return sync.OnceFunc(func() { os.Remove(name); unlock() }), nil
 		}
-		unlock() // who had it has removed it since it was opened here
+		unlock() // the former holder removed the file after we opened it
 	}
 }

@@ -1,4 +1,4 @@
-// Package disk says what room a disk has, and how people make some.
+// Package disk reports the free space of a disk, and gives advice on freeing some.
 package disk
 
 import (
@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Free is what this user may still write on a disk. A disk can be full either way: each
-// file takes an inode, of which many file systems have a fixed number.
+// Free is what this user may still write on a disk. A disk can run out of bytes or of inodes. Each
+// file takes an inode, and many file systems have a fixed number of them.
 type Free struct {
 	Bytes int64
 	Files int64 // Unlimited where new files take nothing but bytes
@@ -22,11 +22,11 @@ type Free struct {
 // Unlimited is more files than any disk has.
 const Unlimited = 1 << 62
 
-// fewFiles is under how many free inodes a disk is nearly full; on one that was made with
-// very few, it is an eighth of them. A member makes a handful an hour, and dies without.
+// A disk with fewer than fewFiles free inodes is nearly full. On a disk with very few inodes, the
+// limit is an eighth of them. A member creates a few files an hour, and dies if it cannot.
 const fewFiles = 64
 
-// Look reads the room on the disk of dir.
+// Look reads the free space on the disk of dir.
 func Look(dir string) (Free, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
@@ -39,8 +39,8 @@ func Look(dir string) (Free, error) {
 	return f, nil
 }
 
-// FewFiles says that inodes are nearly used up. Once they were, which was says, it takes
-// twice as many to be over.
+// FewFiles reports whether inodes are nearly used up. was is the previous result. If it is true,
+// twice as many inodes must be free to end the condition.
 func (f Free) FewFiles(was bool) bool {
 	few := min(fewFiles, f.total/8)
 	if was {
@@ -49,13 +49,13 @@ func (f Free) FewFiles(was bool) bool {
 	return f.Files < few
 }
 
-// IsFull says that err is for want of room on a disk.
+// IsFull reports whether err was caused by a full disk.
 func IsFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EFBIG)
 }
 
-// Room is how a person makes room on the disk of dir, which was full for err, if that is
-// known. It is a clause to which more can be added.
+// Room returns advice on freeing space on the disk of dir. err is the error of the full disk, if
+// known. The advice is a clause, so more text can follow it.
 func Room(dir string, err error) string {
 	switch f, lerr := Look(dir); {
 	case errors.Is(err, syscall.EDQUOT):

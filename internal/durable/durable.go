@@ -12,13 +12,13 @@ import (
 
 // WriteFile replaces path by data with the given mode. When it returns nil the
 // data is on disk: the bytes are fsynced under a temporary name in the same
-// directory, renamed over path, and the directory is fsynced, since a rename
-// that is not can be undone by a power cut.
+// directory, renamed over path, and the directory is fsynced, since a power cut could otherwise
+// undo the rename.
 func WriteFile(path string, data []byte, mode fs.FileMode) error {
 	return write(path, data, mode, func(*os.File) error { return nil })
 }
 
-// WriteOwned is WriteFile of a file that belongs to the owner of its directory, also if root
+// WriteOwned is like WriteFile, but the file belongs to the owner of its directory, also if root
 // writes it.
 func WriteOwned(path string, data []byte, mode fs.FileMode) error {
 	return write(path, data, mode, Give)

@@ -9,11 +9,11 @@ import (
 	"syscall"
 )
 
-// Root repairs what belongs to a service, and must leave no file that the service's user cannot
-// read. So what root makes in the directory of another user belongs to that user.
+// Root may repair a service's data, and must leave no file that the service's user cannot read. So
+// files that root creates in another user's directory are given to that user.
 
 // Give gives f, which this process has just made, to the owner of the directory that it is in. It
-// does nothing where root does not run this process, or owns the directory.
+// does nothing if this process is not root, or if root owns the directory.
 func Give(f *os.File) error {
 	owner, group, other := ownerOf(filepath.Dir(f.Name()))
 	if !other {
@@ -48,8 +48,8 @@ func GiveAll(dir, name string) error {
 	})
 }
 
-// unlessFixed forgives where owners cannot be changed: on some file systems, and in containers that
-// take the right to it from root. Root's own programs run there all the same.
+// unlessFixed ignores the error if owners cannot be changed. That happens on some file systems, and
+// in containers where root lacks that right. Programs that run as root still work there.
 func unlessFixed(err error) error {
 	if errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOTSUP) {
 		return nil
@@ -57,8 +57,8 @@ func unlessFixed(err error) error {
 	return err
 }
 
-// ownerOf returns the user and the group of a directory, and whether root runs this process, and
-// another user has the directory.
+// ownerOf returns the user and the group of a directory, and whether this process is root while
+// another user owns the directory.
 func ownerOf(dir string) (owner, group int, other bool) {
 	if os.Geteuid() != 0 {
 		return 0, 0, false

@@ -55,7 +55,7 @@ func Parse(text string) (time.Duration, error) {
 	for rest != "" {
 		found := part.FindStringSubmatch(rest)
 		if found == nil {
-			return 0, fmt.Errorf("%q begins no number; write it as in 90s, 1h30m or 2d", rest)
+			return 0, fmt.Errorf("%q does not begin with a number; write it as in 90s, 1h30m or 2d", rest)
 		}
 		number, unit := found[1], found[2]
 		size, known := units[unit]
@@ -63,9 +63,9 @@ func Parse(text string) (time.Duration, error) {
 		case unit == "" && digits.MatchString(rest):
 			return 0, fmt.Errorf("it has no unit; write %ss, or %sm for minutes", number, number)
 		case unit == "":
-			return 0, fmt.Errorf("%q is no unit; write it as in 90s, 1h30m or 2d", strings.TrimPrefix(rest, number))
+			return 0, fmt.Errorf("%q is not a unit; write it as in 90s, 1h30m or 2d", strings.TrimPrefix(rest, number))
 		case !known:
-			return 0, fmt.Errorf("%q is no unit; the units are ms, s, m, h, d and w", unit)
+			return 0, fmt.Errorf("%q is not a unit; the units are ms, s, m, h, d and w", unit)
 		}
 		one, times := size, int64(1) // package time reads the fraction, in a unit that it knows
 		if size >= day {

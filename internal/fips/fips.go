@@ -1,4 +1,4 @@
-// Package fips sees whether this process may use what etcd needs.
+// Package fips checks whether this process may use SHA-1, which etcd needs.
 package fips
 
 import (
@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// ErrOnly is what errors.Is finds where GODEBUG=fips140=only forbids SHA-1.
+// ErrOnly says that GODEBUG=fips140=only forbids SHA-1.
 var ErrOnly = errors.New("SHA-1 is forbidden")
 
 // Check returns an error where etcd would panic.
@@ -17,8 +17,8 @@ func Check() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = &problem.Error{Problem: problem.Problem{Code: "fips-only", What: "no member can run with GODEBUG=fips140=only",
-				Why: "etcd makes the IDs of members and clusters with SHA-1, which guards nothing there, and that setting makes a panic of it: " + fmt.Sprint(p),
-				Do:  "set GODEBUG=fips140=on in the environment of this process: it uses the validated module, and lets SHA-1 be"}, Err: ErrOnly}
+				Why: "etcd derives the IDs of members and clusters with SHA-1, though not for security, and with that setting SHA-1 panics: " + fmt.Sprint(p),
+				Do:  "set GODEBUG=fips140=on in the environment of this process: it uses the validated module, and allows SHA-1"}, Err: ErrOnly}
 		}
 	}()
 	sha1.Sum(nil)

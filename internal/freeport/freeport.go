@@ -1,6 +1,6 @@
-// Package freeport gives ports that must be known before anything listens there:
-// to tests, and to the nodes of peer dev. Nobody else who asks here is given them
-// meanwhile, in this process or another.
+// Package freeport reserves ports for tests and for the nodes of peer dev, which must know a port
+// before they listen on it. No other user of this package gets a reserved port, in this process or
+// another.
 package freeport
 
 import (
@@ -13,17 +13,16 @@ import (
 	"syscall"
 )
 
-// Ports are taken below the range from which nodes choose their own, and that
-// from which kernels take those of outgoing connections, so that a node that is
-// down finds its own free.
+// The ports are below two ranges: the one from which nodes choose their ports, and the kernel's
+// range for outgoing connections. So a restarted node finds its ports still free.
 const (
 	first = 10000
 	count = 10000
 	tries = 1000
 )
 
-// Block returns the first of size consecutive ports on which nobody listens, and
-// what gives them back once nothing will listen there any more.
+// Block returns the first of size consecutive ports on which nobody listens, and a function that
+// releases them. Call it once nothing will listen there any more.
 func Block(size int) (port int, release func(), err error) {
 	for range tries {
 		port = first + rand.N(count-size+1)
@@ -37,7 +36,7 @@ func Block(size int) (port int, release func(), err error) {
 	return 0, nil, errors.New("find free ports: none between 10000 and 20000")
 }
 
-// hold takes ports from all that ask this package.
+// hold reserves ports against all other users of this package.
 func hold(port, size int) (release func(), ok bool) {
 	var held []func()
 	release = func() {
@@ -56,13 +55,13 @@ func hold(port, size int) (release func(), ok bool) {
 	return release, true
 }
 
-// claimed are the ports of this process, each with what holds it elsewhere. What
-// is in here is not collected, which would close it.
+// claimed has the ports of this process, each with the socket that reserves it. The reference keeps
+// the garbage collector from closing that socket.
 var claimed sync.Map
 
-// claim holds a port by a name that belongs to one process at a time, and to
-// none when that ends however it does: an abstract socket, which Linux alone
-// has. There, other namespaces have other names, as they have other ports.
+// claim reserves a port by an abstract socket, which only Linux has. Its name belongs to one
+// process at a time, and is freed however that process ends. Like ports, such names are separate in
+// each network namespace.
 func claim(port int) (release func(), ok bool) {
 	if runtime.GOOS != "linux" {
 		_, taken := claimed.LoadOrStore(port, true)
@@ -79,8 +78,8 @@ func claim(port int) (release func(), ok bool) {
 	}, true
 }
 
-// free tries them. No program is started meanwhile: it would have the sockets a
-// little longer than this one. (Elsewhere opening a socket takes this lock itself.)
+// free checks that the ports can be opened. No child process may start meanwhile, since it would
+// keep the sockets open a little longer. (Elsewhere opening a socket takes this lock itself.)
 func free(port, size int) bool {
 	if runtime.GOOS == "linux" {
 		syscall.ForkLock.RLock()

@@ -11,7 +11,8 @@ import (
 	"runtime"
 )
 
-// The names of the processes, as a list of processes shows them. By its name a process knows its job.
+// The names of the processes, as a list of processes shows them. The name tells a process which job
+// it has.
 const (
 	watchdogName = "quorate-watchdog"
 	ownPIDName   = "quorate-start"
@@ -29,7 +30,8 @@ func init() {
 	}
 }
 
-// program returns the path of this program. On Linux that leads to it also when its file was replaced.
+// program returns the path of this program. On Linux the path works even after the program's file
+// was replaced.
 func program() (string, error) {
 	if runtime.GOOS == "linux" {
 		return "/proc/self/exe", nil

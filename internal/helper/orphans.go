@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// orphanGlance is how often the first process looks for orphans. Nobody waits that long for a child of
-// its own.
+// orphanGlance is how often the first process looks for orphans. The process reaps its own children
+// much sooner than that.
 const orphanGlance = time.Second
 
-// ReapOrphans frees the processes that this one inherits while it is the first of a container: they
-// would stay as zombies. The returned function ends that. In any other process nothing happens.
+// ReapOrphans reaps the processes that this one inherits as the first process of a container. They
+// would stay as zombies otherwise. The returned function ends that. In any other process nothing
+// happens.
 func ReapOrphans() (stop func()) {
 	if os.Getpid() != 1 {
 		return func() {}

@@ -11,13 +11,13 @@ import (
 	"syscall"
 )
 
-// addressed are the variables by which systemd says to which process it speaks. Every library
+// addressed lists the variables in which systemd names the process that it means. Every library
 // compares them with its own process ID.
 var addressed = []string{"WATCHDOG_PID", "LISTEN_PID"}
 
-// TakeOver has a command get what systemd meant for this process: its watchdog and its sockets. The
-// ID of a process is known only when it runs. So this program is started in the command's place,
-// corrects the variables, and becomes the command.
+// TakeOver passes this process's systemd watchdog and sockets on to a command. The ID of a process
+// is known only when it runs. So this program is started in the command's place, corrects the
+// variables, and becomes the command.
 func TakeOver(path string, args, env []string) (newPath string, newArgs []string) {
 	me := strconv.Itoa(os.Getpid())
 	if !slices.ContainsFunc(addressed, func(name string) bool { return slices.Contains(env, name+"="+me) }) {

@@ -45,8 +45,8 @@ func (r *Run) Signal(s syscall.Signal) {
 // SignalStrays sends s to the processes that left the group, but not the session, as daemons do.
 func (r *Run) SignalStrays(s syscall.Signal) { r.signal(s, r.Session) }
 
-// signal sends only KILL to the processes of a run within this one. Other signals its wrapper hands on,
-// and many programs give up at once when they get a second TERM.
+// signal sends only KILL to the processes of a run within this one. The inner run's wrapper
+// forwards other signals itself, and many programs exit at once on a second TERM.
 func (r *Run) signal(s syscall.Signal, session int) {
 	for _, p := range r.strays(session, s != syscall.SIGKILL) {
 		p.Signal(s)
@@ -64,7 +64,7 @@ func (r *Run) SignalGroup(s syscall.Signal) {
 // Over reports whether no living process is left, neither in the group nor, on Linux, outside it.
 func (r *Run) Over() bool { return r.groupOver() && r.none(anySession) }
 
-// SessionOver is Over without what has a session of its own, as daemons do.
+// SessionOver is like Over, but ignores processes with their own session, such as daemons.
 func (r *Run) SessionOver() bool { return r.groupOver() && r.none(r.Session) }
 
 func (r *Run) none(session int) bool {

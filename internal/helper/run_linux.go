@@ -8,10 +8,11 @@ import (
 	"strings"
 )
 
-// strays returns the living processes that have the mark and left the group; those of one session,
-// unless that is anySession, and with own none that belong to a run within this one. Each is held by a descriptor,
-// so that a signal reaches no other process which gets its number. Processes of other users do not show
-// their environment to a user without privileges.
+// strays returns the living processes that have the mark and left the group. Unless session is
+// anySession, it returns only those of that session. If own is set, it leaves out the processes of
+// runs nested in this one. Each is held by a descriptor, so that a signal reaches no other process
+// which gets its number. Processes of other users do not show their environment to a user without
+// privileges.
 func (r *Run) strays(session int, own bool) (all []*os.Process) {
 	if r.Mark == "" {
 		return nil

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// A Watchdog is a process that ends a [Run] when this process cannot: because it was killed, or
-// stands still beyond the deadline. Its methods are for one goroutine.
+// A Watchdog is a process that ends a [Run] when this process cannot: because it was killed, or is
+// paused beyond the deadline. Its methods are for one goroutine.
 type Watchdog struct {
 	run     Run
 	cmd     *exec.Cmd // nil if there is none
@@ -58,7 +58,7 @@ func (w *Watchdog) start() error {
 	return nil
 }
 
-// Tell says what is to be done if this process says nothing more: TERM at the time term, and KILL at
+// Tell says what the watchdog must do if no further order comes: TERM at the time term, and KILL at
 // the time kill. The zero time stands for never. If this process ends, the run is killed at once.
 func (w *Watchdog) Tell(group int, term, kill time.Time) {
 	if w.cmd == nil && w.again > 0 && time.Since(w.started) > time.Second {

@@ -30,7 +30,7 @@ func (o order) String() string {
 	return fmt.Sprintf("%d %d %d %s\n", o.run.Group, o.term, o.kill, o.run.Mark)
 }
 
-// instant converts a time to what the clock shows then that all processes share.
+// instant converts a time to the clock that all processes share.
 func instant(t time.Time) time.Duration {
 	if t.IsZero() {
 		return 0
@@ -44,7 +44,7 @@ func now() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// decide returns the signal that is due, or 0, and how long nothing else is.
+// decide returns the signal that is due, or 0, and the time until the next one is due.
 func decide(o order, now time.Duration, termed bool) (syscall.Signal, time.Duration) {
 	next := now + glance
 	if o.kill != 0 {
@@ -61,9 +61,9 @@ func decide(o order, now time.Duration, termed bool) (syscall.Signal, time.Durat
 	return 0, min(next, o.term) - now
 }
 
-// killPause is after what time KILL is sent again, if that has gone on for so long. What is left after a
-// second hangs in the kernel or is another user's, perhaps for hours, and each look at all processes
-// costs time.
+// killPause returns the pause before the next KILL, given how long the killing has lasted. A
+// process that survives a second hangs in the kernel or belongs to another user. That may last for
+// hours, and each scan of all processes costs time.
 func killPause(since time.Duration) time.Duration {
 	if since > time.Second {
 		return glance
@@ -71,7 +71,7 @@ func killPause(since time.Duration) time.Duration {
 	return killAgain
 }
 
-// runWatchdog is all that the process of a [Watchdog] does. It returns the exit code.
+// runWatchdog is the main function of a [Watchdog] process. It returns the exit code.
 func runWatchdog(in io.Reader) int {
 	// systemd ends all processes of a unit together. This one ends with the run.
 	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)

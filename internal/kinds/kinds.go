@@ -43,16 +43,16 @@ type About struct {
 // Title is the plural for a heading.
 func (a About) Title() string { return strings.ToUpper(a.Plural[:1]) + a.Plural[1:] }
 
-// Of is a kind whose things the library describes by a T. Programs get a T as JSON, so its JSON
-// names must stay.
+// Of is a kind of recipe whose state has the type T. Programs get a T as JSON, so its JSON names
+// must stay.
 type Of[T any] struct {
 	About
 	// List returns all that are in use, by name.
 	List func(context.Context, *recipes.Client) ([]T, error)
-	// Get returns one. An unused name has an empty one, and no error.
+	// Get returns the state of one name. An unused name has an empty state, and no error.
 	Get func(ctx context.Context, c *recipes.Client, name string) (T, error)
-	// Watch yields one now and after each change. If it is nil, a Kind calls Get after each change
-	// of the keys.
+	// Watch yields the state of one name, now and after each change. If it is nil, a Kind calls Get
+	// after each change of the keys.
 	Watch func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[T, error]
 }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // pause is the least time between two readings of a list that changes without end.
-// It grows with what a reading takes, so that a stream is idle nine tenths of the time.
+// It grows with the duration of a reading, so that a stream is idle nine tenths of the time.
 const pause = 100 * time.Millisecond
 
 // Reread yields what read returns, now and after each change of the keys under prefix, or

@@ -1,6 +1,5 @@
-// Package leaktest looks for goroutines that a test has left behind. What was
-// told to end may need a while for it on a busy machine, and is waited for; only
-// what stays is a leak.
+// Package leaktest looks for goroutines that a test has left behind. On a busy machine a goroutine
+// may need a while to end, so the package waits. Only a goroutine that stays is a leak.
 package leaktest
 
 import (
@@ -11,8 +10,7 @@ import (
 
 const patience = time.Minute
 
-// Find returns an error that shows the goroutines which do not end, beside those
-// that known lets pass.
+// Find returns an error that shows the goroutines which do not end, except those that known allows.
 func Find(known ...goleak.Option) error {
 	for end := time.Now().Add(patience); ; {
 		err := goleak.Find(known...) // which tries for half a second
@@ -28,7 +26,7 @@ func Main(m goleak.TestingM, known ...goleak.Option) {
 	goleak.VerifyTestMain(tidied{m, known}, known...)
 }
 
-// tidied returns from Run when what will end has ended.
+// tidied makes Run wait for goroutines that are about to end.
 type tidied struct {
 	goleak.TestingM
 	known []goleak.Option
@@ -37,7 +35,7 @@ type tidied struct {
 func (t tidied) Run() int {
 	code := t.TestingM.Run()
 	if code == 0 {
-		Find(t.known...) // an error is found again by who called
+		Find(t.known...) // the caller checks again, and reports the error
 	}
 	return code
 }

@@ -12,8 +12,8 @@ import (
 
 const inside = "QUORATE_TEST_MOUNTS"
 
-// Inside reports whether the test may mount disks. If not, it has run the test again where it
-// may, as root of a namespace, and the caller returns.
+// Inside reports whether the test may mount disks. If not, Inside has already run the test again as
+// root of a namespace, and the caller must return.
 func Inside(t *testing.T) bool {
 	t.Helper()
 	if os.Getenv(inside) != "" {

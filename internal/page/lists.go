@@ -217,8 +217,7 @@ func settings(ctx context.Context, c *recipes.Client, s Section, now time.Time) 
 	}), err
 }
 
-// applied is how many of those that say what they have applied have that version, and what
-// keeps the others.
+// applied says how many of the reporting instances have that version, and why the others do not.
 func applied(i setting.Info, agents []recipes.ServiceInfo) Cell {
 	var all int
 	var behind []string
@@ -262,7 +261,7 @@ func schedules(ctx context.Context, c *recipes.Client, s Section, now time.Time)
 
 func fence(c recipes.Contender) Cell { return Fixed(fmt.Sprint(c.Fence)) }
 
-// owner is who that is. What etcdctl left has only a key.
+// owner names the owner of a claim. A claim of etcdctl has only a key.
 func owner(c recipes.Contender) string { return cmp.Or(c.Owner, c.Key) }
 
 func waiting(all []recipes.Contender) Cell { return number(len(all), some(all)...) }
@@ -284,8 +283,8 @@ func few(names []string) []string {
 	return names
 }
 
-// legible undoes what encoding/json does to < > & for the sake of pages. A backslash that
-// was there before is two, which are passed over.
+// legible undoes the escaping of < > & by encoding/json. A backslash of the original text is
+// doubled in JSON, so pairs of backslashes are skipped.
 var legible = strings.NewReplacer(`\\`, `\\`, `\u003c`, "<", `\u003e`, ">", `\u0026`, "&")
 
 // short is the beginning of a text that may be long.

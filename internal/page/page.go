@@ -1,10 +1,10 @@
-// Package page shows people how a cluster is: one page of HTML, for whoever has a
-// browser and no shell at hand.
+// Package page shows the state of a cluster as one HTML page, for people who have a browser but no
+// shell.
 //
-// It only reads, and needs nothing but the node: no fonts, pictures or scripts of
-// others. Its links are relative, so it works under any prefix. All text of users stays
-// text: html/template escapes it, <bdi> keeps its direction to itself, and the
-// Content-Security-Policy runs no script and applies no style but the page's own.
+// It only reads, and needs nothing but the node: no external fonts, pictures or scripts. Its links
+// are relative, so it works under any prefix. All text of users stays text: html/template escapes
+// it, <bdi> keeps its direction to itself, and the Content-Security-Policy runs no script and
+// applies no style but the page's own.
 package page
 
 import (
@@ -37,8 +37,8 @@ var (
 		"'; base-uri 'none'; form-action 'none'; frame-ancestors 'self'"
 )
 
-// turns makes characters visible that turn the direction of writing: with them a name can look like
-// another one.
+// turns makes the characters visible that change the writing direction. They could make one name
+// look like another.
 var turns = strings.NewReplacer("\u202a", `\u202a`, "\u202b", `\u202b`, "\u202c", `\u202c`, "\u202d", `\u202d`, "\u202e", `\u202e`,
 	"\u2066", `\u2066`, "\u2067", `\u2067`, "\u2068", `\u2068`, "\u2069", `\u2069`)
 
@@ -91,8 +91,8 @@ func Handler(look func(context.Context) Node, etcd func() *clientv3.Client, show
 	})
 }
 
-// Refuse answers with a page that says why there is no other. One that is open in a
-// browser shows it above what it had, and goes on by itself.
+// Refuse answers with an error page. A status page that is already open shows the error above its
+// last content, and recovers by itself.
 func Refuse(w http.ResponseWriter, code int, p problem.Problem) {
 	view{Node: Node{Verdict: "No answer"}, At: time.Now(), Trouble: &p}.write(w, code)
 }

@@ -17,14 +17,14 @@ type Section struct {
 	Folded  bool     // on a phone only its heading is shown, until somebody asks for more
 }
 
-// maxRows bounds a table, and with it what a page that is open all night costs.
+// maxRows bounds a table, and so the cost of a page that stays open all night.
 const maxRows = 500
 
 // Count is how many there are.
 func (s Section) Count() int { return len(s.Rows) + s.Left }
 
-// A Cell is text, and more about it in smaller letters. Each string is somebody's, and
-// keeps its own direction of writing.
+// A Cell is text, and more about it in smaller letters. Each string may come from a user, and keeps
+// its own writing direction.
 type Cell struct {
 	Main, More []string
 	Short      bool // Main is a number or a time, which is not broken into lines

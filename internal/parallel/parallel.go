@@ -1,11 +1,11 @@
-// Package parallel lets tests that wait do so beside each other.
+// Package parallel runs more tests at a time in packages whose tests mostly wait.
 package parallel
 
 import "flag"
 
-// Tests are those of a package that wait for clocks, rounds and other processes,
-// not for processors: eight of the parallel ones run at a time, unless -parallel
-// says otherwise. It stands in for the [testing.M] of a TestMain.
+// Tests wraps the tests of a package that mostly wait for timers and other processes. Eight
+// parallel tests run at a time, unless -parallel says otherwise. It stands in for the [testing.M]
+// of a TestMain.
 type Tests struct {
 	M interface{ Run() int }
 }

@@ -12,10 +12,10 @@ type Piece struct {
 }
 
 var (
-	// begins finds a program where an advice names one: at its start, behind a mark, or behind a word
-	// such as "see".
+	// begins matches the start of a command in advice: at the beginning, after punctuation, or
+	// after a word such as "see".
 	begins = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on) )(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
-	// prose are the words that go on with the sentence behind a command.
+	// prose lists the words that end a command and continue the sentence.
 	prose = strings.Fields("again and both first for here if in it lists needs on once or says shows then there to until when where which who with")
 )
 
@@ -71,7 +71,8 @@ func ends(s string) bool {
 	return false
 }
 
-// end returns where in s a command ends: where stop says so outside of what is quoted for a shell.
+// end returns the index in s at which a command ends. That is the first place outside shell quotes
+// for which stop is true.
 func end(s string, stop func(string) bool) int {
 	quoted, escapes := false, false // within '…', and within $'…'
 	for i := 0; i < len(s); i++ {

@@ -10,8 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-// Word is s as one word for a shell, quoted if it needs it: what Do says can be
-// pasted, whatever a lock or a directory is called.
+// Word returns s as one shell word, quoted if necessary. So the commands in advice can be pasted,
+// whatever a lock or a directory is called.
 func Word(s string) string {
 	if strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-+:@") == "" && s != "" {
 		return s
@@ -23,7 +23,7 @@ func Word(s string) string {
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// Name is s as an argument of peer, where one that begins with - comes after --.
+// Name returns s as an argument of peer. It puts -- before a name that begins with -.
 func Name(s string) string {
 	if strings.HasPrefix(s, "-") {
 		return "-- " + Word(s)
@@ -31,12 +31,12 @@ func Name(s string) string {
 	return Word(s)
 }
 
-// AsNew is what becomes of a node whose data directory was emptied. Who empties a second
-// one before the first is back may end the cluster.
+// AsNew says what happens to a node whose data directory was emptied. Emptying a second node before
+// the first is back may destroy the cluster.
 const AsNew = "the node comes back as a new one and gets a copy of the data; do so on one node at a time"
 
-// Writable is how a person lets this process write into dir, which err keeps it from.
-// It names the user by number: who mends it is most likely root, and not the one who runs it.
+// Writable returns advice on making dir writable for this process; err is the error of the failed
+// write. The advice names the user by number, since root will most likely run the command.
 func Writable(dir string, err error) string {
 	if errors.Is(err, syscall.EROFS) {
 		return "mount that disk for writing, or name " + Word(dir) + " in ReadWritePaths= of the unit"

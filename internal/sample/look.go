@@ -76,8 +76,8 @@ func byName[T any](list []T, name func(T) string) map[string]T {
 	return all
 }
 
-// Missing says what of the picture want is not in got, or differs. Both are pictures as
-// JSON: a later version may tell more.
+// Missing lists the parts of the picture want that got lacks or has differently. Both are pictures
+// as JSON: a later version may tell more.
 func Missing(want, got []byte) ([]string, error) {
 	var w, g any
 	if err := json.Unmarshal(want, &w); err != nil {

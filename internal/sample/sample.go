@@ -1,6 +1,6 @@
-// Package sample stores data of every recipe, and says later whether all of it is there
-// and of use. It is built into programs of the first version that promises to be readable
-// for ever and of all that came since, so it uses only what that one had.
+// Package sample stores data of every recipe, and checks later that all of it is there and usable.
+// It is compiled against every version since the first one with a stable data format. So it uses
+// only the API of that first version.
 package sample
 
 import (

@@ -17,8 +17,8 @@ type use struct {
 	before Picture
 }
 
-// Use goes on with the data as another process: while the sample's process may live it
-// respects what that holds, then it ends all leases, and takes everything over.
+// Use works with the data as another process would. First it checks that the sample's locks are
+// still held. Then it revokes all leases, and takes everything over.
 func Use(ctx context.Context, c *recipes.Client) error {
 	before, err := Look(ctx, c)
 	if err != nil {
@@ -103,8 +103,7 @@ func (u use) election() error {
 	return l.Resign(u.ctx)
 }
 
-// queues: all is delivered in order and once, and what was refused comes when a person
-// wants it.
+// queues: each item is delivered once and in order, and a dead letter is delivered after a requeue.
 func (u use) queues() error {
 	dead, paused := recipes.NewQueue[string](u, "dead"), recipes.NewQueue[string](u, "paused")
 	if err := errors.Join(dead.Requeue(u.ctx, u.before.Dead[0].ID), paused.Resume(u.ctx)); err != nil {
@@ -154,7 +153,7 @@ func (u use) gates() error {
 	return nil
 }
 
-// registry: who is gone is not told of any more.
+// registry: an instance that is gone is no longer listed.
 func (u use) registry() error {
 	r, err := u.Register(u.ctx, recipes.Instance{Service: "web", ID: "one", Addr: "10.0.0.3:80"})
 	if err != nil {

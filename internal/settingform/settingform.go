@@ -76,7 +76,8 @@ func Replace(key string, now []byte, version int64, next string) []clientv3.Op {
 	}
 	ops = append(ops, clientv3.OpPut(Former(key, version), string(now)))
 	if version > Kept {
-		// One goes each time. A range from the first on would walk over all that have gone until etcd compacts.
+		// Each write deletes one old version. A range delete from the first version would walk over
+		// all deleted keys until etcd compacts.
 		ops = append(ops, clientv3.OpDelete(Former(key, version-Kept)))
 	}
 	return ops

@@ -35,9 +35,9 @@ func Poke(c chan<- struct{}) {
 	}
 }
 
-// Until waits until look says ready, or ctx ends. It also returns trouble, but only if look
-// reports it again after the wait began: older trouble may be over, and the first report may
-// still concern an older request.
+// Until waits until look says ready, or ctx ends. It also returns an error that look reports, but
+// only if look reports it again after the wait began. An older error may be over, and the first
+// report may still concern an older request.
 func Until(ctx context.Context, look func() (ready bool, moved <-chan struct{}, trouble error)) error {
 	for news := 0; ; news++ {
 		ready, moved, trouble := look()

@@ -30,10 +30,10 @@ func Supported() error {
 	return nil
 }
 
-// Always has every reading of the clock be wrong, but one in a billion.
+// Always makes every reading of the clock wrong, except one in a billion.
 const Always = -1
 
-// Swinging has readings be wrong for an eighth of a second, and right for the next.
+// Swinging makes readings wrong for an eighth of a second, and right for the next.
 const Swinging = 1 << 27 // of the nanoseconds in a second
 
 // A Clock is that of one process.

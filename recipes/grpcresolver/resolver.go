@@ -7,8 +7,8 @@
 //		grpc.WithNoProxy(), // else gRPC obeys HTTPS_PROXY on the way to the instances
 //		grpc.WithTransportCredentials(creds))
 //
-// Connections follow who serves. While the cluster is away, and after the client
-// was closed, gRPC goes on with the instances that were known last.
+// Connections follow the instances that serve. While the cluster is unreachable, and after the
+// client was closed, gRPC keeps using the last known instances.
 package grpcresolver
 
 import (
@@ -75,8 +75,8 @@ func (*follower) follow(ctx context.Context, cc resolver.ClientConn, s *recipes.
 			cc.ReportError(fresh.Err) // no instance was ever known
 			continue
 		}
-		// gRPC returns an error if it cannot use the list, because that is empty, say. The list
-		// is right all the same.
+		// gRPC returns an error if it cannot use the list, for example an empty one. The list is
+		// still correct.
 		_ = cc.UpdateState(state(serving(all, zone)))
 	}
 }

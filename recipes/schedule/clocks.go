@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// clocks says which slots the clocks of the machines have reached. Whoever waits for a second
-// clock claims its slot here. A machine that finds the claim of another, and whose clock has
+// clocks says which slots the clocks of the machines have reached. A machine that waits for a
+// second clock claims its slot here. A machine that finds the claim of another, and whose clock has
 // reached that slot too, agrees.
 type clocks struct {
 	Version int       `json:"v"`
@@ -34,11 +34,11 @@ func (m machine) is(o machine) bool {
 	return m.name == o.name
 }
 
-// near is by how much right clocks may differ.
+// near is the largest difference between correct clocks.
 const near = time.Minute
 
-// reach returns what a machine makes of the record when its clock shows now and its newest slot
-// is slot, which is the zero time if it waits for none. It returns c itself if nothing changes.
+// reach returns the record as a machine updates it. now is the machine's clock. slot is its newest
+// slot, or the zero time if it waits for none. It returns c itself if nothing changes.
 func (c clocks) reach(me machine, now, slot time.Time) clocks {
 	other := c.claimedBeside(me)
 	ahead := c.Agreed.Sub(now) > near
@@ -49,7 +49,7 @@ func (c clocks) reach(me machine, now, slot time.Time) clocks {
 	}
 	if slot.After(c.Agreed) && other && !c.Slot.Before(slot) {
 		// The other is further ahead. Its claim does not stay, since its clock may be wrong; if it
-		// still means it, it claims again.
+		// still wants the slot, it claims again.
 		c.By, c.Node, c.Slot, c.Agreed = me.name, me.node, slot, slot
 	}
 	if slot.After(c.Agreed) || ahead && !slot.IsZero() {
@@ -63,7 +63,7 @@ func (c clocks) claimedBeside(me machine) bool {
 	return c.By != "" && !me.is(machine{c.Node, c.By})
 }
 
-// begins reports whether a slot may begin. One long before Agreed may not: a later one has taken
+// begins reports whether a slot may begin. A slot long before Agreed may not: a later one has taken
 // its place, and the clock that reaches it now is late.
 func (c clocks) begins(slot time.Time) bool {
 	return !slot.After(c.Agreed) && c.Agreed.Sub(slot) <= near
@@ -117,7 +117,7 @@ func (r *runner) agreed(ctx context.Context, now, slot time.Time) (bool, error) 
 	return r.alone(ctx)
 }
 
-// readClocks returns the record and its revision. What is not readable is no claim.
+// readClocks returns the record and its revision. An unreadable record counts as no claim.
 func readClocks(kvs []*mvccpb.KeyValue) (c clocks, mod int64) {
 	if len(kvs) > 0 {
 		mod = kvs[0].ModRevision

@@ -8,17 +8,18 @@ import (
 	"time"
 )
 
-// Cron reads a line of cron: five fields for the minute, the hour, the day of the month, the month
-// and the day of the week, or @yearly, @monthly, @weekly, @daily or @hourly. Times are in UTC. With
-// a zone before it, as in "TZ=Europe/Berlin 30 2 * * *", they are in that zone.
+// Cron reads a cron line: five fields for the minute, the hour, the day of the month, the month and
+// the day of the week, or @yearly, @monthly, @weekly, @daily or @hourly. Times are in UTC. With a
+// zone before it, as in "TZ=Europe/Berlin 30 2 * * *", they are in that zone.
 //
-// The days are those of Debian's cron. If both fields for days are restricted, either is enough. A
-// field that begins with * is not restricted, so "*/2" for the day and "1" for the weekday mean the
+// Days work as in Debian's cron. If both fields for days are restricted, either is enough. A field
+// that begins with * is not restricted, so "*/2" for the day and "1" for the weekday mean the
 // Mondays with an odd date.
 //
-// So are the nights when clocks change. A job at set hours and minutes runs once in each night: the
-// first time that its hour comes, or right after an hour that is left out. If the field for hours or
-// minutes begins with *, the job runs whenever the clock shows such a time.
+// The nights when clocks change also work as in Debian's cron. A job at set hours and minutes runs
+// once in each night: the first time that its hour comes, or right after an hour that is left out.
+// If the field for hours or minutes begins with *, the job runs whenever the clock shows such a
+// time.
 func Cron(line string) (When, error) {
 	line = strings.Trim(strings.Join(strings.Fields(plainText.Replace(line)), " "), "'\"` ")
 	zone := time.UTC
@@ -46,7 +47,7 @@ func Cron(line string) (When, error) {
 		if len(texts) == 6 {
 			why += "; leave out seconds and years"
 		}
-		return nil, fmt.Errorf("it has %d fields, and a line of cron has 5: %s", len(texts), why)
+		return nil, fmt.Errorf("it has %d fields, and a cron line has 5: %s", len(texts), why)
 	}
 	var sets [5]uint64
 	for i, f := range fields {
@@ -66,7 +67,7 @@ func Cron(line string) (When, error) {
 	return c, nil
 }
 
-// plainText undoes what pages and word processors make of a line.
+// plainText undoes the typographic changes of web pages and word processors.
 var plainText = strings.NewReplacer("\u00a0", " ", "\u200b", "", "\ufeff", "", "–", "-", "−", "-", "‑", "-", "∗", "*", "’", "'", "‘", "'", "“", `"`, "”", `"`)
 
 var shorthands = map[string]string{
@@ -76,7 +77,7 @@ var shorthands = map[string]string{
 
 func zoneOf(name string) (*time.Location, error) {
 	if strings.EqualFold(name, "local") {
-		return nil, errors.New("the zone Local is another one on each machine; write its name, such as Europe/Berlin")
+		return nil, errors.New("the zone Local may differ between machines; write its name, such as Europe/Berlin")
 	}
 	zone, err := time.LoadLocation(name)
 	if err != nil {
@@ -131,7 +132,7 @@ func (f field) read(text string) (set uint64, err error) {
 			}
 		}
 		if low > high && !f.anywhere {
-			return 0, fmt.Errorf("%s goes down; write the lower number first", span)
+			return 0, fmt.Errorf("the range %s is backwards; write the lower number first", span)
 		}
 		if low > high {
 			high += last - f.low + 1
@@ -179,7 +180,7 @@ func (f field) value(text string) (int, error) {
 	return 0, fmt.Errorf("%q is not known; write %d to %d%s", text, f.low, f.high, names)
 }
 
-// elsewhere has the marks of other schedulers.
+// elsewhere lists the special characters of other schedulers.
 var elsewhere = []struct{ mark, means, instead string }{
 	{"#", "the first, second … such day of a month", "name the weekday alone, and have the job look at the date"},
 	{"L", "the last day", "write 28, which all months have, or 1 for the day after"},
@@ -209,11 +210,11 @@ type cron struct {
 	moving bool // it goes by what the clock shows, however often it shows that
 }
 
-// A zone whose clocks are changed by more, as where a country goes over the date line, has no such
-// night: the days are others.
+// A larger change of the clock, as when a country moves across the date line, is not daylight
+// saving time: the date itself changes.
 const longestChange = 3 * time.Hour
 
-// horizon is longer than it takes until any day comes again, such as a Monday in February with a 29.
+// horizon is longer than the gap between any two matching days, such as two Mondays on 29 February.
 const horizon = 45 * 366 * 24 * time.Hour
 
 // Next looks through the times between two changes of the clock, in which one offset holds. There

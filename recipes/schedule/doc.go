@@ -28,8 +28,8 @@
 //     clock counts. If one of them dies right before a slot, that begins when the lease of the
 //     dead one has ended. A machine that is alone goes by its own clock;
 //   - a single run of a slot if clocks differ by more than a day;
-//   - that the times of one build alone count, while two builds with different times run. Both
-//     times run then, up to ten seconds late.
+//   - a single set of times while two builds with different times run. The job then runs at the
+//     times of both, up to ten seconds late.
 //
 // Machines are told apart by the nodes that their processes use. Where a client knows no node, the
 // name of the machine counts, which is its owner without the process ID. See [recipes.Options].
@@ -37,7 +37,7 @@
 // # Times
 //
 // [Every] counts in UTC, and [Cron] reads a line of cron, also in a zone with summer time. A schedule
-// of a cron library, such as netresearch/go-cron or robfig/cron/v3, is a [When] as it is. It is asked
-// in UTC, whatever the zone of the process. Look what such a library does in the nights when clocks
-// change: an hour comes twice in one of them, and is left out in another.
+// of a cron library, such as netresearch/go-cron or robfig/cron/v3, is a [When] without any change.
+// It is called with UTC times, whatever the zone of the process. Check what such a library does in
+// the nights when clocks change: an hour comes twice in one of them, and is left out in another.
 package schedule

@@ -19,9 +19,9 @@ const (
 	firstPause = 20 * time.Millisecond
 )
 
-// feed puts each slot into the queue when it is due, until ctx ends or there are no more; it
-// reports whether that is so. All processes do the same: the slot is the item's ID, so the queue
-// has it once.
+// feed puts each slot into the queue when it is due, until ctx ends or there are no more. It
+// reports whether the slots have run out. All processes do the same: the slot is the item's ID, so
+// the queue has it once.
 func (r *runner) feed(ctx context.Context) (over bool) {
 	seen := r.begin(ctx)
 	pause := firstPause
@@ -70,7 +70,7 @@ func (r *runner) newest(seen, now time.Time) (slot time.Time) {
 }
 
 // enqueue reports whether the slot is in the queue, or was. Its ID is remembered until the next
-// slot and a day more, so that a clock which is late by less begins no second run.
+// slot and a day more, so a clock that is less than a day late starts no second run.
 func (r *runner) enqueue(ctx context.Context, slot time.Time) bool {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

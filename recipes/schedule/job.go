@@ -57,7 +57,7 @@ func (r *runner) tellBegin(ctx context.Context, d *recipes.Delivery[task], last 
 }
 
 // overtaken reports whether a later slot was run already: two processes may put theirs into the
-// queue at the same time. One that is much later was run by clocks that were wrong, and says nothing.
+// queue at the same time. A much later slot is ignored, since wrong clocks caused it.
 func (r *runner) overtaken(ctx context.Context, slot time.Time) bool {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -70,10 +70,10 @@ func (r *runner) overtaken(ctx context.Context, slot time.Time) bool {
 	return by > 0 && by <= near
 }
 
-// leftOut reports whether a slot is not to be run any more: it is too late, or a later one waits
-// in the queue. The queue says so, and no clock, which may be wrong. Where slots come as fast as
-// they are left out, a later one always waits: so the one is run that was the newest when this
-// process began to leave out.
+// leftOut reports whether a slot must be skipped: it is too late, or a later one waits in the
+// queue. It asks the queue for that, because a clock may be wrong. If slots come as fast as they
+// are skipped, a later one always waits. So the process runs the slot that was the newest when it
+// began to skip.
 func (r *runner) leftOut(ctx context.Context, slot time.Time) bool {
 	if r.opt.Late > 0 && r.now().Sub(slot) > r.opt.Late {
 		return true

@@ -17,7 +17,7 @@ import (
 )
 
 // ErrNotFound: there is no schedule of that name.
-// Why: no process has run it yet, or the name is another one.
+// Why: no process has run it yet, or it has another name.
 // Do: look at List, or start a program that runs it.
 var ErrNotFound = errors.New("no such schedule")
 

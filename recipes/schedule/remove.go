@@ -16,10 +16,10 @@ import (
 // Do: end these processes, or have them run it under another name, and remove it then.
 var ErrRunning = errors.New("schedule still run")
 
-// Remove forgets a schedule that no process runs any more, since it was renamed, say: its times, its
-// last run, and the queue schedule/<name> with all that waits there. The error wraps ErrRunning if a
-// process runs it, and ErrNotFound if there is none of that name. A process that died runs it until
-// its lease has ended.
+// Remove forgets a schedule that no process runs any more, for example after it was renamed. It
+// deletes its times, its last run, and the queue schedule/<name> with all items. The error wraps
+// ErrRunning if a process runs it, and ErrNotFound if there is none of that name. A dead process
+// counts as running it until its lease has ended.
 func Remove(ctx context.Context, src recipes.Source, name string) error {
 	r := &runner{c: src.Recipes(), name: name}
 	if err := r.remove(ctx); err != nil {

@@ -21,8 +21,8 @@ type When interface {
 	Next(t time.Time) time.Time
 }
 
-// Every is due at the full multiples of d, in UTC: every hour on the hour, every 24 hours at
-// midnight. d is at least a second.
+// Every is due at whole multiples of d, in UTC: every hour on the hour, every 24 hours at midnight.
+// d is at least a second.
 func Every(d time.Duration) When { return every(d) }
 
 type every time.Duration
@@ -56,7 +56,7 @@ type Options struct {
 type Job struct {
 	Slot      time.Time // when it was due, in UTC; not when it began
 	Attempt   int       // 1, and one more for each process that died in a run of this slot
-	Triggered bool      // it was asked for by Trigger, and Slot is when
+	Triggered bool      // Trigger asked for it, and Slot is the time of that call
 
 	d   *recipes.Delivery[task]
 	ops []clientv3.Op
@@ -95,7 +95,7 @@ const mostStarts = 3 // of one slot, by processes that died in its run
 // Only if ctx had ended by then does the slot go to another process.
 //
 // src is a node or a *recipes.Client. The error wraps recipes.ErrOption if the times of when
-// depend on when one asks, or come more often than once a second.
+// depend on the moment of asking, or come more often than once a second.
 func Run(ctx context.Context, src recipes.Source, name string, when When, do func(ctx context.Context, job *Job) error, opts ...Options) error {
 	r, err := newRunner(src.Recipes(), name, when, opts)
 	if err != nil {
@@ -158,7 +158,7 @@ func newRunner(c *recipes.Client, name string, when When, opts []Options) (*runn
 	case name == "":
 		return nil, fmt.Errorf("a schedule without a name: %w: give it one", recipes.ErrName)
 	case when == nil:
-		return nil, fmt.Errorf("schedule %q: %w: it has no times; give it Every(time.Hour), say", name, recipes.ErrOption)
+		return nil, fmt.Errorf("schedule %q: %w: it has no times; give it some, such as Every(time.Hour)", name, recipes.ErrOption)
 	case r.opt.Late < 0:
 		return nil, fmt.Errorf("schedule %q: %w: Late is negative; leave it out", name, recipes.ErrOption)
 	}
@@ -177,7 +177,7 @@ func (r *runner) checkTimes() error {
 		return fmt.Errorf("schedule %q: %w: the time after %v is %v, which is not later; give Every at least a second", r.name, recipes.ErrOption, now, next)
 	}
 	if !r.next(next.Add(-time.Nanosecond)).Equal(next) {
-		return fmt.Errorf("schedule %q: %w: its times depend on when one asks, so each process would have others; use Every or a cron expression with set times", r.name, recipes.ErrOption)
+		return fmt.Errorf("schedule %q: %w: its times depend on the moment of asking, so each process would get different times; use Every or a cron expression with set times", r.name, recipes.ErrOption)
 	}
 	if after := r.next(next); !after.IsZero() && after.Sub(next) < time.Second {
 		return fmt.Errorf("schedule %q: %w: it is due every %v; give it at least a second", r.name, recipes.ErrOption, after.Sub(next))

@@ -12,10 +12,10 @@ import (
 )
 
 // WatchAll yields all settings whose names begin with prefix, by one watch: first all of them,
-// then those that have changed, by name. The prefix ends in a separator, as "ingress/". What is
-// not good is left out, and the error says why; it also says so while the cluster does not
-// answer. A setting whose key vanished is not mentioned: only a version with Deleted ends one. It
-// ends with ctx, or when the client is closed.
+// then those that have changed, by name. The prefix ends in a separator, as "ingress/". Invalid
+// values are left out, and the error says why; it also says so while the cluster does not answer. A
+// setting whose key vanished is not mentioned: only a version with Deleted ends one. It ends with
+// ctx, or when the client is closed.
 func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def T) iter.Seq2[map[string]Version[T], error] {
 	return func(yield func(map[string]Version[T], error) bool) {
 		known := map[string]int64{} // revisions

@@ -34,18 +34,18 @@ func stampOf(value []byte) stamp {
 	return stamp{h.Version, h.Write}
 }
 
-// Apply calls f for the newest version of the setting, now and after each change, and says in the
-// registration me what became of it; see [Setting.Applied]. me may be nil. Calls of f come one at
-// a time, and versions that are replaced meanwhile are skipped. After an error f is called again,
+// Apply calls f for the newest version of the setting, now and after each change, and reports the
+// result in the registration me; see [Setting.Applied]. me may be nil. Calls of f come one at a
+// time, and versions that are replaced meanwhile are skipped. After an error f is called again,
 // after 1 s, then 2, 4, up to 30 s, or at once when there is a newer version. An error that wraps
 // ErrRefused tells [Setting.Settled] that f will not take this version.
 //
-// f is called only for what somebody has set, and only while the cluster answers: if nothing was
-// ever set, if the store was emptied, or if there is no majority, this process goes on with what
-// it has. A deletion is a version too: Deleted is set then, and Value is the default.
+// f is called only for versions that somebody has written, and only while the cluster answers: if
+// nothing was ever set, if the store was emptied, or if there is no majority, this process keeps
+// its current value. A deletion is a version too: Deleted is set then, and Value is the default.
 //
 // Apply returns when ctx ends or the client is closed; the error says which. It also returns if
-// the registration has no room for what became of one more setting; about 300 fit.
+// the registration has no room for the report on one more setting; about 300 fit.
 func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func(ctx context.Context, v Version[T]) error) error {
 	if s.err != nil {
 		return s.err
@@ -77,8 +77,8 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 	}
 }
 
-// due waits for another version than the one that was tried, or after so many fails for the time
-// to try it again.
+// due waits for a version other than the one that was tried. After failures it also returns when
+// the next retry is due.
 func (s *Setting[T]) due(ctx context.Context, tried stamp, fails int) (*shown[T], error) {
 	if fails > 0 {
 		tctx, cancel := context.WithTimeout(ctx, min(time.Second<<min(fails-1, 10), retryMost))
@@ -92,8 +92,8 @@ func (s *Setting[T]) due(ctx context.Context, tried stamp, fails int) (*shown[T]
 	return s.standing(ctx, tried)
 }
 
-// standing waits until the cluster has another version than that. What a copy shows that does
-// not follow the cluster, or of a store that was emptied, does not count.
+// standing waits until the cluster has another version than that. It ignores a stale copy, and a
+// store that was emptied.
 func (s *Setting[T]) standing(ctx context.Context, but stamp) (*shown[T], error) {
 	for _, fresh := range s.keys.Watch(ctx) {
 		if errors.Is(fresh.Err, recipes.ErrClosed) {
@@ -107,7 +107,7 @@ func (s *Setting[T]) standing(ctx context.Context, but stamp) (*shown[T], error)
 	return nil, ctx.Err()
 }
 
-// say writes into the registration what became of a version.
+// say reports the result for a version in the registration.
 func (s *Setting[T]) say(me *recipes.Registration, v stamp, why error) error {
 	if me == nil {
 		return nil
@@ -139,32 +139,34 @@ func (s *Setting[T]) label() string {
 }
 
 // Applied returns nil once all instances of the service have applied that version of the setting,
-// or a later one, by [Setting.Apply]. There must be at least one. All that are registered count,
-// whoever they are: give the agents of a setting a service of their own.
+// or a later one, by [Setting.Apply]. There must be at least one. Every registered instance counts,
+// so give the agents of a setting a service of their own.
 //
 // If ctx ends first, the error wraps ctx's error and names those that are behind or failed. It
-// wraps ErrChanged if the setting has not come to that version, because the store was lost, say.
+// wraps ErrChanged if the setting has not reached that version, for example because the store was
+// lost.
 //
 // An agent that died counts until its registration ends, which takes its TTL. One that is cut off
 // for longer than that may still use an older version.
 //
-// Applied also waits for agents that refuse the version, since a person may mend them, or set a
-// later one; Settled does not.
+// Applied also waits for agents that refuse the version, since a person may fix them, or set a
+// later version; Settled does not.
 func (s *Setting[T]) Applied(ctx context.Context, service *recipes.Service, version int64) error {
 	return s.follow(ctx, service, version, false)
 }
 
-// Settled is [Setting.Applied] for a controller that takes back what agents cannot use. As soon as
-// one of them refuses that version or a later one, Settled returns an error that wraps ErrRefused,
-// and says who refuses it and why.
+// Settled is [Setting.Applied] for a controller that rolls back versions which agents cannot use.
+// As soon as one of them refuses that version or a later one, Settled returns an error that wraps
+// ErrRefused, and says who refuses it and why.
 //
-// An agent refuses what does not decode as its type, what Validate refuses, and what the function
-// that it gave to [Setting.Apply] returns an error for that wraps ErrRefused. Any other error may
-// pass, so Settled waits on, as it does for agents of builds that do not have Settled yet.
+// An agent refuses a version in three cases: it does not decode as the agent's type, Validate
+// refuses it, or the function given to [Setting.Apply] returns an error that wraps ErrRefused. Any
+// other error may be temporary, so Settled keeps waiting. It also keeps waiting for agents of
+// builds that do not have Settled yet.
 //
-// What an agent refused stands until its registration ends, also if it has died, since nobody can
-// tell that from silence. After you have replaced such an agent, set the value again: the new
-// version is refused only by those who live.
+// An agent's refusal counts until its registration ends. That is so even if the agent has died,
+// since a dead agent looks like a silent one. After you have replaced such an agent, set the value
+// again: the new version can only be refused by live agents.
 func (s *Setting[T]) Settled(ctx context.Context, service *recipes.Service, version int64) error {
 	return s.follow(ctx, service, version, true)
 }
@@ -211,7 +213,8 @@ func (s *Setting[T]) refuses(version int64) func(recipes.Instance) bool {
 	}
 }
 
-// refusal returns an error if one of all refuses the version, and what it says stands.
+// refusal returns an error if any instance refuses the version, and the refused write is still in
+// the store.
 func (s *Setting[T]) refusal(all []recipes.Instance, version int64, stands func(recipes.Applied) (bool, error)) error {
 	var who []string
 	for _, in := range all {
@@ -236,7 +239,7 @@ func (s *Setting[T]) refusal(all []recipes.Instance, version int64, stands func(
 	}, Err: ErrRefused}
 }
 
-// late says who has not applied the version, by their own words.
+// late lists the instances that have not applied the version, going by their reports.
 func (s *Setting[T]) late(all []recipes.Instance, version int64) (who []string) {
 	for _, in := range all {
 		switch a, told := in.Applied[s.label()]; {
@@ -251,8 +254,8 @@ func (s *Setting[T]) late(all []recipes.Instance, version int64) (who []string) 
 	return who
 }
 
-// behind asks the cluster who has not applied the version. The store is read after what the
-// instances say.
+// behind asks the cluster who has not applied the version. It reads the instances' reports first,
+// and then the store.
 func (s *Setting[T]) behind(ctx context.Context, service *recipes.Service, version int64, settled bool) (who []string, err error) {
 	info, err := service.Info(ctx)
 	if err != nil {
@@ -284,9 +287,9 @@ func (s *Setting[T]) behind(ctx context.Context, service *recipes.Service, versi
 	return who, nil
 }
 
-// standingWrites returns whether the very write that an instance speaks of is in the store: in a
-// store that was lost, versions begin at 1 again. It reads each version once, however many speak
-// of it. See written for its error.
+// standingWrites returns whether the exact write that an instance reports is in the store: in a
+// store that was lost, versions begin at 1 again. It reads each version once, however many
+// instances report it. See written for its error.
 func (s *Setting[T]) standingWrites(ctx context.Context, least int64) func(recipes.Applied) (bool, error) {
 	known := map[int64]stamp{}
 	return func(a recipes.Applied) (bool, error) {
@@ -302,8 +305,8 @@ func (s *Setting[T]) standingWrites(ctx context.Context, least int64) func(recip
 	}
 }
 
-// absent says who is missing among all that are registered, though this process still lists it.
-// In a cluster that was set up anew, live agents register again one after the other.
+// absent names the instances that this process still lists, but that are not registered. In a
+// recreated cluster, live agents register again one after the other.
 func absent(service *recipes.Service, all []recipes.Instance) (who []string) {
 	registered := map[string]bool{}
 	for _, in := range all {
@@ -346,7 +349,7 @@ func (s *Setting[T]) notApplied(ctx context.Context, version int64, who []string
 	}, Err: ctx.Err()}
 }
 
-// some joins what is said of agents, of the first ones if they are many.
+// some joins the texts about agents. If there are many, it takes only the first ones.
 func some(who []string) string {
 	if more := len(who) - mostNamed; more > 0 {
 		who = append(who[:mostNamed:mostNamed], fmt.Sprintf("and %d more", more))

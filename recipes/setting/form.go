@@ -77,7 +77,7 @@ func has(m map[string]json.RawMessage, name string) bool {
 	return false
 }
 
-// over returns the object body with those fields that it lacks.
+// over returns the JSON object body, with its missing fields filled in.
 func over(body []byte, fields map[string]json.RawMessage) []byte {
 	own := fieldsOf(body)
 	if own == nil || len(fields) == 0 {
@@ -137,7 +137,7 @@ func (f form[T]) encode(v T) ([]byte, error) {
 }
 
 // keep adds to next the fields of old that T does not have, so that an older build's update
-// does not lose what a newer one has set. was is old's value as this build writes it.
+// does not lose fields that a newer build has set. was is old's value as this build writes it.
 func (f form[T]) keep(old, was, next []byte) []byte {
 	foreign, known := fieldsOf(old), fieldsOf(was)
 	if f.fields == nil || foreign == nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // History returns the versions that are kept, the newest first: the present one, and up to 20
-// before. Those that are not good are left out.
+// before. Invalid versions are left out.
 func (s *Setting[T]) History(ctx context.Context) ([]Version[T], error) {
 	kvs, err := s.stored(ctx)
 	if err != nil {

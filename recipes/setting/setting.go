@@ -1,11 +1,11 @@
-// Package setting keeps values that all processes of a program go by: limits, switches, the
+// Package setting keeps values that all processes of a program share: limits, switches, the
 // configuration of a fleet. Each process has a copy, so reading one costs nothing, and sees a
 // change at once. Every change is a version: it can be looked up, and rolled back.
 //
-// Promised: versions of a setting grow by one, whoever writes and whatever becomes of answers. A
-// running process never falls back to the default because the cluster is away, or because its
-// store was emptied: only Delete does that. A value that does not decode, or that Validate
-// refuses, is not shown; the last good one stays.
+// Promised: versions of a setting grow by one, whichever process writes, and even if answers are
+// lost. A running process never falls back to the default because the cluster is unreachable, or
+// because its store was emptied: only Delete does that. A value that does not decode, or that
+// Validate refuses, is not shown; the last good one stays.
 //
 // Not promised: that all processes change at the same moment; that a value is secret.
 //
@@ -59,12 +59,12 @@ type Setting[T any] struct {
 	mu  sync.Mutex // held while now is replaced
 }
 
-// A Version is the value at one time of its life.
+// A Version is one value in the history of a setting.
 type Version[T any] struct {
 	Value   T         `json:"value"`             // the default if Deleted, or if Number is 0
 	Number  int64     `json:"version"`           // from 1; 0: it was never set
 	As      int64     `json:"as,omitempty"`      // its number elsewhere; see SetOptions.As
-	Deleted bool      `json:"deleted,omitempty"` // since then the default counts
+	Deleted bool      `json:"deleted,omitempty"` // since then the default applies
 	At      time.Time `json:"at,omitzero"`       // by the writer's clock
 	By      string    `json:"by,omitempty"`      // the writer, for people
 }
@@ -75,14 +75,14 @@ type shown[T any] struct {
 	raw    []byte // what was read last, whether it is shown or not
 	newest stamp  // of raw
 	turn   uint64 // of the copy that it was read from
-	change int    // another one if readers of Watch are to be told
+	change int    // changes whenever Watch must yield
 	known  bool   // a copy that followed the cluster has said that this is the value
 	away   error  // why it is not known
 	err    error  // why the newest version is not shown
 }
 
 // New returns the setting of that name, any 1 to 255 bytes. While it has no value, and once it
-// was deleted, it is def. A bad name is reported by Now and by all that write.
+// was deleted, it is def. A bad name is reported by Now and by all methods that write.
 func New[T any](src recipes.Source, name string, def T) *Setting[T] {
 	esc := url.PathEscape(name)
 	s := &Setting[T]{c: src.Recipes(), name: name, key: nowRoot + esc + "/now", was: wasRoot + esc + "/", form: newForm(def)}
@@ -100,8 +100,9 @@ func New[T any](src recipes.Source, name string, def T) *Setting[T] {
 // the default would be wrong then.
 func (s *Setting[T]) Load() T { return s.look().Value }
 
-// Now returns the value with its version. It returns an error, beside the last good version or
-// the default, while it is not known whether there is a value, and if the newest one is not good.
+// Now returns the value with its version. It returns an error while it is not known whether there
+// is a value, and if the newest version is invalid. With the error it returns the last good version
+// or the default.
 func (s *Setting[T]) Now() (Version[T], error) {
 	if s.err != nil {
 		return s.now.Load().Version, s.err

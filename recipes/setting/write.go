@@ -16,25 +16,26 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// SetOptions for all that write; the zero value is usable.
+// SetOptions are for all methods that write; the zero value is usable.
 type SetOptions struct {
 	// IfVersion is the version that the change was meant for; -1 if there must be none. If the
 	// setting has another one, nothing is written, and the error wraps ErrChanged.
 	IfVersion int64
 
 	// As is the number of this version in another store, which is the source of truth. If the
-	// setting has that one or a later, nothing is written, and that is no error: seeding may be
-	// repeated. With IfVersion it is written all the same.
+	// setting already has that number or a higher one, nothing is written and there is no error. So
+	// seeding may be repeated. With IfVersion the value is written anyway.
 	As int64
 
-	// Guard is a Held, a Leadership or a Delivery. If what it stands for is lost, nothing is
-	// written, and the error wraps recipes.ErrLost.
+	// Guard is a Held, a Leadership or a Delivery. If the guard is lost, nothing is written, and
+	// the error wraps recipes.ErrLost.
 	Guard interface{ Guard() clientv3.Cmp }
 }
 
 // Set gives the setting a value, and returns its version once Load returns it, or a later one.
 // If ctx ends before that, it returns the version with ctx's error; version 0 says that nothing is
-// known to have been written. The error wraps recipes.ErrUnknownOutcome if it may yet be.
+// known to have been written. The error wraps recipes.ErrUnknownOutcome if the value may still be
+// written.
 func (s *Setting[T]) Set(ctx context.Context, v T, opts ...SetOptions) (int64, error) {
 	body, err := s.form.encode(v)
 	if err != nil {
@@ -77,7 +78,7 @@ func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOp
 	})
 }
 
-// Delete makes the default count. That is a version too, and can be rolled back.
+// Delete makes the default apply again. That is a version too, and can be rolled back.
 func (s *Setting[T]) Delete(ctx context.Context, opts ...SetOptions) (int64, error) {
 	return s.write(ctx, opts, func(*mvccpb.KeyValue, head, []byte) ([]byte, bool, error) { return nil, true, nil })
 }
@@ -100,7 +101,7 @@ func (s *Setting[T]) Rollback(ctx context.Context, version int64, opts ...SetOpt
 		}
 	}
 	if !found {
-		return 0, fmt.Errorf("setting %q: version %d is not kept; History returns those that are: %w", s.name, version, ErrChanged)
+		return 0, fmt.Errorf("setting %q: version %d is not kept; History returns the kept versions: %w", s.name, version, ErrChanged)
 	}
 	return s.write(ctx, opts, func(*mvccpb.KeyValue, head, []byte) ([]byte, bool, error) { return body, deleted, nil })
 }
@@ -112,9 +113,9 @@ func (s *Setting[T]) refuse(why error) error {
 // A change decides on the next version from the present one.
 type change func(now *mvccpb.KeyValue, h head, body []byte) (next []byte, deleted bool, err error)
 
-// write puts one more version, whatever becomes of answers. Each try demands the revision that it
-// was decided on. After a lost answer, who wrote the version that it would have become tells
-// whether it got through.
+// write adds exactly one version, even if answers are lost. Each try demands the revision that it
+// was based on. After a lost answer, write reads the version that the try would have made. That
+// version's writer shows whether the try got through.
 func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) (int64, error) {
 	if s.err != nil {
 		return 0, s.err
@@ -206,7 +207,7 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 	}
 }
 
-// decide says whether nothing is to be written over the version in h.
+// decide reports whether the write must be skipped, given the version in h.
 func (o SetOptions) decide(name string, h head) (stop bool, err error) {
 	if o.IfVersion != 0 && max(o.IfVersion, 0) != h.Version {
 		return true, fmt.Errorf("setting %q is at version %d, not %d: %w", name, h.Version, max(o.IfVersion, 0), ErrChanged)

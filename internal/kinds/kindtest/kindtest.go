@@ -16,7 +16,7 @@ import (
 )
 
 // uses has an entry for each kind, by its plural. An entry leaves a thing of that name in use, with
-// every sort of claim that the kind has. What must go on running is given to run.
+// every sort of claim that the kind has. It passes long-running functions to run.
 var uses = map[string]func(ctx context.Context, c *recipes.Client, name string, run func(func())) error{
 	"files": useFiles,
 	"elections": func(ctx context.Context, c *recipes.Client, name string, _ func(func())) error {

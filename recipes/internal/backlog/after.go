@@ -9,7 +9,8 @@ import (
 
 // A follower is an item that waits for others (ItemOptions.After). Its state has the version
 // FollowerVersion, so builds that would begin it too early leave it alone. Its first take proves
-// that the others are done, and done is for ever. From then on it is an item like any other.
+// that the others are done, and a done item never comes back. From then on it is an item like any
+// other.
 //
 // A backlog holds a follower back while one of the others is in the queue. It does not know the
 // dead letters, so the server decides when a consumer asks for the follower.
@@ -96,8 +97,8 @@ func (b *Backlog) unfollow(it *Item) {
 	}
 }
 
-// stir looks again at the followers of an item that has come or gone. Their rest ends, because
-// the dead letter that caused it may have been this item.
+// stir checks again the followers of an item that has come or gone. Their rest ends, because the
+// dead letter that caused it may have been this item.
 func (b *Backlog) stir(id string) {
 	for f := range b.followers[id] {
 		if f.Place == Asked {
@@ -125,8 +126,9 @@ func (b *Backlog) Followers(id string) (fs []*Item) {
 	return fs
 }
 
-// Dependents returns all items that wait for the item id, also through others. Each stands before
-// those that it waits for. So whoever removes them in this order frees none of the rest.
+// Dependents returns all items that wait for the item id, also through others. Each item comes
+// before the items that it waits for. So removing them in this order never lets a remaining one
+// begin.
 func (b *Backlog) Dependents(id string) (all []*Item) {
 	seen := map[*Item]bool{}
 	var visit func(id string)

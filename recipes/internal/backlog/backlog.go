@@ -38,7 +38,7 @@ type Backlog struct {
 }
 
 // An Item is one item of the queue. Each process that consumes has all items, so an Item keeps
-// only what their order needs; Read says the rest.
+// only what their order needs; Read returns the rest.
 type Item struct {
 	ID       string // the last part of its etcd key
 	Rev, Mod int64  // create and modification revision
@@ -59,7 +59,7 @@ type Item struct {
 	out   Handed       // who works on it; nil if nobody of ours
 }
 
-// Read returns what the value of the item says.
+// Read decodes the item's value.
 func (it *Item) Read() (s State, l Label, payload []byte) {
 	s, l, payload, _ = Decode(it.Value) // a backlog has no item that it cannot read
 	return s, l, payload

@@ -92,8 +92,8 @@ func (b *Backlog) suits(it *Item, s *Share) bool {
 	return true
 }
 
-// Unask returns items that s asked for in vain, because the queue was paused, say. Items that
-// have changed since keep their place.
+// Unask puts back the items that s asked for without success, for example because the queue was
+// paused. Items that have changed since keep their place.
 func (b *Backlog) Unask(s *Share, its []*Item, now line.Instant) {
 	for _, it := range its {
 		if it.Place == Asked && it.share == s {
@@ -103,7 +103,7 @@ func (b *Backlog) Unask(s *Share, its []*Item, now line.Instant) {
 	}
 }
 
-// HandOut hands up to n items out that s has taken, in the order of delivery. hand returns who
+// HandOut hands out up to n items that s has taken, in the order of delivery. hand returns who
 // works on each.
 func (b *Backlog) HandOut(s *Share, n int, hand func(*Item) Handed) {
 	for range n {
@@ -116,8 +116,8 @@ func (b *Backlog) HandOut(s *Share, n int, hand func(*Item) Handed) {
 	}
 }
 
-// Oldest returns since when that item can be taken which waits longest, in Unix milliseconds; 0
-// if none waits. The items in stuck cannot be taken.
+// Oldest returns when the longest-waiting ready item became ready, in Unix milliseconds; 0 if none
+// waits. The items in stuck cannot be taken.
 func (b *Backlog) Oldest(stuck map[*Item]bool) (since int64) {
 	for _, it := range b.Items {
 		if it.Place != Ready && it.Place != Behind && it.Place != Asked || stuck[it] {

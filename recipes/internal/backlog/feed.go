@@ -19,8 +19,8 @@ const (
 	CutPart      = "cut"
 )
 
-// Reset takes the whole queue. skip is the length of the keys' common prefix. wall is the time
-// of day, by which delays are measured that began earlier.
+// Reset takes the whole queue. skip is the length of the keys' common prefix. wall is the
+// wall-clock time. It is used for delays that began earlier.
 func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now line.Instant, wall time.Time) (claims []*mvccpb.KeyValue) {
 	since := func(at int64) time.Duration { return max(wall.Sub(time.UnixMilli(at)), 0) }
 	var cut *mvccpb.KeyValue

@@ -8,9 +8,9 @@ import (
 
 // An item's ID is the last part of its key, so the store has the items in the order of their
 // IDs. They begin with the priority, the highest first, and with a revision that the store had
-// reached before the item was put. So whoever reads a queue from its beginning knows of all that
-// he has not read that it comes later. IDs of older builds begin with a random hex number, which
-// stands before the others and says nothing.
+// reached before the item was put. So a reader that starts at the beginning of a queue knows that
+// all unread items come later. IDs of older builds begin with a random hex number, which sorts
+// before the others and has no meaning.
 //
 //	m0000000000a3f2-9c01b5e2d477-0000000007
 //
@@ -80,9 +80,9 @@ func OrderOf(id string) (o Order, ok bool) {
 	return o, err == nil
 }
 
-// First returns the first n items that nobody has, in the order of delivery, if they are known:
-// all items were read whose keys do not stand behind the one of last. Else it returns false, and
-// more must be read.
+// First returns the first n items that nobody has, in the order of delivery, if they are known. The
+// caller has read all items up to the key of last. If that is not enough, First returns false, and
+// the caller must read more.
 func (b *Backlog) First(n int, last string) (its []*Item, ok bool) {
 	end, ok := OrderOf(last)
 	its = b.Next()

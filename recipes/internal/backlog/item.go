@@ -12,8 +12,8 @@ import (
 )
 
 // An item's value has three lines of JSON: its state, its label, and what the user enqueued.
-// Whoever changes the state writes the first line anew and copies the others byte for byte. So
-// fields of newer builds survive.
+// A change of the state rewrites the first line and copies the others byte for byte. So fields of
+// newer builds survive.
 
 const Version = 1
 

@@ -13,9 +13,9 @@ type Limits struct {
 	AtOnce    int
 }
 
-// part returns the limits of one of n consumers, of which rank are older. The parts add up to the
-// whole. It returns false for a consumer that gets nothing. Such a one has no part of either
-// limit, since it could not use it.
+// part returns the limits of one of n consumers. rank is the number of older consumers. The parts
+// add up to the whole. It returns false for a consumer that gets nothing. Such a consumer has no
+// part of either limit, since it could not use it.
 func (l Limits) part(rank, n int) (p Limits, ok bool) {
 	if l.AtOnce > 0 {
 		n = min(n, l.AtOnce)

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// What errors.Is finds. Package recipes exports these, with their documentation.
+// Sentinel errors, for errors.Is. Package recipes exports these, with their documentation.
 var (
 	ErrLocked         = errors.New("locked")
 	ErrClosed         = errors.New("client closed")
@@ -34,7 +34,7 @@ func (e *Engine) silentError(ctx context.Context, what string) error {
 		Code: "no-quorum",
 		What: fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()),
 		Why:  "no majority of the members answers" + e.WhoIsMissing(),
-		Do:   "look who is missing: peer status",
+		Do:   "see who is missing: peer status",
 	}, Err: errors.Join(ctx.Err(), ErrNoQuorum)}
 }
 
@@ -52,17 +52,17 @@ func Refused(err error) bool {
 	return false
 }
 
-// NoSpace reports whether the server refused a write for want of space, which may pass. A node
-// says so on its socket in words of its own. gRPC uses the same code for a message that is too
-// large, which never passes.
+// NoSpace reports whether the server refused a write for lack of space, which may be temporary. A
+// node reports that on its socket with its own text. gRPC uses the same code for a message that is
+// too large, which is permanent.
 func NoSpace(err error) bool {
 	return Refused(err) && code(err) == codes.ResourceExhausted && !TooLarge(err)
 }
 
-// MakeSpace is what to do where there is no space: a repetition does not help.
+// MakeSpace is the advice for a lack of space, where a retry does not help.
 const MakeSpace = "make room first: peer status says what is full, and how much to delete"
 
-// Advised adds to err what to do where that is more than to try again.
+// Advised adds advice to err if a retry is not enough.
 func Advised(err error) error {
 	if !NoSpace(err) {
 		return err

@@ -82,8 +82,8 @@ func loseAll(ls []loss) {
 	}
 }
 
-// Deleted notes that the server found the claim's key deleted. When it returns the holder has
-// lost what it held.
+// Deleted notes that the server found the claim's key deleted. When it returns, the holder has lost
+// its lock.
 func (cl *Claim) Deleted() {
 	cl.Line.mu.Lock()
 	cl.gone = true

@@ -35,8 +35,8 @@ type look struct {
 // thread may be descheduled in between. minMargin covers it.
 const sampling = 10 * time.Millisecond
 
-// current is how long a look may stand for the readings after it. It is also the largest error
-// of these readings, and minMargin covers both.
+// current is how long later readings may reuse a look. It is also the largest error of these
+// readings, and minMargin covers both.
 const current = 2 * time.Millisecond
 
 func NewClock(suspended func() time.Duration) *Clock {

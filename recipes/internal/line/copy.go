@@ -18,9 +18,9 @@ import (
 // firstPatience is how long the first reader of a copy waits for the cluster.
 const firstPatience = time.Second
 
-// A Copy is a lasting replica whose readers see one state after another, and take no lock. What
-// a lost watch, a refused first read and another cluster mean is decided here, for all kinds of
-// contents.
+// A Copy is a lasting replica whose readers see one state after another, and take no lock. It
+// handles a lost watch, a refused first read and a replaced cluster in the same way for all kinds
+// of contents.
 type Copy[T any] struct {
 	View     *View
 	Contents Contents[T]
@@ -38,7 +38,7 @@ type Copy[T any] struct {
 
 // Contents are what a copy knows, in the form that its recipe needs.
 type Contents[T any] interface {
-	// Replace takes these keys for all there are. anew says that the cluster has other data now.
+	// Replace replaces the contents by these keys. anew says that the cluster has other data now.
 	Replace(kvs []*mvccpb.KeyValue, anew bool)
 	// Change takes the events since then. It returns the least time between two states that
 	// readers are shown.
@@ -80,8 +80,8 @@ func (c *Copy[T]) Glimpse(kvs []*mvccpb.KeyValue, rev int64) {
 	}
 }
 
-// Lost marks the copy as outdated. It keeps what it knows. Before there is anything to show, an
-// error is no answer: the first reader waits on, unless no answer can come.
+// Lost marks the copy as outdated. It keeps what it knows. While there is nothing to show yet, the
+// first reader keeps waiting after an error, unless the error is permanent.
 func (c *Copy[T]) Lost(why error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -176,8 +176,8 @@ func (c *Copy[T]) showLocked() {
 	}
 }
 
-// await returns what there is to see, as soon as there is anything; nil if ctx ends first. After
-// firstPatience, or when the client is closed, that is what is known, marked as outdated.
+// await returns the current state, as soon as there is one; nil if ctx ends first. After
+// firstPatience, or when the client is closed, it returns the known state, marked as outdated.
 func (c *Copy[T]) await(ctx context.Context) *Shown[T] {
 	select {
 	case <-c.first:
@@ -196,7 +196,7 @@ func (c *Copy[T]) await(ctx context.Context) *Shown[T] {
 	case <-t.C:
 		why = &problem.Error{Problem: problem.Problem{
 			Code: "no-quorum", What: fmt.Sprintf("%s could not be read in %v", c.what, firstPatience),
-			Why: "no majority of the members answers" + e.WhoIsMissing(), Do: "look who is missing: peer status",
+			Why: "no majority of the members answers" + e.WhoIsMissing(), Do: "see who is missing: peer status",
 		}, Err: ErrNoQuorum}
 	}
 	c.mu.Lock()
@@ -208,8 +208,8 @@ func (c *Copy[T]) await(ctx context.Context) *Shown[T] {
 	return c.now.Load()
 }
 
-// A Reader is somebody's handle on a copy. The copy is opened by the first read, and again by
-// the next one after it was closed for want of readers.
+// A Reader is a handle on a copy. The first read opens the copy. If the copy was closed because
+// nobody read it, the next read opens it again.
 type Reader[T any] struct {
 	Open func() *Copy[T] // by OpenView
 	Err  error           // why there is no copy to read, if that is so
@@ -218,8 +218,8 @@ type Reader[T any] struct {
 	copy atomic.Pointer[Copy[T]]
 }
 
-// Use has r read c. If the copy that it has read before showed newer data than c has from an
-// outdated disk, c takes those over.
+// Use makes r read c. c may have only outdated data from a disk. If r's previous copy showed newer
+// data, c inherits that data.
 func (r *Reader[T]) Use(c *Copy[T]) *Copy[T] {
 	if old := r.copy.Swap(c); old != nil && old != c {
 		c.inherit(old)
@@ -227,7 +227,7 @@ func (r *Reader[T]) Use(c *Copy[T]) *Copy[T] {
 	return c
 }
 
-// Look returns what there is to see. Only the first read waits for the cluster.
+// Look returns the current state. Only the first read waits for the cluster.
 func (r *Reader[T]) Look() *Shown[T] {
 	if c := r.copy.Load(); c != nil {
 		// The order matters: a copy is marked stale after it was closed.
@@ -245,8 +245,8 @@ func (r *Reader[T]) Look() *Shown[T] {
 	return c.await(context.Background())
 }
 
-// Watch yields what there is to see, now and after each change. If changes follow quickly it may
-// skip all but the last. It ends with ctx, or when the client is closed, which the last one says.
+// Watch yields the current state, now and after each change. If changes follow quickly it may skip
+// all but the last. It ends with ctx, or when the client is closed; the last state then says so.
 func (r *Reader[T]) Watch(ctx context.Context) iter.Seq[*Shown[T]] {
 	return func(yield func(*Shown[T]) bool) {
 		if r.Err != nil {

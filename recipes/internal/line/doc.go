@@ -1,8 +1,8 @@
 // Package line is the kernel of the recipes: claims that stand in lines, under leases.
 //
-// Whoever wants a lock, a leadership or a place in a registry puts a leased key, a [Claim],
-// into the [Line] of that name. The line's [Kind] has the rule that says how many claims at
-// the front hold. The parts, from the top down:
+// To get a lock, a leadership or a place in a registry, a process puts a leased key, a [Claim],
+// into the [Line] of that name. The line's [Kind] has the rule that says how many claims at the
+// front hold. The parts, from the top down:
 //
 //   - [Claim] is one key: put once, withdrawn for good.
 //   - [Line] is this process's copy of all claims for one thing.

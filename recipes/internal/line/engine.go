@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// An Engine is what all recipes of one client stand on. It keeps leases alive, copies of keys
-// up to date, and withdraws claims until the server has confirmed it.
+// An Engine is the shared base of all recipes of one client. It keeps leases alive, keeps copies of
+// keys up to date, and withdraws claims until the server has confirmed it.
 type Engine struct {
 	Hooks
 	Etcd  *clientv3.Client

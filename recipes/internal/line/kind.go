@@ -38,8 +38,8 @@ func (k *Kind) All() string { return Root + k.path + "/" }
 // never reaches into another's keys.
 func (k *Kind) Prefix(name string) string { return k.All() + url.PathEscape(name) + "/" }
 
-// LimitKey is where the limit stands: in line with the claims, so that one copy has both
-// in order. It is empty for what has none.
+// LimitKey is the key of the limit. It is under the line's prefix, so that one copy has claims and
+// limit in order. It is empty for kinds without a limit.
 func (k *Kind) LimitKey(name string) string {
 	if !k.Limited {
 		return ""
@@ -47,14 +47,13 @@ func (k *Kind) LimitKey(name string) string {
 	return k.Prefix(name) + "limit"
 }
 
-// Command is one of the peer binary about a thing of this kind, to be pasted.
+// Command returns a peer command for a thing of this kind, ready to be pasted.
 func (k *Kind) Command(verb, name string) string {
 	return "peer " + k.topic + " " + verb + " " + problem.Name(name)
 }
 
 // A Rule returns how many claims at the front of a line hold. A claim that holds must go on
-// holding, whatever comes behind it and whoever leaves, since a process may decide by an old
-// copy.
+// holding, whichever claims join behind it or leave, since a process may decide by an old copy.
 type Rule func(order []Entry, lim Limit) int
 
 // exclusive lets one claim hold: the one with the lowest create revision.

@@ -44,8 +44,8 @@ func (e *Engine) recordLocked() error {
 }
 
 // LeaveToTTL makes sure that the next start of this process does not revoke the session's
-// lease. It must return true before anybody is told the deadline: what is done with that time
-// may outlive the process, as an address with a lifetime in the kernel does.
+// lease. It must return true before anybody is told the deadline: the caller may pass that time to
+// something that outlives the process, such as an address with a lifetime in the kernel.
 //
 // The disk may not answer. So it waits until the deadline at most, and then returns false: no
 // future time may be told.
@@ -62,7 +62,7 @@ func (e *Engine) LeaveToTTL(s *Session) bool {
 	select {
 	case err := <-noted:
 		if err != nil {
-			e.Log.Warn("tell no deadline: the list of leases is as it was, and the next start would end this one early", "err", err)
+			e.Log.Warn("no deadline is reported: the list of leases was not updated, so the next start would end this lease early", "err", err)
 			return false
 		}
 		s.outlasts.Store(true)

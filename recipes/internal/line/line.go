@@ -39,7 +39,7 @@ type Entry struct {
 	Value Value
 }
 
-// Who names the owner for people.
+// Who names the owner in messages.
 func (e Entry) Who() string {
 	if e.Value.Owner == "" {
 		return fmt.Sprintf("the foreign key %s (fence %d)", e.Key, e.Rev)
@@ -99,7 +99,7 @@ func (l *Line) Renew() {
 
 // Apply takes the events since then.
 func (l *Line) Apply(events []*clientv3.Event) {
-	put := make([]Entry, len(events)) // read without the lock, which who has put one of them wants at the same time
+	put := make([]Entry, len(events)) // read without the lock: the owner of a new claim wants the lock right now
 	for i, e := range events {
 		if e.Type == mvccpb.Event_PUT {
 			put[i] = EntryOf(e.Kv)
@@ -138,7 +138,7 @@ func (l *Line) Apply(events []*clientv3.Event) {
 	loseAll(gone)
 }
 
-// limitLocked takes a new limit. Claims that want more than it must know.
+// limitLocked takes a new limit. It wakes the claims that want more than the limit.
 func (l *Line) limitLocked(e *clientv3.Event) {
 	l.limit = Limit{}
 	if e.Type != mvccpb.Event_DELETE {
@@ -207,7 +207,7 @@ func (l *Line) Hears(rev int64) {
 
 // Look calls f with the line, which f must not keep, and returns a channel that closes with the
 // next change. whole is false if the copy lacks a change that the server has told this process
-// of: a leader must not be shown that nobody leads.
+// of. So a leader never sees a state in which nobody leads.
 func (l *Line) Look(f func(order []Entry, lim Limit)) (whole bool, moved <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

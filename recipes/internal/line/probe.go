@@ -13,14 +13,14 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// The cluster behind a client can get other data while the process runs: somebody sets it up
-// anew at the same addresses, or restores a snapshot. Nobody reports that. etcd's client even
-// reopens its watches at their old revisions, which the new data have yet to reach.
+// The cluster behind a client can get other data while the process runs: somebody recreates it at
+// the same addresses, or restores a snapshot. Nobody reports that. etcd's client even reopens its
+// watches at their old revisions, which the new data have yet to reach.
 
 // probeEvery is how often a client without leases looks for other data.
 const probeEvery = 10 * time.Second
 
-var errOtherData = errors.New("the cluster has other data than before: it was set up anew, or restored from a snapshot")
+var errOtherData = errors.New("the cluster has other data than before: it was recreated, or restored from a snapshot")
 
 // Probe sends an empty linearizable read, and checks whose data the answer comes from.
 func (e *Engine) Probe(ctx context.Context) (*pb.ResponseHeader, error) {
@@ -33,8 +33,8 @@ func (e *Engine) Probe(ctx context.Context) (*pb.ResponseHeader, error) {
 	return r.Header, nil
 }
 
-// lookWhose probes for a view that has lost its watch, before it reads its keys anew: perhaps
-// it was lost because the cluster was set up anew. The view's context has ended then.
+// lookWhose sends a probe when a view has lost its watch, before the view reads its keys again. The
+// watch may have been lost because the cluster was recreated. The view's context has ended then.
 func (e *Engine) lookWhose(ctx context.Context) error {
 	tctx, cancel := context.WithTimeout(ctx, TryTimeout)
 	defer cancel()

@@ -52,7 +52,7 @@ func (e *Engine) Range(ctx context.Context, key, end string) (kvs []*mvccpb.KeyV
 	return r.Kvs, r.Header.GetRevision(), nil
 }
 
-// Values reads those of the keys that there are, as of revision rev.
+// Values reads those keys that exist, as of revision rev.
 func (e *Engine) Values(ctx context.Context, keys []string, rev int64) (kvs []*mvccpb.KeyValue, err error) {
 	for some := range slices.Chunk(keys, 100) {
 		ops := make([]clientv3.Op, len(some))
@@ -76,8 +76,8 @@ func (e *Engine) Values(ctx context.Context, keys []string, rev int64) (kvs []*m
 func after(kvs []*mvccpb.KeyValue) string { return string(kvs[len(kvs)-1].Key) + "\x00" }
 
 // Stream reads the keys from key up to end in their order, as of one revision, and passes them
-// to each in parts, small ones first, until it returns false. It costs what is read. A Get with
-// a limit costs more, since etcd counts all keys behind the limit too.
+// to each in parts, small ones first, until it returns false. Its cost depends only on the keys
+// that it reads. A Get with a limit costs more, since etcd counts all keys behind the limit too.
 func (e *Engine) Stream(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) (more bool), how ...clientv3.OpOption) error {
 	err := e.parts(ctx, key, end, each, how)
 	if err != nil && code(err) == codes.Unimplemented { // by etcd before 3.7, and by its proxy

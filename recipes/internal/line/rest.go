@@ -10,8 +10,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// ErrResting is why claims are lost whose process gives all back: see Engine.Rest.
-var ErrResting = errors.New("this process gives back what it holds")
+// ErrResting is the cause of claims that are lost because their process releases everything: see
+// Engine.Rest.
+var ErrResting = errors.New("this process releases everything that it holds")
 
 // Rest ends all sessions, and has keepers take no lease until Wake. The lease of each ends once
 // nothing runs under it any more.

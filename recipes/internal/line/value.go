@@ -53,7 +53,7 @@ func (v Value) Encode() string {
 	return string(b)
 }
 
-// Text is a string of any bytes. Where it is no UTF-8, JSON has it as {"base64":"…"}.
+// Text is a string of any bytes. If it is not UTF-8, JSON has it as {"base64":"…"}.
 type Text string
 
 func (t Text) MarshalJSON() ([]byte, error) {
@@ -75,7 +75,7 @@ func (t *Text) UnmarshalJSON(b []byte) error {
 
 func fields(b []byte) map[string]json.RawMessage {
 	m := map[string]json.RawMessage{}
-	json.Unmarshal(b, &m) // what is no object has no fields
+	json.Unmarshal(b, &m) // a value that is not an object has no fields
 	return m
 }
 

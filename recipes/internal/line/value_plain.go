@@ -8,8 +8,8 @@ import (
 )
 
 // Nearly all claims on locks have a node, an owner and a time, and nothing else. Each is written once and
-// read by every copy of its line, so these are written and read without package json, whose work
-// is a fiftieth of what a free lock takes. The texts are the same.
+// read by every copy of its line, so these claims bypass package json. That saves a fiftieth of the
+// time to take a free lock. The texts are the same.
 
 const (
 	plainNode  = `{"node":"`

@@ -52,7 +52,7 @@ type View struct {
 }
 
 // A Replica is the copy that a view keeps up to date. Only the view's goroutine calls these
-// methods, and it holds no lock then. Revisions never go back, but after Renew.
+// methods, and it holds no lock then. Revisions never go back, except after Renew.
 type Replica interface {
 	// Reset replaces the copy by all keys under the prefix, in their order, as of rev.
 	Reset(kvs []*mvccpb.KeyValue, rev int64)
@@ -289,8 +289,7 @@ func awaitCreated(ctx context.Context, ch clientv3.WatchChan) (int64, error) {
 	}
 }
 
-// watchError turns the text in which etcd says why it refuses a watch into the error that other
-// requests get.
+// watchError converts etcd's text for a refused watch into the error that other requests would get.
 func watchError(err error) error {
 	for _, e := range []error{rpctypes.ErrPermissionDenied, rpctypes.ErrUserEmpty} {
 		if strings.HasSuffix(err.Error(), e.Error()) {
@@ -300,8 +299,8 @@ func watchError(err error) error {
 	return err
 }
 
-// glimpse reads the keys from the disk of the member that is asked, without a quorum: a member
-// that is alone still knows what it knew. It returns false if the member does not answer.
+// glimpse reads the keys from the disk of the member that is asked, without a quorum: a member that
+// is cut off still has its last state. It returns false if the member does not answer.
 func (v *View) glimpse(ctx context.Context, l Lasting) bool {
 	ctx, cancel := context.WithTimeout(ctx, glimpseTimeout)
 	defer cancel()

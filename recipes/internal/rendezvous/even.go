@@ -66,9 +66,9 @@ func weakest(keys []uint64, has []int, candidate uint64) (at int) {
 	return at
 }
 
-// Room returns how many of n keys each candidate takes: its part by weight, rounded down. What is
-// left goes to those of whose part most was cut off, one key each, and among equals to the same ones
-// as long as they are there.
+// Room returns how many of n keys each candidate takes: its part by weight, rounded down. The
+// remaining keys go to the candidates with the largest remainders, one key each. Ties are broken in
+// the same way as long as the candidates stay.
 func Room(n int, candidates []uint64, weights []int) []int {
 	sum := uint64(0)
 	for _, w := range weights {

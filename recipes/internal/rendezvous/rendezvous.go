@@ -1,6 +1,6 @@
-// Package rendezvous decides which of several candidates a key suits best. Whoever knows the
-// same candidates gets the same answer, and if one comes or goes, only the keys that suit it
-// change.
+// Package rendezvous decides which of several candidates a key suits best. All processes that know
+// the same candidates get the same answer. If a candidate comes or goes, only the keys that suit it
+// move.
 package rendezvous
 
 import "hash/fnv"

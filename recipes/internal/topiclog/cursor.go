@@ -21,7 +21,7 @@ type Start struct {
 	Since time.Time // with the first batch that was sent at this time or later
 }
 
-// A Cursor is a reader's way through the states of a log.
+// A Cursor is a reader's position in a log. It stays valid as the log changes.
 type Cursor struct {
 	Place  Place // of the last message that it has passed
 	Number int64 // of that message

@@ -1,5 +1,5 @@
-// Package topiclog is a topic without a network: its formats in the store, the log that its keys
-// make, a reader's way through that log, and the decision what to drop.
+// Package topiclog is the pure part of a topic. It has the stored formats, the log that is built
+// from the keys, a reader's cursor in that log, and the decision which messages to drop.
 package topiclog
 
 import (
@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Version is that of all formats of a topic.
+// Version is the version of all formats of a topic.
 const Version = 1
 
 // The keys beside the batches, below topic/<name>/log/.
@@ -132,7 +132,7 @@ type Limits struct {
 	Bytes int   `json:"bytes,omitempty"`
 }
 
-// Defaults are the limits that count where no process has given one.
+// Defaults are the limits that apply where no process has given one.
 func Defaults() Limits { return Limits{Keep: 7 * 24 * 3600, Bound: 10_000, Bytes: 16 << 20} }
 
 // Or takes from o each limit that l does not give.
@@ -188,7 +188,7 @@ func DecodeMark(value []byte) (Mark, error) {
 	}
 	p, ok := ParseID(s.ID)
 	if err != nil || !ok {
-		return Mark{}, fmt.Errorf("%.80q is no place in a topic", value)
+		return Mark{}, fmt.Errorf("%.80q is not a position in a topic", value)
 	}
 	return Mark{p, s.Number, s.Missed, s.Untold, s.Rejected}, nil
 }

@@ -38,8 +38,8 @@ func newBatch(key string, kv *mvccpb.KeyValue) Batch {
 func (b Batch) End() Place { return Place{b.Rev, b.Key, max(b.N-1, 0)} }
 
 // A Log is a topic at one revision. Batches are only added at its end and dropped at its beginning,
-// so the state of the keys tells all that their events would. A copy of a Log stays as it is when
-// the original changes.
+// so the current keys give the same information as their events. A copy of a Log stays as it is
+// when the original changes.
 type Log struct {
 	Batches []Batch // by create revision, then by key
 	Cut     Cut
@@ -49,8 +49,8 @@ type Log struct {
 	loose int // bytes of dropped batches that the array behind Batches still holds
 }
 
-// New returns the log that these keys are. They are in their order, and skip is the length of the
-// prefix up to and including log/.
+// New builds a log from these keys. They are in their order, and skip is the length of the prefix
+// up to and including log/.
 func New(kvs []*mvccpb.KeyValue, skip int) Log {
 	var l Log
 	kvs = slices.Clone(kvs)
@@ -145,7 +145,7 @@ func (l Log) Messages() int {
 	return n
 }
 
-// Bytes returns what the values of all batches take.
+// Bytes returns the total size of the values of all batches.
 func (l Log) Bytes() int {
 	_, n := l.from(0)
 	return n
@@ -169,8 +169,8 @@ func (l Log) Behind(p Place) int {
 // Newest returns the number of the newest message, or 0.
 func (l Log) Newest() int64 { return l.Cut.Count + int64(l.Messages()) }
 
-// Excess returns how many of the oldest batches are beyond the limits. What remains passes Bound and
-// Bytes by less than one batch.
+// Excess returns how many of the oldest batches are beyond the limits. The remaining batches exceed
+// Bound and Bytes by less than one batch.
 func (l Log) Excess(limits Limits, now time.Time) int {
 	for i, b := range l.Batches {
 		messages, size := l.from(i + 1)

@@ -17,7 +17,7 @@ func CheckPath(path string) string {
 	return check(path, false)
 }
 
-// CheckPattern returns why the text is no pattern, or "".
+// CheckPattern returns why the text is not a pattern, or "".
 func CheckPattern(pattern string) string {
 	if pattern == "" {
 		return ""
@@ -37,7 +37,7 @@ func check(text string, pattern bool) string {
 		case strings.TrimSpace(part) != part:
 			return fmt.Sprintf("the part %q begins or ends with white space", part)
 		case foreign && pattern:
-			return fmt.Sprintf("%q is no wildcard here", part)
+			return fmt.Sprintf("%q is not a wildcard here", part)
 		case !pattern && (foreign || part == "+"):
 			return fmt.Sprintf("the part %q looks like a wildcard, and a message has one path", part)
 		}
