@@ -1,8 +1,8 @@
-// Package api answers over HTTP what `peer … ls` and `show -o json` print, with
-// the same JSON, and who leads in the forms that load balancers ask for.
+// Package api serves the recipes over HTTP, with the same JSON as `peer … ls` and `show -o json`.
+// It also reports the leader in the forms that load balancers expect.
 //
-// For every answer, except in a stream, it asks a majority, and not a copy that could
-// be outdated. The routes that change something are apart. Package node mounts both.
+// Every answer, except in a stream, comes from a majority and not from a copy that could be
+// outdated. The routes that change something are separate. Package node mounts both.
 package api
 
 import (
@@ -26,7 +26,7 @@ const answerTimeout = 10 * time.Second
 type API struct {
 	// Client is nil while the node is still starting.
 	Client func() *recipes.Client
-	// ID and Name are the node's own. /me looks by them whether the leader is here.
+	// ID and Name are the node's own. /me uses them to decide whether the leader is here.
 	ID   func() string // may be nil
 	Name string
 	// Others returns the names of all other nodes that are known, by their IDs. It may be nil.
@@ -37,7 +37,7 @@ type API struct {
 	Ended <-chan struct{}
 	// Streams bounds how many streams are served at a time, with all others that share it.
 	Streams Slots
-	// Kinds are those that are served; if nil, all.
+	// Kinds lists the kinds that are served; if nil, all.
 	Kinds []kinds.Kind
 }
 
@@ -52,7 +52,7 @@ var errStarting = &problem.Error{Problem: problem.Problem{
 	Code: "starting", What: "the node is still starting", Why: "it reads its data", Do: "wait for it: peer wait-ready",
 }, Err: recipes.ErrNoQuorum}
 
-// A Mux is an [http.ServeMux], or what notes the patterns.
+// A Mux is an [http.ServeMux], or a stand-in that records the patterns.
 type Mux interface {
 	Handle(pattern string, h http.Handler)
 	HandleFunc(pattern string, h func(http.ResponseWriter, *http.Request))
@@ -92,8 +92,8 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 	if c == nil {
 		return errStarting
 	}
-	// The server's read timeout would end the call, as if its caller had gone. A
-	// server that has none to change needs no change.
+	// The server's read timeout would end the call, as if its caller had gone. A server that cannot
+	// set deadlines has no such timeout.
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithTimeout(r.Context(), limit)
 	defer cancel()
@@ -101,7 +101,7 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 }
 
 // Exact refuses a path with an empty part, which an unset variable leaves behind. A mux would
-// redirect it, and load balancers take a redirect for a yes.
+// redirect it, and load balancers count a redirect as success.
 func Exact(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.URL.Path, "/") { // http.StripPrefix took "/cluster/" away, and not "/cluster"

@@ -22,11 +22,11 @@ import (
 
 const (
 	mostItems = 100         // of one caller at a time
-	remembers = time.Minute // for so long a verdict may be repeated whose answer was lost
+	remembers = time.Minute // how long a caller may repeat a verdict whose answer was lost
 )
 
 // An item is what a caller works on: an item of a queue, a run of a schedule, or a message of a topic.
-// One verdict counts: that of the caller, or the end of its connection.
+// Only the first verdict counts. It comes from the caller, or from the end of its connection.
 type item struct {
 	line     func(hold string) any // gives it to the caller
 	fence    int64
@@ -54,7 +54,7 @@ func itemLine(it recipes.Item[json.RawMessage], fence int64) func(hold string) a
 	}
 }
 
-var errSettled = &problem.Error{Problem: problem.Problem{Code: "settled", What: "the item was settled otherwise", Why: "an earlier request has ended it", Do: "go on with the next item"}, Err: recipes.ErrLocked}
+var errSettled = &problem.Error{Problem: problem.Problem{Code: "settled", What: "the item was already settled in another way", Why: "an earlier request settled it", Do: "go on with the next item"}, Err: recipes.ErrLocked}
 
 // settle ends the item, or says how it was ended.
 func (it *item) settle(verdict string, result error) error {
@@ -190,7 +190,7 @@ func (k *consumer) offer(ctx context.Context, it *item) error {
 // stop tells the caller that it has lost an item, or that the node is closing.
 func (k *consumer) stop(id string, cause error) {
 	if errors.Is(cause, recipes.ErrLost) {
-		k.lines.say(ending{Event: "lost", Hold: id, Problem: problem.Problem{Code: "lost", What: "you do not have the item any more", Why: cause.Error(), Do: "stop the work on it; it comes again, here or elsewhere"}})
+		k.lines.say(ending{Event: "lost", Hold: id, Problem: problem.Problem{Code: "lost", What: "you do not have the item any more", Why: cause.Error(), Do: "stop the work on it; it is delivered again, here or elsewhere"}})
 		return
 	}
 	k.told.Do(func() {
@@ -245,7 +245,7 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, recipes.ErrUnknownOutcome):
 		refuse(w, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster gave no answer", Why: err.Error(), Do: "ask again: it is safe to repeat"}, Err: recipes.ErrNoQuorum})
 	case errors.Is(err, recipes.ErrLost):
-		refuse(w, &problem.Error{Problem: problem.Problem{Code: "lost", What: "you do not have the item any more", Why: "the connection by which it came has ended, or another consumer has it", Do: "go on with the next item; this one comes again, here or elsewhere"}, Err: recipes.ErrLost})
+		refuse(w, &problem.Error{Problem: problem.Problem{Code: "lost", What: "you do not have the item any more", Why: "the connection that delivered it has closed, or another consumer has it", Do: "go on with the next item; this one is delivered again, here or elsewhere"}, Err: recipes.ErrLost})
 	case err != nil:
 		refuse(w, err)
 	default:

@@ -50,7 +50,7 @@ func TestVerdicts(t *testing.T) {
 			if i == 0 {
 				other = "failed"
 			}
-			if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/"+other); code != 409 || !strings.Contains(text, "settled otherwise") {
+			if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/"+other); code != 409 || !strings.Contains(text, "settled in another way") {
 				t.Errorf("%s after %s: %d %s", other, verdict, code, text)
 			}
 			for bad, want := range map[string]int{"lost": 404, "later?delay=": 400, "later?delay=-1s": 400, "done?why=x": 400} {

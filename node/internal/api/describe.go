@@ -32,7 +32,7 @@ var description = sync.OnceValues(func() (doc object, err error) {
 		fill(child(paths, "/v1/"+k.Plural), "get", reading("list"+k.Title(), "all "+k.Plural, object{"type": "array", "items": ref("schemas/" + name)}))
 		one := child(paths, "/v1/"+k.Plural+"/{name}")
 		fill(one, "parameters", []any{ref("parameters/name")})
-		fill(one, "get", reading("get"+name, "what nobody uses is empty, not missing", ref("schemas/"+name)))
+		fill(one, "get", reading("get"+name, "an unused name is reported as empty, not as missing", ref("schemas/"+name)))
 	}
 	return doc, describeFiles(paths, schemas)
 })

@@ -15,19 +15,19 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// assured is how long a line is good for. A caller that reads no clock stops after a silence of that
-// length.
+// assured is how long one line of the answer stays valid. A caller that reads no clock must stop
+// after a silence of that length.
 const assured = 5 * time.Second
 
-// Holds answers callers that take part in the cluster. What a caller takes it has while its
+// Holds answers callers that take part in the cluster. A caller keeps what it takes while its
 // connection is open. The node renews the lease.
 //
-// No two callers have the same thing at a time, and that stands on three rules. No caller is told a
-// later time than the lease surely lasts. The lease ends early only if its caller has closed the
+// No two callers have the same thing at a time, and three rules ensure that. No caller is told a
+// time beyond the lease's certain life. The lease ends early only if its caller has closed the
 // connection, or the time that it was told is over. And no restart and no guard ends the lease: so
 // Client must not be the one whose leases the node remembers.
 type Holds struct {
-	// Client holds for the callers; nil while the node is still starting.
+	// Client holds locks on behalf of the callers; nil while the node is still starting.
 	Client func() *recipes.Client
 	// Caller names the process that sent a request.
 	Caller func(*http.Request) string
@@ -71,7 +71,7 @@ func (hs *Holds) Route(mux Mux) {
 	}
 }
 
-// serveNoName refuses a POST whose name is empty, or has a / as it is.
+// serveNoName refuses a POST whose name is empty, or has an unescaped /.
 func serveNoName(w http.ResponseWriter, r *http.Request) {
 	if r.PathValue("rest") == "" {
 		refuse(w, requestError("the name is empty", "an unset variable, perhaps", "give a name"))
@@ -105,8 +105,8 @@ type event struct {
 	Event string `json:"event"`
 	Hold  string `json:"hold,omitempty"`
 	Fence int64  `json:"fence,omitempty"`
-	// The caller holds it while From <= now < Until, in seconds since the machine started. A
-	// caller with another clock is never in between.
+	// The caller holds it while From <= now < Until, in seconds since the machine started. A caller
+	// with a different clock will find itself outside that interval.
 	From  float64 `json:"from,omitempty"`
 	Until float64 `json:"until,omitempty"`
 }
@@ -128,7 +128,7 @@ func (hs *Holds) add(caller context.Context, held *recipes.Held, l *lines) *hold
 	return h
 }
 
-// keep makes what a caller has known by an ID that nobody can guess. drop must follow.
+// keep registers a caller's hold under an ID that nobody can guess. drop must follow.
 func (hs *Holds) keep(caller context.Context, what any) (id string) {
 	id = rand.Text()
 	hs.byID.Store(id, what)
@@ -139,7 +139,8 @@ func (hs *Holds) keep(caller context.Context, what any) (id string) {
 	return id
 }
 
-// drop forgets an ID after a while, or at once if then is nil. Until then it stands for then.
+// drop forgets an ID. If the argument then is not nil, the ID refers to that value for a while
+// first.
 func (hs *Holds) drop(id string, then any) {
 	if p, ok := hs.present.LoadAndDelete(id); ok {
 		p.(*presence).note(-1)
@@ -152,7 +153,7 @@ func (hs *Holds) drop(id string, then any) {
 	time.AfterFunc(remembers, func() { hs.byID.Delete(id) })
 }
 
-// remove notes that h is given back, or why that is not known.
+// remove records that h is released, or why the release is not confirmed.
 func (hs *Holds) remove(h *hold, err error) {
 	hs.drop(h.id, nil)
 	h.err = err
@@ -169,8 +170,9 @@ func (h *hold) serve(caller, held context.Context) {
 	defer t.Stop()
 	for {
 		gone := caller.Done()
-		// The server ends the request's context too when a line was given up. Its caller may live.
-		// A remote one goes by the seconds that it was told, and these are waited for.
+		// The server also ends the request's context when writing a line timed out. The caller may
+		// still be alive then. A remote caller relies on the seconds that it was told, so we wait
+		// for those.
 		if h.lines.stuck.Load() && !h.remote {
 			gone = nil
 		}
@@ -197,7 +199,7 @@ func (h *hold) serve(caller, held context.Context) {
 }
 
 // assure returns the line by which the caller knows until when it surely holds h. It returns false
-// if that is not for at least so long.
+// if the hold is not certain for the given minimum time.
 func (h *hold) assure(least time.Duration) (event, bool) {
 	now, known := h.uptime() // first: if the process is paused in between, the time told is too early
 	left, ok := h.promise(least, false)
@@ -234,7 +236,7 @@ func (h *hold) promise(least time.Duration, counts bool) (left time.Duration, ok
 func hundredths(d time.Duration) float64 { return float64(d/(10*time.Millisecond)) / 100 }
 
 // end says why the caller must stop. If it has not lost h yet, end waits until the caller has
-// closed the connection, or cannot believe any more that it holds h. It waits also if the node's own
+// closed the connection, or the time that it was told is over. It waits also if the node's own
 // member has died: the members of other nodes may serve this one, and would free h.
 func (h *hold) end(gone <-chan struct{}, cause error) {
 	if errors.Is(cause, recipes.ErrLost) {
@@ -256,10 +258,10 @@ func (h *hold) end(gone <-chan struct{}, cause error) {
 	}
 }
 
-var errNotHeld = &problem.Error{Problem: problem.Problem{Code: "lost", What: "you do not hold that", Why: "it was given back or lost, or the node was started again",
+var errNotHeld = &problem.Error{Problem: problem.Problem{Code: "lost", What: "you do not hold that", Why: "it was released or lost, or the node was restarted",
 	Do: "stop the work, and take it again"}, Err: recipes.ErrLost}
 
-// find returns what the request's ID stands for. The request is a sign that the caller lives.
+// find returns the hold that the request's ID names. The request is a sign that the caller lives.
 func (hs *Holds) find(r *http.Request) any {
 	if p, ok := hs.present.Load(r.PathValue("id")); ok {
 		p.(*presence).note(0)
@@ -268,20 +270,20 @@ func (hs *Holds) find(r *http.Request) any {
 	return what
 }
 
-// unfit is why a request cannot be meant for what its ID stands for.
+// unfit is the error for a request that does not fit the kind of its hold.
 func unfit(what any) error {
 	why, do := "", ""
 	switch what.(type) {
 	case *hold:
-		why, do = "it is that of a lock or a leadership", "send GET or DELETE /v1/holds/ID"
+		why, do = "the hold is a lock or a leadership", "send GET or DELETE /v1/holds/ID"
 	case *item:
-		why, do = "it is that of an item", "settle it by POST /v1/holds/ID/done, failed, later or rejected"
+		why, do = "the hold is an item", "settle it by POST /v1/holds/ID/done, failed, later or rejected"
 	case *listed:
-		why, do = "it is that of an instance of a service", "send GET, PATCH or DELETE /v1/holds/ID"
+		why, do = "the hold is an instance of a service", "send GET, PATCH or DELETE /v1/holds/ID"
 	default:
 		return errNotHeld
 	}
-	return requestError("this hold has no such request", why, do)
+	return requestError("this hold does not accept that request", why, do)
 }
 
 // serveHold is for callers that cannot read the node's clock. They count the seconds from before

@@ -23,8 +23,8 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// ownKeys is where the recipes keep theirs. If somebody changed these by hand, a lock could be held
-// twice.
+// ownKeys is the prefix of the recipes' keys. If somebody changed those keys by hand, a lock could
+// be held twice.
 const ownKeys = "/quorate/"
 
 // maxKeyValue is etcd's limit for a request, less some room for the key.
@@ -57,11 +57,11 @@ func (a API) RouteKeys(mux Mux) {
 
 var (
 	errNoKey    = &problem.Error{Problem: problem.Problem{Code: "not-found", What: "there is no such key", Why: "it was never set, was deleted, or its ttl is over", Do: "look for its name with peer kv ls"}, Err: errRequest}
-	errKeyLarge = &problem.Error{Problem: problem.Problem{Code: "too-large", What: "the value is too large", Why: fmt.Sprintf("that of a key may have %d bytes, and fewer if its name is long", maxKeyValue),
-		Do: "keep it elsewhere, and send where it is"}, Err: errRequest}
-	errOwnKeys  = &problem.Error{Problem: problem.Problem{Code: "own-keys", What: "keys below " + ownKeys + " are not served", Why: "locks, queues and settings are kept in them", Do: "use the routes of these, such as /v1/locks"}, Err: errRequest}
-	errKeyMoved = &problem.Error{Problem: problem.Problem{Code: "changed", What: "the key has another version", Why: "another caller has changed it, or an earlier request of yours whose answer was lost",
-		Do: "ask for it, decide again, and send its ETag"}, Err: errRequest}
+	errKeyLarge = &problem.Error{Problem: problem.Problem{Code: "too-large", What: "the value is too large", Why: fmt.Sprintf("a key's value may have %d bytes, and fewer if the key is long", maxKeyValue),
+		Do: "store the data elsewhere, and send its location"}, Err: errRequest}
+	errOwnKeys  = &problem.Error{Problem: problem.Problem{Code: "own-keys", What: "keys below " + ownKeys + " are not served", Why: "locks, queues and settings are kept in them", Do: "use their own routes, such as /v1/locks"}, Err: errRequest}
+	errKeyMoved = &problem.Error{Problem: problem.Problem{Code: "changed", What: "the key has another version", Why: "it was changed by another caller, or by an earlier request of yours whose answer was lost",
+		Do: "read it again, decide again, and send its new ETag"}, Err: errRequest}
 )
 
 func keyOf(r *http.Request) (string, error) {
@@ -145,7 +145,7 @@ func (a API) putKey(w http.ResponseWriter, r *http.Request, key string) error {
 	case errors.As(err, &large):
 		return errKeyLarge
 	case err != nil:
-		return requestError("the body did not arrive as a whole", err.Error(), "send it again")
+		return requestError("the body arrived incomplete", err.Error(), "send it again")
 	}
 	version, err := a.writeKey(w, r, key, func(ctx context.Context, c *recipes.Client) (clientv3.Op, clientv3.LeaseID, error) {
 		if ttl == 0 {
@@ -180,7 +180,7 @@ func (a API) deleteKey(w http.ResponseWriter, r *http.Request, key string) error
 }
 
 // writeKey carries out one operation if the key has the version that the request names, and returns
-// the revision. make returns the lease too on which the key will be.
+// the revision. The function make also returns the key's lease.
 func (a API) writeKey(w http.ResponseWriter, r *http.Request, key string, make func(context.Context, *recipes.Client) (clientv3.Op, clientv3.LeaseID, error)) (version int64, err error) {
 	o, err := condition(r.Header)
 	if err != nil {
@@ -210,7 +210,7 @@ func (a API) writeKey(w http.ResponseWriter, r *http.Request, key string, make f
 	case errors.Is(err, rpctypes.ErrRequestTooLarge):
 		return 0, errKeyLarge
 	case err != nil && sent && o.IfVersion != 0 && !errors.Is(err, rpctypes.ErrNoSpace):
-		return 0, once(fmt.Errorf("%w: %w", recipes.ErrUnknownOutcome, err), "ask for the key: if it has your value, it is done")
+		return 0, once(fmt.Errorf("%w: %w", recipes.ErrUnknownOutcome, err), "read the key: if it has your value, the write succeeded")
 	case err != nil:
 		return 0, err
 	case !done:
@@ -221,7 +221,7 @@ func (a API) writeKey(w http.ResponseWriter, r *http.Request, key string, make f
 	return version, nil
 }
 
-// versionIs returns the condition that the key has the version for which a change is meant.
+// versionIs returns the condition that the key has the version that the request expects.
 func versionIs(key string, o setting.SetOptions) []clientv3.Cmp {
 	if o.IfVersion == 0 {
 		return nil

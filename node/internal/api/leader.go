@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// leaderTimeout bounds the question who leads. Load balancers wait little longer.
+// leaderTimeout bounds a request for the leader. Load balancers do not wait much longer.
 const leaderTimeout = 2 * time.Second
 
 // answerName answers as the leader-elector side container does, in one line.
@@ -34,13 +34,13 @@ func (a API) serveLeader(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveMe answers 200 only if the leader is here, so that whoever does not look at
-// the text does the right thing: HAProxy's httpchk, keepalived's curl -f.
+// serveMe answers 200 only if the leader is here, so that callers which ignore the body work too,
+// such as HAProxy's httpchk and keepalived's curl -f.
 func (a API) serveMe(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	value := q.Get("value")
 	if q.Has("value") && value == "" {
-		refuse(w, requestError("?value= is empty", "an unset variable, perhaps", "give the value with which this machine stands, or leave it out"))
+		refuse(w, requestError("?value= is empty", "an unset variable, perhaps", "give the value of this machine's candidate, or leave it out"))
 		return
 	}
 	leader, err := a.leader(w, r)
@@ -73,11 +73,11 @@ func nameOf(leader recipes.Candidate) string {
 	return cmp.Or(leader.Value, machine(leader.Owner), leader.Key)
 }
 
-// isMe reports whether the leader belongs to this node: its process uses the node, or stands with
-// the node's name as its value. If value is another text, only a leader of that name counts.
+// isMe reports whether the leader belongs to this node: its process uses the node, or its value is
+// the node's name. If value is given, only a leader of that name counts.
 //
-// Machines may share a name, as boards do that come out of the box. So a name says nothing while
-// another node has it too, and an ID always counts before the name of a machine.
+// Machines may share a name, as new boards often do. So a name says nothing while another node has
+// it too, and an ID always counts before the name of a machine.
 func (a API) isMe(leader recipes.Candidate, value string) bool {
 	asked := value != ""
 	switch {

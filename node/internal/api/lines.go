@@ -15,7 +15,7 @@ const (
 	lastWord  = time.Second            // how long a line may take once something waits for it
 )
 
-// lines is an answer that lasts: one JSON object a line.
+// lines is a long-lived answer: one JSON object a line.
 type lines struct {
 	w    http.ResponseWriter
 	turn chan struct{} // holds a token while a line is written, which lasts if nobody reads
@@ -31,8 +31,8 @@ type lines struct {
 
 func newLines(w http.ResponseWriter) *lines {
 	l := &lines{w: w, turn: make(chan struct{}, 1), rc: http.NewResponseController(w)}
-	// The server's time-outs would end the answer with its first silence. A server that has none to
-	// change needs no change.
+	// The server's time-outs would end the answer with its first silence. A server that cannot set
+	// deadlines has no such timeout.
 	l.rc.SetReadDeadline(time.Time{})
 	l.rc.SetWriteDeadline(time.Time{})
 	h := w.Header()
@@ -73,7 +73,8 @@ func (l *lines) write(v any) error {
 	return err
 }
 
-// repeat says v after a moment, and then whenever there was no line for a while, until stop is called.
+// repeat writes v after a moment, and then whenever there was no line for a while, until stop is
+// called.
 func (l *lines) repeat(first time.Duration, v any) (stop func()) {
 	var t *time.Timer
 	over := false // needs the turn
@@ -99,8 +100,8 @@ func (l *lines) repeat(first time.Duration, v any) (stop func()) {
 	}
 }
 
-// hurry gives up a line that nobody reads, so that nothing waits for it. The same bound begins anew
-// with each later line: a caller that has lost one item, and reads, gets others.
+// hurry gives up a line that nobody reads, so that nothing waits for it. Each later line gets the
+// same time limit again. So a caller that lost one item, but still reads, gets other items.
 func (l *lines) hurry() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

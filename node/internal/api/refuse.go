@@ -22,9 +22,9 @@ func requestError(what, why, do string) error {
 }
 
 var errTooLarge = &problem.Error{Problem: problem.Problem{Code: "too-large", What: "the body is too large", Why: fmt.Sprintf("it has more than %d bytes", maxBody),
-	Do: "keep it elsewhere, and send where it is"}, Err: errRequest}
+	Do: "store the data elsewhere, and send its location"}, Err: errRequest}
 
-var errNeverSet = &problem.Error{Problem: problem.Problem{Code: "not-found", What: "the setting was never set", Why: "its name may be another one", Do: "look at /v1/settings"}, Err: errRequest}
+var errNeverSet = &problem.Error{Problem: problem.Problem{Code: "not-found", What: "the setting was never set", Why: "perhaps it has another name", Do: "look at /v1/settings"}, Err: errRequest}
 
 // errOnce is wrapped by the errors of requests that may have taken effect, and would take effect
 // once more if they were sent again.
@@ -35,7 +35,7 @@ func once(err error, do string) error {
 	if !errors.Is(err, recipes.ErrUnknownOutcome) {
 		return err
 	}
-	return &problem.Error{Problem: problem.Problem{Code: "unknown-outcome", What: "it may have been done, or may yet be", Why: err.Error(), Do: do}, Err: errOnce}
+	return &problem.Error{Problem: problem.Problem{Code: "unknown-outcome", What: "the request may have taken effect, or may still do so", Why: err.Error(), Do: do}, Err: errOnce}
 }
 
 // refuse answers with err as a problem.
@@ -84,11 +84,11 @@ func problemOf(err error) problem.Problem {
 	case errors.Is(err, schedule.ErrNotFound):
 		return problem.Problem{Code: "not-found", What: "there is no such schedule", Why: "no process has run it yet", Do: "look at /v1/schedules, or start a program that runs it"}
 	case errors.Is(err, schedule.ErrRunning):
-		return problem.Problem{Code: "running", What: "the schedule was not removed", Why: err.Error(), Do: "end these processes, which would bring it back, and try again"}
+		return problem.Problem{Code: "running", What: "the schedule was not removed", Why: err.Error(), Do: "stop these processes, which would create it again, and try again"}
 	case errors.Is(err, setting.ErrChanged):
-		return problem.Problem{Code: "changed", What: "the setting has another version", Why: err.Error(), Do: "ask for it, decide again, and send its ETag"}
+		return problem.Problem{Code: "changed", What: "the setting has another version", Why: err.Error(), Do: "read it again, decide again, and send its new ETag"}
 	case errors.Is(err, rpctypes.ErrNoSpace):
 		return problem.Problem{Code: "no-space", What: "the cluster refuses writes", Why: err.Error(), Do: "peer status says what to do"}
 	}
-	return problem.Problem{Code: "no-answer", What: "the cluster gave no answer", Why: err.Error(), Do: "ask again; peer status says how the node is"}
+	return problem.Problem{Code: "no-answer", What: "the cluster gave no answer", Why: err.Error(), Do: "ask again; peer status shows the node's state"}
 }

@@ -58,7 +58,7 @@ func (hs *Holds) serveInstance(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// serveEnd takes the instance from the list, and answers when others can see that.
+// serveEnd removes the instance from the list, and answers when others can see that.
 func (in *listed) serveEnd(w http.ResponseWriter, r *http.Request) {
 	in.end()
 	ctx, cancel := context.WithTimeout(r.Context(), answerTimeout)
@@ -70,7 +70,7 @@ func (in *listed) serveEnd(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// readInstance reads the body into v, which names what a caller may say of an instance.
+// readInstance reads the body into v, which has only the fields that a caller may set.
 func readInstance(w http.ResponseWriter, r *http.Request, v any, example string) error {
 	b, err := readValue(w, r)
 	if err != nil {
@@ -79,12 +79,12 @@ func readInstance(w http.ResponseWriter, r *http.Request, v any, example string)
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(v); err != nil {
-		return requestError("the body is no instance", err.Error(), "write it as in "+example)
+		return requestError("the body does not describe an instance", err.Error(), "write it as in "+example)
 	}
 	return nil
 }
 
-// serveUpdate changes what a caller names of its instance. The rest stays.
+// serveUpdate changes the fields that the caller sends. The rest stays.
 func (hs *Holds) serveUpdate(w http.ResponseWriter, r *http.Request) {
 	var change struct {
 		Addr       *string            `json:"addr"`

@@ -46,7 +46,7 @@ func TestInstances(t *testing.T) {
 		defer h.stop()
 		const web = "/v1/services/web"
 		for body, want := range map[string]string{
-			``: "the body is empty", `{"address": "10.0.0.1:80"}`: "unknown field", `{"id": "a"}`: "address", `[]`: "no instance",
+			``: "the body is empty", `{"address": "10.0.0.1:80"}`: "unknown field", `{"id": "a"}`: "address", `[]`: "not describe an instance",
 		} {
 			if code, text, _ := h.body("POST", web, body); code != 400 || !strings.Contains(text, want) || !strings.Contains(text, `"do": "`) {
 				t.Errorf("POST %s: %d %s", body, code, text)

@@ -16,11 +16,11 @@ import (
 // connection does not prove that the caller lives, and a closed one does not prove that it has stopped.
 // This file covers the first case, and hold.outlast the second.
 
-// forgotten is how long a remote caller keeps what it does not ask about.
+// forgotten is how long a remote caller keeps a hold without asking about it.
 const forgotten = 30 * time.Second
 
 var (
-	errForgotten = &problem.Error{Problem: problem.Problem{Code: "forgotten", What: "what you had was given back", Why: fmt.Sprintf("nobody has asked about it for %v", forgotten),
+	errForgotten = &problem.Error{Problem: problem.Problem{Code: "forgotten", What: "your hold was released", Why: fmt.Sprintf("nobody has asked about it for %v", forgotten),
 		Do: "take it again, and send GET /v1/holds/ID every few seconds"}}
 	errNoFlush = &problem.Error{Problem: problem.Problem{Code: "no-flush", What: "this server cannot send an answer line by line", Why: "the program wraps its http.ResponseWriter in one that cannot flush",
 		Do: "give that wrapper the method Unwrap, or mount the handler outside of it"}}
@@ -47,8 +47,8 @@ func (p *presence) note(more int) {
 	}
 }
 
-// lasting wraps a handler whose answer lasts. For a remote caller the request's context also ends when
-// the caller is forgotten, and with the node.
+// lasting wraps a handler with a long-lived answer. For a remote caller the request's context also
+// ends when the caller is forgotten, and with the node.
 func (hs *Holds) lasting(serve http.HandlerFunc) http.HandlerFunc {
 	if !hs.Remote {
 		return serve

@@ -21,7 +21,7 @@ type resource struct {
 	extra
 }
 
-// extra is what only some kinds have over HTTP.
+// extra has the HTTP features that only some kinds have.
 type extra struct {
 	as      map[string]func(any) any // other forms of one thing, by what ?as= calls them
 	etag    func(any) string
@@ -78,7 +78,7 @@ func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
 	form := asItIs
 	if q := r.URL.Query(); q.Has("as") {
 		if form = res.as[q.Get("as")]; form == nil {
-			refuse(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is no form of "+res.Plural, "services have the form prometheus, and others none", "leave it out"))
+			refuse(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a form of "+res.Plural, "services have the form prometheus, and others none", "leave it out"))
 			return
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// serveSemaphore has the caller hold a part of a semaphore.
+// serveSemaphore holds units of a semaphore for the caller.
 func (hs *Holds) serveSemaphore(w http.ResponseWriter, r *http.Request) {
 	var wait patience
 	limit, weight := 0, 1
@@ -23,7 +23,7 @@ func (hs *Holds) serveSemaphore(w http.ResponseWriter, r *http.Request) {
 	}
 	err := parameters(r, "?limit=3&weight=1&wait=30s", map[string]func(string) error{"limit": number(&limit), "weight": number(&weight), "wait": wait.parse})
 	if err == nil && limit == 0 {
-		err = requestError("?limit= is missing", "it says how much of the semaphore there is", "write it as in ?limit=3, the same for all callers")
+		err = requestError("?limit= is missing", "it is the number of units that the semaphore has", "write it as in ?limit=3, the same for all callers")
 	}
 	if err != nil {
 		refuse(w, err)

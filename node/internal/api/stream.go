@@ -83,7 +83,7 @@ func (s *Stream) Event(id, kind string, v any) error {
 	return s.write(head + "data: " + string(data) + "\n\n")
 }
 
-// line is v in one line, with names as they are: an event is no part of a page.
+// line encodes v as one line. It does not escape HTML, since an event is not part of a page.
 func line(v any) ([]byte, error) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)

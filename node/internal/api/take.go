@@ -20,7 +20,7 @@ import (
 // given back.
 type acquire func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error
 
-// stream begins an answer that lasts, if there is room for it, and ends it with the error of do.
+// stream begins a long-lived answer, if there is room for it, and ends it with the error of do.
 func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Duration, do func(c *recipes.Client, l *lines, quiet func()) error) {
 	c := hs.Client()
 	if c == nil {
@@ -61,11 +61,12 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 	}
 }
 
-// hold has the caller hold what do acquires, until one of them ends that. A refusal that comes
-// sooner than first has a status; a later one is a line.
+// hold lets the caller hold what do acquires, until the caller or the node ends the hold. A refusal
+// within the time first is sent as an HTTP status. A later one is sent as a line.
 func (hs *Holds) hold(w http.ResponseWriter, r *http.Request, first time.Duration, do acquire) {
 	hs.stream(w, r, first, func(c *recipes.Client, l *lines, quiet func()) error {
-		// The end of the connection ends the wait, and nothing else: see hold.serve for what is held.
+		// The end of the connection ends the wait, and nothing else: hold.serve decides when a hold
+		// ends.
 		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer cancel()
 		held := context.AfterFunc(r.Context(), cancel)
@@ -200,14 +201,14 @@ func (p patience) take(ctx context.Context, take func(context.Context) (*recipes
 	case err == nil:
 		return h, nil
 	case late && errors.Is(err, recipes.ErrNoQuorum):
-		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "nobody could say in time whether it is free", Why: whyOf(err), Do: "look who is missing: peer status"}, Err: recipes.ErrNoQuorum}
+		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not say in time whether it is free", Why: whyOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
 	case late, errors.Is(err, recipes.ErrLocked):
 		return nil, &problem.Error{Problem: problem.Problem{Code: "locked", What: "somebody else holds it", Why: whyOf(err), Do: "try again later, or leave out ?wait= to wait in line"}, Err: recipes.ErrLocked}
 	}
 	return nil, err
 }
 
-// whyOf returns the reason without what a program in Go would be told.
+// whyOf returns the reason, without the advice that applies only to Go programs.
 func whyOf(err error) string {
 	var p *problem.Error
 	if errors.As(err, &p) {
@@ -217,13 +218,13 @@ func whyOf(err error) string {
 }
 
 var (
-	errNoRoom = &problem.Error{Problem: problem.Problem{Code: "holds", What: "there is no room for another hold", Why: "the callers of this node hold as much as it serves, or wait for it",
+	errNoRoom = &problem.Error{Problem: problem.Problem{Code: "holds", What: "there is no room for another hold", Why: "this node has reached its limit of holds, waiting ones included",
 		Do: "end some of them, or ask the node of another machine"}, Err: errRequest}
-	errClosing = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is closing", Why: "it is stopped, or started again", Do: "ask again in a moment"}, Err: recipes.ErrClosed}
+	errClosing = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is closing", Why: "it is being stopped or restarted", Do: "ask again in a moment"}, Err: recipes.ErrClosed}
 )
 
-// parameters reads the parameters of a request, each by the function that is named as it is. An
-// unknown one is refused, since its caller relies on it.
+// parameters reads the parameters of a request, each with the function of the same name. An unknown
+// parameter is refused, since the caller relies on its effect.
 func parameters(r *http.Request, example string, read map[string]func(string) error) error {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -235,12 +236,12 @@ func parameters(r *http.Request, example string, read map[string]func(string) er
 		case do == nil:
 			err = errors.New("there is no such parameter")
 		case len(vs) > 1:
-			err = errors.New("it is there twice")
+			err = errors.New("it is given twice")
 		default:
 			err = do(vs[0])
 		}
 		if err != nil {
-			return requestError(fmt.Sprintf("?%s=%s cannot be meant", k, vs[0]), err.Error(), "write it as in "+example+", or leave it out")
+			return requestError(fmt.Sprintf("?%s=%s is not valid", k, vs[0]), err.Error(), "write it as in "+example+", or leave it out")
 		}
 	}
 	return nil
@@ -249,7 +250,7 @@ func parameters(r *http.Request, example string, read map[string]func(string) er
 func notNegative(v string) (time.Duration, error) {
 	d, err := duration.Parse(v)
 	if err == nil && d < 0 {
-		err = errors.New("a time is not negative")
+		err = errors.New("a time cannot be negative")
 	}
 	return d, err
 }
@@ -267,9 +268,9 @@ func noBody(w http.ResponseWriter, r *http.Request) error {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	switch b = bytes.TrimSpace(b); {
 	case err != nil:
-		return requestError("the body did not arrive as a whole", err.Error(), "send none")
+		return requestError("the body arrived incomplete", err.Error(), "send none")
 	case len(b) > 0 && string(b) != "{}" && string(b) != "null":
-		return requestError("there is a body", "this request has all its options in the URL", "send none")
+		return requestError("there is a body", "this request takes all its options in the URL", "send none")
 	}
 	return nil
 }

@@ -23,8 +23,8 @@ func topicOf(c *recipes.Client, r *http.Request) *recipes.Topic[json.RawMessage]
 	return recipes.NewTopic[json.RawMessage](c, r.PathValue("name"))
 }
 
-// choosing returns the readers of the parameters that choose messages. In a query a + means a space, and
-// people write it as it is all the same.
+// choosing returns the readers of the parameters that choose messages. In a query a + means a
+// space, but people write the wildcard + unescaped.
 func choosing(o *recipes.SubscribeOptions) map[string]func(string) error {
 	return map[string]func(string) error{
 		"only": func(v string) error {
@@ -84,8 +84,8 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 	web.Answer(w, http.StatusOK, last)
 }
 
-// followMessages sends each message as an event with its ID. The stream begins with the ID behind which it
-// reads, so a browser that connects again misses nothing, even if no message had come yet.
+// followMessages sends each message as an event with its ID. The stream begins with the ID after
+// which it reads, so a browser that connects again misses nothing, even if no message had come yet.
 func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.SubscribeOptions) {
 	if id := strings.TrimSpace(r.Header.Get("Last-Event-ID")); id != "" { // the URL is that of the first connection
 		o.After, o.Since = id, time.Time{}
@@ -187,7 +187,8 @@ type messageLine struct {
 }
 
 // serveSubscriber makes the caller a named subscriber while its connection is open. A verdict is the
-// result of the handler: the place is stored within a second, and not before the answer.
+// result of the handler: the position is stored within a second, and the answer does not wait for
+// that.
 func (hs *Holds) serveSubscriber(w http.ResponseWriter, r *http.Request) {
 	o := recipes.SubscribeOptions{Owner: hs.Caller(r)}
 	if err := parameters(r, "?only=web/+/errors&since=1h", choosing(&o)); err != nil {

@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// uptime returns the time since the machine started, also that which it slept. Every program can
-// read the same in /proc/uptime, or as CLOCK_BOOTTIME. It returns false where there is no such clock.
+// uptime returns the time since the machine started, including the time that it slept. Every
+// program can read the same in /proc/uptime, or as CLOCK_BOOTTIME. It returns false where there is
+// no such clock.
 func uptime() (time.Duration, bool) {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {

@@ -51,8 +51,8 @@ func (a API) RouteWrites(mux Mux) {
 	}
 }
 
-// RouteRemovals adds the routes that remove what others may still use. They are apart from
-// RouteWrites, since a program that has mounted those never agreed to these.
+// RouteRemovals adds the routes that remove what others may still use. They are separate from
+// RouteWrites, since a program that mounts RouteWrites has not agreed to removals.
 func (a API) RouteRemovals(mux Mux) {
 	mux.HandleFunc("DELETE /v1/schedules/{name}", a.serveRemoveSchedule)
 	mux.HandleFunc("DELETE /v1/topics/{name}/subscribers/{subscriber}", a.serveForget)
@@ -98,12 +98,12 @@ func condition(h http.Header) (o setting.SetOptions, err error) {
 	case len(match) == 0 && len(none) == 1 && strings.TrimSpace(none[0]) == "*":
 		return setting.SetOptions{IfVersion: -1}, nil
 	case len(none) > 0 || len(match) > 1:
-		return o, requestError("these conditions cannot be met together, or not at all", "a change is meant for one version", `send If-Match: "VERSION" alone, or If-None-Match: * for what there must not be yet`)
+		return o, requestError("these conditions cannot be met together, or not at all", "a change is meant for one version", `send If-Match: "VERSION" alone, or If-None-Match: * if it must not exist yet`)
 	}
 	v, err := strconv.ParseInt(strings.Trim(strings.TrimPrefix(strings.TrimSpace(match[0]), "W/"), `"`), 10, 64)
 	switch {
 	case err != nil || v < 0:
-		return o, requestError(fmt.Sprintf("If-Match: %s is no version", match[0]), "it is the ETag of the answer to GET, a number in quotes", "ask for what you want to change, and send its ETag")
+		return o, requestError(fmt.Sprintf("If-Match: %s is not a version", match[0]), "it is the ETag of the answer to GET, a number in quotes", "read the resource first, and send its ETag")
 	case v == 0:
 		v = -1 // it was never set
 	}
@@ -173,10 +173,10 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 			err = errors.New("items have priority, delay, key and after")
 		}
 		if len(vs) > 1 {
-			err = errors.New("it is there twice")
+			err = errors.New("it is given twice")
 		}
 		if err != nil {
-			return o, requestError(fmt.Sprintf("?%s=%s cannot be meant", k, v), err.Error(), "write it as in ?priority=5&delay=30s&key=customer-7, or leave it out")
+			return o, requestError(fmt.Sprintf("?%s=%s is not valid", k, v), err.Error(), "write it as in ?priority=5&delay=30s&key=customer-7, or leave it out")
 		}
 	}
 	return o, nil
@@ -233,15 +233,15 @@ func readValue(w http.ResponseWriter, r *http.Request) (json.RawMessage, error) 
 	case errors.As(err, &large):
 		return nil, errTooLarge
 	case err != nil:
-		return nil, requestError("the body did not arrive as a whole", err.Error(), "send it again")
+		return nil, requestError("the body arrived incomplete", err.Error(), "send it again")
 	case len(b) == 0:
 		return nil, requestError("the body is empty", "an unset variable or an empty file, perhaps", "send the value as JSON")
 	case !utf8.Valid(b):
-		return nil, requestError("the body is not UTF-8", "a value is JSON, which knows no other text", "convert it with iconv")
+		return nil, requestError("the body is not UTF-8", "a value is JSON, which allows only UTF-8", "convert it with iconv")
 	}
 	var any json.RawMessage
 	if err := json.Unmarshal(b, &any); err != nil {
-		return nil, requestError("the body is no JSON", err.Error(), `write a text in quotes: "text"`)
+		return nil, requestError("the body is not JSON", err.Error(), `write a text in quotes: "text"`)
 	}
 	return b, nil
 }

@@ -12,7 +12,7 @@ import (
 
 const (
 	majorityWithin = 500 * time.Millisecond // after which a handshake goes by this member's own data
-	revokedEvery   = 500 * time.Millisecond // how often open connections are held against revocations
+	revokedEvery   = 500 * time.Millisecond // how often open connections are checked for revoked certificates
 )
 
 // TLS says who may use a port over the network: callers with a certificate of this application that was
@@ -34,7 +34,8 @@ func (p *Port) handshake(c *conn) error {
 	secure := tls.Server(c.raw, &tls.Config{
 		MinVersion: tls.VersionTLS12, GetCertificate: p.cfg.TLS.Certificate,
 		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: p.cfg.TLS.CAs, SessionTicketsDisabled: true,
-		// In this order a client that knows both takes HTTP/1, and gRPC, which knows only h2, gets that.
+		// With this order, a client that knows both protocols gets HTTP/1. gRPC knows only h2, and
+		// gets h2.
 		NextProtos: []string{"http/1.1", "h2"},
 		VerifyConnection: func(s tls.ConnectionState) (err error) {
 			if c.round, err = p.revocations(ctx); err != nil {
@@ -78,7 +79,7 @@ func (p *Port) closeRevoked() {
 		round, err := p.cfg.TLS.Revocations(p.life, true)
 		for _, c := range conns {
 			if err == nil && c.round < round {
-				c.raw.Close() // the farewell of TLS would wait for a caller that does not read
+				c.raw.Close() // the close_notify of TLS would wait for a caller that does not read
 			}
 		}
 	}

@@ -24,16 +24,16 @@ const (
 )
 
 var (
-	lockWaiters = desc("lock_waiters", "How many wait for a lock, of the locks for which most wait.", "lock")
-	lockWaiting = desc("lock_waiting_since_timestamp_seconds", "Since when the first of them waits, by its own clock.", "lock")
+	lockWaiters = desc("lock_waiters", "Waiters of a lock. Only the locks with the most waiters are reported.", "lock")
+	lockWaiting = desc("lock_waiting_since_timestamp_seconds", "When the first waiter of a lock began to wait, by its own clock.", "lock")
 	queueItems  = desc("queue_items", "Items of a queue that are ready, delayed, held back by a condition, taken, and dead letters.", "queue", "state")
-	queueOldest = desc("queue_oldest_timestamp_seconds", "Since when that ready item can be taken which waits longest.", "queue")
-	nextRun     = desc("schedule_next_timestamp_seconds", "When the schedule is due. In the past, it is late.", "schedule")
+	queueOldest = desc("queue_oldest_timestamp_seconds", "When the longest-waiting ready item became ready.", "queue")
+	nextRun     = desc("schedule_next_timestamp_seconds", "When the schedule is due. A time in the past means that it is late.", "schedule")
 	lastFailed  = desc("schedule_failed", "1 if the last run returned an error.", "schedule")
 
 	topicMessages = desc("topic_messages", "How many messages a topic keeps.", "topic")
-	topicBytes    = desc("topic_bytes", "What those messages take.", "topic")
-	topicFilled   = desc("topic_filled_ratio", "How near a topic is to dropping messages: the highest part of its limits by number, bytes and age.", "topic")
+	topicBytes    = desc("topic_bytes", "The size of the messages that a topic keeps.", "topic")
+	topicFilled   = desc("topic_filled_ratio", "How near a topic is to dropping messages: the highest used fraction of its limits on number, bytes and age.", "topic")
 	topicBehind   = desc("topic_behind", "Kept messages that a named subscriber has not handled yet.", "topic", "subscriber")
 	topicMissed   = desc("topic_missed_total", "Messages that were dropped before a named subscriber had them.", "topic", "subscriber")
 	topicRejected = desc("topic_rejected_total", "Messages that a named subscriber has skipped.", "topic", "subscriber")
@@ -45,8 +45,8 @@ func describeCluster(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// A cluster remembers the last reading. Long queues take long to read, so it reads for at most a
-// tenth of the time, however often it is asked.
+// A cluster remembers the last reading. Long queues are slow to read. So it spends at most a tenth
+// of the time reading, however often it is asked.
 type cluster struct {
 	mu    sync.Mutex
 	last  []prometheus.Metric
@@ -136,7 +136,7 @@ func topicMetrics(topics []recipes.TopicInfo) (all []prometheus.Metric) {
 	return all
 }
 
-// named returns up to mostNames of them by their names as labels, those that weigh most.
+// named returns the mostNames entries with the greatest weight, keyed by their names as labels.
 func named[T any](all []T, of func(T) (name string, weight int)) map[string]T {
 	slices.SortStableFunc(all, func(a, b T) int {
 		_, x := of(a)
@@ -147,7 +147,7 @@ func named[T any](all []T, of func(T) (name string, weight int)) map[string]T {
 	for _, one := range all[:min(len(all), mostNames)] {
 		name, _ := of(one)
 		if !utf8.ValidString(name) {
-			name = url.PathEscape(name) // labels know no other bytes
+			name = url.PathEscape(name) // labels must be UTF-8
 		}
 		by[name] = one
 	}

@@ -8,10 +8,10 @@ import (
 
 var (
 	filesVersion  = desc("files_version", "The version of these files that this machine has; 0 if it has none.", "name")
-	filesBehind   = desc("files_behind", "1 while this machine does not have the version of these files that counts.", "name")
+	filesBehind   = desc("files_behind", "1 while this machine does not have the current version of these files.", "name")
 	filesSize     = desc("files_size_bytes", "The size of this machine's version of these files.", "name")
-	filesSent     = desc("files_sent_bytes_total", "What this node has sent of files to others since it started.")
-	filesReceived = desc("files_received_bytes_total", "What this node has fetched of files since it started.")
+	filesSent     = desc("files_sent_bytes_total", "Bytes of files that this node has sent to others since it started.")
+	filesReceived = desc("files_received_bytes_total", "Bytes of files that this node has fetched since it started.")
 )
 
 func describeFiles(ch chan<- *prometheus.Desc) {
@@ -20,7 +20,7 @@ func describeFiles(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// collectFiles tells nothing where nobody uses files.
+// collectFiles reports nothing if files are not in use.
 func collectFiles(ch chan<- prometheus.Metric, k *files.Keeper) {
 	if k == nil {
 		return

@@ -26,7 +26,7 @@ type State struct {
 
 // A Collector is a [prometheus.Collector] of one node.
 type Collector struct {
-	// Now returns how the node is.
+	// Now returns the node's state.
 	Now func() State
 	// Client is nil while the node is still starting.
 	Client func() *recipes.Client
@@ -42,12 +42,12 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	quorum      = desc("quorum", "1 if this member knows a raft leader, which steps down without a majority.")
-	leads       = desc("leads", "1 if this member leads raft. It tells of locks, queues, topics and schedules, for all.")
+	leads       = desc("leads", "1 if this member is the raft leader. Only the leader reports locks, queues, topics and schedules.")
 	trouble     = desc("problem", "1 for each problem that peer status shows, by its code.", "code")
-	events      = desc("events_total", "What happened at this node since it started, by type.", "type")
-	certificate = desc("certificate_end_timestamp_seconds", "When this node's certificates end. They are renewed long before.")
-	dbSize      = desc("database_size_bytes", "The database's file on this node.")
-	dbInUse     = desc("database_in_use_bytes", "What of the database's file is in use.")
+	events      = desc("events_total", "Events at this node since it started, by type.", "type")
+	certificate = desc("certificate_end_timestamp_seconds", "When this node's certificates expire. They are renewed long before.")
+	dbSize      = desc("database_size_bytes", "The size of the database file on this node.")
+	dbInUse     = desc("database_in_use_bytes", "The part of the database file that is in use.")
 	dbQuota     = desc("database_quota_bytes", "The size at which the cluster refuses writes.")
 	disk        = desc("disk_free_bytes", "Free space of the disk with this node's data.")
 )
