@@ -19,33 +19,35 @@ func appCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:  "app",
 		Usage: "other applications on this cluster, such as Patroni or Traefik",
-		Description: "An application has what looks like a whole etcd, with keys and locks of its own. apps in\n" +
-			"the node's configuration gives it sockets, and perhaps a port. Other commands work\n" +
-			"inside it on its socket, which is in apps/NAME/ beside the node's own.",
+		Description: "An application sees what looks like a whole etcd, with its own keys and locks. The key\n" +
+			"apps in the node's configuration gives it sockets, and optionally a port. To run\n" +
+			"another command inside an application, use its socket. That socket is in apps/NAME/,\n" +
+			"beside the node's own socket.",
 	},
 		command(&cli.Command{
 			Name: "ls", Usage: "list the applications, with what they store",
-			Description: "Quota and port are those of this node. An application without them has stored something\n" +
-				"by other nodes, or earlier.",
+			Description: "Quota and port come from this node's configuration. An application without them stored\n" +
+				"its data through other nodes, or under an earlier configuration.",
 			Flags: askFlags(o, outputFlag("table", "json", "yaml")),
 		}, runAppLs),
 		command(&cli.Command{
 			Name: "cert", Usage: "make a certificate for the network ports of an application", ArgsUsage: "NAME DIR",
-			Description: "Writes ca.pem, NAME.pem and NAME.key into DIR, and replaces files of these names. Only its\n" +
-				"owner can read the key. If root runs this, that is the owner of DIR. Earlier\n" +
-				"certificates stay valid.",
-			Flags: askFlags(o, &cli.DurationFlag{Name: "for", Usage: "let it end after `D`", DefaultText: "when it is revoked"}),
+			Description: "Writes ca.pem, NAME.pem and NAME.key into DIR, and replaces files of these names. Only\n" +
+				"the owner of the key file can read it. If root runs this command, the owner of DIR\n" +
+				"gets the files. Earlier certificates stay valid.",
+			Flags: askFlags(o, &cli.DurationFlag{Name: "for", Usage: "let the certificate expire after `D`", DefaultText: "when it is revoked"}),
 		}, runAppCert),
 		command(&cli.Command{
-			Name: "revoke", Usage: "end all certificates of an application", ArgsUsage: "NAME",
-			Description: "All nodes close its connections over the network. Then make a new one with app cert.",
-			Flags:       askFlags(o),
+			Name: "revoke", Usage: "revoke all certificates of an application", ArgsUsage: "NAME",
+			Description: "All nodes close the application's network connections. Then make a new certificate\n" +
+				"with app cert.",
+			Flags: askFlags(o),
 		}, runAppRevoke),
 		command(&cli.Command{
-			Name: "rm", Usage: "delete all that an application has stored", ArgsUsage: "NAME",
-			Description: "Refuses while the application has leases, since a program of it may hold a lock. Its\n" +
-				"sockets, ports and certificates stay.",
-			Flags: askFlags(o, &cli.BoolFlag{Name: "force", Usage: "end its leases too", DisableDefaultText: true}),
+			Name: "rm", Usage: "delete all data of an application", ArgsUsage: "NAME",
+			Description: "Refuses while the application has leases, since one of its programs may hold a lock.\n" +
+				"Its sockets, ports and certificates stay.",
+			Flags: askFlags(o, &cli.BoolFlag{Name: "force", Usage: "revoke its leases too", DisableDefaultText: true}),
 		}, runAppRm),
 	)
 }
@@ -119,7 +121,7 @@ func runAppCert(c *call) error {
 	case dir == "":
 		return c.usage("DIR is empty", "an unset variable, perhaps")
 	case name == "ca":
-		return c.usage("the certificate of application ca would be ca.pem", "that is the name of the CA's; call the application otherwise")
+		return c.usage("the certificate of application ca would be ca.pem", "the CA's certificate has that name; rename the application")
 	}
 	var made node.AppCertificate
 	if err := c.askApps("make a certificate", func(ctx context.Context, r node.Remote) (err error) {
@@ -154,7 +156,7 @@ func runAppRevoke(c *call) error {
 	}); err != nil {
 		return err
 	}
-	c.note("all certificates of %s have ended; %s makes a new one", name, c.self("app cert "+name+" DIR"))
+	c.note("all certificates of %s are revoked; %s makes a new one", name, c.self("app cert "+name+" DIR"))
 	return nil
 }
 
@@ -168,6 +170,6 @@ func runAppRm(c *call) error {
 	}); err != nil {
 		return err
 	}
-	c.note("all that %s has stored is deleted", name)
+	c.note("all data of %s is deleted", name)
 	return nil
 }

@@ -74,14 +74,14 @@ func (c *call) enterApp() error {
 	case name == "":
 		return nil
 	case !appName.MatchString(name):
-		return c.usage("no application is called "+shown(name), "--app and "+envApp+" take 1 to 32 of a-z, 0-9 and -")
+		return c.usage("no application is called "+shown(name), "--app and "+envApp+" take 1 to 32 characters from a-z, 0-9 and -")
 	}
 	own := c.socket()
 	all := filepath.Join(filepath.Dir(own), "apps")
 	if above := filepath.Dir(filepath.Dir(own)); filepath.Base(above) == "apps" && absent(all) && !absent(filepath.Join(above, "..", "etcd.sock")) {
 		all = above // the socket already belongs to an application, as in a command under peer lock --app
 	} else if !absent(own) && absent(filepath.Join(all, name)) && c.line.Last().Name != "wait-ready" {
-		return failure(codeError, "the node on "+own+" does not serve an application "+name, "it is not in apps of its configuration, or the node is still starting",
+		return failure(codeError, "the node on "+own+" does not serve an application "+name, "the node's configuration does not list it under apps, or the node is still starting",
 			"see "+c.self("app ls")+"; or add it to apps, and restart the node")
 	}
 	return c.flags.Set("socket", filepath.Join(all, name, "peer.sock"))

@@ -56,7 +56,7 @@ func (c *call) runJob(ctx context.Context, j job) error {
 }
 
 func (c *call) unwatched(err error) {
-	c.note("if this process is killed, what CMD has started goes on: %v", err)
+	c.note("if this process is killed, the children of CMD will keep running: %v", err)
 }
 
 // statusCode is the exit code that a shell gives for a process.

@@ -92,7 +92,7 @@ func (c *call) clientSettings() (*settings, error) {
 		return nil, err
 	}
 	if len(s.Join) == 0 {
-		return nil, mend("the configuration "+file+" has no join", "with --config the command finds the cluster by it", "name the file of a cluster; a node alone is reached by --socket")
+		return nil, mend("the configuration "+file+" has no join", "with --config the command needs join to find the cluster", "name the configuration of a cluster; for a single node, use --socket")
 	}
 	s.Config = node.Config{Client: true, Cluster: s.Cluster, Join: s.Join, Voters: s.Voters, BasePort: s.BasePort, Ports: s.Ports, TLS: s.TLS, AlsoTrust: s.AlsoTrust, Apps: c.clientApps(s.Apps),
 		Logger: slog.New(slog.DiscardHandler)}

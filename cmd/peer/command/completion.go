@@ -10,7 +10,7 @@ func completionCommand() *cli.Command {
 	return command(&cli.Command{
 		Name:  "completion",
 		Usage: "print a completion script", ArgsUsage: "SHELL",
-		Description: "SHELL is bash, zsh or fish. In bash and zsh, source <(...) takes it at once.",
+		Description: "SHELL is bash, zsh or fish. In bash and zsh, load the script with source <(...).",
 	}, func(c *call) error {
 		script, ok := cmdline.Script(c.arg(0), c.app.Name)
 		if !ok {

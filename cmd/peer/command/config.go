@@ -17,25 +17,25 @@ import (
 func configCommand() *cli.Command {
 	return group(&cli.Command{
 		Name:  "config",
-		Usage: "the configuration that run would take",
-		Description: "Each key is looked for in the flags, then in the environment (PEER_ and the key\n" +
-			"in upper case; lists with commas), then in the file. A key that nobody knows is\n" +
-			"an error. In a path ~ is the home directory; no variables are replaced.",
+		Usage: "show and check the configuration of the command run",
+		Description: "Each key is looked for in the flags, then in the environment (PEER_ and the key in\n" +
+			"upper case; lists with commas), then in the file. An unknown key is an error. In a\n" +
+			"path ~ is the home directory; no variables are replaced.",
 	},
 		command(&cli.Command{
 			Name:  "show",
 			Usage: "print the configuration, defaults included",
-			Description: "What is printed can be used as a file. No secret is ever printed, only the name\n" +
-				"of the file that holds it.",
+			Description: "The output can be used as a configuration file. No secret is ever printed, only the\n" +
+				"name of the file that holds it.",
 			Flags: append(configFlags(), &cli.BoolFlag{Name: "origin", Usage: "say where each value comes from", DisableDefaultText: true}),
 		}, runConfigShow),
 		command(&cli.Command{
 			Name:  "check",
-			Usage: "say whether run would take the configuration",
-			Description: "Looks at all that run would look at before it begins: the secret, certificates, the\n" +
-				"data directory, sockets, addresses and ports. It changes nothing, and may be used\n" +
-				"while the node runs. Where systemd hands over the secret, run it as root, and elsewhere\n" +
-				"as the node's user. Ends with 78 if a person must mend something.",
+			Usage: "check whether run would accept the configuration",
+			Description: "Checks everything that run checks before it starts: the secret, certificates, the data\n" +
+				"directory, sockets, addresses and ports. It changes nothing, and may be used while the\n" +
+				"node runs. If systemd provides the secret, run this command as root. Otherwise run it\n" +
+				"as the node's user. Exits with 78 if you must fix something.",
 			Flags: configFlags(),
 		}, runConfigCheck),
 	)
@@ -105,7 +105,7 @@ func (s *settings) demand() error {
 			return nil
 		}
 	}
-	return mend("there is no configuration", "no "+defaultConfig+", no PEER_ variable and no flag says what this node is",
+	return mend("there is no configuration", "no "+defaultConfig+", no PEER_ variable and no flag configures this node",
 		"write into "+defaultConfig+", the same on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
 			"and copy "+defaultSecret+" there, made once: (umask 077; peer secret new >"+defaultSecret+")\n"+
 			"a node alone needs only data_dir; to try things, peer dev needs nothing")

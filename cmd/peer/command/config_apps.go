@@ -58,7 +58,7 @@ func (k key) setAppsText(s *settings, origin, text string) error {
 	if strings.HasPrefix(text, "{") {
 		var doc yaml.Node
 		if err := yaml.Unmarshal([]byte(text), &doc); err != nil || len(doc.Content) != 1 {
-			return k.fault(origin, "is "+shown(text), "it begins like YAML, and is none")
+			return k.fault(origin, "is "+shown(text), "it begins like YAML, but is not valid YAML")
 		}
 		return k.setApps(s, origin, doc.Content[0], func(*yaml.Node) string { return origin })
 	}
@@ -69,7 +69,7 @@ func (k key) setAppsText(s *settings, origin, text string) error {
 			break
 		}
 		if len(words) == 0 || strings.Contains(words[0], "=") {
-			return mend(origin+": apps has an application without a name", "commas stand between applications, and blanks between their keys",
+			return mend(origin+": apps has an application without a name", "commas separate applications, and spaces separate their keys",
 				`write it as in "patroni port=2379 group=postgres,shop"`)
 		}
 		a, seen := node.App{Name: words[0]}, map[string]bool{}
@@ -101,7 +101,7 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 	switch field {
 	case "port":
 		if a.Port, err = strconv.Atoi(text); err != nil || a.Port == 0 {
-			return bad("the port "+shown(text), "it takes a number from 1 to 65535; an address belongs into listen")
+			return bad("the port "+shown(text), "it takes a number from 1 to 65535; an address belongs in listen")
 		}
 	case "listen":
 		a.Listen = unbracketed(text)
@@ -139,7 +139,7 @@ func (s *settings) takeApps(origin string, apps []node.App) {
 	}
 	if sum > roomForApps {
 		s.remarks = append(s.remarks, remark{path: "apps", text: fmt.Sprintf(
-			"%s: the quotas of apps add up to %.0f MiB, and the database has %d MiB for applications; once these are in use, none of them can write", origin, sum/(1<<20), roomForApps>>20)})
+			"%s: the quotas of apps add up to %.0f MiB, and the database has %d MiB for applications; once that space is full, no application can write", origin, sum/(1<<20), roomForApps>>20)})
 	}
 }
 

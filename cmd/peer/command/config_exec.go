@@ -40,7 +40,7 @@ func (s *settings) discovery() error {
 		}
 		argv, err := commandWords(line)
 		if err != nil {
-			return mend(s.origins["join"]+": join has "+shown(entry), err.Error(), "write a program and its arguments, as in exec:/usr/local/bin/peers --zone a; put anything more into a script")
+			return mend(s.origins["join"]+": join has "+shown(entry), err.Error(), "write a program and its arguments, as in exec:/usr/local/bin/peers --zone a; put anything more complex into a script")
 		}
 		commands = append(commands, argv)
 	}
@@ -73,7 +73,7 @@ func commandWords(line string) ([]string, error) {
 		case r == '"' || r == '\'':
 			open, begun = r, true
 		case strings.ContainsRune("|<>;&`", r):
-			return nil, fmt.Errorf("no shell reads this, so %c would be an argument", r)
+			return nil, fmt.Errorf("no shell reads this line, so %c would be an argument", r)
 		case !unicode.IsSpace(r):
 			word.WriteRune(r)
 			begun = true
@@ -84,7 +84,7 @@ func commandWords(line string) ([]string, error) {
 	}
 	switch {
 	case open != 0:
-		return nil, fmt.Errorf("a %c does not end", open)
+		return nil, fmt.Errorf("a quote %c is not closed", open)
 	case len(argv) == 0 || argv[0] == "":
 		return nil, errors.New("no command follows")
 	}

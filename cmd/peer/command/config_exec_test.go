@@ -46,7 +46,7 @@ func TestCommandFindsMachines(t *testing.T) {
 	if found, err := machinesBy(ctx, []string{"sh", "-c", "printf 10.0.0.1; sleep 600"}); found != nil || err == nil || !strings.Contains(err.Error(), "in time") {
 		t.Errorf("a command that hangs finds %q, %v", found, err)
 	}
-	for entry, why := range map[string]string{"exec:": "no command", "exec:peers | sort": "no shell", "exec:peers 'a": "does not end"} {
+	for entry, why := range map[string]string{"exec:": "no command", "exec:peers | sort": "no shell", "exec:peers 'a": "is not closed"} {
 		s := &settings{}
 		s.Join = []string{entry}
 		if err := s.discovery(); err == nil || !strings.Contains(err.Error(), why) {

@@ -106,7 +106,7 @@ func (c *call) settings() (*settings, error) {
 		}
 	}
 	if moved && s.origins["socket"] == envSocket {
-		s.remarks = append(s.remarks, remark{path: "socket", text: envSocket + " puts the control socket of this node at " + plain(s.Socket) + " instead of " + plain(before) + "; if it is there for other commands, unset it"})
+		s.remarks = append(s.remarks, remark{path: "socket", text: envSocket + " puts the control socket of this node at " + plain(s.Socket) + " instead of " + plain(before) + "; if you set it only for other commands, unset it"})
 	}
 	return s, nil
 }

@@ -112,16 +112,16 @@ func TestConfigFileRefused(t *testing.T) {
 		{"<<: {cluster: a}\n", `f:1: unknown key "<<"`},
 		{"cluster: a: b\n", `f is not YAML | `},
 		{"a: [\n", `f is not YAML | `},
-		{"\tcluster: a\n", `f:1: the line begins with a tab | YAML is indented with blanks | put blanks there`},
+		{"\tcluster: a\n", `f:1: the line begins with a tab | YAML is indented with spaces | put spaces there`},
 		{"JOIN: [a]\n", `f:1: unknown key "JOIN" | the nearest is join`},
 		{"dataDir: /a\n", `f:1: unknown key "dataDir" | the nearest is data_dir`},
 		{"peers: [a]\n", `f:1: unknown key "peers" | the nearest is join`},
-		{"```yaml\ncluster: a\n```\n", "f:1: the line ``` is not YAML | it belongs to the page"},
-		{"name: a\ncluster:\u00a0acme\n", `f:2: the invisible character U+00A0 is no blank`},
-		{"cluster:acme\n", `f:1: there is no blank after cluster:`},
+		{"```yaml\ncluster: a\n```\n", "f:1: the line ``` is not YAML | it is part of the page"},
+		{"name: a\ncluster:\u00a0acme\n", `f:2: the invisible character U+00A0 is not a space`},
+		{"cluster:acme\n", `f:1: there is no space after cluster:`},
 		{"cluster = acme\n", `f:1: cluster is followed by =`},
 		{"cluster: a\njoin： [a]\n", `f:2: '：' (U+FF1A) stands where : belongs`},
-		{"cluster: a\nname: K\xf6ln\n", `f:2: the byte 0xf6 is no UTF-8 | the file was saved in another encoding`},
+		{"cluster: a\nname: K\xf6ln\n", `f:2: the byte 0xf6 is not UTF-8 | the file was saved in another encoding`},
 	} {
 		err := fresh().readFile("f", []byte(tt.file))
 		if got := whole(err); !strings.HasPrefix(got, tt.want) || strings.Contains(got, secret) || codeOf(err) != codeMend {

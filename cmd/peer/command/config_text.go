@@ -29,7 +29,7 @@ func inUTF8(file string, text []byte) ([]byte, error) {
 	for i, line := range strings.Split(string(text), "\n") {
 		if c := code(line); !utf8.ValidString(c) {
 			bad := strings.IndexFunc(c, func(r rune) bool { return r == utf8.RuneError })
-			return nil, mend(fmt.Sprintf("%s:%d: the byte %#x is no UTF-8", file, i+1, c[bad]), "the file was saved in another encoding, so what it means is not known", "save it as UTF-8, and look at it with "+checkOf(file))
+			return nil, mend(fmt.Sprintf("%s:%d: the byte %#x is not UTF-8", file, i+1, c[bad]), "the file was saved in another encoding, so its meaning is unclear", "save it as UTF-8, and look at it with "+checkOf(file))
 		}
 	}
 	return bytes.ToValidUTF8(text, []byte("\ufffd")), nil
@@ -54,23 +54,23 @@ func slip(file string, text []byte) error {
 		indent := c[:len(c)-len(strings.TrimLeft(c, " \t"))]
 		switch {
 		case strings.HasPrefix(strings.TrimSpace(c), "```"):
-			return found("the line ``` is not YAML", "it belongs to the page from which this was copied", "remove it")
+			return found("the line ``` is not YAML", "it is part of the page that this text was copied from", "remove it")
 		case strings.Contains(indent, "\t") && strings.TrimSpace(c) != "":
-			return found("the line begins with a tab", "YAML is indented with blanks", "put blanks there")
+			return found("the line begins with a tab", "YAML is indented with spaces", "put spaces there")
 		}
 		for _, r := range c {
 			if as, ok := lookalikes[r]; ok {
-				return found(fmt.Sprintf("%q (%U) stands where %s belongs", r, r, as), "they look alike, but YAML knows only the one", "replace it")
+				return found(fmt.Sprintf("%q (%U) stands where %s belongs", r, r, as), "they look alike, but YAML accepts only the second", "replace it")
 			}
 			if r != ' ' && r != '\ufeff' && (unicode.Is(unicode.Zs, r) || unicode.Is(unicode.Cf, r)) {
-				return found(fmt.Sprintf("the invisible character %U is no blank", r), "text that was copied from a page or a chat has such", "type the line again")
+				return found(fmt.Sprintf("the invisible character %U is not a space", r), "text copied from a web page or a chat often has such characters", "type the line again")
 			}
 		}
 		if m := tight.FindStringSubmatch(c); m != nil && len(under(m[1])) > 0 {
-			return found("there is no blank after "+m[1]+":", "without it the two are one word", "put one there")
+			return found("there is no space after "+m[1]+":", "without a space, YAML reads key and value as one word", "put one there")
 		}
 		if m := equal.FindStringSubmatch(c); m != nil && len(under(m[1])) > 0 {
-			return found(m[1]+" is followed by =", "a key and its value have a colon and a blank between them", "write "+m[1]+": …")
+			return found(m[1]+" is followed by =", "YAML needs a colon and a space between a key and its value", "write "+m[1]+": …")
 		}
 	}
 	return nil

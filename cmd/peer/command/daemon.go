@@ -24,13 +24,13 @@ func runCommand() *cli.Command {
 	return command(&cli.Command{
 		Name:  "run",
 		Usage: "run a node as a daemon, from a configuration",
-		Description: "Takes each key from the flags, else from the environment (PEER_ and the key in\n" +
-			"upper case; lists with commas), else from the file. The same file on all machines\n" +
-			"makes one cluster of them. config check says what is wrong with it, config show\n" +
-			"what is taken from where.\n\n" +
-			"It tells systemd that it is ready once it listens, not once it has quorum: for\n" +
-			"that, use wait-ready --usable. It ends with 78 where a person must mend something\n" +
-			"first. Under peer lock, PEER_SOCKET is the socket of the lock, not of this node.",
+		Description: "Takes each key from the flags, else from the environment (PEER_ and the key in upper\n" +
+			"case; lists with commas), else from the file. The same file on all machines makes one\n" +
+			"cluster of them. config check finds mistakes in the configuration. config show says\n" +
+			"where each value comes from.\n\n" +
+			"The node tells systemd that it is ready as soon as it listens. To wait for quorum, use\n" +
+			"wait-ready --usable. Exits with 78 if you must fix something first. Under peer lock,\n" +
+			"PEER_SOCKET names the socket of the lock's node, not of this node.",
 		Flags: append(configFlags(),
 			&cli.StringFlag{Name: "log-level", Usage: "log to stderr from `LEVEL` on: debug, info, warn, error", Value: "info"}),
 	}, runRun)
@@ -86,7 +86,7 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 	up.tell("READY=1", "STATUS="+headline(n.Status()))
 	interval, err := watchdog()
 	if err != nil {
-		up.log.Error("read the watchdog's interval: it is not fed", "err", err)
+		up.log.Error("cannot read the watchdog's interval, so the watchdog is not notified", "err", err)
 	}
 	var feed <-chan time.Time
 	if interval > 0 {
@@ -123,7 +123,7 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 			}
 			up.tell("STOPPING=1", "STATUS=the node hangs")
 			n.Close()
-			return failure(codeError, "the node hangs", err.Error(), "nothing, if it is started again by itself; if this comes back, look for errors of the disk: dmesg")
+			return failure(codeError, "the node hangs", err.Error(), "nothing, if the node is restarted automatically; if this happens again, look for disk errors: dmesg")
 		case <-look.C:
 			s := n.Status()
 			if err := alone.look(n.Socket(), s); err != nil {

@@ -62,7 +62,7 @@ func (s supervisor) feed(ctx context.Context, limit time.Duration, healthy func(
 	if err := healthy(try); err == nil {
 		s.tell("WATCHDOG=1")
 	} else if ctx.Err() == nil {
-		s.log.Error("not healthy: the watchdog is not fed", "err", err)
+		s.log.Error("not healthy: the watchdog is not notified", "err", err)
 	}
 }
 

@@ -24,10 +24,10 @@ func devCommand() *cli.Command {
 		Name:  "dev",
 		Usage: "start a node here and now, without configuration",
 		Description: "A single node in this process: nothing to configure, nothing on the network but\n" +
-			"loopback. It stays until Ctrl-C and then leaves nothing behind; with --dir its\n" +
-			"data stays there, and the next start goes on from them.\n\n" +
-			"With --nodes it starts so many processes, n1, n2 and so on, that form a cluster,\n" +
-			"and shows them. Break it from a second terminal with the commands below.",
+			"loopback. It runs until Ctrl-C and then leaves nothing behind. With --dir the data\n" +
+			"stays in DIR, and the next start uses it.\n\n" +
+			"With --nodes it starts N processes, n1, n2 and so on, that form a cluster, and shows\n" +
+			"them. Use the commands below in a second terminal to break the cluster.",
 		Flags: []cli.Flag{
 			&cli.IntFlag{Name: "nodes", Usage: "start `N` processes that form a cluster", Value: 1},
 			&cli.StringFlag{Name: "dir", Usage: "keep the data in `DIR`", TakesFile: true},
@@ -136,7 +136,7 @@ func endError(err error) error {
 func (c *call) welcome(n *node.Node, took time.Duration) string {
 	kept := "Ctrl-C stops it and leaves nothing behind"
 	if c.path("dir") != "" {
-		kept = "Ctrl-C stops it; the data stay in " + n.DataDir()
+		kept = "Ctrl-C stops it; the data stays in " + n.DataDir()
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "ready in %v\nsocket: %s\n\n", took.Round(time.Millisecond), n.Socket())

@@ -43,7 +43,7 @@ func runChild(c *call) error {
 	var in child
 	d := json.NewDecoder(c.app.Reader)
 	if err := d.Decode(&in); err != nil {
-		return failure(codeUsage, "this command is called by dev --nodes", fmt.Sprintf("it is told on stdin what to do: %v", err), "use "+c.self("dev --nodes 3"))
+		return failure(codeUsage, "this command is called by dev --nodes", fmt.Sprintf("it expects its instructions on stdin: %v", err), "use "+c.self("dev --nodes 3"))
 	}
 	log, err := c.logger()
 	if err != nil {

@@ -23,9 +23,9 @@ import (
 // verbs are the commands that act on a node of dev --nodes, with their help texts.
 var verbs = []struct{ name, usage, text string }{
 	{"kill", "kill a node of dev --nodes, as a power cut would", "Sends it KILL. What it held is free once its leases have ended."},
-	{"restart", "start a node of dev --nodes again", "A node that runs is stopped in good order first, a paused one is killed."},
-	{"pause", "stop a node of dev --nodes in the middle of what it does", "Sends it STOP, as when a machine hangs: its connections stay open and nobody\nanswers."},
-	{"resume", "let a paused node of dev --nodes go on", "Sends it CONT."},
+	{"restart", "start a node of dev --nodes again", "A running node is first stopped cleanly. A paused node is first killed."},
+	{"pause", "freeze a node of dev --nodes", "Sends it STOP, as when a machine hangs: its connections stay open and nobody\nanswers."},
+	{"resume", "resume a paused node of dev --nodes", "Sends it CONT."},
 }
 
 // fleetCommands are the commands below dev.
@@ -35,7 +35,7 @@ func fleetCommands() []*cli.Command {
 		all = append(all, command(&cli.Command{
 			Name: v.name, Usage: v.usage, ArgsUsage: "NODE", Description: v.text,
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "dir", Usage: "the directory that dev --nodes has named is `DIR`; if not set, it is found by PEER_SOCKET", TakesFile: true},
+				&cli.StringFlag{Name: "dir", Usage: "use the `DIR` that dev --nodes printed; by default PEER_SOCKET leads to it", TakesFile: true},
 				timeoutFlag("give up after `D`", 30*time.Second),
 			},
 		}, func(c *call) error { return askFleet(c, v.name) }))
@@ -205,5 +205,5 @@ func (c *call) fleetDir() (string, error) {
 			return dir, nil
 		}
 	}
-	return "", c.usage("--dir is missing", "it is the directory that dev --nodes names when it starts")
+	return "", c.usage("--dir is missing", "dev --nodes prints this directory when it starts")
 }

@@ -100,7 +100,7 @@ func loadPlan(dir string, n int) (plan, error) {
 	}
 	file := filepath.Join(dir, planFile)
 	if _, err := os.Stat(filepath.Join(dir, "state.json")); err == nil {
-		return p, failure(codeMend, dir+" holds one node", fmt.Sprintf("--nodes is %d", n), "leave --nodes away, or use another --dir")
+		return p, failure(codeMend, dir+" holds one node", fmt.Sprintf("--nodes is %d", n), "leave out --nodes, or use another --dir")
 	}
 	p = plan{Cluster: "dev", Secret: node.NewSecret()}
 	for range n {

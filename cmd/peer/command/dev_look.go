@@ -57,7 +57,7 @@ func (f *fleet) look(l look) {
 func (f *fleet) welcome() string {
 	kept := "Ctrl-C stops them all and leaves nothing behind"
 	if f.c.flags.String("dir") != "" {
-		kept = "Ctrl-C stops them all; the data stay in " + f.dir
+		kept = "Ctrl-C stops them all; the data stays in " + f.dir
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "ready in %v\n\ntry, in another terminal:\n\n", time.Since(f.begin).Round(time.Millisecond))

@@ -238,7 +238,7 @@ func (f *fleet) ended(x exited) {
 		}
 		f.board.say(words)
 		if !f.ready && !f.ending {
-			f.failed = failure(codeError, n.name+" ended before the cluster was ready", fmt.Sprint(x.err), "read what it said above")
+			f.failed = failure(codeError, n.name+" ended before the cluster was ready", fmt.Sprint(x.err), "read its output above")
 			f.end()
 		}
 	}

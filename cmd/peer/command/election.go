@@ -16,20 +16,21 @@ import (
 func electionCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:        "election",
-		Usage:       "run a command on the leader, and see and change who leads",
-		Description: "Of all processes that stand for election NAME, one leads.",
+		Usage:       "run a command on the leader; show or change the leader",
+		Description: "Among all candidates of the election NAME, one is the leader.",
 	}, append(electionNoun.commands(o),
 		electionRunCommand(o),
 		electionStandCommand(o),
 		command(&cli.Command{
-			Name: "resign", Usage: "have the leader give way", ArgsUsage: "NAME",
+			Name: "resign", Usage: "make the leader resign", ArgsUsage: "NAME",
 			Description: "Asks the leader to resign and waits until it has. The next in line leads then.",
 			Flags:       askFlags(o),
 		}, runElectionTransfer),
 		command(&cli.Command{
-			Name: "transfer", Usage: "have the leader give way to a certain one", ArgsUsage: "NAME TO",
-			Description: "TO is a candidate in line: its owner as show prints it, with or without the last\n" +
-				"colon and what follows, or its key. If there is none, this ends with 3, and the\nleader stays.",
+			Name: "transfer", Usage: "hand the leadership to a given candidate", ArgsUsage: "NAME TO",
+			Description: "TO names a waiting candidate by its key, or by its owner as show prints it. The\n" +
+				"owner's last colon and the text after it may be left out. If there is no such\n" +
+				"candidate, the command exits with 3 and the leader stays.",
 			Flags: askFlags(o),
 		}, runElectionTransfer),
 	)...)
@@ -52,7 +53,7 @@ func runElectionTransfer(c *call) error {
 // electionNoun is how elections are shown.
 var electionNoun = noun[recipes.ElectionInfo]{
 	name:  "election",
-	about: "elections in which somebody stands",
+	about: "elections that have candidates",
 	heads: []string{"NAME", "LEADER", "FENCE", "SINCE", "WAITING", "VALUE"},
 	cells: func(e recipes.ElectionInfo, now time.Time) []string {
 		l := e.Leader

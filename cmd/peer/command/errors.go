@@ -161,7 +161,7 @@ func inProduct(app *cli.App, err error) error {
 	if cmdline.Marked(app.Flags) || !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) || !errors.As(err, &p) {
 		return err
 	}
-	return failure(codeOf(err), p.What, p.Why, "see that "+app.Name+" runs, or name its socket with --socket or PEER_SOCKET")
+	return failure(codeOf(err), p.What, p.Why, "make sure that "+app.Name+" runs, or name its socket with --socket or PEER_SOCKET")
 }
 
 // say writes to stderr, every line with the program's name.

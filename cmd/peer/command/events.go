@@ -15,12 +15,12 @@ func eventsCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "events",
 		Usage: "what happened at the node",
-		Description: "Prints the last events that the node remembers: up to 1,024, and as many of locks\n" +
-			"that were taken and given back. With -f it goes on with each event as it happens;\n" +
-			"--after resumes behind one already seen.",
+		Description: "Prints the last events that the node remembers: up to 1,024 about acquired and\n" +
+			"released locks, and up to 1,024 others. With -f it then prints each new event. --after\n" +
+			"resumes after an event that you have seen.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on with new events", DisableDefaultText: true},
-			&cli.StringFlag{Name: "after", Usage: "start behind the event `ID`"},
+			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new events", DisableDefaultText: true},
+			&cli.StringFlag{Name: "after", Usage: "start after the event `ID`"},
 			outputFlag("table", "json"), socketFlag(o),
 		},
 	}, heard(runEvents))
@@ -31,7 +31,7 @@ func runEvents(c *call) error {
 	opts := node.EventOptions{After: last, Backlog: !c.flags.Bool("follow")}
 	for e, err := range c.remote().Events(c.ctx, opts) {
 		if errors.Is(err, io.EOF) {
-			return failure(codeError, "the node ended the stream", "it stopped, or closes", "when it runs again: "+c.self("events")+" -f --after "+last)
+			return failure(codeError, "the node ended the stream", "the node has stopped, or is closing", "when it runs again: "+c.self("events")+" -f --after "+last)
 		}
 		if err != nil {
 			return err

@@ -16,19 +16,20 @@ import (
 func guardCommand() *cli.Command {
 	return command(&cli.Command{
 		Name:  "guard",
-		Usage: "free at once what a program held that died with a node inside", ArgsUsage: "[-- CMD [ARG…]]",
-		Description: "Runs CMD, which has a node inside, and ends with its code. If CMD dies and held\n" +
-			"something, guard kills everything that CMD had started, and waits until nothing of\n" +
-			"it runs. Then it has the other nodes free the locks, elections and registrations\n" +
-			"that CMD held: the next holder has them within milliseconds, not when their TTL is\n" +
-			"over. TERM, INT, HUP, QUIT, USR1 and USR2 are passed on to CMD. If CMD goes into the\n" +
-			"background, or starts a successor and exits, as some programs do for an upgrade, that\n" +
-			"one is guarded.\n\n" +
-			"With --ended there is no CMD: for ExecStopPost= of a systemd unit. It refuses\n" +
+		Usage: "run a program with an embedded node, and free its locks at once if it dies", ArgsUsage: "[-- CMD [ARG…]]",
+		Description: "Runs CMD, which has a node inside, and exits with its code. If CMD dies and held\n" +
+			"something, guard kills everything that CMD had started, and waits until nothing of it\n" +
+			"runs. Then it has the other nodes free the locks, elections and registrations that CMD\n" +
+			"held. The next holder gets them within milliseconds, without waiting for the TTL.\n" +
+			"TERM, INT, HUP, QUIT, USR1 and USR2 are passed on to CMD. CMD may go into the\n" +
+			"background, or start a successor and exit, as some programs do for an upgrade. Then\n" +
+			"the remaining process is guarded.\n\n" +
+			"--ended takes no CMD and is meant for ExecStopPost= of a systemd unit. It refuses\n" +
 			"while anything else runs in the unit's control group.\n\n" +
-			"Never freed early: locks with a delay, and those whose deadline somebody was told,\n" +
-			"as all that the command lock takes. A request that CMD had sent may still be\n" +
-			"carried out after the next holder began: only fences keep that out.",
+			"Two kinds of lock are never freed early: locks with a delay, and locks whose deadline\n" +
+			"was handed out. All locks of the command lock are of the second kind. A request that\n" +
+			"CMD had sent may still take effect after the next holder has started. Only fences\n" +
+			"prevent that.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Usage: "the data directory of the node is `DIR`", TakesFile: true},
 			&cli.BoolFlag{Name: "ended", Usage: "the program has ended, and so has all that it started", DisableDefaultText: true},
@@ -43,11 +44,11 @@ func runGuard(c *call) error {
 	dir, ended := c.path("data-dir"), c.flags.Bool("ended")
 	switch {
 	case dir == "":
-		return c.usage("--data-dir is missing", "it says which node to look after")
+		return c.usage("--data-dir is missing", "it names the node to guard")
 	case ended && len(c.line.Cmd) > 0:
 		return c.usage("--ended takes no CMD", "it is for a program that has ended")
 	case !ended && len(c.line.Cmd) == 0:
-		return c.usage("there is no CMD", "write -- and the program that has the node inside, or --ended after its end")
+		return c.usage("there is no CMD", "write -- and the program that has the node inside, or use --ended after the program has ended")
 	}
 	g := node.NewGuard(dir)
 	defer g.Close()
@@ -55,7 +56,7 @@ func runGuard(c *call) error {
 		return c.guard(g)
 	}
 	if err := aloneInGroup(c.ctx); err != nil {
-		return failure(1, "nothing is freed early", err.Error(), "see KillMode= in systemd.kill(5); what was held ends by its TTL")
+		return failure(1, "nothing is freed early", err.Error(), "see KillMode= in systemd.kill(5); the program's locks expire by their TTL")
 	}
 	legacy, err := g.Take()
 	if err != nil {
@@ -66,11 +67,11 @@ func runGuard(c *call) error {
 
 // notFreed explains why the leases of a dead program cannot be determined.
 func (c *call) notFreed(err error) error {
-	const what, wait = "nothing is freed early", "what was held ends by its TTL"
+	const what, wait = "nothing is freed early", "the program's locks expire by their TTL"
 	dir := problem.Word(c.path("data-dir"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
-		return failure(1, what, "no node has run on "+dir+" yet", "if the program did have one, give --data-dir its data directory")
+		return failure(1, what, "no node has run on "+dir+" yet", "if the program did run a node, name its data directory with --data-dir")
 	case inUse(err):
 		return failure(1, what, "another process has "+dir, wait)
 	}
@@ -86,7 +87,7 @@ func (c *call) release(l *node.Legacy) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), guardWait)
 	defer cancel()
 	if err := l.Release(ctx); err != nil {
-		return failure(1, "no other node freed what was held", err.Error(), "it ends by its TTL")
+		return failure(1, "no other node freed the program's locks", err.Error(), "they expire by their TTL")
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func (c *call) guard(g *node.Guard) error {
 		return execError(c.line.Cmd[0], err)
 	}
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		return failure(1, "CMD cannot be looked after", err.Error(), "run it without peer guard")
+		return failure(1, "CMD cannot be guarded", err.Error(), "run it without peer guard")
 	}
 	g.Begin()
 	path, args := helper.TakeOver(path, c.line.Cmd, os.Environ())

@@ -9,10 +9,10 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-var errNotLinux = errors.New("only Linux tells when nothing runs any more that a program had started")
+var errNotLinux = errors.New("only Linux reports when all children of a program have ended")
 
 func (c *call) guard(*node.Guard) error {
-	return failure(1, "CMD cannot be looked after", errNotLinux.Error(), "run it without peer guard")
+	return failure(1, "CMD cannot be guarded", errNotLinux.Error(), "run it without peer guard")
 }
 
 func aloneInGroup(context.Context) error { return errNotLinux }

@@ -13,9 +13,8 @@ func inspectCommand() *cli.Command {
 	return command(&cli.Command{
 		Name:  "inspect",
 		Usage: "say whether this build would start on the node's data",
-		Description: "For an update: run it with the new build, before that takes the place of the old\n" +
-			"one. It changes nothing, opens no port, and works beside a running node. Ends with\n" +
-			"78 if a person must mend something first.",
+		Description: "Before an upgrade, run this command of the new build. It changes nothing, opens no\n" +
+			"port, and works beside a running node. Exits with 78 if you must fix something first.",
 		Flags: append(configFlags(), outputFlag("table", "json", "yaml")),
 	}, runInspect)
 }
@@ -48,7 +47,7 @@ func runInspect(c *call) error {
 		}
 		fmt.Fprintf(w, "in order: %s\n", what)
 		if in.Missing {
-			fmt.Fprintf(w, "the directory %s does not exist: peer run makes it; if there should be data, see that data_dir is right\n", plain(s.DataDir))
+			fmt.Fprintf(w, "the directory %s does not exist: peer run makes it; if there should be data, check data_dir\n", plain(s.DataDir))
 		}
 	}); err != nil {
 		return err

@@ -34,8 +34,9 @@ func kvCommand(o Options) *cli.Command {
 	},
 		command(&cli.Command{
 			Name: "get", Usage: "print the value of a key", ArgsUsage: "KEY",
-			Description: "Prints the value and a newline; -o raw leaves the newline away. Ends with 3 if\nthere is no such key.",
-			Flags:       askFlags(o, outputFlag("text", "raw", "json")),
+			Description: "Prints the value and a newline; -o raw omits the newline. Exits with 3 if there is no\n" +
+				"such key.",
+			Flags: askFlags(o, outputFlag("text", "raw", "json")),
 		}, runKVGet),
 		command(&cli.Command{
 			Name: "put", Usage: "set a key", ArgsUsage: "KEY VALUE",
@@ -54,8 +55,10 @@ func kvCommand(o Options) *cli.Command {
 		}, runKVLs),
 		command(&cli.Command{
 			Name: "watch", Usage: "print changes as they happen", ArgsUsage: "[KEY]",
-			Description: "Watches one key, with --prefix all keys that begin with KEY, without KEY all\nkeys. It starts with the first change after it says so on stderr.",
-			Flags:       []cli.Flag{prefix("watch all keys that begin with KEY"), outputFlag("text", "json"), socketFlag(o)},
+			Description: "Watches one key. With --prefix it watches all keys that begin with KEY, and without\n" +
+				"KEY all keys. It says on stderr when the watch is ready, and prints every change from\n" +
+				"then on.",
+			Flags: []cli.Flag{prefix("watch all keys that begin with KEY"), outputFlag("text", "json"), socketFlag(o)},
 		}, heard(runKVWatch)),
 	)
 }
@@ -71,7 +74,7 @@ func runKVGet(c *call) error {
 			return err
 		}
 		if len(resp.Kvs) == 0 {
-			return failure(codeFalse, "no key "+quote(key), "", c.self("kv ls")+" lists those there are")
+			return failure(codeFalse, "no key "+quote(key), "", c.self("kv ls")+" lists the existing ones")
 		}
 		switch c.format() {
 		case "json":
@@ -169,7 +172,7 @@ func (c *call) refuseOwn(key string, prefix bool) error {
 	switch {
 	case strings.HasPrefix(key, ownKeys):
 		return failure(codeError, "keys under "+ownKeys+" are not changed here",
-			"the recipes keep their locks in them; a lock whose key is changed by hand is held twice", "end the holder instead, or use another key")
+			"the recipes keep their locks in them; if a lock's key is changed by hand, two can hold the lock", "stop the holder instead, or use another key")
 	case prefix && strings.HasPrefix(ownKeys, key):
 		return failure(codeError, "the prefix "+quote(key)+" contains the keys under "+ownKeys,
 			"the recipes keep their locks in them", "name a longer prefix")

@@ -23,7 +23,7 @@ func (c *call) withEtcd(what string, do func(clientv3.KV, etcdCall) error) error
 // reach explains an error from dialling the node.
 func (c *call) reach(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil && c.ctx.Err() == nil {
-		return failure(codeFalse, what+": no answer within "+c.flags.Duration("timeout").String(), "the node on "+c.socket()+" accepts and is silent",
+		return failure(codeFalse, what+": no answer within "+c.flags.Duration("timeout").String(), "the node on "+c.socket()+" accepts connections but does not answer",
 			"try a longer --timeout, or restart the node")
 	}
 	return err

@@ -16,7 +16,7 @@ func runKVWatch(c *call) error {
 	key, all := c.arg(0), len(c.line.Operands) == 0
 	prefix := c.flags.Bool("prefix") || all
 	if key == "" && !prefix {
-		return c.usage("KEY is empty", "leave it away to watch all keys")
+		return c.usage("KEY is empty", "leave it out to watch all keys")
 	}
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
@@ -55,7 +55,7 @@ func runKVWatch(c *call) error {
 
 func (c *call) watchEnded(name string, err error) error {
 	return failure(codeError, "watch "+name+": changes may be missed from here on", err.Error(),
-		"see "+c.self("status")+", read the keys again, and start the watch anew")
+		"see "+c.self("status")+", read the keys again, and restart the watch")
 }
 
 func (c *call) printChange(ev *clientv3.Event) error {

@@ -13,20 +13,21 @@ func lockCommand(o Options) *cli.Command {
 	return acting(&cli.Command{
 		Name:  "lock",
 		Usage: "run a command while holding a lock", ArgsUsage: "NAME -- CMD [ARG…]",
-		Description: "Waits for the lock NAME, runs CMD, gives the lock back, and ends with CMD's\n" +
-			"code. CMD gets PEER_LOCK_KEY, PEER_FENCE (a number that grows with every holder:\n" +
-			"give it to what the lock protects) and PEER_SOCKET.\n\n" +
-			"When the lock is in doubt, CMD and all that it started get TERM and then KILL,\n" +
-			"before another can hold the lock, and the code is 5. They also end in time if this\n" +
-			"process is killed or stopped. docs/recipes.md has the exceptions.\n\n" +
-			"The code is 3 if the lock was not free in time, 127 if there is no CMD, 126 if it\n" +
-			"cannot be run, 128+n if signal n ended it. Signals sent to this process are passed\n" +
+		Description: "Waits for the lock NAME, runs CMD, releases the lock, and exits with CMD's code. CMD\n" +
+			"gets PEER_LOCK_KEY, PEER_FENCE (a number that grows with every holder: give it to what\n" +
+			"the lock protects) and PEER_SOCKET.\n\n" +
+			"When the lock is in doubt, CMD and all that it started get TERM and then KILL, before\n" +
+			"another process can hold the lock, and the exit code is 5. They also end in time if\n" +
+			"this process is killed or stopped. docs/recipes.md has the exceptions.\n\n" +
+			"The exit code is 3 if the lock was not free in time, 127 if CMD is not found, 126 if\n" +
+			"it cannot be run, 128+n if signal n ended it. Signals sent to this process are passed\n" +
 			"on to CMD.\n\n" +
-			"A name that begins with - is written after a -- of its own: -- --odd -- CMD\n" +
-			"A line with a -- runs CMD, also under a lock called like a command below. No CMD\n" +
-			"begins with -, though: lock show -- --odd shows that lock.",
-		Flags: underFlags(o,
-			&cli.BoolFlag{Name: "shared", Usage: "for readers: hold it together with others that use --shared", DisableDefaultText: true}),
+			"A name that begins with - needs an extra -- before it, as in lock -- --odd -- CMD. A\n" +
+			"command line with -- always runs CMD, even if the lock has the name of a command\n" +
+			"below. The exception is a word after -- that begins with -. So lock show -- --odd\n" +
+			"shows the lock named --odd.",
+		Flags: holdingFlags(o,
+			&cli.BoolFlag{Name: "shared", Usage: "take a read lock, shared with others that use --shared", DisableDefaultText: true}),
 	}, runLock, append(lockNoun.commands(o), breakCommand(o, lockNoun,
 		func(l recipes.LockInfo) []recipes.Contender { return slices.Concat(l.Holders, l.Waiters) },
 		func(ctx context.Context, c *recipes.Client, name string, fence int64) error {
@@ -35,9 +36,9 @@ func lockCommand(o Options) *cli.Command {
 }
 
 func runLock(c *call) error {
-	return c.runUnder(func(client *recipes.Client, name string, opts recipes.LockOptions) taking {
+	return c.acquireAndRun(func(client *recipes.Client, name string, opts recipes.LockOptions) acquirer {
 		m := client.RWMutex(name, opts)
-		t := taking{what: "lock " + quote(name), wait: m.Lock, try: m.TryLock}
+		t := acquirer{what: "lock " + quote(name), wait: m.Lock, try: m.TryLock}
 		if c.flags.Bool("shared") {
 			t.wait, t.try = m.RLock, m.TryRLock
 		}

@@ -97,9 +97,9 @@ func since(t, now time.Time) string {
 func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, do func(ctx context.Context, c *recipes.Client, name string, fence int64) error) *cli.Command {
 	return command(&cli.Command{
 		Name: "break", Usage: "take a " + n.name + " away from its holder", ArgsUsage: "NAME FENCE",
-		Description: "For a holder that hangs. Make sure first that it does no more harm: it is told at once\n" +
-			"that it has lost, and the next in line takes over. FENCE is the one that show prints.\n" +
-			"If the holder has another one, nothing happens, and the code is 3.",
+		Description: "For a holder that hangs. Make sure first that it does no more harm: the holder is told\n" +
+			"at once that it has lost, and the next in line takes over. FENCE is the number that\n" +
+			"show prints. If the holder has another fence, nothing happens, and the exit code is 3.",
 		Flags: askFlags(o),
 	}, func(c *call) error {
 		name, err := c.name()
@@ -108,7 +108,7 @@ func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, 
 		}
 		fence, err := strconv.ParseInt(c.arg(1), 10, 64)
 		if err != nil || fence < 1 {
-			return c.usage("FENCE is "+quote(c.arg(1)), "it is the number that "+c.self(n.name+" show")+" tells")
+			return c.usage("FENCE is "+quote(c.arg(1)), "it is the number that "+c.self(n.name+" show")+" prints")
 		}
 		return c.withClient("break the "+n.name+" "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 			info, err := n.get(ctx, client, name)
@@ -117,7 +117,7 @@ func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, 
 			}
 			if !slices.ContainsFunc(all(info), func(c recipes.Contender) bool { return c.Fence == fence }) {
 				return failure(codeFalse, fmt.Sprintf("nobody has fence %d of the %s %s", fence, n.name, quote(name)),
-					"it was given back or lost meanwhile, perhaps", c.self(n.name+" show "+problem.Name(name))+" says who has it now")
+					"perhaps it was released or lost meanwhile", c.self(n.name+" show "+problem.Name(name))+" says who has it now")
 			}
 			return do(ctx, client, name, fence)
 		})

@@ -20,11 +20,11 @@ const changeTimeout = time.Minute
 func memberCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:  "member",
-		Usage: "who is a member of the cluster, and who may be switched off",
-		Description: "To add or replace a machine, start it with the same configuration: it becomes a\n" +
-			"member by itself. Where the cluster needs no more members, they serve the machine.\n" +
-			"A voter that is silent for ten minutes loses its place to a node that has a copy of\n" +
-			"the data.",
+		Usage: "list and manage members, and see which may be switched off",
+		Description: "To add or replace a machine, start it with the same configuration: it becomes a member\n" +
+			"by itself. If the cluster needs no more members, the existing members serve the\n" +
+			"machine. A voter that is silent for ten minutes loses its place to a node that has a\n" +
+			"copy of the data.",
 	},
 		command(&cli.Command{
 			Name: "ls", Usage: "list the members, and the other nodes",
@@ -34,15 +34,15 @@ func memberCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "remove", Usage: "remove a member that is lost for good", ArgsUsage: "NAME",
 			Description: "Seldom needed: after ten minutes of silence a member loses its place by itself, and a\n" +
-				"machine that was wiped takes its old place at once. NAME is a name or an ID. A node\n" +
-				"that runs is not removed: call leave there. Ends with 4 if there is no majority.",
+				"machine that was wiped takes its old place at once. NAME is a name or an ID. A running\n" +
+				"node is not removed: run leave there instead. Exits with 4 if there is no majority.",
 			Flags: []cli.Flag{timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 		}, runMemberRemove),
 		command(&cli.Command{
 			Name: "pause", Usage: "keep silent members while people work on machines",
-			Description: "During the pause no member loses its place because it is silent. The pause holds for\n" +
-				"the whole cluster, whichever node is asked. A new one replaces the old, and\n" +
-				"--for 0s ends it.",
+			Description: "During the pause no member loses its place because it is silent. The pause applies to\n" +
+				"the whole cluster, whichever node you ask. A new pause replaces the old one, and --for\n" +
+				"0s ends it.",
 			Flags: []cli.Flag{&cli.DurationFlag{Name: "for", Usage: "pause for `D`, up to 24h", Required: true}, timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 		}, runMemberPause),
 	)
@@ -51,13 +51,13 @@ func memberCommand(o Options) *cli.Command {
 func leaveCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "leave", Usage: "take this node out of its cluster",
-		Description: "For a machine that is retired, or exchanged. First the node gives back the locks and\n" +
+		Description: "For a machine that is retired or replaced. First the node releases the locks and\n" +
 			"leaderships of its program. A voter stays until another node has its vote. If no other\n" +
 			"node can take it, leave waits 5 seconds for one that is starting, and then refuses.\n" +
 			"The node stays out, even if it is started again, until you run join.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "force", Usage: "leave even if no other node takes its place: the cluster has one voter fewer then", DisableDefaultText: true},
-			timeoutFlag("wait for `D`; the node then leaves as soon as it can", changeTimeout), socketFlag(o),
+			timeoutFlag("wait at most `D`; after that the node still leaves as soon as it can", changeTimeout), socketFlag(o),
 		},
 	}, func(c *call) error {
 		return c.change("leave the cluster", func(ctx context.Context) error {
@@ -71,9 +71,9 @@ func joinCommand(o Options) *cli.Command {
 		Name: "join", Usage: "bring a node back that has left its cluster, or whose data is damaged",
 		Description: "The cluster lets the node in like a new machine. To wait for that, use wait-ready\n" +
 			"--quorum.\n\n" +
-			"With --give-up-data the node gets a copy of the cluster's data. Its own is renamed, and\n" +
-			"stays in its data directory. That is for damaged data, and for a node of another cluster\n" +
-			"that is to join this one. For a node that does not start, use reset.",
+			"With --give-up-data the node gets a copy of the cluster's data. Its own data is\n" +
+			"renamed and stays in its data directory. Use this for damaged data, or to move a node\n" +
+			"from another cluster into this one. For a node that does not start, use reset.",
 		Flags: append(askFlags(o), &cli.BoolFlag{Name: "give-up-data", Usage: "join without the data that the node has", DisableDefaultText: true}),
 	}, func(c *call) error {
 		if c.flags.Bool("give-up-data") {
@@ -88,7 +88,7 @@ func runMemberRemove(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.change("remove "+quote(name), func(ctx context.Context) error { return c.remote().Remove(ctx, name) }, plain(name)+" is no member any more")
+	return c.change("remove "+quote(name), func(ctx context.Context) error { return c.remote().Remove(ctx, name) }, plain(name)+" is no longer a member")
 }
 
 func runMemberPause(c *call) error {

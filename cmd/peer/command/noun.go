@@ -50,8 +50,9 @@ func (n noun[T]) commands(o Options) []*cli.Command {
 		}, n.runShow),
 		command(&cli.Command{
 			Name: "watch", Usage: "show one " + n.name + " now and after each change", ArgsUsage: "NAME",
-			Description: "Goes on until it is ended. Of changes in quick succession it may show the last\none only. With -o json it prints one object a line.",
-			Flags:       []cli.Flag{formats(), socketFlag(o)},
+			Description: "Runs until it is stopped. If changes come quickly, it may show only the last one. With\n" +
+				"-o json it prints one object a line.",
+			Flags: []cli.Flag{formats(), socketFlag(o)},
 		}, heard(n.runWatch)),
 	}
 }

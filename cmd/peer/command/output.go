@@ -50,7 +50,7 @@ func (c *call) printf(format string, args ...any) error {
 
 // errDeaf ends a command whose reader has gone, as with "| head". The command prints no message,
 // and exits with the code of SIGPIPE.
-var errDeaf = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("nobody reads any more")}
+var errDeaf = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("the reader of the output has gone")}
 
 func printError(err error) error {
 	if errors.Is(err, syscall.EPIPE) {

@@ -25,8 +25,8 @@ func pageCommand(o Options) *cli.Command {
 		Name:  "page",
 		Usage: "show the cluster in a browser, to read only",
 		Description: "Prints the address of a page with the problems, the members, the holders and waiters\n" +
-			"of locks, and the last events, always current. The page is there until the command is\n" +
-			"ended. Browsers on this machine can read it if they know the address.\n\n" +
+			"of locks, and the last events, always current. The page is served until you stop the\n" +
+			"command. Browsers on this machine can read it if they know the address.\n\n" +
 			"To read it on another machine, log in from there by ssh -L 8080:localhost:8080 HOST,\n" +
 			"and run this command with --port 8080.",
 		Flags: []cli.Flag{&cli.IntFlag{Name: "port", Usage: "listen on `PORT` of localhost; 0 takes a free one"}, socketFlag(o)},
@@ -45,7 +45,7 @@ func runPage(c *call) error {
 	}
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
-		return failure(codeError, fmt.Sprintf("port %d cannot be had", port), err.Error(), "give another --port, or none to take a free one")
+		return failure(codeError, fmt.Sprintf("port %d cannot be opened", port), err.Error(), "give another --port, or none to take a free one")
 	}
 	key := make([]byte, 16)
 	rand.Read(key)
@@ -59,7 +59,7 @@ func runPage(c *call) error {
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	if err = c.printf("http://%s%s/\n", l.Addr(), path); err == nil {
-		c.note("it is there until Ctrl-C")
+		c.note("the page is served until Ctrl-C")
 		select {
 		case err = <-served:
 			return fmt.Errorf("serve the page: %w", err)
@@ -87,7 +87,7 @@ func (c *call) pageHandler(path string) http.Handler {
 		Transport: web.Unix(c.socket()),
 		ModifyResponse: func(r *http.Response) error {
 			if r.StatusCode == http.StatusNotFound {
-				return failure(codeError, "the node has no page", "its program is older than this one", "update it; until then "+c.self("status")+" tells the same")
+				return failure(codeError, "the node has no page", "its program is older than this one", "update it; until then "+c.self("status")+" shows the same facts")
 			}
 			return nil
 		},
@@ -110,8 +110,8 @@ func (c *call) silence(ctx context.Context, err error) problem.Problem {
 			err = now
 		}
 	}
-	if errors.As(c.line.tell(err), &p) {
+	if errors.As(c.line.withAdvice(err), &p) {
 		return p.Problem
 	}
-	return problem.Problem{Code: "no-answer", What: "the node gave no answer", Why: err.Error(), Do: "wait a moment; " + c.self("status") + " says how it is"}
+	return problem.Problem{Code: "no-answer", What: "the node gave no answer", Why: err.Error(), Do: "wait a moment; " + c.self("status") + " shows the node's state"}
 }

@@ -26,19 +26,19 @@ func queueCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:  "queue",
 		Usage: "hand work from process to process",
-		Description: "An item is handled at least once: again if it failed, or if its consumer died. After\n" +
-			"ten failures it goes to the dead letters.",
+		Description: "An item is handled at least once. It is delivered again if it failed, or if its\n" +
+			"consumer died. After ten failures it goes to the dead letters.",
 	}, append([]*cli.Command{
 		command(&cli.Command{
 			Name: "enqueue", Usage: "put an item into a queue", ArgsUsage: "NAME VALUE",
-			Description: "VALUE is JSON; what is no JSON is taken for a string. If it is -, each line of\n" +
-				"stdin is an item. Prints the item's ID.\n\n" +
+			Description: "VALUE is JSON. Anything else is stored as a string. If VALUE is -, each line of stdin\n" +
+				"is an item. Prints the item's ID.\n\n" +
 				"With --after, the item waits while one of those items is in the queue or a dead\n" +
-				"letter. Give up to 50 IDs, as enqueue has printed them for this queue: by several\n" +
-				"--after, or with commas or line breaks between them.",
+				"letter. It takes at most 50 IDs that enqueue printed for this queue. Repeat --after,\n" +
+				"or separate the IDs by commas or line breaks.",
 			Flags: askFlags(o,
 				&cli.StringFlag{Name: "id", Usage: "enqueue nothing if `ID` was enqueued in the last ten minutes"},
-				&cli.IntFlag{Name: "priority", Usage: "deliver those with the highest `N` first"},
+				&cli.IntFlag{Name: "priority", Usage: "deliver items with the highest `N` first"},
 				&cli.StringFlag{Name: "key", Usage: "keep it in order with all items of `KEY`"},
 				&cli.StringSliceFlag{Name: "after", Usage: "deliver it only when the item `ID` is done"},
 				&cli.DurationFlag{Name: "delay", Usage: "deliver it only after `D`"}),
@@ -54,7 +54,8 @@ func queueCommand(o Options) *cli.Command {
 		}),
 		command(&cli.Command{
 			Name: "len", Usage: "print how many items there are", ArgsUsage: "NAME",
-			Description: "Counts items that are delayed, waiting or being handled too, but no dead letters.", Flags: askFlags(o),
+			Description: "The count includes items that are delayed, waiting or being handled. It does not\n" +
+				"include dead letters.", Flags: askFlags(o),
 		}, func(c *call) error {
 			return c.withQueue("count", func(ctx context.Context, q *values) error {
 				n, err := q.Len(ctx)
@@ -64,7 +65,7 @@ func queueCommand(o Options) *cli.Command {
 				return c.printf("%d\n", n)
 			})
 		}),
-		simple("remove", "take an item out that nobody handles yet, and all that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Remove(ctx, id) }),
+		simple("remove", "remove an item that is not being handled, and all items that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Remove(ctx, id) }),
 		simple("pause", "make all consumers stop taking items", "NAME", func(ctx context.Context, q *values, _ string) error { return q.Pause(ctx) }),
 		simple("resume", "end a pause", "NAME", func(ctx context.Context, q *values, _ string) error { return q.Resume(ctx) }),
 		group(&cli.Command{Name: "dead", Usage: "see and change the dead letters"},
@@ -77,7 +78,7 @@ func queueCommand(o Options) *cli.Command {
 				})
 			}),
 			simple("requeue", "put a dead letter back into the queue", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Requeue(ctx, id) }),
-			simple("waive", "delete a dead letter, and let the items go on that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Waive(ctx, id) }),
+			simple("waive", "delete a dead letter, and release the items that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Waive(ctx, id) }),
 			simple("drop", "delete a dead letter, and all items that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Drop(ctx, id) })),
 	}, queueNoun.commands(o)...)...)
 }
@@ -100,7 +101,7 @@ func (c *call) withQueue(verb string, do func(context.Context, *values) error) e
 		case errors.Is(err, recipes.ErrOption):
 			return c.usage(p.What, p.Why)
 		case errors.Is(err, recipes.ErrNoItem), errors.Is(err, recipes.ErrTaken):
-			return failure(codeFalse, p.What, p.Why, c.self("queue show "+problem.Name(name))+" says how it stands")
+			return failure(codeFalse, p.What, p.Why, c.self("queue show "+problem.Name(name))+" shows the queue's state")
 		case errors.Is(err, recipes.ErrUnknownOutcome): // to repeat the same command could enqueue it twice
 			told := p.Problem
 			told.Do = strings.Replace(told.Do, "an ItemOptions.ID", "--id", 1)
@@ -160,7 +161,7 @@ func runEnqueue(c *call) error {
 // would replace them, and a file name, for example, would no longer name its file.
 func valueOf(word string) (json.RawMessage, error) {
 	if !utf8.ValidString(word) {
-		return nil, failure(codeError, "the item "+quote(word[:min(len(word), 100)])+" is not UTF-8", "items are JSON, which knows no other bytes", "convert it with iconv, or enqueue it as base64")
+		return nil, failure(codeError, "the item "+quote(word[:min(len(word), 100)])+" is not UTF-8", "items are JSON, which allows only UTF-8", "convert it with iconv, or enqueue it as base64")
 	}
 	if json.Valid([]byte(word)) {
 		return json.RawMessage(word), nil

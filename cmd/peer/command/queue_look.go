@@ -15,7 +15,7 @@ import (
 // queueNoun is how queues are shown.
 var queueNoun = noun[recipes.QueueInfo]{
 	name:  "queue",
-	about: "queues that hold something or have a consumer",
+	about: "queues that have items or a consumer",
 	heads: []string{"NAME", "READY", "DELAYED", "TAKEN", "DEAD", "CONSUMERS"},
 	cells: func(q recipes.QueueInfo, _ time.Time) []string {
 		name := plain(q.Name)

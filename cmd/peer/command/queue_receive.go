@@ -19,24 +19,25 @@ import (
 func receiveCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "receive", Usage: "run a command on the next item", ArgsUsage: "NAME -- CMD [ARG…]",
-		Description: "Waits for an item and runs CMD, with the item's value on stdin, its ID in\n" +
-			"PEER_ITEM, and in PEER_FENCE a number that grows with every delivery. If CMD ends\n" +
-			"with 0 the item is done; else it failed, and comes again later. Ends with CMD's code,\n" +
-			"and with 3 if no item came in time.\n\n" +
-			"The item is done when nothing that CMD started is left but daemons. When this process may\n" +
-			"lose its lease, CMD and all that it started get TERM and then KILL, before another\n" +
-			"can have the item; also if this process is killed or stopped. When this process is\n" +
-			"ended, they get TERM and five seconds later KILL.\n\n" +
-			"--at-once and --per-second hold for all consumers of the queue together; give them to\n" +
-			"each. Each consumer has an even part, also while it is idle. While consumers come and\n" +
-			"go, a limit can be passed for a moment. With --per-second, a consumer takes its first\n" +
-			"item after a second; a limit below 1 needs --loop.",
+		Description: "Waits for an item and runs CMD, with the item's value on stdin, its ID in PEER_ITEM,\n" +
+			"and in PEER_FENCE a number that grows with every delivery. If CMD exits with 0, the\n" +
+			"item is done. Otherwise it has failed, and is delivered again later. Exits with CMD's\n" +
+			"code, and with 3 if no item came in time.\n\n" +
+			"The item is done only when all processes that CMD started have ended; daemons do not\n" +
+			"count. When this process may lose its lease, CMD and all that it started get TERM and\n" +
+			"then KILL, before another consumer can get the item. The same happens if this process\n" +
+			"is killed or stopped. When this process is asked to end, they get TERM and five\n" +
+			"seconds later KILL.\n\n" +
+			"--at-once and --per-second limit all consumers of the queue together. Give every\n" +
+			"consumer the same values. Each consumer has an equal share, also while it is idle.\n" +
+			"While consumers come and go, a limit can be exceeded for a moment. With --per-second,\n" +
+			"a consumer takes its first item after a second; a limit below 1 needs --loop.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "loop", Usage: "go on with the next item, until this command is ended", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "loop", Usage: "handle item after item, until this command is stopped", DisableDefaultText: true},
 			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` items at a time", DefaultText: "no limit"},
 			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items a second", DefaultText: "no limit"},
-			timeoutFlag("give up waiting after `D`, with 3; 0 waits for ever", 0),
-			ttlFlag("if this process dies, the item is another's after `D`, at least 2s"),
+			timeoutFlag("exit with 3 after waiting for `D`; 0 waits for ever", 0),
+			ttlFlag("if this process dies, another consumer gets the item after `D`, at least 2s"),
 			socketFlag(o),
 		},
 	}, runReceive)

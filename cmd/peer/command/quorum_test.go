@@ -108,7 +108,7 @@ func TestCommandsToPaste(t *testing.T) {
 	t.Parallel()
 	socket := silent(t, false)
 	for _, tt := range []struct{ args, want string }{
-		{"lock x --timeout 500ms -- true", "acme: do: look who is missing: acme cluster --socket " + socket + " status\n"},
+		{"lock x --timeout 500ms -- true", "acme: do: see who is missing: acme cluster --socket " + socket + " status\n"},
 		{"kv get k --timeout 500ms", "acme: do: see which members are down: acme cluster status --socket " + socket + "\n"},
 		{"status", "  do:  start it, or see acme cluster status there\n"},
 	} {

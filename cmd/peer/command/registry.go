@@ -20,27 +20,28 @@ func registryCommand(o Options) *cli.Command {
 		Usage: "register services and find them",
 	}, append([]*cli.Command{
 		command(&cli.Command{
-			Name: "register", Usage: "make an instance of a service known", ArgsUsage: "NAME ADDR",
-			Description: "Keeps the instance of the service NAME that others reach at ADDR, host:port,\n" +
-				"registered until this command is ended; says so on stderr as soon as others can\n" +
-				"see it. While the cluster is away it goes on trying. With - for ADDR it is listed,\n" +
-				"and never resolved: an agent, say, that nobody calls.",
+			Name: "register", Usage: "register an instance of a service", ArgsUsage: "NAME ADDR",
+			Description: "Registers an instance of the service NAME until this command is stopped. Others reach\n" +
+				"the instance at ADDR, which is host:port. The command says on stderr when others can\n" +
+				"see the instance. While the cluster is unreachable, it keeps trying. With - for ADDR\n" +
+				"the instance is listed but never resolved. That suits an agent that nobody calls.",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "id", Usage: "tell it from other instances by `ID`; a random one if not given"},
-				zone("say that it stands in `ZONE`, a rack or a site"),
+				&cli.StringFlag{Name: "id", Usage: "the instance's `ID`; random by default"},
+				zone("the instance's `ZONE`, such as a rack or a site"),
 				&cli.IntFlag{Name: "weight", Usage: "give it `N` shares of the work", Value: 1},
-				manyFlag{&cli.GenericFlag{Name: "meta", Aliases: []string{"metadata"}, Usage: "tell its users `KEY=VALUE`; may be repeated"}},
-				&cli.StringFlag{Name: "check", Usage: "take it out of picks while `URL`, http://… or tcp://HOST:PORT, does not answer"},
+				manyFlag{&cli.GenericFlag{Name: "meta", Aliases: []string{"metadata"}, Usage: "publish the metadata `KEY=VALUE`; may be repeated"}},
+				&cli.StringFlag{Name: "check", Usage: "mark it unhealthy while `URL` does not answer: http://… or tcp://HOST:PORT"},
 				&cli.DurationFlag{Name: "ttl", Usage: "if this process dies, others see it for `D`, at least 2s", Value: recipes.DefaultTTL},
 				socketFlag(o),
 			},
 		}, runRegister),
 		command(&cli.Command{
 			Name: "resolve", Usage: "print the address of an instance that serves", ArgsUsage: "NAME",
-			Description: "Prints the address of one instance, chosen by weight. Ends with 3 if none serves.\nWithout a quorum it answers from this node's disk, and says so on stderr.",
+			Description: "Prints the address of one instance, chosen by weight. Exits with 3 if none serves.\n" +
+				"Without a quorum it answers from this node's disk, and says so on stderr.",
 			Flags: []cli.Flag{
 				&cli.BoolFlag{Name: "all", Usage: "print the addresses of all that serve", DisableDefaultText: true},
-				zone("prefer instances that stand in `ZONE`"),
+				zone("prefer instances in `ZONE`"),
 				socketFlag(o),
 			},
 		}, runResolve),
@@ -48,8 +49,8 @@ func registryCommand(o Options) *cli.Command {
 			Name: "assign", Usage: "print the ID of the instance that is responsible for a key", ArgsUsage: "NAME KEY",
 			Description: "Divides work among the instances of a service: every node gives the same answer, and\n" +
 				"when an instance comes or goes, few keys move. Instances without an address count, but\n" +
-				"not those that are unwell. Ends with 3 if there is none. Without a quorum it answers\n" +
-				"from this node's disk, and says so on stderr.",
+				"unhealthy ones do not. Exits with 3 if there is none. Without a quorum it answers from\n" +
+				"this node's disk, and says so on stderr.",
 			Flags: []cli.Flag{socketFlag(o)},
 		}, runAssign),
 	}, serviceNoun.commands(o)...)...)

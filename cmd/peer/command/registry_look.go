@@ -18,7 +18,7 @@ import (
 // serviceNoun is how services are shown.
 var serviceNoun = noun[recipes.ServiceInfo]{
 	name:  "service",
-	about: "services that somebody is registered at",
+	about: "services that have registered instances",
 	heads: []string{"NAME", "INSTANCES", "SERVING"},
 	cells: func(s recipes.ServiceInfo, _ time.Time) []string {
 		return []string{plain(s.Name), strconv.Itoa(len(s.Instances)), strconv.Itoa(s.Serving())}

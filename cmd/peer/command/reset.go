@@ -11,13 +11,14 @@ import (
 
 func resetCommand() *cli.Command {
 	return command(&cli.Command{
-		Name: "reset", Usage: "make a stopped node a new one, and keep its data aside",
-		Description: "For a node whose data is damaged, or that is to come to another cluster. At its next\n" +
-			"start it has no data and asks its cluster to be let in, as a new machine does. Do so on\n" +
-			"one node at a time. Nothing is deleted: it prints where the old data is kept.",
+		Name: "reset", Usage: "reset a stopped node, and keep its old data aside",
+		Description: "Use this if the node's data is damaged, or to move the node to another cluster. At its\n" +
+			"next start it has no data and asks its cluster to be let in, as a new machine does. Do\n" +
+			"so on one node at a time. Nothing is deleted: the command prints where the old data is\n" +
+			"kept.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Usage: "the node's data directory is `DIR`", TakesFile: true},
-			&cli.StringFlag{Name: "wal-dir", Usage: "its wal_dir is `DIR`, if the node did not note that", TakesFile: true},
+			&cli.StringFlag{Name: "wal-dir", Usage: "the node's wal_dir is `DIR`; needed only if the node did not record it", TakesFile: true},
 		},
 	}, runReset)
 }
@@ -25,7 +26,7 @@ func resetCommand() *cli.Command {
 func runReset(c *call) error {
 	dir := c.path("data-dir")
 	if dir == "" {
-		return c.usage("--data-dir is missing", "which node is to begin anew? peer run keeps its data in "+defaultDataDir)
+		return c.usage("--data-dir is missing", "it names the node to reset; peer run keeps its data in "+defaultDataDir)
 	}
 	kept, err := node.Reset(node.Config{DataDir: dir, WALDir: c.path("wal-dir")})
 	var p *problem.Error
@@ -35,9 +36,9 @@ func runReset(c *call) error {
 	case err != nil:
 		return err
 	case kept == "":
-		c.note("there was nothing in %s: its node is a new one already", plain(dir))
+		c.note("there was nothing in %s: its node is already reset", plain(dir))
 		return nil
 	}
-	c.note("the node in %s begins anew at its next start; its old data is kept in:", plain(dir))
+	c.note("the node in %s will start without data; its old data is kept in:", plain(dir))
 	return c.printf("%s\n", kept)
 }

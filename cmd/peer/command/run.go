@@ -101,7 +101,7 @@ func run(ctx context.Context, app *cli.App, args []string, r *relay) error {
 	if err != nil && errors.As(context.Cause(ctx), &sig) && !errors.As(err, &own) {
 		return sig // the signal ended the command, whatever its error says
 	}
-	return l.tell(err)
+	return l.withAdvice(err)
 }
 
 // relay passes signals to a command that takes them.

@@ -26,21 +26,22 @@ func scheduleCommand(o Options) *cli.Command {
 			"schedule/NAME: pause that queue to stop the schedule for a while.",
 	},
 		command(&cli.Command{
-			Name: "run", Usage: "run a command at set times, on this machine or another that does the same", ArgsUsage: "NAME SPEC -- CMD [ARG…]",
-			Description: "SPEC is a quoted line of cron, as '0 3 * * *', or @daily, or a duration: 15m is each\n" +
-				"full quarter of an hour. Times are in UTC; 'TZ=Europe/Berlin 0 3 * * *' has a zone.\n" +
-				"Days, and the nights when clocks change, are as in Debian's cron: '30 2 * * *' runs\n" +
+			Name: "run", Usage: "run a command at set times, on one of the machines that run this schedule", ArgsUsage: "NAME SPEC -- CMD [ARG…]",
+			Description: "SPEC is a cron line in quotes, such as '0 3 * * *', or @daily, or a duration. 15m\n" +
+				"means every full quarter of an hour. Times are in UTC; 'TZ=Europe/Berlin 0 3 * * *'\n" +
+				"has a zone. Days and daylight saving time work as in Debian's cron: '30 2 * * *' runs\n" +
 				"once in each night.\n\n" +
-				"CMD gets PEER_SLOT, the time when it was due, and PEER_FENCE, a number that grows\n" +
-				"with every run. If CMD fails, that is reported, and the next time is another try.\n" +
-				"If this process dies or is ended, another machine runs CMD again.\n\n" +
-				"A run is over when nothing that CMD started is left but daemons. When this process may\n" +
-				"lose its lease, CMD and all that it started get TERM and then KILL, before another\n" +
-				"machine can run CMD; also if this process is killed or stopped.\n\n" +
-				"Goes on until it is ended. CMD gets TERM then, and five seconds later KILL.",
+				"CMD gets PEER_SLOT, the time when it was due, and PEER_FENCE, a number that grows with\n" +
+				"every run. If CMD fails, that is reported, and CMD runs again at the next scheduled\n" +
+				"time. If this process dies or is stopped during a run, another machine runs CMD again.\n\n" +
+				"A run is over when all processes that CMD started have ended; daemons do not count.\n" +
+				"When this process may lose its lease, CMD and all that it started get TERM and then\n" +
+				"KILL, before another machine can run CMD. The same happens if this process is killed\n" +
+				"or stopped.\n\n" +
+				"Runs until it is stopped. CMD gets TERM then, and five seconds later KILL.",
 			Flags: []cli.Flag{
 				&cli.BoolFlag{Name: "once", Usage: "do not run CMD again if its machine died", DisableDefaultText: true},
-				&cli.DurationFlag{Name: "late", Usage: "leave out a run that could not begin within `D`; 0 is until the next one is due"},
+				&cli.DurationFlag{Name: "late", Usage: "skip a run that could not begin within `D`; 0 means until the next run is due"},
 				ttlFlag("if this process dies, another one takes over its run after `D`, at least 2s"),
 				socketFlag(o),
 			},
@@ -58,12 +59,14 @@ func scheduleCommand(o Options) *cli.Command {
 		}),
 		command(&cli.Command{
 			Name: "trigger", Usage: "run the command of a schedule now, once", ArgsUsage: "NAME",
-			Description: "On one of the machines that run the schedule. Its times stay as they are.", Flags: askFlags(o),
+			Description: "One of the machines that run the schedule runs the command. The scheduled times do not\n" +
+				"change.", Flags: askFlags(o),
 		}, runTrigger),
 		command(&cli.Command{
 			Name: "remove", Aliases: []string{"rm"}, Usage: "forget a schedule that no process runs any more", ArgsUsage: "NAME",
-			Description: "With its queue and dead letters: after it was renamed, say. Ends with 3 if there is no\n" +
-				"such schedule, and with 1 if a process still runs it, which would bring it back.",
+			Description: "Deletes the schedule with its queue and dead letters, for example after it was\n" +
+				"renamed. Exits with 3 if there is no such schedule, and with 1 if a process still runs\n" +
+				"it. Such a process would create it again.",
 			Flags: askFlags(o),
 		}, runScheduleRemove))
 }
@@ -79,7 +82,7 @@ func runScheduleRemove(c *call) error {
 		case errors.Is(err, schedule.ErrNotFound):
 			return failure(codeFalse, "there is no schedule "+quote(name), "it was removed, or never run", "see "+c.self("schedule ls"))
 		case errors.Is(err, schedule.ErrRunning):
-			return failure(codeError, "the schedule "+quote(name)+" was not removed", err.Error(), "end these processes, or wait a few seconds if they have died, and try again")
+			return failure(codeError, "the schedule "+quote(name)+" was not removed", err.Error(), "stop these processes, or wait a few seconds if they have died, and try again")
 		}
 		return err
 	})
@@ -161,7 +164,7 @@ func timesOf(spec string) (schedule.When, error) {
 	case err == nil:
 		return schedule.Every(d), nil
 	case named:
-		return nil, fmt.Errorf("@every has no time behind it: %w", err)
+		return nil, fmt.Errorf("@every is not followed by a duration: %w", err)
 	}
 	when, notCron := schedule.Cron(spec)
 	words := len(strings.Fields(spec))
@@ -171,7 +174,7 @@ func timesOf(spec string) (schedule.When, error) {
 	case words > 2: // more than a number and a unit
 		err = notCron
 	}
-	return nil, fmt.Errorf("it is neither a duration, such as 15m, nor a line of cron in quotes, such as '0 3 * * *': %w", err)
+	return nil, fmt.Errorf("it is neither a duration, such as 15m, nor a cron line in quotes, such as '0 3 * * *': %w", err)
 }
 
 func scheduleTable(w io.Writer, all []schedule.Info) {

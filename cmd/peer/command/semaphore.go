@@ -18,16 +18,16 @@ func semaphoreCommand(o Options) *cli.Command {
 	return acting(&cli.Command{
 		Name:  "semaphore",
 		Usage: "run a command while holding a part of a semaphore", ArgsUsage: "NAME -- CMD [ARG…]",
-		Description: "Waits until its part of the semaphore NAME is free, first come, first served. All else\n" +
-			"is as with lock: see there.",
-		Flags: underFlags(o,
-			&cli.IntFlag{Name: "limit", Usage: "there is `N` of it, until a limit is set for all", Value: 1},
-			&cli.IntFlag{Name: "weight", Usage: "take `N` of it", Value: 1}),
+		Description: "Waits until its part of the semaphore NAME is free, first come, first served.\n" +
+			"Everything else works as in the command lock; see its help.",
+		Flags: holdingFlags(o,
+			&cli.IntFlag{Name: "limit", Usage: "the semaphore has `N` units, unless a limit is stored for it", Value: 1},
+			&cli.IntFlag{Name: "weight", Usage: "take `N` units", Value: 1}),
 	}, runSemaphore, append(semaphoreNoun.commands(o),
 		command(&cli.Command{
-			Name: "limit", Usage: "set the limit of a semaphore for all who use it", ArgsUsage: "NAME N",
-			Description: "The limit holds until it is set again, whatever --limit says. A lower one takes\n" +
-				"nothing away from present holders. 0 closes the semaphore.",
+			Name: "limit", Usage: "set the limit of a semaphore for all its users", ArgsUsage: "NAME N",
+			Description: "The limit holds until it is set again, whatever --limit says. A lower limit takes\n" +
+				"nothing away from current holders. 0 closes the semaphore.",
 			Flags: askFlags(o),
 		}, runSemaphoreLimit),
 		breakCommand(o, semaphoreNoun,
@@ -38,10 +38,10 @@ func semaphoreCommand(o Options) *cli.Command {
 }
 
 func runSemaphore(c *call) error {
-	return c.runUnder(func(client *recipes.Client, name string, opts recipes.LockOptions) taking {
+	return c.acquireAndRun(func(client *recipes.Client, name string, opts recipes.LockOptions) acquirer {
 		s := client.Semaphore(name, c.flags.Int("limit"), opts)
 		weight := c.flags.Int("weight")
-		return taking{
+		return acquirer{
 			what: "semaphore " + quote(name),
 			wait: func(ctx context.Context) (*recipes.Held, error) { return s.Acquire(ctx, weight) },
 			try:  func(ctx context.Context) (*recipes.Held, error) { return s.TryAcquire(ctx, weight) },

@@ -18,20 +18,20 @@ import (
 
 func settingCommand(o Options) *cli.Command {
 	looks := settingNoun.commands(o) // ls, show and watch
-	ifVersion := &cli.IntFlag{Name: "if-version", Usage: "change it only if it is at version `N`, else end with 3; 0: it was never set", DefaultText: "any"}
+	ifVersion := &cli.IntFlag{Name: "if-version", Usage: "change it only if it is at version `N`, else exit with 3; 0 means never set", DefaultText: "any"}
 	return group(&cli.Command{
 		Name:  "setting",
-		Usage: "values that all programs go by, and that change while these run",
-		Description: "Each change is a version, of which the last 20 are kept. Programs read settings with\n" +
-			"recipes/setting; watch brings them to any other program.",
+		Usage: "shared values that can change while programs run",
+		Description: "Each change makes a version. The last 20 versions are kept. Go programs read settings\n" +
+			"with recipes/setting. For other programs, use setting watch.",
 	},
 		looks[0], looks[1],
 		command(&cli.Command{
 			Name: "set", Usage: "give a setting a value", ArgsUsage: "NAME [VALUE]",
-			Description: "VALUE is JSON; what is no JSON is taken for text, and needs --text if it looks like a\n" +
-				"mistake: JSON with a comment, True, a file in YAML. If it is -, the value is read from\n" +
-				"stdin. Prints the new version. A program that cannot use the value goes on with its\n" +
-				"last good one, and says why.",
+			Description: "VALUE is JSON. Anything else is stored as text. Text that looks like a mistake needs\n" +
+				"--text, for example JSON with a comment, True, or a YAML file. If VALUE is -, the\n" +
+				"value is read from stdin. Prints the new version. A program that cannot use the value\n" +
+				"goes on with its last good one, and says why.",
 			Flags: askFlags(o,
 				&cli.StringFlag{Name: "file", Usage: "read the value from `FILE`", TakesFile: true},
 				&cli.BoolFlag{Name: "text", Usage: "the value is text, also if it looks like JSON", DisableDefaultText: true},
@@ -39,7 +39,8 @@ func settingCommand(o Options) *cli.Command {
 		}, runSettingSet),
 		command(&cli.Command{
 			Name: "delete", Usage: "delete the value, so that each program uses its default", ArgsUsage: "NAME",
-			Description: "That is a version too, and can be rolled back. Prints its number.", Flags: askFlags(o, ifVersion),
+			Description: "The deletion is a version too, and can be rolled back. Prints the number of that\n" +
+				"version.", Flags: askFlags(o, ifVersion),
 		}, func(c *call) error {
 			return c.changeSetting("delete", func(ctx context.Context, s *anySetting, o setting.SetOptions) (int64, error) {
 				return s.Delete(ctx, o)
@@ -78,7 +79,7 @@ func (c *call) changeSetting(verb string, do func(context.Context, *anySetting, 
 	return c.withClient(verb+" setting "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 		if verb != "set" { // a mistyped name must not make a new setting
 			if now, err := setting.Get(ctx, client, name); err == nil && now.Number == 0 {
-				return failure(codeFalse, "setting "+quote(name)+" was never set", "", c.self("setting ls")+" lists those there are")
+				return failure(codeFalse, "setting "+quote(name)+" was never set", "", c.self("setting ls")+" lists the existing ones")
 			}
 		}
 		n, err := do(ctx, setting.New[json.RawMessage](client, name, nil), o)
@@ -132,7 +133,7 @@ func runSettingHistory(c *call) error {
 func runSettingRollback(c *call) error {
 	version, err := strconv.ParseInt(c.arg(1), 10, 64)
 	if err != nil || version < 1 {
-		return c.usage("VERSION is "+quote(c.arg(1)), "it is a number that "+c.self("setting history")+" tells")
+		return c.usage("VERSION is "+quote(c.arg(1)), "it is a number that "+c.self("setting history")+" prints")
 	}
 	return c.changeSetting("roll back", func(ctx context.Context, s *anySetting, o setting.SetOptions) (int64, error) {
 		return s.Rollback(ctx, version, o)

@@ -27,7 +27,7 @@ func (a applier) write(content string) error {
 	if inPlace := overwrite(a.file, content); inPlace != nil {
 		return errors.Join(err, inPlace)
 	}
-	a.c.note("%s is written in place, since it cannot be replaced (%v): a program that reads it just then may see half of a change", plain(a.file), err)
+	a.c.note("%s is written in place, since it cannot be replaced (%v): a program that reads it at that moment may see half of a change", plain(a.file), err)
 	return nil
 }
 

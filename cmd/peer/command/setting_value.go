@@ -20,7 +20,7 @@ func (c *call) settingValue() (json.RawMessage, error) {
 	given, from := len(c.line.Operands) > 1, io.Reader(nil)
 	switch {
 	case c.flags.IsSet("file") && given:
-		return nil, c.usage("VALUE and --file are both there", "one of them says what to set")
+		return nil, c.usage("both VALUE and --file are given", "give only one of them")
 	case c.flags.IsSet("file"):
 		f, err := os.Open(c.path("file"))
 		if err != nil {
@@ -53,14 +53,14 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 	case len(b) == 0 || len(bare) == 0 && !text:
 		return nil, failure(codeError, "the value is empty", "an unset variable or a failed command, perhaps", `for an empty text, give '""' without --text`)
 	case !utf8.Valid(b):
-		return nil, failure(codeError, "the value is not UTF-8", "settings are JSON, which knows no other bytes", "convert it with iconv, or set it as base64")
+		return nil, failure(codeError, "the value is not UTF-8", "settings are JSON, which allows only UTF-8", "convert it with iconv, or set it as base64")
 	case err == nil && !text:
 		return bare, nil
 	case !text && (bare[0] == '{' || bare[0] == '['):
-		return nil, failure(codeError, "the value begins like JSON, and is none", err.Error(), "mend it, or say --text if it is meant to be text")
+		return nil, failure(codeError, "the value begins like JSON, but is not valid JSON", err.Error(), "fix it, or add --text if it is meant to be text")
 	case !text:
 		if what, do := mistaken(string(bare), file); what != "" {
-			return nil, failure(codeError, "the value "+what, "it would be stored as text, which a program that expects another value cannot use", do+", or say --text if it is meant to be text")
+			return nil, failure(codeError, "the value "+what, "it would be stored as text, which a program that expects another value cannot use", do+", or add --text if it is meant to be text")
 		}
 	}
 	if b, err = json.Marshal(string(b)); err != nil {
@@ -89,7 +89,7 @@ func mistaken(s, file string) (what, do string) {
 		return "is " + quote(s) + ", which JSON does not know", "write " + v
 	}
 	if fraction.MatchString(s) || s == "NaN" {
-		return "is " + quote(s) + ", which is no number in JSON", "write it with digits on both sides of the point"
+		return "is " + quote(s) + ", which is not a number in JSON", "write it with digits on both sides of the point"
 	}
 	rest := s
 	for at := remarks.FindStringIndex(rest); at != nil; at = remarks.FindStringIndex(rest) {
@@ -103,7 +103,7 @@ func mistaken(s, file string) (what, do string) {
 	}
 	ext := strings.ToLower(filepath.Ext(file))
 	if ext == ".json" {
-		return "comes from " + file + ", and is no JSON", "mend it"
+		return "comes from " + file + ", and is not JSON", "mend it"
 	}
 	if isYAML(s, ext == ".yaml" || ext == ".yml") {
 		return "is YAML", "turn it into JSON"

@@ -19,7 +19,7 @@ func TestMistakenValues(t *testing.T) {
 		{"FALSE\n", "", "write false"},
 		{"None", "", "write null"},
 		{"undefined", "", "write null"},
-		{"NaN", "", "no number in JSON"},
+		{"NaN", "", "not a number in JSON"},
 		{".5", "", "digits on both sides"},
 		{"'{\"rps\": 100}'", "", "outer quotes"},
 		{"rps: 100\nburst: 20\n", "limits.yaml", "is YAML"},
@@ -28,7 +28,7 @@ func TestMistakenValues(t *testing.T) {
 		{"---\nservers:\n  - a\n  - b\n", "", "is YAML"},
 		{"- 1\n- 2\n", "", "is YAML"},
 		{"name: box", "x.yml", "is YAML"},
-		{"rps = 100", "limits.json", "is no JSON"},
+		{"rps = 100", "limits.json", "is not JSON"},
 
 		{"ok", "", ""}, {"on", "", ""}, {"none", "", ""}, {"null and void", "", ""}, {"eu-west-1", "", ""},
 		{"10.0.0.1:80", "", ""}, {"https://acme.example/?a=b#c", "", ""}, {"007", "", ""}, {"+49 30 1234", "", ""}, {"1.2.3", "", ""}, {"12:30", "", ""},

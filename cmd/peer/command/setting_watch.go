@@ -21,18 +21,20 @@ import (
 func settingWatchCommand(o Options, look *cli.Command) *cli.Command {
 	return command(&cli.Command{
 		Name: "watch", Usage: "write a setting into a file and run a command, now and after each change", ArgsUsage: "NAME [-- CMD [ARG…]]",
-		Description: "FILE gets the value, a text as it is and all else as JSON, and is replaced in one\n" +
-			"step. A file that is mounted by itself, as into a container, is written in place.\n" +
-			"Then CMD runs, with the value on stdin and the version in PEER_SETTING_VERSION, also\n" +
-			"for the value there is at the start. If either fails, that is reported and tried\n" +
-			"again, after 1s, 2s, 4s, up to 30s, or when there is a newer version.\n\n" +
-			"FILE stays as it is, and CMD does not run, while the cluster is away, if its store was\n" +
-			"emptied, and when the setting is deleted. Without --file and CMD it prints the changes.\n\n" +
-			"Goes on until it is ended. CMD gets TERM then, and five seconds later KILL.",
+		Description: "The value is written to FILE: a text as it is, anything else as JSON. FILE is replaced\n" +
+			"atomically. A file that is mounted by itself, as into a container, is written in\n" +
+			"place. Then CMD runs, with the value on stdin and the version in PEER_SETTING_VERSION.\n" +
+			"This also happens once at the start, for the current value. If either fails, that is\n" +
+			"reported and tried again, after 1s, 2s, 4s, up to 30s, or when there is a newer\n" +
+			"version.\n\n" +
+			"FILE stays as it is, and CMD does not run, in three cases: the cluster is unreachable,\n" +
+			"its store was emptied, or the setting is deleted. Without --file and CMD it prints the\n" +
+			"changes.\n\n" +
+			"Runs until it is stopped. CMD gets TERM then, and five seconds later KILL.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "write the value into `FILE`", TakesFile: true},
-			&cli.StringFlag{Name: "service", Usage: "register as an instance of `SERVICE`, which says what was applied"},
-			&cli.StringFlag{Name: "id", Usage: "and tell it from the others by `ID`", DefaultText: "the host's name, with the node's ID if another node has the same"},
+			&cli.StringFlag{Name: "service", Usage: "register as an instance of `SERVICE`, and report there what was applied"},
+			&cli.StringFlag{Name: "id", Usage: "the `ID` of that instance", DefaultText: "the host's name, with the node's ID if another node has the same"},
 			outputFlag("table", "json", "yaml"), socketFlag(o),
 		},
 	}, func(c *call) error {
@@ -120,7 +122,7 @@ func (c *call) fileToWrite() (string, error) {
 	in, err := os.Stat(file)
 	switch {
 	case err == nil && !in.Mode().IsRegular():
-		return "", fileProblem(file, errors.New("it is no ordinary file, and only such a one can be replaced"))
+		return "", fileProblem(file, errors.New("it is not a regular file, so it cannot be replaced"))
 	case errors.Is(err, fs.ErrNotExist):
 		if in, err = os.Stat(filepath.Dir(file)); err == nil && !in.IsDir() {
 			err = syscall.ENOTDIR

@@ -23,14 +23,14 @@ func snapshotCommand(o Options) *cli.Command {
 		Name:  "snapshot",
 		Usage: "backups of a node's data",
 		Description: "Each node takes snapshots by itself and keeps up to eight, from an hour to two or\n" +
-			"three weeks old, in the directory snapshots of its data. They do not survive that\n" +
-			"disk: copy them elsewhere.",
+			"three weeks old, in snapshots/ in its data directory. They do not survive that disk:\n" +
+			"copy them elsewhere.",
 	},
 		command(&cli.Command{
 			Name: "save", Usage: "take a snapshot now", ArgsUsage: "[FILE]",
-			Description: "Without FILE the node keeps it, until snapshot rm, and its path is printed. With\n" +
-				"FILE it is written there by this command, and checked; - is stdout, which also\n" +
-				"works where the node's disk is full. It needs no quorum.",
+			Description: "Without FILE the node keeps the snapshot until snapshot rm, and the command prints its\n" +
+				"path. With FILE the command writes the snapshot there and checks it. - means stdout,\n" +
+				"which also works when the node's disk is full. A snapshot needs no quorum.",
 			Flags: []cli.Flag{socketFlag(o)},
 		}, runSnapshotSave),
 		command(&cli.Command{
@@ -108,7 +108,7 @@ func (c *call) fetchSnapshot(file string) error {
 }
 
 func fileProblem(file string, err error) error {
-	return failure(codeError, "the file "+plain(file)+" cannot be written", err.Error(), "name one that this user can write, on a disk with room")
+	return failure(codeError, "the file "+plain(file)+" cannot be written", err.Error(), "name one that this user can write, on a disk with free space")
 }
 
 func runSnapshotLs(c *call) error {

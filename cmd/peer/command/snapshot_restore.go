@@ -17,17 +17,17 @@ import (
 
 func snapshotRestoreCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "restore", Usage: "put the data of a snapshot in the place of a node's", ArgsUsage: "FROM",
-		Description: "FROM is a name that snapshot ls prints, a file, or data that an earlier restore has\n" +
-			"kept: kept-… undoes it. The node goes on running.\n\n" +
+		Name: "restore", Usage: "restore data from a snapshot", ArgsUsage: "FROM",
+		Description: "FROM is a name that snapshot ls prints, a file, or kept-…, which is the data from\n" +
+			"before an earlier restore and undoes that restore. The node goes on running.\n\n" +
 			"In a cluster it sets keys and settings back, on all nodes at one moment. Locks, queues\n" +
 			"and all other recipes stay as they are. The command prints how to undo it.\n\n" +
 			"A node that does not start is restored with --data-dir, as root or as its user.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "dry-run", Usage: "only say what would be done", DisableDefaultText: true},
-			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for locks: all that used the node has ended", DisableDefaultText: true},
-			&cli.StringFlag{Name: "data-dir", Usage: "restore the stopped node whose data are in `DIR`", TakesFile: true},
-			&cli.StringFlag{Name: "wal-dir", Usage: "its wal_dir is `DIR`, if the node did not note that", TakesFile: true},
+			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for locks, because all programs that used the node have ended", DisableDefaultText: true},
+			&cli.StringFlag{Name: "data-dir", Usage: "restore the stopped node whose data is in `DIR`", TakesFile: true},
+			&cli.StringFlag{Name: "wal-dir", Usage: "the node's wal_dir is `DIR`; needed only if the node did not record it", TakesFile: true},
 			outputFlag("table", "json", "yaml"), socketFlag(o),
 		},
 	}, runSnapshotRestore)
@@ -56,7 +56,7 @@ func runSnapshotRestore(c *call) error {
 	}
 	if !dry {
 		if did.Wait > 0 {
-			c.note("waiting %v, until each lock is free that a program may still hold; --no-wait is for when all of them have ended", did.Wait.Round(time.Second))
+			c.note("waiting %v, until all locks that programs may still hold are free; use --no-wait if all those programs have ended", did.Wait.Round(time.Second))
 		}
 		if did, err = restore(from, node.RestoreOptions{NoWait: noWait}); err != nil {
 			return err

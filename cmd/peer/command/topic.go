@@ -15,7 +15,7 @@ import (
 func topicCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:  "topic",
-		Usage: "tell each subscriber each message, in order",
+		Usage: "deliver each message to each subscriber, in order",
 		Description: "A topic keeps its messages for 7 days, and up to 10,000 of them or 16 MiB. A subscriber\n" +
 			"with a name goes on where it stopped, also on another machine.",
 	}, append([]*cli.Command{
@@ -23,9 +23,10 @@ func topicCommand(o Options) *cli.Command {
 		followCommand(o),
 		topicReceiveCommand(o),
 		command(&cli.Command{
-			Name: "forget", Usage: "delete the place of a named subscriber", ArgsUsage: "NAME SUBSCRIBER",
-			Description: "For one that will not come again. Ends with 3 if there is no such subscriber, or if a\nprocess has its name.",
-			Flags:       askFlags(o),
+			Name: "forget", Usage: "delete the stored position of a named subscriber", ArgsUsage: "NAME SUBSCRIBER",
+			Description: "Use this for a subscriber that will not come back. Exits with 3 if there is no such\n" +
+				"subscriber, or if a process is using its name.",
+			Flags: askFlags(o),
 		}, runForget),
 	}, topicNoun.commands(o)...)...)
 }
@@ -52,7 +53,7 @@ func (c *call) topicError(name string, err error) error {
 	case errors.Is(err, recipes.ErrName), errors.Is(err, recipes.ErrOption):
 		return c.usage(p.What, p.Why+"; "+p.Do)
 	case errors.Is(err, recipes.ErrNoSubscriber):
-		return failure(codeFalse, p.What, p.Why, "look who subscribes: "+c.self("topic show "+problem.Name(name)))
+		return failure(codeFalse, p.What, p.Why, "list the subscribers: "+c.self("topic show "+problem.Name(name)))
 	case errors.Is(err, recipes.ErrTaken):
 		return failure(codeFalse, p.What, p.Why, p.Do)
 	case errors.Is(err, recipes.ErrFull):

@@ -22,9 +22,9 @@ import (
 // choiceFlags adds the flags that choose messages.
 func choiceFlags(flags ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
-		&cli.StringFlag{Name: "only", Usage: "only paths that fit `PATTERN`: + is one part, / at the end all below"},
+		&cli.StringFlag{Name: "only", Usage: "only paths that match `PATTERN`: + matches one part, a final / matches all below"},
 		&cli.DurationFlag{Name: "since", Usage: "begin with what was published in the last `D`"},
-		&cli.StringFlag{Name: "after", Usage: "begin behind the message with this `ID`"},
+		&cli.StringFlag{Name: "after", Usage: "begin after the message with this `ID`"},
 	}, flags...)
 }
 
@@ -42,7 +42,8 @@ func (c *call) choice() (recipes.SubscribeOptions, error) {
 func followCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "follow", Usage: "print the messages that come from now on", ArgsUsage: "NAME",
-		Description: "Goes on until it is ended. Nothing is remembered. With -o json it prints one object a line.",
+		Description: "Runs until it is stopped. No position is stored. With -o json it prints one object a\n" +
+			"line.",
 		Flags: choiceFlags(
 			&cli.IntFlag{Name: "max", Usage: "end after `N` messages"},
 			outputFlag("table", "json", "yaml"), socketFlag(o)),
@@ -60,7 +61,7 @@ func runFollow(c *call) error {
 	}
 	left := c.flags.Int("max")
 	if c.flags.IsSet("max") && left < 1 {
-		return c.usage(fmt.Sprintf("--max is %d", left), "it is 1 or more; without it there is no end")
+		return c.usage(fmt.Sprintf("--max is %d", left), "it must be 1 or more; leave it out for no limit")
 	}
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
@@ -102,19 +103,19 @@ func (c *call) printMessage(m *recipes.Message[json.RawMessage]) error {
 func topicReceiveCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "receive", Usage: "run a command on a named subscriber's next message", ArgsUsage: "NAME -- CMD [ARG…]",
-		Description: "Waits for the next message of the subscriber that --as names, and runs CMD with its value\n" +
-			"on stdin. PEER_MESSAGE has its ID, PEER_MESSAGE_PATH its path, and PEER_MESSAGE_MISSED\n" +
-			"how many before it were dropped unread. If CMD ends with 0 the message is handled; else\n" +
-			"it comes again, and what follows waits. Ends with CMD's code, and with 3 if no message\n" +
-			"came in time.\n\n" +
-			"A new subscriber begins with the oldest message, or as --since or --after say. One\n" +
-			"process at a time has its name; others wait in line, and PEER_FENCE grows with each.\n" +
-			"CMD is ended as by queue receive.",
+		Description: "Waits for the next message of the subscriber that --as names, and runs CMD with its\n" +
+			"value on stdin. PEER_MESSAGE has its ID, PEER_MESSAGE_PATH its path, and\n" +
+			"PEER_MESSAGE_MISSED how many before it were dropped unread. If CMD exits with 0, the\n" +
+			"message is handled. Otherwise it is delivered again, and later messages wait. Exits\n" +
+			"with CMD's code, and with 3 if no message came in time.\n\n" +
+			"A new subscriber begins with the oldest message, or as --since or --after say. Only\n" +
+			"one process at a time can use a subscriber's name. Others wait in line, and PEER_FENCE\n" +
+			"grows with each new process. CMD is stopped in the same way as by queue receive.",
 		Flags: choiceFlags(
 			&cli.StringFlag{Name: "as", Usage: "be the subscriber with the name `SUBSCRIBER`"},
-			&cli.BoolFlag{Name: "loop", Usage: "go on with the next message, until this command is ended", DisableDefaultText: true},
-			timeoutFlag("give up waiting after `D`, with 3; 0 waits for ever", 0),
-			ttlFlag("if this process dies, the name is another's after `D`, at least 2s"),
+			&cli.BoolFlag{Name: "loop", Usage: "handle message after message, until this command is stopped", DisableDefaultText: true},
+			timeoutFlag("exit with 3 after waiting for `D`; 0 waits for ever", 0),
+			ttlFlag("if this process dies, another process gets the name after `D`, at least 2s"),
 			socketFlag(o)),
 	}, runTopicReceive)
 }
@@ -133,7 +134,7 @@ func runTopicReceive(c *call) error {
 	as, patience := c.flags.String("as"), c.flags.Duration("timeout")
 	switch {
 	case strings.TrimSpace(as) == "":
-		return c.usage("--as is missing or empty", "it is the name under which the subscriber's place is stored")
+		return c.usage("--as is missing or empty", "it is the name under which the subscriber's position is stored")
 	case patience < 0:
 		return c.usage(fmt.Sprintf("--timeout is %v", patience), "a time cannot be negative; 0 means no limit")
 	case patience == 0:
@@ -174,7 +175,7 @@ func runTopicReceive(c *call) error {
 	}, o)
 	if errors.Is(err, recipes.ErrUnknownOutcome) && !errors.Is(err, recipes.ErrNoQuorum) {
 		c.lost = true
-		c.note("the last messages may be handled again: the place of %s could not be stored", quote(as))
+		c.note("the last messages may be handled again: the position of %s could not be stored", quote(as))
 	}
 	switch {
 	case last:

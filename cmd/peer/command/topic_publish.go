@@ -19,13 +19,13 @@ import (
 func publishCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "publish", Usage: "add a message to a topic", ArgsUsage: "NAME VALUE",
-		Description: "VALUE is JSON; what is no JSON is taken for a string. If it is -, each line of stdin is\n" +
-			"a message, published as it comes. Prints the message's ID.\n\n" +
-			"--keep, --bound and --bytes are stored, and count for all publishers from then on.",
+		Description: "VALUE is JSON. Anything else is stored as a string. If VALUE is -, each line of stdin\n" +
+			"is a message, published as it comes. Prints the message's ID.\n\n" +
+			"--keep, --bound and --bytes are stored, and apply to all publishers from then on.",
 		Flags: askFlags(o,
 			&cli.StringFlag{Name: "path", Usage: "its place in the topic's tree is `PATH`, such as web/box1/errors"},
 			&cli.StringFlag{Name: "id", Usage: "publish nothing if `ID` was published in the last ten minutes"},
-			&cli.BoolFlag{Name: "wait", Usage: "wait until all named subscribers are done with it; else end with 3", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "wait", Usage: "wait until all named subscribers have handled it; else exit with 3", DisableDefaultText: true},
 			&cli.DurationFlag{Name: "keep", Usage: "the topic drops messages that are older than `D`, at least 1m"},
 			&cli.IntFlag{Name: "bound", Usage: "the topic keeps `N` messages, at most 100000"},
 			&cli.StringFlag{Name: "bytes", Usage: "the topic keeps messages of `SIZE`, such as 512KiB; at most 64MiB"}),
@@ -88,7 +88,7 @@ func byteCount(text string) int {
 // publish publishes one word within --timeout, and prints its ID.
 func (c *call) publish(t *messages, word string, o recipes.PublishOptions) (string, error) {
 	if !utf8.ValidString(word) {
-		return "", failure(codeError, "the message "+quote(word[:min(len(word), 100)])+" is not UTF-8", "messages are JSON, which knows no other bytes", "convert it with iconv, or publish it as base64")
+		return "", failure(codeError, "the message "+quote(word[:min(len(word), 100)])+" is not UTF-8", "messages are JSON, which allows only UTF-8", "convert it with iconv, or publish it as base64")
 	}
 	v, err := valueOf(word)
 	if err != nil {
@@ -159,8 +159,8 @@ func (c *call) awaitHandled(t *messages, id string) error {
 	err = t.Handled(ctx, id)
 	var p *problem.Error
 	if errors.As(err, &p) && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, recipes.ErrNoQuorum) {
-		return failure(codeFalse, "the message is published, but was not handled by all within "+c.flags.Duration("timeout").String(), p.Why,
-			"look whether they run: "+c.self("topic show "+problem.Name(c.arg(0))))
+		return failure(codeFalse, "the message is published, but was not handled by all subscribers within "+c.flags.Duration("timeout").String(), p.Why,
+			"check that the subscribers run: "+c.self("topic show "+problem.Name(c.arg(0))))
 	}
 	return c.topicError(c.arg(0), err)
 }

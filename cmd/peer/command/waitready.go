@@ -20,15 +20,14 @@ func waitReadyCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "wait-ready",
 		Usage: "wait until the node runs",
-		Description: "Waits for a node on the socket, also for one that is yet to be started, until\n" +
-			"it runs and does not hang. With --usable it also waits for a majority of the\n" +
-			"voters: then programs on this machine can use the cluster. With --quorum it also\n" +
-			"waits until this node has its place in the cluster, which a new machine gets\n" +
-			"seconds later: then you may go on with the next machine, to exchange or to\n" +
-			"update it.\n\n" +
-			"--live is for probes that restart a node which hangs. It needs no majority, and\n" +
-			"is content with a node that still starts.\n\n" +
-			"Ends with 3 when the time is over, and with 4 if only quorum was missing.",
+		Description: "Waits until a node runs on the socket and does not hang. The node may be started\n" +
+			"later. With --usable it also waits for a majority of the voters: then programs on this\n" +
+			"machine can use the cluster. With --quorum it also waits until this node has its place\n" +
+			"in the cluster. A new machine gets that place some seconds later. After that you may\n" +
+			"replace or upgrade the next machine.\n\n" +
+			"--live is for probes that restart a node which hangs. It needs no majority, and also\n" +
+			"succeeds while the node is starting.\n\n" +
+			"Exits with 3 when the time is over, and with 4 if only quorum was missing.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "quorum", Usage: "wait until you may go on with the next machine", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "usable", Usage: "wait until programs can use the cluster", DisableDefaultText: true},
@@ -71,7 +70,7 @@ func runWaitReady(c *call) error {
 	case serr != nil:
 		return &coded{codeFalse, serr}
 	case hangs:
-		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not answer within %v", limit), err.Error(), "if this stays, restart it, and look for errors of the disk: dmesg")
+		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not answer within %v", limit), err.Error(), "if this lasts, restart the node, and look for disk errors: dmesg")
 	case s.Phase == node.Running && s.Quorum:
 		return failure(codeFalse, fmt.Sprintf("do not go on with the next machine: this node did not get its place in the cluster within %v", limit), whyUnsettled(s),
 			"wait again, with a longer --timeout; "+c.self("member ls")+" shows who may be switched off")
@@ -93,7 +92,7 @@ func whyUnsettled(s node.Status) string {
 	}
 	switch {
 	case len(gone) > 0:
-		return "the cluster would lose its majority with another machine: " + strings.Join(gone, ", ") + " is missing already"
+		return "the cluster would lose its majority if another machine stopped: " + strings.Join(gone, ", ") + " is missing already"
 	case learns:
 		return "it has a copy of the data, and no vote yet"
 	}

@@ -162,7 +162,7 @@ func (r *reader) flag(word string, rest []string) []string {
 		r.fail(g.word+" needs a value", "")
 		return rest
 	case IsFlag(rest[0]):
-		r.fail(g.word+" needs a value", "one that begins with - is written "+g.word+"="+rest[0])
+		r.fail(g.word+" needs a value", "a value that begins with - is written "+g.word+"="+rest[0])
 		return rest
 	default:
 		g.takes, g.has, g.value = true, true, rest[0]
@@ -261,7 +261,7 @@ func (r *reader) check() {
 	case n < s.min:
 		r.fail(s.names[n]+" is missing", "")
 	case n > s.max && s.cmd && r.Cmd == nil:
-		r.fail("CMD must come after --", "nothing else tells its flags from those of "+PathName(r.Path))
+		r.fail("CMD must come after --", "only -- separates its flags from those of "+PathName(r.Path))
 	case n > s.max:
 		r.fail("one argument too many: "+strconv.Quote(r.Operands[s.max]), "")
 	case s.cmd && len(r.Cmd) == 0 && !s.noCmd:

@@ -250,7 +250,7 @@ func TestParseRefuses(t *testing.T) {
 		{"peer lock x y -- true", `one argument too many: "y"`},
 		{"peer lock x --ttl -- true", "--ttl needs a value"},
 		{"peer lock x --ttl", "--ttl needs a value"},
-		{"peer lock --timeout --try x -- true", "--timeout needs a value: one that begins with - is written --timeout=--try"},
+		{"peer lock --timeout --try x -- true", "--timeout needs a value: a value that begins with - is written --timeout=--try"},
 		{"peer kv get k --socket -s", "--socket needs a value"},
 	} {
 		t.Run(tt.in, func(t *testing.T) {

@@ -39,7 +39,7 @@ func ParseAddr(text string) (netip.AddrPort, error) {
 	case strings.EqualFold(host, "localhost"):
 		ip = loopback
 	case bad != nil || ip.IsMulticast():
-		return netip.AddrPort{}, errors.New("it takes an IP address of this machine and a port, at which this node answers DNS questions; without it, the node answers none")
+		return netip.AddrPort{}, errors.New("it takes an IP address of this machine and a port, where this node answers DNS questions; without it, DNS is off")
 	}
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
@@ -105,13 +105,13 @@ func listenError(addr netip.AddrPort, err error) error {
 	case errors.Is(err, syscall.EADDRINUSE):
 		p.What = fmt.Sprintf("the dns address %s is in use", addr)
 		p.Why = "another program listens there, by UDP or TCP: a name server, or another node"
-		p.Do = fmt.Sprintf("give another port, or stop that program; this names it: ss -tulpn 'sport = :%d'", addr.Port())
+		p.Do = fmt.Sprintf("give another port, or stop that program; to find the program: ss -tulpn 'sport = :%d'", addr.Port())
 	case errors.Is(err, syscall.EACCES):
 		p.Why = "this user may not open the port; those below 1024 need privileges"
 		p.Do = "give a higher port, such as 8600, and let this machine's resolver forward the zone peer there: see docs/dns.md"
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		p.Why = fmt.Sprintf("this machine has no address %s", addr.Addr())
-		p.Do = "give one of its addresses, or 127.0.0.1:8600, which fits on every machine"
+		p.Do = "give one of its addresses, or 127.0.0.1:8600, which works on every machine"
 	}
 	return &problem.Error{Problem: p, Err: err}
 }

@@ -63,7 +63,7 @@ func homeOf(name string) (string, error) {
 		u, err = user.Lookup(name)
 	}
 	if err != nil {
-		return "", fmt.Errorf("~%s is no home directory: %w", name, err)
+		return "", fmt.Errorf("~%s is not a home directory: %w", name, err)
 	}
 	return u.HomeDir, nil
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // What people type and paste is read as it was meant, wherever it stands.
-func TestTyped(t *testing.T) {
+func TestCleanInput(t *testing.T) {
 	t.Setenv("HOME", "/home/ann")
 	t.Chdir(t.TempDir())
 	for _, tt := range []struct{ env, want string }{
@@ -71,7 +71,7 @@ func TestDoubts(t *testing.T) {
 		{"PEER_JOIN=,,", "PEER_JOIN: join has an empty item"},
 		{"PEER_NAME=$HOSTNAME", `PEER_NAME: name has "$HOSTNAME" in it | no shell reads this`},
 		{"PEER_WAL_DIR=${FAST}/peer", `PEER_WAL_DIR: wal_dir has "${FAST}" in it`},
-		{"PEER_WAL_DIR=~nobody-of-that-name/peer", `PEER_WAL_DIR: wal_dir is "~nobody-of-that-name/peer" | ~nobody-of-that-name is no home directory`},
+		{"PEER_WAL_DIR=~nobody-of-that-name/peer", `PEER_WAL_DIR: wal_dir is "~nobody-of-that-name/peer" | ~nobody-of-that-name is not a home directory`},
 	} {
 		s := fresh()
 		s.DataDir = t.TempDir()

@@ -56,8 +56,8 @@ func installed(page string) string {
 	return path
 }
 
-// tell rewrites the commands in an error's advice, so that they ask the node that was named.
-func (l line) tell(err error) error {
+// withAdvice rewrites the commands in an error's advice, so that they ask the node that was named.
+func (l line) withAdvice(err error) error {
 	var p *problem.Error
 	if !errors.As(err, &p) {
 		return err

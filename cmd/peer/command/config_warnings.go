@@ -78,7 +78,7 @@ func (s *settings) place(k key, origin, given string) string {
 		used = serr == nil
 	}
 	if abs, aerr := filepath.Abs(given); used && aerr == nil {
-		s.remarks = append(s.remarks, remark{path: k.path, text: fmt.Sprintf("%s: %s is %s, which is there by that very name; if %s was meant, stop this node, move it there and start again", origin, k.path, plain(abs), plain(path))})
+		s.remarks = append(s.remarks, remark{path: k.path, text: fmt.Sprintf("%s: %s is %s, and a path with exactly that name exists; if %s was meant, stop this node, move it there and start again", origin, k.path, plain(abs), plain(path))})
 		return abs
 	}
 	if err != nil {
