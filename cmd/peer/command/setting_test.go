@@ -26,7 +26,7 @@ func TestSettingRefuses(t *testing.T) {
 		{"set x -", "\n", 1, "the value is empty"},
 		{"set x - --text", "", 1, "the value is empty"},
 		{"set x -", `{"rps": 1,}`, 1, "begins like JSON, but is not valid JSON"},
-		{"set x -", `{“rps”: 1}`, 1, "say --text if it is meant to be text"},
+		{"set x -", `{“rps”: 1}`, 1, "add --text if it is meant to be text"},
 		{"set x -", "caf\xe9", 1, "is not UTF-8"},
 		{"set x -", "\xff\xfe1\x00", 1, "is not UTF-8"},
 		{"set x --file " + file, "", 1, "begins like JSON"},
