@@ -21,6 +21,7 @@ import (
 type ownAddress struct {
 	find      bootstrap.OwnAddr
 	mine      netip.Addr              // the advertised address; not valid for a single node
+	any       bool                    // the node is paired, so nobody can set its address: any is better than none
 	unplugged bool                    // no address could be found at the start
 	next      netip.Addr              // the machine's new address at the last look; not valid if it has none
 	problem   atomic.Pointer[Problem] // nil if there is none
@@ -28,16 +29,20 @@ type ownAddress struct {
 
 // ownAddr returns the address at which the others reach this node.
 func (n *Node) ownAddr(o bootstrap.OwnAddr) (netip.Addr, error) {
-	addr, _, err := o.Find()
 	was := n.address.mine // valid in a renewal
 	n.address.forget()
-	n.address.find, n.address.mine = o, addr
+	n.address.find, n.address.any = o, n.setup().paired
+	addr, err := n.address.now()
+	n.address.mine = addr
 	var p *Error
 	if err == nil || !errors.As(err, &p) || errors.Is(err, bootstrap.ErrJoin) || o.Check() != nil {
 		return addr, err
 	}
 	if !was.IsValid() && (n.state.Member || n.state.Started) {
 		was = lastAddr(n.state)
+	}
+	if !was.IsValid() && n.address.any { // its page must work without a cable
+		was = netip.MustParseAddr(loopback)
 	}
 	if !was.IsValid() {
 		return addr, err
@@ -59,6 +64,22 @@ func lastAddr(s bootstrap.State) netip.Addr {
 		return f.Gossip.Addr()
 	}
 	return netip.Addr{}
+}
+
+// now returns the address that the machine would advertise now.
+func (a *ownAddress) now() (netip.Addr, error) {
+	addr, _, err := a.find.Find()
+	if err == nil || !a.any {
+		return addr, err
+	}
+	addrs, _ := net.InterfaceAddrs()
+	for _, x := range addrs {
+		if n, ok := x.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
+			addr, _ = netip.AddrFromSlice(n.IP)
+			return addr.Unmap(), nil
+		}
+	}
+	return addr, err
 }
 
 func (a *ownAddress) forget() {
@@ -90,7 +111,7 @@ func (a *ownAddress) look() (moved bool) {
 	if !a.mine.IsValid() {
 		return false
 	}
-	addr, _, err := a.find.Find()
+	addr, err := a.now()
 	switch {
 	case err != nil: // there is no network
 	case addr == a.mine || a.stays():
@@ -111,6 +132,9 @@ func (a *ownAddress) look() (moved bool) {
 // stays reports whether the machine still has the advertised address, although it prefers another
 // now.
 func (a *ownAddress) stays() bool {
+	if a.any && a.mine.IsLoopback() { // it stood in for an address
+		return false
+	}
 	addrs, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(addrs, func(x net.Addr) bool {
 		n, ok := x.(*net.IPNet)

@@ -1,11 +1,13 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/quorate/quorate/internal/durable"
@@ -28,6 +30,12 @@ type paired struct {
 	Trust   string   `json:"trust,omitempty"` // a second secret that is believed, while the secret changes
 	Join    []string `json:"join"`            // gossip addresses at which the other machines were
 	Anew    bool     `json:"anew,omitempty"`  // the data in the directory are from before the pairing
+
+	Own    bool   `json:"own,omitempty"`    // with Anew: these data can run alone
+	With   string `json:"with,omitempty"`   // the name of the last inviter, for people
+	Kept   string `json:"kept,omitempty"`   // where the last Accept has put the node's data
+	Back   string `json:"back,omitempty"`   // the kept data that Unpair brings back
+	Unpair string `json:"unpair,omitempty"` // the next step of Unpair; see unpairAside
 }
 
 // readPaired reads paired.json. It returns nil if there is none.
@@ -63,6 +71,9 @@ func parsePaired(b []byte) (p paired, err error) {
 }
 
 func (p paired) check() error {
+	if p.Unpair != "" && p.Unpair != unpairAside && p.Unpair != unpairBack {
+		return errors.New("it is damaged")
+	}
 	if pki.CheckCluster(p.Cluster) != nil {
 		return errors.New("the name of its cluster is damaged")
 	}
@@ -98,6 +109,9 @@ func (p paired) write(dir datadir.Dir) error {
 // so none counts as a machine. That is safe: with StartAlone no node forms a cluster.
 func (p paired) apply(cfg Config) Config {
 	cfg.Cluster, cfg.Secret = p.Cluster, SecretText(p.Secret)
+	if p.Trust != "" {
+		cfg.AlsoTrust = SecretText(p.Trust)
+	}
 	cfg.StartAlone, cfg.Voters = true, pairedVoters
 	cfg.Discover = func(context.Context) ([]string, error) { return p.Join, nil }
 	return cfg
@@ -118,28 +132,43 @@ func withPairing(cfg Config) (_ Config, p *paired, err error) {
 	return cfg, p, cfg.check()
 }
 
-// loadPairing publishes the configuration in force. If Accept has given up the node's data, it
-// moves them aside first. The flag is cleared only after that, so the next start finishes what a
-// crash has interrupted.
+// loadPairing finishes what Accept or Unpair has ordered, and publishes the configuration in force.
 func (n *Node) loadPairing() error {
-	cfg := n.cfg
-	cfg.Timing = n.timing
-	cfg, p, err := withPairing(cfg)
+	given := n.cfg
+	given.Timing = n.timing
+	cfg, p, err := withPairing(given)
+	if err == nil && p != nil && p.Anew {
+		err = p.finishAccept(n.dir)
+	}
+	if err == nil && p != nil && p.Unpair != "" {
+		cfg, p, err = n.cfg, nil, p.finishUnpair(n.dir)
+	}
 	if err != nil {
 		return err
 	}
-	if p != nil && p.Anew {
-		if _, err := n.dir.Reset(time.Now()); err != nil {
-			return err
+	n.publish(func(s *setup) {
+		s.cfg, s.paired, s.file = cfg, p != nil, paired{}
+		if p != nil {
+			s.file = *p
+			s.cfg.Listen, s.cfg.BasePort = n.hook.PairedListen, n.hook.PairedPort
 		}
-		p.Anew = false
-		if err := p.write(n.dir); err != nil {
-			return err
-		}
-	}
-	if p != nil {
-		cfg.Listen, cfg.BasePort = n.hook.PairedListen, n.hook.PairedPort
-	}
-	n.publish(func(s *setup) { s.cfg, s.paired = cfg, p != nil })
+	})
 	return nil
+}
+
+// finishAccept moves the node's data aside. It clears Anew only after that, so the next start finishes
+// what a crash has interrupted.
+func (p *paired) finishAccept(dir datadir.Dir) error {
+	kept, err := dir.Reset(time.Now())
+	if err != nil {
+		return err
+	}
+	if kept = cmp.Or(kept, dir.LastReset()); kept != "" { // a crash may have come right after the reset
+		p.Kept = filepath.Base(kept)
+	}
+	if p.Own {
+		p.Back = p.Kept
+	}
+	p.Anew, p.Own = false, false
+	return p.write(dir)
 }

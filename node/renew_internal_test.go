@@ -24,6 +24,10 @@ type box struct {
 
 const boxPort = 24780
 
+func newLoopback() string {
+	return fmt.Sprintf("127.%d.%d.%d", 1+rand.N(250), rand.N(250), 2+rand.N(250))
+}
+
 func newBox(t *testing.T, name string) *box {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "box") // t.TempDir is too long for a socket
@@ -33,7 +37,7 @@ func newBox(t *testing.T, name string) *box {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	b := &box{
 		cfg:  Config{Name: name, DataDir: dir, TTL: time.Minute, EtcdConfig: func(c *embed.EtcdConfig) { c.UnsafeNoFsync = true }},
-		hook: &testhook.Hook{PairedListen: fmt.Sprintf("127.%d.%d.%d", 1+rand.N(250), rand.N(250), 2+rand.N(250)), PairedPort: boxPort},
+		hook: &testhook.Hook{PairedListen: newLoopback(), PairedPort: boxPort},
 	}
 	b.start(t)
 	return b

@@ -96,3 +96,23 @@ func (d Dir) WALBeforeReset() string {
 	}
 	return s.WALDir
 }
+
+// BringBack undoes the Reset that made the directory kept, in a data directory that has just been reset.
+// It does nothing if kept is empty or gone, and may be repeated after a crash. The list of leases and
+// the certificates do not come back: the node makes them anew.
+func (d Dir) BringBack(kept string) error {
+	if !IsKept(kept) || missing(d.path(dataKept, kept)) {
+		return nil
+	}
+	if d.WAL != "" {
+		if err := moveTo(d.path(logKept, kept), d.Log()); err != nil {
+			return err
+		}
+	}
+	for _, f := range []string{memberName, secretName, stateName} {
+		if err := moveTo(d.join(kept, f), d.join(f)); err != nil {
+			return err
+		}
+	}
+	return os.RemoveAll(d.path(dataKept, kept))
+}

@@ -1,0 +1,111 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node"
+)
+
+func inviteCommand(o Options) *cli.Command {
+	return command(&cli.Command{
+		Name: "invite", Usage: "print a code with which another machine joins this one",
+		Description: "For nodes without join in their configuration. The code works once, for ten minutes, and\n" +
+			"not after five wrong ones. Whoever has it can get all data. The first invitation opens\n" +
+			"the ports 4780 to 4782. Two machines have one vote and a copy, three have three votes.",
+		Flags: []cli.Flag{outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
+	}, runInvite)
+}
+
+func acceptCommand(o Options) *cli.Command {
+	return command(&cli.Command{
+		Name: "accept", Usage: "join the machine on which invite has printed a code", ArgsUsage: "CODE...",
+		Description: "CODE finds the other machine on the same network; from another one, use the link that\n" +
+			"invite prints. Case, blanks and dashes do not matter. This node gets the other's data, and\n" +
+			"its programs lose their locks. A node that is of that cluster already gets only the secret.\n" +
+			"To wait until it serves, use wait-ready --quorum.",
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "give-up-data", Usage: "accept although this node has data; they are kept aside", DisableDefaultText: true},
+			timeoutFlag("give up after `D`", changeTimeout), socketFlag(o),
+		},
+	}, runAccept)
+}
+
+func unpairCommand(o Options) *cli.Command {
+	return command(&cli.Command{
+		Name: "unpair", Usage: "make a paired node a single one again",
+		Description: "A node that has accepted a code gets the data back that it had before. A node that has\n" +
+			"invited, and is alone, keeps its data. If other members count on this one, run leave first.",
+		Flags: []cli.Flag{timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
+	}, func(c *call) error {
+		if err := c.pair("unpair", c.remote().Unpair); err != nil {
+			return err
+		}
+		c.note("this node is a single one")
+		return nil
+	})
+}
+
+func runInvite(c *call) error {
+	var i node.Invitation
+	if err := c.pair("invite", func(ctx context.Context) (err error) {
+		i, err = c.remote().Invite(ctx)
+		return err
+	}); err != nil {
+		return err
+	}
+	if err := c.print(i, func(w io.Writer) { fmt.Fprintln(w, i.Code) }); err != nil {
+		return err
+	}
+	if c.format() == "table" {
+		c.note("on the other machine, within ten minutes: %s %s", c.self("accept"), i.Code)
+		c.note("if that is on another network: %s %s", c.self("accept"), problem.Word(i.Link))
+	}
+	return nil
+}
+
+func runAccept(c *call) error {
+	code := strings.Join(c.line.Operands, " ")
+	if strings.TrimSpace(code) == "" {
+		return c.usage("CODE is empty", "an unset variable, perhaps")
+	}
+	var was, p node.Pairing
+	if err := c.pair("accept the code", func(ctx context.Context) (err error) {
+		if was, err = c.remote().Pairing(ctx); err != nil {
+			return err
+		}
+		if err := c.remote().Accept(ctx, code, node.AcceptOptions{GiveUpData: c.flags.Bool("give-up-data")}); err != nil {
+			return err
+		}
+		p, err = c.remote().Pairing(ctx)
+		return err
+	}); err != nil {
+		return err
+	}
+	if p.Kept == was.Kept {
+		c.note("paired with %s; this node keeps its data", plain(p.With))
+	} else {
+		c.note("paired with %s; the data of before are in %s", plain(p.With), plain(p.Kept))
+	}
+	return nil
+}
+
+// pair runs a call about pairing, bounded by --timeout.
+func (c *call) pair(what string, do func(context.Context) error) error {
+	ctx, cancel, err := c.withTimeout()
+	if err != nil {
+		return err
+	}
+	defer cancel()
+	var p *node.Error
+	if err = do(ctx); err == nil || errors.As(err, &p) && ctx.Err() == nil {
+		return err
+	}
+	return c.explain(ctx, what, err)
+}

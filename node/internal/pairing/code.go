@@ -1,0 +1,98 @@
+package pairing
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net/netip"
+	"strings"
+	"unicode"
+)
+
+const (
+	alphabet = "0123456789ABCDEFGHJKMNPQRSTVWXYZ" // Crockford's base32
+	codeLen  = 12                                 // eleven random characters, and one that checks them
+	tagLen   = 2                                  // these are sent openly
+)
+
+// A Code is twelve characters of the alphabet, without dashes.
+type Code string
+
+// NewCode returns a code with 55 random bits.
+func NewCode() Code {
+	b := make([]byte, codeLen-1)
+	rand.Read(b)
+	for i := range b {
+		b[i] = alphabet[b[i]%32]
+	}
+	return Code(append(b, checkOf(string(b))))
+}
+
+// checkOf returns the check character: the text as a polynomial over GF(32), at x. Each position has
+// its own weight, so every wrong character and every exchange of two characters changes the result.
+func checkOf(text string) byte {
+	sum := 0
+	for i := range len(text) {
+		sum = (sum ^ strings.IndexByte(alphabet, text[i])) << 1
+		if sum >= 32 {
+			sum ^= 0b100101 // x⁵ + x² + 1
+		}
+	}
+	return alphabet[sum]
+}
+
+// Text is the code for people: K7QF-2M9X-P4TD.
+func (c Code) Text() string { return string(c[:4] + "-" + c[4:8] + "-" + c[8:]) }
+
+// Link is the code together with the inviter's RPC address.
+func (c Code) Link(at netip.AddrPort) string { return string(c) + "@" + at.String() }
+
+func (c Code) tag() string { return string(c[:tagLen]) }
+
+// Parse reads a code or a link as a person has typed or pasted it. at is not valid for a code. port is
+// for a link that has none. The error wraps ErrMistyped, and quotes at most one character of the code.
+func Parse(text string, port uint16) (c Code, at netip.AddrPort, err error) {
+	text, where, isLink := strings.Cut(strings.Map(plain, text), "@")
+	var b []byte
+	for _, r := range text {
+		switch r = unicode.ToUpper(r); {
+		case unicode.Is(unicode.Pd, r) || r == '−' || r == '.':
+		case r == 'O':
+			b = append(b, '0')
+		case r == 'I' || r == 'L':
+			b = append(b, '1')
+		case strings.ContainsRune(alphabet, r):
+			b = append(b, byte(r))
+		default:
+			return "", at, fmt.Errorf("%w: no code has the character %+q", ErrMistyped, r)
+		}
+	}
+	switch {
+	case len(b) != codeLen:
+		return "", at, fmt.Errorf("%w: it has %d characters, and a code has %d", ErrMistyped, len(b), codeLen)
+	case checkOf(string(b[:codeLen-1])) != b[codeLen-1]:
+		return "", at, fmt.Errorf("%w: a character is wrong, or two are exchanged", ErrMistyped)
+	case !isLink:
+		return Code(b), at, nil
+	}
+	if ip, err := netip.ParseAddr(strings.Trim(where, "[]")); err == nil {
+		at = netip.AddrPortFrom(ip, port)
+	} else {
+		at, _ = netip.ParseAddrPort(where)
+	}
+	ip := at.Addr().Unmap()
+	if !at.IsValid() || at.Port() == 0 || ip.IsUnspecified() || ip.IsMulticast() {
+		return "", netip.AddrPort{}, fmt.Errorf("%w: what follows @ is not the IP address of a machine", ErrMistyped)
+	}
+	return Code(b), netip.AddrPortFrom(ip, at.Port()), nil
+}
+
+// plain drops blanks, quotes and invisible characters, and narrows the wide forms of East Asian keyboards.
+func plain(r rune) rune {
+	if r >= '！' && r <= '～' {
+		r -= '！' - '!'
+	}
+	if unicode.IsSpace(r) || unicode.In(r, unicode.Cf, unicode.Quotation_Mark) || r == '`' {
+		return -1
+	}
+	return r
+}

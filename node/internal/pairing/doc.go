@@ -1,0 +1,29 @@
+// Package pairing lets one machine give its cluster's secret to another, by a code of twelve characters
+// that a person carries over. It knows no node and no file.
+//
+//	find    "quorate find 1\nK7"                   by UDP, to all neighbours; K7 begins the code
+//	here    "quorate here 1\nK7 4781 ID"           the inviter's RPC port, and which invitation it is
+//	hello   "quorate pair 1\n" {"tag","name"}      by TCP, to that port; each message is a line of JSON
+//	offer   {"salt"} or {"refused"}                from here on the connection counts as a guess
+//	        TLS 1.3 with certificates on both sides, of a CA that comes from scrypt(code, salt)
+//	request {"format","name","only"}
+//	reply   a [Grant], or {"refused"}
+//
+// Nothing before TLS is believed. The inviter shows its certificate to everybody, so a stranger can try
+// codes on a computer of its own. It must find 45 bits behind scrypt before the invitation ends, and the
+// salt makes work useless that was done before. The accepting side shows nothing that depends on the code
+// until it has checked the inviter's certificate.
+package pairing
+
+import "errors"
+
+// Why an exchange fails.
+var (
+	ErrMistyped = errors.New("the code is mistyped")
+	ErrNobody   = errors.New("nobody answers")
+	ErrWrong    = errors.New("the code is wrong")
+	ErrOver     = errors.New("the invitation is over")
+	ErrDenied   = errors.New("the inviter said no")
+	ErrOther    = errors.New("the inviter is of another cluster") // see Request.Only
+	ErrVersion  = errors.New("the inviter is of a newer version")
+)

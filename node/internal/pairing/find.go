@@ -1,0 +1,172 @@
+package pairing
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// No packet of memberlist's begins like these: with a label their first byte is 244.
+const (
+	findMagic = "quorate find 1\n"
+	hereMagic = "quorate here 1\n"
+)
+
+const (
+	findEvery  = 250 * time.Millisecond
+	findRounds = 12
+	triesMost  = 3  // inviters at which one call of Find tries the code
+	dialsMost  = 12 // addresses that it dials
+)
+
+// IsPacket reports whether a packet belongs to pairing.
+func IsPacket(p []byte) bool {
+	return bytes.HasPrefix(p, []byte(findMagic)) || bytes.HasPrefix(p, []byte(hereMagic))
+}
+
+// Answer returns the answer to a packet, or nil. An invitation that is over answers too, so that the
+// other side can say that. It may be called on nil.
+func (i *Invitation) Answer(packet []byte, rpcPort uint16) []byte {
+	if i == nil || string(packet) != findMagic+i.Code.tag() {
+		return nil
+	}
+	return fmt.Appendf(nil, "%s%s %d %s", hereMagic, i.Code.tag(), rpcPort, hex.EncodeToString(i.salt[:4]))
+}
+
+// An inviter is one address of an invitation. A machine with several addresses answers from each.
+type inviter struct {
+	rpc netip.AddrPort
+	id  string
+}
+
+func readAnswer(packet []byte, from netip.Addr, tag string) (inviter, bool) {
+	rest, ok := strings.CutPrefix(string(packet), hereMagic+tag+" ")
+	words := strings.Fields(rest)
+	if !ok || len(words) < 2 || len(words[1]) > 32 {
+		return inviter{}, false
+	}
+	port, err := strconv.ParseUint(words[0], 10, 16)
+	return inviter{netip.AddrPortFrom(from.Unmap(), uint16(port)), words[1]}, err == nil && port != 0
+}
+
+// A Finder looks for the inviter of one code.
+type Finder struct {
+	code  Code
+	heard chan inviter
+}
+
+// NewFinder returns a Finder, which is good for one call of Find.
+func NewFinder(code Code) *Finder { return &Finder{code: code, heard: make(chan inviter, 64)} }
+
+// Hear takes a packet that has arrived. It does not block, and may be called on nil.
+func (f *Finder) Hear(packet []byte, from netip.AddrPort) {
+	if f == nil {
+		return
+	}
+	if who, ok := readAnswer(packet, from.Addr(), f.code.tag()); ok {
+		select {
+		case f.heard <- who:
+		default:
+		}
+	}
+}
+
+// Find calls the addresses to from the socket udp, and tries the code at the machines that answer. The
+// caller reads udp, and passes its packets to Hear. Find returns the grant and where it came from.
+func (f *Finder) Find(ctx context.Context, udp *net.UDPConn, to []netip.AddrPort, q Request) (Grant, netip.AddrPort, error) {
+	t := time.NewTicker(findEvery)
+	defer t.Stop()
+	var dialled []netip.AddrPort
+	var tried []string
+	failure := ErrNobody
+	f.call(udp, to, 0)
+	for round, last := 1, findRounds; round <= last && len(tried) < triesMost && len(dialled) < dialsMost; {
+		select {
+		case <-ctx.Done():
+			return Grant{}, netip.AddrPort{}, context.Cause(ctx)
+		case <-t.C:
+			f.call(udp, to, round)
+			round++
+		case who := <-f.heard:
+			if slices.Contains(tried, who.id) || slices.Contains(dialled, who.rpc) { // a wrong code costs one guess
+				continue
+			}
+			dialled = append(dialled, who.rpc)
+			g, err := Ask(ctx, who.rpc, f.code, q)
+			if err == nil || errors.Is(err, ErrDenied) || errors.Is(err, ErrOther) { // that machine knew the code
+				return g, who.rpc, err
+			}
+			if errors.Is(failure, ErrNobody) || errors.Is(err, ErrWrong) {
+				failure = err
+			}
+			if !errors.Is(err, ErrNobody) { // another invitation may begin with the same characters
+				tried, last = append(tried, who.id), min(last, round+2)
+			}
+		}
+	}
+	return Grant{}, netip.AddrPort{}, failure
+}
+
+// call sends the question. The first round leaves IPv6 out: its answers come from link-local addresses,
+// which say nothing about the network that a cluster can use.
+func (f *Finder) call(udp *net.UDPConn, to []netip.AddrPort, round int) {
+	for _, a := range to {
+		if round > 0 || a.Addr().Is4() {
+			udp.WriteToUDPAddrPort([]byte(findMagic+f.code.tag()), a) // a network may be down
+		}
+	}
+}
+
+// Neighbours returns the addresses that reach all machines on the networks of this one, with that port.
+func Neighbours(port uint16) (all []netip.AddrPort) {
+	interfaces, _ := net.Interfaces() // without any, nobody answers
+	for _, i := range interfaces {
+		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 {
+			continue
+		}
+		addrs, _ := i.Addrs()
+		for _, a := range addrs {
+			if n, ok := a.(*net.IPNet); ok {
+				if to := netip.AddrPortFrom(everybody(n, i.Name), port); to.IsValid() && !slices.Contains(all, to) {
+					all = append(all, to)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// everybody returns the broadcast address of a network, or ff02::1. A point-to-point link has none.
+func everybody(n *net.IPNet, zone string) netip.Addr {
+	ip := n.IP.To4()
+	if ip == nil {
+		return netip.IPv6LinkLocalAllNodes().WithZone(zone)
+	}
+	if ones, bits := n.Mask.Size(); bits-ones < 2 {
+		return netip.Addr{}
+	}
+	var all [4]byte
+	for i := range all {
+		all[i] = ip[i] | ^n.Mask[len(n.Mask)-4+i]
+	}
+	return netip.AddrFrom4(all)
+}
+
+// Listen passes the packets of udp to Hear, until udp is closed.
+func (f *Finder) Listen(udp *net.UDPConn) {
+	for buf := make([]byte, 256); ; {
+		n, from, err := udp.ReadFromUDPAddrPort(buf)
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		f.Hear(buf[:n], from)
+	}
+}

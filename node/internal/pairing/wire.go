@@ -1,0 +1,155 @@
+package pairing
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode"
+
+	"golang.org/x/crypto/scrypt"
+
+	"github.com/quorate/quorate/internal/pki"
+)
+
+const (
+	magic    = "quorate pair 1\n"
+	format   = 1
+	saltLen  = 16
+	lineMost = 8 << 10 // bytes of a message
+	nameMost = 64      // characters of a name
+	// stepWait bounds an exchange, but for the time in which a person decides. It has room for scrypt on a small board.
+	stepWait = 30 * time.Second
+)
+
+type hello struct {
+	Tag  string `json:"tag"`
+	Name string `json:"name"` // for the log; anybody can claim any name here
+}
+
+type offer struct {
+	Salt    []byte `json:"salt,omitempty"`
+	Refused string `json:"refused,omitempty"`
+}
+
+// A Request is what the accepting side says once both have proven that they know the code.
+type Request struct {
+	Format int    `json:"format"`
+	Name   string `json:"name"`
+	// Only, if set, is the only cluster that this machine may accept. An inviter of another cluster
+	// gives nothing, and its invitation stays open.
+	Only string `json:"only,omitempty"`
+}
+
+// A Grant is what the inviter gives.
+type Grant struct {
+	Format  int      `json:"format"`
+	Name    string   `json:"name,omitempty"` // of the inviter
+	Cluster string   `json:"cluster,omitempty"`
+	Secret  string   `json:"secret,omitempty"`
+	Trust   string   `json:"trust,omitempty"` // the second secret, while the secret changes
+	Join    []string `json:"join,omitempty"`  // gossip addresses; the inviter's is first
+}
+
+type reply struct {
+	Grant
+	Refused string `json:"refused,omitempty"`
+}
+
+const (
+	refusedOver   = "over"
+	refusedDenied = "denied"
+	refusedOther  = "other"
+)
+
+// refusal turns the word of a refusal into its error.
+func refusal(word string) error {
+	switch word {
+	case "":
+		return nil
+	case refusedOver:
+		return ErrOver
+	case refusedDenied:
+		return ErrDenied
+	case refusedOther:
+		return ErrOther
+	}
+	return ErrVersion
+}
+
+func send(w io.Writer, before string, v any) error {
+	b, err := json.Marshal(v)
+	if err == nil {
+		_, err = io.WriteString(w, before+string(b)+"\n")
+	}
+	return err
+}
+
+// receive reads one line of JSON. It reads no byte beyond it, since TLS may follow.
+func receive(r io.Reader, v any) error {
+	var line []byte
+	for b := []byte{0}; b[0] != '\n'; line = append(line, b[0]) {
+		if len(line) == lineMost {
+			return errors.New("a message is too long")
+		}
+		if _, err := io.ReadFull(r, b); err != nil {
+			return err
+		}
+	}
+	if json.Unmarshal(line, v) != nil { // its error could quote a secret
+		return errors.New("a message cannot be read")
+	}
+	return nil
+}
+
+// printable makes another machine's name fit for a log and a terminal.
+func printable(name string) string {
+	r := []rune(strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return '?'
+	}, name))
+	return string(r[:min(len(r), nameMost)])
+}
+
+// stretch makes each try of a code cost 32 MiB, and about a tenth of a second.
+func stretch(c Code, salt []byte) ([]byte, error) {
+	return scrypt.Key([]byte(c), append([]byte(magic), salt...), 1<<15, 8, 1, 32)
+}
+
+// tlsConfigs returns both sides of TLS for those who know the code. The certificates hold from 1970 to
+// 9999, so no clock matters.
+func tlsConfigs(c Code, salt []byte) (server, client *tls.Config, err error) {
+	key, err := stretch(c, salt)
+	if err != nil {
+		return nil, nil, fmt.Errorf("stretch the code: %w", err)
+	}
+	keys, err := pki.Derive(pki.SecretOf([32]byte(key)), "pairing")
+	if err != nil {
+		return nil, nil, err
+	}
+	s, k, err := keys.Mint(pki.RoleVoter, 0, time.Time{})
+	if err != nil {
+		return nil, nil, err
+	}
+	ca := x509.NewCertPool()
+	ca.AppendCertsFromPEM(keys.CAPEM())
+	server = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{s.TLS()}, VerifyConnection: oneGuess, SessionTicketsDisabled: true}
+	server.ClientAuth, server.ClientCAs = tls.RequireAndVerifyClientCert, ca
+	client = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{k.TLS()}, VerifyConnection: oneGuess}
+	client.RootCAs, client.ServerName = ca, keys.ServerName()
+	return server, client, nil
+}
+
+// oneGuess refuses a chain of certificates, which could lead to the CAs of many codes at once.
+func oneGuess(s tls.ConnectionState) error {
+	if len(s.PeerCertificates) > 1 {
+		return errors.New("more than one certificate")
+	}
+	return nil
+}

@@ -1,0 +1,143 @@
+package node
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/node/internal/pairing"
+)
+
+// InviteOptions says whom an invitation lets in. The zero value lets in the first that has the code.
+type InviteOptions struct {
+	// Allow, if set, is asked before a machine that has the code gets anything. Show who it is, and let a
+	// person decide: a stranger who has seen the code could be first. It is called at most once, on
+	// another goroutine, and must return when ctx ends. If it returns false, the invitation is over.
+	Allow func(ctx context.Context, who Applicant) bool
+}
+
+// Invite returns a code with which one other machine joins this one: see [Node.Accept]. The code works
+// once, for ten minutes, and not after five wrong ones. A new invitation ends the one before, and so
+// does the end of the process. [Node.Pairing] says how it stands. ctx bounds only the call.
+//
+// Invite is for a node without Join. The first call makes the node a cluster of one, with a new secret
+// in DataDir/paired.json, and opens the ports 4780 to 4782. Its keys and locks stay, and calls wait for
+// about a second. Certificates that it has made for applications must be made again. Two machines have
+// one vote and a copy, three have three votes. Any of them can invite the next.
+//
+// If the node cannot be paired, the error wraps [ErrPairing].
+func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, error) {
+	end, err := n.beginPairing(ctx)
+	if err != nil {
+		return Invitation{}, err
+	}
+	defer end()
+	if !n.setup().paired {
+		if err := n.becomePaired(ctx); err != nil {
+			return Invitation{}, err
+		}
+	}
+	terms := pairing.Terms{Grant: n.grant, Tell: n.tellApplicant}
+	if allow := first(opts).Allow; allow != nil {
+		terms.Allow = func(ctx context.Context, who pairing.Caller) bool { return allow(ctx, applicant(who)) }
+	}
+	i, err := pairing.Invite(terms)
+	if err != nil {
+		return Invitation{}, fmt.Errorf("invite: %w", err)
+	}
+	n.pairer.invitation.Swap(i).Withdraw()
+	n.events.add(Event{Type: "invited", Text: "one machine may join with a code, for ten minutes"})
+	return n.show(i), nil
+}
+
+// becomePaired makes a single node a cluster of one. The secret is new, because machines that were
+// made from one image may share that of the single node.
+func (n *Node) becomePaired(ctx context.Context) error {
+	p := paired{Cluster: "paired-" + strings.ToLower(rand.Text()[:12]), Secret: NewSecret()}
+	return n.renew(ctx, renewal{
+		why: "it invites another machine",
+		check: func() error {
+			_, release, err := n.openPorts()
+			if err == nil {
+				release()
+			}
+			return err
+		},
+		change: func(context.Context) error { return p.write(n.dir) },
+		undo: func() error {
+			p.Unpair = unpairBack
+			return p.write(n.dir)
+		},
+	})
+}
+
+// grant returns what another machine needs to join. While the secret changes, that is both secrets.
+func (n *Node) grant() (pairing.Grant, error) {
+	s := n.setup()
+	if !s.paired || s.cluster == nil {
+		return pairing.Grant{}, errors.New("this node is not paired")
+	}
+	at := []netip.AddrPort{s.cluster.own.Gossip}
+	for _, x := range s.cluster.driver.Status().Nodes {
+		if !x.Foreign && (x.Gossip || x.RPC) {
+			at = append(at, x.Founder.Gossip)
+		}
+	}
+	return pairing.Grant{Name: n.cfg.Name, Cluster: s.file.Cluster, Secret: s.file.Secret, Trust: s.file.Trust, Join: joinOf(at)}, nil
+}
+
+// joinMost is how many addresses paired.json has at most. Gossip tells the others.
+const joinMost = 8
+
+// joinOf returns the addresses that other machines can use, each once.
+func joinOf(at []netip.AddrPort) (join []string) {
+	for _, a := range at {
+		if rules.Reachable(a) && !slices.Contains(join, a.String()) && len(join) < joinMost {
+			join = append(join, a.String())
+		}
+	}
+	return join
+}
+
+// tellApplicant logs who has tried a code, and with what result.
+func (n *Node) tellApplicant(who pairing.Caller, state string) {
+	name := fmt.Sprintf("%q at %s", who.Name, who.Addr)
+	e := Event{Type: "invitation_refused", Name: who.Name, Text: name + " has tried a wrong code"}
+	switch state {
+	case pairing.Used:
+		e.Type, e.Text = "invitation_used", name+" has used the code, and has the cluster's secret"
+		n.log.Info(e.Text)
+		n.events.add(e)
+		n.faceApplicant(who)
+		return
+	case pairing.Denied:
+		e.Text = name + " had the code, and was not allowed in"
+	case pairing.Void:
+		e.Text += "; after five of them the invitation is void"
+	}
+	n.log.Warn(e.Text)
+	n.events.add(e)
+}
+
+// faceApplicant helps a machine with several networks. While it was alone, it could only guess which
+// address to advertise. If the first applicant came by another one, the node begins again with that.
+func (n *Node) faceApplicant(who pairing.Caller) {
+	s := n.setup()
+	other := netip.AddrPortFrom(who.Addr, s.cluster.own.Gossip.Port())
+	if who.Local == s.cluster.own.Gossip.Addr() || !rules.Reachable(other) || len(s.cluster.member.State().Peers) > 0 || !n.standing().own {
+		return
+	}
+	n.renewLater(renewal{why: "the other machine reaches it at " + who.Local.String(), change: func(context.Context) error {
+		p, err := readPaired(n.dir)
+		if p == nil {
+			return err
+		}
+		p.Join = []string{other.String()} // the own address is the one that leads there
+		return p.write(n.dir)
+	}}, nil)
+}

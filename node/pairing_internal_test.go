@@ -1,0 +1,234 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/quorate/quorate/node/internal/pairing"
+)
+
+// newBoxes returns boxes that find each other without a broadcast.
+func newBoxes(t *testing.T, names ...string) (all []*box) {
+	var addrs []netip.AddrPort
+	for _, name := range names {
+		b := newBox(t, name)
+		b.hook.PairedCall = func() []netip.AddrPort { return addrs }
+		all, addrs = append(all, b), append(addrs, netip.MustParseAddrPort(b.gossipAddr()))
+	}
+	return all
+}
+
+func (b *box) invite(t *testing.T, opts ...InviteOptions) Invitation {
+	t.Helper()
+	i, err := b.Invite(patient(t), opts...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return i
+}
+
+func (b *box) accept(t *testing.T, code string) {
+	t.Helper()
+	if err := b.Accept(patient(t), code, AcceptOptions{GiveUpData: true}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (b *box) awaitRoles(t *testing.T, voters, learners int) {
+	t.Helper()
+	b.await(t, "its members", func() bool {
+		roles := map[string]int{}
+		for _, m := range b.Status().Members {
+			roles[m.Role]++
+		}
+		return roles["voter"] == voters && roles["learner"] == learners
+	})
+}
+
+func wantRefusal(t *testing.T, err error, code string) {
+	t.Helper()
+	var e *Error
+	if !errors.Is(err, ErrPairing) || !errors.As(err, &e) || e.Code != code {
+		t.Fatalf("got %v, want %s", err, code)
+	}
+}
+
+// sameTag returns a code that is well-formed and wrong, and begins as that of the link does.
+func sameTag(link string) string {
+	for {
+		if c := pairing.NewCode(); string(c[:2]) == link[:2] {
+			return string(c)
+		}
+	}
+}
+
+func TestPairThree(t *testing.T) {
+	t.Parallel()
+	ctx := patient(t)
+	all := newBoxes(t, "a", "b", "c")
+	a, b, c := all[0], all[1], all[2]
+	a.put(t, "k", "of a")
+	b.put(t, "k", "of b")
+	held, err := a.Mutex("m").Lock(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	i := a.invite(t)
+	give := AcceptOptions{GiveUpData: true}
+	wantRefusal(t, a.Accept(ctx, i.Code, give), "code-own")
+	wantRefusal(t, b.Accept(ctx, i.Code[:13], give), "code-mistyped")
+	wantRefusal(t, b.Accept(ctx, i.Code), "pair-data")
+	wantRefusal(t, b.Accept(ctx, sameTag(i.Link), give), "code-wrong")
+	a.await(t, "the wrong code", func() bool { return len(a.Pairing().Invitation.Wrong) > 0 })
+	if now := a.Pairing().Invitation; len(now.Wrong) != 1 || now.Wrong[0].Name != "b" || now.Code != i.Code {
+		t.Fatalf("the invitation is %+v", now)
+	}
+	if err := (Remote{Socket: b.Socket()}).Accept(ctx, " "+strings.ToLower(i.Code)+"\n", give); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.get(t, "k"); got != "of a" || held.Err() != nil {
+		t.Fatalf("b reads %q; the lock of a: %v", got, held.Err())
+	}
+	if p := b.Pairing(); !p.Paired || p.With != "a" || !exists(filepath.Join(b.DataDir(), p.Kept, "etcd")) {
+		t.Errorf("b says %+v", p)
+	}
+	if now := a.Pairing().Invitation; now.State != "used" || now.By.Name != "b" || now.Code+now.Link != "" {
+		t.Errorf("the used invitation is %+v", now)
+	}
+	if fi, err := os.Stat(b.dir.Paired()); err != nil || fi.Mode().Perm() != 0o600 {
+		t.Errorf("paired.json: %v, %v", fi, err)
+	}
+	wantRefusal(t, c.Accept(ctx, i.Code), "code-over")
+	for _, x := range all[:2] {
+		x.awaitRoles(t, 1, 1)
+		wantRefusal(t, x.Unpair(ctx), "pair-beside")
+	}
+
+	// A machine with others beside it goes to no other cluster, and does not use up that code.
+	i = c.invite(t)
+	wantRefusal(t, b.Accept(ctx, i.Code, give), "pair-beside")
+	if now := c.Pairing().Invitation; now.State != "open" || len(now.Wrong) > 0 {
+		t.Errorf("the invitation of c is %+v", now)
+	}
+
+	// The copy invites. A lock is no data.
+	if _, err := c.Mutex("other").Lock(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if i, err = (Remote{Socket: b.Socket()}).Invite(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Accept(ctx, i.Link); err != nil {
+		t.Fatal(err)
+	}
+	for _, x := range all {
+		x.awaitRoles(t, 3, 0)
+		x.await(t, "the end of its problems", func() bool { return len(x.Status().Problems) == 0 })
+	}
+}
+
+// A machine that has missed a change of the secret gets both secrets by a code, and keeps its data.
+// When its inviter has died, it gets back what it had before.
+func TestAcceptAgainAndUnpair(t *testing.T) {
+	t.Parallel()
+	ctx := patient(t)
+	all := newBoxes(t, "a", "b")
+	a, b := all[0], all[1]
+	b.put(t, "k", "of b")
+	single := b.id()
+	b.invite(t) // it has a home now, which Unpair must drop
+	b.accept(t, a.invite(t).Code)
+	b.put(t, "k", "of both")
+	id, kept := b.id(), b.Pairing().Kept
+	b.await(t, "its state file", func() bool { return b.cluster().member.State().Member })
+
+	p := a.setup().file
+	p.Secret, p.Trust = NewSecret(), NewSecret()
+	a.pairByFile(t, p)
+	if err := b.Accept(ctx, a.invite(t).Code); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.setup().file; got.Secret != p.Secret || got.Trust != p.Trust || b.id() != id || got.Kept != kept {
+		t.Fatal("b has not both secrets, or is a new node")
+	}
+	b.put(t, "k", "of both again")
+
+	a.Close()
+	b.await(t, "the loss of its leader", func() bool { return !b.Status().Quorum })
+	if err := (Remote{Socket: b.Socket()}).Unpair(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.get(t, "k"); got != "of b" || b.id() != single || b.Pairing().Paired {
+		t.Errorf("b reads %q as %s: %+v", got, b.id(), b.Pairing())
+	}
+	b.invite(t) // and so on
+	if err := b.Unpair(ctx); err != nil {
+		t.Fatal(err)
+	}
+	b.Close()
+	b.start(t)
+	if got := b.get(t, "k"); got != "of b" || b.cluster() != nil {
+		t.Errorf("after a restart b reads %q", got)
+	}
+}
+
+// If two machines accept each other's code, at most one gives up its data. Allow holds the first
+// exchange until the second has ended.
+func TestAcceptEachOther(t *testing.T) {
+	t.Parallel()
+	ctx := patient(t)
+	all := newBoxes(t, "a", "b")
+	a, b := all[0], all[1]
+	asked := make(chan Applicant, 1)
+	ofA := a.invite(t, InviteOptions{Allow: func(ctx context.Context, who Applicant) bool {
+		asked <- who
+		<-ctx.Done()
+		return true
+	}})
+	ofB := b.invite(t)
+	var accepting sync.WaitGroup
+	var atB error
+	defer accepting.Wait()
+	short, cancel := context.WithCancel(ctx)
+	defer cancel()
+	accepting.Go(func() { atB = b.Accept(short, ofA.Link) })
+	select {
+	case who := <-asked:
+		if who.Name != "b" || a.Pairing().Invitation.State != "asking" {
+			t.Errorf("Allow is asked about %+v in %+v", who, a.Pairing())
+		}
+	case <-ctx.Done():
+		t.Fatal("Allow is not asked")
+	}
+	wantRefusal(t, a.Accept(ctx, ofB.Link), "code-over")
+	accepting.Wait()
+	wantRefusal(t, atB, "code-over")
+}
+
+func TestPairingRefused(t *testing.T) {
+	t.Parallel()
+	ctx := patient(t)
+	b := newBox(t, "b")
+	l, err := net.Listen("tcp", b.gossipAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = b.Invite(ctx)
+	wantRefusal(t, err, "pair-port")
+	l.Close()
+	wantRefusal(t, b.Accept(ctx, pairing.NewCode().Text()+"@"+newLoopback()), "code-unanswered")
+	if b.Pairing().Paired || exists(b.dir.Paired()) {
+		t.Error("it is paired")
+	}
+	for _, n := range []*Node{{temporary: true}, {cfg: Config{Join: []string{"10.0.0.1"}}}, {cfg: Config{TLS: TLS{CAFile: "ca"}}}} {
+		_, err := n.Invite(ctx)
+		wantRefusal(t, err, "pair-config")
+	}
+}
