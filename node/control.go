@@ -66,6 +66,7 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	n.routeSnapshots(mux)
 	n.routeRestore(mux)
 	n.routeApps(mux)
+	n.routePairing(mux)
 	c.server = &http.Server{
 		Handler:           api.Exact(mux),
 		MaxHeaderBytes:    maxHeaderBytes,

@@ -66,7 +66,7 @@ func (in *Inspection) look(cfg Config) error {
 		return err
 	}
 	in.ID, in.Running = state.ID, dir.Locked() // a node without a member locks it too
-	if dir.NextReady() || pairing != nil && pairing.Anew {
+	if dir.NextReady() || pairing != nil && (pairing.Anew || pairing.Unpair != "") {
 		return nil // a restore or a pairing was ordered, and the start finishes it
 	}
 	c := embed.Config{Name: state.ID, Dir: dir.Member(), WALDir: cfg.WALDir}

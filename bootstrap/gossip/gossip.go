@@ -42,6 +42,10 @@ type Config struct {
 	Logger  *slog.Logger // discards if nil
 	Gate    *Gate        // for tests
 
+	// Other sees each packet before gossip does, and reports whether it has taken it. It must not block,
+	// nor keep the packet. It may be nil.
+	Other func(packet []byte, from netip.AddrPort) bool
+
 	tune   func(*memberlist.Config) // lets tests shorten the timeouts
 	period time.Duration            // of re-joining; joinPeriod if it is 0
 }
@@ -115,7 +119,9 @@ func Start(cfg Config) (_ *Gossip, err error) {
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	b := encodeMeta(cfg.Cluster, cfg.Self)
 	g.meta.Store(&b)
-	g.transport = newTransport(listen.Steady{Listener: cfg.TCP, Log: g.log, Says: Unheard}, cfg.UDP, cfg.Self.Gossip, cfg.Gate, g.called)
+	g.transport = newTransport(listen.Steady{Listener: cfg.TCP, Log: g.log, Says: Unheard}, cfg.UDP, cfg.Self.Gossip, cfg.Gate, func(packet []byte, from netip.AddrPort) bool {
+		return g.called(packet) || cfg.Other != nil && cfg.Other(packet, from)
+	})
 	g.list, err = memberlist.Create(g.memberlistConfig())
 	if err != nil {
 		g.cancel()

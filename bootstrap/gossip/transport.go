@@ -31,7 +31,7 @@ type transport struct {
 	udp       *net.UDPConn
 	advertise netip.AddrPort
 	gate      *Gate
-	called    func(packet []byte) bool // takes what is a call of another node, see call.go
+	called    func(packet []byte, from netip.AddrPort) bool // takes what is a call of another node, see call.go
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
@@ -47,7 +47,7 @@ type transport struct {
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
-func newTransport(tcp net.Listener, udp *net.UDPConn, advertise netip.AddrPort, gate *Gate, called func([]byte) bool) *transport {
+func newTransport(tcp net.Listener, udp *net.UDPConn, advertise netip.AddrPort, gate *Gate, called func([]byte, netip.AddrPort) bool) *transport {
 	t := &transport{tcp: tcp, udp: udp, advertise: advertise, gate: gate, called: called, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), conns: map[*stream]struct{}{}}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.wg.Go(t.accept)
@@ -84,7 +84,7 @@ func (t *transport) receive() {
 			}
 			continue // such as a refusal of an earlier packet
 		}
-		if n == 0 || t.gate.drops() || t.called(buf[:n]) {
+		if n == 0 || t.gate.drops() || t.called(buf[:n], from) {
 			continue
 		}
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: net.UDPAddrFromAddrPort(unmap(from)), Timestamp: at}
