@@ -1,0 +1,93 @@
+package bootstrap
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// secretPath is where a node is asked about its secrets, and told to change them. Older versions answer 404.
+const secretPath = "/v1/secret"
+
+// A SecretRequest is one step of a change of the cluster's secret. It may hold a secret: never log it.
+type SecretRequest struct {
+	Step   string `json:"step"`             // "look", "trust", "use" or "drop"
+	Ticket string `json:"ticket,omitempty"` // of the node's last answer to "look"; all other steps need it
+	Secret string `json:"secret,omitempty"` // the new secret, for "trust"
+}
+
+// A SecretAnswer tells how far a node is. It names secrets only by their fingerprints.
+type SecretAnswer struct {
+	ID     string `json:"id"`
+	Paired bool   `json:"paired"` // its secrets are in paired.json, so it can change them
+	Shows  string `json:"shows"`
+	Also   string `json:"also_trusts,omitempty"`
+	Ready  bool   `json:"ready"`            // it takes no step now, and a majority answers it
+	Ticket string `json:"ticket,omitempty"` // allows one step, until the next "look"
+	Failed string `json:"failed,omitempty"` // why its last step failed or was refused
+}
+
+type secretRequest struct {
+	Format  int    `json:"format"`
+	Since   int    `json:"since"`
+	Cluster string `json:"cluster"`
+	SecretRequest
+}
+
+func (r *RPC) routeSecret(mux *http.ServeMux) {
+	if r.cfg.Secret == nil {
+		return
+	}
+	mux.HandleFunc("POST "+secretPath, func(w http.ResponseWriter, q *http.Request) {
+		var s secretRequest
+		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, rpcBody)).Decode(&s); {
+		case err != nil || s.Format < 1 || s.Since < 1 || s.Since > s.Format:
+			w.WriteHeader(http.StatusBadRequest)
+		case s.Since > RPCFormat:
+			w.WriteHeader(http.StatusUpgradeRequired)
+		case s.Cluster != r.cfg.Cluster:
+			w.WriteHeader(http.StatusForbidden)
+		default:
+			w.Header().Set("Content-Type", "application/json")
+			json.NewEncoder(w).Encode(r.cfg.Secret(q.Context(), s.SecretRequest))
+		}
+	})
+}
+
+// Secret sends a step of a change of the secret to the node at addr. The node may take the step although
+// the answer is lost. The errors are those of [Asker.Ask].
+func (a *Asker) Secret(ctx context.Context, addr netip.AddrPort, s SecretRequest) (SecretAnswer, error) {
+	fail := func(err error) (SecretAnswer, error) { return SecretAnswer{}, fmt.Errorf("ask %s: %w", addr, err) }
+	body, err := json.Marshal(secretRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, SecretRequest: s})
+	if err != nil {
+		return fail(err)
+	}
+	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+addr.String()+secretPath, bytes.NewReader(body))
+	if err != nil {
+		return fail(err)
+	}
+	q.Header.Set("Content-Type", "application/json")
+	resp, err := a.t.RoundTrip(q)
+	if err != nil {
+		return fail(classify(err))
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(resp.Body, rpcBody))
+	var ans SecretAnswer
+	switch {
+	case err != nil:
+		return fail(classify(err))
+	case resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusUpgradeRequired:
+		return fail(fmt.Errorf("%w: it cannot change its secret", ErrVersion))
+	case resp.StatusCode != http.StatusOK || json.Unmarshal(b, &ans) != nil || !rules.ValidID(ans.ID):
+		return fail(fmt.Errorf("%w: it answers with status %d and no format of ours", ErrStranger, resp.StatusCode))
+	}
+	ans.Failed = rules.Tidy(ans.Failed, 500)
+	return ans, nil
+}

@@ -1,0 +1,88 @@
+// Package rotate decides the steps by which the machines of a cluster get a new secret. It is pure: it knows
+// secrets only by their fingerprints, and touches no disk and no network.
+//
+// A machine shows one secret, and may trust a second one. Two machines work together while each trusts what the
+// other shows. A change has three rounds, and no step parts two machines that take part.
+//
+// A change that was interrupted is not resumed with its secret, which a machine that is left out now may have got.
+// The next change has a new secret, and starts from whatever state it finds.
+package rotate
+
+import "slices"
+
+// Secrets are the fingerprints of one machine's secrets.
+type Secrets struct {
+	Shows string `json:"shows"`
+	Also  string `json:"also_trusts,omitempty"`
+}
+
+func (s Secrets) trusts(secret string) bool { return s.Shows == secret || s.Also == secret }
+
+// A Machine is what the caller has just found out about one machine.
+type Machine struct {
+	Secrets
+	Ready   bool // it answered, and serves
+	Without bool // a person has said that the change goes on without it
+}
+
+// A Kind says what is to be done next.
+type Kind string
+
+const (
+	Trust Kind = "trust" // round 1: the machine trusts the new secret too, in place of its second one
+	Use   Kind = "use"   // round 2: it exchanges its two secrets
+	Drop  Kind = "drop"  // round 3: it forgets its second secret
+	Wait  Kind = "wait"  // nothing may change, because the machine is not ready
+	Stuck Kind = "stuck" // the machine does not trust the caller's secret
+	Done  Kind = "done"  // all that take part have the new secret alone
+)
+
+// A Step is one thing to do. Machine is an index; it means nothing for Done.
+type Step struct {
+	Kind    Kind
+	Machine int
+}
+
+// Next returns the next step towards the secret fresh. own is the secret that the caller's machine shows. Of the
+// machines that could take the step, Next chooses the first.
+func Next(all []Machine, own, fresh string) Step {
+	first := func(is func(Machine) bool) int {
+		return slices.IndexFunc(all, func(m Machine) bool { return !m.Without && is(m) })
+	}
+	if i := first(func(m Machine) bool { return !m.Ready }); i >= 0 {
+		return Step{Wait, i}
+	}
+	distrusts := first(func(m Machine) bool { return !m.trusts(fresh) })
+	showsOld := first(func(m Machine) bool { return m.Shows != fresh })
+	switch {
+	case showsOld < 0:
+		if i := first(func(m Machine) bool { return m.Also != "" }); i >= 0 {
+			return Step{Drop, i}
+		}
+		return Step{Kind: Done}
+	case distrusts < 0:
+		return Step{Use, showsOld}
+	}
+	// A machine has room for only two secrets. So all must show the same one before the second is replaced.
+	if i := first(func(m Machine) bool { return !m.trusts(own) }); i >= 0 {
+		return Step{Stuck, i}
+	}
+	if i := first(func(m Machine) bool { return m.Shows != own }); i >= 0 {
+		return Step{Use, i}
+	}
+	return Step{Trust, distrusts}
+}
+
+// Apply returns a machine's secrets after a step. fresh counts only for Trust. It works on fingerprints, and on
+// the secrets themselves. ok is false if the step does not apply.
+func Apply(s Secrets, k Kind, fresh string) (_ Secrets, ok bool) {
+	switch {
+	case k == Trust && fresh != "" && fresh != s.Shows:
+		return Secrets{s.Shows, fresh}, true
+	case k == Use && s.Also != "":
+		return Secrets{s.Also, s.Shows}, true
+	case k == Drop:
+		return Secrets{Shows: s.Shows}, true
+	}
+	return s, false
+}

@@ -1,0 +1,358 @@
+package node
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/freeport"
+)
+
+var secretLong = flag.Bool("secret.long", false, "kill the caller of a change of the secret after each step, and measure the longest gap")
+
+// pairedBoxes returns boxes a, b, … with one secret: three voters, or one voter and a copy. configure may be nil.
+func pairedBoxes(t *testing.T, n int, configure func(i int, c *Config)) []*box {
+	t.Helper()
+	p := paired{Cluster: "boxes", Secret: NewSecret()}
+	var all []*box
+	for i := range n {
+		b := newBox(t, string(rune('a'+i)))
+		if configure != nil {
+			b.Close()
+			configure(i, &b.cfg)
+			b.start(t)
+		}
+		b.pairByFile(t, p)
+		all = append(all, b)
+		p.Join, p.Anew = []string{all[0].gossipAddr()}, true
+	}
+	for _, b := range all {
+		b.await(t, "its place", func() bool {
+			s, voters, members := b.Status(), 0, 0
+			for _, m := range s.Members {
+				if m.Role != "" {
+					members++
+				}
+				if m.Role == "voter" {
+					voters++
+				}
+			}
+			return s.Quorum && members == n && (n < 3 || voters == 3)
+		})
+	}
+	return all
+}
+
+// secretsOnDisk returns the fingerprints in paired.json.
+func (b *box) secretsOnDisk(t *testing.T) (shows, also string) {
+	t.Helper()
+	p, err := readPaired(b.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fingerprintOf(p.Secret), fingerprintOf(p.Trust)
+}
+
+// changeSecret repeats a call that a busy machine has made wait too long: for a step or the lock of the call before.
+func changeSecret(t *testing.T, call func(context.Context, ...ChangeSecretOptions) (SecretChanged, error), opts ChangeSecretOptions) (SecretChanged, error) {
+	for ctx := patient(t); ; time.Sleep(20 * time.Millisecond) {
+		done, err := call(ctx, opts)
+		if code := codeIn(err); code != "secret-busy" && code != "secret-waits" || ctx.Err() != nil {
+			return done, err
+		}
+	}
+}
+
+func codeIn(err error) string {
+	if e := (*Error)(nil); errors.As(err, &e) {
+		return e.Code
+	}
+	return ""
+}
+
+func wantChanged(t *testing.T, done SecretChanged, err error, boxes ...*box) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(done.Machines) != len(boxes) {
+		t.Errorf("it changed %v", done.Machines)
+	}
+	for _, b := range boxes {
+		if shows, also := b.secretsOnDisk(t); shows != done.Fingerprint || also != "" {
+			t.Errorf("%s has %s and %q, want only %s", b.cfg.Name, shows, also, done.Fingerprint)
+		}
+		b.put(t, "after", b.cfg.Name)
+	}
+}
+
+// A voter and its copy change their secret, through the control socket. A lock stays. An application's
+// certificate and its open connection end.
+func TestChangeSecret(t *testing.T) {
+	t.Parallel()
+	port, release, err := freeport.Block(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(release)
+	boxes := pairedBoxes(t, 2, func(i int, c *Config) {
+		if i == 1 {
+			c.Apps = []App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}
+		}
+	})
+	a, b, ctx := boxes[0], boxes[1], patient(t)
+	old, _ := a.secretsOnDisk(t)
+	held, err := a.Mutex("m").Lock(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	certificate := func() *tls.Config {
+		c, err := b.AppCertificate(ctx, "traefik")
+		if err != nil {
+			t.Fatal(err)
+		}
+		pair, _ := tls.X509KeyPair([]byte(c.Cert), []byte(c.Key))
+		conf := &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{pair}}
+		conf.RootCAs.AppendCertsFromPEM([]byte(c.CA))
+		return conf
+	}
+	at := fmt.Sprint("127.0.0.1:", port)
+	connect := func(conf *tls.Config) (c net.Conn, err error) {
+		if c, err = tls.Dial("tcp", at, conf); err != nil {
+			return nil, err
+		}
+		t.Cleanup(func() { c.Close() })
+		c.SetDeadline(time.Now().Add(2 * time.Minute))
+		fmt.Fprint(c, "GET /version HTTP/1.1\r\nHost: x\r\n\r\n")
+		_, err = c.Read(make([]byte, 1))
+		return c, err
+	}
+	early := certificate()
+	var open net.Conn
+	b.await(t, "the application's port", func() bool { open, err = connect(early); return err == nil })
+
+	for without, want := range map[string]string{"x": "no machine is called", "": "no machine is called", "b": "cannot be left out", "a": "only 0 of 1 voters"} {
+		if _, err := changeSecret(t, b.ChangeSecret, ChangeSecretOptions{Without: []string{without}}); !errors.Is(err, ErrSecretChange) || !strings.Contains(err.Error(), want) {
+			t.Errorf("without %q: %v", without, err)
+		}
+	}
+	other, err := a.Mutex(secretLock).Lock(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	remote := Remote{Socket: b.Socket()}
+	if _, err := remote.ChangeSecret(ctx); codeIn(err) != "secret-busy" || !errors.Is(err, ErrSecretChange) {
+		t.Fatalf("beside another change: %v", err)
+	}
+	if err := other.Release(ctx); err != nil {
+		t.Fatal(err)
+	}
+	var rounds []int
+	done, err := changeSecret(t, remote.ChangeSecret, ChangeSecretOptions{Progress: func(s SecretStep) { rounds = append(rounds, s.Round) }})
+	wantChanged(t, done, err, a, b)
+	if done.Fingerprint == old || !slices.Equal(rounds, []int{1, 1, 2, 2, 3, 3}) || !slices.Equal(done.Apps, []string{"traefik"}) {
+		t.Errorf("from %s to %+v, in the rounds %v", old, done, rounds)
+	}
+	if err := held.Err(); err != nil {
+		t.Errorf("the lock: %v", err)
+	}
+	if _, err := io.ReadAll(open); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("a connection with the old certificate stays open")
+	}
+	fresh := certificate()
+	b.await(t, "the new certificate", func() bool { _, err := connect(fresh); return err == nil })
+	fresh.Certificates = early.Certificates
+	if _, err := connect(fresh); err == nil {
+		t.Error("the old certificate is accepted")
+	}
+}
+
+// A change is interrupted in round 2. Then a machine is off, which is named. The others go on without it, to
+// a secret that it has never had. It returns, and says why it is cut off.
+func TestChangeSecretWithout(t *testing.T) {
+	t.Parallel()
+	boxes := pairedBoxes(t, 3, func(_ int, c *Config) {
+		c.Timing = Timing{Tick: 50 * time.Millisecond, Election: time.Second}
+	})
+	a, b, c := boxes[0], boxes[1], boxes[2]
+	a.put(t, "k", "v")
+	ctx, cancel := context.WithCancel(patient(t))
+	defer cancel()
+	uses := 0
+	_, err := changeSecret(t, func(_ context.Context, o ...ChangeSecretOptions) (SecretChanged, error) {
+		return a.ChangeSecret(ctx, o...)
+	},
+		ChangeSecretOptions{Progress: func(s SecretStep) {
+			if s.Round == 2 {
+				if uses++; uses == 2 {
+					cancel()
+				}
+			}
+		}})
+	if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrSecretChange) {
+		t.Fatalf("interrupted: %v", err)
+	}
+	for _, x := range boxes {
+		x.put(t, "between", x.cfg.Name)
+	}
+	member := c.Status().Etcd.MemberID
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+	b.await(t, "the refusal", func() bool {
+		_, err = b.ChangeSecret(patient(t))
+		return codeIn(err) != "secret-busy"
+	})
+	if codeIn(err) != "secret-waits" || !strings.Contains(err.Error(), "--without c") {
+		t.Fatalf("while c is off: %v", err)
+	}
+	done, err := changeSecret(t, b.ChangeSecret, ChangeSecretOptions{Without: []string{" c "}})
+	wantChanged(t, done, err, a, b)
+	if shows, also := c.secretsOnDisk(t); shows == done.Fingerprint || also == done.Fingerprint || !slices.Equal(done.Without, []string{"c"}) {
+		t.Errorf("c has %s and %s after %+v", shows, also, done)
+	}
+
+	c.start(t)
+	c.await(t, "other-secret", func() bool {
+		return slices.ContainsFunc(c.Status().Problems, func(p Problem) bool { return p.Code == "other-secret" })
+	})
+	_ = member
+}
+
+// A step counts only with the ticket of the last look, once, and only on the secrets that the look has told.
+func TestSecretStepNeedsTicket(t *testing.T) {
+	t.Parallel()
+	b, ctx := newBox(t, "b"), patient(t)
+	if _, err := b.ChangeSecret(ctx); codeIn(err) != "node-alone" {
+		t.Errorf("before it is paired: %v", err)
+	}
+	p := paired{Cluster: "boxes", Secret: NewSecret()}
+	b.pairByFile(t, p)
+	try := func(q bootstrap.SecretRequest) error {
+		r, err := b.admitSecretStep(q)
+		if err == nil {
+			err = r.check()
+			b.secretSteps.end(err)
+		}
+		return err
+	}
+	late := bootstrap.SecretRequest{Step: "trust", Secret: NewSecret(), Ticket: b.lookAtSecrets(ctx).Ticket}
+	good := late
+	good.Ticket = b.lookAtSecrets(ctx).Ticket
+	if errs := []error{try(late), try(good), try(good), try(bootstrap.SecretRequest{Step: "drop"})}; errs[0] == nil || errs[1] != nil || errs[2] == nil || errs[3] == nil {
+		t.Errorf("an old ticket, the last one, the same again, and none: %v", errs)
+	}
+	for _, q := range []bootstrap.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {
+		if q.Ticket = b.lookAtSecrets(ctx).Ticket; try(q) == nil {
+			t.Errorf("%+v is taken", q)
+		}
+	}
+	good.Ticket = b.lookAtSecrets(ctx).Ticket
+	p.Trust = NewSecret()
+	b.pairByFile(t, p)
+	if try(good) == nil {
+		t.Error("a step is taken on other secrets than the caller has seen")
+	}
+}
+
+// An older build answers 404, and a machine with a secret file cannot write it. Both are refused before round 1.
+func TestSecretUnfit(t *testing.T) {
+	for want, m := range map[string]*secretMachine{
+		"secret-old-build": {name: "c", err: fmt.Errorf("%w: %s", bootstrap.ErrVersion, http.StatusText(404))},
+		"secret-in-files":  {name: "c", answer: bootstrap.SecretAnswer{Ready: true}},
+		"":                 {name: "c", err: bootstrap.ErrUnreachable},
+	} {
+		if err := (&secretChange{all: []*secretMachine{m}}).unfit(); codeIn(err) != want {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+// The caller's process ends after each step in turn, and another machine makes the next call.
+func TestChangeSecretKilled(t *testing.T) {
+	if !*secretLong {
+		t.Skip("it takes a minute: -secret.long")
+	}
+	boxes := pairedBoxes(t, 3, func(_ int, c *Config) { c.TTL = 5 * time.Second })
+	for steps := 1; steps < 9; steps++ {
+		caller, taken := boxes[steps%3], 0
+		_, err := changeSecret(t, caller.ChangeSecret, ChangeSecretOptions{Progress: func(SecretStep) {
+			if taken++; taken > steps {
+				caller.hook.Kill()
+			}
+		}})
+		if !errors.Is(err, ErrSecretChange) {
+			t.Fatalf("killed after %d steps: %v", steps, err)
+		}
+		caller.start(t)
+		done, err := changeSecret(t, boxes[(steps+1)%3].ChangeSecret, ChangeSecretOptions{})
+		wantChanged(t, done, err, boxes...)
+	}
+}
+
+// TestChangeSecretGap measures five changes on three boxes with fsync, while each box writes without a pause:
+//
+//	go test ./node -run TestChangeSecretGap -secret.long -v
+func TestChangeSecretGap(t *testing.T) {
+	if !*secretLong {
+		t.Skip("it measures: -secret.long")
+	}
+	boxes := pairedBoxes(t, 3, func(_ int, c *Config) { c.EtcdConfig, c.TTL = nil, 0 })
+	held, err := boxes[0].Mutex("m").Lock(patient(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	longest := func(acks []time.Time) (gap time.Duration) {
+		slices.SortFunc(acks, time.Time.Compare)
+		for i := 1; i < len(acks); i++ {
+			gap = max(gap, acks[i].Sub(acks[i-1]))
+		}
+		return gap.Round(time.Millisecond)
+	}
+	for run := range 5 {
+		var (
+			writers sync.WaitGroup
+			acks    [3][]time.Time
+			failed  [3]int
+		)
+		ctx, stop := context.WithCancel(patient(t))
+		began := time.Now()
+		for i, b := range boxes {
+			writers.Go(func() {
+				for acks[i] = []time.Time{began}; ctx.Err() == nil; {
+					if _, err := b.Etcd().Put(ctx, b.cfg.Name, "v"); err == nil {
+						acks[i] = append(acks[i], time.Now())
+					} else if ctx.Err() == nil {
+						failed[i]++
+					}
+				}
+				acks[i] = append(acks[i], time.Now())
+			})
+		}
+		done, err := boxes[run%3].ChangeSecret(ctx)
+		took := time.Since(began).Round(time.Millisecond)
+		stop()
+		writers.Wait()
+		wantChanged(t, done, err, boxes...)
+		all := slices.Concat(acks[:]...)
+		gap := longest(all)
+		t.Logf("took %v; longest gap %v in the cluster, %v for one box; %d writes, %d failed", took, gap,
+			max(longest(acks[0]), longest(acks[1]), longest(acks[2])), len(all)-6, failed[0]+failed[1]+failed[2])
+		if gap > time.Second || held.Err() != nil {
+			t.Errorf("the target is a gap of 1s at most; the lock: %v", held.Err())
+		}
+	}
+}

@@ -1,0 +1,217 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A secretMachine is one machine, as the caller of a change of the secret knows it.
+type secretMachine struct {
+	id, name           string
+	rpc                netip.AddrPort
+	self, voter, leads bool
+
+	answer bootstrap.SecretAnswer // to the last look
+	err    error                  // why there is none
+}
+
+// find adds the machines that need the new secret: members, other nodes that run, and served machines that are off.
+// It forgets none, since this node's gossip begins empty after each of its own steps.
+func (c *secretChange) find() {
+	f := c.n.facts()
+	if f.driver == nil {
+		return // a renewal runs, and the look will say that this machine is not ready
+	}
+	members := f.members(c.n.id(), c.n.cfg.Name)
+	note := func(id, name string) *secretMachine {
+		at := slices.IndexFunc(c.all, func(m *secretMachine) bool { return m.id == id })
+		if at < 0 {
+			at, c.all = len(c.all), append(c.all, &secretMachine{id: id})
+		}
+		c.all[at].name = cmp.Or(name, c.all[at].name, id)
+		return c.all[at]
+	}
+	for _, s := range members {
+		if s.Self || s.Role != "" && s.ID != "" {
+			m := note(s.ID, s.Name)
+			m.self, m.voter, m.leads = s.Self, s.Role == "voter", s.Leader
+		}
+	}
+	for _, o := range f.driver.Nodes {
+		known := slices.ContainsFunc(c.all, func(m *secretMachine) bool { return m.id == o.ID })
+		replaced := o.Founder.Gossip == f.own || slices.ContainsFunc(f.driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.Gossip && x.Founder.RPC == o.Founder.RPC })
+		runs := (o.Gossip || o.RPC) && o.Phase != "left" && !o.Foreign
+		if known || runs || o.Phase == bootstrap.Served && !replaced {
+			m := note(o.ID, o.Name)
+			m.rpc = cmp.Or(o.Founder.RPC, o.RPCAddr, m.rpc)
+		}
+	}
+	// The leader's machine goes last, so that the lead moves only once in a round.
+	slices.SortStableFunc(c.all, func(a, b *secretMachine) int {
+		return cmp.Or(compareBool(a.leads, b.leads), strings.Compare(a.name, b.name))
+	})
+}
+
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}
+
+// leaveOut resolves ChangeSecretOptions.Without. It refuses an unknown name: after a slip, a stolen machine that
+// still runs would get the new secret.
+func (c *secretChange) leaveOut(names []string) error {
+	var former []bootstrap.NodeStatus
+	if d := c.n.facts().driver; d != nil {
+		former = d.Nodes
+	}
+	for _, name := range names {
+		name = strings.TrimSpace(name)
+		var ids []string
+		for _, m := range c.all {
+			if m.id == name || m.name == name {
+				ids = append(ids, m.id)
+			}
+		}
+		if len(ids) > 1 {
+			return secretRefused("secret-without", fmt.Sprintf("%d machines are called %q", len(ids), name), "their IDs are "+strings.Join(ids, ", "), "name the machine by its ID: peer status shows them")
+		}
+		for _, o := range former { // it may have been removed, and return during the change
+			if name != "" && (o.ID == name || o.Name == name) && !slices.ContainsFunc(c.all, func(m *secretMachine) bool { return m.id == o.ID }) {
+				ids = append(ids, o.ID)
+			}
+		}
+		switch {
+		case len(ids) == 0:
+			return secretRefused("secret-without", fmt.Sprintf("no machine is called %q", name), "there are "+strings.Join(c.names(func(*secretMachine) bool { return true }), ", "), "correct the name: peer status shows them")
+		case slices.Contains(ids, c.n.id()):
+			return secretRefused("secret-without", "this machine cannot be left out", "it makes the new secret", "change the secret on another machine")
+		}
+		c.without = append(c.without, ids...)
+	}
+	return nil
+}
+
+func (c *secretChange) leftOut(m *secretMachine) bool { return slices.Contains(c.without, m.id) }
+
+// names returns the sorted names of the machines that fit.
+func (c *secretChange) names(fit func(*secretMachine) bool) []string {
+	names := []string{}
+	for _, m := range c.all {
+		if fit(m) {
+			names = append(names, m.name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// look asks all machines at once. A machine that is left out gets no request at all.
+func (c *secretChange) look(ctx context.Context) {
+	c.find()
+	var wg sync.WaitGroup
+	for _, m := range c.all {
+		switch {
+		case m.self:
+			wg.Go(func() { m.answer = c.n.lookAtSecrets(ctx) })
+		case !c.leftOut(m):
+			wg.Go(func() { m.answer, m.err = c.ask(ctx, m, bootstrap.SecretRequest{Step: secretLook}) })
+		}
+	}
+	wg.Wait()
+}
+
+func (c *secretChange) ask(ctx context.Context, m *secretMachine, q bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+	ctx, cancel := context.WithTimeout(ctx, secretReadyWait+2*time.Second)
+	defer cancel()
+	own := c.n.cluster()
+	if own == nil || !m.rpc.IsValid() {
+		return bootstrap.SecretAnswer{}, errors.New("its address is not known")
+	}
+	a, err := own.asker.Secret(ctx, m.rpc, q)
+	if err == nil && a.ID != m.id {
+		return bootstrap.SecretAnswer{}, fmt.Errorf("another node answers at %s", m.rpc)
+	}
+	return a, err
+}
+
+// unfit returns why the machines cannot change their secret, however long the caller waits.
+func (c *secretChange) unfit() error {
+	voters, stay := 0, 0
+	for _, m := range c.all {
+		if m.voter {
+			voters++
+		}
+		switch {
+		case c.leftOut(m):
+		case errors.Is(m.err, bootstrap.ErrVersion):
+			return secretRefused("secret-old-build", m.name+" cannot change its secret", "its program is too old", "update "+m.name+" first")
+		case m.err == nil && !m.answer.Paired:
+			return secretInFiles(m.name)
+		case m.voter:
+			stay++
+		}
+	}
+	if voters > 0 && stay <= voters/2 {
+		return secretRefused("secret-without", "the secret cannot change without "+strings.Join(c.names(c.leftOut), ", "),
+			fmt.Sprintf("only %d of %d voters would have the new one, and writes need a majority", stay, voters),
+			"switch these machines on, and leave fewer out; if they are lost, take over or remove them first")
+	}
+	return nil
+}
+
+// missing is the error about the machines that are not ready.
+func (c *secretChange) missing() error {
+	var names, whys, flags []string
+	for _, m := range c.all {
+		if c.leftOut(m) || m.answer.Ready {
+			continue
+		}
+		why := "it answers, but no majority answers it"
+		switch {
+		case errors.Is(m.err, bootstrap.ErrOtherSecret):
+			why = "it has another secret already"
+		case m.err != nil:
+			why = "it does not answer"
+		case m.answer.Ticket == "":
+			why = "it is starting again"
+		}
+		word := m.name
+		if len(c.names(func(o *secretMachine) bool { return o.name == m.name })) > 1 {
+			word = m.id
+		}
+		names, whys = append(names, m.name), append(whys, m.name+": "+why)
+		if !m.self {
+			flags = append(flags, "--without "+problem.Word(word))
+		}
+	}
+	p := Problem{Code: "secret-waits", What: "the change of the secret needs " + strings.Join(names, ", "), Why: strings.Join(whys, "; "),
+		Do: "see peer status, and change the secret again when all machines are there"}
+	if len(flags) > 0 {
+		p.Do = "switch on what is off, and change the secret again; or leave it out: peer secret change " + strings.Join(flags, " ") + "; it then needs a code to come in again"
+	}
+	return &Error{Problem: p, Err: ErrSecretChange}
+}
+
+func secretInFiles(who string) error {
+	return secretRefused("secret-in-files", who+" is not paired", "its secret comes from its configuration, which only you can change",
+		"change the secret in three rounds with also_trust: see \"Change the secret\" in docs/operations.md")
+}
+
+func secretRefused(code, what, why, do string) error {
+	return &Error{Problem: Problem{Code: code, What: what, Why: why, Do: do}, Err: ErrSecretChange}
+}

@@ -1,0 +1,123 @@
+package node
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/node/internal/rotate"
+)
+
+// This file is one machine's part in a change of the secret; secret_change.go is the caller's.
+
+const (
+	secretLook      = "look"      // the step that changes nothing
+	secretReadyWait = time.Second // how long a look waits for a majority
+)
+
+// secretSteps orders the looks and steps that reach this node. A step needs the ticket of the last look. So
+// a late request of a caller that has died changes nothing once the next caller has looked.
+type secretSteps struct {
+	mu     sync.Mutex
+	ticket string         // empty if no step is allowed
+	seen   rotate.Secrets // what the look with that ticket has told
+	busy   bool           // a step runs
+	failed string         // the error of the last step
+}
+
+// serveSecret answers another node's request. The answer to a step may be lost, since the step closes the port.
+func (n *Node) serveSecret(ctx context.Context, q bootstrap.SecretRequest) bootstrap.SecretAnswer {
+	if q.Step == secretLook {
+		return n.lookAtSecrets(ctx)
+	}
+	r, err := n.admitSecretStep(q)
+	if err != nil {
+		return bootstrap.SecretAnswer{ID: n.id(), Failed: err.Error()}
+	}
+	n.renewLater(r, n.secretSteps.end)
+	return bootstrap.SecretAnswer{ID: n.id()}
+}
+
+func (n *Node) lookAtSecrets(ctx context.Context) bootstrap.SecretAnswer {
+	s := &n.secretSteps
+	s.mu.Lock()
+	keys := n.identity.secrets.Load()
+	s.ticket, s.seen = "", rotate.Secrets{Shows: keys.SecretFingerprint(), Also: keys.Also().SecretFingerprint()}
+	if !s.busy && !n.renewing.Load() {
+		s.ticket = rand.Text()
+	}
+	a := bootstrap.SecretAnswer{ID: n.id(), Paired: n.setup().paired, Shows: s.seen.Shows, Also: s.seen.Also, Ticket: s.ticket, Failed: s.failed}
+	s.mu.Unlock()
+	if a.Ticket != "" {
+		// After a linearizable read the member follows the leader and has all commits, so the next machine may stop.
+		ctx, cancel := context.WithTimeout(ctx, secretReadyWait)
+		defer cancel()
+		a.Ready = n.Ready(ctx) == nil
+	}
+	return a
+}
+
+// admitSecretStep returns the renewal that takes the step. The caller runs it, and then calls secretSteps.end.
+func (n *Node) admitSecretStep(q bootstrap.SecretRequest) (renewal, error) {
+	s := &n.secretSteps
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ticket == "" || q.Ticket != s.ticket {
+		return renewal{}, errors.New("another caller has looked at this machine since")
+	}
+	s.ticket, s.busy, s.failed = "", true, ""
+	seen := s.seen
+	var before, after paired
+	return renewal{
+		why: "the cluster's secret changes, step " + q.Step,
+		check: func() error {
+			p, err := readPaired(n.dir)
+			if err != nil {
+				return err
+			}
+			if p == nil || !n.setup().paired {
+				return errors.New("it is not paired")
+			}
+			before = *p
+			after, err = before.afterStep(seen, rotate.Kind(q.Step), q.Secret)
+			return err
+		},
+		change: func(context.Context) error { return after.write(n.dir) },
+		undo:   func() error { return before.write(n.dir) },
+	}, nil
+}
+
+func (s *secretSteps) end(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.busy = false; err != nil {
+		s.failed = err.Error()
+	}
+}
+
+// afterStep returns the file's content after a step. The step was chosen for the secrets in seen.
+func (p paired) afterStep(seen rotate.Secrets, k rotate.Kind, fresh string) (paired, error) {
+	has := rotate.Secrets{Shows: fingerprintOf(p.Secret), Also: fingerprintOf(p.Trust)}
+	if has.Also == has.Shows {
+		has.Also = ""
+	}
+	if has != seen {
+		return p, errors.New("its secrets have changed since the caller looked")
+	}
+	next, ok := rotate.Apply(rotate.Secrets{Shows: p.Secret, Also: p.Trust}, k, fresh)
+	if !ok {
+		return p, errors.New("the step does not apply to its secrets")
+	}
+	p.Secret, p.Trust = next.Shows, next.Also
+	return p, p.check()
+}
+
+// fingerprintOf returns "" for a text that is no secret.
+func fingerprintOf(text string) string {
+	s, _ := pki.ParseSecret(text)
+	return s.Fingerprint()
+}
