@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"net"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/internal/appport"
@@ -81,25 +81,26 @@ func (s *servedApp) host() string {
 // portTLS returns the certificates of a port that other machines reach.
 func (s *servedApp) portTLS() (*appport.TLS, error) {
 	c := s.n.identity.load()
-	t := &appport.TLS{CAs: x509.NewCertPool(), Revocations: s.n.appPart(s.Name).Revocations}
+	t := &appport.TLS{Revocations: s.n.appPart(s.Name).Revocations}
 	if c.keys == nil {
 		ca, err := os.ReadFile(c.files.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("read the CA for application %s: %w", s.Name, err)
 		}
-		t.CAs.AppendCertsFromPEM(ca)
+		t.CAs = func() []byte { return ca }
 		t.Certificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { // read each time, since the user renews it
 			pair, err := tls.LoadX509KeyPair(c.files.CertFile, c.files.KeyFile)
 			return &pair, err
 		}
 		return t, nil
 	}
-	t.CAs.AppendCertsFromPEM(c.keys.CAPEM())
+	keys := func() *pki.Keys { return s.n.identity.load().keys } // they change with the secret
+	t.CAs = func() []byte { return keys().CAPEM() }
 	// The certificate proves that this is a node of the cluster, under whichever name or address the caller
 	// knows it. Making one costs less than the handshake.
 	t.Certificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		dialled := hello.Conn.LocalAddr().(*net.TCPAddr).IP.String()
-		leaf, err := c.keys.MintAppPort([]string{dialled, s.host(), hello.ServerName}, s.n.cfg.CertLifetime, time.Now())
+		leaf, err := keys().MintAppPort([]string{dialled, s.host(), hello.ServerName}, s.n.cfg.CertLifetime, time.Now())
 		pair := leaf.TLS()
 		return &pair, err
 	}

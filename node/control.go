@@ -67,6 +67,7 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	n.routeRestore(mux)
 	n.routeApps(mux)
 	n.routePairing(mux)
+	n.routeSecret(mux)
 	c.server = &http.Server{
 		Handler:           api.Exact(mux),
 		MaxHeaderBytes:    maxHeaderBytes,

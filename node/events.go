@@ -22,7 +22,7 @@ import (
 // Types:
 //   - of the node: started, ready, leader_changed, quorum_lost, quorum_restored, problem,
 //     problem_solved, snapshot_taken, restoring, restored, cert_renewed, address_changed,
-//     socket_reopened, stopping, stopped
+//     secret_changed, socket_reopened, stopping, stopped
 //   - of what it holds: lock_acquired, lock_released, lock_lost, the same of a semaphore and of a
 //     leadership, and session_lost; check_failed and check_passed of the instances that it registered
 //   - on the way into a cluster, and out of it: pledged, member_started, member, aborted, released,

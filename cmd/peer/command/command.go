@@ -81,7 +81,7 @@ func Commands(opts ...Options) []*cli.Command {
 		filesCommand(o),
 		registryCommand(o),
 		guardCommand(),
-		secretCommand(),
+		secretCommand(o),
 		completionCommand(),
 		versionCommand(),
 	}

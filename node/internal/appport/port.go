@@ -8,6 +8,7 @@ package appport
 import (
 	"bufio"
 	"context"
+	"crypto/x509"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -193,11 +194,12 @@ func (p *Port) logRefusal(c net.Conn, why error) {
 
 // A conn was let in.
 type conn struct {
-	net.Conn               // with TLS, if there is any
-	raw      net.Conn      // without
-	in       *bufio.Reader // has the bytes that were looked at; larger reads pass it by
-	round    int64         // the number in its certificate
-	closed   func()
+	net.Conn                    // with TLS, if there is any
+	raw       net.Conn          // without
+	in        *bufio.Reader     // has the bytes that were looked at; larger reads pass it by
+	round     int64             // the number in its certificate
+	authority *x509.Certificate // has signed its certificate
+	closed    func()
 }
 
 func (c *conn) Read(b []byte) (int, error) { return c.in.Read(b) }

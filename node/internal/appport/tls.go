@@ -20,8 +20,8 @@ const (
 type TLS struct {
 	// Certificate returns the port's own.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
-	// CAs have signed the callers' certificates.
-	CAs *x509.CertPool
+	// CAs returns the authorities that sign the callers' certificates now, in PEM.
+	CAs func() []byte
 	// Revocations says how often the application's certificates were revoked. If local is set, it asks
 	// no other member.
 	Revocations func(ctx context.Context, local bool) (int64, error)
@@ -33,11 +33,12 @@ func (p *Port) handshake(c *conn) error {
 	defer cancel()
 	secure := tls.Server(c.raw, &tls.Config{
 		MinVersion: tls.VersionTLS12, GetCertificate: p.cfg.TLS.Certificate,
-		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: p.cfg.TLS.CAs, SessionTicketsDisabled: true,
+		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: p.authorities(), SessionTicketsDisabled: true,
 		// With this order, a client that knows both protocols gets HTTP/1. gRPC knows only h2, and
 		// gets h2.
 		NextProtos: []string{"http/1.1", "h2"},
 		VerifyConnection: func(s tls.ConnectionState) (err error) {
+			c.authority = s.VerifiedChains[0][len(s.VerifiedChains[0])-1]
 			if c.round, err = p.revocations(ctx); err != nil {
 				return fmt.Errorf("read whether the certificate was revoked: %w", err)
 			}
@@ -51,6 +52,12 @@ func (p *Port) handshake(c *conn) error {
 	return secure.HandshakeContext(ctx)
 }
 
+func (p *Port) authorities() *x509.CertPool {
+	pool := x509.NewCertPool()
+	pool.AppendCertsFromPEM(p.cfg.TLS.CAs())
+	return pool
+}
+
 // revocations asks a majority, so that a revocation holds on all nodes at once. Without one the port
 // still lets callers in: etcd answers serializable reads then.
 func (p *Port) revocations(ctx context.Context) (int64, error) {
@@ -62,7 +69,8 @@ func (p *Port) revocations(ctx context.Context) (int64, error) {
 	return p.cfg.TLS.Revocations(ctx, true)
 }
 
-// closeRevoked ends the connections whose certificates were revoked after their handshake.
+// closeRevoked ends the connections whose certificates were revoked after their handshake, or whose
+// authority has ended with its secret.
 func (p *Port) closeRevoked() {
 	t := time.NewTicker(revokedEvery)
 	defer t.Stop()
@@ -77,8 +85,10 @@ func (p *Port) closeRevoked() {
 			continue
 		}
 		round, err := p.cfg.TLS.Revocations(p.life, true)
+		trusted := p.authorities()
 		for _, c := range conns {
-			if err == nil && c.round < round {
+			_, ended := c.authority.Verify(x509.VerifyOptions{Roots: trusted, CurrentTime: c.authority.NotBefore, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+			if err == nil && c.round < round || ended != nil {
 				c.raw.Close() // the close_notify of TLS would wait for a caller that does not read
 			}
 		}
