@@ -14,6 +14,7 @@ type (
 	Leading   = rules.Leading
 	ListEntry = rules.ListEntry
 	Own       = rules.Own
+	Position  = rules.Position
 	Ports     = rules.Ports
 	Raft      = rules.Raft
 	RaftID    = rules.RaftID

@@ -38,6 +38,8 @@ type DriverStatus struct {
 	// show which members run.
 	List   []ListEntry
 	Leader RaftID // 0 if none is known
+
+	round lastRound // for MayTakeOver
 }
 
 // NodeStatus is another node as gossip and the cluster RPC show it.
@@ -62,6 +64,7 @@ type NodeStatus struct {
 	Stable   bool
 
 	Leaderless bool // as it last attested
+	Yields     bool // likewise: it has stopped its member after a take-over
 }
 
 // Status is the newest status. It does not block.
@@ -101,6 +104,7 @@ func (d *Driver) show() {
 		s.Nodes = append(s.Nodes, d.nodeStatus(rules.Seen{ID: id, Addr: p.RPC}, p))
 	}
 	s.List, s.Leader = d.members()
+	s.round = d.lastRound()
 	slices.SortStableFunc(s.Nodes, func(a, b NodeStatus) int { return strings.Compare(a.ID, b.ID) })
 	s.Problems = append(d.refusals(), d.plan.Problems()...)
 	s.Problems = append(s.Problems, d.searchProblems()...)
@@ -142,7 +146,7 @@ func (d *Driver) nodeStatus(v rules.Seen, p Peer) NodeStatus {
 	}
 	if a := v.Answer; a != nil {
 		n.Name, n.Version, n.Boot, n.Starts, n.Member, n.Voters, n.Founder = a.Name, a.Version, a.Boot, a.Starts, a.Member, a.Voters, a.Advertise
-		n.Leaderless = a.Leaderless
+		n.Leaderless, n.Yields = a.Leaderless, a.Yields != (Hash{})
 		if n.Phase != Served || a.Member != (Hash{}) {
 			n.Phase = attestedPhase(a)
 		}
@@ -152,6 +156,8 @@ func (d *Driver) nodeStatus(v rules.Seen, p Peer) NodeStatus {
 
 func attestedPhase(a *Answer) string {
 	switch {
+	case a.Yields != (Hash{}):
+		return "blocked"
 	case a.Member != (Hash{}):
 		return "member"
 	case a.Started:

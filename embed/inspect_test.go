@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"testing"
 
 	"github.com/quorate/quorate/embed"
@@ -36,7 +37,7 @@ func TestLookWithoutLog(t *testing.T) {
 func TestLook(t *testing.T) {
 	cfg := fast(t)
 	d, err := embed.Look(cfg)
-	if err != nil || d != (memberdir.Directory{}) {
+	if err != nil || !reflect.DeepEqual(d, memberdir.Directory{}) {
 		t.Errorf("an empty directory: %+v, %v", d, err)
 	}
 	m := startReady(t, cfg)

@@ -85,6 +85,11 @@ type Answer struct {
 	Leaving bool   `json:"leaving,omitempty"` // a person takes it out
 	AtOnce  bool   `json:"at_once,omitempty"` // and wants no successor for it
 
+	// For take-overs; older builds leave these out.
+	TookOver []TookOver `json:"took_over,omitempty"` // the clusters from which its own took over, oldest first
+	Yields   Hash       `json:"yields,omitzero"`     // the cluster for which it has stopped its member
+	End      uint64     `json:"end,omitempty"`       // the last entry of its log, also while no member runs
+
 	// What its member knows now; see [Raft].
 	Runs    RaftID      `json:"runs,omitempty"`
 	Leader  RaftID      `json:"leader,omitempty"`
@@ -117,6 +122,10 @@ func Attest(s State, o Own) Answer {
 		Cluster: o.Cluster, Voters: o.Voters, Seeds: HashSeeds(o.Join), Join: o.Join, Advertise: o.Advertise, JoinOnly: o.JoinOnly, Is: o.Is,
 		Attempt: s.Attempt, Pledge: s.Pledge, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Member: s.MemberOf(),
 		Home: s.Home, Applies: s.applies(), New: s.Born != "" && s.Born == o.Advertise.PeerURL, RaftID: s.RaftID, Leaving: s.Left,
+		TookOver: s.TookOver,
+	}
+	if s.Yields != nil {
+		a.Yields = s.Yields.Home
 	}
 	// Only a founder attests Started, since other founders may start because of it.
 	// A node that joined later did not start the roster.
@@ -179,7 +188,7 @@ func (a Answer) check() error {
 		return errors.New("a text in it is empty or too long")
 	case a.Advertise.ID != a.ID:
 		return fmt.Errorf("it is of %s and advertises %.32q", a.ID, a.Advertise.ID)
-	case len(a.Aborted) > maxAborted || len(a.Known) > MaxKnown || len(a.Join) > MaxKnown || len(a.List) > MaxKnown:
+	case len(a.Aborted) > maxAborted || len(a.Known) > MaxKnown || len(a.Join) > MaxKnown || len(a.List) > MaxKnown || len(a.TookOver) > MaxKnown:
 		return errors.New("a list in it is too long")
 	case a.Started && a.Pledge == nil && a.Member == (Hash{}): // a member may be of a cluster that began as a single node, without a roster
 		return errors.New("it has started on no roster")

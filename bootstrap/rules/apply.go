@@ -30,6 +30,15 @@ func (s State) apply(p Plan) State {
 		s.Evidence = p.Evidence
 	}
 	s.Doubt = max(s.Doubt, p.doubt)
+	if p.yields != nil || p.released || p.Kind == Expel {
+		s.Yields = p.yields
+	}
+	if p.Kind == Expel && p.Home != (Hash{}) && p.Home != s.Home { // the list was that of its old cluster
+		s.TookOver = nil
+	}
+	if p.took != nil {
+		s.TookOver = p.took
+	}
 	switch p.Kind {
 	case Pledge:
 		s.Attempt = max(s.Attempt, p.Roster.Attempt)

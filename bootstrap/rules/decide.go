@@ -10,6 +10,7 @@ func Decide(s State, v View) Plan {
 	d.look()
 	kind, reasons := d.choose()
 	d.plan.Kind, d.plan.Waiting = kind, append(reasons, d.plan.Waiting...)
+	d.plan.took = d.inherit()
 	return d.plan
 }
 
@@ -91,6 +92,9 @@ func (d *decision) choose() (Kind, []Reason) {
 	}
 	if r := d.blocked(); r != nil {
 		return Blocked, r
+	}
+	if kind, r := d.overtaken(); kind != "" {
+		return kind, r
 	}
 	if kind, r := d.changes(); kind != "" {
 		return kind, r

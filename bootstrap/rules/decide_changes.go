@@ -163,11 +163,11 @@ func (d *decision) late() (Kind, []Reason) {
 }
 
 // clusters returns one node of each cluster that answers, except the pledge's, and the
-// first of these clusters.
+// first of these clusters. Nodes that have yielded do not count.
 func (d *decision) clusters() (home Hash, by []NodeRef) {
 	var seen []Hash
 	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.Member != (Hash{}) && a.Member != d.h && !slices.Contains(seen, a.Member) {
+		if a := d.fresh(i); a != nil && a.goesOn() && a.Member != d.h && !slices.Contains(seen, a.Member) {
 			seen, by = append(seen, a.Member), append(by, d.ref(a.ID))
 		}
 	}

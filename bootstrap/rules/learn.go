@@ -84,6 +84,9 @@ func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
 		// The same counter in another process, or a lower one after a higher.
 		k.Boots = append(slices.Clip(k.Boots), a.Boot)
 	}
+	if a.Applied > 0 {
+		k.Old = a.End == 0
+	}
 	k.Name, k.Is, k.Gossip, k.RPC = a.Name, a.Is, a.Advertise.Gossip, a.Advertise.RPC
 	return k
 }

@@ -22,7 +22,11 @@ func (p Plan) Problems() []problem.Problem {
 
 // Problem describes the reason for an operator. The code stays the same.
 func (r Reason) Problem() problem.Problem {
-	if tell, ok := texts[r.Code]; ok {
+	tell, ok := texts[r.Code]
+	if !ok {
+		tell, ok = takeOverTexts[r.Code]
+	}
+	if ok {
 		p := tell(r)
 		p.Code = r.Code
 		return p

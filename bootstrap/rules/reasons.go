@@ -207,7 +207,11 @@ func (d *decision) notice() {
 		if d.v.Name != "" && a.Name == d.v.Name {
 			add(Reason{Code: "name-twice", Nodes: []NodeRef{d.ref(a.ID)}, Ours: a.Name})
 		}
-		if own != (Hash{}) && a.Member != (Hash{}) && a.Member != own {
+		switch {
+		case own == (Hash{}) || a.Member == (Hash{}) || a.Member == own || d.s.Yields != nil:
+		case a.Yields != (Hash{}):
+			add(Reason{Code: "other-stopped", Roster: a.Member, Nodes: []NodeRef{d.ref(a.ID)}})
+		default:
 			add(Reason{Code: "foreign-cluster", Roster: a.Member, Ours: own.Short(), Nodes: []NodeRef{d.ref(a.ID)}})
 		}
 		if own != (Hash{}) {

@@ -14,7 +14,11 @@ import (
 // StateFormat is the newest version of the state file. A build reads every
 // version from 1 to this one. It writes the oldest version that can hold the
 // state, so that a cluster which never changed can go back to an older build.
-const StateFormat = 3
+const StateFormat = 4
+
+// joinedFormat is the version for nodes that joined later or left. Only a node that has yielded
+// needs a newer one: an older build would start its member.
+const joinedFormat = 3
 
 // formedFormat is the version for nodes that have formed a cluster, or will.
 const formedFormat = 2
@@ -47,6 +51,7 @@ type KnownNode struct {
 	RPC    netip.AddrPort `json:"rpc"`
 	Starts uint64         `json:"starts,omitempty"`
 	Boots  []string       `json:"boots,omitempty"`
+	Old    bool           `json:"old,omitempty"` // its build knows no take-over
 }
 
 // State is what a node must remember across restarts, kept in one small file in
@@ -90,6 +95,9 @@ type State struct {
 	Left    bool   // a person took it out: it leaves its cluster, and does not apply again until a person says so
 	Returns bool   // it left only because its process ended: Left holds until the next start
 	Born    string // its first peer URL; empty if that has changed or is unknown
+
+	TookOver []TookOver // the clusters from which its own took over, oldest first
+	Yields   *Yield     // its member stays stopped until a person chooses between two clusters; makes the file format 4
 
 	Peers []KnownNode // other nodes by ID, at most 64
 
@@ -142,8 +150,11 @@ func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Le
 
 // writes is the format in which the state is written.
 func (s State) writes() int {
-	if s.Home != (Hash{}) || s.RaftID != 0 || s.Left {
+	switch {
+	case s.Yields != nil:
 		return StateFormat
+	case s.Home != (Hash{}) || s.RaftID != 0 || s.Left:
+		return joinedFormat
 	}
 	return formedFormat
 }

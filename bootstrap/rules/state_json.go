@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// stateJSON is the state file of formats 2 and 3. Everything that is empty is left out.
+// stateJSON is the state file of formats 2 to 4. Everything that is empty is left out.
 type stateJSON struct {
 	Format      int         `json:"format"`
 	ID          string      `json:"id"`
@@ -31,6 +31,8 @@ type stateJSON struct {
 	Left        bool        `json:"left,omitempty"`
 	Returns     bool        `json:"returns,omitempty"`
 	Born        string      `json:"born,omitempty"`
+	TookOver    []TookOver  `json:"took_over,omitempty"`
+	Yields      *Yield      `json:"yields,omitempty"`
 	Peers       []KnownNode `json:"peers,omitempty"`
 }
 
@@ -51,7 +53,7 @@ func (h *hexID) UnmarshalText(b []byte) error {
 // stateKeys are the fields of all formats up to this one; all others are kept as
 // they are.
 var stateKeys = []string{"format", "id", "starts", "boot", "doubt", "ports", "raft_port", "attempt", "pledge", "started", "member", "aborted", "floor",
-	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "peers"}
+	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "took_over", "yields", "peers"}
 
 // Encode returns the content of the state file.
 func (s State) Encode() ([]byte, error) {
@@ -62,7 +64,7 @@ func (s State) Encode() ([]byte, error) {
 		Format: s.writes(), ID: s.ID, Starts: s.Starts, Boot: s.Boot, Doubt: s.Doubt, Ports: s.Ports, Attempt: s.Attempt, Pledge: s.Pledge,
 		Started: s.Started, Member: s.Member, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Discard: s.Discard,
 		EtcdCluster: hexID(s.EtcdCluster), EtcdMember: hexID(s.EtcdMember), WALDir: s.WALDir,
-		Home: s.Home, RaftID: s.RaftID, Left: s.Left, Returns: s.Returns, Born: s.Born, Peers: s.Peers,
+		Home: s.Home, RaftID: s.RaftID, Left: s.Left, Returns: s.Returns, Born: s.Born, TookOver: s.TookOver, Yields: s.Yields, Peers: s.Peers,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode state: %w", err)
@@ -104,7 +106,7 @@ func ParseState(b []byte) (State, error) {
 		ID: j.ID, Starts: j.Starts, Boot: j.Boot, Doubt: j.Doubt, Ports: j.Ports, Attempt: j.Attempt, Pledge: j.Pledge,
 		Started: j.Started, Member: j.Member, Aborted: j.Aborted, Floor: j.Floor, Evidence: j.Evidence, Discard: j.Discard,
 		EtcdCluster: uint64(j.EtcdCluster), EtcdMember: uint64(j.EtcdMember), WALDir: j.WALDir,
-		Home: j.Home, RaftID: j.RaftID, Left: j.Left, Returns: j.Returns, Born: j.Born, Peers: j.Peers, format: head.Format,
+		Home: j.Home, RaftID: j.RaftID, Left: j.Left, Returns: j.Returns, Born: j.Born, TookOver: j.TookOver, Yields: j.Yields, Peers: j.Peers, format: head.Format,
 	}
 	if j.Pledge != nil {
 		s.bind(j.Pledge)
@@ -153,6 +155,8 @@ func (s State) check() error {
 		return fmt.Errorf("it was let into no cluster")
 	case s.Member && !s.Started:
 		return fmt.Errorf("it is a member that never started")
+	case s.Yields != nil && (!s.Member || s.Yields.Home == (Hash{})):
+		return fmt.Errorf("it has yielded without data, or to no cluster")
 	case s.Attempt < 0 || s.Floor < 0:
 		return fmt.Errorf("its attempt is %d, its floor %d", s.Attempt, s.Floor)
 	}

@@ -151,7 +151,7 @@ func TestStateRefused(t *testing.T) {
 		{"attempt", `{"format":2,"id":"00c0ffee12345678","attempt":-1}`, rules.ErrStateDamaged, "restore it"},
 		{"port", `{"format":1,"id":"00c0ffee12345678","raft_port":70000}`, rules.ErrStateDamaged, "restore it"},
 		{"raft ID of no cluster", `{"format":3,"id":"00c0ffee12345678","raft_id":"1f"}`, rules.ErrStateDamaged, "restore it"},
-		{"newer", `{"format":4,"id":"00c0ffee12345678"}`, rules.ErrStateNewer, "start the version that wrote it"},
+		{"newer", `{"format":5,"id":"00c0ffee12345678"}`, rules.ErrStateNewer, "start the version that wrote it"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()

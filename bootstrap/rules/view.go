@@ -31,6 +31,10 @@ type View struct {
 	EtcdMember  uint64
 	LogEnd      string // the last entry of the member's log, for people; "" while it runs
 
+	End   Position // the last entry of its log. While the member runs: the last committed one, and raft's term
+	Runs  bool     // the member runs in this process
+	Leads bool     // and leads raft
+
 	Removed bool // its cluster has removed the member, or does not list it under the ID with which it was to enter
 	Refused bool // entering failed in this process, so that the member never ran
 	AtOnce  bool // a person takes this node out and wants no successor for it
@@ -144,6 +148,14 @@ type Plan struct {
 	Home Hash        // Join, Expel: the cluster into which the node wants
 	ID   RaftID      // Enter: the raft ID to use
 	List []ListEntry // Enter: the cluster's members
+
+	// Overtaken says that Expel or Blocked follow from a take-over. Others may hold this process's
+	// locks already, so its holders must hear of that at once.
+	Overtaken bool
+
+	took     []TookOver // of the node's cluster after this plan; nil if no answer has them
+	yields   *Yield     // Blocked
+	released bool       // the node yields no more
 
 	etcdCluster, etcdMember uint64 // Settle
 	doubt                   uint64 // the highest start counter of this node that others saw, if it is above its own

@@ -161,6 +161,15 @@ type Directory struct {
 
 	ClusterID, MemberID uint64 // of the log; 0 without one
 	LastIndex, LastTerm uint64 // of its last entry; a term that cannot be read is 0
+
+	Members []Listed // as the database has them; after a kill the last change may be only in the log
+}
+
+// Listed is one entry of the member list.
+type Listed struct {
+	ID      uint64
+	Name    string
+	Learner bool
 }
 
 // Look reads what is in the directories at without changing them, while no member runs
@@ -192,6 +201,6 @@ func Look(at Dir) (Directory, error) {
 	if err != nil {
 		return d, unreadable("the database", at.DB(), err)
 	}
-	d.Unborn = unborn(db, log)
+	d.Unborn, d.Members = unborn(db, log), db.members
 	return d, nil
 }

@@ -25,6 +25,7 @@ type dbFacts struct {
 	storage, cluster string            // versions
 	names            map[string]string // member ID to name
 	removed          map[string]bool   // IDs of members that were taken off the list
+	members          []Listed          // the member list
 	applied          uint64            // index of the last log entry it has in it
 }
 
@@ -183,11 +184,16 @@ func (d *dbFacts) read(tx *bolt.Tx) error {
 		return nil
 	}
 	return b.ForEach(func(k, v []byte) error {
-		var m struct{ Name string }
+		var m struct {
+			ID        uint64
+			Name      string
+			IsLearner bool
+		}
 		if err := json.Unmarshal(v, &m); err != nil {
 			return fmt.Errorf("decode member %s: %w", k, err)
 		}
 		d.names[string(k)] = m.Name
+		d.members = append(d.members, Listed{ID: m.ID, Name: m.Name, Learner: m.IsLearner})
 		return nil
 	})
 }

@@ -1,0 +1,116 @@
+package bootstrap
+
+import (
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// How long a node that [rules.AsksFirst] waits for the other members.
+const (
+	askFirstFor  = 500 * time.Millisecond
+	askBootedFor = 30 * time.Second // after a power cut the other machines and the switch boot too
+)
+
+// A YieldingMember is a [Member] of a node that others may take over from. All calls come from the
+// Driver's goroutine.
+type YieldingMember interface {
+	Member
+
+	// JustBooted reports whether this is the member's first start after a boot of the machine.
+	JustBooted() bool
+
+	// EndHolds with true ends the locks and all else that this process holds, and lets it take
+	// none until the call with false. It must not block.
+	EndHolds(end bool)
+}
+
+// askFirst asks the other members before the own one starts, if they may have taken over. The view
+// then has their answers for the first decision.
+func (d *Driver) askFirst() {
+	if !rules.AsksFirst(d.state, d.cfg.Own, d.data.List, d.data.End) {
+		return
+	}
+	most := askFirstFor
+	if m, ok := d.cfg.Member.(YieldingMember); ok && m.JustBooted() {
+		most = askBootedFor
+	}
+	for began := time.Now(); ; {
+		d.ask()
+		d.heardLast = slices.Clone(d.view.Nodes)
+		missing := rules.Unheard(d.state, d.view, d.data.List)
+		waited := time.Since(began)
+		if missing == nil || waited >= most || d.ctx.Err() != nil {
+			return
+		}
+		pause := roundGap
+		if waited >= askFirstFor { // people see why, and the node's Start returns
+			d.plan = rules.Plan{Kind: rules.Wait, Waiting: []rules.Reason{{Code: "asking-first", Nodes: missing}}}
+			d.show()
+			pause = roundFast
+		}
+		d.sleep(min(pause, most-waited))
+		d.takeLate()
+	}
+}
+
+// takeLate notes the results of earlier rounds that have come meanwhile, so that the next round
+// asks those addresses again.
+func (d *Driver) takeLate() {
+	for {
+		select {
+		case r := <-d.results:
+			d.late(r)
+		default:
+			return
+		}
+	}
+}
+
+// seeLog adds to the view where the member's log ends.
+func (d *Driver) seeLog() {
+	d.view.End, d.view.Runs, d.view.Leads = d.data.End, d.running, false
+	if !d.running || d.changing == nil {
+		return
+	}
+	r := d.changing.Raft()
+	d.view.End = rules.Position{Index: max(d.data.End.Index, r.Applied, r.Committed), Term: max(d.data.End.Term, r.Term)}
+	d.view.Leads = r.ID != 0 && r.Leader == r.ID
+}
+
+// endHolds tells the member when its process must begin or may cease to hold nothing.
+func (d *Driver) endHolds(end bool) {
+	if m, ok := d.cfg.Member.(YieldingMember); ok && end != d.holdsEnd {
+		d.holdsEnd = end
+		m.EndHolds(end)
+	}
+}
+
+// lastRound is what [rules.MayTakeOver] needs of the Driver.
+type lastRound struct {
+	view   rules.View
+	list   []ListEntry
+	leader RaftID
+}
+
+func (d *Driver) lastRound() lastRound {
+	r := lastRound{view: d.view, list: d.data.List}
+	r.view.Nodes, r.view.Seeds = d.heardLast, nil
+	if d.running && d.changing != nil {
+		raft := d.changing.Raft()
+		r.list, r.leader = raft.List, raft.Leader
+	}
+	return r
+}
+
+// MayTakeOver is [rules.MayTakeOver] by the answers of the last round. Of w it uses Lost, After and Open.
+func (s DriverStatus) MayTakeOver(w rules.Word) rules.Verdict {
+	w.List, w.Leader, w.Gossip = s.round.list, s.round.leader, nil
+	for _, n := range s.Nodes {
+		if n.Gossip {
+			w.Gossip = append(w.Gossip, n.ID)
+		}
+	}
+	return rules.MayTakeOver(s.State, s.round.view, w)
+}

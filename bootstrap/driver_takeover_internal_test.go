@@ -1,0 +1,66 @@
+package bootstrap
+
+import (
+	"context"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// soleVoter is a member with the only vote. It notes when it is started.
+type soleVoter struct {
+	noMember
+	list    []ListEntry
+	booted  bool
+	started chan time.Time
+}
+
+func (m *soleVoter) Look() (MemberData, error) {
+	return MemberData{Data: DataWhole, End: Position{Index: 9, Term: 2}, List: m.list}, nil
+}
+func (m *soleVoter) Start(context.Context, *Roster, bool) error { m.started <- time.Now(); return nil }
+func (m *soleVoter) Ready() <-chan struct{}                     { return nil }
+func (m *soleVoter) IDs() (cluster, member uint64)              { return 0, 0 }
+func (m *soleVoter) JustBooted() bool                           { return m.booted }
+func (m *soleVoter) EndHolds(bool)                              {}
+
+func TestAsksBeforeItStarts(t *testing.T) {
+	const self, other = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"
+	const never = time.Hour
+	for _, tt := range []struct {
+		name             string
+		booted, votes    bool
+		otherUp, started time.Duration
+	}{
+		{"the copy answers", true, false, 0, 0},
+		{"it is off", false, false, never, askFirstFor},
+		{"it is off after a boot", true, false, never, askBootedFor},
+		{"it boots too", true, false, 12 * time.Second, 12 * time.Second},
+		{"it votes too", true, true, never, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began, at := time.Now(), netip.MustParseAddrPort("10.0.0.2:4781")
+			m := &soleVoter{booted: tt.booted, started: make(chan time.Time, 1), list: []ListEntry{{ID: 1, Node: self}, {ID: 2, Node: other, Learner: !tt.votes}}}
+			s := rules.Grow(State{ID: self, Started: true, Member: true, Peers: []KnownNode{{ID: other, RPC: at}}})
+			d, err := StartDriver(DriverConfig{
+				State: s, Save: func(State) error { return nil }, Member: m, Own: Own{Cluster: "acme", Voters: 1, Advertise: Founder{ID: self}},
+				Ask: func(context.Context, netip.AddrPort, Caller) (Answer, error) {
+					if time.Since(began) < tt.otherUp {
+						return Answer{}, ErrUnreachable
+					}
+					return Answer{ID: other, Boot: "b", Cluster: "acme", Member: s.Home, Advertise: Founder{ID: other, RPC: at}}, nil
+				},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer d.Close()
+			if took := (<-m.started).Sub(began); took < tt.started || took > tt.started+roundFast {
+				t.Errorf("%s: the member started after %v, want %v", tt.name, took, tt.started)
+			}
+		})
+	}
+}

@@ -1,0 +1,389 @@
+package rules_test
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// The world of TestSearchTakeOver: two to four boxes with a running cluster. What a node does is what
+// Decide, Apply, AsksFirst, MayTakeOver and TakenOver say. Only raft, the power and the network are
+// played here.
+
+const siteSize = 4
+
+// A siteBox is one machine.
+type siteBox struct {
+	disk      uint16 // its state file: an index into siteSearch.disks
+	on, runs  bool   // the machine, and its member
+	leads     bool
+	data      bool
+	blocked   bool             // its last plan was Blocked
+	end, term uint16           // of its log
+	writes    uint8            // one bit for each large batch of writes in its data
+	list      [siteSize]listed // its member list, by machine
+}
+
+// listed is one place of a member list.
+type listed struct {
+	gen       uint8 // how often that machine had taken over when it was let in
+	on, votes bool
+}
+
+// A site is the state of all boxes.
+type site struct {
+	box                       [siteSize]siteBox
+	cut                       uint8 // these boxes reach each other, and none of the rest
+	faults, takeOvers, writes uint8 // how many have happened
+}
+
+// A siteDisk is a state file, as it is read after it was written.
+type siteDisk struct {
+	state  rules.State
+	gen    uint8
+	answer rules.Answer
+}
+
+type siteSearch struct {
+	w      boxWorld
+	disks  []*siteDisk
+	byText map[string]uint16
+	ids    [siteSize][]string
+	own    [siteSize]rules.Own
+	wrong  string
+	calls  int
+	seen   map[string]int // what has happened, for the check that the search reaches it
+}
+
+func newSiteSearch(w boxWorld) *siteSearch {
+	x := &siteSearch{w: w, byText: map[string]uint16{}, seen: map[string]int{}}
+	for i := range w.n {
+		for gen := range 16 {
+			x.ids[i] = append(x.ids[i], fmt.Sprintf("%015x%x", gen, 10+i))
+		}
+		x.own[i] = rules.Own{Cluster: "acme", Voters: w.voters, JoinOnly: w.startAlone, Name: string(rune('a' + i)), Advertise: founder(x.ids[i][0], hostOf(byte('a'+i)))}
+	}
+	return x
+}
+
+// save writes a state file and reads it again. Counters that do not matter here are dropped.
+func (x *siteSearch) save(i int, gen uint8, s rules.State) uint16 {
+	s.Starts, s.Boot = 1, "b"
+	if s.Member || !s.Started {
+		s.RaftID = 0
+	}
+	key := fmt.Sprint(s.ID, s.Home[:4], s.Started, s.Member, s.Discard, s.EtcdCluster, s.Yields, s.TookOver, gen)
+	if at, ok := x.byText[key]; ok {
+		return at
+	}
+	text, err := s.Encode()
+	if err == nil {
+		s, err = rules.ParseState(text)
+	}
+	if err != nil {
+		panic(err)
+	}
+	own := x.own[i]
+	own.Advertise.ID = s.ID
+	x.byText[key] = uint16(len(x.disks))
+	x.disks = append(x.disks, &siteDisk{s, gen, rules.Attest(s, own)})
+	return x.byText[key]
+}
+
+func (x *siteSearch) state(s *site, i int) *rules.State { return &x.disks[s.box[i].disk].state }
+
+// etcdOf is etcd's ID of a cluster.
+func etcdOf(home rules.Hash) uint64 { return 1 + uint64(home[0])<<8 + uint64(home[1]) }
+
+// first returns the site once the first box has let the others in.
+func (x *siteSearch) first() site {
+	var s site
+	single := rules.Grow(rules.State{ID: x.ids[0][0], Started: true, Member: true})
+	single.EtcdCluster = etcdOf(single.Home)
+	s.box[0] = siteBox{disk: x.save(0, 0, single), on: true, runs: true, data: true, end: 500, list: [siteSize]listed{{on: true, votes: true}}}
+	for i := 1; i < x.w.n; i++ {
+		s.box[i] = siteBox{disk: x.save(i, 0, rules.State{ID: x.ids[i][0]}), on: true}
+	}
+	x.raft(&s)
+	x.rest(&s)
+	return s
+}
+
+func (s *site) reaches(i, j int) bool {
+	return s.box[i].on && s.box[j].on && s.cut>>i&1 == s.cut>>j&1
+}
+
+// with reports whether the member of j runs, is on the list of i, and can be reached from there.
+func (x *siteSearch) with(s *site, i, j int) bool {
+	e := s.box[i].list[j]
+	return s.reaches(i, j) && s.box[j].runs && e.on && e.gen == x.disks[s.box[j].disk].gen && x.state(s, j).Home == x.state(s, i).Home
+}
+
+// leaderOf returns the box whose member leads that of i, or -1.
+func (x *siteSearch) leaderOf(s *site, i int) int {
+	for j := range x.w.n {
+		if s.box[j].leads && x.with(s, j, i) {
+			return j
+		}
+	}
+	return -1
+}
+
+func (x *siteSearch) hasQuorum(s *site, i int) bool {
+	voters, here := 0, 0
+	for j, e := range s.box[i].list {
+		if e.votes {
+			voters++
+			if o := s.box[j]; x.with(s, i, j) && (o.term < s.box[i].term || o.term == s.box[i].term && o.end <= s.box[i].end) {
+				here++
+			}
+		}
+	}
+	return s.box[i].runs && s.box[i].list[i].votes && here >= rules.Quorum(voters)
+}
+
+// raft elects leaders, and copies their logs to the members that they reach.
+func (x *siteSearch) raft(s *site) {
+	for i := range x.w.n {
+		s.box[i].leads = s.box[i].leads && x.hasQuorum(s, i)
+	}
+	for i := range x.w.n {
+		if b := &s.box[i]; x.leaderOf(s, i) < 0 && x.hasQuorum(s, i) {
+			b.leads, b.term, b.end = true, b.term+1, b.end+1
+		}
+	}
+	for i := range x.w.n {
+		for j := range x.w.n {
+			if l, b := s.box[i], &s.box[j]; l.leads && x.with(s, i, j) {
+				b.end, b.term, b.writes, b.list = l.end, l.term, l.writes, l.list
+			}
+		}
+	}
+}
+
+func raftID(i int) rules.RaftID { return rules.RaftID(i + 1) }
+
+func (x *siteSearch) list(b *siteBox) []rules.ListEntry {
+	l := make([]rules.ListEntry, 0, siteSize)
+	for j, e := range b.list {
+		if e.on {
+			l = append(l, rules.ListEntry{ID: raftID(j), Node: x.ids[j][e.gen], URL: x.own[j].Advertise.PeerURL, Learner: !e.votes})
+		}
+	}
+	return l
+}
+
+// view is what box i sees after a round; with asked false, before the first one.
+func (x *siteSearch) view(s *site, i int, asked bool) rules.View {
+	b := &s.box[i]
+	v := rules.View{Own: x.own[i], Runs: b.runs, Leads: b.leads, End: rules.Position{Index: uint64(b.end), Term: uint64(b.term)}, Nodes: make([]rules.Seen, 0, siteSize)}
+	if b.data {
+		v.Data = rules.DataWhole
+	}
+	for j := range x.w.n {
+		if j == i {
+			continue
+		}
+		o := &s.box[j]
+		n := rules.Seen{ID: x.state(s, j).ID, Addr: x.own[j].Advertise.RPC, For: time.Minute}
+		if asked && s.reaches(i, j) {
+			a := x.disks[o.disk].answer
+			a.Changes, a.End = true, uint64(o.end)
+			if o.runs {
+				a.Runs, a.Term, a.List = raftID(j), uint64(o.term), x.list(o)
+				if l := x.leaderOf(s, j); l >= 0 {
+					a.Leader = raftID(l)
+				}
+			}
+			n.Answer, n.Fresh, n.Stable, n.For = &a, true, true, 0
+		}
+		v.Nodes = append(v.Nodes, n)
+	}
+	return v
+}
+
+// act lets box i decide by v, and carries that out.
+func (x *siteSearch) act(s *site, i int, v rules.View) {
+	b := &s.box[i]
+	was := x.disks[b.disk]
+	x.calls++
+	p := rules.Decide(was.state, v)
+	next := rules.Apply(was.state, p)
+	switch p.Kind {
+	case rules.Restart:
+		if b.blocked {
+			x.seen["released"]++
+			x.demand(anyFresh(v), "a blocked box starts although nobody answers")
+		}
+		b.runs, b.blocked = true, false
+	case rules.Blocked:
+		x.seen["blocked"]++
+		b.runs, b.leads, b.blocked = false, false, true
+	case rules.Expel:
+		if was.state.Member && v.GiveUp == (rules.Hash{}) {
+			x.seen["joined by itself"]++
+			for j := range x.w.n {
+				o := x.state(s, j)
+				x.demand(!o.Member || o.Home != next.Home || !s.reaches(i, j) || b.writes&^s.box[j].writes == 0, "a box gives up writes without a person")
+			}
+		}
+		*b = siteBox{disk: b.disk, on: true}
+	case rules.Enter: // the copy is made at once
+		next = rules.Apply(next, rules.Decide(next, rules.View{Own: v.Own, Data: rules.DataWhole, Ready: true, EtcdCluster: etcdOf(next.Home)}))
+		b.runs, b.data = true, true
+	}
+	if p.Kind == rules.Expel || p.Kind == rules.Enter || next.Home != was.state.Home || next.Yields != was.state.Yields || len(next.TookOver) != len(was.state.TookOver) {
+		b.disk = x.save(i, was.gen, next)
+	}
+}
+
+func anyFresh(v rules.View) bool {
+	for _, n := range v.Nodes {
+		if n.Fresh {
+			return true
+		}
+	}
+	return false
+}
+
+func (x *siteSearch) demand(ok bool, wrong string) {
+	if !ok && x.wrong == "" {
+		x.wrong = wrong
+	}
+}
+
+// turn is one round of box i. If it wants in and a leader has a place, it is let in.
+func (x *siteSearch) turn(s *site, i int) {
+	x.act(s, i, x.view(s, i, true))
+	for l := range x.w.n {
+		if !x.disks[s.box[i].disk].answer.Applies || !s.box[l].leads || !s.reaches(i, l) || x.state(s, l).Home != x.state(s, i).Home {
+			continue
+		}
+		before := *s
+		list := &s.box[l].list
+		list[i] = listed{gen: x.disks[s.box[i].disk].gen, on: true}
+		members := 0
+		for _, e := range list {
+			members += int(b2u(e.on))
+		}
+		if members <= x.w.voters+1 {
+			x.raft(s)
+			x.act(s, i, x.view(s, i, true))
+		}
+		if !s.box[i].runs {
+			*s = before
+			break
+		}
+		x.promote(s, l, members)
+	}
+	x.raft(s)
+}
+
+// promote gives votes to learners, as Govern does: three voters need three members.
+func (x *siteSearch) promote(s *site, leader, members int) {
+	x.raft(s)
+	list, voters := &s.box[leader].list, 0
+	for _, e := range list {
+		voters += int(b2u(e.votes))
+	}
+	for j, e := range list {
+		if members >= 3 && voters < x.w.voters && !e.votes && x.with(s, leader, j) {
+			list[j].votes = true
+			voters++
+		}
+	}
+}
+
+// powerOn starts box i. It must not bring old data back into use if it could have known better.
+func (x *siteSearch) powerOn(s *site, i int) {
+	b := &s.box[i]
+	b.on = true
+	if !b.data {
+		return
+	}
+	x.act(s, i, x.view(s, i, rules.AsksFirst(*x.state(s, i), x.own[i], x.list(b), rules.Position{Index: uint64(b.end)})))
+	before := *s
+	x.raft(s)
+	if l := x.leaderOf(s, i); l >= 0 && !before.box[l].leads {
+		for j := range x.w.n {
+			o := x.state(s, j)
+			for _, t := range o.TookOver {
+				x.demand(t.Home != x.state(s, i).Home || !s.reaches(i, j) || !s.box[j].runs || s.box[l].writes&^s.box[j].writes != 0 || !x.asks(&before, i),
+					"a box that returns serves its old data")
+			}
+		}
+	}
+}
+
+// asks reports whether the design lets box i ask before it starts.
+func (x *siteSearch) asks(s *site, i int) bool {
+	others := 0
+	for j, e := range s.box[i].list {
+		others += int(b2u(e.votes && j != i))
+	}
+	return x.w.startAlone || others == 0
+}
+
+// may asks whether box i may take over, and then gives the word that the answer names.
+func (x *siteSearch) may(s *site, i int) rules.Verdict {
+	w := rules.Word{After: rules.LostAfter, List: x.list(&s.box[i])}
+	if l := x.leaderOf(s, i); l >= 0 {
+		w.Leader = raftID(l)
+	}
+	v := x.view(s, i, true)
+	verdict := rules.MayTakeOver(*x.state(s, i), v, w)
+	if verdict.Refusal != nil {
+		return verdict
+	}
+	for _, n := range verdict.Lost {
+		w.Lost = append(w.Lost, n.Word)
+	}
+	verdict = rules.MayTakeOver(*x.state(s, i), v, w)
+	x.demand(verdict.Refusal == nil && w.Lost != nil, "the word that a box asks for is refused")
+	x.demand(s.box[i].data && x.leaderOf(s, i) < 0, "a box takes over without data, or although it has a leader")
+	return verdict
+}
+
+func (x *siteSearch) takeOver(s *site, i int, v rules.Verdict) {
+	b := &s.box[i]
+	gen := x.disks[b.disk].gen + 1
+	next := rules.TakenOver(*x.state(s, i), x.ids[i][gen], rules.Position{Index: uint64(b.end), Term: uint64(b.term)}, v.Overruled)
+	next.EtcdCluster = etcdOf(next.Home)
+	*b = siteBox{disk: x.save(i, gen, next), on: true, runs: true, data: true, end: 1, term: 1, writes: b.writes}
+	b.list[i] = listed{gen: gen, on: true, votes: true}
+	x.raft(s)
+}
+
+// rest lets all boxes act in turn until nothing changes.
+func (x *siteSearch) rest(s *site) {
+	for range 20 {
+		before := *s
+		for i := range x.w.n {
+			x.turn(s, i)
+		}
+		if *s == before {
+			return
+		}
+	}
+	x.demand(false, "the boxes never come to rest")
+}
+
+func (x *siteSearch) text(s *site) string {
+	var l []string
+	for i := range x.w.n {
+		b, st := s.box[i], x.state(s, i)
+		t := fmt.Sprintf("%c of %s", 'a'+i, st.Home.Short()[:4])
+		for _, f := range []struct {
+			so   bool
+			text string
+		}{{b.data, fmt.Sprintf(" at %d/%d", b.end, b.term)}, {b.list[i].votes, " votes"}, {b.leads, " leads"}, {st.Yields != nil, " yields"}, {!b.on, " off"}, {s.cut>>i&1 == 1, " cut"}} {
+			if f.so {
+				t += f.text
+			}
+		}
+		l = append(l, t)
+	}
+	return strings.Join(l, "; ")
+}

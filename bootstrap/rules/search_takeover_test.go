@@ -1,0 +1,233 @@
+package rules_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// A boxWorld is one setting of TestSearchTakeOver.
+type boxWorld struct {
+	name       string
+	n, voters  int
+	startAlone bool
+
+	// How many of these may happen. A fault switches off or cuts off any set of boxes. Boxes come
+	// back, and cables are mended, at any time.
+	faults, takeOvers, writes uint8
+
+	limit int      // states, if no variable sets another bound
+	reach []string // what must have happened in some state
+}
+
+var boxWorlds = []boxWorld{
+	{name: "two with one vote", n: 2, voters: 1, faults: 3, takeOvers: 3, writes: 2, limit: 13_000, reach: []string{"joined by itself", "blocked", "overruled"}},
+	{name: "two paired", n: 2, voters: 3, startAlone: true, faults: 2, takeOvers: 2, writes: 2, limit: 2_000, reach: []string{"joined by itself", "blocked", "overruled"}},
+	{name: "three without start_alone", n: 3, voters: 3, faults: 2, takeOvers: 1, writes: 1, limit: 2_000},
+	{name: "three with one vote", n: 3, voters: 1, faults: 2, takeOvers: 2, writes: 1, limit: 4_000, reach: []string{"joined by itself", "blocked"}},
+	{name: "three paired", n: 3, voters: 3, startAlone: true, faults: 2, takeOvers: 2, writes: 1, limit: 16_000, reach: []string{"joined by itself", "blocked", "two at a time"}},
+	{name: "four paired", n: 4, voters: 3, startAlone: true, faults: 1, takeOvers: 2, writes: 1, limit: 9_000, reach: []string{"joined by itself", "blocked", "two at a time"}},
+}
+
+// TestSearchTakeOver tries every order of losses, take-overs, writes and returns. From each state it
+// then switches all boxes on and mends the network. It fails if two sides still serve after all have
+// met, if a box waits for ever, or if a person's choice does not end in one cluster with that data.
+func TestSearchTakeOver(t *testing.T) {
+	t.Parallel()
+	for _, w := range boxWorlds {
+		t.Run(w.name, func(t *testing.T) {
+			t.Parallel()
+			x := newSiteSearch(w)
+			states, all := x.search(t, bound(t, w.limit))
+			t.Logf("%d states (all: %v), %d calls of Decide, %v", states, all, x.calls, x.seen)
+			for _, what := range w.reach {
+				if x.seen[what] == 0 && all {
+					t.Errorf("no state had this: %s", what)
+				}
+			}
+		})
+	}
+}
+
+func (x *siteSearch) search(t *testing.T, limit int) (states int, all bool) {
+	sites, from := []site{x.first()}, []int{0}
+	known, ended := map[site]bool{sites[0]: true}, map[site]bool{}
+	for at := 0; at < len(sites); at++ {
+		if limit > 0 && at >= limit {
+			return at, false
+		}
+		end := sites[at]
+		end.cut, end.faults, end.takeOvers, end.writes = 0, 0, 0, 0
+		if !ended[end] {
+			ended[end] = true
+			x.ends(&end, ended)
+		}
+		if x.wrong == "" {
+			x.moves(sites[at], func(next site) {
+				if x.wrong != "" {
+					end = next
+				}
+				if !known[next] {
+					known[next] = true
+					sites, from = append(sites, next), append(from, at)
+				}
+			})
+		}
+		if x.wrong != "" {
+			path := []string{"then: " + x.text(&end)}
+			for ; at != 0; at = from[at] {
+				path = append(path, x.text(&sites[at]))
+			}
+			slices.Reverse(path)
+			t.Fatalf("%s:\n%s", x.wrong, strings.Join(path, "\n"))
+		}
+	}
+	return len(sites), true
+}
+
+// moves calls yield with each state that may follow s. It stops at the first that is wrong.
+func (x *siteSearch) moves(s site, yield func(site)) {
+	try := func(move func(*site)) {
+		if x.wrong == "" {
+			next := s
+			move(&next)
+			x.raft(&next)
+			yield(next)
+		}
+	}
+	for i := range x.w.n {
+		if !s.box[i].on {
+			try(func(s *site) { x.powerOn(s, i) })
+			continue
+		}
+		try(func(s *site) { x.turn(s, i) })
+		for j := range i { // both decide by answers that are old once they have acted
+			if s.reaches(i, j) && x.state(&s, i).Home != x.state(&s, j).Home {
+				try(func(s *site) {
+					v, w := x.view(s, i, true), x.view(s, j, true)
+					x.act(s, i, v)
+					x.act(s, j, w)
+				})
+			}
+		}
+		if s.box[i].leads && s.writes < x.w.writes {
+			try(func(s *site) {
+				s.box[i].writes |= 1 << s.writes
+				s.box[i].end += 1000
+				s.writes++
+			})
+		}
+		if s.takeOvers < x.w.takeOvers {
+			x.words(s, i, try)
+		}
+	}
+	if s.cut != 0 {
+		try(func(s *site) { s.cut = 0 })
+	}
+	for set := uint8(1); set < 1<<x.w.n && s.faults < x.w.faults; set++ {
+		try(func(s *site) {
+			s.faults++
+			for i := range x.w.n {
+				if b := &s.box[i]; set>>i&1 == 1 {
+					b.on, b.runs, b.leads = false, false, false
+				}
+			}
+		})
+		if set&1 == 0 { // the other half is the same cut
+			try(func(s *site) { s.faults, s.cut = s.faults+1, set })
+		}
+	}
+}
+
+// words tries a take-over on box i, alone and at the same moment as one on another box.
+func (x *siteSearch) words(s site, i int, try func(func(*site))) {
+	v := x.may(&s, i)
+	if v.Refusal != nil {
+		return
+	}
+	try(func(s *site) { s.takeOvers++; x.takeOver(s, i, v) })
+	for j := range i {
+		if !s.box[j].on || s.takeOvers+2 > x.w.takeOvers {
+			continue
+		}
+		if w := x.may(&s, j); w.Refusal == nil {
+			x.seen["two at a time"]++
+			try(func(s *site) { s.takeOvers += 2; x.takeOver(s, i, v); x.takeOver(s, j, w) })
+		}
+	}
+}
+
+// ends lets all boxes meet, and then plays each choice that a person has. s is left as it was when
+// something was found wrong.
+func (x *siteSearch) ends(s *site, ended map[site]bool) {
+	x.raft(s)
+	for i := range x.w.n {
+		if !s.box[i].on {
+			x.powerOn(s, i)
+		}
+	}
+	x.rest(s)
+	met := *s
+	met.faults = 255 // marks the state after the meeting
+	if ended[met] {
+		return
+	}
+	ended[met] = true
+	_, sides := x.running(s)
+	x.demand(sides <= 1, "two sides run after all have met")
+	start := *s
+	for i := 0; i < x.w.n && x.wrong == ""; i++ {
+		*s = start
+		if v := x.may(s, i); s.box[i].blocked && v.Refusal == nil {
+			x.seen["overruled"]++
+			x.takeOver(s, i, v)
+			chosen := x.state(s, i).Home
+			x.finish(s)
+			x.demand(x.state(s, i).Home == chosen, "the data that a person chose does not stay")
+		}
+	}
+	if x.wrong == "" {
+		*s = start
+		x.finish(s)
+	}
+}
+
+// running returns a cluster with a running member, and how many there are.
+func (x *siteSearch) running(s *site) (home rules.Hash, n int) {
+	var homes []rules.Hash
+	for i := range x.w.n {
+		if h := x.state(s, i).Home; s.box[i].runs && !slices.Contains(homes, h) {
+			home, homes = h, append(homes, h)
+		}
+	}
+	return home, len(homes)
+}
+
+// finish plays a person who does what the problems say: take over where nothing leads, and give up
+// the data of each blocked box.
+func (x *siteSearch) finish(s *site) {
+	x.rest(s)
+	leads := func() bool { return slices.ContainsFunc(s.box[:], func(b siteBox) bool { return b.leads }) }
+	for i := 0; i < x.w.n && !leads(); i++ {
+		if v := x.may(s, i); v.Refusal == nil {
+			x.takeOver(s, i, v)
+			x.rest(s)
+		}
+	}
+	x.demand(leads(), "no box serves, and none may take over")
+	home, _ := x.running(s)
+	for i := range x.w.n {
+		if s.box[i].blocked {
+			v := x.view(s, i, true)
+			v.GiveUp = home
+			x.act(s, i, v)
+		}
+	}
+	x.rest(s)
+	for i := range x.w.n {
+		x.demand(x.state(s, i).Home == home && (x.leaderOf(s, i) >= 0 || !s.box[i].data), fmt.Sprintf("box %c waits for ever", 'a'+i))
+	}
+}

@@ -1,0 +1,312 @@
+package rules
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// LostAfter is how long a node must be silent before a person can call it lost.
+const LostAfter = 10 * time.Second
+
+// A Word is a person's request for a take-over, with the facts that a [View] lacks.
+type Word struct {
+	Lost  []string      // names or IDs of the nodes that are lost; none asks what would happen
+	After time.Duration // for how long they must be silent: [LostAfter]
+
+	List   []ListEntry // the member list of this node's member, or of its data
+	Leader RaftID      // the leader that this node's member knows; 0 if none
+	Gossip []string    // IDs of the nodes that gossip shows alive
+	Open   []string    // IDs of the nodes at whose ports something listens
+}
+
+// A Verdict is the result of [MayTakeOver].
+type Verdict struct {
+	Refusal *Reason // nil if the node may take over
+	Soon    bool    // the refusal may end within seconds
+
+	Lost      []LostNode // the nodes that the person must name
+	Overruled []Hash     // the clusters that lose, if this node has yielded; for [TakenOver]
+}
+
+// A LostNode is a node that a take-over gives up.
+type LostNode struct {
+	NodeRef
+	Word   string        // how a person names it: by its name, or by its ID if that is unclear
+	Silent time.Duration // for how long at least; 0 if it answers: it is overruled, or its member has stopped for good
+	Old    bool          // it had a build that starts on its old data without asking
+}
+
+// MayTakeOver says whether this node may go on alone with its data. It is pure, and v must have the
+// answers of a round that began after the person's word.
+//
+// No check can prove that a silent node is off: only the person can. So the checks refuse whenever
+// there is a sign that the person is wrong, or that there is a better way.
+func MayTakeOver(s State, v View, w Word) Verdict {
+	t := taking{governing: governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}, w: &w}
+	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
+	if s.Yields != nil { // the node overrules a cluster that runs, so nobody need be silent
+		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}
+	}
+	for _, check := range checks {
+		if t.Refusal = check(); t.Refusal != nil {
+			break
+		}
+	}
+	return t.Verdict
+}
+
+// taking holds the working state of one call of MayTakeOver.
+type taking struct {
+	governing
+	Verdict
+	w     *Word
+	named []string // the IDs of w.Lost
+}
+
+func (t *taking) about(code string, ids ...string) *Reason {
+	r := &Reason{Code: code}
+	for _, id := range ids {
+		r.Nodes = append(r.Nodes, t.known(id))
+	}
+	return r
+}
+
+func (t *taking) seen(id string) Seen {
+	if at := slices.IndexFunc(t.v.Nodes, func(n Seen) bool { return n.ID == id }); at >= 0 {
+		return t.v.Nodes[at]
+	}
+	return Seen{For: t.w.After} // no address of it is known, so it is never asked
+}
+
+func (t *taking) lose(id string) {
+	if slices.ContainsFunc(t.Lost, func(n LostNode) bool { return n.ID == id }) {
+		return
+	}
+	n := LostNode{NodeRef: t.known(id), Word: id}
+	if t.of(id) == nil {
+		n.Silent = t.seen(id).For
+	}
+	if at, known := Find(t.s.Peers, id); known {
+		n.Old = t.s.Peers[at].Old
+	}
+	if n.Name != "" && n.Name != t.v.Name && !strings.ContainsAny(n.Name, ", ") && len(t.called(n.Name)) == 1 {
+		n.Word = n.Name
+	}
+	t.Lost = append(t.Lost, n)
+}
+
+// called returns the IDs of the members and overruled nodes with that name or ID.
+func (t *taking) called(word string) []string {
+	var ids, all []string
+	for _, e := range t.w.List {
+		all = append(all, e.Node)
+	}
+	if t.s.Yields != nil {
+		all = append(all, t.rivals()...)
+	}
+	for _, id := range all {
+		if id != t.s.ID && word != "" && (id == word || t.known(id).Name == word) && !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	if t.s.Yields != nil { // a node keeps its name when it takes over, so its old ID may be listed too
+		if own := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !slices.Contains(t.rivals(), id) }); len(own) > 0 {
+			return own
+		}
+	}
+	return ids
+}
+
+// hasCopy refuses a node that never had all the data, or whose disk is in doubt.
+func (t *taking) hasCopy() *Reason {
+	switch {
+	case !t.s.Member || t.v.Data != DataWhole:
+		r := t.about("take-over-no-copy")
+		if a := t.longest(); a != nil {
+			r = t.about("take-over-no-copy", a.ID)
+		}
+		return r
+	case t.blocked() != nil:
+		return t.about("take-over-blocked")
+	}
+	return nil
+}
+
+// longest returns the other member of this cluster with the longest log, or nil.
+func (t *taking) longest() (best *Answer) {
+	for i := range t.v.Nodes {
+		if a := t.fresh(i); a != nil && a.Member != (Hash{}) && a.Member == t.s.Cluster() && (best == nil || a.end() > best.end()) {
+			best = a
+		}
+	}
+	return best
+}
+
+func (t *taking) noLeaderAnswers() *Reason {
+	if a := t.leader(); a != nil {
+		return t.about("take-over-needless", a.ID)
+	}
+	return nil
+}
+
+// majorityGone refuses while the voters that run are a majority. It notes the others as lost.
+func (t *taking) majorityGone() *Reason {
+	var here []string
+	voters := 0
+	for _, e := range t.w.List {
+		if e.Learner {
+			continue
+		}
+		voters++
+		switch a := t.of(e.Node); {
+		case e.Node == t.s.ID || a != nil && a.Member == t.home && (!a.Changes || a.Runs == e.ID):
+			here = append(here, e.Node)
+		default:
+			t.lose(e.Node)
+		}
+	}
+	if len(here) >= Quorum(voters) {
+		t.Lost = nil
+		return t.about("take-over-needless", here...)
+	}
+	return nil
+}
+
+// rivals returns the members of the clusters that this node would overrule.
+func (t *taking) rivals() []string {
+	var ids []string
+	for i := range t.v.Nodes {
+		if a := t.fresh(i); a != nil && a.goesOn() {
+			if related, _ := t.rival(a); related {
+				ids = append(ids, a.ID)
+			}
+		}
+	}
+	if ids == nil {
+		return []string{t.s.Yields.By}
+	}
+	return ids
+}
+
+func (t *taking) overrule() *Reason {
+	t.Overruled = []Hash{t.s.Yields.Home}
+	for _, id := range t.rivals() {
+		t.lose(id)
+		if a := t.of(id); a != nil && a.goesOn() && a.Member != t.home && !slices.Contains(t.Overruled, a.Member) {
+			t.Overruled = append(t.Overruled, a.Member)
+		}
+	}
+	return nil
+}
+
+// namesKnown refuses a name that stands for no other member, or for several.
+func (t *taking) namesKnown() *Reason {
+	for _, word := range t.w.Lost {
+		ids := t.called(word)
+		switch {
+		case len(ids) == 1:
+			t.named = append(t.named, ids[0])
+		case word == t.s.ID || word == t.v.Name && ids == nil:
+			return &Reason{Code: "take-over-self", Ours: cmp.Or(t.v.Name, t.s.ID)}
+		default:
+			return &Reason{Code: "take-over-unknown", Theirs: word, Ours: t.words()}
+		}
+	}
+	return nil
+}
+
+// words is what a person must give as lost.
+func (t *taking) words() string {
+	var l []string
+	for _, n := range t.Lost {
+		l = append(l, n.Word)
+	}
+	return strings.Join(l, ",")
+}
+
+func (t *taking) lostIDs() (ids []string) {
+	for _, n := range t.Lost {
+		ids = append(ids, n.ID)
+	}
+	return ids
+}
+
+// resigned reports whether the node attests that its member of this cluster has stopped for good.
+func (t *taking) resigned(id string) bool {
+	a := t.of(id)
+	return a != nil && (a.Applies || a.Yields != (Hash{}) || a.Home != (Hash{}) && a.Home != t.home)
+}
+
+// allSilent refuses if a lost or named node shows any sign of life, or did a moment ago.
+func (t *taking) allSilent() *Reason {
+	ids := slices.DeleteFunc(append(t.lostIDs(), t.named...), t.resigned)
+	for _, id := range ids {
+		if t.of(id) != nil || slices.Contains(t.w.Open, id) && !t.succeeded(id) {
+			return t.about("take-over-answers", id)
+		}
+	}
+	for _, id := range ids {
+		switch silent := t.seen(id).For; {
+		case silent < t.w.After:
+			t.Soon = true
+			return t.about("take-over-soon", id)
+		case slices.Contains(t.w.Gossip, id): // other nodes still reach it, or gossip has yet to notice
+			t.Soon = true
+			return t.about("take-over-answers", id)
+		}
+	}
+	return nil
+}
+
+// succeeded reports whether another node answers at the address of this one: its machine has a new disk.
+func (t *taking) succeeded(id string) bool {
+	for i := range t.v.Nodes {
+		if a := t.fresh(i); a != nil && a.ID != id && a.Advertise.RPC == t.seen(id).Addr {
+			return true
+		}
+	}
+	return false
+}
+
+func (t *taking) longestLog() *Reason {
+	if a := t.longest(); a != nil && a.end() > t.v.End.Index {
+		return t.about("take-over-behind", a.ID)
+	}
+	return nil
+}
+
+// returnIsSafe refuses if several lost voters could serve their old data when they return together.
+// Only with JoinOnly do they ask first; see [AsksFirst].
+func (t *taking) returnIsSafe() *Reason {
+	if n := len(slices.DeleteFunc(t.lostIDs(), t.resigned)); n > 1 && !t.v.JoinOnly {
+		return &Reason{Code: "take-over-start-alone", Have: n}
+	}
+	return nil
+}
+
+// leaderGone refuses while a voter knows a leader, which may be out of this node's reach only. A
+// learner is not asked: it never forgets a leader that fell silent.
+func (t *taking) leaderGone() *Reason {
+	for _, e := range t.w.List {
+		a := t.of(e.Node)
+		if !e.Learner && (e.Node == t.s.ID && t.w.Leader != 0 || a != nil && a.Member == t.home && a.Led()) {
+			t.Soon = true
+			return t.about("take-over-needless", e.Node)
+		}
+	}
+	return nil
+}
+
+// allNamed demands that the person has thought of each lost node.
+func (t *taking) allNamed() *Reason {
+	for _, n := range t.Lost {
+		if len(t.w.Lost) > 0 && !slices.Contains(t.named, n.ID) {
+			r := t.about("take-over-unnamed", n.ID)
+			r.Ours = t.words()
+			return r
+		}
+	}
+	return nil
+}

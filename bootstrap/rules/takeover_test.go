@@ -1,0 +1,147 @@
+package rules_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// scene is the input of MayTakeOver on box b, which has a copy. The voter a is silent.
+type scene struct {
+	s rules.State
+	v rules.View
+	w rules.Word
+}
+
+var oldHome = rules.Hash{1}
+
+func newScene() *scene {
+	c := &scene{s: rules.State{ID: nodeID('b'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}}
+	c.v = rules.View{Own: rules.Own{Cluster: "acme", Voters: 1, Name: "b"}, Data: rules.DataWhole, End: rules.Position{Index: 500, Term: 3}}
+	c.w = rules.Word{Lost: []string{"a"}, After: rules.LostAfter}
+	c.add('a', false)
+	c.w.List = append(c.w.List, rules.ListEntry{ID: 'b', Node: c.s.ID, Learner: true})
+	return c
+}
+
+// add adds a silent member.
+func (c *scene) add(letter byte, learner bool) {
+	f := founder(nodeID(letter), hostOf(letter))
+	c.s.Peers = append(c.s.Peers, rules.KnownNode{ID: f.ID, Name: string(letter)})
+	c.v.Nodes = append(c.v.Nodes, rules.Seen{ID: f.ID, Addr: f.RPC, For: time.Minute})
+	c.w.List = append(c.w.List, rules.ListEntry{ID: rules.RaftID(letter), Node: f.ID, Learner: learner})
+}
+
+// answers lets a member answer that it runs.
+func (c *scene) answers(letter byte) *rules.Answer {
+	n := &c.v.Nodes[slices.IndexFunc(c.v.Nodes, func(n rules.Seen) bool { return n.ID == nodeID(letter) })]
+	n.Fresh, n.For = true, 0
+	n.Answer = &rules.Answer{ID: n.ID, Name: string(letter), Cluster: "acme", Voters: 1, Member: oldHome, Changes: true, Runs: rules.RaftID(letter), End: 500}
+	return n.Answer
+}
+
+func TestMayTakeOver(t *testing.T) {
+	threeVote := func(c *scene) { c.w.List[1].Learner, c.v.JoinOnly = false, true; c.add('c', false) }
+	for _, tt := range []struct {
+		name, code string
+		change     func(c *scene)
+	}{
+		{"the voter is lost", "", func(*scene) {}},
+		{"by its ID", "", func(c *scene) { c.w.Lost = []string{nodeID('a')} }},
+		{"only asked", "", func(c *scene) { c.w.Lost = nil }},
+		{"a learner still believes in the leader", "", func(c *scene) { c.w.Leader = 'a' }},
+		{"the voter runs", "take-over-needless", func(c *scene) { c.answers('a') }},
+		{"it answers without a member", "take-over-answers", func(c *scene) { c.answers('a').Runs = 0 }},
+		{"gossip shows it", "take-over-answers", func(c *scene) { c.w.Gossip = []string{nodeID('a')} }},
+		{"its port is open", "take-over-answers", func(c *scene) { c.w.Open = []string{nodeID('a')} }},
+		{"its port is open, with a new disk", "", func(c *scene) {
+			c.w.Open = []string{nodeID('a')}
+			a := &rules.Answer{ID: nodeID('A'), Cluster: "acme", Advertise: founder(nodeID('A'), hostOf('a'))}
+			c.v.Nodes = append(c.v.Nodes, rules.Seen{ID: a.ID, Answer: a, Fresh: true})
+		}},
+		{"it answered 9 s ago", "take-over-soon", func(c *scene) { c.v.Nodes[0].For = 9 * time.Second }},
+		{"typed on the wrong box", "take-over-self", func(c *scene) { c.w.Lost = []string{"b"} }},
+		{"mistyped", "take-over-unknown", func(c *scene) { c.w.Lost = []string{"a", "x"} }},
+		{"an empty name", "take-over-unknown", func(c *scene) { c.w.Lost, c.s.Peers = []string{""}, nil }},
+		{"two of one name", "take-over-unknown", func(c *scene) { c.add('c', true); c.s.Peers[1].Name = "a" }},
+		{"a partial copy", "take-over-no-copy", func(c *scene) { c.s.Member = false }},
+		{"an old disk", "take-over-blocked", func(c *scene) { c.s.Doubt = 9 }},
+		{"another box has more", "take-over-behind", func(c *scene) { c.add('c', true); c.answers('c').End = 501 }},
+		{"another box has as much", "", func(c *scene) { c.add('c', true); c.answers('c') }},
+		{"a learner that answers is named", "take-over-answers", func(c *scene) { c.add('c', true); c.answers('c'); c.w.Lost = []string{"a", "c"} }},
+		{"two of three run", "take-over-needless", func(c *scene) { threeVote(c); c.answers('c') }},
+		{"one of two lost voters is named", "take-over-unnamed", threeVote},
+		{"both are", "", func(c *scene) { threeVote(c); c.w.Lost = []string{"c", "a"} }},
+		{"both are, without start_alone", "take-over-start-alone", func(c *scene) { threeVote(c); c.w.Lost, c.v.JoinOnly = []string{"c", "a"}, false }},
+		{"a voter knows a leader", "take-over-needless", func(c *scene) { threeVote(c); c.w.Lost, c.w.Leader = []string{"c", "a"}, 'a' }},
+	} {
+		c := newScene()
+		tt.change(c)
+		v := rules.MayTakeOver(c.s, c.v, c.w)
+		switch {
+		case v.Refusal == nil && tt.code == "":
+			if len(v.Lost) == 0 || v.Lost[0].Word != "a" || v.Lost[0].Silent != time.Minute {
+				t.Errorf("%s: lost are %+v", tt.name, v.Lost)
+			}
+		case v.Refusal == nil || v.Refusal.Code != tt.code:
+			t.Errorf("%s: %+v, want %q", tt.name, v.Refusal, tt.code)
+		default:
+			p := v.Refusal.Problem()
+			for _, jargon := range []string{"voter", "quorum", "raft", "cluster", "node", "member", "take-over-"} {
+				if strings.Contains(p.What+p.Why, jargon) {
+					t.Errorf("%s: a customer reads %q in %v", tt.name, jargon, p)
+				}
+			}
+		}
+	}
+}
+
+// What the lost box does when it meets the one that took over at entry 500 of term 3.
+func TestLostBoxReturns(t *testing.T) {
+	taker := rules.TakenOver(newScene().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
+	if taker.ID == nodeID('b') || taker.MemberOf() == oldHome {
+		t.Fatalf("the node that took over is %s of %s", taker.ID, taker.MemberOf().Short())
+	}
+	for _, tt := range []struct {
+		name   string
+		end    rules.Position
+		etcd   uint64
+		leads  bool
+		theirs uint64
+		want   rules.Kind
+	}{
+		{"the same log", rules.Position{Index: 500, Term: 3}, 7, false, 10, rules.Expel},
+		{"its last moments", rules.Position{Index: 600, Term: 3}, 7, false, 10, rules.Expel},
+		{"an older term", rules.Position{Index: 400, Term: 2}, 7, false, 10, rules.Expel},
+		{"more than that", rules.Position{Index: 601, Term: 3}, 7, false, 10, rules.Blocked},
+		{"it was on alone", rules.Position{Index: 502, Term: 4}, 7, false, 10, rules.Blocked},
+		{"it ran on", rules.Position{Index: 500, Term: 3}, 7, true, 10, rules.Blocked},
+		{"another etcd cluster", rules.Position{Index: 500, Term: 3}, 8, false, 10, rules.Blocked},
+		{"twice as much, and 100", rules.Position{Index: 620, Term: 3}, 7, true, 10, rules.Blocked},
+		{"one more", rules.Position{Index: 621, Term: 3}, 7, true, 10, rules.Restart},
+	} {
+		own := rules.Own{Cluster: "acme", Voters: 1}
+		meets := func(s rules.State, v rules.View, other rules.State, end uint64) rules.Plan {
+			a := rules.Attest(other, own)
+			a.End = end
+			v.Own, v.Data, v.Nodes = own, rules.DataWhole, []rules.Seen{{ID: a.ID, Answer: &a, Fresh: true}}
+			return rules.Decide(s, v)
+		}
+		lost := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: tt.etcd}
+		p := meets(lost, rules.View{End: tt.end, Runs: tt.leads, Leads: tt.leads}, taker, tt.theirs)
+		q := meets(taker, rules.View{End: rules.Position{Index: tt.theirs}, Runs: true, Leads: true}, lost, tt.end.Index)
+		if p.Kind != tt.want || (p.Kind == rules.Restart) == (q.Kind == rules.Restart) {
+			t.Errorf("%s: the lost box does %s, want %s; the other one does %s", tt.name, p.Kind, tt.want, q.Kind)
+		}
+		after := rules.Apply(lost, p)
+		if p.Kind == rules.Expel && (after.Home != taker.Home || !slices.Equal(after.TookOver, taker.TookOver)) {
+			t.Errorf("%s: it joins %s with the list %v", tt.name, after.Home.Short(), after.TookOver)
+		}
+		if text, _ := after.Encode(); strings.Contains(string(text), `"format": 4`) != (p.Kind == rules.Blocked) {
+			t.Errorf("%s: an older build must refuse exactly the state of a blocked box:\n%s", tt.name, text)
+		}
+	}
+}
