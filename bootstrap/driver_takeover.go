@@ -27,10 +27,10 @@ type YieldingMember interface {
 }
 
 // askFirst asks the other members before the own one starts, if they may have taken over. The view
-// then has their answers for the first decision.
-func (d *Driver) askFirst() {
+// then has their answers for the first decision. It returns false if the Driver was closed meanwhile.
+func (d *Driver) askFirst() bool {
 	if !rules.AsksFirst(d.state, d.cfg.Own, d.data.List, d.data.End) {
-		return
+		return true
 	}
 	most := askFirstFor
 	if m, ok := d.cfg.Member.(YieldingMember); ok && m.JustBooted() {
@@ -42,7 +42,7 @@ func (d *Driver) askFirst() {
 		missing := rules.Unheard(d.state, d.view, d.data.List)
 		waited := time.Since(began)
 		if missing == nil || waited >= most || d.ctx.Err() != nil {
-			return
+			return d.ctx.Err() == nil
 		}
 		pause := roundGap
 		if waited >= askFirstFor { // people see why, and the node's Start returns
@@ -81,6 +81,7 @@ func (d *Driver) seeLog() {
 
 // endHolds tells the member when its process must begin or may cease to hold nothing.
 func (d *Driver) endHolds(end bool) {
+	end = end || d.holdsEnd && d.state.Left // a node that has left holds nothing until it joins again
 	if m, ok := d.cfg.Member.(YieldingMember); ok && end != d.holdsEnd {
 		d.holdsEnd = end
 		m.EndHolds(end)

@@ -26,6 +26,8 @@ type restoring struct {
 	log    *slog.Logger
 	from   origin
 	noWait bool
+
+	peerURL string // of the new member, if other nodes must reach it
 }
 
 // origin is what is restored: the file of a snapshot, or data that were kept.
@@ -132,7 +134,7 @@ func (r *restoring) takeIn(ctx context.Context) error {
 // in state.json as the node's own. From then on the old data must not be used, and Install does
 // the rest.
 func (r *restoring) order(state *bootstrap.State, known int64, now time.Time) (kept string, err error) {
-	next := embed.Config{Name: state.ID, Dir: r.dir.Next(), PeerURL: peerURL(cmp.Or(state.Ports.Raft, 1))}
+	next := embed.Config{Name: state.ID, Dir: r.dir.Next(), PeerURL: cmp.Or(r.peerURL, peerURL(cmp.Or(state.Ports.Raft, 1)))}
 	taken, err := memberdir.RevisionAtRest(next.Dir)
 	if err != nil {
 		return "", err

@@ -46,7 +46,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 	},
 	// Refusals.
 	"take-over-needless": func(r Reason) problem.Problem {
-		return problem.Problem{What: "there is no need to go on alone", Why: "enough machines are running to go on together, among them " + r.names(),
+		return problem.Problem{What: "there is no need to go on alone", Why: "enough machines are running: " + r.names(),
 			Do: "nothing, if all works; else switch on the missing machines and check their network cables: peer status"}
 	},
 	"take-over-answers": func(r Reason) problem.Problem {

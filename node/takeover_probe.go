@@ -1,0 +1,82 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// A node that hangs, or whose certificate has run out, answers no question but may still serve. Its
+// kernel accepts connections, so a take-over tries the ports too.
+const (
+	probeDial = 300 * time.Millisecond
+	probeHold = 500 * time.Millisecond // for which a connection must stay open
+)
+
+// lostPorts are the TCP ports of a member's node.
+type lostPorts struct {
+	node  rules.NodeRef
+	addrs []netip.AddrPort
+}
+
+// portsOfSilent returns the ports of the members that did not answer in the last round.
+func portsOfSilent(d bootstrap.DriverStatus) (all []lostPorts) {
+	for _, x := range d.Nodes {
+		at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == x.ID })
+		if at < 0 || x.RPC {
+			continue
+		}
+		raft, _ := raftAddr(d.List[at].URL)
+		addrs := slices.DeleteFunc([]netip.AddrPort{x.Founder.RPC, x.Founder.Gossip, raft}, func(a netip.AddrPort) bool { return !a.IsValid() })
+		all = append(all, lostPorts{rules.NodeRef{ID: x.ID, Name: x.Name}, addrs})
+	}
+	return all
+}
+
+func raftAddr(peerURL string) (netip.AddrPort, error) {
+	return netip.ParseAddrPort(strings.TrimPrefix(peerURL, "https://"))
+}
+
+// listening returns the IDs of the nodes that keep a connection to one of their ports open.
+func (n *Node) listening(ctx context.Context, nodes []lostPorts) (ids []string) {
+	if n.hook.Gate.IsShut() {
+		return nil
+	}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, x := range nodes {
+		for _, addr := range x.addrs {
+			wg.Go(func() {
+				if listens(ctx, addr) {
+					mu.Lock()
+					defer mu.Unlock()
+					ids = append(ids, x.node.ID)
+				}
+			})
+		}
+	}
+	wg.Wait()
+	return ids
+}
+
+// listens reports whether a connection to addr stays open. A forwarded port with nothing behind it
+// accepts one too, but closes it at once.
+func listens(ctx context.Context, addr netip.AddrPort) bool {
+	c, err := (&net.Dialer{Timeout: probeDial}).DialContext(ctx, "tcp", addr.String())
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	c.SetReadDeadline(time.Now().Add(probeHold))
+	_, err = c.Read(make([]byte, 1))
+	return err == nil || errors.Is(err, os.ErrDeadlineExceeded)
+}

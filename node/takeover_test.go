@@ -1,0 +1,170 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+// twoBoxes returns two machines with one vote. The copy has the key "before".
+func twoBoxes(t *testing.T) (c *nodetest.Machines, voter, spare int) {
+	t.Helper()
+	c = nodetest.Cluster(t, 2, node.Config{Voters: 1})
+	eventually(t, "one votes and one has a copy", c.Node(0), func() bool {
+		spare = slices.IndexFunc(c.Nodes(), func(n *node.Node) bool { return roles(n)[n.Status().Name] == "learner" })
+		return spare >= 0 && c.Node(spare).Status().Phase == node.Running && roles(c.Node(1 - spare))[c.Config(spare).Name] == "learner"
+	})
+	if err := c.Node(spare).Settled(within(t, time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	putKey(t, c.Node(spare), "before")
+	return c, 1 - spare, spare
+}
+
+func putKey(t *testing.T, n *node.Node, key string) {
+	t.Helper()
+	eventually(t, "a write succeeds", n, func() bool {
+		_, err := n.Etcd().Put(within(t, 2*time.Second), key, "")
+		return err == nil
+	})
+}
+
+// hasKeys waits until n serves exactly these keys, of those that the tests of take-overs write.
+func hasKeys(t *testing.T, n *node.Node, want ...string) {
+	t.Helper()
+	eventually(t, fmt.Sprint("it has the keys ", want), n, func() bool {
+		for _, key := range []string{"before", "old", "new"} {
+			if r, err := n.Etcd().Get(within(t, 2*time.Second), key); err != nil || len(r.Kvs) == 1 != slices.Contains(want, key) {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// takesOver gives the word until the node accepts it. On a busy machine a port of the test's network may
+// seem open for a moment.
+func takesOver(t *testing.T, n *node.Node, lost ...string) (did node.TakeOverReport) {
+	t.Helper()
+	for ctx := within(t, time.Minute); ; {
+		did, err := n.TakeOverAtOnce(ctx, lost...)
+		if err == nil {
+			return did
+		}
+		if ctx.Err() != nil || refusalCode(err) != "take-over-answers" && refusalCode(err) != "take-over-needless" {
+			t.Fatal(err)
+		}
+	}
+}
+
+func refusalCode(err error) string {
+	if p := (*node.Error)(nil); errors.Is(err, node.ErrMembers) && errors.As(err, &p) {
+		return p.Code
+	}
+	return fmt.Sprint(err)
+}
+
+func keptData(c *nodetest.Machines, i int) []string {
+	kept, _ := filepath.Glob(filepath.Join(c.Config(i).DataDir, "kept-*"))
+	return kept
+}
+
+func TestTakeOverAndReturn(t *testing.T) {
+	t.Parallel()
+	c, voter, spare := twoBoxes(t)
+	ctx := within(t, 2*time.Minute)
+	n, lost := c.Node(spare), c.Config(voter).Name
+	remote := node.Remote{Socket: n.Socket()}
+	if _, err := remote.TakeOver(ctx, node.TakeOverOptions{Lost: []string{lost}}); refusalCode(err) != "take-over-needless" && refusalCode(err) != "take-over-answers" {
+		t.Fatalf("while the voter runs: %v", err)
+	}
+	held, err := n.Mutex("vip", recipes.LockOptions{TTL: 2 * time.Second}).Lock(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	hasKeys(t, n, "before")
+	c.Stop(voter)
+	was, holds := n.Status().ID, held.Valid()
+	if _, err := remote.TakeOver(ctx, node.TakeOverOptions{Lost: []string{c.Config(spare).Name}}); refusalCode(err) != "take-over-self" {
+		t.Errorf("on the wrong box: %v", err)
+	}
+	var would node.TakeOverReport
+	eventually(t, "it says what would happen", n, func() bool { would, _ = n.TakeOverAtOnce(ctx); return would.Lost != nil })
+	if would.Done || !slices.Equal(would.Lost, []string{lost}) || !strings.Contains(would.Confirm, "plug of "+lost) || n.Status().ID != was {
+		t.Fatalf("only asked: %+v", would)
+	}
+	began := time.Now()
+	did := takesOver(t, n, " "+lost+"\n")
+	if took := time.Since(began); holds && took < 2*time.Second || held.Err() == nil {
+		t.Errorf("it served after %v, and the lock of 2 s from before says %v", took, held.Err())
+	}
+	if next, err := n.Mutex("vip").Lock(ctx); err != nil || next.Fence() <= held.Fence() {
+		t.Fatalf("the lock after the take-over: %v, %v", next, err)
+	}
+	if _, err := os.Stat(filepath.Join(n.DataDir(), did.Kept, "member")); !did.Done || err != nil || n.Status().ID == was {
+		t.Errorf("%+v: %v; its ID was %s and is %s", did, err, was, n.Status().ID)
+	}
+	putKey(t, n, "new")
+	hasKeys(t, n, "before", "new")
+	if _, err := n.TakeOverAtOnce(ctx, lost); refusalCode(err) != "take-over-needless" {
+		t.Errorf("a second click: %v", err)
+	}
+
+	began = time.Now()
+	back := c.Restart(voter)
+	if time.Since(began) >= 500*time.Millisecond { // on a busy machine the answer may have come too late
+		eventually(t, "it joins or stops", back, func() bool { return keptData(c, voter) != nil || back.GiveUpData(ctx) == nil })
+	}
+	hasKeys(t, back, "before", "new")
+	if keptData(c, voter) == nil {
+		t.Error("the old data of the lost box is not kept")
+	}
+}
+
+// The lost box ran on behind a broken cable. A person then chooses its data, and the other box gives way.
+func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
+	t.Parallel()
+	c, voter, spare := twoBoxes(t)
+	ctx := within(t, 2*time.Minute)
+	old, taker := c.Node(voter), c.Node(spare)
+	hasKeys(t, taker, "before")
+	c.Isolate(voter)
+	takesOver(t, taker, c.Config(voter).Name)
+	putKey(t, taker, "new")
+	putKey(t, old, "old")
+	held, err := taker.Mutex("vip", recipes.LockOptions{TTL: time.Hour}).Lock(ctx) // only the news can end it in time
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Heal(voter)
+	shows(t, old, "taken-over", c.Config(spare).Name)
+	shows(t, taker, "other-stopped", c.Config(voter).Name)
+	if err := held.Err(); err != nil {
+		t.Fatalf("the side that stays lost its lock: %v", err)
+	}
+	c.Isolate(voter)
+	old = c.Restart(voter)
+	shows(t, old, "taken-over", c.Config(spare).Name)
+	c.Heal(voter)
+
+	takesOver(t, old, c.Config(spare).Name)
+	shows(t, taker, "taken-over", c.Config(voter).Name)
+	eventually(t, "the holder hears of it", taker, func() bool { return held.Err() != nil })
+	eventually(t, "it gives up its data", taker, func() bool { return taker.GiveUpData(ctx) == nil })
+	hasKeys(t, taker, "before", "old")
+	for _, n := range c.Nodes() { // both can hold locks again
+		if err := n.Mutex("vip").Do(ctx, func(context.Context, *recipes.Held) error { return nil }); err != nil {
+			t.Error(err)
+		}
+	}
+}

@@ -1,0 +1,93 @@
+package node
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// These texts decide between one cluster and two. Their reader may know nothing of this library, so
+// they speak of machines, plugs and data, and name no command.
+
+// lost returns the words by which a person names the lost machines, and their names for a sentence.
+func (t *takingOver) lost() (words []string, names string) {
+	var l []string
+	for _, x := range t.verdict.Lost {
+		words, l = append(words, x.Word), append(l, nameOfLost(x))
+	}
+	return words, strings.Join(l, " and ")
+}
+
+func nameOfLost(x rules.LostNode) string {
+	if x.Word != x.Name { // its name is unknown or unclear, so add the address
+		return x.String()
+	}
+	return x.Name
+}
+
+// preview says what the take-over would do.
+func (t *takingOver) preview() TakeOverReport {
+	words, lost := t.lost()
+	self := "this machine (" + t.n.cfg.Name + ")"
+	r := TakeOverReport{Lost: words}
+	if t.verdict.Overruled != nil {
+		r.Text = []string{
+			"The data on " + lost + " differs from the data on " + self + ". The two cannot be merged.",
+			"If you go on, the data on this machine is used from now on. Work stops on " + lost + ". Everything that was changed there since the machines were separated is no longer used. It is set aside, not deleted.",
+			"If you are not sure, stop here: nothing changes while you wait.",
+		}
+		r.Confirm = "I give up the changes that were made on " + lost + "."
+		return r
+	}
+	for _, x := range t.verdict.Lost {
+		if x.Silent == 0 {
+			r.Text = append(r.Text, nameOfLost(x)+" has stopped working with this machine.")
+		} else {
+			r.Text = append(r.Text, fmt.Sprintf("%s has not answered for at least %s.", nameOfLost(x), plainTime(x.Silent)))
+		}
+	}
+	r.Text = append(r.Text,
+		"First try to bring "+lost+" back: check the power and the network cable. If that works, nothing is lost, and you need not go on here.",
+		"If it does not, "+self+" can go on alone. Changes from the last moments before the failure may be missing.",
+		"Before you go on, pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. If a machine still runs there, both work with different data, and you will have to give up the changes on one of them.")
+	r.Text = append(r.Text, t.aboutOldBuilds()...)
+	r.Confirm = "I have pulled the power plug of " + lost + "."
+	return r
+}
+
+// report says what the take-over did.
+func (t *takingOver) report() TakeOverReport {
+	words, lost := t.lost()
+	r := TakeOverReport{Done: true, Lost: words, Kept: t.kept, Text: []string{"This machine (" + t.n.cfg.Name + ") now works without " + lost + "."}}
+	if t.verdict.Overruled != nil {
+		r.Text = append(r.Text, "To work together again, go to "+lost+" and choose there to use the data of "+t.n.cfg.Name+".")
+		return r
+	}
+	r.Text = append(r.Text, "To bring "+lost+" back after a repair, connect the network cable first, and then the power, while this machine runs. A machine that comes back in this way gets the current data by itself.")
+	r.Text = append(r.Text, t.aboutOldBuilds()...)
+	return r
+}
+
+func (t *takingOver) aboutOldBuilds() (text []string) {
+	for _, x := range t.verdict.Lost {
+		if x.Old {
+			text = append(text, nameOfLost(x)+" has older software, and will not notice that this machine went on alone. If it is switched on again, it may work with its old data. Let nobody use it until you have told it to give up its data.")
+		}
+	}
+	return text
+}
+
+// plainTime rounds a time down to its largest unit.
+func plainTime(d time.Duration) string {
+	for _, u := range []struct {
+		size time.Duration
+		name string
+	}{{24 * time.Hour, "days"}, {time.Hour, "hours"}, {time.Minute, "minutes"}} {
+		if d >= 2*u.size {
+			return fmt.Sprintf("%d %s", d/u.size, u.name)
+		}
+	}
+	return fmt.Sprintf("%d seconds", d/time.Second)
+}
