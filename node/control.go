@@ -63,6 +63,7 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	mux.HandleFunc("POST /v1/members/leave", n.serveMembers(func(ctx context.Context, r memberRequest) error { return n.Leave(ctx, LeaveOptions{Force: r.Force}) }))
 	mux.HandleFunc("POST /v1/members/pause", n.serveMembers(func(ctx context.Context, r memberRequest) error { return n.Pause(ctx, r.For) }))
 	mux.HandleFunc("POST /v1/members/join", n.serveMembers(func(ctx context.Context, _ memberRequest) error { return n.Join(ctx) }))
+	mux.HandleFunc("POST "+takeOverPath, n.serveTakeOver)
 	n.routeSnapshots(mux)
 	n.routeRestore(mux)
 	n.routeApps(mux)

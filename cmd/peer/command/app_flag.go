@@ -20,7 +20,7 @@ import (
 const envApp = "PEER_APP"
 
 // wholeNode are the commands that concern the node or the cluster. They have no --app, and ignore PEER_APP.
-var wholeNode = []string{"dev", "events", "page", "member", "leave", "join", "reset", "snapshot", "app"}
+var wholeNode = []string{"dev", "events", "page", "member", "leave", "join", "take-over", "reset", "snapshot", "app"}
 
 var appName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 

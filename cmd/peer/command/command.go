@@ -67,6 +67,7 @@ func Commands(opts ...Options) []*cli.Command {
 		inviteCommand(o),
 		acceptCommand(o),
 		unpairCommand(o),
+		takeOverCommand(o),
 		resetCommand(),
 		snapshotCommand(o),
 		appCommand(o),
