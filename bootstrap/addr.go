@@ -69,7 +69,7 @@ func ParseJoin(list []string, port int) (JoinList, error) {
 			pool, err = parsePool(rest, port)
 			l.Pools = append(l.Pools, pool)
 		} else if _, ok := CutKind(text, "exec"); ok {
-			err = joinError("the join list has an exec: entry", "only peer run starts commands, since a program may have this list from anybody", "set Discover to a function that finds the machines")
+			err = joinError("the join list has an exec: entry", "only peer run starts commands, since a program may take this list from untrusted input", "set Discover to a function that finds the machines")
 		} else {
 			err = l.add(text, port)
 		}
@@ -119,7 +119,7 @@ func (l JoinList) check() error {
 	texts := l.Texts() // the addresses come first
 	for i, s := range texts {
 		if i > 0 && s == texts[i-1] {
-			return joinError(fmt.Sprintf("the join list names %s twice", s), "each entry must be another machine, or the voters would be counted wrong", "remove one of the two, or correct it to the machine that was meant")
+			return joinError(fmt.Sprintf("the join list names %s twice", s), "each entry must be a different machine, or the voters would be counted wrong", "remove one of the two, or correct it to the machine that was meant")
 		}
 	}
 	local := slices.IndexFunc(l.Addrs, func(s netip.AddrPort) bool { return s.Addr().IsLoopback() })
@@ -128,7 +128,7 @@ func (l JoinList) check() error {
 		remote = len(l.Addrs)
 	}
 	if local >= 0 && remote >= 0 {
-		return joinError(fmt.Sprintf("the join list has the loopback address %s beside %s", texts[local], texts[remote]), "a loopback address is another machine for each that reads it", "write the host name of that machine, or the address under which the others reach it (ip -brief address)")
+		return joinError(fmt.Sprintf("the join list has the loopback address %s beside %s", texts[local], texts[remote]), "a loopback address means a different machine on each node", "write the host name of that machine, or the address under which the others reach it (ip -brief address)")
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func splitAddr(text string) (netip.Addr, int, error) {
 	a, err := netip.ParseAddr(host)
 	if err != nil {
 		if strings.ContainsFunc(host, func(r rune) bool { return r >= 'g' && r <= 'z' || r >= 'G' && r <= 'Z' || r == '-' || r == '_' }) && !strings.Contains(host, ":") {
-			return netip.Addr{}, 0, errors.New("a name may be answered by another machine tomorrow, and the other nodes are told an address")
+			return netip.Addr{}, 0, errors.New("the other nodes need a fixed address, and a name may lead to another machine tomorrow")
 		}
 		return netip.Addr{}, 0, errors.New("it is not an IP address")
 	}
@@ -207,5 +207,5 @@ func joinError(what, why, do string) error {
 }
 
 func portError(text string) error {
-	return joinError(fmt.Sprintf("the join address %q has no usable port", text), "a port that others are to reach is 1 to 65535", "write the gossip port of that machine, by default "+strconv.Itoa(BasePort))
+	return joinError(fmt.Sprintf("the join address %q has no usable port", text), "a port must be from 1 to 65535", "write the gossip port of that machine, by default "+strconv.Itoa(BasePort))
 }

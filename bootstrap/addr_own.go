@@ -96,7 +96,7 @@ func (o OwnAddr) mine() ([]netip.AddrPort, error) {
 		}
 	}
 	if len(mine) > 1 {
-		twice := problem.Problem{Code: "advertise", What: fmt.Sprintf("the join addresses %s and %s are both this machine", mine[0], mine[1]), Why: "each entry must be another machine", Do: "remove one of the two on all machines"}
+		twice := problem.Problem{Code: "advertise", What: fmt.Sprintf("the join addresses %s and %s are both this machine", mine[0], mine[1]), Why: "each entry must be a different machine", Do: "remove one of the two on all machines"}
 		return nil, &problem.Error{Problem: twice, Err: errors.Join(ErrAdvertise, ErrJoin)} // trying again does not help
 	}
 	return mine, nil
@@ -120,7 +120,7 @@ func (o OwnAddr) given() (netip.Addr, error) {
 	if o.Listen.IsValid() && !o.Listen.IsUnspecified() {
 		a := o.Listen.Unmap()
 		if why, do := rules.Unusable(a); why != "" {
-			return netip.Addr{}, advertiseError(fmt.Sprintf("the listen address %s cannot be told to others", a), why, do)
+			return netip.Addr{}, advertiseError(fmt.Sprintf("the listen address %s cannot be advertised to other nodes", a), why, do)
 		}
 		return a, nil
 	}
@@ -157,7 +157,7 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 			return a, nil
 		}
 	}
-	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "see that the network is up (ip -brief address), or set advertise to the address under which the other machines reach this one")
+	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "check that the network is up (ip -brief address), or set advertise to the address under which the other machines reach this one")
 }
 
 // beyond are addresses that are reserved for documentation, so only a default route leads to them.

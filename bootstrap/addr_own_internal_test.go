@@ -46,10 +46,10 @@ func TestOwnAddr(t *testing.T) {
 		{name: "loopback among others", explicit: "127.0.0.1", seeds: three, port: 4780, why: "cannot reach this one's loopback"},
 		{name: "listening on loopback among others", listen: lo, seeds: three, port: 4780, why: "cannot reach this one's loopback"},
 		{name: "explicit unspecified", explicit: "0.0.0.0", seeds: three, port: 4780, why: "every machine and none"},
-		{name: "explicit name", explicit: "gw-a", seeds: three, port: 4780, why: "a name may be answered by another machine"},
+		{name: "explicit name", explicit: "gw-a", seeds: three, port: 4780, why: "a name may lead to another machine"},
 		{name: "explicit zone", explicit: "fe80::1%eth0", seeds: three, port: 4780, why: "link-local"},
 		{name: "explicit with a port", explicit: "10.0.0.1:4780", seeds: three, port: 4780, why: "it has a port"},
-		{name: "two seeds are this machine", seeds: three, port: 4780, ifs: []netip.Addr{ad("10.0.0.1"), ad("10.0.0.2")}, why: "each entry must be another machine"},
+		{name: "two seeds are this machine", seeds: three, port: 4780, ifs: []netip.Addr{ad("10.0.0.1"), ad("10.0.0.2")}, why: "each entry must be a different machine"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			o := OwnAddr{Explicit: tt.explicit, Listen: tt.listen, Seeds: tt.seeds, Port: tt.port, host: hostNet{

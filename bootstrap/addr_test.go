@@ -55,7 +55,7 @@ func TestParseJoinRefuses(t *testing.T) {
 		{"name with an empty part", []string{"n1..lan"}, "1 to 63", "host name"},
 		{"name with a bad port", []string{"n1:x"}, "not a number", "host name"},
 		{"name twice", []string{"n1", "N1.:4780"}, "counted wrong", "remove one of the two"},
-		{"name beside loopback", []string{"n1", "localhost"}, "another machine for each", "host name"},
+		{"name beside loopback", []string{"n1", "localhost"}, "a different machine on each node", "host name"},
 		{"a letter in an address", []string{"10.0.0.1O"}, "", "write an IP address"},
 		{"a secret", []string{"quorate1-" + strings.Repeat("a", 55)}, "names or addresses", "host name"},
 		{"a command", []string{"exec:/bin/peers"}, "only peer run", "Discover"},
@@ -76,8 +76,8 @@ func TestParseJoinRefuses(t *testing.T) {
 		{"broadcast", []string{"255.255.255.255"}, "many machines", "ip -brief address"},
 		{"twice", []string{"10.0.0.1", "10.0.0.2", "10.0.0.1:4780"}, "counted wrong", "remove one of the two"},
 		{"twice in two notations", []string{"10.0.0.1", "::ffff:10.0.0.1"}, "counted wrong", "remove one of the two"},
-		{"loopback beside others", []string{"127.0.0.1", "10.0.0.2"}, "another machine for each", "ip -brief address"},
-		{"loopback IPv6 beside others", []string{"10.0.0.2", "[::1]:4780"}, "another machine for each", "ip -brief address"},
+		{"loopback beside others", []string{"127.0.0.1", "10.0.0.2"}, "a different machine on each node", "ip -brief address"},
+		{"loopback IPv6 beside others", []string{"10.0.0.2", "[::1]:4780"}, "a different machine on each node", "ip -brief address"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			seeds, err := bootstrap.ParseJoin(tt.in, bootstrap.BasePort)

@@ -79,7 +79,7 @@ func (c *Client) remember(members []NodeStatus) {
 	}
 	c.cfg.State.Peers = peers
 	if err := c.cfg.Save(c.cfg.State); err != nil {
-		c.cfg.Logger.Warn("keep the addresses of the members: the next start asks the join list", "err", err)
+		c.cfg.Logger.Warn("cannot store the addresses of the members: the next start uses the join list", "err", err)
 	}
 }
 
@@ -111,7 +111,7 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	why := strings.Join(whys, "; ")
 	switch {
 	case len(members) > 0:
-		return append(ps, problem.Problem{Code: "no-quorum", What: "no quorum: no member that this client reaches leads",
+		return append(ps, problem.Problem{Code: "no-quorum", What: "no quorum: this client reaches members, but no leader",
 			Why: strings.TrimSuffix("it reaches "+strings.Join(members, ", ")+"; "+why, "; "), Do: "see on " + members[0] + " which members are missing: peer status"})
 	case len(waiting) > 0:
 		return append(ps, problem.Problem{Code: "client-early", What: "cluster " + c.cfg.Cluster + " has not formed yet",

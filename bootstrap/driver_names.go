@@ -273,7 +273,7 @@ func (s *source) problem() (problem.Problem, bool) {
 		return rules.Reason{Code: "name-unknown", Name: s.name.String(), Theirs: why}.Problem(), true
 	case s.name == Name{}:
 		return problem.Problem{Code: "discover", What: "the search for machines fails", Why: why,
-			Do: "run the command after exec: as this node's user, or mend Config.Discover: each line must begin with a name or an address"}, true
+			Do: "run the command after exec: as this node's user, or fix Config.Discover: each line must begin with a name or an address"}, true
 	}
 	return problem.Problem{Code: "discover", What: "dns:" + s.name.Host + " leads to no machine", Why: why,
 		Do: "correct the name in join; in Kubernetes its Service must be headless and publish addresses that are not ready; to try the name: getent hosts " + s.name.Host}, true

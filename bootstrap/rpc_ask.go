@@ -122,7 +122,7 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	}
 	var r response
 	if err := json.Unmarshal(b, &r); err != nil || r.Format < 1 || r.Since < 1 || r.Since > r.Format {
-		return Answer{}, fmt.Errorf("%w: it answers with status %d and no format of ours", ErrStranger, status)
+		return Answer{}, fmt.Errorf("%w: it answers with status %d and an unknown format", ErrStranger, status)
 	}
 	switch {
 	case r.Since > RPCFormat:
@@ -134,7 +134,7 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	case status != http.StatusOK:
 		return Answer{}, fmt.Errorf("%w: it answers with status %d", ErrStranger, status)
 	case r.Nonce != nonce:
-		return Answer{}, fmt.Errorf("%w: its answer is not to this question", ErrStranger)
+		return Answer{}, fmt.Errorf("%w: its answer belongs to another request", ErrStranger)
 	}
 	ans, err := rules.ParseAnswer(r.Answer)
 	if err != nil {

@@ -170,11 +170,11 @@ func TestAskErrors(t *testing.T) {
 		{"it is cut off", serve(t, "acme", ours.server, attest(), shut).addr, ours.client, nil, bootstrap.ErrUnreachable, ""},
 		{"it hangs up", raw(func(net.Conn) {}), ours.client, nil, bootstrap.ErrUnreachable, ""},
 		{"it speaks no TLS", raw(func(c net.Conn) { io.WriteString(c, "220 mail.example.com ESMTP\r\n") }), ours.client, nil, bootstrap.ErrStranger, "does not speak TLS"},
-		{"it answers nonsense", web(t, ours.server, func(w http.ResponseWriter) { io.WriteString(w, "<html>") }), ours.client, nil, bootstrap.ErrStranger, "no format of ours"},
+		{"it answers nonsense", web(t, ours.server, func(w http.ResponseWriter) { io.WriteString(w, "<html>") }), ours.client, nil, bootstrap.ErrStranger, "an unknown format"},
 		{"it answers without end", web(t, ours.server, func(w http.ResponseWriter) { w.Write(bytes.Repeat([]byte(" "), 200<<10)) }), ours.client, nil, bootstrap.ErrStranger, "more than"},
 		{"it answers another question", web(t, ours.server, func(w http.ResponseWriter) {
 			io.WriteString(w, `{"format":1,"since":1,"cluster":"acme","nonce":"old","answer":{}}`)
-		}), ours.client, nil, bootstrap.ErrStranger, "not to this question"},
+		}), ours.client, nil, bootstrap.ErrStranger, "belongs to another request"},
 		{"it is of a far future", web(t, ours.server, func(w http.ResponseWriter) {
 			io.WriteString(w, `{"format":9,"since":7,"cluster":"acme","nonce":"x"}`)
 		}), ours.client, nil, bootstrap.ErrVersion, "speaks version 9"},

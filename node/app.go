@@ -56,7 +56,7 @@ const (
 // certificates.
 var appName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 
-const appNameRule = "use 1 to 32 of a-z, 0-9 and -, and begin with a letter or digit"
+const appNameRule = "use 1 to 32 characters from a-z, 0-9 and -, and begin with a letter or digit"
 
 func (a App) quota() int64 { return cmp.Or(a.Quota, defaultAppQuota) }
 
@@ -79,9 +79,9 @@ func (c *Config) checkApps() error {
 			x, y := a.addr().Addr(), b.addr().Addr()
 			switch {
 			case a.Name == b.Name:
-				return refuse("Apps has "+a.Name+" twice", "the name says whose keys these are", "remove one, or give it another name")
+				return refuse("Apps has "+a.Name+" twice", "the name decides which keys an application gets", "remove one, or give it another name")
 			case a.Port != 0 && a.Port == b.Port && (x == y || x.IsUnspecified() || y.IsUnspecified()):
-				return refuse(fmt.Sprintf("Apps has port %d for both %s and %s", a.Port, b.Name, a.Name), "the port says which application calls", "give each a port of its own")
+				return refuse(fmt.Sprintf("Apps has port %d for both %s and %s", a.Port, b.Name, a.Name), "the node recognises an application by its port", "give each a port of its own")
 			}
 		}
 	}
@@ -96,15 +96,15 @@ func (c *Config) checkApp(a App) error {
 	case a.Port < 0 || a.Port > 65535:
 		return refuse(fmt.Sprintf("%sport %d", has, a.Port), "a port is 1 to 65535", "set another, such as 2379")
 	case a.Listen != "" && a.Port == 0:
-		return refuse(has+"an address to listen on, and no port", "only the port has an address", "set a port, or drop the address")
+		return refuse(has+"an address to listen on, and no port", "the address applies only to a port", "set a port, or drop the address")
 	case !a.addr().IsValid():
 		return refuse(fmt.Sprintf("%sthe address %q", has, a.Listen), "it takes an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
 	case a.Quota != 0 && a.Quota < minAppQuota:
-		return refuse(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the least is 64 KiB", "set a larger one, or none for 64 MiB")
+		return refuse(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the minimum is 64 KiB", "set a larger one, or none for 64 MiB")
 	case a.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
 		return refuse(has+"a group, and the sockets are in DataDir", "that directory stays closed to others", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
 	case a.Group != "" && a.Port != 0 && !a.public() && runtime.GOOS != "linux":
-		return refuse(has+"a group and a port on loopback", "only Linux tells whose connection it is", "drop one of the two")
+		return refuse(has+"a group and a port on loopback", "only Linux reports which user has opened a connection", "drop one of the two")
 	case a.public() && !c.TLS.isZero() && len(c.TLS.AllowedCNs) == 0:
 		return refuse(has+"a port for other machines, and TLS allows all common names", "the certificate of an application would make its holder a member",
 			"set AllowedCNs (tls.allowed_cns) on all nodes to the common names of the members")

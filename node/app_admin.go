@@ -116,8 +116,8 @@ func (n *Node) RemoveApp(ctx context.Context, name string, opts ...RemoveAppOpti
 		return fmt.Errorf("remove application %s: %w", name, err)
 	}
 	if !done {
-		return &Error{Problem: Problem{Code: "app-in-use", What: "application " + name + " was not removed", Why: "it has leases, so a program of it may still run and hold a lock",
-			Do: "end its programs and wait until peer app ls shows no leases; or end the leases too, with --force"}, Err: ErrApp}
+		return &Error{Problem: Problem{Code: "app-in-use", What: "application " + name + " was not removed", Why: "it has leases, so one of its programs may still run and hold a lock",
+			Do: "stop its programs and wait until peer app ls shows no leases; or revoke the leases too, with --force"}, Err: ErrApp}
 	}
 	return nil
 }
@@ -128,7 +128,7 @@ func (n *Node) RemoveApp(ctx context.Context, name string, opts ...RemoveAppOpti
 func (n *Node) AppCertificate(ctx context.Context, name string, opts ...AppCertificateOptions) (AppCertificate, error) {
 	lifetime := first(opts).For
 	if lifetime != 0 && lifetime < time.Minute {
-		return AppCertificate{}, &Error{Problem: Problem{Code: "app-cert", What: "a certificate cannot be valid for " + lifetime.String(), Why: "the least is a minute",
+		return AppCertificate{}, &Error{Problem: Problem{Code: "app-cert", What: "a certificate cannot be valid for " + lifetime.String(), Why: "the minimum is a minute",
 			Do: "ask for a longer time, or for none"}, Err: ErrApp}
 	}
 	if err := n.knowApp(ctx, name); err != nil {
@@ -140,7 +140,7 @@ func (n *Node) AppCertificate(ctx context.Context, name string, opts ...AppCerti
 	}
 	keys := n.identity.load().keys
 	if keys == nil {
-		return AppCertificate{}, &Error{Problem: Problem{Code: "app-cert", What: "this node makes no certificates", Why: "it uses those of a CA of your own",
+		return AppCertificate{}, &Error{Problem: Problem{Code: "app-cert", What: "this node makes no certificates", Why: "it uses certificates from your own CA",
 			Do: fmt.Sprintf("have that CA sign a client certificate with the common name %q", pki.AppRole(name, revocations))}, Err: ErrApp}
 	}
 	leaf, err := keys.MintApp(name, revocations, lifetime, time.Now())

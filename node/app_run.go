@@ -198,14 +198,14 @@ func (s *servedApp) keep() (problems []Problem) {
 	if s.port != nil {
 		if err := s.port.Open(); err != nil {
 			problems = append(problems, Problem{Code: "app-port", What: "the port of application " + s.Name + " cannot be opened", Why: err.Error(),
-				Do: "see who has it with ss -ltnp sport = :" + strconv.Itoa(s.Port) + ", and end that program, or change the port or its address in apps; the node tries again each second"})
+				Do: "see who has it with ss -ltnp sport = :" + strconv.Itoa(s.Port) + ", and stop that program, or change the port or its address in apps; the node tries again each second"})
 		}
 	}
 	switch s.world.Shortage() {
 	case appwall.OverQuota:
 		problems = append(problems, Problem{Code: "app-quota", What: "writes of application " + s.Name + " are refused",
-			Why: fmt.Sprintf("it has reached its quota of %d KiB; what it has overwritten or deleted counts for up to a minute", s.quota()>>10),
-			Do:  "delete keys of it, or raise its quota in apps and restart the node; peer app ls shows what it stores"})
+			Why: fmt.Sprintf("it has reached its quota of %d KiB; overwritten and deleted data still counts for up to a minute", s.quota()>>10),
+			Do:  "delete some of its keys, or raise its quota in apps and restart the node; peer app ls shows what it stores"})
 	case appwall.StoreFull:
 		problems = append(problems, Problem{Code: "app-space", What: "writes of application " + s.Name + " are refused",
 			Why: "three quarters of the database are in use, and the rest is kept for the cluster itself",

@@ -85,7 +85,7 @@ func (n *Node) closeClients(ctx context.Context) error {
 	go func() { given <- n.apps.close(ctx, n.callers) }()
 	err := n.client.Close(ctx)
 	if late := <-given; late != nil && ctx.Err() != nil {
-		n.log.Warn("what some callers hold ends with its leases: they have not closed their connections", "err", late)
+		n.log.Warn("some callers have not closed their connections; their holds expire with their leases", "err", late)
 	}
 	return err
 }

@@ -103,12 +103,12 @@ func (g *Guard) Take() (*Legacy, error) {
 		err = fmt.Errorf("%w: a process runs on %s", ErrInUse, g.dir.Path)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("look after the node: %w", err)
+		return nil, fmt.Errorf("guard the node: %w", err)
 	}
 	l, err := g.take(f)
 	if err != nil {
 		f.Close()
-		return nil, fmt.Errorf("look after the node: %w", err)
+		return nil, fmt.Errorf("guard the node: %w", err)
 	}
 	return l, nil
 }
@@ -135,7 +135,7 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 		return l, nil
 	}
 	if list.Life != was.Life {
-		return nil, fmt.Errorf("the list of leases in %s is not of the process that ended", g.dir.Path)
+		return nil, fmt.Errorf("the list of leases in %s does not belong to the process that ended", g.dir.Path)
 	}
 	s, err := g.dir.LoadState()
 	if err != nil {

@@ -17,7 +17,7 @@ func (n *Node) lookForGuard() *Problem {
 	if now || err != nil || !n.guarded {
 		return nil
 	}
-	return &Problem{Code: "guard-gone", What: "nobody looks after this program any more",
-		Why: "its peer guard has ended before it; if the program dies, what it holds is free when the TTL is over",
+	return &Problem{Code: "guard-gone", What: "this program is no longer guarded",
+		Why: "its peer guard has ended; if the program dies, its locks stay held until the TTL is over",
 		Do:  "restart the program under peer guard when it suits you"}
 }

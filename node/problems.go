@@ -44,8 +44,8 @@ func diagnose(f facts) []Problem {
 		ps = append(ps, f.files...)
 	}
 	if f.holders != nil && f.phase != Stopped {
-		add(Problem{Code: "restore-waits", What: "nothing is served until " + f.holders.UTC().Format(time.RFC3339), Why: "data are being restored, and somebody may hold a lock of the old data until then",
-			Do: "wait; or restart the node, which has its old data then, end all programs that use it, and restore with --no-wait"})
+		add(Problem{Code: "restore-waits", What: "nothing is served until " + f.holders.UTC().Format(time.RFC3339), Why: "data is being restored, and somebody may hold a lock of the old data until then",
+			Do: "wait; or restart the node to get its old data back, stop all programs that use it, and restore with --no-wait"})
 	}
 	if p, ok := f.noQuorum(); ok {
 		add(p)
@@ -56,10 +56,10 @@ func diagnose(f facts) []Problem {
 	}
 	if f.running && f.phase != Stopped && f.member.SpaceLow {
 		p := Problem{Code: "space-low", What: "writes are refused on this node",
-			Why: fmt.Sprintf("the disk of its data directory has %d MiB free, under the guard of %d MiB; etcd would end when its log cannot be written", f.member.FreeBytes>>20, int64(minFreeBytes)>>20),
+			Why: fmt.Sprintf("the disk of its data directory has %d MiB free, less than the reserve of %d MiB; etcd would end when its log cannot be written", f.member.FreeBytes>>20, int64(minFreeBytes)>>20),
 			Do:  "free space on that disk: df -h shows it; writes go on by themselves then"}
 		if f.member.FreeBytes >= minFreeBytes*9/8 {
-			p.Why = fmt.Sprintf("the disk of its data directory has space, but its inodes are nearly used up: %d more files can be made; etcd would end when its log cannot have another", f.member.FreeFiles)
+			p.Why = fmt.Sprintf("the disk of its data directory has space, but its inodes are nearly used up: %d more files can be made; etcd would end when it cannot create another log file", f.member.FreeFiles)
 			p.Do = "remove files on that disk, however small: df -i shows it; writes go on by themselves then"
 		}
 		add(p)
@@ -78,17 +78,17 @@ func diagnose(f facts) []Problem {
 			Do: fmt.Sprintf("run etcdctl --endpoints %s endpoint hashkv on each node; on the one that differs: peer join --give-up-data; it gets a copy of the data, and writes go on by themselves", problem.Word((&url.URL{Scheme: "unix", Path: f.socket}).String()))})
 	}
 	if f.ttl < f.leastTTL {
-		add(Problem{Code: "ttl-lengthened", What: fmt.Sprintf("what a dead process held is free after %v, not after the TTL of %v", f.leastTTL, f.ttl), Why: "etcd keeps no lease for less than 1.5 election time-outs",
+		add(Problem{Code: "ttl-lengthened", What: fmt.Sprintf("the locks of a dead process are freed after %v, not after the TTL of %v", f.leastTTL, f.ttl), Why: "an etcd lease lasts at least 1.5 election timeouts",
 			Do: fmt.Sprintf("set TTL to %v or more, or leave Timing at its default", f.leastTTL)})
 	}
 	if f.now.Before(earliest) {
 		add(Problem{Code: "clock-wrong", What: "the clock of this machine shows " + f.now.UTC().Format("2006-01-02"), Why: "it was not set since the machine lost power", Do: "set the clock or start a time service; nothing here waits for it"})
 	}
 	if !f.certEnd.IsZero() && !f.now.Before(f.certEnd) {
-		add(Problem{Code: "cert-expired", What: "this member's certificate ended on " + f.certEnd.UTC().Format(time.RFC3339), Why: "it could not be renewed, or the clock jumped", Do: "look for \"renew certificates\" in the log, and check the clock"})
+		add(Problem{Code: "cert-expired", What: "this member's certificate expired on " + f.certEnd.UTC().Format(time.RFC3339), Why: "it could not be renewed, or the clock jumped", Do: "look for \"renew certificates\" in the log, and check the clock"})
 	}
 	if f.rigid && f.driver != nil && f.phase != Stopped {
-		add(Problem{Code: "no-redirect", What: "if all machines get other addresses at once, they will not find each other", Why: "this program is linked with etcd " + f.member.Version + ", which keeps its connections where this library does not find them",
+		add(Problem{Code: "no-redirect", What: "if all machines get other addresses at once, they will not find each other", Why: "this program is linked with etcd " + f.member.Version + ", in which this library cannot find the connections between members",
 			Do: "link the version of go.etcd.io/etcd/server/v3 that this library's go.mod names; until then, change the addresses of one machine at a time"})
 	}
 	if f.address != nil && f.phase != Stopped {

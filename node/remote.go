@@ -247,7 +247,7 @@ func hungUp(err error) bool {
 // ended is the error for a connection that broke before the whole answer was there.
 func (r Remote) ended(err error) error {
 	return socketProblem("the node on "+cmp.Or(r.Socket, usualSocket())+" ended before it answered", "it is being stopped or restarted",
-		"wait for it with peer wait-ready, and ask again; if this was to change something, see first whether it did", errors.Join(ErrSocket, err))
+		"wait for it with peer wait-ready, and ask again; if the request changes something, check first whether it took effect", errors.Join(ErrSocket, err))
 }
 
 // decode reads the answer into v.
@@ -272,14 +272,14 @@ func (r Remote) unknown(ctx context.Context, path string) error {
 				Why: "it does not know " + path, Do: "restart it, if this version is installed there (systemctl restart peer); until then use the program that it was started with"}}
 		}
 	}
-	return socketProblem("what answers on "+r.Socket+" is no control socket", "it does not know "+path, "name the node's peer.sock; etcd.sock beside it is for etcdctl", ErrSocket)
+	return socketProblem("what answers on "+r.Socket+" is not a control socket", "it does not know "+path, "name the node's peer.sock; etcd.sock beside it is for etcdctl", ErrSocket)
 }
 
 // unreachable explains why there is no connection.
 func (r Remote) unreachable(err *net.OpError) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return socketProblem("this user may not use "+r.Socket, err.Err.Error()+": the socket is for the user of the node, and for a group if its configuration names one",
-			"use it as that user or as root, or set socket_group for the node and be in that group; for the socket of an application, its group in apps", errors.Join(ErrSocket, err))
+			"use it as that user or as root, or set socket_group for the node and be in that group; for the socket of an application, set its group in apps", errors.Join(ErrSocket, err))
 	}
 	return socketProblem("no node answers on "+r.Socket, err.Err.Error(), "start one with peer dev or peer run (systemctl start peer, where systemd runs it), or name its socket with --socket or PEER_SOCKET", errors.Join(ErrSocket, err))
 }

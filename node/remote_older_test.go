@@ -29,7 +29,7 @@ func TestRemoteOfOlderNode(t *testing.T) {
 	}{
 		{"a node of an older version", older, false, "is of an older version", "restart it"},
 		{"a node that ends", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), true, "ended before it answered", "peer wait-ready"},
-		{"etcd", http.NotFoundHandler(), true, "is no control socket", "name the node's peer.sock"},
+		{"etcd", http.NotFoundHandler(), true, "is not a control socket", "name the node's peer.sock"},
 	} {
 		l, err := net.Listen("unix", filepath.Join(dir, fmt.Sprint(i)))
 		if err != nil {

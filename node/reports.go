@@ -40,7 +40,7 @@ var reported = []string{"session_lost", "lock_acquired", "lock_released", "lock_
 func (n *Node) serveReport(w http.ResponseWriter, r *http.Request) {
 	var told report
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<20)).Decode(&told); err != nil {
-		refuseReport(w, "the body is no report of events", err.Error())
+		refuseReport(w, "the body is not a report of events", err.Error())
 		return
 	}
 	if len(told.Events) > reportsMost {
@@ -49,7 +49,7 @@ func (n *Node) serveReport(w http.ResponseWriter, r *http.Request) {
 	}
 	for _, e := range told.Events {
 		if !slices.Contains(reported, e.Type) {
-			refuseReport(w, fmt.Sprintf("%q is no event that a program may report", e.Type), "the node tells all others itself")
+			refuseReport(w, fmt.Sprintf("%q is not an event that a program may report", e.Type), "the node reports all other events itself")
 			return
 		}
 	}

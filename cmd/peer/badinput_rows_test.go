@@ -114,12 +114,12 @@ func badRows() []badRow {
 					b.conf["join"] = list(s.boxes[0].addr(), s.boxes[1].addr())
 				}
 			}},
-		{name: "loopback beside another address", exit: 78, spoil: with("10.77.0.1:4780"), what: "loopback address {a} beside 10.77.0.1:4780", why: "another machine for each that reads it", do: "ip -brief address"},
+		{name: "loopback beside another address", exit: 78, spoil: with("10.77.0.1:4780"), what: "loopback address {a} beside 10.77.0.1:4780", why: "a different machine on each node", do: "ip -brief address"},
 		{name: "loopback advertised to others", exit: 78, spoil: after(set("join", list("10.77.0.1", "10.77.0.2")), set("advertise", "127.0.0.1")),
 			what: "own address 127.0.0.1 cannot be used", why: "the join list has 10.77.0.1: … cannot reach this one's loopback", do: "set advertise to the address"},
 		{name: "link-local join address", exit: 78, spoil: set("join", list("fe80::1%eth0", "fe80::2%eth0")), what: `"fe80::1%eth0" cannot be used`, why: "one link only", do: "static, DHCP or unique local"},
-		{name: "one join address twice", exit: 78, spoil: func(s *scene) { with(s.boxes[0].addr())(s) }, what: "names {a} twice", why: "another machine", do: "remove one of the two"},
-		{name: "this machine twice", exit: 78, spoil: func(s *scene) { with(fmt.Sprintf("[::1]:%d", s.boxes[0].port))(s) }, what: "{a} and [::1]: … are both this machine", why: "another machine", do: "remove one of the two"},
+		{name: "one join address twice", exit: 78, spoil: func(s *scene) { with(s.boxes[0].addr())(s) }, what: "names {a} twice", why: "a different machine", do: "remove one of the two"},
+		{name: "this machine twice", exit: 78, spoil: func(s *scene) { with(fmt.Sprintf("[::1]:%d", s.boxes[0].port))(s) }, what: "{a} and [::1]: … are both this machine", why: "a different machine", do: "remove one of the two"},
 		{name: "unknown key", exit: 78, spoil: set("clutser", "acme"), what: "peer.yaml: … unknown key \"clutser\"", why: "the nearest is cluster", do: "config check"},
 		{name: "value of the wrong type", exit: 78, spoil: set("voters", "three"), what: "peer.yaml: … voters is \"three\"", why: "a whole number", do: "voters: 3"},
 		{name: "unknown variable", exit: 78, spoil: func(s *scene) { s.boxes[0].env = []string{"PEER_CLUTSER=acme"} }, what: "unknown variable PEER_CLUTSER", why: "the nearest is PEER_CLUSTER", do: "unset PEER_CLUTSER"},

@@ -198,7 +198,7 @@ func TestCheckRefuses(t *testing.T) {
 		{several, "<nil>"},
 		{several + "advertise: gw-a\n", `the own address "gw-a" cannot be used`},
 		{several + "advertise: 127.0.0.1\n", "the own address 127.0.0.1 cannot be used"},
-		{several + "listen: fe80::1\n", "the listen address fe80::1 cannot be told to others"},
+		{several + "listen: fe80::1\n", "the listen address fe80::1 cannot be advertised to other nodes"},
 		{several + "ports: {gossip: 4780, rpc: 4780}\n", "the gossip port and the cluster RPC port are both 4780"},
 		{several + "ports: {gossip: 4780, raft: 70000}\n", "the raft port cannot be 70000"},
 		{several + "timing: {tick: 12.5ms, election: 1s}\n", "timing is 12.5ms and 1s"},
