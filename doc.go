@@ -23,6 +23,6 @@
 //   - [github.com/quorate/quorate/bootstrap]: who this process is, and how it
 //     gets into a cluster.
 //
-// Each foreign giant is known by exactly one package, leaves do not know each
-// other, and node joins them; a test holds the direction.
+// Each large dependency is imported by exactly one package. The lower packages do not import each
+// other, and node joins them. A test checks these rules.
 package quorate

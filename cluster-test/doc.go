@@ -1,5 +1,5 @@
-// Package clustertest is a module of its own: what proves Quorate from outside,
-// and would burden the module of a user (README.md says how to run it).
+// Package clustertest is a module of its own: it checks Quorate from outside, with dependencies
+// that would burden a user's module (README.md says how to run it).
 //
 //   - mutants: every safety sentence has a named change that must turn a named
 //     test red (mutants.txt of its package); the runner makes each change and looks.

@@ -48,14 +48,14 @@ type Config struct {
 	Pace      time.Duration // the longest time that a client rests between two operations
 }
 
-// What follows on standard input: a word that it repeats when that is done. The
-// end of input ends the program.
+// Later lines of standard input are commands of one word. The program repeats the word when it is
+// done. The end of input ends the program.
 const (
 	Rest   = "rest"   // no new work is begun, and what was begun is over
 	Settle = "settle" // with all at rest and no fault left: what must be so at last
 )
 
-// Process is the name of this life in histories.
+// Process is the name of this process in histories.
 func (c Config) Process() string { return fmt.Sprint(c.Node, ".", c.Life) }
 
 // Data is where the node has its data. A disk may be mounted there.
@@ -86,7 +86,7 @@ func Main() {
 	os.Exit(0)
 }
 
-// An app is one life of the application.
+// An app is one process of the application.
 type app struct {
 	Config
 	node     *node.Node
@@ -163,10 +163,10 @@ func run(in io.Reader, out io.Writer) (err error) {
 	return errors.Join(err, a.node.Close(), a.rec.Close())
 }
 
-// patience is for what takes a second where there is no fault and time to spare.
+// patience bounds steps that take a second on an idle machine without faults.
 const patience = 2 * time.Minute
 
-// TTL of the application's leases: past it, what a dead process held is free.
+// TTL of the application's leases. After that time, the locks of a dead process are free.
 const TTL = 3 * time.Second
 
 func (a *app) serve(lines *bufio.Scanner, out io.Writer) error {
@@ -217,8 +217,8 @@ func (a *app) serve(lines *bufio.Scanner, out io.Writer) error {
 	return lines.Err()
 }
 
-// watchAnswers records when a majority did not answer this process in time for its leases,
-// whoever was at fault: the machine may be busy.
+// watchAnswers records when a majority did not answer this process in time for its leases. The
+// cause may be a fault, or a busy machine.
 func (a *app) watchAnswers(end <-chan struct{}) {
 	const long = TTL / 3
 	t := time.NewTicker(long / 2)
@@ -239,8 +239,8 @@ func (a *app) watchAnswers(end <-chan struct{}) {
 	}
 }
 
-// watchStalls records when this process was not run, whoever was at fault: only
-// then may a context end late.
+// watchStalls records when this process was not scheduled, for whatever reason. Only then may a
+// context end late.
 func (a *app) watchStalls(end <-chan struct{}) {
 	const long = 100 * time.Millisecond
 	tick := long / 10

@@ -60,8 +60,8 @@ func (s *assignments) serve(ctx context.Context) {
 
 func (s *assignments) even() bool { return s.Seed%2 == 0 }
 
-// tend works on a key until that is another's, or something fails. Then it takes a while to end. Who
-// is careless does not look whether the key is still locked.
+// tend works on a key until the key moves to another instance, or something fails. Then it takes a
+// while to end. A careless worker does not check whether the key is still locked.
 func (s *assignments) tend(mine context.Context, me *offer, key string, h *recipes.Held, since int64) error {
 	name, careless := lockOf(key), rand.N(2) == 0
 	s.rec.Note(history.Op{Kind: judge.Acquire, Name: name, Fence: h.Fence(), Call: since, Result: history.OK})
@@ -78,8 +78,8 @@ func (s *assignments) tend(mine context.Context, me *offer, key string, h *recip
 	return errors.New("not this time")
 }
 
-// afterFaults checks that somebody works on every key. The second time everybody has ended that,
-// and it records what is left.
+// afterFaults checks that somebody works on every key. At the second call all processes have
+// stopped their work, and it records what is left.
 func (s *assignments) afterFaults(ctx context.Context) error {
 	if s.settled {
 		return s.left(ctx)

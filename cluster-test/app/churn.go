@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Churn, with a number of MiB behind it, makes the process use all processors to
-// replace a heap of that size with new objects, until it ends.
+// Churn, followed by a number of MiB, makes the process use all processors to replace a heap of
+// that size with new objects, until it ends.
 const Churn = "churn "
 
 // A knot is a KiB that the garbage collector has to look at.

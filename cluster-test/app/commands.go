@@ -23,8 +23,8 @@ const (
 	DaemonArg = "app-daemon" // the application, in the background
 )
 
-// commands: each process has the commands of peer that run a program while they hold something. That
-// program and its child, which has a session of its own, record until when they are at work.
+// commands: each process runs the commands of peer that run a program while they hold something.
+// That program and its child, which has a session of its own, record how long they keep working.
 type commands struct{ *app }
 
 func newCommands(a *app) use { return commands{a} }
@@ -71,7 +71,7 @@ func (c commands) run(ctx context.Context, args ...string) error {
 	return cmd.Run()
 }
 
-// afterFaults: a command gets its lock, whatever became of earlier ones.
+// afterFaults: a command gets its lock, whatever happened to earlier commands.
 func (c commands) afterFaults(ctx context.Context) error { return c.run(ctx, wrappers[0]...) }
 
 // labour is the program that the commands run, or its child.

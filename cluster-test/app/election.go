@@ -20,8 +20,8 @@ const (
 	longElections   = 3  // for those who lead for long, under Run, and who are observed
 )
 
-// elections: a few candidates of each process lead for a moment; others stand for
-// as long as the program runs, and give way when another is to lead.
+// elections: a few candidates of each process lead for a moment; others campaign for as long as the
+// program runs, and resign when another should lead.
 type elections struct {
 	*app
 	campaigns atomic.Int64

@@ -47,7 +47,7 @@ func newFleet(a *app) use {
 func (f *fleet) work(ctx context.Context) {
 	var clients sync.WaitGroup
 	defer clients.Wait()
-	// The more machines there are, the longer each rests: together they do about as much.
+	// The more machines there are, the longer each pauses, so the total load stays about the same.
 	rest := time.Duration(f.Machines) * 100 * time.Millisecond
 	again := func(rest time.Duration, do func(*rand.Rand)) {
 		clients.Go(func() {
@@ -123,7 +123,8 @@ func (f *fleet) take(ctx context.Context) {
 	}
 }
 
-// afterFaults empties the queue. The second time all have done that, and it records what is left.
+// afterFaults empties the queue. At the second call all processes have done that, and it records
+// what is left.
 func (f *fleet) afterFaults(ctx context.Context) error {
 	if f.settled {
 		return errors.Join(f.registry.afterFaults(ctx), f.assigned.left(ctx))

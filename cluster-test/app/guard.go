@@ -10,7 +10,7 @@ import (
 // GuardArg makes a program that calls Main the guard of the data directory that follows.
 const GuardArg = "app-guard"
 
-// guard frees what the application held, which is dead, and had started nothing.
+// guard frees the locks of the dead application, which had started no children.
 func guard(dir string) error {
 	g := node.NewGuard(dir)
 	defer g.Close()

@@ -12,9 +12,9 @@ import (
 )
 
 // hold is what the holder of a lock or a leadership does: it reads the counter
-// that the lock protects, and adds one to what it remembers until keep is over. It
-// looks at itself each time, and stops when it is not valid. Who is careless goes
-// on all the same: then the fence alone must do.
+// that the lock protects, and keeps incrementing it until keep is over. It checks Valid before each
+// write, and stops when that is false. A careless holder goes on anyway; then only the fence
+// protects the counter.
 func (a *app) hold(ctx context.Context, name string, client int, h *recipes.Held, keep time.Duration, careless bool) {
 	mine := h.Context(ctx)
 	until := time.Now().Add(keep)

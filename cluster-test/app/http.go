@@ -23,7 +23,7 @@ type caller struct {
 
 func newCaller(a *app) caller { return caller{a, &http.Client{Transport: web.Unix(a.node.Socket())}} }
 
-// A line is one of an answer that lasts.
+// A line is one line of a long-lived answer.
 type line struct {
 	Event, Hold, Code, Why string
 	Fence                  int64
@@ -93,8 +93,8 @@ func (c caller) follow(ctx context.Context, path string, read func(line) bool) e
 	return lines.Err()
 }
 
-// answered is what an answer says of whether the request took effect. A status that no fault explains
-// is Wrong.
+// answered reads from an answer whether the request took effect. A status that no fault explains is
+// Wrong.
 func answered(err error) (history.Result, string) {
 	r, refused := err.(*refusal)
 	switch {

@@ -94,8 +94,8 @@ func (l httpLocks) take(wait context.Context, path string) (*hold, error) {
 	return nil, err
 }
 
-// once holds one time. It ends by DELETE, or by closing the connection. Some long holders close it and
-// write on, as behind a proxy that has broken: then the fence alone must do.
+// once holds one time. It ends by DELETE, or by closing the connection. Some long holders close it
+// and keep writing, as if a proxy had failed. Then only the fence protects the counter.
 func (l httpLocks) once(ctx context.Context, client int, path string, keep time.Duration, r *rand.Rand) {
 	wait, cancel := context.WithTimeout(ctx, 100*time.Millisecond+upTo(r, time.Second)+keep)
 	defer cancel()

@@ -64,8 +64,8 @@ func (q *httpQueues) enqueue(ctx context.Context, key string) {
 	}
 }
 
-// consume takes items until ctx ends. It puts off one in twenty, and closes its connection at one in five
-// hundred: these come again.
+// consume takes items until ctx ends. It postpones one item in twenty, and closes its connection at
+// one in five hundred. Those items are delivered again.
 func (q *httpQueues) consume(ctx context.Context) {
 	for ; ctx.Err() == nil; sleep(ctx, 50*time.Millisecond) {
 		err := q.follow(ctx, fmt.Sprint("/v1/queues/", httpQueue, "/consumers?max=", queueBatch), func(l line) bool {

@@ -24,7 +24,7 @@ const (
 )
 
 // tree: clients of all processes write and delete keys below a prefix, and each process
-// adds up what its copy tells of them.
+// adds up the changes that its copy reports.
 type tree struct{ *kv }
 
 func newTree(a *app) use { return tree{newKV(a).(*kv)} }
@@ -70,7 +70,8 @@ func (k tree) once(ctx context.Context, client int, r *rand.Rand) {
 	}
 }
 
-// follow adds up what the copy tells until ctx ends. It is slower than the changes are.
+// follow adds up the changes that the copy reports until ctx ends. It is slower than the changes
+// are.
 func (k tree) follow(ctx context.Context) {
 	k.until(ctx, func(recipes.Freshness) bool { return false })
 }
@@ -102,7 +103,7 @@ func (k tree) until(ctx context.Context, over func(recipes.Freshness) bool) {
 	}
 }
 
-// stored records what the store had at a revision, unless that is forgotten.
+// stored records what the store had at a revision, unless that revision was compacted.
 func (k tree) stored(ctx context.Context, at int64) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

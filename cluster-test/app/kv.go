@@ -52,8 +52,7 @@ func (k *kv) work(ctx context.Context) {
 	}
 }
 
-// key is mostly one of now, which all processes agree on, and at times one of
-// before.
+// key mostly returns a current key, on which all processes agree, and sometimes an older one.
 func key(r *rand.Rand) string {
 	window := history.Now() / int64(kvWindow)
 	if r.IntN(10) == 0 {
@@ -64,8 +63,7 @@ func key(r *rand.Rand) string {
 
 func (k *kv) value() string { return fmt.Sprint(k.Process(), "/", k.values.Add(1)) }
 
-// once does one thing to a key. What it says of it is described at the kinds of
-// judge.KV.
+// once does one operation on a key. The kinds of judge.KV describe what it records.
 func (k *kv) once(ctx context.Context, client int, r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -134,7 +132,7 @@ func (k *kv) swap(ctx context.Context, o history.Op, found string) {
 	k.done(o, err)
 }
 
-// done ends an operation. An error says nothing of whether a write took effect.
+// done ends an operation. An error does not say whether a write took effect.
 func (k *kv) done(o history.Op, err error) {
 	o.Result = history.OK
 	if err != nil {

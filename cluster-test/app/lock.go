@@ -23,7 +23,7 @@ const (
 )
 
 // locks: in each process two clients hold for long, so that a fault always meets
-// a holder and those who wait for it; the others hold for a moment.
+// a holder and those who wait for it; the other clients hold for a moment.
 type locks struct{ *app }
 
 func newLocks(a *app) use { return locks{a} }
@@ -48,7 +48,7 @@ func (l locks) work(ctx context.Context) {
 	}
 }
 
-// once takes a lock one time, in one of the ways there are.
+// once takes a lock one time, by one of the possible calls.
 func (l locks) once(ctx context.Context, client int, name string, keep time.Duration, r *rand.Rand) {
 	ttl := TTL - time.Second*time.Duration(client%2)
 	m := l.node.Mutex(name, recipes.LockOptions{TTL: ttl})
@@ -81,8 +81,8 @@ func (l locks) afterFaults(ctx context.Context) error {
 	return nil
 }
 
-// outcome is what an error says of whether the operation took effect. An error
-// that no fault explains is Wrong.
+// outcome reads from an error whether the operation took effect. An error that no fault explains is
+// Wrong.
 func (a *app) outcome(err error) (history.Result, string) {
 	switch {
 	case err == nil:

@@ -53,8 +53,8 @@ func (m *members) look(ctx context.Context) error {
 
 func id(n uint64) string { return strconv.FormatUint(n, 16) }
 
-// afterFaults compares the data by a checksum at one revision, at which the first to
-// come writes a key.
+// afterFaults compares the data by a checksum at one revision. The first process to get here fixes
+// that revision by writing a key.
 func (m *members) afterFaults(ctx context.Context) error {
 	if err := m.look(ctx); err != nil {
 		return err

@@ -22,7 +22,7 @@ const ProofTTL = 6 * time.Second
 
 // proofs keeps two leases alive at the same pace: one as the recipes do, by a
 // linearizable read and a keep-alive, and one by the keep-alive alone. It records
-// which renewals were taken for good, and in which raft term they were answered.
+// which renewals were accepted as valid, and in which raft term they were answered.
 type proofs struct{ *app }
 
 func newProofs(a *app) use { return proofs{a} }
@@ -67,7 +67,7 @@ func (p proofs) session(ctx context.Context) error {
 	return nil
 }
 
-// alone is the loop of clientv3's users: what the server answers is believed.
+// alone renews the lease as users of clientv3 do: it trusts each answer of the server.
 func (p proofs) alone(ctx context.Context) {
 	c := p.node.Etcd()
 	for ctx.Err() == nil {
@@ -94,9 +94,8 @@ func (p proofs) alone(ctx context.Context) {
 	}
 }
 
-// short keeps a lease that a leader which is stopped for long takes for expired
-// when it wakes, and records when the lease is gone although it was renewed in
-// time.
+// short keeps a short lease alive. A leader that was stopped for long considers it expired when it
+// wakes. short records if the lease is gone although it was renewed in time.
 func (p proofs) short(ctx context.Context) {
 	const ttl = 2 * time.Second // the shortest there is
 	c := p.node.Etcd()

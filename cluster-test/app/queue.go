@@ -89,8 +89,8 @@ func lane(queue, key string) string {
 // enqueued is an item and its Receipt.Ref, which is empty unless it is known to be there.
 type enqueued struct{ item, ref string }
 
-// enqueue puts an item into the queue that no other is like. With an ID it is safe
-// to repeat, and is until it is known to be there.
+// enqueue puts a unique item into the queue. With an ID, it repeats the call until the item is
+// known to be there.
 func (q *queues) enqueue(ctx context.Context, queue *recipes.Queue[string], name string, o recipes.ItemOptions, withID bool, needs ...enqueued) enqueued {
 	item := fmt.Sprint(q.Process(), "/", q.items.Add(1))
 	if withID {
@@ -134,8 +134,8 @@ func (q *queues) receive(ctx context.Context, queue *recipes.Queue[string], name
 	}
 }
 
-// consume handles items without a word on whether they were settled in time. One
-// in ten fails, and comes again.
+// consume handles items, and does not learn whether they were settled in time. One in ten fails,
+// and comes again.
 func (q *queues) consume(ctx context.Context) {
 	err := q.jobs.Consume(ctx, handlers, func(ctx context.Context, d *recipes.Delivery[string]) error {
 		q.delivered("jobs", d)

@@ -20,9 +20,8 @@ const (
 	passing  = 4 // clients of a process whose instances come and go
 )
 
-// registry: each process offers each service for as long as it lives, and changes
-// what it says of itself again and again; other instances come and go. All look
-// at their copies all the time.
+// registry: each process offers each service for as long as it lives, and keeps changing its
+// metadata; other instances come and go. All look at their copies all the time.
 type registry struct {
 	*app
 	lasting []*offer

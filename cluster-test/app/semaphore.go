@@ -30,7 +30,7 @@ const (
 func semName(i int) string { return fmt.Sprint("sem/", i) }
 func rwName(i int) string  { return fmt.Sprint("rw/", i) }
 
-// Limit is how much there is of what semaphores use, before anybody changes it.
+// Limit is the initial limit of the semaphores.
 func Limit(name string) int64 {
 	if strings.HasPrefix(name, "rw/") {
 		return rwLimit
@@ -83,7 +83,7 @@ func (s semaphores) rw(ctx context.Context, client int, keep time.Duration, r *r
 	}
 }
 
-// share takes something, looks at itself while it has it, and gives it back.
+// share acquires a semaphore or a lock, checks Valid while it holds it, and releases it.
 func (s semaphores) share(ctx context.Context, client int, name string, weight int64, keep time.Duration, r *rand.Rand, take func(context.Context) (*recipes.Held, error)) {
 	wait, cancel := context.WithTimeout(ctx, 100*time.Millisecond+upTo(r, time.Second)+keep)
 	defer cancel()

@@ -26,9 +26,9 @@ const (
 // A conf is what is set. Its ID names it in histories.
 type conf struct{ ID string }
 
-// settings: clients of all processes change a few settings in each of the ways there
-// are, and look at their copies. Each process also has one whose keys it deletes again
-// and again, and all processes look at those.
+// settings: clients of all processes change a few settings by all possible calls, and look at their
+// copies. Each process also has one whose keys it deletes again and again, and all processes look
+// at those.
 type settings struct {
 	*app
 	shared  []*setting.Setting[conf]
@@ -126,8 +126,8 @@ func (s *settings) once(ctx context.Context, client int, name string, c *setting
 	}
 }
 
-// changed ends a change. With a version beside ctx's error it was made, and this
-// process may not show it yet.
+// changed ends a change. If it returned a version together with ctx's error, the change was made,
+// but this process may not show it yet.
 func (s *settings) changed(o history.Op, err error) {
 	switch {
 	case errors.Is(err, setting.ErrChanged):
@@ -148,7 +148,7 @@ func (s *settings) look(client int, name string, c *setting.Setting[conf]) {
 	s.saw(o, now, err)
 }
 
-// saw records what a process shows. While that is not known there is an error beside it.
+// saw records what a process shows. While the value is not known, it comes with an error.
 func (s *settings) saw(o history.Op, now setting.Version[conf], err error) {
 	o.N, o.Item, o.Result = now.Number, now.Value.ID, history.OK
 	if err != nil {
@@ -160,7 +160,8 @@ func (s *settings) saw(o history.Op, now setting.Version[conf], err error) {
 	s.rec.Note(o)
 }
 
-// follow records what the setting's watch yields. Each is of some time since the one before.
+// follow records what the setting's watch yields. Each value was current at some time after the
+// previous one.
 func (s *settings) follow(ctx context.Context, client int, name string, c *setting.Setting[conf]) {
 	since := history.Now()
 	for now, err := range c.Watch(ctx) {
@@ -178,7 +179,7 @@ func (s *settings) stare(ctx context.Context, name string, c *setting.Setting[co
 	}
 }
 
-// empty sets a setting, and deletes its keys as nobody should.
+// empty sets a setting, and then deletes its keys directly, which no program should do.
 func (s *settings) empty(ctx context.Context, name string, c *setting.Setting[conf]) {
 	r := rand.New(rand.NewPCG(s.Seed, uint64(s.Life)))
 	for ctx.Err() == nil {

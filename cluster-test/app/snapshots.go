@@ -19,7 +19,7 @@ const (
 )
 
 // snapshots: each process takes one now and then, beside those that its node takes by
-// itself, and reads all that there are.
+// itself, and reads all existing snapshots.
 type snapshots struct{ *app }
 
 func newSnapshots(a *app) use { return snapshots{a} }

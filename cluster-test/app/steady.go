@@ -18,13 +18,13 @@ const (
 	steadyTTL   = 5 * time.Second       // of those locks' leases
 )
 
-// Own is what the names of locks begin with that only one process wants. It holds
-// its own for as long as it runs, on a lease with the default TTL.
+// Own is the name prefix of locks that only one process wants. Each process holds its own lock for
+// as long as it runs, on a lease with the default TTL.
 const Own = "own/"
 
-// steady is a light load that shows in the history how long a fault is felt: each
-// process begins a write every few milliseconds, whatever became of those before,
-// watches all writes, and holds and waits for locks.
+// steady is a light load that shows in the history how long a fault delays the work. Each process
+// begins a write every few milliseconds, without waiting for earlier ones. It also watches all
+// writes, and holds and waits for locks.
 type steady struct {
 	*kv
 	locks *app

@@ -64,8 +64,8 @@ func (ts *topics) work(ctx context.Context) {
 	}
 }
 
-// publish adds a message that no other is like. With an ID it is safe to repeat, and is repeated until
-// it is known to be there.
+// publish adds a unique message. With an ID it is safe to repeat, and is repeated until it is known
+// to be there.
 func (ts *topics) publish(ctx context.Context, t topic, withID, effect bool) {
 	value := fmt.Sprint(ts.Process(), "/", ts.messages.Add(1))
 	var o recipes.PublishOptions
@@ -118,7 +118,7 @@ func (ts *topics) follow(ctx context.Context, t topic) {
 
 func effectsOf(t topic) string { return "topic-effects/" + t.name + "/" }
 
-// subscribe stands for all named subscribers until ctx ends.
+// subscribe runs all named subscribers until ctx ends.
 func (ts *topics) subscribe(ctx context.Context, t topic, slowly bool) {
 	var subscribers sync.WaitGroup
 	defer subscribers.Wait()

@@ -28,8 +28,8 @@ func (k *kv) begin(ctx context.Context) {
 	}
 }
 
-// watch sees all that happens to the keys. Whenever the watch ends it goes on
-// behind the last event that it saw.
+// watch sees all that happens to the keys. Whenever the watch ends it resumes after the last event
+// that it saw.
 func (k *kv) watch(ctx context.Context, client int) {
 	for ctx.Err() == nil {
 		k.follow(ctx, client, 0)
@@ -45,8 +45,8 @@ func (k *kv) follow(ctx context.Context, client int, until int64) error {
 	return err
 }
 
-// resume watches for a moment from a revision of before, again and again: what
-// was, and then what is.
+// resume repeatedly watches for a moment from an old revision. So it sees past events, and then new
+// ones.
 func (k *kv) resume(ctx context.Context, client int) {
 	r := rand.New(rand.NewPCG(k.Seed, uint64(k.Life)))
 	for ctx.Err() == nil {
@@ -60,8 +60,8 @@ func (k *kv) resume(ctx context.Context, client int) {
 	}
 }
 
-// see watches from one revision until another, or until it cannot, and returns the
-// revision behind the last that it saw.
+// see watches from one revision until another, or until it cannot, and returns the revision after
+// the last one that it saw.
 func (k *kv) see(ctx context.Context, client int, from, until int64) (next int64, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -57,7 +57,7 @@ type Result struct {
 	Dir    string // the machines' logs and state
 }
 
-// errOpen is wrapped by what is the product's fault.
+// errOpen is wrapped by errors that are the product's fault.
 var errOpen = errors.New("a first boot comes to the end that it must")
 
 // Run does what follows from the seed, in dir, with that peer binary. An error
@@ -105,7 +105,7 @@ func (b *boot) do(step func() error) {
 	}
 }
 
-// note takes down what the run does, for people.
+// note logs what the run does, for people.
 func (b *boot) note(format string, args ...any) {
 	fmt.Fprintf(&b.notes, "%s %7.3f s  %s\n", time.Now().Format("15:04:05.000"), time.Since(b.began).Seconds(), fmt.Sprintf(format, args...))
 }
@@ -146,7 +146,7 @@ func (m *machine) join(from, to int) string {
 	return m.Config["join"]
 }
 
-// sleep waits as long as chance wants, up to most.
+// sleep waits for a random time, up to most.
 func (b *boot) sleep(most time.Duration) {
 	b.do(func() error {
 		select {
@@ -196,7 +196,7 @@ func (b *boot) links(f func(from, to int)) {
 	}
 }
 
-// form waits until all is as it must be, with nothing in the way from now on.
+// form waits for the expected state. No faults happen from now on.
 func (b *boot) form() {
 	b.do(func() error {
 		b.note("nothing is in the way any more")
@@ -232,7 +232,7 @@ func (b *boot) look() {
 
 const written = "boots" // the key that each cluster gets
 
-// write writes through each cluster what must stay.
+// write writes a key to each cluster, which must survive.
 func (b *boot) write() {
 	for _, n := range b.seen.Nodes {
 		if n.serves() && n.votes() && !b.written[n.List] {

@@ -75,8 +75,8 @@ func cloned(b *boot) {
 	b.form()
 }
 
-// majorityWiped: what is left refuses to invent a cluster. Who gives up the old one
-// does what the problem says, and gets a new one.
+// majorityWiped: the remaining nodes form no cluster by themselves. A person who gives up the old
+// cluster follows the problem's advice, and gets a new one.
 func majorityWiped(b *boot) {
 	all := b.fleet(3)
 	b.start(100*time.Millisecond, all...)

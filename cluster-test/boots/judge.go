@@ -19,10 +19,10 @@ type Seen struct {
 	Nodes  []Node
 }
 
-// A Membership is the word of a state file: this node was part of a quorum.
+// A Membership is a state file's record that its node was part of a quorum.
 type Membership struct{ Node, List, Cluster string }
 
-// A Node is what was seen of one.
+// A Node is what was observed of one node.
 type Node struct {
 	Name   string
 	List   string // nodes of one join list may form one cluster
@@ -51,8 +51,8 @@ func (n Node) votes() bool {
 	return slices.ContainsFunc(n.Status.Members, func(m node.MemberStatus) bool { return m.Self && m.Role == "voter" })
 }
 
-// Judge says which promises a run broke, and what is not yet as it must be in the
-// end. It is pure.
+// Judge says which promises a run broke, and what still differs from the expected final state. It
+// is pure.
 func Judge(s Seen) (broken []judge.Violation, open []string) {
 	bad := func(rule, format string, args ...any) {
 		broken = append(broken, judge.Violation{Rule: rule, Text: fmt.Sprintf(format, args...)})
@@ -117,7 +117,7 @@ func Judge(s Seen) (broken []judge.Violation, open []string) {
 	return append(broken, lost...), open
 }
 
-// open is what is not as it must be, or nothing.
+// open says what differs from the expected state; it is empty if nothing does.
 func (n Node) open() string {
 	shown := func(codes []string) bool {
 		return slices.ContainsFunc(n.Status.Problems, func(p node.Problem) bool {

@@ -1,6 +1,6 @@
-// Package boots switches machines on for the first time, while what happens to
-// machines happens to them, and says whether one cluster came of it. On each runs
-// the shipped peer, in a network of its own. What happens follows from a seed.
+// Package boots switches machines on for the first time, injects faults, and checks that exactly
+// one cluster forms. Each machine runs the shipped peer, in its own network. What happens follows
+// from a seed.
 package boots
 
 import (
@@ -86,7 +86,7 @@ func staggered(b *boot) {
 // A split is one of two sides, as bits, and how many machines both have.
 type split struct{ nodes, side int }
 
-// splits are all ways to part three and five.
+// splits are all ways to partition three and five machines.
 var splits = func() (all []split) {
 	for _, n := range []int{3, 5} {
 		for side := 1; side < 1<<(n-1); side++ { // the last one is always on the other side
@@ -126,8 +126,8 @@ func (b *boot) under(cut func(from, to int) bool, all ...*machine) {
 	b.form()
 }
 
-// amid waits for any moment of the forming: some time, or when the disk of one of
-// these says that it came so far.
+// amid waits for any moment of the forming: some time, or until the state file of one of these
+// machines shows a given step.
 func (b *boot) amid(all []*machine) {
 	stage, m := b.rand.IntN(4), all[b.rand.IntN(len(all))]
 	b.until(5*time.Second, func() bool {

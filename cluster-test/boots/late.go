@@ -3,8 +3,8 @@ package boots
 import "time"
 
 // late: a machine that comes to a cluster which serves gets a copy, and the next one
-// waits, or takes the place of a voter. Whatever befalls a voter meanwhile, as many vote
-// in the end as before.
+// waits, or takes the place of a voter. Whatever happens to a voter meanwhile, as many vote in the
+// end as before.
 func late(b *boot) {
 	all := b.fleet(3)
 	b.start(100*time.Millisecond, all...)

@@ -82,7 +82,7 @@ func (m *machine) wipe() {
 	})
 }
 
-// remember takes down of which cluster the disk makes the node a member.
+// remember records the cluster that the node belongs to, according to its disk.
 func (m *machine) remember() error {
 	s, err := bootstrap.LoadState(m.Data())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -110,7 +110,7 @@ func (m *machine) copyFrom(from *machine) {
 	})
 }
 
-// look is what is to be seen of the node now.
+// look returns the node's current state.
 func (m *machine) look(ctx context.Context) Node {
 	n := Node{Name: m.Name, List: m.list, Want: m.want, Exit: m.exit()}
 	if n.Exit == running {

@@ -11,8 +11,8 @@ import (
 // silence is the worst that networks can do to a forming: one node starts its
 // member alone, because the two that agreed with it cannot ask it, and they give up
 // after a minute. One of these hears that both did and forms a cluster with the
-// spares; the other hears of it only that the first has started. Were that a reason
-// to start too, there would be two clusters.
+// spares; the other hears of it only that the first has started. If that were a reason to start
+// too, there would be two clusters.
 func silence(b *boot) {
 	all := b.add(5, 3, 5)
 	for _, m := range all {
@@ -69,7 +69,7 @@ func (b *boot) agreeing(all []*machine) (last *machine, others []*machine) {
 	return last, others
 }
 
-// mute lets nobody of these ask m, while it can ask them.
+// mute blocks requests from these machines to m. m can still ask them.
 func (b *boot) mute(m *machine, all ...*machine) {
 	b.note("nobody can ask %s", m.Name)
 	for _, o := range all {
@@ -81,7 +81,7 @@ func (b *boot) mute(m *machine, all ...*machine) {
 	}
 }
 
-// until looks often, and goes on when it has come to that, or after so long.
+// until polls until the condition holds, or the time is over.
 func (b *boot) until(most time.Duration, is func() bool) {
 	for end := time.Now().Add(most); b.err == nil && b.ctx.Err() == nil && time.Now().Before(end) && !is(); {
 		time.Sleep(3 * time.Millisecond)

@@ -29,8 +29,8 @@ func oneName(b *boot) {
 	b.form()
 }
 
-// outsider: one that does not belong there never gets in, and the others do not
-// mind. Half of the time it is on their join list.
+// outsider: a node that does not belong to the cluster never gets in, and does not disturb the
+// others. Half of the time it is on their join list.
 func outsider(b *boot) {
 	all := b.add(4, 3, 3+b.rand.IntN(2))
 	out := all[3]
@@ -54,8 +54,8 @@ const (
 	memberName = "peer.example"
 )
 
-// certificates: all have their own ones. One is refused by the others, and refuses
-// them, and all say why.
+// certificates: all nodes use certificates from an external CA. One node is refused by the others,
+// and refuses them, and all say why.
 func certificates(b *boot) {
 	ca, other := b.authority("ours"), b.authority("another")
 	all := b.add(4, 3, 3)
@@ -109,7 +109,7 @@ func (b *boot) plain() error {
 			}
 			c.Close()
 			b.note("%s to port %d: %q, %v", scheme, port, text, err)
-			// A server that speaks TLS may say to who does not that he should.
+			// A TLS server may answer a plain request with a note that it needs TLS.
 			if answer := fmt.Sprintf("HTTP/1.1 %d", http.StatusBadRequest); len(text) > 0 && (scheme == "https" || string(text[:len(answer)]) != answer && string(text[:len(answer)]) != "HTTP/1.0 400") {
 				return fmt.Errorf("%w: %s without a certificate is answered at port %d: %q", errOpen, scheme, port, text)
 			}

@@ -73,7 +73,7 @@ type member struct {
 	held   atomic.Int64
 }
 
-// lockTTL is that of the lock: who waits for it is seen in the figure.
+// lockTTL is the TTL of the lock. It is long, so a wait for it would show in the figure.
 const lockTTL = 10 * time.Second
 
 // hold takes one lock after the other; each name is used once.

@@ -39,7 +39,8 @@ type Loss struct {
 	Beside string
 	// Every is 1 if the other cluster loses one each time, 5 if each fifth time.
 	Every int
-	// Together has both lose theirs at one moment. It is for what takes seconds of waiting.
+	// Together makes both clusters lose their leaders at the same moment. That saves time if each
+	// loss takes seconds.
 	Together bool
 }
 
@@ -52,8 +53,8 @@ const (
 	Cut
 )
 
-// Samples are, of each loss, the times from it until writes that began after it had ended
-// on both other nodes, and until the last of those had ended that it met or that followed.
+// Samples has two times for each loss. The first runs until a new write succeeds on both other
+// nodes. The second runs until the last write that the loss delayed has ended.
 type Samples struct{ Writes, Calls []time.Duration }
 
 // Measure lets a cluster of ours and the other one lose their leaders. An error that wraps
@@ -352,7 +353,7 @@ func (c *cluster) lose(ctx context.Context, how How) (writes, calls time.Duratio
 	return writes, calls, old.hears(ctx)
 }
 
-// explain adds the last that the members said.
+// explain adds the members' last log lines.
 func (c *cluster) explain(err error) error {
 	for _, m := range c.members {
 		err = m.Explain(err)

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/writer"
 )
 
-// A process is one member, over all its lives.
+// A process is one member, across its restarts.
 type process struct {
 	config
 	rig.Program
@@ -56,7 +56,7 @@ func (m *process) holds(ctx context.Context) (since int64, err error) {
 	}
 }
 
-// first is the time until the first write had ended that began after that.
+// first is the time from a given moment until the first later write has ended.
 func (m *process) first(ctx context.Context, at time.Time) (time.Duration, error) {
 	for ; ; time.Sleep(50 * time.Millisecond) {
 		var done writer.Log

@@ -11,8 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A content is what is in a file, and how to undo what was done to it since it was
-// synced.
+// A content is the data of a file, with an undo log of the changes since its last sync.
 type content struct {
 	f       *os.File
 	handles int // who has it open; the Disk's
@@ -22,7 +21,7 @@ type content struct {
 	synced int // how many changes are durable, of all there ever were
 }
 
-// A change is what there was before it.
+// A change stores the data that it replaced.
 type change struct {
 	length  int64 // of the file
 	old     []part
@@ -137,8 +136,8 @@ func (c *content) dirty() bool {
 	return len(c.undo) > 0
 }
 
-// cut undoes what was not synced, but perhaps for its beginning. Of the last change
-// something is always lost.
+// cut undoes the unsynced changes, except perhaps the first ones. At least a part of the last
+// change is always lost.
 func (c *content) cut(r *rand.Rand) (lost int, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -165,7 +164,7 @@ func (c *content) cut(r *rand.Rand) (lost int, err error) {
 	return lost, nil
 }
 
-// torn is what there was before the rest of a write, whose first sectors were done.
+// torn is the undo of a partial write, whose first sectors reached the disk.
 func (ch change) torn(r *rand.Rand) change {
 	old := ch.old[0]
 	begin, end := old.at/sector, (old.at+int64(ch.written)-1)/sector // the last one is never done

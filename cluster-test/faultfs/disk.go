@@ -4,9 +4,8 @@
 //
 // What a power cut leaves: names are durable at once and in order, as if a journal
 // were committed after each change. The content of a file is what it was at its
-// last fsync; of what was done to it since, the disk may have kept the beginning,
-// and of the write after that the first sectors. A failed fsync makes nothing
-// durable, and a later one all.
+// last fsync. The disk may also have kept the first changes since then, and the first sectors of
+// the next write. A failed fsync makes nothing durable, and a later one all.
 //
 // The machine itself writes on as it likes: a Disk does not outlive its process.
 package faultfs
@@ -81,7 +80,7 @@ func Mount(store, at string, seed uint64) (*Disk, error) {
 	return d, nil
 }
 
-// Unmount removes a mount although somebody may use it, or who served it is gone.
+// Unmount removes a mount even if it is in use, or its server is gone.
 func Unmount(at string) error {
 	if err := unix.Unmount(at, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("unmount %s: %w", at, err)
@@ -112,7 +111,7 @@ func (d *Disk) Set(t Trouble) {
 	d.trouble, d.over, d.hits = t, make(chan struct{}), 0
 }
 
-// Hits counts the writes and fsyncs that the trouble has befallen.
+// Hits counts the writes and fsyncs that the trouble has affected.
 func (d *Disk) Hits() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -134,7 +133,7 @@ func (d *Disk) Used() (n int64, err error) {
 	return n, err
 }
 
-// gone forgives files that were removed meanwhile.
+// gone ignores files that were removed meanwhile.
 func gone(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -156,7 +155,7 @@ func (d *Disk) Cut() (lost int, err error) {
 	return lost, err
 }
 
-// forget has the kernel read everything anew.
+// forget drops the kernel's caches of the disk.
 func forget(n *fusefs.Inode) {
 	n.NotifyContent(0, 0) // an error: it knows nothing of it
 	for _, c := range n.Children() {
@@ -164,7 +163,7 @@ func forget(n *fusefs.Inode) {
 	}
 }
 
-// suffer has a write or an fsync bear the trouble there is.
+// suffer applies the current trouble to a write or an fsync.
 func (d *Disk) suffer(sync bool) syscall.Errno {
 	for {
 		d.mu.Lock()

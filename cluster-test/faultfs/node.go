@@ -117,7 +117,7 @@ func (d *Disk) open(path string) (*handle, error) {
 	return &handle{d: d, c: c, ino: st.Ino}, nil
 }
 
-// replace is called before a name is removed; what it returns, after.
+// replace is called before a name is removed. Call the function that it returns afterwards.
 func (d *Disk) replace(path string) func() {
 	var st unix.Stat_t
 	if err := unix.Lstat(path, &st); err != nil {

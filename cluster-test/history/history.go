@@ -23,8 +23,7 @@ const (
 	Wrong   Result = "wrong"   // it ended with an error that no fault explains
 )
 
-// An Op is one operation or observation. Which fields a Kind has is said by who
-// judges it.
+// An Op is one operation or observation. Each judge documents the fields of its kinds.
 type Op struct {
 	Process string `json:"-"` // the file it is from; a restarted process is another one
 	ID      int64  `json:"id"`

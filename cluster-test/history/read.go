@@ -51,7 +51,7 @@ func Of(h []Op, recipe string) (some []Op) {
 }
 
 // parse takes the last line of each operation: the one with its end, if there is
-// one. What a killed process had no time to finish is no line yet.
+// one. It ignores a line that a killed process left unfinished.
 func parse(process string, text []byte) ([]Op, error) {
 	var ops []Op
 	at := map[int64]int{}

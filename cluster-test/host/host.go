@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/rig"
 )
 
-// A Host is one machine. Its disk outlives its being off.
+// A Host is one machine. Its disk stays while it is off.
 type Host struct {
 	Name string
 	Addr netip.Addr
@@ -40,7 +40,7 @@ type Host struct {
 // Checkout is where a host has the directory that New was given, read-only.
 const Checkout = "/root/quorate"
 
-// patience is for whatever should take a few seconds.
+// patience bounds steps that should take a few seconds.
 const patience = 2 * time.Minute
 
 // Missing says what must be installed or allowed for New to work, or returns nil.

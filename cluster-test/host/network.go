@@ -8,7 +8,7 @@ import (
 )
 
 // A plan is the network of a run: a switch in a namespace of its own, and one
-// namespace a host, which outlives the host's being off as a cable does.
+// namespace a host, which stays while the host is off.
 type plan struct {
 	id    string // of the run; whoever clears the run finds the namespaces by it
 	hosts int

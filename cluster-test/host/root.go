@@ -15,7 +15,7 @@ import (
 const format = 1
 
 // makeRoot builds a Debian with its systemd in a directory. Its mounts and
-// processes end with it. What of this machine debootstrap copies is taken out.
+// processes end with it. It removes the files that debootstrap copies from this machine.
 const makeRoot = `
 debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus "$SUITE" "$ROOT" "$MIRROR"
 rm -rf "$ROOT"/etc/hostname "$ROOT"/etc/resolv.conf "$ROOT"/var/cache/apt/archives/*.deb "$ROOT"/var/lib/apt/lists/*

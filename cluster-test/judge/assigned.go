@@ -15,7 +15,7 @@ const (
 	Left  = "left"  // Items are the instances and locks that there are after the end
 )
 
-// moving is how long an instance may go on with a key that is another's.
+// moving is how long an instance may go on with a key that has moved to another instance.
 const moving = 2 * time.Second
 
 // Assigned judges who works on a key as it does holders of locks, and that each key has one
@@ -41,7 +41,8 @@ func Assigned(h []history.Op) Verdict {
 	return v
 }
 
-// Even reports whether so many instances have shared the keys evenly, by the owner of each.
+// Even reports whether the keys are shared evenly among the given number of instances. It gets the
+// owner of each key.
 func Even(owners []string, instances int) bool {
 	keys := map[string]int{}
 	for _, who := range owners {
@@ -58,7 +59,7 @@ func Even(owners []string, instances int) bool {
 	return true
 }
 
-// moved: whoever works on a key that Assign gives to another ends that.
+// moved: an instance stops working on a key when Assign gives the key to another instance.
 func (v *Verdict) moved(name string, ops []history.Op, stalls map[string][]history.Op) {
 	since := map[int64]history.Op{} // by fence
 	for _, o := range ops {

@@ -2,8 +2,8 @@ package judge
 
 import "github.com/quorate/quorate/cluster-test/history"
 
-// Work is the kind of what a program does that a command of peer runs, until it was last seen at
-// work. Live: it is a child of that program.
+// Work is the kind for the work of a program that a command of peer runs. It lasts until the
+// program was last seen working. Live: it is a child of that program.
 const Work = "work"
 
 // Commands judges programs that peer runs while it holds something.

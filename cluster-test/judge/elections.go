@@ -6,8 +6,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// Observe is the kind of what an observer of an election is told: the leader's
-// Fence, 0 for nobody, and its value, Item, which begins with that of its Acquire.
+// Observe is the kind for the reports that an observer of an election gets: the leader's Fence, 0
+// for nobody, and its value, Item, which begins with that of its Acquire.
 const Observe = "observe"
 
 // Lead is the kind of one call of a callback of Election.Run or RunAssigned; OK: the

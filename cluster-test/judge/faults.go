@@ -9,13 +9,13 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// Fault is the kind of what the rig did: Item is the fault, Name the process that
-// had it, Items others that it may have cost a lease, Live that it led raft, N how
-// many terms of raft began meanwhile. OK: a probe found that it bit.
+// Fault is the kind for the faults that the rig injected: Item is the fault, Name the process that
+// had it, Items others that it may have cost a lease, Live that it led raft, N how many terms of
+// raft began meanwhile. OK: a probe found that it took effect.
 const Fault = "fault"
 
-// Calm is the kind of what the rig notes once all nodes are members that have read through
-// a majority again, with no fault left. Items are those of MemberOf.
+// Calm is the kind that the rig records once all nodes are members that have read through a
+// majority again, with no fault left. Items are those of MemberOf.
 const Calm = "calm"
 
 // MemberOf says which member of etcd a node is.
@@ -38,7 +38,7 @@ func troubles(h []history.Op) (all []history.Op) {
 	return all
 }
 
-// Over is the kind of what the rig notes when no new work is begun any more.
+// Over is the kind that the rig records when no new work is begun any more.
 const Over = "over"
 
 // pauses calls f for each two operations that began one after the other while there was
@@ -60,21 +60,21 @@ func pauses(h, ops []history.Op, f func(from, to history.Op)) {
 // Killed reports whether the fault kills the process of a node. To kill its commands does not.
 func Killed(f history.Op) bool { return strings.HasPrefix(f.Item, "kill") && f.Item != "kill commands" }
 
-// ended says whether the fault ended the process. One that does costs others
-// something only if it befalls all.
+// ended says whether the fault ended the process. Such a fault affects other processes only if it
+// hits all nodes.
 func ended(f history.Op, process string) bool {
 	return slices.ContainsFunc([]string{"kill", "stop", "power cut", "broken disk", "wipe", "new address", "retire machine"}, func(kind string) bool { return strings.HasPrefix(f.Item, kind) }) &&
 		(f.Name == process || slices.Contains(f.Items, process))
 }
 
-// harmless says whether the fault may cost nobody a lease, not even whom it befalls:
-// no deadline is a date, and a guard has no part in its program's work.
+// harmless says whether the fault must not cost any lease, not even that of its victim. Deadlines
+// do not depend on the wall clock, and a guard has no part in its program's work.
 func harmless(f history.Op) bool {
 	return strings.HasPrefix(f.Item, "clock") || f.Item == "lose guard"
 }
 
-// Void says why a run proves nothing, or nothing: each of the wanted faults must
-// have bitten while somebody was at work, and there must have been enough of it.
+// Void says why a run proves nothing; it is empty for a valid run. Each wanted fault must have
+// taken effect while a process was working, and there must have been enough work.
 func Void(h []history.Op, v Verdict, wanted []string, operations int) (reasons []string) {
 	reasons = slices.Clone(v.Missing)
 	if v.Operations < operations {
@@ -93,8 +93,8 @@ func Void(h []history.Op, v Verdict, wanted []string, operations int) (reasons [
 	return reasons
 }
 
-// Faults counts, by kind, those that bit while somebody was at work, and says of
-// the others why they do not count.
+// Faults counts, by kind, the faults that took effect while a process was working. It also says why
+// the others do not count.
 func Faults(h []history.Op) (bit map[string]int, failed map[string]string) {
 	bit, failed = map[string]int{}, map[string]string{}
 	for _, f := range h {

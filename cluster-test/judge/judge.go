@@ -1,6 +1,6 @@
-// Package judge says whether histories show what DESIGN §8 promises. Its
-// functions are pure: a history in, what is wrong with it out. Each rule is
-// shown a history that breaks it, made by hand, in the tests.
+// Package judge says whether histories show what the README promises. Its functions are pure: a
+// history in, what is wrong with it out. Each rule is shown a history that breaks it, made by hand,
+// in the tests.
 //
 // Nothing here trusts the order of lines. An operation took effect at some
 // instant between its Call and its Return, so of two operations one was before
@@ -35,7 +35,7 @@ func (v Violation) String() string { return v.Rule + ": " + v.Text }
 // Unsettled is the kind of what failed although all faults were over.
 const Unsettled = "unsettled"
 
-// newVerdict begins with what is demanded of every recipe.
+// newVerdict begins with the checks that apply to every recipe.
 func newVerdict(h []history.Op) *Verdict {
 	v := &Verdict{Counts: map[string]int{}}
 	for _, o := range h {

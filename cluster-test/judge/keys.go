@@ -6,13 +6,13 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// The kinds of what is seen of keys by copies of them. Items are those of Event.
+// The kinds of observations made through copies of keys. Items are those of Event.
 const (
 	Turn   = "turn"   // a reader was told changes, up to the revision N; Items, if Live: what all of them add up to
 	Stored = "stored" // Items: what the store had at the revision N
 )
 
-// Keys judges copies of keys: what a reader was told, added up, is the store.
+// Keys judges copies of keys: the changes that a reader got must add up to the store.
 func Keys(h []history.Op) Verdict {
 	v := newVerdict(h)
 	stored := map[int64]history.Op{}

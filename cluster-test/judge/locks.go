@@ -78,9 +78,8 @@ func (v *Verdict) oneHolder(name string, ops []history.Op) {
 	}
 }
 
-// oneAfterAnother: whoever holds after another has the higher fence, and the
-// other holds no more. Pauses excuse nothing: Valid is false on the first
-// instruction after one.
+// oneAfterAnother: a later holder has the higher fence, and the earlier holder no longer holds.
+// Pauses excuse nothing: Valid is false on the first instruction after one.
 func (v *Verdict) oneAfterAnother(name string, ops []history.Op) {
 	valid := choose(ops, held)
 	highest := history.Op{}

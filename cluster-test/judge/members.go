@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// The kinds of what is seen of the cluster itself.
+// The kinds of observations of the cluster itself.
 const (
 	Voters = "voters" // Item is the cluster's ID, Items are those of its voters, Name that of the member that was asked
 	Hash   = "hash"   // of the data of the member Name at the revision N, compacted at Fence
@@ -33,10 +33,10 @@ func renewed(f history.Op) []string {
 	return nil
 }
 
-// wipeAll befalls all machines, one after the other.
+// wipeAll hits all machines, one after the other.
 const wipeAll = "wipe one after another by exit codes"
 
-// leaveMidst befalls a machine that leaves, and the one that leads meanwhile.
+// leaveMidst hits a machine that leaves, and the one that leads meanwhile.
 const leaveMidst = "leave while the leader dies"
 
 // Members judges the cluster itself, whose machines come, go, lose their disks and move.
@@ -88,13 +88,13 @@ func Members(h []history.Op) Verdict {
 	return *v
 }
 
-// nodeOf is whose life a process is.
+// nodeOf returns the node that a process belongs to.
 func nodeOf(process string) string {
 	node, _, _ := strings.Cut(process, ".")
 	return node
 }
 
-// A member is a node's until a fault of that node makes it another one.
+// A node keeps its member until a fault of that node gives it a new one.
 type member struct {
 	node  string
 	until int64

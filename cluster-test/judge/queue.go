@@ -19,8 +19,7 @@ const (
 	InOrder = "#"
 )
 
-// Queue judges queues. That something is lost can only be said if they were emptied in
-// the end.
+// Queue judges queues. It can report a lost item only if the queues were emptied in the end.
 func Queue(h []history.Op) Verdict {
 	v := newVerdict(h)
 	emptied := slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == Emptied })
@@ -45,7 +44,7 @@ func Queue(h []history.Op) Verdict {
 	return *v
 }
 
-// An item is all that happened to one.
+// An item is the history of one queue item.
 type item struct {
 	enqueue     history.Op
 	settled     []history.Op // surely
@@ -124,7 +123,7 @@ func (v *Verdict) inOrder(name string, items map[string]*item) {
 			enqueues = append(enqueues, it.enqueue)
 		}
 	}
-	// One without an answer may have been committed at any later time.
+	// An enqueue without an answer may have been committed at any later time.
 	surely := choose(enqueues, func(o history.Op) bool { return o.Result == history.OK })
 	highest := history.Op{}
 	before(enqueues, surely, func(o history.Op, earlier []history.Op) {

@@ -22,7 +22,7 @@ const (
 )
 
 // Registry judges what copies of a service showed. ttl is that of the instances'
-// leases. At most one process is troubled at a time, or all are.
+// leases. A fault hits either one process at a time, or all at once.
 func Registry(h []history.Op, ttl time.Duration) Verdict {
 	v := newVerdict(h)
 	troubles := troubles(h)
@@ -63,9 +63,9 @@ type service struct {
 	stalls   []history.Op
 }
 
-// copies: what is shown of one revision is the same everywhere, no copy goes back,
-// and none is empty once there was anybody: at most one process is in trouble, unless
-// no majority answered in time.
+// copies: all copies of one revision are equal, and no copy goes back. No copy is empty once an
+// instance was registered, since a fault hits only one process. The exception is a time in which no
+// majority answered.
 func (s service) copies() {
 	shown := map[int64]history.Op{}
 	last := map[string]history.Op{}
@@ -100,9 +100,8 @@ func (s service) copies() {
 	}
 }
 
-// pages goes through all revisions that anybody saw: who is gone from one to the
-// next was closed, or its process was in trouble; who was closed never comes back,
-// nor does an old version.
+// pages goes through all revisions that anybody saw: an instance that disappears was closed, or its
+// process had a fault. A closed instance never comes back, nor does an old version.
 func (s service) pages() {
 	first := map[int64]history.Op{}
 	var order []int64
@@ -235,8 +234,7 @@ func (s service) expire(ttl time.Duration) {
 	}
 }
 
-// final: in the end all copies are equal, and show whoever lives as it was
-// declared last.
+// final: in the end all copies are equal, and show each live instance as it was last declared.
 func (s service) final() {
 	want := map[string]int64{}
 	living := map[string]bool{}

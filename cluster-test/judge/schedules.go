@@ -17,11 +17,11 @@ const (
 	Drained = "drained" // what was triggered by then was run
 	Clock   = "clock"   // of the rig: N is the right time, in nanoseconds since 1970
 
-	// Once is what the names of schedules begin with whose runs are not begun again.
+	// Once is the name prefix of schedules whose runs are not begun again.
 	Once = "once/"
 )
 
-// Slot is a slot's name in histories. They are in order as texts are.
+// Slot is a slot's name in histories. These names sort in the order of time.
 func Slot(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000000000Z") }
 
 const (

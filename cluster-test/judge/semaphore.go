@@ -68,7 +68,7 @@ func (v *Verdict) neverAbove(name string, limits []history.Op, permits []permit)
 			changes = append(changes, change{p.first, p.got.N, p}, change{p.last, -p.got.N, p})
 		}
 	}
-	// Who goes at the instant another comes is not held against them.
+	// A holder that leaves at the instant when another comes does not overlap with it.
 	slices.SortFunc(changes, func(a, b change) int {
 		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.weight, b.weight))
 	})

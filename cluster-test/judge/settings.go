@@ -18,8 +18,8 @@ const (
 
 	Default = "default" // the value of what was never set, and of what is deleted
 
-	// Emptying is what the names of settings begin with to which that happens. None of them
-	// is ever deleted as a setting is.
+	// Emptying is the name prefix of settings whose keys are deleted directly. Setting.Delete is
+	// never called on them.
 	Emptying = "emptied/"
 )
 
@@ -134,7 +134,7 @@ func (v *Verdict) forward(name string, ops []history.Op) {
 	})
 }
 
-// neverBlank: who has seen a value goes on with one.
+// neverBlank: a process that has seen a value always has one afterwards.
 func (v *Verdict) neverBlank(name string, ops []history.Op) {
 	seen := map[string]history.Op{}
 	for _, o := range ops {

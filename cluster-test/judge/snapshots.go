@@ -8,7 +8,7 @@ const (
 	Opened = "opened" // N: the revision that it has; No: it is damaged
 )
 
-// Snapshots judges snapshots that were taken while faults befell the nodes.
+// Snapshots judges snapshots that were taken while faults hit the nodes.
 func Snapshots(h []history.Op) Verdict {
 	v := newVerdict(h)
 	saved := map[string]history.Op{}

@@ -29,7 +29,8 @@ const (
 	TopicEffects = 1
 )
 
-// Topics judges topics. That something is lost can only be said if all was heard in the end.
+// Topics judges topics. It can report a lost message only if all subscribers had caught up in the
+// end.
 func Topics(h []history.Op) Verdict {
 	v := newVerdict(h)
 	names, ops := byName(h, func(o history.Op) bool {

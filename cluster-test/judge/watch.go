@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-// The kinds of what watches of all keys see. An event in Items is one of Event.
+// The kinds of observations made by watches of all keys. An event in Items is one of Event.
 const (
 	Watch   = "watch"   // Client begins one, at the revision N
 	Watched = "watched" // an answer to it, whose last event is of the revision N
@@ -138,7 +138,7 @@ func (p *past) reach(all []*watching) {
 	}
 }
 
-// remembered: what is acknowledged happened, at the revision that was told.
+// remembered: each acknowledged write happened, at the reported revision.
 func (v *Verdict) remembered(ops []history.Op, p past) {
 	for _, o := range ops {
 		if o.Result != history.OK || !writes(o) || o.N < p.since || o.N > p.until {
@@ -152,8 +152,7 @@ func (v *Verdict) remembered(ops []history.Op, p past) {
 	}
 }
 
-// end: what is read in the end is what was seen to happen, from where on all was
-// seen.
+// end: the final reads match the watched events, from the revision after which no event was missed.
 func (v *Verdict) end(p past, revisions []int64, o history.Op) {
 	want := map[string]string{}
 	first, _ := slices.BinarySearch(revisions, p.since)

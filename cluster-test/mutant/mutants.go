@@ -29,7 +29,7 @@ type Options struct {
 	Newest   bool          // begin with those of the files that git saw change last
 }
 
-// A Sum counts the mutants of a run by what became of them.
+// A Sum counts the mutants of a run by their results.
 type Sum struct{ Red, Green, Broken, Unrun int }
 
 // ErrNotAllRed is what Run returns when at least one mutant is not red.
@@ -113,8 +113,8 @@ func choose(root, match string) ([]mutant, error) {
 	return chosen, nil
 }
 
-// lists are the module's mutants.txt and those of its packages. What is a module of
-// its own, or only data of tests, has none for us.
+// lists are the module's mutants.txt and those of its packages. Nested modules and test data are
+// skipped.
 func lists(root string) (paths []string, err error) {
 	err = filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		switch {
@@ -163,8 +163,7 @@ func readList(root, path string) ([]mutant, error) {
 }
 
 // all runs the mutants in their order, n at once, and begins none once begin has
-// ended. The unchanged tests of a package are built once, by whoever comes
-// first.
+// ended. The unchanged tests of a package are built once, by the first mutant that needs them.
 func all(ctx, begin context.Context, r runner, ms []mutant, n int) []outcome {
 	type built struct {
 		once sync.Once

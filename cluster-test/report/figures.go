@@ -105,8 +105,8 @@ func silences(h []history.Op, kind string) (all []time.Duration) {
 }
 
 // handovers are the times from the end of a dead holder's lease until the next one
-// has the lock. When nobody asked for it does not count, nor does a holder that came
-// back before that should be over.
+// has the lock. Time in which nobody asked for the lock does not count. Neither does a holder that
+// came back before its lease would have ended.
 func handovers(h []history.Op, led bool) (all []time.Duration) {
 	alone := time.Second
 	if led {
@@ -145,7 +145,7 @@ func handovers(h []history.Op, led bool) (all []time.Duration) {
 }
 
 // wanted is for how long, of that time, anybody but the dead one asked for a lock.
-// Who asked until it died itself does not count.
+// A waiter that died while waiting does not count.
 func wanted(h []history.Op, name, dead string, from, to int64) (all time.Duration) {
 	for _, o := range h { // in the order of their calls
 		if o.Recipe == "lock" && o.Kind == judge.Acquire && o.Name == name && o.Process != dead && o.Return > from && o.Call < to {

@@ -32,7 +32,7 @@ func page(w io.Writer, r *Report, runs []Run) error {
 	return pageTemplate.Execute(w, map[string]any{"Report": r, "Runs": runs, "Total": total})
 }
 
-// Counts puts into words what else there was to see.
+// Counts formats the other counters of a run.
 func Counts(m map[string]int) string {
 	var all []string
 	for _, what := range slices.Sorted(maps.Keys(m)) {

@@ -123,7 +123,7 @@ func Read(path string) (*Report, error) {
 	return r, nil
 }
 
-// Differs says in what a run with the same settings came out differently.
+// Differs says how a run with the same settings differed.
 func (r *Report) Differs(from *Report) (all []string) {
 	for _, f := range []struct {
 		what     string

@@ -167,7 +167,7 @@ func span(h []history.Op) (from, to int64) {
 	return from, to
 }
 
-// node is the machine of a process, all lives of which share a lane.
+// node is the machine of a process, whose processes all share one lane.
 func node(o history.Op) string {
 	name := o.Process
 	if o.Kind == judge.Fault {

@@ -1,9 +1,8 @@
 // Package resource is a thing outside the cluster that a lock protects: a table of
 // counters behind a unix socket. Each request comes with the fence of its lock,
-// and what comes with a lower one than the counter has seen is refused. Reads
-// count too: a late write between the read and the write of the next holder would
-// be lost otherwise. A counter is called as its lock, which begins with the recipe
-// and a slash.
+// and is refused if the counter has seen a higher fence. Reads count too: a late write between the
+// read and the write of the next holder would be lost otherwise. A counter has the name of its
+// lock, which begins with the recipe and a slash.
 package resource
 
 import (

@@ -190,7 +190,7 @@ func (c *Cluster) Become(ctx context.Context, n *Node, program string, crash boo
 	return c.Ready(ctx)
 }
 
-// start begins the node's next life.
+// start starts the node's next process.
 func (n *Node) start() error {
 	n.cfg.Join = n.c.join()
 	return n.restart()
@@ -281,7 +281,7 @@ func (c *Cluster) Ready(ctx context.Context) error {
 	return c.stuck(ctx, c.whole(ctx))
 }
 
-// Leader returns the node that leads raft, by the word of most members. Nodes without one hear
+// Leader returns the node that leads raft, according to most members. Nodes without a member learn
 // of it later.
 func (c *Cluster) Leader(ctx context.Context) (*Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)

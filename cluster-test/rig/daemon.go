@@ -72,8 +72,8 @@ func List[T any](items []T) string {
 	return "[" + strings.Join(all, ", ") + "]"
 }
 
-// Loopback returns gossip addresses for n nodes, each with the two ports behind it. Nobody else is
-// given them until release is called.
+// Loopback returns gossip addresses for n nodes, each with the two following ports. They are
+// reserved until release is called.
 func Loopback(n int) (addrs []netip.AddrPort, release func(), err error) {
 	first, release, err := freeport.Block(3 * n)
 	for i := range n {
@@ -116,8 +116,8 @@ func (d *Daemon) Configure() (file string, err error) {
 	return file, errors.Join(os.MkdirAll(filepath.Dir(d.Socket()), 0o700), os.WriteFile(file, []byte(text.String()), 0o600))
 }
 
-// Start starts the daemon with the configuration as it is now. peer is the program, and what comes
-// before its commands.
+// Start starts the daemon with the configuration as it is now. peer is the program, with any
+// arguments that precede its command.
 func (d *Daemon) Start(peer ...string) error {
 	file, err := d.Configure()
 	if err == nil {

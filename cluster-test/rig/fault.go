@@ -113,7 +113,7 @@ var Faults = []Fault{
 }
 
 // Possible returns the faults that this cluster can have, and why it cannot have
-// the others. Those for machines that it does not have are neither.
+// the others. Faults for kinds of machines that it lacks are in neither list.
 func (c *Cluster) Possible() (possible []Fault, skipped map[string]error) {
 	skipped = map[string]error{}
 	for _, f := range Faults {
@@ -145,11 +145,11 @@ func (c *Cluster) Possible() (possible []Fault, skipped map[string]error) {
 	return possible, skipped
 }
 
-// Inflict lets n have the fault for that long, and records when and whether it
-// bit. An error says that the cluster is of no more use.
+// Inflict lets n have the fault for that long, and records when, and whether it took effect. An
+// error says that the cluster is no longer usable.
 func (c *Cluster) Inflict(ctx context.Context, f Fault, n *Node, lasts time.Duration) error {
-	// Whoever has yet to catch up after the last fault is still in trouble, and a
-	// second one would leave no majority.
+	// A node that has not caught up since the last fault still counts as down. A second fault would
+	// leave no majority.
 	if err := c.Ready(ctx); err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func (c *Cluster) Inflict(ctx context.Context, f Fault, n *Node, lasts time.Dura
 	return nil
 }
 
-// Term is the newest of raft that a node knows: one more for each election.
+// Term is the newest raft term that a node knows. Each election adds one.
 func (c *Cluster) Term(ctx context.Context) (newest uint64) {
 	for _, n := range c.Nodes {
 		if s, err := n.status(ctx); err == nil {
@@ -217,7 +217,7 @@ func (c *Cluster) Term(ctx context.Context) (newest uint64) {
 	return newest
 }
 
-// crash ends the process, and nothing else. The node's next life begins in start.
+// crash ends the process, and nothing else. start starts the node again.
 func (n *Node) crash() error {
 	if !n.runs() {
 		return n.explain(errors.New("the process was gone before"))

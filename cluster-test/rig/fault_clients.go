@@ -99,8 +99,8 @@ func beginCopy(ctx context.Context, conn *grpc.ClientConn) error {
 	return err
 }
 
-// oddRequests are those of a stock client that etcd dies of, at once, at a later start, or while it
-// starts. None of them changes anything in a sound cluster.
+// oddRequests are requests of a stock client that crash etcd, at once, at a later start, or while
+// it starts. None of them changes anything in a sound cluster.
 var oddRequests = []struct {
 	method   string
 	req, res any
@@ -114,8 +114,8 @@ var oddRequests = []struct {
 	{pb.Auth_UserAdd_FullMethodName, &pb.AuthUserAddRequest{Name: strings.Repeat("u", 40_000), Options: &authpb.UserAddOptions{NoPassword: true}}, &pb.AuthUserAddResponse{}},
 }
 
-// startAmidRequests starts the node anew while a client sends it odd requests, from the moment at
-// which its socket is there. No process may end of them.
+// startAmidRequests restarts the node while a client sends it odd requests, from the moment at
+// which its socket is there. They must not crash any process.
 func (n *Node) startAmidRequests() error {
 	if err := n.crash(); err != nil {
 		return err

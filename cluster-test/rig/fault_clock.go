@@ -11,12 +11,11 @@ import (
 	"github.com/quorate/quorate/internal/wallclock"
 )
 
-// yearsBack takes a clock to 1970, as that of a machine without a battery is when it
-// is switched on.
+// yearsBack takes a clock to 1970, like the clock of a machine without a battery after a start.
 var yearsBack = -time.Since(time.Unix(0, 0)).Truncate(time.Second)
 
 // clock is a fault of the wall clock of a node's process: it is suddenly wrong, and
-// then suddenly right, as when it is set. It may cost nobody anything.
+// then suddenly right, as when it is set. It must not disturb any process.
 func clock(kind string, by time.Duration, when int32) Fault {
 	begin := func(n *Node) error {
 		if err := n.setClock(by, when); err != nil {
@@ -42,8 +41,8 @@ func (n *Node) setClock(by time.Duration, when int32) error {
 
 func (n *Node) rightClock() error { return n.setClock(0, wallclock.Always) }
 
-// startInThePast ends the process, and the next one has a clock from before any
-// network could tell it the time.
+// startInThePast ends the process, and starts the next one with a clock that no time server has set
+// yet.
 func (n *Node) startInThePast() error {
 	if err := errors.Join(n.crash(), n.launch()); err != nil {
 		return err
@@ -78,7 +77,7 @@ func (n *Node) showsTime(by time.Duration, swings bool) error {
 	return errors.Join(fmt.Errorf("%s does not show a clock that is wrong by %v", n.Name(), by), err)
 }
 
-// date is what the node's process takes for the time.
+// date is the time according to the node's process.
 func (n *Node) date() (time.Time, error) {
 	c, err := net.Dial("unix", n.socket())
 	if err != nil {

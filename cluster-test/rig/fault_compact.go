@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// compact forgets all of the past ten times a second, so that every watch that was
-// away for a moment must begin anew.
+// compact compacts the whole history ten times a second. So every watch that was interrupted for a
+// moment must start again.
 func (n *Node) compact() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	c, err := node.Dial(ctx, n.socket())
@@ -49,7 +49,7 @@ func forget(ctx context.Context, c *clientv3.Client) error {
 	return err
 }
 
-// forgotten: a watch of a second ago is told that there is no such past.
+// forgotten: a watch from a second ago is told that its revision was compacted.
 func forgotten(ctx context.Context, c *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
@@ -68,7 +68,7 @@ func forgotten(ctx context.Context, c *clientv3.Client) error {
 	return errors.New("the past is still there")
 }
 
-// keep lets the node remember again.
+// keep stops the compactions.
 func (n *Node) keep() error {
 	if n.compacts != nil {
 		n.compacts()

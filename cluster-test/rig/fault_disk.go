@@ -33,8 +33,8 @@ func noDisk() error {
 	return err
 }
 
-// disk is a fault of a node's disk, which begins to have that trouble, and has it
-// when a write or an fsync of the node's process met it.
+// disk is a fault that gives a node's disk that trouble. The fault has taken effect once a write or
+// an fsync of the node's process has met the trouble.
 func disk(kind string, from, to time.Duration, t faultfs.Trouble) Fault {
 	begin := func(n *Node) error {
 		n.disk.Set(t)
@@ -48,7 +48,7 @@ func (n *Node) mend() error {
 	return nil
 }
 
-// hit waits until the trouble of the disk has befallen the process, or enough.
+// hit waits until the trouble of the disk has affected the process, or enough time has passed.
 func (n *Node) hit(enough func() bool) error {
 	for end := time.Now().Add(probeTime); n.disk.Hits() == 0 && !enough(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
@@ -86,11 +86,11 @@ func (n *Node) breakDisk() error {
 	return nil
 }
 
-// replug mends the disk, and starts the process again.
+// replug repairs the disk, and starts the process again.
 func (n *Node) replug() error { return errors.Join(n.mend(), n.start()) }
 
-// blackout is a power cut in the middle of an fsync: the process is gone, and what
-// it had not synced too. If the others are gone it may have nothing to write.
+// blackout is a power cut in the middle of an fsync: the process is gone, and so are its unsynced
+// writes. If the others are gone it may have nothing to write.
 func (n *Node) blackout() error {
 	if !n.runs() {
 		return n.explain(errors.New("the process was gone before"))

@@ -79,8 +79,8 @@ func (n *Node) lose() error {
 	return n.crash()
 }
 
-// dieGuarded is crash where somebody looks after the program, and has the other nodes free
-// what it held.
+// dieGuarded is like crash, for a guarded program. The guard makes the other nodes free the
+// program's locks.
 func (n *Node) dieGuarded() error {
 	if n.guard != nil {
 		before, err := os.ReadFile(n.log)
@@ -105,8 +105,8 @@ func (n *Node) dieGuarded() error {
 	return nil
 }
 
-// dieWithGuard kills the program, and its guard while that one kills, reaps or tells. What is
-// not freed then ends by its TTL.
+// dieWithGuard kills the program, and its guard while the guard kills, reaps, or tells the other
+// nodes. What is not freed then ends by its TTL.
 func (n *Node) dieWithGuard() error {
 	if n.guard == nil {
 		return errors.New("its guard was gone before")

@@ -24,9 +24,9 @@ func (c *Cluster) members() int { return min(len(c.Nodes), Voters+1) }
 // isMember reports whether the node with that status has a member.
 func isMember(s node.Status) bool { return s.Etcd.MemberID != "" }
 
-// whole waits until as many nodes are members as should be, where the member list says, as many
-// vote as should, and all other nodes are served. A machine that moved and lost its disk before the list knew of the
-// move would wait for ten minutes for its old vote.
+// whole waits until the cluster has the right number of members and voters, at the listed
+// addresses, and all other nodes are served. A machine that moved and lost its disk before the list
+// knew of the move would wait for ten minutes for its old vote.
 func (c *Cluster) whole(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -43,8 +43,8 @@ func (c *Cluster) whole(ctx context.Context) error {
 	}
 }
 
-// lacks says what is missing until the cluster is whole. If nothing is, it records who is
-// which member.
+// lacks says what the cluster still needs to be whole. If it is whole, lacks records each node's
+// member.
 func (c *Cluster) lacks(ctx context.Context) error {
 	calm := history.Op{Kind: judge.Calm}
 	var ids []string
@@ -102,9 +102,9 @@ func (n *Node) empty() error {
 	return err
 }
 
-// exchangeAll gives each machine an empty disk, one after the other, as a script does that follows
-// docs/operations.md: the next machine goes as soon as the exit code says that it may. Nothing else is
-// looked at.
+// exchangeAll gives each machine an empty disk, one after the other, like a script that follows
+// docs/operations.md. The next machine is wiped as soon as the exit code allows it. Nothing else is
+// checked.
 func (n *Node) exchangeAll() error {
 	for _, n := range append([]*Node{n}, n.others()...) {
 		if err := errors.Join(n.wipe(), n.start()); err != nil {

@@ -22,8 +22,8 @@ func leader(f Fault) Fault {
 	return f
 }
 
-// costly is a fault that may cost others their leases, which are short: who leads
-// raft, if that is the victim, does not hear of them in time.
+// costly is a fault that may cost other nodes their short leases. If the victim is the raft leader,
+// their renewals do not reach it in time.
 func costly(f Fault, whom func(*Node) []*Node) Fault {
 	f.also = whom
 	return f
@@ -39,8 +39,8 @@ func (n *Node) heal() error {
 	return nil
 }
 
-// around makes all links of a node what l says, both ways, and demands that of
-// datagrams over each.
+// around makes all links of a node what l says, both ways, and checks that with datagrams over each
+// link.
 func around(l wire.Link, bit func(flow) bool) func(*Node) error {
 	return func(n *Node) error {
 		if err := n.flows(some); err != nil {
@@ -129,8 +129,8 @@ func (n *Node) reached(port uint16, want bool) error {
 	})
 }
 
-// corrupt turns bits. The receiving kernel finds wrong checksums, and drops what the
-// switch has carried.
+// corrupt flips bits. The receiving kernel finds wrong checksums, and drops what the switch has
+// carried.
 func (n *Node) corrupt() error {
 	o := n.next()[0]
 	before := n.c.net.wire.Count(n.i, o.i)
@@ -143,7 +143,7 @@ func (n *Node) corrupt() error {
 	return nil
 }
 
-// reset ends connections of n again and again, which may be opened anew at once.
+// reset ends connections of n again and again, but they can be reopened at once.
 func (n *Node) reset() error {
 	o := n.next()[0]
 	if err := n.c.net.talk(n.i, o.i, func() { n.c.net.around(n.i, wire.Link{Reset: 0.01}) }); !errors.Is(err, unix.ECONNRESET) {
@@ -155,8 +155,7 @@ func (n *Node) reset() error {
 // What a person must be able to see within showTime, at any node.
 const showTime = 30 * time.Second // a third of that where nothing else runs
 
-// leaderless: a voter that raft does not reach says so, and the others say it of
-// that voter.
+// leaderless: a voter that raft does not reach says so, and the others report that voter.
 func (n *Node) leaderless() error {
 	return n.show(func(s node.Status) bool {
 		return slices.ContainsFunc(s.Problems, func(p node.Problem) bool { return p.Code == "no-quorum" })
@@ -172,8 +171,8 @@ func (n *Node) unheard() error {
 	})
 }
 
-// show waits until n's own status is as it should, and that of each other member. A
-// node without one asks only the leader.
+// show waits until the status of n and of each other member is as expected. A node without a member
+// asks only the leader.
 func (n *Node) show(own, other func(node.Status) bool) error {
 	for _, o := range n.others() {
 		if err := o.says(func(s node.Status) bool { return !isMember(s) || other(s) }); err != nil {
@@ -183,7 +182,7 @@ func (n *Node) show(own, other func(node.Status) bool) error {
 	return n.says(own)
 }
 
-// says waits until the node's status is as it should.
+// says waits until the node's status is as expected.
 func (n *Node) says(right func(node.Status) bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), showTime)
 	defer cancel()

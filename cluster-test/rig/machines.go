@@ -32,10 +32,10 @@ func (m *Machines) Address(i int) netip.Addr { return m.net.addrs[i] }
 // Set makes the link from one machine to another what l says.
 func (m *Machines) Set(from, to int, l wire.Link) { m.net.wire.Set(from, to, l) }
 
-// Count returns what that link has done.
+// Count returns the packet counters of that link.
 func (m *Machines) Count(from, to int) wire.Count { return m.net.wire.Count(from, to) }
 
-// On is what the command line of a program begins with that runs on a machine.
+// On returns the command-line prefix that runs a program on a machine.
 func (m *Machines) On(i int) []string { return m.net.on(i) }
 
 // Dial connects from one machine to a port of another.

@@ -29,7 +29,7 @@ func address(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 98, 0, byte(
 
 func (w *network) space(i int) string { return fmt.Sprintf("%s%s-%d", prefix, w.id, i+1) }
 
-// on is what a command line begins with to run in the network of a node.
+// on returns the command-line prefix that runs a program in the network of a node.
 func (w *network) on(i int) []string { return []string{"ip", "netns", "exec", w.space(i)} }
 
 // newNetwork returns the reason if this machine or user cannot have one.

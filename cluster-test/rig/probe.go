@@ -14,7 +14,7 @@ import (
 
 const probeTime = 3 * time.Second // the longest
 
-// A flow is what became of numbered datagrams from one node to another.
+// A flow records the fate of numbered datagrams from one node to another.
 type flow struct {
 	sent    int
 	came    int           // each counted once
@@ -29,7 +29,7 @@ func (f flow) String() string {
 }
 
 // probe sends datagrams from one node's network to another's, one a millisecond,
-// until what became of them is enough. It needs no process there.
+// until the result is conclusive. It needs no process there.
 func (w *network) probe(from, to int, enough func(flow) bool) error {
 	in, err := w.socket(to)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process is one life of a node's program.
+// A process is one run of a node's program.
 type process struct {
 	cmd   *exec.Cmd
 	stdin io.WriteCloser
@@ -81,8 +81,8 @@ func (s *Site) spawn(l Launch) (*process, error) {
 	return p, nil
 }
 
-// Env is the environment of each process of the run. No setting of the caller's shell is in it, but
-// where programs and temporary files are.
+// Env is the environment of each process of the run. From the caller's environment it keeps only
+// the paths of programs and temporary files.
 func (s *Site) Env() []string {
 	return []string{s.Mark(), "PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "TMPDIR=" + os.TempDir()}
 }
@@ -161,7 +161,7 @@ func (p *process) end(ctx context.Context) error {
 	return p.failure()
 }
 
-// failure says why a process failed that has ended, or is nil.
+// failure returns the error of a process that has ended, or nil.
 func (p *process) failure() error {
 	if !p.state.Success() {
 		return p.explain(errors.New(p.state.String()))
@@ -187,7 +187,7 @@ func (p *process) kill() bool {
 	return ok && (w.Signaled() && w.Signal() == syscall.SIGKILL || w.ExitStatus() == 128+int(syscall.SIGKILL))
 }
 
-// stop takes the processor from all its threads, and waits until that is so.
+// stop suspends the process, and waits until all its threads are stopped.
 func (p *process) stop() error {
 	if err := p.program.Signal(syscall.SIGSTOP); err != nil {
 		return err
@@ -222,7 +222,7 @@ func (p *process) stopped() bool {
 	return true
 }
 
-// explain adds the last that the process said to err.
+// explain adds the process's last output to err.
 func (p *process) explain(err error) error {
 	text, rerr := os.ReadFile(p.log)
 	if rerr != nil {

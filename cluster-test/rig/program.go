@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// A Launch says how a program is started. It gets a process group of its own, and of the caller's
-// environment only where programs and temporary files are.
+// A Launch says how a program is started. It gets a process group of its own. From the caller's
+// environment it gets only the paths of programs and temporary files.
 type Launch struct {
 	Args   []string
 	Log    string // the file to which its standard error is added
@@ -50,8 +50,8 @@ func (p Program) Next(ctx context.Context) (string, error) { return p.line(ctx) 
 // Expect waits for the next line of its standard output, which must be want.
 func (p Program) Expect(ctx context.Context, want string) error { return p.expect(ctx, want) }
 
-// Stop asks the program to end, as systemd does, and waits until it has. What reads its
-// standard input is told by its end.
+// Stop asks the program to end, as systemd does, and waits until it has. It also closes the
+// program's standard input.
 func (p Program) Stop(ctx context.Context, signal syscall.Signal) error {
 	if signal != 0 {
 		if err := p.cmd.Process.Signal(signal); err != nil {
@@ -103,8 +103,8 @@ func (p Program) Runs() bool { return p.Started() && p.runs() }
 // Pid is the ID of its process.
 func (p Program) Pid() int { return p.cmd.Process.Pid }
 
-// ExitCode is that of a program that has ended; -1 if a signal ended it.
+// ExitCode is the exit code of a program that has ended; -1 if a signal ended it.
 func (p Program) ExitCode() int { return p.state.ExitCode() }
 
-// Explain adds the last that the program said to err.
+// Explain adds the program's last output to err.
 func (p Program) Explain(err error) error { return p.explain(err) }

@@ -32,7 +32,8 @@ func (c *Cluster) Trouble(ctx context.Context, faults []Fault, r *rand.Rand, nex
 	return nil
 }
 
-// victim is the node that has the fault: by chance that one, unless only some can.
+// victim returns the node that gets the fault. That is the randomly chosen node, unless only
+// certain nodes can have the fault.
 func (c *Cluster) victim(ctx context.Context, f Fault, chance int) (*Node, error) {
 	switch n := c.Nodes[chance]; {
 	case f.Late:

@@ -1,7 +1,7 @@
 // Package rig starts the processes of all runs and benchmarks: programs, daemons of peer,
 // and clusters of a product with a node inside. To such a cluster it does what happens to
-// machines: it kills them, stops them and cuts their network. Each fault is probed, so
-// that one that did not bite is known.
+// machines: it kills them, stops them and cuts their network. Each fault is probed, so a fault that
+// had no effect is noticed.
 //
 // As root each process of a cluster has a network namespace of its own. The rig talks to its
 // processes over pipes and unix sockets, which a cut network does not cut.
@@ -79,7 +79,7 @@ func (s *Site) End(keep bool) error {
 	return errors.Join(err, s.lock.Close())
 }
 
-// Sweep ends and removes all that runs left which have crashed.
+// Sweep ends and removes the leftovers of crashed runs.
 func Sweep() (left []string, err error) {
 	dirs, err := filepath.Glob(filepath.Join(os.TempDir(), prefix+"*", lockFile))
 	if err != nil {
@@ -126,7 +126,7 @@ func lock(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// Name is what the names of the run's networks and control groups begin with.
+// Name is the name prefix of the run's networks and control groups.
 func (s *Site) Name() string { return prefix + s.ID }
 
 // Mark stands in the environment of every process of the run.

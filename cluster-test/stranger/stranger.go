@@ -1,5 +1,5 @@
-// Package stranger does to an open port what anybody in a network can do who has
-// no key: it holds connections, and throws garbage.
+// Package stranger treats an open port as a caller without a key could: it holds connections, and
+// sends garbage.
 package stranger
 
 import (
@@ -29,8 +29,7 @@ const (
 )
 
 // Crowd tries to hold that many connections until ctx ends. Half of them say
-// nothing, half one byte a second. What is closed is opened anew. It stays on its
-// thread.
+// nothing, half one byte a second. It reopens closed connections. It stays on its thread.
 func (d *Deeds) Crowd(ctx context.Context, port netip.AddrPort, n int) {
 	conns := make([]*net.TCPConn, n)
 	defer func() {

@@ -28,7 +28,7 @@ const First = "b68b8d3"
 // Unserved is the last version in which machines without a member wait, and join takes only addresses.
 const Unserved = "581cd5d"
 
-// Before is the newest commit that the working tree of source is more than.
+// Before is the newest commit from which the working tree of source differs.
 func Before(ctx context.Context, source string) (string, error) {
 	changed, err := git(ctx, source, "status", "--porcelain")
 	if err != nil {
@@ -41,8 +41,8 @@ func Before(ctx context.Context, source string) (string, error) {
 	return git(ctx, source, "rev-parse", "--short", commit)
 }
 
-// From is the version that a person names: a commit, or a program peer. Of a program the
-// rest is as in the build now.
+// From is the version that a person names: a commit, or a program peer. For a program, the other
+// parts come from the current build.
 func From(ctx context.Context, source, name string, now Build, dir string) (Build, error) {
 	if info, err := os.Stat(name); err == nil && !info.IsDir() {
 		peer, err := filepath.Abs(name)

@@ -17,10 +17,10 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// patience is for what takes a second on an idle machine.
+// patience bounds steps that take a second on an idle machine.
 const patience = 2 * time.Minute
 
-// A Node is a daemon that is now of one version and now of another. Its data stays.
+// A Node is a daemon whose version changes. Its data stays.
 type Node struct {
 	*rig.Daemon
 	Build Build // of the process that runs, or ran last

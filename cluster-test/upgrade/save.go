@@ -33,8 +33,8 @@ func Save(ctx context.Context, site *rig.Site, b Build, dir, archive string) err
 	if err != nil {
 		return err
 	}
-	// Nearly all of the files is zeros, which etcd fills them up with. The copy has holes
-	// there, so that tests need not unpack them.
+	// etcd pads its files, so they are nearly all zeros. The copy has holes there, so that tests
+	// need not unpack them.
 	holes := filepath.Join(dir, "holes")
 	if err := os.Mkdir(holes, 0o700); err != nil {
 		return err

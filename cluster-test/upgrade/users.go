@@ -34,7 +34,7 @@ type Users struct {
 	failed []error
 }
 
-// turns are taken by one user at a time, wherever he is. In the file of each is who had it.
+// turns are held by one user at a time, on any node. Each has a file that records its holders.
 var turns = [][]string{
 	{"lock", "turn", "--ttl", ttl},
 	{"election", "run", "turn", "--ttl", ttl},
@@ -84,7 +84,7 @@ func (u *Users) round(ctx context.Context, n *Node, b Build, name string) error 
 		_, err := u.command(ctx, n, b, slices.Concat(t, []string{"--", "sh", "-c", turn, file})...)
 		all = errors.Join(all, err)
 	}
-	// Both may be repeated, so what fails is: a script would do the same.
+	// Both are safe to repeat, so a failed one is repeated, as a script would do.
 	for _, c := range [][]string{{"kv", "put", u.name + "/" + name, name}, {"queue", "enqueue", u.name, name, "--id", name, "--key", n.Name}} {
 		err := errors.New("")
 		for end := time.Now().Add(patience); err != nil && time.Now().Before(end); {
@@ -101,7 +101,7 @@ func (u *Users) round(ctx context.Context, n *Node, b Build, name string) error 
 	return all
 }
 
-// ends are what commands say at whose start there is no daemon, or no more.
+// ends are the messages of commands whose daemon is not running, or has stopped.
 var ends = []string{"no node answers on", "ended before it answered", "ask node on"}
 
 // command runs one to its end, also when ctx is over. Where no daemon runs it waits for one,

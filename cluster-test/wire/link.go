@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A Link is what befalls the packets from one machine to another. The zero Link
-// is a good one. Chances are from 0 to 1, for each packet.
+// A Link says what happens to the packets from one machine to another. The zero Link is a good one.
+// Chances are from 0 to 1, for each packet.
 type Link struct {
 	Cut       bool          // all are swallowed
 	Flap      time.Duration // they are swallowed for that long, pass for as long, and so on
@@ -40,8 +40,8 @@ type delivery struct {
 	packet []byte
 }
 
-// A core decides what becomes of each packet. It knows neither clock nor files:
-// time is told to it, and chance follows from its seed.
+// A core decides what becomes of each packet. It has no clock and no files. The caller passes the
+// time, and random choices follow from the seed.
 type core struct {
 	rand  *rand.Rand
 	addrs []netip.Addr
@@ -125,7 +125,7 @@ func (c *core) pass(now time.Duration, from int, packet []byte, out []delivery) 
 	return out
 }
 
-// happens takes nothing from the source of chance for what cannot happen.
+// happens draws no random number for an event that cannot happen.
 func (c *core) happens(chance float64) bool { return chance > 0 && c.rand.Float64() < chance }
 
 func (l *line) down(now time.Duration) bool {

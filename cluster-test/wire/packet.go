@@ -81,8 +81,7 @@ func reset(from, to netip.Addr, fromPort, toPort uint16, seq, acked uint32) []by
 	return b
 }
 
-// sum is the checksum of the Internet, of an even number of bytes, before its
-// bits are turned.
+// sum is the Internet checksum of an even number of bytes, before its bits are inverted.
 func sum(start uint16, b []byte) uint16 {
 	s := uint32(start)
 	for ; len(b) > 1; b = b[2:] {

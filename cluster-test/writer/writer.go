@@ -109,7 +109,7 @@ func (l Log) Acked() Log {
 	return acked
 }
 
-// First is the time from at until the first write was acknowledged that began after at.
+// First is the time from at until the acknowledgement of the first write that began after at.
 func (l Log) First(at time.Time) (_ time.Duration, ok bool) {
 	for _, w := range l.Acked() {
 		if w.Begun > at.UnixNano() {
@@ -127,8 +127,8 @@ func (l Log) Slowest(from time.Time) (longest time.Duration) {
 	return longest
 }
 
-// Stall is the longest time since from that ended with an acknowledgement and had none before, and
-// how long after from it ended.
+// Stall returns the longest gap between acknowledgements since from, and how long after from that
+// gap ended.
 func (l Log) Stall(from time.Time) (longest, until time.Duration) {
 	last := from.UnixNano()
 	for _, w := range l.Acked() {

@@ -1,5 +1,5 @@
-// Admin-page is a product whose own web page looks after its cluster. It says what is wrong and
-// what to do, which machines may be switched off, and makes and restores backups.
+// Admin-page is a product whose own web page manages its cluster. The page shows problems with
+// their advice, and which machines may be switched off. It also makes and restores backups.
 //
 //	go run ./examples/admin-page /tmp/acme    # and open http://localhost:8080
 package main
@@ -87,7 +87,7 @@ func admin(n *node.Node) http.Handler {
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 
-// button does something, and shows the page again, or why it could not be done.
+// button runs an action. It then shows the page again, or the action's error.
 func button(do func(*http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := do(r); err != nil {

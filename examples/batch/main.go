@@ -1,5 +1,6 @@
-// Batch sends letters together, since each way to the post office costs the same. They wait
-// in a queue that opens when five are there, when the one called "last" is, or on a word.
+// Batch sends letters together, since each trip to the post office costs the same. The letters wait
+// in a queue. It opens when five letters are there, when the letter called "last" is there, or on
+// request.
 //
 //	go run ./cmd/peer dev --nodes 3       # paste its export line into two more terminals
 //	go run ./examples/batch               # sends what the queue lets through; start several

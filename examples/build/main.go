@@ -1,5 +1,5 @@
 // Build runs a graph of tasks on several machines. Each task begins when those that it needs are
-// done. The tests fail here, so nothing is published until somebody has seen to that.
+// done. The tests fail here, so nothing is published until somebody has dealt with that.
 //
 //	go run ./cmd/peer dev --nodes 3        # paste its export line into two more terminals
 //	go run ./examples/build                # a worker; start several
@@ -28,7 +28,7 @@ type Task struct {
 	Step  string `json:"step"`
 }
 
-// steps are the graph. Each stands behind those that it needs.
+// steps are the graph. Each step is listed after the steps that it needs.
 var steps = []struct {
 	name  string
 	needs []string

@@ -1,6 +1,6 @@
-// Config-center keeps the limits that all processes of a program go by, whatever machine they
-// run on. A change reaches them at once and without a restart, a former version can be brought
-// back, and after a deletion the default counts again.
+// Config-center keeps the limits that all processes of a program share, on any machine. A change
+// reaches them at once, without a restart. A former version can be brought back. After a deletion
+// the default applies again.
 //
 //	go run ./cmd/peer dev --nodes 3      # paste its export line into two more terminals
 //	go run ./examples/config-center      # a process that goes by the limits; start several
@@ -30,7 +30,7 @@ type Limits struct {
 	Block []string `json:"block"` // addresses that are not served
 }
 
-// Validate is asked before this program writes a value, and before it shows one that came from
+// Validate is called before this program writes a value, and before it shows one that came from
 // elsewhere.
 func (l Limits) Validate() error {
 	if l.RPS <= 0 {
@@ -66,8 +66,8 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 
-	// Where only the present limits matter, for each request, say, limits.Load() reads them from
-	// memory.
+	// If you only need the current limits, for example in each request, limits.Load() reads them
+	// from memory.
 	for now, err := range limits.Watch(ctx) {
 		if err != nil {
 			log.Print("going on with the last good limits: ", err)

@@ -1,13 +1,13 @@
 // Controller-agents keeps the gateways of several environments configured. The truth is a table
 // in SQLite. Controllers write it into the cluster, one of them at a time, and write it again if
 // the cluster has lost it. Each gateway has an agent, which follows the configuration of its
-// environment and says what became of it.
+// environment and reports the result.
 //
 //	go run ./cmd/peer dev --nodes 3    # paste its export line into more terminals, and there:
 //	cd examples/controller-agents      # a module of its own, since it needs a driver
-//	go run . agent prod gw1            # start several, also of other environments
-//	go run . controller                # start three, and kill one
-//	go run . set prod "listen 443"     # is done when all agents of prod have it
+//	go run. agent prod gw1            # start several, also of other environments
+//	go run. controller                # start three, and kill one
+//	go run. set prod "listen 443"     # is done when all agents of prod have it
 //	peer registry show agents/prod     # who has what, or why not
 package main
 
@@ -68,7 +68,7 @@ func run(ctx context.Context, args []string) error {
 	return errors.New("usage: controller-agents agent ENVIRONMENT NAME | controller | set ENVIRONMENT TEXT")
 }
 
-// untilStopped is the result of what only ends when it is asked to, or fails.
+// untilStopped maps the result of a call that ends only on request or by a failure.
 func untilStopped(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -91,8 +91,8 @@ func agent(ctx context.Context, c *recipes.Client, env, name string) error {
 	})
 }
 
-// control writes what the cluster lacks of the table. If the cluster loses its data, this term
-// ends at once, and the next one begins with the whole table.
+// control writes the rows of the table that the cluster lacks. If the cluster loses its data, this
+// term ends at once, and the next one begins with the whole table.
 func control(ctx context.Context, c *recipes.Client, db *sql.DB, me *recipes.Leadership) error {
 	log.Print("in charge")
 	rows, err := db.QueryContext(ctx, "SELECT env, version, text FROM gateways")

@@ -1,6 +1,6 @@
 // Discovery finds gRPC servers by name. Run alone, it shows that on one machine: a
-// node, three replicas in processes of their own, and calls that go round them.
-// Then it kills one, and no call notices.
+// node, three replicas in processes of their own, and calls that use them in turn. Then it kills
+// one, and no call notices.
 //
 //	go run ./examples/discovery
 //
@@ -30,8 +30,8 @@ import (
 	"github.com/quorate/quorate/recipes/grpcresolver"
 )
 
-// config makes gRPC use all replicas in turn, and repeat a greeting that a dying
-// one took with it: greeting twice does no harm.
+// config makes gRPC use all replicas in turn, and retry a greeting that was lost with a dying
+// replica. Greeting twice does no harm.
 const config = `{
 	"loadBalancingConfig": [{"round_robin": {}}],
 	"methodConfig": [{"name": [{}], "waitForReady": true, "retryPolicy": {

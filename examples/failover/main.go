@@ -1,6 +1,6 @@
 // Failover keeps one active box among several: whoever holds the lock has the
-// address, and the others wait. Its test is the reason it is here: it runs the
-// take-over fifty times on a real etcd server in virtual time.
+// address, and the others wait. The example exists for its test, which runs the take-over fifty
+// times on a real etcd server in virtual time.
 //
 //	go run ./examples/failover
 package main
@@ -43,7 +43,7 @@ func serve(ctx context.Context, s recipes.Source, a Address) error {
 	}
 }
 
-// printed is an Address for people to look at.
+// printed is an Address that only prints what happens.
 type printed struct{}
 
 func (printed) Up(fence int64) error {

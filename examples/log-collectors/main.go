@@ -1,6 +1,6 @@
-// Log-collectors share among themselves the machines whose logs they collect. The machines
-// stand in a tree of keys, topic by topic, with the address of each. Whenever a machine or a
-// collector comes or goes, the work is shared out anew.
+// Log-collectors share among themselves the machines whose logs they collect. The machines are
+// listed in a tree of keys, topic by topic, with the address of each. Whenever a machine or a
+// collector comes or goes, the work is divided again.
 //
 //	go run ./cmd/peer dev --nodes 3       # paste its export line into two more terminals
 //	go run ./examples/log-collectors      # a collector; start several, and kill one

@@ -1,6 +1,6 @@
 // Push-console sends messages to all devices, through the push workers that they are connected to.
-// The console publishes each message in a topic. Each worker subscribes under its name, and tells
-// how far it is. The console shows that until all have done their part.
+// The console publishes each message in a topic. Each worker subscribes under its name, and reports
+// its progress. The console shows that until all have done their part.
 //
 //	go run ./cmd/peer dev --nodes 3             # paste its export line into more terminals
 //	go run ./examples/push-console -worker w1   # start several, kill one, and start it again
@@ -111,7 +111,7 @@ func send(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], 
 }
 
 // work sends each message to the devices of this worker. After a crash it begins again with the
-// message that it had not finished; the devices know by the number what they have seen.
+// message that it had not finished; the devices recognise a repeated message by its number.
 func work(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], name string) error {
 	me, err := c.Register(ctx, recipes.Instance{Service: "push-workers", ID: c.Owner(), Addr: recipes.NoAddr, Metadata: map[string]string{"name": name}}, recipes.RegisterOptions{TTL: ttl})
 	if err != nil {

@@ -41,7 +41,7 @@ func (a address) Fit(context.Context) error {
 	return err
 }
 
-// Up leaves a second for the kernel, which looks at lifetimes now and then.
+// Up leaves a margin of one second, since the kernel checks lifetimes only now and then.
 func (a address) Up(ctx context.Context, d time.Duration) error {
 	left := int((d - time.Second) / time.Second)
 	if left < 1 {
@@ -74,7 +74,7 @@ func (a address) ip(ctx context.Context, do string, more ...string) error {
 }
 
 // announce tells the neighbours which machine the address is at now (a gratuitous
-// ARP, RFC 5227): they would send to the last one for a minute else.
+// ARP, RFC 5227). Otherwise they would send to the former machine for a minute.
 func (a address) announce() error {
 	dev, err := net.InterfaceByName(a.device)
 	if err != nil {

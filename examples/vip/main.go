@@ -69,16 +69,16 @@ type vip interface {
 
 const (
 	// ttl is how soon a machine that lost its power is replaced. The address lives
-	// in the kernel, whose lifetimes are good to a second, so less is not enough.
+	// in the kernel, whose lifetimes are only accurate to a second, so the TTL cannot be shorter.
 	ttl = 6 * time.Second
 
 	// refresh is how often the address's lifetime is prolonged.
 	refresh = 500 * time.Millisecond
 )
 
-// hold has the address up whenever this process leads, until ctx ends. It never
-// has it for longer than it is sure to lead: if this process is killed or stopped,
-// the address goes by itself before another machine can take it.
+// hold has the address up whenever this process leads, until ctx ends. The address never lives
+// longer than the leadership is certain: if this process is killed or stopped, the address goes by
+// itself before another machine can take it.
 func hold(ctx context.Context, s recipes.Source, a vip) error {
 	e := s.Recipes().Election("vip", recipes.ElectionOptions{TTL: ttl, Health: a.Fit})
 	return e.Run(ctx, "", func(ctx context.Context, l *recipes.Leadership) error {

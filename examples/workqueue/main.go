@@ -1,5 +1,5 @@
 // Workqueue shares work among machines: each runs this program and takes what it
-// can do. What a machine had in hand when it died is done by another.
+// can do. If a machine dies, another one takes over its unfinished work.
 //
 //	go run ./examples/workqueue             # a worker
 //	go run ./examples/workqueue page1 page2 # adds work

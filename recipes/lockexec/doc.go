@@ -1,5 +1,5 @@
 // Package lockexec runs a command while a lock is held, and ends the command before another process
-// can get the lock. `peer lock` is made of it.
+// can get the lock. `peer lock` is built on it.
 //
 // # Guarantees
 //
@@ -9,9 +9,9 @@
 // this, a second process of this program runs beside the command. It never reaches main, but some init
 // functions of the program run in it too.
 //
-// What is ended is the command's process group and, on Linux, also what left that group. If the command
-// ends by itself, the lock is released when all that has ended, but for daemons: what has a session of
-// its own goes on.
+// The signals go to the command's process group and, on Linux, also to processes that left that
+// group. If the command ends by itself, the lock is released when all those processes have ended.
+// Daemons are the exception: a process with its own session keeps running.
 //
 // Not promised:
 //

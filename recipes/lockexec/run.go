@@ -77,7 +77,7 @@ type lock interface {
 //
 //   - recipes.ErrLost or recipes.ErrClosed, if the lock was lost before the group had
 //     ended, or if Run ended the group because the lock was in doubt;
-//   - recipes.ErrReleased, if h had been released already, by an earlier Run, say;
+//   - recipes.ErrReleased, if h had been released already, for example by an earlier Run;
 //   - the error of ctx, if that ended the group;
 //   - whatever kept cmd from starting.
 //
@@ -122,7 +122,7 @@ func run(ctx context.Context, h lock, cmd *exec.Cmd, opts ...Options) (exit int,
 	return exit, err
 }
 
-// execute runs cmd under h. doubted says that the run was ended because of that.
+// execute runs cmd under h. doubted says that the run was ended because h was in doubt.
 func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, doubted bool, err error) {
 	// The first call of Deadline may wait for the disk. A command that runs already would
 	// outlive its lock meanwhile.
@@ -281,7 +281,7 @@ func (g *group) watch(ctx context.Context, h hold, cmd *exec.Cmd, ended <-chan e
 	}
 }
 
-// tell says to the watchdog what decide would do later, if this process stands still. Its TERM comes
+// tell gives the watchdog the later steps of decide, in case this process is paused. Its TERM comes
 // half a grace after ours, so that the command does not get two.
 func (g *group) tell(s situation) {
 	var term time.Time
@@ -291,8 +291,9 @@ func (g *group) tell(s situation) {
 	g.dog.Tell(g.Group, term, s.deadline)
 }
 
-// pass hands on a signal of the caller's. One that ends the command is for all that works with it. The
-// command gets it first: a shell whose step ends before it hears of the signal begins the next step.
+// pass forwards a signal from the caller. A signal that ends the command also goes to its other
+// processes. The command gets it first: a shell whose step ends before it hears of the signal
+// begins the next step.
 func (g *group) pass(s syscall.Signal) {
 	g.SignalGroup(s)
 	switch s {

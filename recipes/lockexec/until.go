@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// RunUntil runs cmd as Run does, but under something else than a lock: a scheduled job, or an item of
-// a queue. deadline returns until when this process has that. It is asked again and again, since the
-// time moves on:
+// RunUntil runs cmd as Run does, but for a scheduled job or an item of a queue, not for a lock.
+// deadline returns until when this process has the job or item. It is asked again and again, since
+// the time moves on:
 //
 //	exit, err := lockexec.RunUntil(ctx, job.Deadline, exec.Command("backup"))
 //

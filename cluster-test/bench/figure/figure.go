@@ -50,19 +50,19 @@ func Faster(name string, value, baseline float64, unit string, limit float64, no
 	return Row{Name: name, Value: value, Unit: unit, Baseline: &baseline, Ratio: &ratio, Target: target("≥", limit, "×", note), Met: ratio >= limit}
 }
 
-// Ahead makes a row of which more is better: the value must be at least limit ×
-// the baseline. ratio is the median of the pairs that both are medians of.
+// Ahead makes a row for which more is better: the value must be at least limit × the baseline.
+// ratio is the median of the ratios of the measured pairs.
 func Ahead(name string, value, baseline, ratio float64, unit string, limit float64, note string) Row {
 	return Row{Name: name, Value: value, Unit: unit, Baseline: &baseline, Ratio: &ratio, Target: target("≥", limit, "×", note), Met: ratio >= limit}
 }
 
-// Within makes a row of which less is better: the value may be limit × the baseline
-// at most. ratio is the median of the pairs that both are medians of.
+// Within makes a row for which less is better: the value may be limit × the baseline at most. ratio
+// is the median of the ratios of the measured pairs.
 func Within(name string, value, baseline, ratio float64, unit string, limit float64, note string) Row {
 	return Row{Name: name, Value: value, Unit: unit, Baseline: &baseline, Ratio: &ratio, Target: target("≤", limit, "×", note), Met: ratio <= limit}
 }
 
-// Beside adds to a row what the other way of doing it gave.
+// Beside adds the baseline's result to a row.
 func (r Row) Beside(baseline float64) Row {
 	r.Baseline = &baseline
 	return r

@@ -6,8 +6,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// Goroutines counts those of this process after the ones that only wait for a
-// processor have run.
+// Goroutines counts the goroutines of this process, after runnable ones have had time to end.
 func Goroutines() int {
 	n := runtime.NumGoroutine()
 	for range 100 {

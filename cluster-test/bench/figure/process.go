@@ -40,8 +40,7 @@ func OwnProcessorTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// ResidentMiB is the memory of a process that is in the machine's, from
-// /proc/PID/status.
+// ResidentMiB is the resident memory of a process, from /proc/PID/status.
 func ResidentMiB(pid int) (float64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {

@@ -162,7 +162,7 @@ func (c *child) write(ctx context.Context, n int) error {
 	return err
 }
 
-// change writes a key, and waits until the watch of each node has told it.
+// change writes a key, and waits until the watch of each node has reported it.
 func (c *child) change(ctx context.Context) error {
 	want := time.Now().String()
 	if _, err := c.nodes[0].Etcd().Put(ctx, "/fleet/key", want); err != nil {

@@ -138,7 +138,7 @@ func (c *cluster) guests(ctx context.Context, name string, many int) (*process, 
 	return p, c.launch(ctx, p)
 }
 
-// until repeats look until it is content.
+// until repeats look until it succeeds.
 func until(ctx context.Context, what string, look func() (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

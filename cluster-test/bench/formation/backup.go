@@ -137,7 +137,7 @@ func restores(ctx context.Context, n *node.Node) (times []time.Duration, err err
 	return times, nil
 }
 
-// unwritten counts the bytes of the snapshots that a node takes to which nobody writes.
+// unwritten counts the bytes of the snapshots that an idle node takes.
 func unwritten(ctx context.Context, n *node.Node) (written int64, err error) {
 	if _, err := n.SaveSnapshot(ctx); err != nil {
 		return 0, err

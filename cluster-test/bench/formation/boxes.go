@@ -27,8 +27,7 @@ var offAddrs = []netip.AddrPort{
 	netip.MustParseAddrPort("10.98.0.1:4780"), netip.MustParseAddrPort("10.98.0.2:4790"), netip.MustParseAddrPort("10.98.0.3:4800"),
 }
 
-// Packets to the other two machines go out to a link on which nobody takes
-// them: no answer comes, not even that there is nobody.
+// Packets to the other two machines go to a dead link. No answer comes, not even an error.
 const swallowing = `
 ip link set lo up
 ip link add v0 type veth peer name v1
@@ -137,8 +136,8 @@ func (t *trio) formHidden(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
-	// Without quorum a member takes for committed what it knew to be when it last
-	// wrote to its log, so something must follow the key.
+	// Without quorum, a member knows only the commit index of its last log write. So another write
+	// must follow the key.
 	for range 10 {
 		if _, err := c.Put(ctx, offKey, "v"); err != nil {
 			return err
@@ -242,8 +241,8 @@ func (t *trio) alone(ctx context.Context, member bool, times *offTimes) error {
 	return nil
 }
 
-// names reports whether the status says of each of the others that it is not
-// there, in a problem, by its name, its address or its ID.
+// names reports whether a problem in the status names each missing node, by its name, its address
+// or its ID.
 func names(s node.Status, others []string) bool {
 	text := ""
 	for _, p := range s.Problems {

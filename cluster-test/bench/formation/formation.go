@@ -57,7 +57,7 @@ func newSite(ctx context.Context, say func(format string, args ...any)) (s *site
 	return s, func() { r.End(false) }, nil
 }
 
-// each runs a trial n times and says how far it is, since a person waits.
+// each runs a trial n times and prints its progress.
 func (s *site) each(ctx context.Context, what string, n int, trial func(i int) (string, error)) error {
 	for i := range n {
 		if ctx.Err() != nil {

@@ -88,7 +88,7 @@ func (t *trio) set(voters int) {
 }
 
 func (t *trio) upAndDown(ctx context.Context, s *site) error {
-	// One by one: who does not vote is not waited for, since some have no place.
+	// One by one. Nodes without a vote are not waited for, since some have no member.
 	restart := func(voters int) error {
 		t.set(voters)
 		for _, b := range t.nodes {

@@ -25,7 +25,7 @@ const (
 	httpWarm    = 300
 )
 
-// HTTP measures the control sockets of three nodes. The question who leads takes turns with the
+// HTTP measures the control sockets of three nodes. The request for the leader alternates with the
 // same read at the gateway of bare etcd, whose three members run beside the nodes: both ask a
 // majority, over one warm connection to a socket.
 func HTTP(ctx context.Context, say func(format string, args ...any)) ([]figure.Row, error) {
@@ -167,9 +167,9 @@ func gateways(ctx context.Context, ins []bareMember) (leader, follower *http.Cli
 	return leader, follower, nil
 }
 
-// streams has a row for each path: what a node's memory grows by, by Go's books right after a
-// collection. The kernel's would not show it, since streams first take what was free already. The
-// readers are in this process too, as bare connections of less than 1 KiB each.
+// streams has a row for each path: the growth of a node's memory, by Go's statistics right after a
+// collection. The kernel's figures would not show it, since streams first use memory that was
+// already free. The readers are in this process too, as bare connections of less than 1 KiB each.
 func streams(ctx context.Context, paths ...string) (rows []figure.Row, err error) {
 	n, err := node.Start(ctx, node.Config{})
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 )
 
-// idle measures three nodes that nobody uses, over 20 seconds, by the kernel's
-// books, and reports the one that costs most: the leader, as a rule.
+// idle measures three nodes that nobody uses, over 20 seconds, by the kernel's statistics, and
+// reports the one that costs most: the leader, as a rule.
 func idle(ctx context.Context, s *site) ([]figure.Row, error) {
 	const settle, window = 5 * time.Second, 20 * time.Second
 	t, err := s.formed(ctx)

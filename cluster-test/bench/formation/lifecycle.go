@@ -73,7 +73,7 @@ func (l *Lifecycle) Run(ctx context.Context, say func(format string, args ...any
 // 512 MiB.
 const largeMiB = 300
 
-// comes takes the time of a machine that comes into a cluster without data to speak of.
+// comes measures how long a machine takes to join a cluster that has hardly any data.
 func (s *site) comes(ctx context.Context, what string, runs int, limit float64, trial func(*trio, context.Context) (time.Duration, error)) ([]figure.Row, error) {
 	t, err := s.formed(ctx)
 	if err != nil {

@@ -100,7 +100,7 @@ func Reader(stdin io.Reader) error {
 	}
 }
 
-// readBoth reads in turns, so that whatever else the machine does meets both.
+// readBoth reads in turns, so that other work on the machine affects both alike.
 func readBoth(ctx context.Context, own, remote *clientv3.Client) (readTimes, error) {
 	const samples, warm = 4000, 300
 	if _, err := own.Put(ctx, "/read", "v"); err != nil {
@@ -123,8 +123,8 @@ func readBoth(ctx context.Context, own, remote *clientv3.Client) (readTimes, err
 
 // reads compares a linearizable read in the program that has the node inside
 // with the best other way on the same node: one warm connection of gRPC over
-// TLS. Both ask the leader's word of a majority, which on a follower is one more
-// way over the network that no client can save.
+// TLS. In both cases the leader must confirm the read with a majority. On a follower that adds a
+// round trip, which no client can avoid.
 func reads(ctx context.Context, s *site) ([]figure.Row, error) {
 	t, err := s.newTrio()
 	if err != nil {

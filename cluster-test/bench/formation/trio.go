@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/rig"
 )
 
-// patience bounds whatever a trial waits for: more than any target by far, so
-// that what misses one is measured and not refused.
+// patience bounds whatever a trial waits for: far more than any target, so that a miss is still
+// measured.
 const patience = 60 * time.Second
 
 const clusterName = "bench"

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 )
 
-// Written measures what three nodes that nobody uses write to their disks, by the
-// kernel's books, and reports the one that writes most.
+// Written measures what three nodes that nobody uses write to their disks, by the kernel's
+// statistics, and reports the one that writes most.
 func Written(ctx context.Context, settle, window time.Duration, say func(format string, args ...any)) ([]figure.Row, error) {
 	s, end, err := newSite(ctx, say)
 	if err != nil {

@@ -108,7 +108,7 @@ func free(ctx context.Context, nodes []*node.Node) ([]figure.Row, error) {
 	return []figure.Row{figure.NoSlower("a free lock over HTTP, with its connection, beside the same in process", p50(overHTTP), p50(inside), "ms", 2.5, "p50")}, nil
 }
 
-// takeOnce returns what it took to get a lock. It returns when the lock is free again.
+// takeOnce returns how long it took to get a lock. It returns when the lock is free again.
 func takeOnce(ctx context.Context, socket string, client *http.Client) (time.Duration, error) {
 	began := time.Now()
 	c, err := ask(socket, "free-over-http")

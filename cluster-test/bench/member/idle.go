@@ -32,7 +32,7 @@ func Idle(stdin io.Reader) error {
 }
 
 // idle measures a node in a process of its own, which does nothing else, over 20
-// seconds, by the kernel's books.
+// seconds, by the kernel's statistics.
 func idle(ctx context.Context, _ string) ([]figure.Row, error) {
 	const settle, window = 3 * time.Second, 20 * time.Second
 	self, err := os.Executable()

@@ -10,9 +10,8 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// startMember starts a bare member: what is compared on it must differ by what
-// is around the server, so ticks are those of a single node and the disk, which
-// would hide everything else, is not waited for.
+// startMember starts a bare member, for comparisons of the code around the server. It has the ticks
+// of a single node. It does not wait for the disk, which would hide all differences.
 func startMember(ctx context.Context, parent string, change func(*embed.EtcdConfig)) (*embed.Member, error) {
 	dir, err := os.MkdirTemp(parent, "m")
 	if err != nil {

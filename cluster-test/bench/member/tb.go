@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// tb is as much of a testing.TB as helpers for tests use, so that one of them
-// can be measured by a program.
+// tb implements the part of testing.TB that test helpers use, so that a program can measure such a
+// helper.
 type tb struct {
 	testing.TB // nil: what is not below panics
 	name, dir  string

@@ -13,8 +13,8 @@ import (
 )
 
 // applied has agents on three nodes that take up to 200 ms to apply a change, and waits
-// on one node until all have. What comes after the last of them is ready is the time that
-// the news takes.
+// on one node until all have. The figure is the time from the last agent's success until the waiter
+// learns of it.
 func applied(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 	const agents = 200
 	ctx, cancel := context.WithCancel(ctx)

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// A baton goes from holder to holder of what is measured, and takes the time of
-// each hand-over: from the moment at which one begins to give it back to that at
-// which the next one has it.
+// A baton measures each hand-over of a lock: from the start of one holder's release until the next
+// holder has the lock.
 type baton struct {
 	begin time.Time // what was given back before does not count
 

@@ -90,8 +90,8 @@ func heap() float64 {
 }
 
 // readers changes one key of many, again and again, while 100 readers on another node
-// follow all of them: by one copy, and by a raw watch each, which keeps no keys. What
-// the same changes cost without any reader is taken off both.
+// follow all of them: by one copy, and by a raw watch each, which keeps no keys. The cost of the
+// same changes without any reader is subtracted from both.
 func readers(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 	const n = 100
 	if err := t.putKeys(ctx); err != nil {
@@ -154,7 +154,7 @@ func readers(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 }
 
 // changeKey changes one key after the other, each when all readers have seen the change
-// before. What a reader sees first only says that it is there, and is not counted.
+// before. A reader's first event only shows that it is ready, and is not counted.
 func changeKey(t *trio, readers int, watch func(ctx context.Context, saw func(events int))) side {
 	return func(ctx context.Context, d time.Duration) (w work, err error) {
 		ctx, cancel := context.WithTimeout(ctx, d+patience)

@@ -24,9 +24,9 @@ import (
 	"github.com/quorate/quorate/cluster-test/rig"
 )
 
-// brokers are three NATS servers with JetStream in this process, as a Go program would embed
-// them to have what a node gives it: mutual TLS between them, every write on the disks of a
-// majority before it is confirmed, and clients in process.
+// brokers are three NATS servers with JetStream in this process, set up to give the same guarantees
+// as a node: mutual TLS between them, every write on the disks of a majority before it is
+// confirmed, and clients in process.
 type brokers struct {
 	servers []*server.Server
 	conns   []*nats.Conn

@@ -13,7 +13,7 @@ import (
 // recording is the key of the recorder in a context.
 type recording struct{}
 
-// A recorder profiles what the cost of a turn is made of, which takes a little itself.
+// A recorder takes the profiles of a turn. Profiling has a small cost of its own.
 type recorder struct {
 	path string
 	deep int // calls under way

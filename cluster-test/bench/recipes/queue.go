@@ -171,13 +171,12 @@ func (q *backlog) end(ctx context.Context) error {
 	return errors.Join(append(q.errs, q.t.drop(ctx, "/quorate/v1/queue/"+q.name+"/"))...)
 }
 
-// dequeues takes items out of a queue that has 20,000 at first. Ours are settled
-// as well, and the time is until the last one is; as a drained queue must be
-// filled again, which is not counted, a turn has several. Etcd's takes and deletes
-// in one, so that a crash loses the item, and its turn ends long before the queue
-// does. Each take of it reads the whole queue, and of several at the same time one
-// alone gets the item: so one goroutine takes, as somebody would do it who knows
-// that, and hands the items to 16. MaxTxnOps is etcd's default for both: 128.
+// dequeues takes items out of a queue that has 20,000 at first. Our items are also settled, and the
+// time runs until the last one is settled. A turn drains several queues; filling them is not
+// counted. etcd's queue takes and deletes an item in one step, so a crash loses the item. Its turn
+// ends long before the queue is empty. Each of its takes reads the whole queue, and only one of
+// several concurrent takes succeeds. So, as an informed user would do it, one goroutine takes the
+// items and hands them to 16 others. MaxTxnOps is etcd's default for both: 128.
 func dequeues(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 	const what, items = "dequeue and ack, 16 consumers on 3 nodes, backlog 20,000", 20_000
 	ours := func(ctx context.Context, d time.Duration) (w work, err error) {

@@ -5,9 +5,8 @@
 // in-process client do. The disk is not waited for.
 //
 // Both sides work in turns, warm, on sessions that stay; between the turns a raw
-// put is measured, which is one round of consensus. A ratio is the median of the
-// ratios of the turns that stood beside each other, so that whatever else the
-// machine does meets both.
+// put is measured, which is one round of consensus. A ratio is the median of the ratios of
+// neighbouring turns, so that other work on the machine affects both alike.
 package recipes
 
 import (

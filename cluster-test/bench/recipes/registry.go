@@ -34,8 +34,8 @@ func (t *trio) register(ctx context.Context, service string, n int) error {
 	return fmt.Errorf("see %d instances: %w", n, ctx.Err())
 }
 
-// picks takes a thousand picks at a time, since one is shorter than a look at the
-// clock, by each policy; the slowest counts.
+// picks takes a thousand picks at a time, since one is faster than reading the clock, by each
+// policy; the slowest counts.
 func picks(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 	const batch = 1000
 	var rows []figure.Row
@@ -64,7 +64,7 @@ func picks(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 				each = append(each, time.Since(start))
 			}
 			slowest = max(slowest, float64(figure.Quantile(each, 0.5))/batch)
-			// A whole number: what the members do meanwhile is far less than one for each.
+			// A whole number: the members' own allocations are far fewer than one per call.
 			allocs = max(allocs, testing.AllocsPerRun(1_000_000, pick))
 			if err != nil {
 				return nil, err

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 )
 
-// judged is what a seed of that test says in the end.
+// judged is the final line that each seed of that test prints.
 var judged = regexp.MustCompile(`(\d+) slots, (\d+) not begun, (\d+) ended twice`)
 
 // slots runs a test of the package schedule with more seeds than it has by default. Its

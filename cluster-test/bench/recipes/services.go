@@ -7,7 +7,7 @@ import (
 )
 
 // Services measures settings, copies of keys and schedules, on clusters like those
-// of the recipes, beside the raw watches that people build the same on.
+// of the recipes, beside the raw watches that people would otherwise use.
 type Services struct{ Bench }
 
 var serviceParts = []part{

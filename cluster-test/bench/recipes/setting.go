@@ -19,8 +19,7 @@ type limits struct {
 	Name string
 }
 
-// loads takes a thousand loads at a time, since one is shorter than a look at the
-// clock.
+// loads takes a thousand loads at a time, since one is faster than reading the clock.
 func loads(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 	const batch = 1000
 	s := setting.New(t.nodes[0], "load", limits{})
@@ -40,7 +39,7 @@ func loads(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 		}
 		each = append(each, time.Since(start))
 	}
-	// A whole number: what the members do meanwhile is far less than one for each.
+	// A whole number: the members' own allocations are far fewer than one per call.
 	allocs := testing.AllocsPerRun(1_000_000, load)
 	if sum != n {
 		return nil, errors.New("a load returned another value than the one that was set")
@@ -100,8 +99,8 @@ func changes(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 	}, nil
 }
 
-// seenElsewhere makes one change after the other, from 1 on, each when watch has told
-// the one before. What watch tells first only says that it is there.
+// seenElsewhere makes one change after the other, from 1 on, each after watch has reported the one
+// before. The first report of watch only shows that it is ready.
 func seenElsewhere(change func(ctx context.Context, n int) error, watch func(ctx context.Context, saw func(n int))) side {
 	const warm = 20
 	type sight struct {

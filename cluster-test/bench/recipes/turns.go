@@ -128,7 +128,7 @@ func (b *Bench) take(ctx context.Context, s side) (work, error) {
 	return w, nil
 }
 
-// own is take for a turn of ours, with profiles of that name if any are wanted.
+// own is like take, for one of our turns. If profiles are wanted, it writes them under that name.
 func (b *Bench) own(name string) func(context.Context, side) (work, error) {
 	if b.dir == "" {
 		return b.take
@@ -156,7 +156,7 @@ func together(goroutines, n int, f func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-// median is that of one figure over all pairs.
+// median is the median of one figure over all pairs.
 func median(pairs []pair, f func(p pair) float64) float64 {
 	var values []float64
 	for _, p := range pairs {
@@ -207,8 +207,8 @@ func costs(name string, pairs []pair) []figure.Row {
 	}
 }
 
-// within is the row that compares a figure of which less is better: ours may be limit
-// times theirs at most.
+// within is the row that compares a figure for which less is better: ours may be limit times theirs
+// at most.
 func within(name string, pairs []pair, f func(work) float64, unit string, limit float64, note string) figure.Row {
 	return figure.Within(name, median(pairs, func(p pair) float64 { return f(p.ours) }), median(pairs, func(p pair) float64 { return f(p.theirs) }),
 		median(pairs, func(p pair) float64 { return f(p.ours) / f(p.theirs) }), unit, limit, note)

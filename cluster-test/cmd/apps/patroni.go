@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// A fault befalls the machine of the primary.
+// A fault hits the machine of the primary.
 type fault struct {
 	name           string
 	postgres, node bool          // what is killed
@@ -89,8 +89,8 @@ func (p programs) overNetwork(ctx context.Context) error {
 	return err
 }
 
-// suffer starts a site on the store, and lets one fault after the other befall it. It returns for each
-// the longest time without a write.
+// suffer starts a site on the store, and injects one fault after the other. It returns for each the
+// longest time without a write.
 func (p programs) suffer(ctx context.Context, keys *store, etcd3 func(int) string, faults ...fault) (gaps []time.Duration, err error) {
 	s, err := p.startSite(ctx, etcd3)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/freeport"
 )
 
-// A store is what applications keep their keys in: nodes of peer, or members of a stock etcd.
+// A store keeps the keys of applications: nodes of peer, or members of a stock etcd.
 type store struct {
 	dir      string
 	commands [][]string

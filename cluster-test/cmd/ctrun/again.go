@@ -10,7 +10,7 @@ import (
 )
 
 // runReplay does the same again until something is found. The schedule and the
-// workload are the same each time; what the machine does to them is not.
+// workload are the same each time; the machine's timing is not.
 func runReplay(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("replay", flag.ExitOnError)
 	seed := flags.Uint64("seed", 0, "the seed; 0 = that of the report")
@@ -41,7 +41,7 @@ func runReplay(ctx context.Context, args []string) error {
 	return nil
 }
 
-// runVerify does what a report says was done, and compares what came of it.
+// runVerify repeats the run of a report, and compares the results.
 func runVerify(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("verify", flag.ExitOnError)
 	dir := reportFlag(flags)

@@ -217,8 +217,8 @@ func bootReport(results []boots.Result, took time.Duration) report.Run {
 	return run
 }
 
-// formedIn are the times from when nothing was in the way any more until all was
-// as it must be, of one kind or all.
+// formedIn returns the times from the last fault until the expected state was reached, for one kind
+// or for all.
 func formedIn(results []boots.Result, kind string) (all []time.Duration) {
 	for _, r := range results {
 		if kind == "" || r.Kind == kind {
@@ -244,8 +244,7 @@ func bootFigures(results []boots.Result) []figure.Row {
 	return rows
 }
 
-// save writes the report, and beside it what the machines of the runs left that
-// found something.
+// save writes the report, and beside it the machines' files from the runs that found something.
 func (b bootRuns) save(r *report.Report, run report.Run, results []boots.Result, dir string) (err error) {
 	found := slices.DeleteFunc(slices.Clone(results), func(r boots.Result) bool { return len(r.Broken) == 0 && !b.keep })
 	if dir == "" && len(found) == 0 {

@@ -40,7 +40,7 @@ const (
 	settling   = 30 * time.Second // for the end of a run; a bad build may never come to it
 )
 
-// A flight is what became of a canary.
+// A flight is the result of running a canary.
 type flight struct {
 	canary
 	seeds  int // that it took
@@ -50,7 +50,7 @@ type flight struct {
 	report report.Run // of the last seed
 }
 
-// runCanary proves that the judges find what they are there for.
+// runCanary proves that the judges find the faults that they are meant to find.
 func runCanary(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("canary", flag.ExitOnError)
 	only := flags.String("only", "", "only canaries whose name matches this `regexp`; the mutants are called "+mutantsToo)

@@ -12,8 +12,7 @@ import (
 // firstBoots stands for a recipe where a canary is found by first boots of peer.
 const firstBoots = "boots"
 
-// boot has machines boot for the first time with the canary's peer, several at a
-// time, until a run finds it.
+// boot runs first boots with the canary's peer, several at a time, until a run finds the fault.
 func (f *flight) boot(ctx context.Context, peer string, seeds int) error {
 	chosen, err := bootSeeds(report.Settings{Inflict: f.faults, Runs: seeds, Seed: 1})
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/rig"
 )
 
-// A scene is what some figures are taken from. Its run has histories, from which
-// the report takes its figures as from any other run, and rows of its own.
+// A scene is a scenario that yields some figures. Its run has histories, from which the report
+// takes its figures as from any other run, and rows of its own.
 type scene struct {
 	name string
 	most time.Duration // it takes, beside what busy-host was given
@@ -59,7 +59,7 @@ var scenes = []scene{
 	{"busy-host", 15 * time.Minute, busyHost},
 }
 
-// runFigures measures what a soak gives no figure of, or too few samples for one.
+// runFigures measures the figures for which a soak has too few samples, or none.
 func runFigures(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("figures", flag.ExitOnError)
 	r := &report.Report{Settings: report.Settings{Command: "figures"}}

@@ -48,7 +48,7 @@ func (f failure) play(ctx context.Context, st *stage) (r report.Run, _ []figure.
 		figure.Print(f.name+" → the longest call under way, p50", median(ours.Calls), "ms").Beside(median(other.Calls))), err
 }
 
-// Whoever waits for raft's own clock does so whatever the leader died of.
+// A node that waits for raft's own clock takes the same time, however the leader died.
 const noHeirs = `
 [no-heirs]
 promise  a leader whose process has ended is followed at once
@@ -88,7 +88,8 @@ func within(p50, p99 float64) func(string, failover.Samples, failover.Samples) [
 	}
 }
 
-// noSlower demands that a leader which does not end is followed as soon as without heirs.
+// noSlower demands that a hanging leader is replaced as quickly as in a build without fast
+// failover.
 func noSlower(what string, ours, other failover.Samples) []figure.Row {
 	return []figure.Row{
 		figure.NoSlower(what, median(ours.Writes), median(other.Writes), "ms", 1.15, "p50"),
@@ -96,7 +97,7 @@ func noSlower(what string, ours, other failover.Samples) []figure.Row {
 	}
 }
 
-// farApart bounds the median, and the worst by that without heirs.
+// farApart bounds the median, and bounds the worst time by that of a build without fast failover.
 func farApart(what string, ours, other failover.Samples) []figure.Row {
 	return []figure.Row{
 		figure.AtMost(what, median(ours.Writes), "ms", 600, "p50").Beside(median(other.Writes)),

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/stranger"
 )
 
-// strangers does to every port of one node after another what anybody in its
-// network can do, in turns with quiet times.
+// strangers sends idle connections and garbage to every port of one node after another, in turns
+// with quiet times.
 func strangers(ctx context.Context, st *stage) (r report.Run, rows []figure.Row, err error) {
 	const turn = 10 * time.Second
 	c, err := st.site.NewCluster(ctx, st.seed, "steady")

@@ -11,10 +11,10 @@ import (
 	"github.com/quorate/quorate/cluster-test/rig"
 )
 
-// fleetName is that of the command, of the application's light load, and of its judge.
+// fleetName is the name of the command, of the application's light load, and of its judge.
 const fleetName = "fleet"
 
-// fleetFaults befall the voters of a fleet: they are killed, paused, cut off and replaced.
+// fleetFaults hit the voters of a fleet: they are killed, paused, cut off and replaced.
 var fleetFaults = []string{"kill", "kill leader", "pause past TTL", "pause leader", "isolate", "isolate leader", "wipe", "wipe and remove a voter"}
 
 // fleetLoads is one cluster of many machines under the light load. Each part of that has the judge

@@ -163,7 +163,7 @@ func (f fuzzer) run(ctx context.Context, root string, lasts time.Duration, worke
 	return inputs, text + "\nfiles are named as seen from " + filepath.Join(root, strings.TrimPrefix(f.pkg, "github.com/quorate/quorate")), nil
 }
 
-// overtime recognises what go before 1.27 says at times when the time is over and
+// overtime recognises an error that Go before 1.27 sometimes prints when the time is over and
 // nothing was found (golang/go#75804).
 func overtime(said string) bool {
 	_, after, failed := strings.Cut(said, "--- FAIL: ")

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/report"
 )
 
-// runJudge judges histories that a run has left, after a judge was changed. It
-// knows nothing of what would make them void.
+// runJudge judges histories that a run has left, after a judge was changed. It does not check
+// whether the run was void.
 func runJudge(_ context.Context, args []string) error {
 	flags := flag.NewFlagSet("judge", flag.ExitOnError)
 	dir := reportFlag(flags)

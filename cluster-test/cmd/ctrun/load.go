@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/rig"
 )
 
-// A recipe is a workload of the application, and who judges it.
+// A recipe is a workload of the application, and its judge.
 type recipe struct {
 	name  string
 	judge func([]history.Op) judge.Verdict
@@ -47,8 +47,8 @@ var recipes = []recipe{
 // members are looked at in every cluster.
 var members = recipe{name: "members", judge: judge.Members}
 
-// A load is one cluster that uses some recipes while faults befall it, one after
-// the other, each kind once before any comes again.
+// A load is one cluster that uses some recipes while faults hit it, one after the other, each kind
+// once before any comes again.
 type load struct {
 	name     string
 	recipes  []recipe

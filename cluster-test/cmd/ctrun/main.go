@@ -23,7 +23,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/rig"
 )
 
-// How a run ended, beside well.
+// The ways in which a run can fail.
 var (
 	errBroken  = errors.New("a promise was broken")
 	errDiffers = errors.New("it came out differently")
@@ -95,7 +95,7 @@ func source(ctx context.Context) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// newSite begins a run, and says what it found of those that have crashed.
+// newSite begins a run, and reports the leftovers of crashed runs.
 func newSite() (*rig.Site, error) {
 	site, left, err := rig.NewSite()
 	for _, dir := range left {

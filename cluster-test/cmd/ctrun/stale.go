@@ -15,8 +15,8 @@ import (
 )
 
 // runStale deposes raft leaders by stopping them, and counts those that renewed
-// their own leases when they woke, before they knew: a lease proven by that is one
-// that the next leader may have ended.
+// their own leases when they woke, before they noticed. Such a renewal proves nothing, since the
+// next leader may have ended the lease.
 func runStale(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("stale-leader", flag.ExitOnError)
 	trials := flags.Int("trials", 50, "how many leaders are deposed")

@@ -83,8 +83,8 @@ func runSystemd(ctx context.Context, args []string) error {
 	return errors.Join(err, site.End(stay))
 }
 
-// check runs all checks, and goes on after one that finds something as long as
-// the hosts are of use.
+// check runs all checks, and goes on after one that finds something as long as the hosts are
+// usable.
 func (f *fleet) check(ctx context.Context) error {
 	f.report = report.Report{
 		Settings: report.Settings{Command: "systemd"}, Commit: report.Commit(), Hardware: report.Hardware(),

@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/cluster-test/host"
 )
 
-// journal demands that what the daemons said until they had formed is for people:
-// little, with levels, and without the secret.
+// journal demands that the daemons' log of the formation is readable: short, with levels, and
+// without the secret.
 func (f *fleet) journal(ctx context.Context) (string, error) {
 	const most = 40
 	var all error
@@ -222,7 +222,7 @@ func (f *fleet) watchdog(ctx context.Context) (string, error) {
 	})
 }
 
-// mend has a person make mistakes, and read what systemctl says of them.
+// mend makes an administrator's mistakes, and checks what systemctl says about them.
 func (f *fleet) mend(ctx context.Context) (string, error) {
 	return "unknown key \"clutser\", then no secret", errors.Join(
 		f.mistake(ctx, "sed -i 's/^cluster:/clutser:/' /etc/peer/peer.yaml", "sed -i 's/^clutser:/cluster:/' /etc/peer/peer.yaml",
@@ -250,7 +250,7 @@ systemctl start peer
 }
 
 // backup installs the guide's unit with a command that takes a while, and starts it
-// where no majority is, and then everywhere. Its time comes twice, by a word of ours.
+// where no majority is, and then everywhere. We trigger its schedule twice.
 func (f *fleet) backup(ctx context.Context) (string, error) {
 	unit, err := host.File(f.guide, "backup.service")
 	if err != nil {
@@ -357,7 +357,7 @@ func (f *fleet) product(ctx context.Context) (string, error) {
 		f.each(func(h *host.Host) error { _, err := h.Run(ctx, "systemctl stop acme"); return err })
 }
 
-// holder waits until a product other than that on but has the lock.
+// holder waits until a product has the lock, on any host except the one in but.
 func (f *fleet) holder(ctx context.Context, but *host.Host) (*host.Host, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*host.ProductTTL)
 	defer cancel()

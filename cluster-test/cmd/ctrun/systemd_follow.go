@@ -10,10 +10,10 @@ import (
 	"github.com/quorate/quorate/cluster-test/host"
 )
 
-// cluster is what the person who follows the guide calls it.
+// cluster is the name that the guide's reader gives the cluster.
 const cluster = "ctrun"
 
-// editor is the person at the keyboard, in the one file that the guide has edited.
+// editor stands in for the person who edits the one file that the guide names.
 const editor = "/usr/local/bin/person"
 
 // install follows the guide up to where the daemons are started.

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/upgrade"
 )
 
-// An upgrading is what one older version is tried with.
+// An upgrading is the state of the checks for one older version.
 type upgrading struct {
 	site     *rig.Site
 	dir      string
@@ -272,7 +272,7 @@ func (u *upgrading) back(ctx context.Context) (said string, err error) {
 }
 
 // whole demands that every node says to programs of both versions that all is well, and has
-// everything, and that the users get on.
+// everything, and that the users make progress.
 func (u *upgrading) whole(ctx context.Context) (string, error) {
 	leader := ""
 	for i, n := range u.nodes {

@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// build makes the programs in bin, each with the last element of its package's path for a name.
-// All are links to one file, which is the program that it is called by the name of: each has etcd
-// inside, and to link that takes longer than most tests.
+// build makes the programs in bin. Each is named after the last element of its package's path. All
+// are links to one binary, which picks the program by the name that it was called with. Each
+// program has etcd inside, and linking that takes longer than most tests.
 func build(bin string, packages ...string) error {
 	const each = `{{.ImportPath}}{{"\t"}}{{.Dir}}{{range .GoFiles}}{{"\t"}}{{.}}{{end}}{{range .EmbedFiles}}{{"\t"}}{{.}}{{end}}`
 	found, err := run("go", append([]string{"list", "-f", each}, packages...)...)
