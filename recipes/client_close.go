@@ -160,7 +160,7 @@ func (c *Client) takeBack() {
 		if ranOut {
 			continue
 		}
-		told := h.wasTold()
+		told := h.deadlineWasRead()
 		c.mu.Lock()
 		wait := h.inCallback
 		if !wait && told {

@@ -36,7 +36,7 @@ func (e *Election) Run(ctx context.Context, value string, lead func(ctx context.
 	}
 	open, cancel := wait.Either(ctx, e.c.engine.Open)
 	defer cancel()
-	g := &gate{check: e.health, limit: healthLimit}
+	g := &healthRunner{check: e.health, limit: healthLimit}
 	for failed, stuck := 0, false; ; {
 		t := e.term(ctx, g, value, lead)
 		switch {
@@ -115,7 +115,7 @@ func (t term) gaveUp() bool {
 }
 
 // term is one turn as a candidate. When it returns, the claim is out of the line.
-func (e *Election) term(ctx context.Context, g *gate, value string, lead func(context.Context, *Leadership) error) (t term) {
+func (e *Election) term(ctx context.Context, g *healthRunner, value string, lead func(context.Context, *Leadership) error) (t term) {
 	t.value = value
 	l, err := e.campaign(ctx, g, value)
 	if err != nil {

@@ -109,12 +109,12 @@ func delayError(d time.Duration) error {
 // lockedError is the error of a failed try. It names the holder.
 func (r request) lockedError(order []line.Entry) error {
 	p := problem.Problem{Code: "locked", What: r.what() + " is held", Why: "its limit is 0", Do: "wait for it with Lock, or try again later"}
-	if r.kind.Limited {
+	if r.kind.HasLimitKey {
 		p.What, p.Do = r.what()+" has no room", "wait for it with Acquire, or try again later"
 	}
 	if len(order) > 0 {
 		p.Why = "by " + order[0].Who()
-		if r.kind.Limited {
+		if r.kind.HasLimitKey {
 			p.Why = fmt.Sprintf("%d hold it or wait for it, first %s", len(order), order[0].Who())
 		}
 	}
@@ -124,7 +124,7 @@ func (r request) lockedError(order []line.Entry) error {
 // tooHeavy returns an error if the wanted weight can never fit the limit.
 func (r request) tooHeavy(lim line.Limit) error {
 	n := lim.Of(r.value)
-	if !r.kind.Limited || n == 0 || r.value.HowMuch() <= n { // at 0 it is closed, for a time
+	if !r.kind.HasLimitKey || n == 0 || r.value.HowMuch() <= n { // at 0 it is closed, for a time
 		return nil
 	}
 	return weightError(fmt.Sprintf("a weight of %d can never be acquired from %s", r.value.HowMuch(), r.what()), fmt.Sprintf("its limit is %d", n))

@@ -17,7 +17,7 @@ import (
 type faults struct {
 	mu         sync.Mutex
 	healed     chan struct{}
-	cut        bool                                     // nothing gets through, in either direction
+	cut        bool                                     // no request and no answer gets through; open watches go on, see loseWatches
 	noRenewals bool                                     // keep-alives hang
 	noReads    bool                                     // linearizable reads hang
 	failing    func(key string) bool                    // reads of such keys fail at once

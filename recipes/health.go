@@ -15,8 +15,8 @@ const (
 	healthStrikes = 3               // failures in a row that end a leadership
 )
 
-// A gate runs a health check, one at a time. Only one goroutine may use it.
-type gate struct {
+// A healthRunner runs a health check, one at a time. Only one goroutine may use it.
+type healthRunner struct {
 	check  func(ctx context.Context) error // nil: always healthy
 	limit  time.Duration                   // for one answer
 	answer chan error                      // of the check under way; nil if there is none
@@ -34,7 +34,7 @@ func (u *unfit) Unwrap() error { return u.why }
 // ask returns nil if the check passes, or if ctx ends before that is known. A check that does
 // not return in time has failed. Later calls wait for it, and do not start another one beside
 // it.
-func (g *gate) ask(ctx context.Context) *unfit {
+func (g *healthRunner) ask(ctx context.Context) *unfit {
 	if g.check == nil {
 		return nil
 	}
@@ -76,7 +76,7 @@ func (g *gate) ask(ctx context.Context) *unfit {
 
 // watch returns a context that ends when the check has failed strikes times in a row; its cause
 // is the *unfit. stop ends the watching and returns that failure, or nil.
-func (g *gate) watch(ctx context.Context, strikes int) (fit context.Context, stop func() *unfit) {
+func (g *healthRunner) watch(ctx context.Context, strikes int) (fit context.Context, stop func() *unfit) {
 	if g.check == nil {
 		return ctx, func() *unfit { return nil }
 	}

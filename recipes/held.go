@@ -33,11 +33,11 @@ type Held struct {
 	ties   sync.Map // what Context returned: parent → *tied
 	busy   atomic.Bool
 
-	mu       sync.Mutex
-	err      error // why it was lost
-	deadline line.Instant
-	told     bool // somebody knows the deadline
-	released *line.Withdrawal
+	mu           sync.Mutex
+	err          error // why it was lost
+	deadline     line.Instant
+	deadlineRead bool // somebody knows the deadline
+	released     *line.Withdrawal
 }
 
 // grant returns the claim as a Held; nil if it was lost meanwhile.
@@ -86,7 +86,7 @@ func (h *Held) Valid() bool { return !h.ended.Load() && h.s.Alive() }
 func (h *Held) Deadline() time.Time {
 	h.mu.Lock()
 	ended := h.ended.Load()
-	h.told = h.told || !ended // before it is known, or Close could free the lock in between
+	h.deadlineRead = h.deadlineRead || !ended // before it is known, or Close could free the lock in between
 	h.mu.Unlock()
 	if !ended && !h.c.engine.LeaveToTTL(h.s) {
 		return h.c.engine.Clock.Time(min(h.c.engine.Clock.Now(), h.s.Deadline()))
@@ -99,10 +99,10 @@ func (h *Held) Deadline() time.Time {
 	return h.c.engine.Clock.Time(h.s.Deadline())
 }
 
-func (h *Held) wasTold() bool {
+func (h *Held) deadlineWasRead() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.told
+	return h.deadlineRead
 }
 
 // Lost returns a channel that closes when the lock is lost: at the deadline, when the key is
@@ -242,7 +242,7 @@ func (h *Held) giveBackFor(ctx context.Context) (*line.Withdrawal, error) {
 	h.mu.Unlock()
 	if first {
 		h.finish(nil)
-		h.req.tell(h.c, "released", "released", h.fence)
+		h.req.emit(h.c, "released", "released", h.fence)
 	}
 	if run != nil {
 		run(ctx)
@@ -265,7 +265,7 @@ func (h *Held) lose(why error) bool {
 	}
 	h.endLocked()
 	h.err = lostError(h.req.what(), why)
-	told := h.told
+	told := h.deadlineRead
 	h.mu.Unlock()
 	if errors.Is(why, line.ErrResting) {
 		h.c.mu.Lock()
@@ -288,7 +288,7 @@ func (h *Held) lose(why error) bool {
 // report writes the log and the event of a loss.
 func (h *Held) report(why error) {
 	h.c.engine.Log.Warn(h.req.kind.Noun+" lost", "name", h.req.name, "fence", h.fence, "why", why)
-	h.req.tell(h.c, "lost", why.Error(), h.fence)
+	h.req.emit(h.c, "lost", why.Error(), h.fence)
 }
 
 // ending gives package line the methods that end a Held, and hides them from users.
@@ -299,7 +299,7 @@ func (h *ending) Report(why error)    { (*Held)(h).report(why) }
 
 func (h *Held) endLocked() {
 	h.deadline = h.s.Deadline()
-	if !h.told { // nobody is told a future time for a lock that is over
+	if !h.deadlineRead { // nobody is told a future time for a lock that is over
 		h.deadline = min(h.deadline, h.c.engine.Clock.Now())
 	}
 	h.ended.Store(true)

@@ -31,9 +31,9 @@ type request struct {
 // what names the request in messages: lock "x".
 func (r request) what() string { return fmt.Sprintf("%s %q", r.kind.Noun, r.name) }
 
-// tell reports an event, such as lock_lost.
-func (r request) tell(c *Client, what, text string, fence int64) {
-	c.tell(Event{Type: r.kind.Noun + "_" + what, Name: r.name, Text: text, Fence: fence})
+// emit reports an event, such as lock_lost.
+func (r request) emit(c *Client, what, text string, fence int64) {
+	c.emit(Event{Type: r.kind.Noun + "_" + what, Name: r.name, Text: text, Fence: fence})
 }
 
 // acquire stands in line until its claim holds, under a live session.
@@ -188,7 +188,7 @@ func (c *Client) submit(ctx context.Context, r request, cl *line.Claim) error {
 		if cl.Session.IsLost() {
 			return line.ErrAgain
 		}
-		err := cl.Put(ctx, value, r.try && !r.kind.Limited && !r.value.Shared)
+		err := cl.Put(ctx, value, r.try && !r.kind.HasLimitKey && !r.value.Shared)
 		switch {
 		case err == nil:
 			return nil
@@ -233,7 +233,7 @@ func (c *Client) await(ctx context.Context, k *line.Keeper, r request, cl *line.
 				continue
 			}
 			if h := c.grant(r, cl, rev); h != nil {
-				r.tell(c, "acquired", "acquired", rev)
+				r.emit(c, "acquired", "acquired", rev)
 				return h, nil, nil
 			}
 			continue // lost at this moment; the next look says how

@@ -72,7 +72,7 @@ func contenders(kind *line.Kind, order []line.Entry, lim line.Limit) (holders, w
 	all := make([]Contender, len(order))
 	for i, e := range order {
 		all[i] = Contender{Owner: e.Value.Owner, Node: e.Value.Node, Fence: e.Rev, Since: e.Value.Since, Key: e.Key, Shared: e.Value.Shared}
-		if kind.Limited {
+		if kind.HasLimitKey {
 			all[i].Weight = e.Value.HowMuch()
 		}
 	}
@@ -80,15 +80,15 @@ func contenders(kind *line.Kind, order []line.Entry, lim line.Limit) (holders, w
 	return all[:n:n], all[n:]
 }
 
-// A teller describes a line for users. It must not keep order.
-type teller[T any] func(name string, order []line.Entry, lim line.Limit) T
+// A describer describes a line for users. It must not keep order.
+type describer[T any] func(name string, order []line.Entry, lim line.Limit) T
 
 // lookAt asks the server for one line.
-func lookAt[T any](ctx context.Context, c *Client, r request, tell teller[T]) (info T, err error) {
+func lookAt[T any](ctx context.Context, c *Client, r request, describe describer[T]) (info T, err error) {
 	err = c.engine.Ask(ctx, "read the holders of "+r.what(), func(ctx context.Context) error {
 		order, lim, _, err := c.engine.ReadLine(ctx, r.kind, r.name)
 		if err == nil {
-			info = tell(r.name, order, lim)
+			info = describe(r.name, order, lim)
 		}
 		return err
 	})
@@ -96,7 +96,7 @@ func lookAt[T any](ctx context.Context, c *Client, r request, tell teller[T]) (i
 }
 
 // listLines asks the server for all lines of a kind, as of one revision.
-func listLines[T any](ctx context.Context, c *Client, kind *line.Kind, tell teller[T]) ([]T, error) {
+func listLines[T any](ctx context.Context, c *Client, kind *line.Kind, describe describer[T]) ([]T, error) {
 	prefix := kind.All()
 	var kvs []*mvccpb.KeyValue
 	err := c.engine.Ask(ctx, "list every "+kind.Noun, func(ctx context.Context) (err error) {
@@ -109,7 +109,7 @@ func listLines[T any](ctx context.Context, c *Client, kind *line.Kind, tell tell
 	byName := map[string]T{}
 	for name, own := range lines(prefix, kvs) {
 		order, lim := line.Parse(kind.LimitKey(name), own)
-		byName[name] = tell(name, order, lim)
+		byName[name] = describe(name, order, lim)
 	}
 	all := make([]T, 0, len(byName))
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
@@ -136,7 +136,7 @@ func lines(prefix string, kvs []*mvccpb.KeyValue) iter.Seq2[string, []*mvccpb.Ke
 }
 
 // watchLine yields a line now and after each change, from this process's copy.
-func watchLine[T any](ctx context.Context, c *Client, r request, err error, tell teller[T]) iter.Seq2[T, error] {
+func watchLine[T any](ctx context.Context, c *Client, r request, err error, describe describer[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var none T
 		if err != nil {
@@ -150,7 +150,7 @@ func watchLine[T any](ctx context.Context, c *Client, r request, err error, tell
 		why := l.View.Ready(open)
 		for ; why == nil && open.Err() == nil; why = l.View.Ready(open) {
 			var info T
-			whole, moved := l.Look(func(order []line.Entry, lim line.Limit) { info = tell(r.name, order, lim) })
+			whole, moved := l.Look(func(order []line.Entry, lim line.Limit) { info = describe(r.name, order, lim) })
 			if whole && !yield(info, nil) {
 				return
 			}

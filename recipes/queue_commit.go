@@ -239,7 +239,7 @@ func (g *writes) send(group []*write) (again []*write) {
 	g.doubt, g.before = err != nil && !line.Refused(err), len(g.waiting)
 	g.mu.Unlock()
 	if err == nil {
-		g.c.queueing.reached.told(r.Header.Revision, g.c.engine.Clock.Now())
+		g.c.queueing.reached.note(r.Header.Revision, g.c.engine.Clock.Now())
 		for i, b := range bs {
 			again = append(again, b.done(r.Responses[i], r.Header.Revision)...)
 		}

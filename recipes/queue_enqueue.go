@@ -143,7 +143,7 @@ func (b *batch) try(ctx context.Context, s *slots) (rs []Receipt, err error) {
 	}
 	put := make([]int64, len(b.items)) // the revision at which each was put, or 0
 	if s != nil {
-		defer func() { s.told(b.slots, put) }()
+		defer func() { s.note(b.slots, put) }()
 	}
 	w, c := b.write(ctx)
 	b.q.c.queueing.writes.add(w)

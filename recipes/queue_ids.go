@@ -52,9 +52,9 @@ const (
 	reachedWait = 100 * time.Millisecond
 )
 
-// told notes the revision of an answer. It may be lower than the one before: the cluster can get
+// note records the revision of an answer. It may be lower than the one before: the cluster can get
 // other data.
-func (r *reached) told(rev int64, now line.Instant) {
+func (r *reached) note(rev int64, now line.Instant) {
 	r.rev.Store(rev)
 	r.when.Store(int64(now))
 }

@@ -95,8 +95,8 @@ func (s *slots) ask(n, bound int) (ns []int, moved <-chan struct{}) {
 	return ns, nil
 }
 
-// told notes the result for slots that were asked for: the revision that put each, or 0.
-func (s *slots) told(ns []int, put []int64) {
+// note records the result for slots that were asked for: the revision that put each, or 0.
+func (s *slots) note(ns []int, put []int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, n := range ns {

@@ -124,7 +124,7 @@ func (h *health) note(ok bool) bool {
 // run probes until ctx ends. A probe that does not return in time has failed, and so have those
 // that fall due meanwhile. When run returns, no probe is under way.
 func (h *health) run(ctx context.Context, tell func(sick bool, why error)) {
-	g := &gate{check: h.Probe, limit: h.Timeout}
+	g := &healthRunner{check: h.Probe, limit: h.Timeout}
 	next := time.NewTicker(h.Interval)
 	defer next.Stop()
 	for ctx.Err() == nil {

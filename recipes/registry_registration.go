@@ -210,10 +210,10 @@ func (r *Registration) setSick(sick bool, why error) {
 	case !changed:
 	case sick:
 		r.c.engine.Log.Warn("the health check fails, so nobody picks the instance", "instance", r.id, "error", why)
-		r.c.tell(Event{Type: "check_failed", Name: r.service, Text: r.id + ": " + text})
+		r.c.emit(Event{Type: "check_failed", Name: r.service, Text: r.id + ": " + text})
 	default:
 		r.c.engine.Log.Info("the health check passes", "instance", r.id)
-		r.c.tell(Event{Type: "check_passed", Name: r.service, Text: r.id})
+		r.c.emit(Event{Type: "check_passed", Name: r.service, Text: r.id})
 	}
 }
 

@@ -155,7 +155,7 @@ func (cl *Claim) confirm(rev int64, head bool) {
 	l := cl.Line
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	cl.rev, l.told = rev, max(l.told, rev)
+	cl.rev, l.heardRev = rev, max(l.heardRev, rev)
 	cl.head = cl.head || head || l.wasEmptyLocked(rev)
 	if l.rev >= rev { // the copy is newer than the put
 		cl.gone = cl.gone || l.place(cl) < 0

@@ -12,20 +12,20 @@ import (
 // A Kind is one sort of line: where its claims stand, what people call them, and which
 // of them hold.
 type Kind struct {
-	path    string // its part of the keys: /quorate/v1/<path>/<name>/
-	Noun    string // what people call the thing that a claim holds
-	topic   string // the word after "peer" in commands about it
-	Rule    Rule
-	Limited bool // a limit stands in the line, and each claim has a weight
-	Yields  bool // the first in line lets a preferred one hold in its place
-	Gated   bool // of queues: a condition holds their items back
+	path        string // its part of the keys: /quorate/v1/<path>/<name>/
+	Noun        string // what people call the thing that a claim holds
+	topic       string // the word after "peer" in commands about it
+	Rule        Rule
+	HasLimitKey bool // a limit stands in the line, and each claim has a weight
+	Yields      bool // the first in line lets a preferred one hold in its place
+	Gated       bool // of queues: a condition holds their items back
 }
 
 // All kinds that there are. ../../DESIGN.md has the keys of each.
 var (
 	Lock      = &Kind{path: "lock", Noun: "lock", topic: "lock", Rule: locked}
 	Election  = &Kind{path: "election", Noun: "leadership", topic: "election", Rule: exclusive, Yields: true}
-	Semaphore = &Kind{path: "sem", Noun: "semaphore", topic: "semaphore", Rule: fitting, Limited: true}
+	Semaphore = &Kind{path: "sem", Noun: "semaphore", topic: "semaphore", Rule: fitting, HasLimitKey: true}
 	Service   = &Kind{path: "svc", Noun: "service", topic: "registry", Rule: everybody}
 	Queue     = &Kind{path: "queue", Noun: "consumer", topic: "queue", Rule: everybody}
 	Condition = &Kind{path: "cond", Noun: "consumer", topic: "queue", Rule: everybody, Gated: true}
@@ -41,7 +41,7 @@ func (k *Kind) Prefix(name string) string { return k.All() + url.PathEscape(name
 // LimitKey is the key of the limit. It is under the line's prefix, so that one copy has claims and
 // limit in order. It is empty for kinds without a limit.
 func (k *Kind) LimitKey(name string) string {
-	if !k.Limited {
+	if !k.HasLimitKey {
 		return ""
 	}
 	return k.Prefix(name) + "limit"

@@ -21,14 +21,14 @@ type Line struct {
 	rule     Rule
 	limitKey string // where a semaphore's limit stands; else empty
 
-	mu     sync.Mutex
-	rev    int64 // the copy contains everything up to here
-	told   int64 // the newest change of the line that the server has told this process of
-	order  []Entry
-	let    int               // how many at the front of order hold; those of ours know it
-	limit  Limit             // of a semaphore
-	claims map[string]*Claim // ours, by key
-	moved  wait.News
+	mu       sync.Mutex
+	rev      int64 // the copy contains everything up to here
+	heardRev int64 // the newest change of the line that the server has told this process of
+	order    []Entry
+	let      int               // how many at the front of order hold; those of ours know it
+	limit    Limit             // of a semaphore
+	claims   map[string]*Claim // ours, by key
+	moved    wait.News
 }
 
 // An Entry is one claim in a line, of any process.
@@ -93,7 +93,7 @@ func (l *Line) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 func (l *Line) Renew() {
 	l.Reset(nil, math.MaxInt64) // all claims that were known to stand are gone
 	l.mu.Lock()
-	l.rev, l.told = 0, 0
+	l.rev, l.heardRev = 0, 0
 	l.mu.Unlock()
 }
 
@@ -201,7 +201,7 @@ func (l *Line) place(cl *Claim) int {
 // Hears notes that the server told this process of a change at rev.
 func (l *Line) Hears(rev int64) {
 	l.mu.Lock()
-	l.told = max(l.told, rev)
+	l.heardRev = max(l.heardRev, rev)
 	l.mu.Unlock()
 }
 
@@ -212,7 +212,7 @@ func (l *Line) Look(f func(order []Entry, lim Limit)) (whole bool, moved <-chan 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f(l.order, l.limit)
-	return l.rev >= l.told, l.moved.Next()
+	return l.rev >= l.heardRev, l.moved.Next()
 }
 
 // admitLocked tells our claims that hold now, and everybody who looks at the line. It wakes

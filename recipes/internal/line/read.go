@@ -143,7 +143,8 @@ func (e *Engine) ReadLine(ctx context.Context, kind *Kind, name string) (order [
 // Silence is how long a request may go unanswered before the cause is called "no quorum".
 const Silence = 100 * time.Millisecond
 
-// Ask repeats a read until the server answers or ctx ends. Errors begin with what, the purpose.
+// Ask repeats a read until the server answers or ctx ends. Every error of read, except a refusal,
+// counts as no answer and is retried. Errors begin with what, the purpose.
 func (e *Engine) Ask(ctx context.Context, what string, read func(context.Context) error) error {
 	ctx, cancel := wait.Either(ctx, e.Open) // closing the client ends it too
 	defer cancel()
