@@ -134,7 +134,12 @@ func TestRenew(t *testing.T) {
 
 	p := paired{Cluster: "boxes", Secret: NewSecret()}
 	a.pairByFile(t, p)
-	p.Join, p.Anew = []string{a.gossipAddr()}, true
+	p.Anew = true
+	b.pairByFile(t, p) // b cannot reach a yet, so only the renewal can end its lock
+	if lost.Err() == nil {
+		t.Error("b still holds its lock")
+	}
+	p.Join, p.Anew = []string{a.gossipAddr()}, false
 	b.pairByFile(t, p)
 
 	if r, err := client.Get(ctx, "k"); err != nil || string(r.Kvs[0].Value) != "of a" {
@@ -149,8 +154,8 @@ func TestRenew(t *testing.T) {
 		}
 		x.put(t, "k", x.cfg.Name)
 	}
-	if kept.Err() != nil || lost.Err() == nil {
-		t.Errorf("the lock of a: %v; that of b: %v", kept.Err(), lost.Err())
+	if err := kept.Err(); err != nil {
+		t.Errorf("the lock of a: %v", err)
 	}
 	if err := kept.Release(ctx); err != nil {
 		t.Error(err)

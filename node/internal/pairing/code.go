@@ -74,10 +74,9 @@ func Parse(text string, port uint16) (c Code, at netip.AddrPort, err error) {
 	case !isLink:
 		return Code(b), at, nil
 	}
-	if ip, err := netip.ParseAddr(strings.Trim(where, "[]")); err == nil {
+	if at, err = netip.ParseAddrPort(where); err != nil {
+		ip, _ := netip.ParseAddr(strings.Trim(where, "[]"))
 		at = netip.AddrPortFrom(ip, port)
-	} else {
-		at, _ = netip.ParseAddrPort(where)
 	}
 	ip := at.Addr().Unmap()
 	if !at.IsValid() || at.Port() == 0 || ip.IsUnspecified() || ip.IsMulticast() {

@@ -1,0 +1,46 @@
+package node_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/quorate/quorate/node"
+)
+
+// A machine gets another address while its node runs. The node tells the new one by itself.
+func TestNewAddressWithoutRestart(t *testing.T) {
+	t.Parallel()
+	const setup = "ip link set lo up && ip link add e0 type veth peer name e1 && ip link set e0 up && ip link set e1 up && ip address add 10.98.7.1/24 dev e0"
+	if out, err := exec.Command("unshare", "-rn", "sh", "-c", setup).CombinedOutput(); err != nil {
+		t.Skipf("no network can be made: %v: %s", err, out)
+	}
+	cue := filepath.Join(t.TempDir(), "cue")
+	if err := syscall.Mkfifo(cue, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	pipe, err := os.OpenFile(cue, os.O_RDWR, 0) // the shell below ends when it is closed
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer pipe.Close()
+	c, _ := written(t, machines(t, 1)[0])
+	c.Join, c.Env = []string{fmt.Sprintf("10.98.7.1:%d", c.BasePort)}, []string{"CUE=" + cue}
+	c.Under = []string{"unshare", "-rn", "sh", "-c", setup + ` && exec 3<"$CUE" && { (read x <&3 && ip address flush dev e0 && ip address add 10.98.7.2/24 dev e0) >/dev/null 2>&1 & exec "$0"; }`}
+	r, stop := startProcess(t, c)
+	at := func(addr string) func(node.Status) bool {
+		return func(s node.Status) bool {
+			return s.Quorum && len(s.Members) == 1 && strings.Contains(s.Members[0].PeerURL, addr)
+		}
+	}
+	remotely(t, "it serves", r, func(s node.Status) bool { return s.Phase == node.Running && at("10.98.7.1:")(s) })
+	fmt.Fprintln(pipe)
+	remotely(t, "it has the new address", r, at("10.98.7.2:"))
+	if err := stop(); err != nil {
+		t.Error(err)
+	}
+}
