@@ -102,12 +102,14 @@ func (p paired) write(dir datadir.Dir) error {
 	return nil
 }
 
-// apply returns the configuration of a paired node. cfg has no Join, and has not been checked, so
-// its Timing is still the program's own.
+// apply returns the configuration of a paired node. cfg has no Join.
 //
 // The addresses go to Discover and not to Join. Any of them may belong to another machine by now,
 // so none counts as a machine. That is safe: with StartAlone no node forms a cluster.
 func (p paired) apply(cfg Config) Config {
+	if single, _ := (Config{}).Check(); cfg.Timing == single.Timing { // a check has filled it in, and it is too fast for a network
+		cfg.Timing = Timing{}
+	}
 	cfg.Cluster, cfg.Secret = p.Cluster, SecretText(p.Secret)
 	if p.Trust != "" {
 		cfg.AlsoTrust = SecretText(p.Trust)
@@ -120,23 +122,19 @@ func (p paired) apply(cfg Config) Config {
 // withPairing returns cfg, checked, as Start would use it on its data directory. p is nil unless the
 // node is paired. It writes nothing.
 func withPairing(cfg Config) (_ Config, p *paired, err error) {
-	given := cfg
 	if err := cfg.check(); err != nil || len(cfg.Join) > 0 || cfg.DataDir == "" {
 		return cfg, nil, err
 	}
 	if p, err = readPaired(cfg.dataDir()); p == nil {
 		return cfg, nil, err
 	}
-	cfg.Timing = given.Timing
 	cfg = p.apply(cfg)
 	return cfg, p, cfg.check()
 }
 
 // loadPairing finishes what Accept or Unpair has ordered, and publishes the configuration in force.
 func (n *Node) loadPairing() error {
-	given := n.cfg
-	given.Timing = n.timing
-	cfg, p, err := withPairing(given)
+	cfg, p, err := withPairing(n.cfg)
 	if err == nil && p != nil && p.Anew {
 		err = p.finishAccept(n.dir)
 	}

@@ -136,18 +136,16 @@ func (n *Node) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
 // servePairing handles a connection to the RPC port that is for pairing.
 func (n *Node) servePairing(c net.Conn) { n.pairer.invitation.Load().Serve(c) }
 
-// pairingPackets returns the function that takes the packets for pairing out of gossip.
-func (n *Node) pairingPackets(s *bootstrap.Sockets) func([]byte, netip.AddrPort) bool {
-	return func(packet []byte, from netip.AddrPort) bool {
-		if !pairing.IsPacket(packet) {
-			return false
-		}
-		n.pairer.finder.Load().Hear(packet, from)
-		if answer := n.pairer.invitation.Load().Answer(packet, uint16(s.Ports.RPC)); answer != nil {
-			s.UDP.WriteToUDPAddrPort(answer, from) // the other side asks again
-		}
-		return true
+// pairingPacket handles a packet at the gossip port if it is for pairing, and reports whether it is.
+func (n *Node) pairingPacket(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool {
+	if !pairing.IsPacket(packet) {
+		return false
 	}
+	n.pairer.finder.Load().Hear(packet, from)
+	if answer := n.pairer.invitation.Load().Answer(packet, uint16(s.Ports.RPC)); answer != nil {
+		s.UDP.WriteToUDPAddrPort(answer, from) // the other side asks again
+	}
+	return true
 }
 
 // A standing says what leaving its cluster would mean for a node.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/node/internal/pairing"
 )
@@ -95,6 +96,9 @@ func TestPairThree(t *testing.T) {
 	}
 	if got := b.get(t, "k"); got != "of a" || held.Err() != nil {
 		t.Fatalf("b reads %q; the lock of a: %v", got, held.Err())
+	}
+	if checked, _ := b.cfg.Check(); b.setup().file.apply(checked).Timing != (Timing{}) || b.config().Timing.Election != time.Second {
+		t.Errorf("b has the timing of a single node")
 	}
 	if p := b.Pairing(); !p.Paired || p.With != "a" || !exists(filepath.Join(b.DataDir(), p.Kept, "etcd")) {
 		t.Errorf("b says %+v", p)
