@@ -21,6 +21,7 @@ var scenes = []struct {
 }{
 	{"figure", figure},
 	{"three", three},
+	{"burnt", burnt},
 	{"addresses", addresses},
 	{"no-cable", noCable},
 	{"two-networks", twoNetworks},
@@ -68,6 +69,26 @@ func three(l *lab) {
 	c.wipe()
 	on(c)
 	timed("a box with a new image has its place", func() { pair(a, c); inOrder(a, b, c) })
+}
+
+// burnt lets the copy go on without the voter, run as a single node, and invite a replacement.
+func burnt(l *lab) {
+	a, b, c := l.boxes()
+	on(a, b, c)
+	pair(a, b)
+	inOrder(a, b)
+	off(a)
+	l.until("box2 takes over", func(context.Context) error {
+		_, err := b.run("take-over", "--lost", a.name)
+		return err
+	})
+	b.write("alone")
+	b.must("unpair")
+	if got := b.read(); got != "alone" {
+		fail("after unpair box2 reads %q", got)
+	}
+	pair(b, c)
+	inOrder(b, c)
 }
 
 // addresses gives running boxes new addresses, and then all while they are off.
