@@ -56,9 +56,12 @@ func callCipher(key []byte) cipher.AEAD {
 	return aead
 }
 
+// IsCall reports whether a packet has the form of a call.
+func IsCall(packet []byte) bool { return bytes.HasPrefix(packet, callMagic) }
+
 // called handles the packet if it is a call, and reports whether it is.
 func (g *Gossip) called(packet []byte) bool {
-	if !bytes.HasPrefix(packet, callMagic) {
+	if !IsCall(packet) {
 		return false
 	}
 	for _, key := range g.cfg.keys() {
