@@ -10,6 +10,7 @@ import (
 // How long a node that [rules.AsksFirst] waits for the other members.
 const (
 	askFirstFor  = 500 * time.Millisecond
+	askAliveFor  = 5 * time.Second  // while gossip shows a node that has yet to answer
 	askBootedFor = 30 * time.Second // after a power cut the other machines and the switch boot too
 )
 
@@ -41,6 +42,9 @@ func (d *Driver) askFirst() bool {
 		d.heardLast = slices.Clone(d.view.Nodes)
 		missing := rules.Unheard(d.state, d.view, d.data.List)
 		waited := time.Since(began)
+		if d.slowPeer() {
+			most = max(most, askAliveFor)
+		}
 		if missing == nil || waited >= most || d.ctx.Err() != nil {
 			return d.ctx.Err() == nil
 		}
@@ -53,6 +57,15 @@ func (d *Driver) askFirst() bool {
 		d.sleep(min(pause, most-waited))
 		d.takeLate()
 	}
+}
+
+// slowPeer reports whether gossip shows a member alive that has not answered in this round. It may be
+// the node that took over, on a busy machine.
+func (d *Driver) slowPeer() bool {
+	return slices.ContainsFunc(d.peers(), func(p Peer) bool {
+		n := d.nodes[p.ID]
+		return p.Alive && p.Member != "" && (n == nil || !n.fresh)
+	})
 }
 
 // takeLate notes the results of earlier rounds that have come meanwhile, so that the next round
