@@ -33,10 +33,10 @@ type Restored struct {
 	Lost int64         `json:"lost"` // how many revisions newer the replaced data was; 0 if that is not known
 	Wait time.Duration `json:"wait"` // how long nothing is served, in nanoseconds, because a lock may still be held; a dry run on a running node gives the current value
 
-	// Of a restore in a running cluster:
+	// Of a restore by one transaction:
 	Keys     int    `json:"keys,omitempty"`     // how many keys were put or deleted
 	Settings int    `json:"settings,omitempty"` // how many settings got a new version
-	Spared   string `json:"spared,omitempty"`   // what stayed as it was, for people; empty on a single node
+	Spared   string `json:"spared,omitempty"`   // what stayed as it was, for people; empty if the data was replaced
 }
 
 // Restore replaces this node's data. from is a name that Snapshots lists, data that an earlier restore
@@ -48,7 +48,9 @@ type Restored struct {
 // The replaced data is kept in DataDir, and can be restored in the same way. Queue items that were
 // finished since the snapshot come back, and the IDs of Enqueue since then are forgotten.
 //
-// The above applies to a single node. Once its member has stopped, ctx no longer cancels Restore.
+// The above applies to a single node. Once its member has stopped, ctx no longer cancels Restore. If
+// somebody holds a lock, and only keys and settings differ from a snapshot, a single node restores as a
+// cluster does, and the lock stays. With NoWait it always replaces its data.
 //
 // In a cluster nothing is stopped, and Restore waits for no lease. One transaction makes the program's
 // own keys equal to the snapshot, and gives each setting a new version with the old value. Locks,
@@ -61,6 +63,9 @@ type Restored struct {
 func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions) (did Restored, err error) {
 	if len(n.config().Join) > 0 {
 		return n.restoreCluster(ctx, from, first(opts))
+	}
+	if did, done, err := n.restoreKeepingLocks(ctx, from, first(opts)); done {
+		return did, err
 	}
 	end, err := n.snapshots.begin(ctx)
 	if err != nil {

@@ -23,7 +23,7 @@ const withAllStopped = `set the cluster back with all nodes stopped, as docs/sna
 // spared is what a restore in a running cluster leaves as it is.
 const spared = "locks, elections, queues, topics, schedules, services, files, applications, keys on leases"
 
-// restoreCluster is Restore on a node that is one of several.
+// restoreCluster is Restore by one transaction. It is the only way on a node that is one of several.
 func (n *Node) restoreCluster(ctx context.Context, from string, o RestoreOptions) (did Restored, err error) {
 	m, _ := n.host.current()
 	if m == nil {
@@ -66,13 +66,7 @@ func (n *Node) readWanted(ctx context.Context, from string, did *Restored) (map[
 		return nil, err
 	}
 	defer end()
-	var at int64
-	if i := strings.LastIndexByte(from, '@'); i > 0 {
-		rev, err := strconv.ParseInt(from[i+1:], 10, 64)
-		if _, serr := os.Stat(from); err == nil && rev > 0 && serr != nil {
-			from, at = from[:i], rev
-		}
-	}
+	from, at := splitRevision(from)
 	r := &restoring{dir: n.dir, log: n.log}
 	if err := r.find(from); err != nil {
 		return nil, err
@@ -85,6 +79,17 @@ func (n *Node) readWanted(ctx context.Context, from string, did *Restored) (map[
 		did.From.Revision = at
 	}
 	return memberdir.SnapshotKeys(r.from.info.Path, at, setback.Restores)
+}
+
+// splitRevision splits NAME@REVISION. The revision is 0 for any other text, and for the name of a file.
+func splitRevision(from string) (name string, at int64) {
+	if i := strings.LastIndexByte(from, '@'); i > 0 {
+		rev, err := strconv.ParseInt(from[i+1:], 10, 64)
+		if _, serr := os.Stat(from); err == nil && rev > 0 && serr != nil {
+			return from[:i], rev
+		}
+	}
+	return from, 0
 }
 
 // undoOf returns the name that restores the store as it was just before that revision. It takes a

@@ -131,6 +131,7 @@ func TestRestoreWaitsForHolders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	sure(recipes.NewQueue[int](n, "jobs").Enqueue(ctx, 1)) // so that the data must be replaced
 	other, err := node.Dial(ctx, n.Socket(), recipes.Options{TTL: 2 * time.Second})
 	if err != nil {
 		t.Fatal(err)
@@ -207,6 +208,7 @@ func TestRestoreWaitsForLateHolders(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		sure(recipes.NewQueue[int](n, "jobs").Enqueue(ctx, 1)) // so that the data must be replaced
 		for _, hold := range []struct {
 			what string
 			ttl  time.Duration

@@ -1,0 +1,100 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/internal/settingform"
+)
+
+// A single node has two ways to restore. Replacing its data brings everything back, but ends all locks
+// and waits for their TTL. The transaction of a cluster keeps the locks, but cannot bring back queues or
+// topics, whose order is that of their revisions. So the node takes the transaction if somebody holds
+// something, and nothing differs that the transaction would leave out.
+
+const (
+	recipesRoot = "/quorate/"
+	appsRoot    = "/quorate/app/"
+	// comparedMost is the size of the largest snapshot that is read into memory for the comparison.
+	comparedMost = 256 << 20
+)
+
+// uncompared are the prefixes of keys that the transaction sets back, or that only describe who holds what.
+var uncompared = []string{
+	settingform.NowRoot, settingform.WasRoot, membersKeys, kinds.Root + "sys/",
+	kinds.Root + kinds.Locks.Keys + "/", kinds.Root + kinds.Semaphores.Keys + "/", kinds.Root + kinds.Elections.Keys + "/",
+}
+
+// compared reports whether only replacing the data would bring that key back.
+func compared(key string) bool {
+	return strings.HasPrefix(key, recipesRoot) && !slices.ContainsFunc(uncompared, func(p string) bool { return strings.HasPrefix(key, p) })
+}
+
+// restoreKeepingLocks restores a single node by one transaction. It returns false if it has changed
+// nothing, and the data must be replaced instead.
+func (n *Node) restoreKeepingLocks(ctx context.Context, from string, o RestoreOptions) (did Restored, done bool, err error) {
+	_, at := splitRevision(from) // the undo of such a restore
+	if at == 0 && (o.NoWait || !n.transactionSuffices(ctx, from)) {
+		return did, false, nil
+	}
+	did, err = n.restoreCluster(ctx, from, o)
+	if at == 0 {
+		did.Spared = "locks, and all other keys on leases"
+	}
+	return did, at != 0 || did.Kept != "" || !errors.Is(err, ErrSnapshot), err
+}
+
+// transactionSuffices reports whether somebody holds something, and the snapshot has the same queues,
+// topics and the like as the store. After any error it returns false: replacing the data reports it.
+func (n *Node) transactionSuffices(ctx context.Context, from string) bool {
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	if held, err := heldIn(ctx, n.Etcd()); err != nil || held == 0 {
+		return false
+	}
+	end, err := n.snapshots.begin(ctx) // so that the file is not deleted meanwhile
+	if err != nil {
+		return false
+	}
+	defer end()
+	r := &restoring{dir: n.dir, log: n.log}
+	if r.find(from) != nil || r.from.kept.Dir != "" || r.from.info.Size > comparedMost {
+		return false
+	}
+	want, err := memberdir.SnapshotKeys(r.from.info.Path, 0, compared)
+	return err == nil && storeHas(ctx, n.Etcd(), want)
+}
+
+// storeHas reports whether the compared keys of the store are exactly want.
+func storeHas(ctx context.Context, c *clientv3.Client, want map[string]string) bool {
+	var revision int64
+	found := 0
+	for from, more := recipesRoot, true; more; {
+		page, err := c.Get(ctx, from, clientv3.WithRange(clientv3.GetPrefixRangeEnd(recipesRoot)), clientv3.WithRev(revision), clientv3.WithLimit(1000))
+		if err != nil {
+			return false
+		}
+		if revision == 0 {
+			revision = page.Header.Revision
+		}
+		for _, kv := range page.Kvs {
+			key := string(kv.Key)
+			from = key + "\x00"
+			if !compared(key) || kv.Lease != 0 && !strings.HasPrefix(key, appsRoot) { // an application's lease may guard any of its keys
+				continue
+			}
+			if value, ok := want[key]; !ok || value != string(kv.Value) {
+				return false
+			}
+			found++
+		}
+		more = page.More
+	}
+	return found == len(want)
+}
