@@ -25,12 +25,22 @@ import (
 // beside it. It ends with ctx and with the member. It gives way to writes: under constant
 // writes, 500 MiB take a minute or two.
 func (m *Member) SaveSnapshot(ctx context.Context, path string) (memberdir.SnapshotFacts, error) {
+	return m.newSnapshot(ctx, path, m.srv.AppliedIndex)
+}
+
+// SaveSnapshotNow is SaveSnapshot without pauses, so writes are slower meanwhile.
+func (m *Member) SaveSnapshotNow(ctx context.Context, path string) (memberdir.SnapshotFacts, error) {
+	return m.newSnapshot(ctx, path, func() uint64 { return 0 })
+}
+
+// newSnapshot pauses while the result of writes grows.
+func (m *Member) newSnapshot(ctx context.Context, path string, writes func() uint64) (memberdir.SnapshotFacts, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return memberdir.SnapshotFacts{}, fmt.Errorf("write snapshot: %w", err)
 	}
 	f.Close()
-	facts, err := m.saveSnapshot(ctx, path)
+	facts, err := m.saveSnapshot(ctx, path, writes)
 	if err != nil {
 		os.Remove(path)
 		return memberdir.SnapshotFacts{}, err
@@ -38,10 +48,10 @@ func (m *Member) SaveSnapshot(ctx context.Context, path string) (memberdir.Snaps
 	return facts, nil
 }
 
-func (m *Member) saveSnapshot(ctx context.Context, path string) (facts memberdir.SnapshotFacts, err error) {
+func (m *Member) saveSnapshot(ctx context.Context, path string, writes func() uint64) (facts memberdir.SnapshotFacts, err error) {
 	ctx, cancel := m.within(ctx)
 	defer cancel()
-	p := memberdir.NewThrottle(ctx, m.srv.AppliedIndex)
+	p := memberdir.NewThrottle(ctx, writes)
 	var was memberdir.Content
 	m.cfg.dir().ReadAhead(ctx, p)
 	err = m.reading(ctx, nil, func(tx reader) error {

@@ -42,7 +42,7 @@ func (n *Node) restoreCluster(ctx context.Context, from string, o RestoreOptions
 	if err != nil || o.DryRun || differs == (setback.Result{}) {
 		return did, n.notSetBack(err)
 	}
-	before, err := n.SaveSnapshot(ctx)
+	before, err := n.snapshots.takeNow(ctx)
 	if err != nil {
 		return did, err
 	}
@@ -96,7 +96,7 @@ func splitRevision(from string) (name string, at int64) {
 // snapshot at once, whose history normally still has that state. If not, it returns the earlier
 // snapshot.
 func (n *Node) undoOf(ctx context.Context, before SnapshotInfo, revision int64) string {
-	after, err := n.SaveSnapshot(ctx)
+	after, err := n.snapshots.takeNow(ctx)
 	if err == nil {
 		_, err = memberdir.SnapshotKeys(after.Path, revision-1, func(string) bool { return false })
 	}

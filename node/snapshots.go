@@ -105,13 +105,25 @@ func (s *snapshots) begin(ctx context.Context) (end func(), err error) {
 
 // take takes a snapshot. The file gets its name only after it was read back whole, and only then
 // are old ones deleted.
-func (s *snapshots) take(ctx context.Context, saved bool) (in SnapshotInfo, err error) {
+func (s *snapshots) take(ctx context.Context, saved bool) (SnapshotInfo, error) {
+	return s.takeBy(ctx, saved, (*embed.Member).SaveSnapshot)
+}
+
+// takeNow takes a snapshot that stays, and does not give way to writes: a restore waits for it.
+func (s *snapshots) takeNow(ctx context.Context) (SnapshotInfo, error) {
+	return s.takeBy(ctx, true, (*embed.Member).SaveSnapshotNow)
+}
+
+// A saver writes a member's snapshot into a file.
+type saver func(m *embed.Member, ctx context.Context, path string) (memberdir.SnapshotFacts, error)
+
+func (s *snapshots) takeBy(ctx context.Context, saved bool, save saver) (in SnapshotInfo, err error) {
 	end, err := s.begin(ctx)
 	if err != nil {
 		return in, err
 	}
 	defer end()
-	tmp, facts, err := s.write(ctx)
+	tmp, facts, err := s.write(ctx, save)
 	if err != nil {
 		return in, err
 	}
@@ -132,7 +144,7 @@ func (s *snapshots) take(ctx context.Context, saved bool) (in SnapshotInfo, err 
 }
 
 // write writes a snapshot under a temporary name.
-func (s *snapshots) write(ctx context.Context) (tmp string, facts memberdir.SnapshotFacts, err error) {
+func (s *snapshots) write(ctx context.Context, save saver) (tmp string, facts memberdir.SnapshotFacts, err error) {
 	m, _ := s.n.host.current()
 	if m == nil {
 		return "", facts, s.noData("take a snapshot of", "peer snapshot save")
@@ -145,7 +157,7 @@ func (s *snapshots) write(ctx context.Context) (tmp string, facts memberdir.Snap
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", facts, s.failed(err)
 	}
-	facts, err = m.SaveSnapshot(ctx, tmp)
+	facts, err = save(m, ctx, tmp)
 	return tmp, facts, err
 }
 
@@ -172,7 +184,7 @@ func (s *snapshots) unnamed(ctx context.Context) (*os.File, error) {
 		return nil, err
 	}
 	defer end()
-	tmp, _, err := s.write(ctx)
+	tmp, _, err := s.write(ctx, (*embed.Member).SaveSnapshot)
 	if err != nil {
 		return nil, err
 	}
