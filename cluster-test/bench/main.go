@@ -54,6 +54,7 @@ var benches = []bench{
 	{name: "http", about: "who leads over HTTP, beside etcd's own gateway; idle streams of events", run: formation.HTTP},
 	{name: "holds", about: "locks that programs hold over HTTP: a free one, a killed holder, memory, 500 at once", run: holds.Run},
 	{name: "backup", about: "the part of lifecycle about snapshots and a restore", run: formation.Backup},
+	{name: "repairs", about: "going on alone after a loss; a restore in a running cluster beside writes", run: formation.Repairs},
 	{name: "recipes", about: "locks, elections, queues and the registry, in turns with etcd's own recipes", run: sideBySide.Run, flags: sideBySide.Flags},
 	{name: "peers", about: "queues, in turns with NATS JetStream, embedded in the same way", run: peers.Run, flags: peers.Flags},
 	{name: "files", about: "a directory to all machines, beside rsync; locks meanwhile", run: directories.Run, flags: directories.Flags},

@@ -41,8 +41,7 @@ func TestRepairs(t *testing.T) {
 		before func()
 	}{
 		{"Set a whole cluster back to a snapshot", func() {}},
-		{"Most machines are lost for good", n1.kill},
-		{"Begin anew with damaged data", func() { s.hosts[0], s.hosts[1] = n2, n1 }}, // n2 has the only vote now, and n1 a copy
+		{"Begin anew with damaged data", func() {}},
 	} {
 		_, section, found := strings.Cut(string(page), "\n## "+step.title+"\n")
 		if !found {

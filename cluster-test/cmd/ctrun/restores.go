@@ -118,6 +118,10 @@ func (r *restoring) once(ctx context.Context, i int) error {
 	if err := r.peer(ctx, "snapshot", "save", file, "--socket", r.Socket()); err != nil {
 		return err
 	}
+	// With other items in a queue, a running node too must replace its data.
+	if err := r.peer(ctx, "queue", "enqueue", "jobs", "1", "--socket", r.Socket()); err != nil {
+		return err
+	}
 	first, end, err := r.lock(ctx, 0)
 	if err != nil {
 		return err

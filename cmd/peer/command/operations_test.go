@@ -56,7 +56,7 @@ func (h *hosts) follow(sections []string) {
 				h.c.Configure(i, func(c *node.Config) { c.Voters = 1 })
 			}
 		},
-		"Most machines are lost": func() { h.c.Kill(0) },
+		"Most machines are lost": h.loseTheVoter,
 		"Set a whole cluster":    func() { h.spoil(0) },
 		"Set keys and settings":  func() { h.spoil(1) },
 	}
@@ -92,6 +92,9 @@ func (h *hosts) follow(sections []string) {
 			h.c.Restart(2) // it is found again, and is the new machine of the next section
 			h.run("# on n3\npeer wait-ready --quorum")
 		}
+		if title == "Most machines are lost for good" {
+			h.bringBack(0)
+		}
 		for begins, want := range after {
 			if strings.HasPrefix(title, begins) {
 				h.until(title, want)
@@ -103,6 +106,28 @@ func (h *hosts) follow(sections []string) {
 			}
 		}
 	}
+}
+
+// loseTheVoter gives n1 the only vote of two machines, and kills it.
+func (h *hosts) loseTheVoter() {
+	if slices.ContainsFunc(h.c.Node(1).Status().Members, func(m node.MemberStatus) bool { return m.Self && m.Role == "voter" }) {
+		h.run("# on n2\npeer leave\npeer join")
+		h.until("n1 gets the vote", "n1 voter, n2 learner")
+	}
+	h.run("# on n2\npeer wait-ready --quorum")
+	h.c.Kill(0)
+}
+
+// bringBack starts a machine that was called lost. On a busy host it may hear the others too late, and
+// stop until a person chooses.
+func (h *hosts) bringBack(i int) {
+	n := h.c.Restart(i)
+	for end := time.Now().Add(time.Minute); n.Status().Leader != h.c.Node(1).Status().ID && time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		if n.Status().Phase == node.Blocked {
+			n.GiveUpData(h.Context())
+		}
+	}
+	h.run(fmt.Sprintf("# on n%d\npeer wait-ready --quorum", i+1))
 }
 
 // spoil takes a snapshot on that machine, and then changes a key.
