@@ -99,6 +99,9 @@ func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 	}
 	n.askOthers(ctx, time.Now(), freshWait)
 	f := n.facts()
+	if f.driver == nil {
+		return false // a renewal has begun
+	}
 	if !slices.Contains(entries(f.list), list[self]) {
 		return false // Status is a moment behind, and does not show the new vote yet
 	}
