@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
@@ -25,6 +26,12 @@ type ChangeSecretOptions struct {
 	// The other machines must have a majority of the votes.
 	Without []string `json:"without,omitempty"`
 
+	// ByCode keeps the new secret from somebody who has the old one: use it after a leak. The new secret
+	// then reaches each other machine by a code. Progress gets one code after the other, and a person gives
+	// each to [Node.Accept] on one of the waiting machines, within ten minutes. [Node.Pairing] shows it too.
+	// If false, the new secret travels over TLS that the old one authenticates.
+	ByCode bool `json:"by_code,omitempty"`
+
 	// Progress is called before each step, on the caller's goroutine. It may be nil.
 	Progress func(SecretStep) `json:"-"`
 }
@@ -32,8 +39,14 @@ type ChangeSecretOptions struct {
 // A SecretStep is what a change of the secret does next.
 type SecretStep struct {
 	Round   int    `json:"round"`   // 1 to 3
-	Machine string `json:"machine"` // the name of the machine that takes the step
-	Text    string `json:"text"`    // for people
+	Machine string `json:"machine"` // the name of the machine that takes the step; empty with Code
+	Text    string `json:"text"`    // for people; it does not have the code
+
+	// With ChangeSecretOptions.ByCode: the change waits until one of the machines in Waiting accepts Code or
+	// Link, which are those of an [Invitation].
+	Code    string   `json:"code,omitempty"`
+	Link    string   `json:"link,omitempty"`
+	Waiting []string `json:"waiting,omitempty"`
 }
 
 // SecretChanged is the result of [Node.ChangeSecret].
@@ -61,8 +74,8 @@ const (
 // Without names that one. If it fails or its machine dies halfway, all machines go on working together,
 // and the old secret may still count: call it again, on any machine.
 //
-// The new secret travels over TLS that the old one authenticates. Certificates of applications end with the
-// old secret, and so do processes with Config.Client. Machines with Config.Secret use Config.AlsoTrust instead.
+// Certificates of applications end with the old secret, and so does the access of processes with
+// Config.Client. Machines with Config.Secret use Config.AlsoTrust instead.
 //
 // The errors wrap [ErrSecretChange], and also [ErrNoQuorum] or the cause of ctx where that is the reason.
 func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (SecretChanged, error) {
@@ -75,7 +88,7 @@ func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (S
 	case n.phase.Load() == Starting:
 		return SecretChanged{}, secretRefused("starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
 	case len(n.config().Join) == 0:
-		return SecretChanged{}, secretRefused("node-alone", "this node is alone", "it was never paired, so no other machine knows its secret", "nothing")
+		return SecretChanged{}, secretRefused("node-alone", "this node is alone", "it is not paired, so no other machine knows its secret", "leave the secret as it is; to pair this machine: peer invite")
 	case !n.setup().paired:
 		return SecretChanged{}, secretInFiles("this machine")
 	}
@@ -89,6 +102,7 @@ func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (S
 		_ = held.Release(ctx) // it goes on in the background
 	}()
 	c := &secretChange{n: n, opts: first(opts), held: held, fresh: pki.NewSecret()}
+	defer func() { c.code.invitation.Withdraw() }()
 	if err := c.run(ctx); err != nil {
 		return SecretChanged{}, err
 	}
@@ -126,6 +140,7 @@ type secretChange struct {
 	fresh   pki.Secret
 	all     []*secretMachine
 	without []string // IDs
+	code    secretCode
 
 	last  secretAttempt // the last step that was sent
 	tries int           // how often it was sent; 0 before the first step
@@ -170,7 +185,7 @@ func (c *secretChange) run(ctx context.Context) error {
 				return waitsFor
 			}
 		default:
-			if err := c.step(ctx, m, s.Kind); err != nil {
+			if err := c.take(ctx, m, s.Kind); err != nil {
 				return err
 			}
 			since = time.Now()
@@ -212,6 +227,18 @@ func (c *secretChange) next() rotate.Step {
 
 func (m *secretMachine) secrets() rotate.Secrets {
 	return rotate.Secrets{Shows: m.answer.Shows, Also: m.answer.Also}
+}
+
+// take takes the step that is due on m. The machines of a round may take it in any order.
+func (c *secretChange) take(ctx context.Context, m *secretMachine, k rotate.Kind) error {
+	if !c.opts.ByCode || k != rotate.Trust {
+		return c.step(ctx, m, k)
+	}
+	self := c.all[slices.IndexFunc(c.all, func(m *secretMachine) bool { return m.self })]
+	if self.answer.Also != c.fresh.Fingerprint() {
+		return c.step(ctx, self, k)
+	}
+	return c.awaitCode(ctx)
 }
 
 // step sends one step. The next look tells whether it was taken.

@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/internal/freeport"
 )
 
-var secretLong = flag.Bool("secret.long", false, "kill the caller of a change of the secret after each step, and measure the longest gap")
+var secretLong = flag.Bool("secret.long", false, "run the long tests of a change of the secret, and measure its longest gap")
 
 // pairedBoxes returns boxes a, b, … with one secret: three voters, or one voter and a copy. configure may be nil.
 func pairedBoxes(t *testing.T, n int, configure func(i int, c *Config)) []*box {
@@ -229,7 +229,49 @@ func TestChangeSecretWithout(t *testing.T) {
 	c.await(t, "other-secret", func() bool {
 		return slices.ContainsFunc(c.Status().Problems, func(p Problem) bool { return p.Code == "other-secret" })
 	})
-	_ = member
+	if err := c.Accept(patient(t), a.invite(t).Link); err != nil {
+		t.Fatal(err)
+	}
+	wantChanged(t, SecretChanged{Fingerprint: done.Fingerprint, Machines: []string{"c"}}, nil, c)
+	if got, now := c.get(t, "k"), c.Status().Etcd.MemberID; got != "v" || now != member {
+		t.Errorf("after a code c reads %q, and is member %s; it was %s", got, now, member)
+	}
+}
+
+// By code, the other machine has the new secret only after a person has typed. A call that ends leaves no code
+// open, and the next call has another secret.
+func TestChangeSecretByCode(t *testing.T) {
+	t.Parallel()
+	boxes := pairedBoxes(t, 2, nil)
+	a, b := boxes[0], boxes[1]
+	ctx, cancel := context.WithCancel(patient(t))
+	defer cancel()
+	_, err := b.ChangeSecret(ctx, ChangeSecretOptions{ByCode: true, Progress: func(s SecretStep) {
+		if s.Code != "" {
+			cancel()
+		}
+	}})
+	if state := b.Pairing().Invitation.State; !errors.Is(err, context.Canceled) || state != "withdrawn" {
+		t.Fatalf("nobody has typed: %v; the invitation is %q", err, state)
+	}
+	_, abandoned := b.secretsOnDisk(t)
+	codes := 0
+	done, err := changeSecret(t, Remote{Socket: b.Socket()}.ChangeSecret, ChangeSecretOptions{ByCode: true, Progress: func(s SecretStep) {
+		if s.Code == "" {
+			return
+		}
+		codes++
+		if _, also := a.secretsOnDisk(t); also != "" || !slices.Equal(s.Waiting, []string{"a"}) {
+			t.Errorf("before the code a trusts %q; the change waits for %v", also, s.Waiting)
+		}
+		if err := a.Accept(patient(t), s.Link); err != nil {
+			t.Error(err)
+		}
+	}})
+	wantChanged(t, done, err, a, b)
+	if codes != 1 || done.Fingerprint == abandoned {
+		t.Errorf("%d codes, and secret %s after %s", codes, done.Fingerprint, abandoned)
+	}
 }
 
 // A step counts only with the ticket of the last look, once, and only on the secrets that the look has told.
@@ -301,6 +343,48 @@ func TestChangeSecretKilled(t *testing.T) {
 		done, err := changeSecret(t, boxes[(steps+1)%3].ChangeSecret, ChangeSecretOptions{})
 		wantChanged(t, done, err, boxes...)
 	}
+}
+
+// Of five boxes one has a copy and one is served. Both get the new secret. Then each is off during a change, is
+// named, and comes in again by a code.
+func TestChangeSecretFive(t *testing.T) {
+	if !*secretLong {
+		t.Skip("it takes a minute: -secret.long")
+	}
+	boxes := pairedBoxes(t, 4, nil)
+	a, served := boxes[0], newBox(t, "e")
+	served.accept(t, a.invite(t).Link)
+	served.await(t, "a member that serves it", func() bool { return served.Status().ServedBy != "" })
+	boxes = append(boxes, served)
+	done, err := changeSecret(t, served.ChangeSecret, ChangeSecretOptions{})
+	wantChanged(t, done, err, boxes...)
+	a.await(t, "all in gossip", func() bool {
+		all := a.Status().Members
+		return len(all) == 5 && all[4].Phase == bootstrap.Served && all[4].Gossip == "alive"
+	})
+	var off, on []*box
+	for _, m := range a.Status().Members {
+		if b := boxes[m.Name[0]-'a']; m.Role == "voter" {
+			on = append(on, b)
+		} else {
+			off = append(off, b)
+			b.Close()
+		}
+	}
+	names := []string{off[0].cfg.Name, off[1].cfg.Name}
+	if _, err := on[0].ChangeSecret(patient(t), ChangeSecretOptions{Without: names[:1]}); codeIn(err) != "secret-waits" || !strings.Contains(err.Error(), "--without "+names[1]) {
+		t.Fatalf("while the served box is off: %v", err)
+	}
+	done, err = changeSecret(t, on[0].ChangeSecret, ChangeSecretOptions{Without: names})
+	wantChanged(t, done, err, on...)
+	for _, b := range off {
+		b.start(t)
+		b.await(t, "other-secret", func() bool { ps := b.Status().Problems; return len(ps) > 0 && ps[0].Code == "other-secret" })
+		t.Log(b.Status().Problems)
+		b.accept(t, on[0].invite(t).Link)
+	}
+	done.Machines = append(done.Machines, names...)
+	wantChanged(t, done, nil, boxes...)
 }
 
 // TestChangeSecretGap measures five changes on three boxes with fsync, while each box writes without a pause:

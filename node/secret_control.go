@@ -20,9 +20,9 @@ type secretLine struct {
 
 // routeSecret adds to the control socket:
 //
-//	POST /v1/secret  {"without": ["box4"]}: Node.ChangeSecret. It answers with lines of JSON: {"step": …}
-//	                 before each step, and then {"changed": …} or {"problem": …}. A refusal before the first
-//	                 step is 409 with a Problem. The change stops when the caller's connection ends.
+//	POST /v1/secret  {"without": ["box4"], "by_code": false}: Node.ChangeSecret. It answers with lines of JSON:
+//	                 {"step": …} before each step, and then {"changed": …} or {"problem": …}. A refusal before
+//	                 the first step is 409 with a Problem. The change stops when the caller's connection ends.
 func (n *Node) routeSecret(mux *http.ServeMux) {
 	mux.HandleFunc("POST /v1/secret", func(w http.ResponseWriter, r *http.Request) {
 		var opts ChangeSecretOptions

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"slices"
@@ -62,7 +63,7 @@ func (f facts) tellSecrets(all []MemberStatus) {
 // Without a quorum it replaces the problems that follow from it: their advice, to start the missing
 // machines, is wrong then.
 func (f facts) otherSecret(ps []Problem) []Problem {
-	if !f.running || f.driver == nil || f.phase == Stopped {
+	if f.driver == nil || f.phase == Stopped {
 		return ps
 	}
 	var names []string
@@ -71,14 +72,22 @@ func (f facts) otherSecret(ps []Problem) []Problem {
 			names = append(names, nameOf(m, n))
 		}
 	}
+	cutOff := !f.running && !slices.ContainsFunc(f.driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.RPC })
+	for _, n := range f.driver.Nodes {
+		if cutOff && refusesSecret(n) { // a node without a member knows the others from its state file
+			names = append(names, cmp.Or(n.Name, n.ID))
+		}
+	}
 	if len(names) == 0 {
 		return ps
 	}
 	slices.Sort(names)
 	has := func(code string) bool { return slices.ContainsFunc(ps, func(p Problem) bool { return p.Code == code }) }
 	switch {
-	case has("no-quorum"):
-		ps = slices.DeleteFunc(ps, func(p Problem) bool { return p.Code == "no-quorum" || p.Code == "seed-other-secret" })
+	case cutOff || has("no-quorum"):
+		ps = slices.DeleteFunc(ps, func(p Problem) bool {
+			return slices.Contains([]string{"no-quorum", "seed-other-secret", "members-silent"}, p.Code)
+		})
 	case has("seed-other-secret"):
 		return ps
 	}

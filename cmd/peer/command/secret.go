@@ -34,13 +34,21 @@ func secretCommand(o Options) *cli.Command {
 			"with a secret file, see the key also_trust.",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "without", Usage: "the machine with this `NAME` or ID does not get the new secret: it is off, or stolen"},
+			&cli.BoolFlag{Name: "by-code", Usage: "after a leak: send the new secret to nobody, and print a code to type on each other machine", DisableDefaultText: true},
 			outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", 0), socketFlag(o),
 		},
 	}, runSecretChange))
 }
 
 func runSecretChange(c *call) error {
-	opts := node.ChangeSecretOptions{Progress: func(s node.SecretStep) { c.note("round %d of 3: %s", s.Round, plain(s.Text)) }}
+	opts := node.ChangeSecretOptions{ByCode: c.flags.Bool("by-code"), Progress: func(s node.SecretStep) {
+		if s.Code == "" {
+			c.note("round %d of 3: %s", s.Round, plain(s.Text))
+			return
+		}
+		c.note("round %d of 3: on %s, within ten minutes: %s %s", s.Round, plain(strings.Join(s.Waiting, " or ")), c.self("accept"), s.Code)
+		c.note("if that is on another network: %s %s", c.self("accept"), problem.Word(s.Link))
+	}}
 	for _, names := range c.flags.StringSlice("without") {
 		for name := range strings.SplitSeq(names, ",") {
 			if name = strings.TrimSpace(name); name == "" {

@@ -84,7 +84,8 @@ func secretsTable(all []node.MemberStatus) string {
 		fmt.Fprintf(t, "%s\t%s\t%s\n", called(m), shows, also)
 	}
 	t.Flush()
-	return b.String() + secretsAdvice(all) + "\n"
+	return b.String() + secretsAdvice(all) + "\n" +
+		"on paired machines, peer secret change does all rounds, also after an interrupted call\n"
 }
 
 // secretsAdvice says which round is complete. A node does not know which of its two secrets is the new one.

@@ -1,0 +1,60 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/node/internal/pairing"
+)
+
+// With ChangeSecretOptions.ByCode, round 1 sends nothing over the cluster RPC. This machine learns the new secret
+// first, and invites. Each other machine accepts a code, and so gets both secrets over TLS that only the code
+// authenticates. Rounds 2 and 3 carry no secret.
+
+// secretCodePoll is the pause between two looks while a person types.
+const secretCodePoll = 200 * time.Millisecond
+
+// A secretCode is the invitation for which a change waits.
+type secretCode struct {
+	invitation *pairing.Invitation // nil before the first
+	lacking    int                 // how many machines lacked the new secret when it was made
+	used       time.Time           // when it was first seen as used
+}
+
+// awaitCode sees to it that an invitation is open for the machines that lack the new secret.
+func (c *secretChange) awaitCode(ctx context.Context) error {
+	lacking := c.names(func(m *secretMachine) bool { return !c.leftOut(m) && m.answer.Also != c.fresh.Fingerprint() })
+	if c.code.invitation == nil || len(lacking) < c.code.lacking {
+		return c.invite(ctx, lacking)
+	}
+	const again = "change the secret again, with a new code; all machines go on working together, and the old secret still counts"
+	switch state, by, _ := c.code.invitation.State(); {
+	case state == pairing.Open || state == pairing.Asking:
+	case state != pairing.Used:
+		return secretRefused("secret-code", "the code for "+strings.Join(lacking, ", ")+" was not used", "its invitation is "+state, again)
+	case c.code.used.IsZero():
+		c.code.used = time.Now()
+	case time.Since(c.code.used) > secretWait:
+		// That machine has the new secret, so the change must not go on with it.
+		return secretRefused("secret-code", fmt.Sprintf("%q at %s has used the code", by.Name, by.Addr), "none of "+strings.Join(lacking, ", ")+" has got the new secret by it", again)
+	}
+	select {
+	case <-ctx.Done():
+	case <-time.After(secretCodePoll):
+	}
+	return nil
+}
+
+func (c *secretChange) invite(ctx context.Context, lacking []string) error {
+	i, err := c.n.Invite(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrSecretChange, err)
+	}
+	c.code = secretCode{invitation: c.n.pairer.invitation.Load(), lacking: len(lacking)}
+	c.tries = max(c.tries, 1)
+	c.tell(SecretStep{Round: 1, Text: "waiting for a code on " + strings.Join(lacking, " or "), Code: i.Code, Link: i.Link, Waiting: slices.Clone(lacking)})
+	return nil
+}
