@@ -118,7 +118,10 @@ type capConn struct {
 	free    func() // of its place; nil if it got none
 	leaving sync.Once
 	left    chan struct{}
+	records records
 }
+
+func (c *capConn) Write(p []byte) (int, error) { return c.records.write(c.Conn, p) }
 
 func (c *capConn) Read(p []byte) (int, error) {
 	c.placed.Do(func() {

@@ -1,11 +1,14 @@
 package bootstrap
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http"
+	"sync"
 )
 
 // FilesProto is what a node asks for by ALPN at the port of the cluster RPC, to fetch files. What follows
@@ -38,7 +41,7 @@ func (a *Asker) Files(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	conf := a.cfg.TLS.Clone()
 	conf.MinVersion, conf.NextProtos = tls.VersionTLS13, []string{FilesProto}
-	t := tls.Client(raw, conf)
+	t := tls.Client(readAhead{raw, bufio.NewReaderSize(raw, filesBuffer)}, conf)
 	if err := t.HandshakeContext(ctx); err != nil {
 		raw.Close()
 		return nil, fmt.Errorf("connect to %s for files: %w", addr, err)
@@ -53,3 +56,67 @@ type filesConn struct {
 }
 
 func (c filesConn) Close() error { return c.raw.Close() }
+
+func (c filesConn) Write(p []byte) (n int, err error) {
+	served, ok := c.raw.(*capConn)
+	if !ok || len(p) <= tlsRecord {
+		return c.Conn.Write(p)
+	}
+	served.records.gather(served.Conn)
+	n, err = c.Conn.Write(p)
+	return n, cmp.Or(err, served.records.flush())
+}
+
+// crypto/tls makes a system call for each record, and the kernel a packet of each. With files these cost
+// more than the encryption, so several records are written and read at a time.
+const (
+	tlsRecord   = 16 << 10
+	filesBuffer = 256 << 10
+)
+
+var recordBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, filesBuffer) }}
+
+// records gathers what TLS writes between gather and flush. TLS also writes while it reads, hence the lock.
+type records struct {
+	mu  sync.Mutex
+	buf *bufio.Writer
+}
+
+func (r *records) write(to net.Conn, p []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.buf != nil {
+		return r.buf.Write(p)
+	}
+	return to.Write(p)
+}
+
+func (r *records) gather(to net.Conn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.buf == nil {
+		r.buf = recordBuffers.Get().(*bufio.Writer)
+		r.buf.Reset(to)
+	}
+}
+
+func (r *records) flush() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.buf == nil {
+		return nil
+	}
+	err := r.buf.Flush()
+	r.buf.Reset(nil)
+	recordBuffers.Put(r.buf)
+	r.buf = nil
+	return err
+}
+
+// readAhead reads a connection through a buffer.
+type readAhead struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+func (c readAhead) Read(p []byte) (int, error) { return c.in.Read(p) }
