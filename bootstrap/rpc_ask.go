@@ -156,6 +156,8 @@ func classify(err error) error {
 	switch {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Errorf("%w: its certificate: %w", ErrCertDates, err)
+	case errors.As(err, new(x509.UnknownAuthorityError)): // its own text is about signatures, since the two CAs have one name
+		return fmt.Errorf("%w: its certificate is not one of ours: it is of another secret or CA", ErrOtherSecret)
 	case errors.As(err, &verify):
 		return fmt.Errorf("%w: its certificate is not one of ours: %w", ErrOtherSecret, err)
 	case errors.As(err, &record):
