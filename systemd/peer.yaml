@@ -28,6 +28,9 @@ join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 # The secret, made by peer secret new; if not set, systemd's credential, else /etc/peer/cluster.secret.
 #secret_file: /etc/peer/cluster.secret
 
+# A second secret that is accepted too, while the secret changes.
+#also_trust: /etc/peer/also.secret
+
 # The directory for this node's data.
 #data_dir: /var/lib/peer
 
