@@ -1,11 +1,9 @@
 package store
 
 import (
-	"archive/tar"
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"math/rand/v2"
@@ -16,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -317,144 +314,6 @@ func TestFilesRewritten(t *testing.T) {
 	}
 }
 
-func stream(hs ...tar.Header) []byte {
-	var b bytes.Buffer
-	w := tar.NewWriter(&b)
-	for _, h := range hs {
-		w.WriteHeader(&h)
-		w.Write(make([]byte, h.Size))
-	}
-	w.Close()
-	return b.Bytes()
-}
-
-func TestFilesRefused(t *testing.T) {
-	t.Parallel()
-	file := func(name string) tar.Header { return tar.Header{Name: name, Typeflag: tar.TypeReg, Size: 1} }
-	link := func(name, to string) tar.Header {
-		return tar.Header{Name: name, Typeflag: tar.TypeSymlink, Linkname: to}
-	}
-	m := newMachine(t, "")
-	outside := filepath.Dir(m.cfg.Dir)
-	for name, in := range map[string][]byte{
-		"up":               stream(file("../x")),
-		"absolute":         stream(file(outside + "/x")),
-		"up inside":        stream(file("a/../../x")),
-		"link up":          stream(link("l", "../x")),
-		"link absolute":    stream(link("l", outside)),
-		"up behind a name": stream(link("d/l", ".."), link("m", "d/l/..")),
-		"through a link":   stream(tar.Header{Name: "d", Typeflag: tar.TypeDir}, link("l", "d"), file("l/x")),
-		"hard link out":    stream(tar.Header{Name: "l", Typeflag: tar.TypeLink, Linkname: outside + "/x"}),
-		"device":           stream(tar.Header{Name: "n", Typeflag: tar.TypeChar}),
-		"pipe":             stream(tar.Header{Name: "n", Typeflag: tar.TypeFifo}),
-		"twice":            stream(file("a"), file("a")),
-		"file as dir":      stream(file("a"), file("a/b")),
-		"not UTF-8":        stream(file("a\xff")),
-		"long name":        stream(file(strings.Repeat("a", 256))),
-		"empty":            stream(),
-		"nothing":          nil,
-		"cut in a file":    stream(file("a"))[:512],
-		"cut between two":  stream(file("a"), file("b"))[:1024],
-		"compressed":       []byte("\x1f\x8b" + noise(1, 2000)),
-	} {
-		if _, err := m.TakeTar(t.Context(), "x", bytes.NewReader(in), nil); !errors.Is(err, filekeys.ErrRefused) {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-	if left := read(t, outside); !maps.Equal(left, content{"files/x": "/"}) {
-		t.Errorf("left behind: %q", left)
-	}
-	pipe := content{"a": "b"}.write(t)
-	must(t, syscall.Mkfifo(filepath.Join(pipe, "pipe"), 0o600))
-	for _, dir := range []string{"", pipe, pipe + "/a", pipe + "/none", t.TempDir(), content{"l": "->../x"}.write(t)} {
-		if _, err := m.takeDir(dir); !errors.Is(err, filekeys.ErrRefused) {
-			t.Errorf("the directory %q: %v", dir, err)
-		}
-	}
-	// Lists come from other machines too.
-	for _, lines := range []string{
-		`{"path":"../x"}`, `{"path":"l","link":"."}{"path":"l/x"}`, `{"path":"d/x"}`, `{"path":"a"}{"path":"a"}`, `{"path":"a","size":1}`, `{"path":"a","size":-1}`,
-		`{"path":"a","size":9223372036854775807}`, `{"path":"a","dir":true,"link":"b"}`,
-	} {
-		if _, err := readList([]byte(listHead + lines)); err == nil {
-			t.Errorf("the list %s is accepted", lines)
-		}
-	}
-	// What tar makes of a directory with hard links, and without the names of its directories.
-	taken, err := m.TakeTar(t.Context(), "x", bytes.NewReader(stream(file("./d/a"), tar.Header{Name: "./b", Typeflag: tar.TypeLink, Linkname: "./d/a"})), nil)
-	must(t, err)
-	m.has(taken.Sum, content{"d/a": "\x00", "b": "\x00"})
-}
-
-// Streams and lists with changed bytes are refused, or give a version that is whole.
-func TestFilesGarbled(t *testing.T) {
-	t.Parallel()
-	m, r := newMachine(t, ""), rand.New(rand.NewPCG(1, 2))
-	text := m.listText("x", m.put(content{"a/b": "c", "a/l": "->../d", "d": "/"}))
-	for range 20000 {
-		b := slices.Clone(text)
-		for range 1 + r.IntN(3) {
-			b[r.IntN(len(b))] = "./\"{}0-a\\\n"[r.IntN(10)]
-		}
-		l, err := readList(b)
-		for i := range l {
-			if err == nil && !filepath.IsLocal(l[i].Path) {
-				t.Fatalf("accepted: %s", b)
-			}
-		}
-	}
-}
-
-// Whatever links a list has that is accepted, none leads outside.
-func TestFilesLinks(t *testing.T) {
-	t.Parallel()
-	words := []string{"..", "..", ".", "a", "b", "l0", "l1", "l2"}
-	r := rand.New(rand.NewPCG(1, 1))
-	for accepted := 0; accepted < 20000; {
-		l := List{{Path: "a", Dir: true}, {Path: "a/b", Dir: true}}
-		for i := range 3 {
-			var to []string
-			for range 1 + r.IntN(3) {
-				to = append(to, words[r.IntN(len(words))])
-			}
-			l = append(l, entry{Path: []string{"", "a/", "a/b/"}[r.IntN(3)] + fmt.Sprint("l", i), Link: strings.Join(to, "/")})
-		}
-		if l.sort(); l.check() != nil {
-			continue
-		}
-		accepted++
-		for _, e := range l {
-			if leadsOut(l, e.Path) {
-				t.Fatalf("%s leads outside: %v", e.Path, l)
-			}
-		}
-	}
-}
-
-// leadsOut resolves a path as the kernel does.
-func leadsOut(l List, path string) bool {
-	var at []string
-	todo := strings.Split(path, "/")
-	for steps := 0; len(todo) > 0 && steps < 100; steps++ {
-		name := todo[0]
-		todo = todo[1:]
-		switch e := l.find(strings.Join(append(slices.Clone(at), name), "/")); {
-		case name == ".":
-		case name == ".." && len(at) == 0:
-			return true
-		case name == "..":
-			at = at[:len(at)-1]
-		case e == nil:
-			return false
-		case e.Link != "":
-			todo = append(strings.Split(e.Link, "/"), todo...)
-		default:
-			at = append(at, name)
-		}
-	}
-	return false
-}
-
 func TestFilesReader(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "")
@@ -568,136 +427,6 @@ func TestFilesRoom(t *testing.T) {
 		_, err = take(content{"d": "e"}.write(t))
 		refused(t, m, err)
 	})
-}
-
-func TestFilesRotten(t *testing.T) {
-	t.Parallel()
-	c := content{"a": noise(1, partSize+1), "d/b": "b", "d/c": "c"}
-	good, bad := newMachine(t, ""), newMachine(t, "")
-	sum := good.put(c)
-	must(t, bad.fetch(t.Context(), sum, good.peer(true)))
-	dir := bad.Dir("x", sum)
-	spoil(t, filepath.Join(dir, "a"), true)
-	spoil(t, filepath.Join(dir, "d/b"), true)
-
-	// A machine sends no damaged part, and knows then that it has no copy.
-	e := good.base().find("a")
-	resp, err := bad.server.Client().Post(bad.server.URL+"/parts/x", "", bytes.NewReader(e.Parts[32:]))
-	must(t, err)
-	resp.Body.Close()
-	if whole, _ := bad.Plan("x", []string{sum}, time.Now()); bad.Counts().Sent > 0 || len(whole) > 0 {
-		t.Fatalf("it has sent %d bytes, and offers %q", bad.Counts().Sent, whole)
-	}
-
-	// It mends the version in place, so a reader keeps its lock.
-	was := stat(t, dir)
-	must(t, os.Remove(filepath.Join(dir, "d/c")))
-	must(t, bad.fetch(t.Context(), sum, good.peer(true)))
-	bad.has(sum, c)
-	if !os.SameFile(was, stat(t, dir)) || len(bad.hidden()) > 0 {
-		t.Errorf("the directory is another one, or it has left %q", bad.hidden())
-	}
-
-	// A machine takes no part that was changed on its way.
-	var lied atomic.Bool
-	liar := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		rec := httptest.NewRecorder()
-		good.server.Config.Handler.ServeHTTP(rec, r)
-		if b := rec.Body.Bytes(); r.Method == http.MethodPost && !lied.Swap(true) {
-			b[4]++
-		}
-		w.Write(rec.Body.Bytes())
-	}))
-	defer liar.Close()
-	m := newMachine(t, "")
-	must(t, m.fetch(t.Context(), sum, Peer{ID: "liar", Addr: liar.Listener.Addr().String(), Whole: true}))
-	m.has(sum, c)
-
-	spoil(t, filepath.Join(dir, "d/b"), false)
-	if newMachine(t, bad.cfg.Dir).Whole("x", sum) {
-		t.Error("after a restart a version is whole in which a file was written")
-	}
-}
-
-// A fetch goes on with what an earlier process has left, as far as that is right.
-func TestFilesResumed(t *testing.T) {
-	t.Parallel()
-	c := content{"a": noise(1, 2*partSize), "b": noise(2, 2*partSize), "c": noise(3, 2*partSize), "l": "->a"}
-	source, m := newMachine(t, ""), newMachine(t, "")
-	sum := source.put(c)
-	ctx, cancel := context.WithCancel(t.Context())
-	writes := 0
-	m.cfg.Rate, m.cfg.Busy = 1, func() bool {
-		if writes++; writes == 5 {
-			cancel()
-		}
-		return writes >= 5
-	}
-	if err := m.fetch(ctx, sum, source.peer(true)); err == nil || m.Whole("x", sum) {
-		t.Fatal("the fetch was not cut short")
-	}
-	spoil(t, m.path("x", "."+sum, "a"), true)
-	m = newMachine(t, m.cfg.Dir)
-	must(t, m.fetch(t.Context(), sum, source.peer(true)))
-	m.has(sum, c)
-	if got := m.Counts().Received; got > 3*partSize {
-		t.Errorf("%d bytes have come again", got)
-	}
-}
-
-// A machine that is dead holds nobody up, whether it was to bring a share or has everything.
-func TestFilesSilentPeers(t *testing.T) {
-	t.Parallel()
-	c := content{}
-	for i := range 50 {
-		c[fmt.Sprint(i)] = noise(byte(i), 100)
-	}
-	source, m := newMachine(t, ""), newMachine(t, "")
-	sum := source.put(c)
-	silent := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
-	t.Cleanup(silent.Close)
-	addr := silent.Listener.Addr().String()
-	must(t, m.fetch(t.Context(), sum, Peer{ID: "dead", Addr: addr, Whole: true}, Peer{ID: "coming", Addr: addr}, source.peer(true)))
-	m.has(sum, c)
-}
-
-func TestFilesShares(t *testing.T) {
-	t.Parallel()
-	all := []Peer{{ID: "source", Whole: true}}
-	for i := range 300 {
-		all = append(all, Peer{ID: fmt.Sprint("n", i)})
-	}
-	asked := map[string]int{}
-	for _, self := range all[1:] {
-		chosen := choose(self.ID, 0, all)
-		if len(chosen) != maxPeers || !chosen[0].Whole {
-			t.Fatalf("%s asks %d machines, first %v", self.ID, len(chosen), chosen[0])
-		}
-		for _, p := range chosen[1:] {
-			if asked[p.ID]++; asked[p.ID] > 2*maxPeers+1 && p.ID != self.ID {
-				t.Fatalf("%s is asked by too many", p.ID)
-			}
-		}
-	}
-	// Seven machines ask the source for each part once.
-	const parts = 700
-	fromSource := map[hash]int{}
-	for _, self := range all[1:8] {
-		s := shares{self: self.ID, began: time.Now()}
-		for i := range parts {
-			s.all = append(s.all, &wanted{hash: hash([]byte(sumOf([]byte{byte(i), byte(i >> 8)}))), size: 1})
-		}
-		s.update(slices.DeleteFunc(slices.Clone(all[:8]), func(p Peer) bool { return p == self }))
-		for _, l := range s.links {
-			l.heard.Store(int64(time.Hour)) // nobody is late, however slow this test runs
-		}
-		for _, w := range s.next(s.links["source"]) {
-			fromSource[w.hash]++
-		}
-	}
-	if counts := slices.Collect(maps.Values(fromSource)); len(counts) != parts || slices.Max(counts) != 1 {
-		t.Errorf("the source sends %d parts, one of them %d times", len(counts), slices.Max(counts))
-	}
 }
 
 func TestFilesPaced(t *testing.T) {

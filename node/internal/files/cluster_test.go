@@ -1,0 +1,129 @@
+package files_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/internal/files"
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+// TestFilesCluster is one story, since a cluster takes seconds to form.
+func TestFilesCluster(t *testing.T) {
+	t.Parallel()
+	m := nodetest.Cluster(t, 3, node.Config{}, node.Config{}, node.Config{Files: node.FilesConfig{Space: 1 << 20}})
+	n1, n2, n3 := m.Node(0), m.Node(1), m.Node(2)
+
+	// Nobody has a key yet, and the first put must not take itself for alone.
+	first := put(t, n1, "one", recipes.PutOptions{Copies: 3})
+	for _, n := range m.Nodes() {
+		if got := says(filepath.Join(n.DataDir(), "files/x", filepath.Base(first.Dir))); got != "one" {
+			t.Fatalf("the version counts, and %s has %q", n.Status().Name, got)
+		}
+	}
+
+	var both sync.WaitGroup
+	for i, n := range []*node.Node{n1, n2} {
+		dir, ctx := saying(t, fmt.Sprint("at once ", i)), bounded(t)
+		both.Go(func() {
+			if _, err := n.Files("x").Put(ctx, dir); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if both.Wait(); info(t, n1).Number != 3 {
+		t.Fatalf("two puts at once have made %+v", info(t, n1))
+	}
+
+	// A machine without room keeps its version, and says so.
+	put(t, n2, "small")
+	allSay(t, "small", n3)
+	large := strings.Repeat("large", 1<<19)
+	put(t, n1, large, recipes.PutOptions{Copies: 3})
+	allSay(t, large, n1, n2)
+	eventually(t, "n3 says why", func() bool {
+		in := info(t, n1)
+		return hasProblem(n3, "files-behind") && len(in.Machines) == 3 && strings.Contains(in.Machines[2].Why, "no room") && in.Machines[2].Number == 4 && in.Machines[0].Current
+	})
+	allSay(t, "small", n3)
+
+	// A newcomer gets the files with their source dead. A client gets them once it follows, and puts.
+	m.Kill(0)
+	n4 := m.Node(m.Add())
+	allSay(t, large, n4)
+	cfg := m.Config(1)
+	client, err := node.Start(bounded(t), node.Config{Name: "laptop", Client: true, Cluster: cfg.Cluster, Join: cfg.Join, Secret: cfg.Secret})
+	must(t, err)
+	defer client.Close()
+	if v := follow(t, client)(nil); says(v.Dir) != large {
+		t.Errorf("the client follows %+v", v)
+	}
+	if v := put(t, client, "from afar"); v.By != "laptop" || slices.ContainsFunc(info(t, n2).Machines, func(m recipes.FilesMachine) bool { return m.Name == "laptop" }) {
+		t.Errorf("the client has put %+v", info(t, n2))
+	}
+	allSay(t, "from afar", n2, n3, n4, client)
+	if hasProblem(n3, "files-behind") {
+		t.Error("n3 still says that it is behind")
+	}
+	allSay(t, "from afar", m.Restart(0))
+}
+
+func init() {
+	files.NewEtcd = func(t *testing.T) *clientv3.Client {
+		return nodetest.New(t, node.Config{Files: node.FilesConfig{Space: -1}}).Etcd()
+	}
+}
+
+// Two applications and the node have an x each.
+func TestFilesOfApplications(t *testing.T) {
+	t.Parallel()
+	cfg := node.Config{Apps: []node.App{{Name: "shop", Files: 1 << 20}, {Name: "blog", Files: 1 << 20}, {Name: "none"}}}
+	m := nodetest.Cluster(t, 2, cfg)
+	n1, n2, ctx := m.Node(0), m.Node(1), bounded(t)
+	as := func(n *node.Node, app string) *recipes.Client {
+		c, err := node.Dial(ctx, n.AppSocket(app))
+		must(t, err)
+		t.Cleanup(func() { c.Close(context.Background()) })
+		return c
+	}
+	own := put(t, n1, "of the node")
+	for _, app := range []string{"shop", "blog"} {
+		c := as(n1, app)
+		held, err := c.Mutex("builder").Lock(ctx)
+		must(t, err)
+		put(t, c, app, recipes.PutOptions{Guard: held})
+		if v := follow(t, as(n2, app))(nil); v.Number != 1 || says(v.Dir) != app || !strings.Contains(v.Dir, "/files/@"+app+"/x/") {
+			t.Errorf("%s follows %+v", app, v)
+		}
+	}
+	allSay(t, "of the node", n1, n2)
+	shop := as(n1, "shop")
+	if _, err := shop.Files("x").Put(ctx, saying(t, strings.Repeat("x", 2<<20))); !errors.Is(err, recipes.ErrNoRoom) {
+		t.Errorf("more than its files may take: %v", err)
+	}
+	if _, err := as(n1, "none").Files("x").Put(ctx, saying(t, "a")); !errors.Is(err, recipes.ErrNoRoom) {
+		t.Errorf("an application without files: %v", err)
+	}
+	keys, err := shop.Etcd().Get(ctx, filekeys.HasPrefix, clientv3.WithPrefix())
+	if must(t, err); len(keys.Kvs) == 0 || strings.Contains(fmt.Sprint(keys.Kvs), "127.0.0.1") {
+		t.Errorf("an application learns the addresses of nodes: %v", keys.Kvs)
+	}
+
+	// It can write its own now, and gets nothing of others by that.
+	_, err = shop.Etcd().Put(ctx, filekeys.Now("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 9, Sum: filepath.Base(own.Dir)}))
+	must(t, err)
+	if v := put(t, shop, "again"); v.Number != 10 || says(filepath.Join(filepath.Dir(v.Dir), filepath.Base(own.Dir))) != "" {
+		t.Errorf("it has the files of the node, or has put %+v", v)
+	}
+}

@@ -1,0 +1,146 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func TestFilesRotten(t *testing.T) {
+	t.Parallel()
+	c := content{"a": noise(1, partSize+1), "d/b": "b", "d/c": "c"}
+	good, bad := newMachine(t, ""), newMachine(t, "")
+	sum := good.put(c)
+	must(t, bad.fetch(t.Context(), sum, good.peer(true)))
+	dir := bad.Dir("x", sum)
+	spoil(t, filepath.Join(dir, "a"), true)
+	spoil(t, filepath.Join(dir, "d/b"), true)
+
+	// A machine sends no damaged part, and knows then that it has no copy.
+	e := good.base().find("a")
+	resp, err := bad.server.Client().Post(bad.server.URL+"/parts/x", "", bytes.NewReader(e.Parts[32:]))
+	must(t, err)
+	resp.Body.Close()
+	if whole, _ := bad.Plan("x", []string{sum}, time.Now()); bad.Counts().Sent > 0 || len(whole) > 0 {
+		t.Fatalf("it has sent %d bytes, and offers %q", bad.Counts().Sent, whole)
+	}
+
+	// It mends the version in place, so a reader keeps its lock.
+	was := stat(t, dir)
+	must(t, os.Remove(filepath.Join(dir, "d/c")))
+	must(t, bad.fetch(t.Context(), sum, good.peer(true)))
+	bad.has(sum, c)
+	if !os.SameFile(was, stat(t, dir)) || len(bad.hidden()) > 0 {
+		t.Errorf("the directory is another one, or it has left %q", bad.hidden())
+	}
+
+	// A machine takes no part that was changed on its way.
+	var lied atomic.Bool
+	liar := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		rec := httptest.NewRecorder()
+		good.server.Config.Handler.ServeHTTP(rec, r)
+		if b := rec.Body.Bytes(); r.Method == http.MethodPost && !lied.Swap(true) {
+			b[4]++
+		}
+		w.Write(rec.Body.Bytes())
+	}))
+	defer liar.Close()
+	m := newMachine(t, "")
+	must(t, m.fetch(t.Context(), sum, Peer{ID: "liar", Addr: liar.Listener.Addr().String(), Whole: true}))
+	m.has(sum, c)
+
+	spoil(t, filepath.Join(dir, "d/b"), false)
+	if newMachine(t, bad.cfg.Dir).Whole("x", sum) {
+		t.Error("after a restart a version is whole in which a file was written")
+	}
+}
+
+// A fetch goes on with what an earlier process has left, as far as that is right.
+func TestFilesResumed(t *testing.T) {
+	t.Parallel()
+	c := content{"a": noise(1, 2*partSize), "b": noise(2, 2*partSize), "c": noise(3, 2*partSize), "l": "->a"}
+	source, m := newMachine(t, ""), newMachine(t, "")
+	sum := source.put(c)
+	ctx, cancel := context.WithCancel(t.Context())
+	writes := 0
+	m.cfg.Rate, m.cfg.Busy = 1, func() bool {
+		if writes++; writes == 5 {
+			cancel()
+		}
+		return writes >= 5
+	}
+	if err := m.fetch(ctx, sum, source.peer(true)); err == nil || m.Whole("x", sum) {
+		t.Fatal("the fetch was not cut short")
+	}
+	spoil(t, m.path("x", "."+sum, "a"), true)
+	m = newMachine(t, m.cfg.Dir)
+	must(t, m.fetch(t.Context(), sum, source.peer(true)))
+	m.has(sum, c)
+	if got := m.Counts().Received; got > 3*partSize {
+		t.Errorf("%d bytes have come again", got)
+	}
+}
+
+// A machine that is dead holds nobody up, whether it was to bring a share or has everything.
+func TestFilesSilentPeers(t *testing.T) {
+	t.Parallel()
+	c := content{}
+	for i := range 50 {
+		c[fmt.Sprint(i)] = noise(byte(i), 100)
+	}
+	source, m := newMachine(t, ""), newMachine(t, "")
+	sum := source.put(c)
+	silent := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
+	t.Cleanup(silent.Close)
+	addr := silent.Listener.Addr().String()
+	must(t, m.fetch(t.Context(), sum, Peer{ID: "dead", Addr: addr, Whole: true}, Peer{ID: "coming", Addr: addr}, source.peer(true)))
+	m.has(sum, c)
+}
+
+func TestFilesShares(t *testing.T) {
+	t.Parallel()
+	all := []Peer{{ID: "source", Whole: true}}
+	for i := range 300 {
+		all = append(all, Peer{ID: fmt.Sprint("n", i)})
+	}
+	asked := map[string]int{}
+	for _, self := range all[1:] {
+		chosen := choose(self.ID, 0, all)
+		if len(chosen) != maxPeers || !chosen[0].Whole {
+			t.Fatalf("%s asks %d machines, first %v", self.ID, len(chosen), chosen[0])
+		}
+		for _, p := range chosen[1:] {
+			if asked[p.ID]++; asked[p.ID] > 2*maxPeers+1 && p.ID != self.ID {
+				t.Fatalf("%s is asked by too many", p.ID)
+			}
+		}
+	}
+	// Seven machines ask the source for each part once.
+	const parts = 700
+	fromSource := map[hash]int{}
+	for _, self := range all[1:8] {
+		s := shares{self: self.ID, began: time.Now()}
+		for i := range parts {
+			s.all = append(s.all, &wanted{hash: hash([]byte(sumOf([]byte{byte(i), byte(i >> 8)}))), size: 1})
+		}
+		s.update(slices.DeleteFunc(slices.Clone(all[:8]), func(p Peer) bool { return p == self }))
+		for _, l := range s.links {
+			l.heard.Store(int64(time.Hour)) // nobody is late, however slow this test runs
+		}
+		for _, w := range s.next(s.links["source"]) {
+			fromSource[w.hash]++
+		}
+	}
+	if counts := slices.Collect(maps.Values(fromSource)); len(counts) != parts || slices.Max(counts) != 1 {
+		t.Errorf("the source sends %d parts, one of them %d times", len(counts), slices.Max(counts))
+	}
+}
