@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -52,6 +53,9 @@ func startEngine(t *testing.T) *engine {
 	if _, err := fmt.Sscanf(version, "podman version %d.", &major); err != nil || major < 5 {
 		t.Skipf("nobody tries the image: it takes podman 5, and this is %s", version)
 	}
+	if !slices.ContainsFunc(helperDirs(t), func(dir string) bool { _, err := exec.LookPath(filepath.Join(dir, "aardvark-dns")); return err == nil }) {
+		t.Skip("nobody tries the image: aardvark-dns is not installed, which gives containers their names")
+	}
 	e := &engine{t: t, dir: shortDir(t)}
 	e.configure()
 	// Podman keeps the addresses that it gave away in /run, whatever its settings say.
@@ -75,14 +79,20 @@ func startEngine(t *testing.T) *engine {
 
 func (e *engine) socket() string { return filepath.Join(e.dir, "podman.sock") }
 
+// helperDirs are where podman looks for its helpers.
+func helperDirs(t *testing.T) []string {
+	t.Helper()
+	podman, err := exec.LookPath("podman")
+	if err != nil {
+		t.Fatal(err)
+	}
+	prefix := filepath.Dir(filepath.Dir(podman))
+	return []string{prefix + "/bin", prefix + "/lib/podman", prefix + "/libexec/podman", "/usr/lib/podman", "/usr/libexec/podman"}
+}
+
 // configure writes the files that an engine reads instead of those of /etc.
 func (e *engine) configure() {
 	e.t.Helper()
-	podman, err := exec.LookPath("podman")
-	if err != nil {
-		e.t.Fatal(err)
-	}
-	prefix := filepath.Dir(filepath.Dir(podman))
 	// Where this process may not raise its limits, an engine's own are refused.
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
@@ -105,10 +115,10 @@ exit_command_delay = 0
 static_dir = "%[1]s/static"
 volume_path = "%[1]s/volumes"
 tmp_dir = "%[1]s/tmp"
-helper_binaries_dir = ["%[2]s/bin", "%[2]s/lib/podman", "%[2]s/libexec/podman", "/usr/lib/podman", "/usr/libexec/podman"]
+helper_binaries_dir = ["%[2]s"]
 [network]
 network_config_dir = "%[1]s/networks"
-`, e.dir, prefix, files.Max, runtime),
+`, e.dir, strings.Join(helperDirs(e.t), `", "`), files.Max, runtime),
 		".config/containers/policy.json":     `{"default": [{"type": "reject"}], "transports": {"containers-storage": {"": [{"type": "insecureAcceptAnything"}]}}}`,
 		".config/containers/registries.conf": "", // no image comes from elsewhere
 		".docker/config.json":                "{}",
