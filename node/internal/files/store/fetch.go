@@ -171,7 +171,7 @@ func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
 	if err != nil {
 		return err
 	}
-	t := &tree{name: name, sum: sum, list: l, dir: s.path(name, "."+sum), parts: map[hash]place{}}
+	t := &tree{name: name, sum: sum, list: l, dir: s.path(name, "."+sum), parts: map[hash]place{}, coming: true}
 	_, err = os.Lstat(t.dir)
 	resumed := err == nil
 	b, err := s.build(name, sum, "."+sum)
@@ -184,6 +184,9 @@ func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
 	s.mu.Unlock()
 	f := &fetch{builder: b, t: t, web: o.Web, moved: make(chan struct{}, 1), shares: shares{self: o.Self}, left: make([]int, len(l))}
 	err = f.run(ctx, text, resumed, o)
+	s.mu.Lock()
+	t.coming = false
+	s.mu.Unlock()
 	if err != nil && (ctx.Err() != nil || errors.Is(err, ErrNoSource)) {
 		b.kept = true
 		return err

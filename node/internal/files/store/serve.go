@@ -88,7 +88,7 @@ func (s *Store) awaitPart(ctx context.Context, name string, h hash, buf []byte, 
 		s.mu.Lock()
 		came := s.came.Next()
 		s.mu.Unlock()
-		if part, ok := s.readPart(name, h, buf); ok || time.Now().After(until) {
+		if part, ok := s.findPart(name, h, buf, true); ok || time.Now().After(until) {
 			return part, ok
 		}
 		rc.Flush() // the end of the part before

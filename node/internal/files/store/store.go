@@ -86,6 +86,7 @@ type tree struct {
 
 	parts   map[hash]place // those that are written, or may be
 	damaged bool
+	coming  bool      // a fetch of it runs, which has compared each of these parts with its hash
 	wanted  time.Time // when it was last put, fetched or named by a key
 }
 
@@ -302,15 +303,22 @@ func (s *Store) pin(name, sum string) (unpin func()) {
 
 // readPart reads a part from any version of name into buf, and compares it with its hash.
 func (s *Store) readPart(name string, h hash, buf []byte) ([]byte, bool) {
+	return s.findPart(name, h, buf, false)
+}
+
+// findPart is readPart. With passOn, a part of a version that is still coming is not hashed again. That is
+// safe because the receiver compares it, and such a version is nobody's copy yet.
+func (s *Store) findPart(name string, h hash, buf []byte, passOn bool) ([]byte, bool) {
 	type candidate struct {
 		t *tree
 		place
+		fresh bool
 	}
 	var all []candidate
 	sh := s.lock(name, false)
 	for _, t := range sh.trees() {
 		if p, ok := t.parts[h]; ok {
-			all = append(all, candidate{t, p})
+			all = append(all, candidate{t, p, t.coming})
 		}
 	}
 	s.mu.Unlock()
@@ -319,7 +327,11 @@ func (s *Store) readPart(name string, h hash, buf []byte) ([]byte, bool) {
 		f, err := os.Open(filepath.Join(c.t.dir, e.Path))
 		var b []byte
 		if err == nil {
-			b, err = e.read(f, int(c.part), buf)
+			if passOn && c.fresh {
+				b, err = e.readUnchecked(f, int(c.part), buf)
+			} else {
+				b, err = e.read(f, int(c.part), buf)
+			}
 			f.Close()
 		}
 		if err == nil {
@@ -332,14 +344,20 @@ func (s *Store) readPart(name string, h hash, buf []byte) ([]byte, bool) {
 
 // read reads part i of the file into buf, and compares it with its hash.
 func (e *entry) read(f io.ReaderAt, i int, buf []byte) ([]byte, error) {
-	b := buf[:e.partLen(i)]
-	if _, err := f.ReadAt(b, int64(i)*partSize); err != nil {
+	b, err := e.readUnchecked(f, i, buf)
+	if err != nil {
 		return nil, err
 	}
 	if sha256.Sum256(b) != e.part(i) {
 		return nil, errDiffers
 	}
 	return b, nil
+}
+
+func (e *entry) readUnchecked(f io.ReaderAt, i int, buf []byte) ([]byte, error) {
+	b := buf[:e.partLen(i)]
+	_, err := f.ReadAt(b, int64(i)*partSize)
+	return b, err
 }
 
 // damage notes that a whole version is none any more. A lack of file descriptors says nothing about it.
