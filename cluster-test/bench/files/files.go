@@ -2,6 +2,7 @@
 package files
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -12,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -29,6 +31,7 @@ type Bench struct {
 	size   int
 	memory string
 	only   string
+	binary string
 }
 
 // Flags adds its flags.
@@ -36,6 +39,7 @@ func (b *Bench) Flags(f *flag.FlagSet) {
 	f.IntVar(&b.size, "size", 1024, "of the directory, in `MiB`")
 	f.StringVar(&b.memory, "memory", "/dev/shm", "a `directory` in memory, with room for ten times the size: all machines would share one disk")
 	f.StringVar(&b.only, "only", "", "measure only this `part`: eight, three or locks")
+	f.StringVar(&b.binary, "peer", "", "measure this `binary`, such as one with symbols for a profiler; if not set, peer is built")
 }
 
 // A run is one measurement on a site.
@@ -49,9 +53,11 @@ type run struct {
 
 // Run measures. The part with eight machines takes root, ip and tc; the comparisons take rsync.
 func (b *Bench) Run(ctx context.Context, say func(format string, args ...any)) (rows []figure.Row, err error) {
-	peer, err := exec.CommandContext(ctx, "go", "tool", "-n", "github.com/quorate/quorate/cmd/peer").Output()
-	if err != nil {
-		return nil, fmt.Errorf("build peer: %w", err)
+	peer := []byte(b.binary)
+	if b.binary == "" {
+		if peer, err = exec.CommandContext(ctx, "go", "tool", "-n", "github.com/quorate/quorate/cmd/peer").Output(); err != nil {
+			return nil, fmt.Errorf("build peer: %w", err)
+		}
 	}
 	for _, part := range []struct {
 		name    string
@@ -184,15 +190,15 @@ func (r *run) rsync(at netip.AddrPort, machines int, on func(i int) []string) (t
 
 // three has a program with its node inside as the source, and two daemons.
 func (r *run) three() (rows []figure.Row, err error) {
-	addrs, err := r.site.Loopback(5)
+	addrs, err := r.site.Loopback(6)
 	if err != nil {
 		return nil, err
 	}
-	theirs, err := r.rsync(addrs[4], 3, func(int) []string { return nil })
+	theirs, err := r.rsync(addrs[5], 3, func(int) []string { return nil })
 	if err != nil {
 		return nil, err
 	}
-	all, err := r.site.NewDaemons(filepath.Join(r.dir, "c"), "files", addrs[:4], 3)
+	all, err := r.site.NewDaemons(filepath.Join(r.dir, "c"), "files", addrs[:5], 3)
 	if err != nil {
 		return nil, err
 	}
@@ -207,11 +213,12 @@ func (r *run) three() (rows []figure.Row, err error) {
 	if err := errors.Join(all[1].Ready(r.ctx), all[2].Ready(r.ctx), n.Ready(r.ctx)); err != nil {
 		return nil, err
 	}
+	busy := processorTime(os.Getpid(), all[1].Pid(), all[2].Pid())
 	ours, err := r.spread(n.Recipes(), "large", r.source, dataOf(all[:3])...)
 	if err != nil {
 		return nil, err
 	}
-	rows = append(rows, figure.NoSlower(fmt.Sprintf("%d MiB to 3 machines, with Put", r.size), ours.Seconds(), theirs.Seconds(), "s", 1.2, "of rsync"))
+	rows = append(rows, figure.NoSlower(fmt.Sprintf("%d MiB to 3 machines, with Put", r.size), ours.Seconds(), theirs.Seconds(), "s", 1.2, "of rsync"), busy())
 
 	dialled, err := node.Dial(r.ctx, n.Socket())
 	if err != nil {
@@ -243,11 +250,46 @@ func (r *run) three() (rows []figure.Row, err error) {
 		return rows, err
 	}
 	time.Sleep(3 * time.Second) // for an election
-	began := time.Now()
-	if err := errors.Join(all[3].Start(r.peer), r.await(all[3].Data(), "index", v)); err != nil {
-		return rows, err
+	// The fourth machine first gets a copy of the store. The fifth is served by the others.
+	for i, which := range []string{"a new machine with a copy of the store", "a new machine that is served"} {
+		d, began := all[3+i], time.Now()
+		if err := d.Start(r.peer); err != nil {
+			return rows, err
+		}
+		for ; time.Since(began) < time.Minute; time.Sleep(2 * time.Millisecond) {
+			if _, err := os.Stat(filepath.Join(d.Data(), "files", "index")); err == nil {
+				break
+			}
+		}
+		fetching := time.Now()
+		if err := r.await(d.Data(), "index", v); err != nil {
+			return rows, err
+		}
+		rows = append(rows, figure.AtMost(which+" has 12 MB, with the builder dead, from its start", time.Since(began).Seconds(), "s", 0.5, ""),
+			figure.Print("of that, the transfer", time.Since(fetching).Seconds(), "s"))
+		if err := d.Ready(r.ctx); err != nil {
+			return rows, err
+		}
 	}
-	return append(rows, figure.AtMost("a new machine has 12 MB, with the builder dead, from its start", time.Since(began).Seconds(), "s", 0.5, "")), nil
+	return rows, nil
+}
+
+// processorTime returns a function that tells how much these processes have used since. With all machines
+// on one computer, a transfer takes at least that, divided by its cores. It is 0 without Linux's /proc.
+func processorTime(pids ...int) func() figure.Row {
+	used := func() (seconds float64) {
+		for _, pid := range pids {
+			stat, _ := os.ReadFile(fmt.Sprint("/proc/", pid, "/stat"))
+			if fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:])); len(fields) > 12 {
+				user, _ := strconv.ParseFloat(fields[11], 64)
+				system, _ := strconv.ParseFloat(fields[12], 64)
+				seconds += (user + system) / 100
+			}
+		}
+		return seconds
+	}
+	before := used()
+	return func() figure.Row { return figure.Print("processor time of all machines for that", used()-before, "s") }
 }
 
 // eight has machines with networks of their own, of which each sends 1 Gbit/s at most.
@@ -286,11 +328,16 @@ func (r *run) eight() ([]figure.Row, error) {
 		return nil, err
 	}
 	defer c.Close(r.ctx)
+	pids := []int{os.Getpid()}
+	for _, d := range all {
+		pids = append(pids, d.Pid())
+	}
+	busy := processorTime(pids...)
 	ours, err := r.spread(c, "large", r.source, dataOf(all)...)
 	if err != nil {
 		return nil, err
 	}
-	return []figure.Row{figure.NoSlower(fmt.Sprintf("%d MiB to 8 machines with 1 Gbit/s each, with Put", r.size), ours.Seconds(), theirs.Seconds(), "s", 0.3, "of rsync")}, nil
+	return []figure.Row{figure.NoSlower(fmt.Sprintf("%d MiB to 8 machines with 1 Gbit/s each, with Put", r.size), ours.Seconds(), theirs.Seconds(), "s", 0.3, "of rsync"), busy()}, nil
 }
 
 // locks has three members on one real disk, and takes fifty locks a second.
