@@ -14,11 +14,24 @@ import (
 // detours sends etcd's other requests, beside raft's messages, to a member's current address while
 // the member list is wrong. Lease renewals are among them. At a silent address, a renewal would
 // hang for longer than a short lease lives.
+//
+// It also ends etcd's questions for the versions of other members when this member stops. etcd's stop
+// waits for them, and each silent member would delay it by seven seconds.
 type detours struct {
 	mu      sync.Mutex
 	members map[types.ID]detour
 	srv     *etcdserver.EtcdServer // nil until the first one
 	via     http.RoundTripper
+	life    context.Context // of the member
+}
+
+// attach puts d before etcd's transport. A later etcd may have another kind, and via is nil then.
+func (d *detours) attach(life context.Context, via *http.Transport) {
+	if via != nil {
+		d.life, d.via = life, via
+		via.RegisterProtocol("https", d)
+		via.RegisterProtocol("http", d)
+	}
 }
 
 // A detour holds until the member's entry in the list changes.
@@ -34,7 +47,7 @@ func (d *detours) known(id types.ID, to string) bool {
 	return ok && x.to.String() == to
 }
 
-func (d *detours) add(srv *etcdserver.EtcdServer, via *http.Transport, id types.ID, to url.URL) {
+func (d *detours) add(srv *etcdserver.EtcdServer, id types.ID, to url.URL) {
 	x := srv.Cluster().Member(id)
 	if x == nil {
 		return
@@ -43,11 +56,6 @@ func (d *detours) add(srv *etcdserver.EtcdServer, via *http.Transport, id types.
 	defer d.mu.Unlock()
 	if d.srv == nil {
 		d.srv, d.members = srv, map[types.ID]detour{}
-		if via != nil { // a later etcd may have another kind
-			d.via = via
-			via.RegisterProtocol("https", d)
-			via.RegisterProtocol("http", d)
-		}
 	}
 	d.members[id] = detour{listed: x.PeerURLs, to: to}
 }
@@ -71,13 +79,19 @@ func (d *detours) find(host string) (id types.ID, now string, ok bool) {
 	return 0, "", false
 }
 
-type detoured struct{}
+type (
+	detoured struct{}
+	bounded  struct{}
+)
 
 // RoundTrip is called by etcd's own transport, which sends the request as it is if this returns
 // ErrSkipAltProtocol.
 func (d *detours) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Context().Value(detoured{}) != nil { // detour only once: another member may have had the new address
 		return nil, http.ErrSkipAltProtocol
+	}
+	if req.Method == http.MethodGet && req.Context().Value(bounded{}) == nil {
+		return d.whileAlive(req)
 	}
 	id, now, ok := d.find(req.URL.Host)
 	if !ok {
@@ -90,6 +104,20 @@ func (d *detours) RoundTrip(req *http.Request) (*http.Response, error) {
 		d.forget(id) // the member may have moved again
 	}
 	return resp, err
+}
+
+// whileAlive sends a request that ends with the member. A GET changes nothing, so it can end at any time.
+func (d *detours) whileAlive(req *http.Request) (*http.Response, error) {
+	ctx, cancel := context.WithCancelCause(context.WithValue(req.Context(), bounded{}, true))
+	stop := context.AfterFunc(d.life, func() { cancel(context.Cause(d.life)) })
+	end := func(cause error) { stop(); cancel(cause) }
+	resp, err := d.via.RoundTrip(req.WithContext(ctx))
+	if err != nil {
+		end(nil)
+		return nil, err
+	}
+	resp.Body = endingBody{resp.Body, end}
+	return resp, nil
 }
 
 func (d *detours) forget(id types.ID) {

@@ -26,7 +26,7 @@ func (m *Member) Redirect(id uint64, url string) error {
 		return nil
 	}
 	t.UpdatePeer(peer, urls.StringSlice())
-	m.detours.add(m.srv, m.private.requests, peer, urls[0])
+	m.detours.add(m.srv, peer, urls[0])
 	return nil
 }
 

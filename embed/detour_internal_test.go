@@ -1,0 +1,52 @@
+package embed
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/freeport"
+)
+
+// etcd's stop waits for its question to a member that is silent, so that question ends with the member.
+func TestStopEndsQuestions(t *testing.T) {
+	t.Parallel()
+	port, release, err := freeport.Block(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer release()
+	m, err := Start(t.Context(), Config{Name: "a", Dir: t.TempDir(), PeerURL: fmt.Sprint("http://127.0.0.1:", port), NoFsync: true, MinFreeBytes: -1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Stop(context.Background())
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		if r, err := (&http.Client{Transport: m.private.requests}).Get("http://" + silent.Addr().String() + "/version"); err == nil {
+			r.Body.Close()
+		}
+	}()
+	c, err := silent.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := m.Stop(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-ended:
+	case <-time.After(time.Minute):
+		t.Error("the question outlasts the member")
+	}
+}
