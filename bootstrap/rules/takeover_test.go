@@ -145,3 +145,19 @@ func TestLostBoxReturns(t *testing.T) {
 		}
 	}
 }
+
+// Box a is off while b takes over, c joins b, and c takes over from b.
+func TestOffForTwoTakeOvers(t *testing.T) {
+	own, end := rules.Own{Cluster: "acme", Voters: 1}, rules.Position{Index: 500, Term: 3}
+	meets := func(s rules.State, data rules.Data, other rules.State) rules.State {
+		a := rules.Attest(other, own)
+		return rules.Apply(s, rules.Decide(s, rules.View{Own: own, Data: data, End: end, Nodes: []rules.Seen{{ID: a.ID, Answer: &a, Fresh: true}}}))
+	}
+	b := rules.TakenOver(newScene().s, nodeID('B'), end, nil)
+	c := meets(rules.State{ID: nodeID('c')}, rules.DataNone, b)
+	c = rules.TakenOver(c, nodeID('C'), rules.Position{Index: 20, Term: 2}, nil)
+	a := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}
+	if a = meets(a, rules.DataWhole, c); a.Member || a.Home != c.Home {
+		t.Errorf("box a goes on in %s, beside %s", a.Home.Short(), c.Home.Short())
+	}
+}
