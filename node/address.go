@@ -22,6 +22,7 @@ type ownAddress struct {
 	find      bootstrap.OwnAddr
 	mine      netip.Addr              // the advertised address; not valid for a single node
 	any       bool                    // the node is paired, so nobody can set its address: any is better than none
+	followed  bool                    // a renewal has changed mine
 	unplugged bool                    // no address could be found at the start
 	next      netip.Addr              // the machine's new address at the last look; not valid if it has none
 	problem   atomic.Pointer[Problem] // nil if there is none
@@ -31,9 +32,17 @@ type ownAddress struct {
 func (n *Node) ownAddr(o bootstrap.OwnAddr) (netip.Addr, error) {
 	was := n.address.mine // valid in a renewal
 	n.address.forget()
+	if o.Unlisted && len(o.Near) == 0 { // the machine may get a second network later
+		for _, p := range n.state.Peers {
+			if !p.RPC.Addr().IsLoopback() {
+				o.Near = append(o.Near, p.RPC)
+			}
+		}
+	}
 	n.address.find, n.address.any = o, n.setup().paired
 	addr, err := n.address.now()
 	n.address.mine = addr
+	n.address.followed = n.address.followed || was.IsValid() && addr != was
 	var p *Error
 	if err == nil || !errors.As(err, &p) || errors.Is(err, bootstrap.ErrJoin) || o.Check() != nil {
 		return addr, err
@@ -107,6 +116,9 @@ var errRenewed = errors.New("the node has begun again meanwhile")
 
 // look checks whether the advertised address is still right. It reports whether the machine has
 // another one, and it is the first look that sees it.
+//
+// An address from the start is right while the machine has it. One that the node fell back on, such as
+// that of a bridge for containers while the cable was out, is right only until there is a better one.
 func (a *ownAddress) look() (moved bool) {
 	if !a.mine.IsValid() {
 		return false
@@ -114,7 +126,7 @@ func (a *ownAddress) look() (moved bool) {
 	addr, err := a.now()
 	switch {
 	case err != nil: // there is no network
-	case addr == a.mine || a.stays():
+	case addr == a.mine || !a.any && !a.followed && a.stays():
 		a.unplugged, a.next = false, netip.Addr{}
 		a.problem.Store(nil)
 	default:
@@ -132,9 +144,6 @@ func (a *ownAddress) look() (moved bool) {
 // stays reports whether the machine still has the advertised address, although it prefers another
 // now.
 func (a *ownAddress) stays() bool {
-	if a.any && a.mine.IsLoopback() { // it stood in for an address
-		return false
-	}
 	addrs, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(addrs, func(x net.Addr) bool {
 		n, ok := x.(*net.IPNet)

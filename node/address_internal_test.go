@@ -49,3 +49,17 @@ func TestAddressChangesMeanwhile(t *testing.T) {
 		}
 	}
 }
+
+// A node that has moved to a stand-in, which the machine keeps, goes back when it can.
+func TestAddressComesBack(t *testing.T) {
+	var n Node
+	for _, addr := range []string{"192.0.2.1", "127.0.0.1"} {
+		if _, err := n.ownAddr(bootstrap.OwnAddr{Explicit: addr}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	n.address.find.Explicit = "192.0.2.1"
+	if !n.address.look() || n.address.look() {
+		t.Error("it must begin again, once")
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -82,7 +83,10 @@ func (r Remote) pairing(ctx context.Context, method, what string, body io.Reader
 	var refused *answerError
 	var why Problem
 	if errors.As(err, &refused) && refused.code == http.StatusConflict && json.Unmarshal(refused.body, &why) == nil && why.What != "" {
-		return p, &Error{Problem: why, Err: ErrPairing}
+		if why.Code == "starting" || strings.HasPrefix(why.Code, "code-") || strings.HasPrefix(why.Code, "pair-") {
+			err = ErrPairing
+		}
+		return p, &Error{Problem: why, Err: err}
 	}
 	if err != nil {
 		return p, err

@@ -15,6 +15,8 @@ import (
 	"github.com/quorate/quorate/node/internal/pairing"
 )
 
+func init() { pairing.Cost = 16 }
+
 // newBoxes returns boxes that find each other without a broadcast.
 func newBoxes(t *testing.T, names ...string) (all []*box) {
 	var addrs []netip.AddrPort

@@ -57,7 +57,7 @@ func (b *box) start(t *testing.T) {
 func (b *box) gossipAddr() string { return fmt.Sprintf("%s:%d", b.hook.PairedListen, boxPort) }
 
 func patient(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
 }

@@ -20,7 +20,7 @@ func holdByHTTP(t *testing.T, socket string) (until func(event string)) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(3 * time.Minute))
+	conn.SetDeadline(time.Now().Add(4 * time.Minute))
 	fmt.Fprint(conn, "POST /v1/locks/http HTTP/1.0\r\n\r\n")
 	lines := bufio.NewScanner(conn)
 	until = func(event string) {

@@ -138,6 +138,17 @@ func noCable(l *lab) {
 	on(b)
 	b.move("10.9.0.%d/24 brd +")
 	inOrder(a, b)
+
+	// Without its cable, the box has only the address of a bridge for containers.
+	ip(b.name, "link add containers type bridge", "link set containers up", "addr add 172.17.0.1/16 dev containers")
+	defer ip(b.name, "link del containers")
+	b.unplug()
+	b.status("the bridge's address", func(s node.Status) bool {
+		return slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return m.Self && strings.HasPrefix(m.Address, "172.") })
+	})
+	b.move("10.9.0.%d/24 brd +")
+	timed("the cable is back, the box has written", func() { b.write("again") })
+	inOrder(a, b)
 }
 
 // twoNetworks has an inviter whose default route leads to a network that the other box is not on.

@@ -14,6 +14,10 @@ import (
 	"time"
 )
 
+var fullCost = Cost
+
+func init() { Cost = 16 }
+
 var granted = Grant{Name: "box1", Cluster: "c", Secret: "s"}
 
 // serve returns an invitation, and the address at which it is served.
@@ -133,8 +137,7 @@ func TestInviterDemandsTheCode(t *testing.T) {
 
 // Both sides, of whatever version, must come to the same key, and it must cost as much as SECURITY.md says.
 func TestStretched(t *testing.T) {
-	t.Parallel()
-	key, err := stretch("K7QF2M9XP4TD", []byte("0123456789abcdef"))
+	key, err := stretch("K7QF2M9XP4TD", []byte("0123456789abcdef"), fullCost)
 	if got := hex.EncodeToString(key); err != nil || got != "3f7267df48239998a0b490db5f7de064c22a04761e4497d7a09faed7b6aa50aa" { // by Python's hashlib.scrypt
 		t.Errorf("got %s, %v", got, err)
 	}

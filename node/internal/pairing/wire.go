@@ -117,15 +117,18 @@ func printable(name string) string {
 	return string(r[:min(len(r), nameMost)])
 }
 
-// stretch makes each try of a code cost 32 MiB, and about a tenth of a second.
-func stretch(c Code, salt []byte) ([]byte, error) {
-	return scrypt.Key([]byte(c), append([]byte(magic), salt...), 1<<15, 8, 1, 32)
+// Cost is scrypt's N. With it each try of a code needs 32 MiB. Only tests change it, before they begin:
+// under the race detector one try takes seconds.
+var Cost = 1 << 15
+
+func stretch(c Code, salt []byte, cost int) ([]byte, error) {
+	return scrypt.Key([]byte(c), append([]byte(magic), salt...), cost, 8, 1, 32)
 }
 
 // tlsConfigs returns both sides of TLS for those who know the code. The certificates hold from 1970 to
 // 9999, so no clock matters.
 func tlsConfigs(c Code, salt []byte) (server, client *tls.Config, err error) {
-	key, err := stretch(c, salt)
+	key, err := stretch(c, salt, Cost)
 	if err != nil {
 		return nil, nil, fmt.Errorf("stretch the code: %w", err)
 	}
