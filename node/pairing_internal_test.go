@@ -204,7 +204,7 @@ func TestAcceptEachOther(t *testing.T) {
 	defer accepting.Wait()
 	short, cancel := context.WithCancel(ctx)
 	defer cancel()
-	accepting.Go(func() { atB = b.Accept(short, ofA.Link) })
+	accepting.Go(func() { atB = b.Accept(short, ofA.Link, AcceptOptions{GiveUpData: true}) })
 	select {
 	case who := <-asked:
 		if who.Name != "b" || a.Pairing().Invitation.State != "asking" {
