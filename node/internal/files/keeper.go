@@ -80,6 +80,7 @@ type Keeper struct {
 	web     inApp
 	needed  chan struct{} // somebody on this machine uses files
 	due     chan struct{} // the loop is to look again
+	moved   chan struct{} // the lease may be of another cluster
 	busy    *busy
 	lease   atomic.Int64 // 0 while there is none
 
@@ -99,7 +100,7 @@ func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg,
 // newKeeper makes the node's own Keeper, or one beside that.
 func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
-		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), view: newView(),
+		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
 		attempts: map[version]*attempt{}, stuck: map[string]error{}, puts: map[string]bool{}, follows: map[string]int{},
 	}
 	k.life, k.end = context.WithCancelCause(life)
@@ -117,8 +118,9 @@ func (k *Keeper) poke() { wait.Poke(k.due) }
 // Moved tells the Keeper, and those of the applications, that the node may have a new ID or address.
 func (k *Keeper) Moved() {
 	k.poke()
+	wait.Poke(k.moved)
 	for _, app := range k.Apps() {
-		app.poke()
+		app.Moved()
 	}
 }
 

@@ -22,7 +22,11 @@ func (k *Keeper) keepLease() {
 			continue
 		}
 		try = 0
-		wait.Sleep(k.life, k.cfg.TTL/3)
+		select {
+		case <-time.After(k.cfg.TTL / 3):
+		case <-k.moved:
+		case <-k.life.Done():
+		}
 	}
 }
 
