@@ -2,6 +2,7 @@ package cmdline
 
 import (
 	"flag"
+	"math"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -9,7 +10,8 @@ import (
 
 // A shape is how many arguments a command takes. It is parsed from the help text, so
 // the two cannot disagree. A bare word is required, and a word in brackets is
-// optional. -- says that CMD follows, and [-- says that CMD may follow.
+// optional. The last word may end in ..., and can then be repeated. -- says that CMD follows, and
+// [-- says that CMD may follow.
 type shape struct {
 	names    []string
 	min, max int
@@ -30,7 +32,12 @@ func shapeOf(takes string) shape {
 			s.min++
 			s.max++
 		}
-		s.names = append(s.names, strings.Trim(word, "[]"))
+		name, repeats := strings.CutSuffix(strings.Trim(word, "[]"), "...")
+		s.names = append(s.names, name)
+		if repeats {
+			s.max = math.MaxInt
+			return s
+		}
 	}
 	return s
 }
