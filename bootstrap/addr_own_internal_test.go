@@ -45,7 +45,7 @@ func TestOwnAddr(t *testing.T) {
 		{name: "only a link-local way", seeds: three, port: 4780, route: map[netip.AddrPort]netip.Addr{three[0]: ad("169.254.3.3"), three[1]: ad("169.254.3.3"), three[2]: ad("169.254.3.3")}, why: "link-local"},
 		{name: "loopback among others", explicit: "127.0.0.1", seeds: three, port: 4780, why: "cannot reach this one's loopback"},
 		{name: "listening on loopback among others", listen: lo, seeds: three, port: 4780, why: "cannot reach this one's loopback"},
-		{name: "explicit unspecified", explicit: "0.0.0.0", seeds: three, port: 4780, why: "every machine and none"},
+		{name: "explicit unspecified", explicit: "0.0.0.0", seeds: three, port: 4780, why: "no particular machine"},
 		{name: "explicit name", explicit: "gw-a", seeds: three, port: 4780, why: "a name may lead to another machine"},
 		{name: "explicit zone", explicit: "fe80::1%eth0", seeds: three, port: 4780, why: "link-local"},
 		{name: "explicit with a port", explicit: "10.0.0.1:4780", seeds: three, port: 4780, why: "it has a port"},

@@ -193,7 +193,7 @@ func (d *Driver) nameOf(node string) string {
 
 // stepWhy tells people why a member is removed.
 var stepWhy = map[string]string{
-	"surplus": "there is one voter more than is wanted", "makes-room": "it is gone, and another node takes its place", "leaves": "a person takes it out",
+	"surplus": "there is one voter more than is wanted", "makes-room": "it is gone, and another node takes its place", "leaves": "a person is removing it",
 	"corrupt": "its copy of the data is damaged", "copy-too-big": "copying the data to it would stop all writes", "late": "it does not catch up, and others wait",
 	"silent": "it is silent", "id-spent": "its first start was cut off; it is let in again",
 }

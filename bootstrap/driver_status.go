@@ -209,7 +209,7 @@ func (d *Driver) refusals() []problem.Problem {
 		ps = append(ps, problem.Problem{Code: "member-dir", What: "the member directory cannot be read", Why: err.Error(), Do: "make it readable for this user; it is tried again by itself"})
 	}
 	if err := d.failed.act; err != nil {
-		p := problem.Problem{Code: "member-start", What: "the member cannot be started or stopped", Why: err.Error(), Do: "mend the cause; it is tried again by itself"}
+		p := problem.Problem{Code: "member-start", What: "the member cannot be started or stopped", Why: err.Error(), Do: "fix the cause; it is tried again by itself"}
 		if e := (*problem.Error)(nil); errors.As(err, &e) {
 			p = e.Problem // the error has a more exact problem
 		}

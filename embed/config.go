@@ -174,9 +174,9 @@ func (c Config) check(virtual bool) error {
 	case c.Dir == "":
 		return bad("the member has no data directory", "Config.Dir is empty", "set a directory that only this member uses")
 	case c.Tick < time.Millisecond || c.Tick%time.Millisecond != 0 || c.Election%time.Millisecond != 0:
-		return bad(fmt.Sprintf("tick %v and election %v are refused", c.Tick, c.Election), "both are counted in whole milliseconds", "set, say, 100ms and 1s")
+		return bad(fmt.Sprintf("tick %v and election %v are refused", c.Tick, c.Election), "both are counted in whole milliseconds", "set them to 100ms and 1s, for example")
 	case c.Election < 5*c.Tick || c.Election > maxElection:
-		return bad(fmt.Sprintf("election %v is refused", c.Election), fmt.Sprintf("it must be between five ticks (%v) and %v", 5*c.Tick, maxElection), "set, say, ten ticks")
+		return bad(fmt.Sprintf("election %v is refused", c.Election), fmt.Sprintf("it must be between five ticks (%v) and %v", 5*c.Tick, maxElection), "set it to ten ticks, for example")
 	case c.QuotaBytes < 0:
 		return bad("the database quota is refused", "it is negative", "leave it 0 for 512 MiB")
 	}

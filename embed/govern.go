@@ -57,15 +57,15 @@ func (governed) MemberPromote(context.Context, *pb.MemberPromoteRequest, ...grpc
 // other requests.
 func errGoverned(req any) error {
 	refused := func(what, do string) error {
-		return problem.Refuse(ErrGoverned, "members-governed", what, "the nodes see to that by themselves", do)
+		return problem.Refuse(ErrGoverned, "members-governed", what, "the nodes manage their membership themselves", do)
 	}
 	switch req.(type) {
 	case *pb.MemberAddRequest:
-		return refused("no member is added by hand", "start the new machine with the configuration of the others: it comes by itself")
+		return refused("no member is added by hand", "start the new machine with the configuration of the others: it joins by itself")
 	case *pb.MemberPromoteRequest:
 		return refused("no member is given its vote by hand", "wait: a learner votes as soon as there is room; peer member ls shows it")
 	case *pb.MemberUpdateRequest:
-		return refused("no member's address is changed by hand", "restart the node on the machine whose address changed: it says its new one")
+		return refused("no member's address is changed by hand", "restart the node on the machine whose address changed: it announces its new address")
 	}
 	return nil
 }

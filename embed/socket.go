@@ -18,7 +18,7 @@ func prepareSocket(path string) (unlock func(), err error) {
 	if len(path) > maxSocketPath {
 		return nil, problem.Refuse(ErrSocket, "socket-path-long", fmt.Sprintf("the socket path %s is too long", path),
 			fmt.Sprintf("it has %d bytes, and the kernel binds at most %d", len(path), maxSocketPath),
-			"choose a shorter path, say under /run")
+			"choose a shorter path, for example under /run")
 	}
 	if err := checkSocketDir(path); err != nil {
 		return nil, err

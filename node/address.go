@@ -134,7 +134,7 @@ func (a *ownAddress) look() (moved bool) {
 		if a.unplugged {
 			why = "it had none when this node started"
 		}
-		a.problem.Store(&Problem{Code: "advertise", What: fmt.Sprintf("this machine's address is %s, and the others are told %s", addr, a.mine),
+		a.problem.Store(&Problem{Code: "advertise", What: fmt.Sprintf("this machine's address is %s, but it advertises %s to the others", addr, a.mine),
 			Why: why, Do: "wait a moment: the node tells them the new one by itself"})
 		moved, a.next = addr != a.next, addr
 	}

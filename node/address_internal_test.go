@@ -11,7 +11,7 @@ import (
 func TestPluggedIn(t *testing.T) {
 	for _, tt := range []struct{ was, is, say string }{
 		{"10.0.0.1", "10.0.0.1", ""},
-		{"10.0.0.1", "10.0.0.2", "this machine's address is 10.0.0.2, and the others are told 10.0.0.1"},
+		{"10.0.0.1", "10.0.0.2", "this machine's address is 10.0.0.2, but it advertises 10.0.0.1 to the others"},
 	} {
 		u := ownAddress{find: bootstrap.OwnAddr{Explicit: tt.is}, mine: netip.MustParseAddr(tt.was), unplugged: true}
 		u.problem.Store(&Problem{What: "there is no network"})
@@ -31,7 +31,7 @@ func TestPluggedIn(t *testing.T) {
 func TestAddressChangesMeanwhile(t *testing.T) {
 	seeds := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:4780")}
 	for _, tt := range []struct{ was, is, say string }{
-		{"192.0.2.1", "192.0.2.2", "this machine's address is 192.0.2.2, and the others are told 192.0.2.1"},
+		{"192.0.2.1", "192.0.2.2", "this machine's address is 192.0.2.2, but it advertises 192.0.2.1 to the others"},
 		{"127.0.0.1", "192.0.2.2", ""},
 	} {
 		var n Node

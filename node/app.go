@@ -60,7 +60,7 @@ const appNameRule = "use 1 to 32 characters from a-z, 0-9 and -, and begin with 
 
 func (a App) quota() int64 { return cmp.Or(a.Quota, defaultAppQuota) }
 
-// addr is where the port listens. It is not valid if Listen is no IP address.
+// addr is where the port listens. It is not valid if Listen is not an IP address.
 func (a App) addr() netip.AddrPort {
 	ip, _ := netip.ParseAddr(cmp.Or(a.Listen, loopback))
 	return netip.AddrPortFrom(ip.Unmap(), uint16(a.Port))

@@ -48,12 +48,13 @@ var (
 
 	// ErrNoQuorum: a call ended while no majority of the voters could be reached.
 	// Why: too many nodes are down or cut off; the text names them.
-	// Do: look who is missing with `peer status`, and start or reconnect them.
+	// Do: see who is missing with `peer status`, and start or reconnect them.
 	ErrNoQuorum = recipes.ErrNoQuorum
 
 	// ErrMembers: a change of who is a member was refused.
 	// Why: it would take a node out that runs, or that the others need for a majority; or there is no such member.
-	// Do: what the text says; `peer member ls` shows who is a member, and who may be switched off.
+	// Do: follow the error's advice; `peer member ls` shows who is a member, and who may be
+	// switched off.
 	ErrMembers = errors.New("node: members not changed")
 
 	// ErrSnapshot: a snapshot cannot be taken, read or removed.

@@ -151,7 +151,7 @@ func filesProblems(lags []files.Lag, dir, app string) (all []Problem) {
 			continue
 		}
 		p := Problem{Code: "files-behind", What: fmt.Sprintf("this machine cannot get version %d of the files %s", l.Number, what), Why: l.Why,
-			Do: "mend the cause; the machine keeps its version, and tries again by itself"}
+			Do: "fix the cause; the machine keeps its version, and tries again by itself"}
 		if l.Do != "" {
 			p.Do = l.Do + "; the machine keeps its version, and tries again by itself"
 		}

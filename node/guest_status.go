@@ -55,17 +55,17 @@ func (f facts) guestProblems() []Problem {
 		if !g.full {
 			why = fmt.Sprintf("the member that leads, at %s, refuses another connection, so this node reads and cannot write", g.leader.by)
 		}
-		return []Problem{{Code: "members-full", What: "the members have as many nodes without a member as they take", Why: why,
+		return []Problem{{Code: "members-full", What: "the members have reached their limit of served nodes", Why: why,
 			Do: "end nodes that you do not need, or set voters to 5 on all nodes; a member takes 2,048 connections, and at most half of its limit of open files (LimitNOFILE=)"}}
 	case !g.by.IsValid():
 		if g.since.IsZero() || f.now.Sub(g.since) < unservedGrace {
 			return nil
 		}
-		return []Problem{{Code: "unserved", What: "no member serves this node, so its locks and all else wait", Why: g.why,
+		return []Problem{{Code: "unserved", What: "no member serves this node, so its locks and all other calls wait", Why: g.why,
 			Do: "run peer status on a voter; if that is in order, open the cluster RPC port (4781 by default) of all members for this machine"}}
 	case g.leader.by.IsValid():
 		return []Problem{{Code: "reads-only", What: "this node reads, and cannot write", Why: fmt.Sprintf("the member that leads, at %s, is of a version that serves no other nodes", g.leader.by),
-			Do: "update the machine of that member; until then locks and all that writes wait"}}
+			Do: "update the machine of that member; until then locks and all writes wait"}}
 	}
 	return nil
 }

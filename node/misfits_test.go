@@ -37,7 +37,7 @@ func TestNodesThatDoNotFit(t *testing.T) {
 		{name: "an address where nobody is", code: "seed-silent", change: func(*testing.T, *node.Config, *node.Config) {},
 			a: []string{"no answer from {third}", "start it, or open its"}, b: []string{"{third}"}},
 		{name: "an address where something else is", code: "seed-stranger", change: func(t *testing.T, a, _ *node.Config) { serveHTTP(t, a.Join[2]) },
-			a: []string{"no node answers at {third}"}, b: []string{"{third}", "ss -ltnp"}},
+			a: []string{"not a node answers at {third}"}, b: []string{"{third}", "ss -ltnp"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

@@ -68,7 +68,7 @@ func TestDiagnose(t *testing.T) {
 		{"two voters have not answered for long, and raft goes on", func(f *facts) {
 			f.list, f.driver = voters(missingGrace, missingGrace)
 			f.driver.Asked, f.led = now, time.Hour
-		}, "rpc-blocked", "raft reaches a majority", "cluster RPC port"},
+		}, "rpc-blocked", "raft still reaches a majority", "cluster RPC port"},
 		{"they were asked since the leader was lost", func(f *facts) {
 			f.list, f.driver = voters(time.Second, time.Second)
 			f.driver.Asked, f.member.Leader, f.leaderless = now.Add(-time.Millisecond), 0, 2*time.Millisecond

@@ -144,7 +144,7 @@ func (f facts) inDoubt(t turnout) (Problem, bool) {
 	}
 	if f.led >= missingGrace && f.silence() >= missingGrace {
 		return Problem{Code: "rpc-blocked", What: fmt.Sprintf("%d of %d voters do not answer the cluster RPC: %s", len(t.absent), t.voters, strings.Join(t.absent, ", ")),
-			Why: "raft reaches a majority all the same", Do: "open the cluster RPC port (4781 by default) for TCP between the nodes"}, true
+			Why: "raft still reaches a majority", Do: "open the cluster RPC port (4781 by default) for TCP between the nodes"}, true
 	}
 	return Problem{Code: "no-quorum", What: fmt.Sprintf("quorum is in doubt: %d of %d voters answer", t.present, t.voters),
 		Why: strings.Join(t.absent, ", ") + " not answering; writes need a majority", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true

@@ -29,7 +29,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 	}
 	for _, tt := range []refusal{
 		{name: "Cluster without Join", cfg: single(node.Config{Cluster: "acme"}), want: node.ErrConfig, say: "Cluster is set without Join", do: "set Join"},
-		{name: "Secret without Join", cfg: single(node.Config{Secret: node.SecretText("x")}), want: node.ErrConfig, say: "three islands", do: "drop Secret"},
+		{name: "Secret without Join", cfg: single(node.Config{Secret: node.SecretText("x")}), want: node.ErrConfig, say: "three separate clusters", do: "drop Secret"},
 		{name: "StartAlone without Join", cfg: single(node.Config{StartAlone: true}), want: node.ErrConfig, say: "StartAlone is set without Join", do: "set Join"},
 		{name: "Voters without Join", cfg: single(node.Config{Voters: 3}), want: node.ErrConfig, say: "Voters is set without Join", do: "drop Voters"},
 		{name: "Listen without Join", cfg: single(node.Config{Listen: "10.0.0.1"}), want: node.ErrConfig, say: "Listen is set without", do: "set Join"},
@@ -37,8 +37,8 @@ func TestStartRefusesInACluster(t *testing.T) {
 		{name: "BasePort without Join", cfg: single(node.Config{BasePort: 4780}), want: node.ErrConfig, say: "BasePort is set without", do: "set Join"},
 		{name: "Ports without Join", cfg: single(node.Config{Ports: &node.Ports{}}), want: node.ErrConfig, say: "Ports is set without", do: "set Join"},
 		{name: "Join without Cluster", cfg: but(func(c *node.Config) { c.Cluster = "" }), want: node.ErrConfig, say: "Join is set without Cluster", do: "same name on all nodes"},
-		{name: "Join without Secret", cfg: but(func(c *node.Config) { c.Secret = node.Secret{} }), want: node.ErrConfig, say: "trust each other", do: "peer secret new"},
-		{name: "Join without DataDir", cfg: but(func(c *node.Config) { c.DataDir = "" }), want: node.ErrConfig, say: "remember what it pledged", do: "set DataDir"},
+		{name: "Join without Secret", cfg: but(func(c *node.Config) { c.Secret = node.Secret{} }), want: node.ErrConfig, say: "authenticate each other", do: "peer secret new"},
+		{name: "Join without DataDir", cfg: but(func(c *node.Config) { c.DataDir = "" }), want: node.ErrConfig, say: "which cluster it agreed to form", do: "set DataDir"},
 		{name: "eight voters", cfg: but(func(c *node.Config) { c.Voters = 8 }), want: node.ErrConfig, say: "Voters is 8", do: "3, or 5"},
 		{name: "eight machines", cfg: but(func(c *node.Config) {
 			c.Join = strings.Fields("10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4 10.0.0.5 10.0.0.6 10.0.0.7 10.0.0.8")

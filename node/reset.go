@@ -18,7 +18,7 @@ import (
 // belong to the owner of DataDir.
 func Reset(cfg Config) (kept string, err error) {
 	if cfg.DataDir == "" {
-		return "", refuse("DataDir is empty", "a node without one keeps nothing", "name the directory")
+		return "", refuse("DataDir is empty", "a node without a data directory stores nothing", "name the directory")
 	}
 	fi, err := os.Stat(cfg.DataDir)
 	if err != nil || !fi.IsDir() {

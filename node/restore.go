@@ -100,7 +100,7 @@ func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions)
 	if err := r.takeIn(ctx); err != nil {
 		return did, err
 	}
-	n.events.add(Event{Type: "restoring", Name: did.From.Path, Text: "data are restored from " + did.From.Path})
+	n.events.add(Event{Type: "restoring", Name: did.From.Path, Text: "data is being restored from " + did.From.Path})
 	n.loop.Add(1) // Close waits for it
 	defer n.loop.Done()
 	if err := n.exchange(r, &did); err != nil {
@@ -157,7 +157,7 @@ func (n *Node) awaitService() {
 	ctx, cancel := context.WithTimeout(n.life, stopTimeout)
 	defer cancel()
 	if err := n.Ready(ctx); err != nil {
-		n.log.Warn("the restored data are in place, and not served yet", "err", err)
+		n.log.Warn("the restored data is in place, and not served yet", "err", err)
 	}
 }
 
@@ -171,7 +171,7 @@ func (n *Node) awaitHolders(r *restoring, did *Restored, state *bootstrap.State)
 		free := stopped.Add(held)
 		n.holders.Store(&free)
 		defer n.holders.Store(nil)
-		n.log.Info("a restore waits until what others hold is free", "for", held)
+		n.log.Info("a restore waits until the locks of other processes are free", "for", held)
 	}
 	select {
 	case <-time.After(time.Until(stopped.Add(held))):

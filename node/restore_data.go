@@ -60,7 +60,7 @@ func (r *restoring) find(from string) error {
 	in, facts, err := checkSnapshot(name)
 	if err == nil && facts.Auth {
 		err = &Error{Problem: Problem{Code: "snapshot-users", What: "the snapshot " + name + " has etcd's own users turned on", Why: "a node has none, and would refuse everybody",
-			Do: "run etcdctl auth disable where it is from, and take another one"}, Err: ErrSnapshot}
+			Do: "run etcdctl auth disable on the cluster that it came from, and take another one"}, Err: ErrSnapshot}
 	}
 	var p *Error
 	if errors.Is(err, embed.ErrVersion) && errors.As(err, &p) {
@@ -87,7 +87,7 @@ func (r *restoring) findKept(dir string, fi fs.FileInfo) error {
 		return &Error{Problem: Problem{Code: "snapshot-damaged", What: dir + " has no data that a node has kept", Why: err.Error(), Do: "name a directory kept-…, or a snapshot"}, Err: errors.Join(ErrSnapshot, err)}
 	}
 	if !r.from.kept.HasLog() {
-		return &Error{Problem: Problem{Code: "kept-log", What: "the log of " + dir + " is not there", Why: "it has what was written last, and the node had it in a directory of its own, perhaps",
+		return &Error{Problem: Problem{Code: "kept-log", What: "the log of " + dir + " is not there", Why: "the log has the last writes; perhaps the node kept it in a separate directory",
 			Do: "name the node's wal_dir: --wal-dir DIR"}, Err: ErrSnapshot}
 	}
 	r.from.info = SnapshotInfo{Name: filepath.Base(dir), Path: dir, Time: fi.ModTime().UTC(), Size: size}
@@ -104,7 +104,7 @@ func (r *restoring) check(quota int64) error {
 		return refuse("snapshot-large", "the snapshot is too large for this node", fmt.Sprintf("it has %.1f MiB, and the quota is %.1f MiB", float64(in.Size)/(1<<20), float64(quota)/(1<<20)), "restore another one, or raise the quota")
 	}
 	if free, err := disk.Look(r.dir.Path); err == nil && free.Bytes < 2*in.Size {
-		return refuse("restore-space", "there is no room to restore", fmt.Sprintf("%d MiB are free, and twice the data are %d MiB", free.Bytes>>20, in.Size>>19), disk.Room(r.dir.Path, nil))
+		return refuse("restore-space", "there is no room to restore", fmt.Sprintf("%d MiB are free, and it needs %d MiB, twice the size of the data", free.Bytes>>20, in.Size>>19), disk.Room(r.dir.Path, nil))
 	}
 	if path := r.dir.MountPoint(); path != "" {
 		return refuse("restore-mount", path+" cannot be exchanged", "it is a mount point, and those cannot be renamed", "mount that disk one level higher, at "+problem.Word(filepath.Dir(path)))

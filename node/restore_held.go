@@ -54,7 +54,7 @@ func (r *restoring) held(had bool) (time.Duration, int64) {
 	}
 	if err != nil {
 		old.Held = max(old.Held, heldUnknown)
-		r.log.Warn("the old data cannot say for how long others hold something", "waits", old.Held, "err", err)
+		r.log.Warn("the old data cannot say how long other processes still hold their locks", "waits", old.Held, "err", err)
 	}
 	return old.Held, old.Revision
 }
@@ -66,7 +66,7 @@ func (n *Node) heldNow(ctx context.Context) time.Duration {
 	defer cancel()
 	most, err := heldIn(ctx, n.Etcd())
 	if err != nil {
-		n.log.Warn("the node cannot say now for how long others hold something", "err", err)
+		n.log.Warn("the node cannot say now how long other processes still hold their locks", "err", err)
 		return max(most, heldUnknown)
 	}
 	return most

@@ -288,7 +288,7 @@ func TestRestoreRefuses(t *testing.T) {
 		{"more than the quota", large, "too large for this node: it has 0."},
 		{"data of a newer etcd", newer, "newer was written by a newer version: its cluster version is 3.99"},
 		{"nothing", "none.db", "no snapshot none.db"},
-		{"half a file", cut, "is no whole snapshot"},
+		{"half a file", cut, "is not a complete snapshot"},
 		{"another directory", filepath.Join(dir, "tls"), "has no data that a node has kept"},
 	} {
 		if _, err := n.Restore(ctx, tt.from); !errors.Is(err, node.ErrSnapshot) || !strings.Contains(err.Error(), tt.want) {

@@ -263,7 +263,7 @@ func (s *snapshots) check(name string) (SnapshotInfo, error) {
 
 func (s *snapshots) remove(ctx context.Context, name string) error {
 	if read := s.reads.Load(); read != nil && *read == name {
-		return &Error{Problem: Problem{Code: "snapshot-used", What: "the snapshot " + name + " is in use", Why: "its data are just being restored", Do: "remove it afterwards"}, Err: ErrSnapshot}
+		return &Error{Problem: Problem{Code: "snapshot-used", What: "the snapshot " + name + " is in use", Why: "its data is being restored right now", Do: "remove it afterwards"}, Err: ErrSnapshot}
 	}
 	end, err := s.begin(ctx)
 	if err != nil {

@@ -76,7 +76,7 @@ func (s sockets) listen() (net.Listener, error) {
 func (s sockets) open(path string) (net.Listener, error) {
 	unlock, err := dirlock.Place(path)
 	if errors.Is(err, dirlock.ErrInUse) {
-		return nil, socketInUse(path, "another node opens it just now")
+		return nil, socketInUse(path, "another node is opening it right now")
 	}
 	if err != nil {
 		return nil, cannotOpen(path, err)

@@ -76,7 +76,7 @@ func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 		switch {
 		case !single.Member:
 		case !cfg.StartAlone:
-			return false, datadir.Refuse("the data directory "+dir.Path+" is of a single node", "Join is set, and of three former single nodes each would be a cluster of its own",
+			return false, datadir.Refuse("the data directory "+dir.Path+" is of a single node", "Join is set, but each former single node would form a separate cluster",
 				"to make this node's data that of the cluster, set StartAlone on all nodes; to join without them, "+resetCommand(dir)+"; to run it as it was, drop Cluster, Join and Secret", nil)
 		default:
 			s.Started, s.Member = true, true // files of format 1 do not say so

@@ -36,9 +36,9 @@ func Unusable(a netip.Addr) (why, do string) {
 	const look = "write the address under which the other machines reach this one (ip -brief address)"
 	switch {
 	case a.Zone() != "" || a.IsLinkLocalUnicast():
-		return "a link-local address means something on one link only, and its zone nothing on another host", "give the machine a static, DHCP or unique local (fd00::/8) address and write that"
+		return "a link-local address is valid on one link only, and its zone has no meaning on another host", "give the machine a static, DHCP or unique local (fd00::/8) address and write that"
 	case a.IsUnspecified():
-		return "the unspecified address is every machine and none", look
+		return "the unspecified address names no particular machine", look
 	case a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
 		return "it is the address of many machines", look
 	}

@@ -82,7 +82,7 @@ type Answer struct {
 	Applies bool   `json:"applies,omitempty"` // it wants to join, and never reuses an old raft ID
 	New     bool   `json:"new,omitempty"`     // it never had another address
 	RaftID  RaftID `json:"raft_id,omitempty"` // the highest raft ID under which it was admitted
-	Leaving bool   `json:"leaving,omitempty"` // a person takes it out
+	Leaving bool   `json:"leaving,omitempty"` // a person is removing it
 	AtOnce  bool   `json:"at_once,omitempty"` // and wants no successor for it
 
 	// For take-overs; older builds leave these out.

@@ -124,7 +124,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "nothing: they start the cluster, or leave the roster once enough of its nodes have aborted it"}
 	},
 	"settling": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " has just started", Why: "it is taken in once it was seen twice", Do: "nothing; if this stays, see there why the process restarts: journalctl -u peer"}
+		return problem.Problem{What: r.who() + " has just started", Why: "it is accepted once it has been seen twice", Do: "nothing; if this stays, see there why the process restarts: journalctl -u peer"}
 	},
 	"node-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "two nodes call " + r.Addr.String() + " their own, or have one ID", Why: "one is " + r.who(),
@@ -167,7 +167,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "let into cluster " + r.Roster.Short() + ", the data is being copied", Why: "a node serves once it has all that was acknowledged", Do: "nothing"}
 	},
 	"members-silent": func(r Reason) problem.Problem {
-		return problem.Problem{What: "waiting for a member of cluster " + r.Roster.Short(), Why: "this node wants into that cluster, and none of its members answers", Do: startThem}
+		return problem.Problem{What: "waiting for a member of cluster " + r.Roster.Short(), Why: "this node wants to join that cluster, and none of its members answers", Do: startThem}
 	},
 	"leader-missing": func(r Reason) problem.Problem {
 		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no leader, so it lets nobody in", Why: "too few of its voters run or reach each other; here are " + r.who(), Do: startThem}
@@ -184,14 +184,14 @@ var texts = map[string]func(Reason) problem.Problem{
 		if r.Nodes != nil {
 			do = "start its voters; if the disks of most are lost for good, begin anew: peer reset on " + r.who() + ", then here"
 		}
-		return problem.Problem{What: "cluster " + r.Roster.Short() + " has had no leader for 10 minutes", Why: "this node wants into it, and forms no other one while somebody remembers it", Do: do}
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " has had no leader for 10 minutes", Why: "this node wants to join it, and forms no other cluster while any node remembers it", Do: do}
 	},
 	"removed": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node was removed from cluster " + r.Roster.Short(), Why: "it was silent for long, another one took its place, or a person removed it",
 			Do: "nothing: it keeps its old data aside and asks to be let in again"}
 	},
 	"id-spent": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this node begins once more to join cluster " + r.Roster.Short(), Why: "its first start there was cut off, and nobody starts twice with an empty directory under one ID", Do: "nothing"}
+		return problem.Problem{What: "this node begins once more to join cluster " + r.Roster.Short(), Why: "its first start there was interrupted, and a member must not start empty twice under one ID", Do: "nothing"}
 	},
 	"left": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node has left its cluster", Why: "a person took it out: peer leave", Do: "peer join, if it is to come back"}
@@ -210,10 +210,10 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"join-differs": func(r Reason) problem.Problem {
 		return problem.Problem{What: "join lists differ: [" + r.Ours + "] here, [" + r.Theirs + "] at " + r.who(),
-			Why: "only with one list on all nodes no second cluster can form", Do: "set the same join list on all nodes and restart them"}
+			Why: "if the lists differ, a second cluster could form", Do: "set the same join list on all nodes and restart them"}
 	},
 	"voters-few": func(r Reason) problem.Problem {
-		return problem.Problem{What: fmt.Sprintf("%d voters, the most that there can be, are no majority of the join list", r.Have),
+		return problem.Problem{What: fmt.Sprintf("even the maximum of %d voters is not a majority of the join list", r.Have),
 			Why: fmt.Sprintf("%d nodes would have to form the cluster, or two could form of one list", r.Want), Do: "shorten the join list on all nodes; machines that are not on it find the others by those that are"}
 	},
 	"voters-range": func(r Reason) problem.Problem {
@@ -229,7 +229,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		case r.Roster != (Hash{}):
 			do += " and restart them one by one"
 		}
-		return problem.Problem{What: fmt.Sprintf("%d voters survive no more failures than %d", r.Have, r.Have-1), Why: "a majority of an even number is one more", Do: do}
+		return problem.Problem{What: fmt.Sprintf("%d voters survive no more failures than %d", r.Have, r.Have-1), Why: "an even number of voters needs one more vote for a majority", Do: do}
 	},
 	"name-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "two nodes have the name " + r.Ours, Why: "the other one is " + r.who(), Do: "give one of them another name: name in its configuration"}
@@ -244,7 +244,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file with certificates of your own"}
 	},
 	"seed-stranger": func(r Reason) problem.Problem {
-		return problem.Problem{What: "something that is no node answers at " + r.where(), Why: "another program has that port" + r.because(), Do: "see what listens there: ss -ltnp"}
+		return problem.Problem{What: "something that is not a node answers at " + r.where(), Why: "another program has that port" + r.because(), Do: "see what listens there: ss -ltnp"}
 	},
 	"seed-version": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.where() + " runs a version that this one does not understand", Why: strings.TrimPrefix(r.because(), ": "), Do: "run the same version on all nodes"}
@@ -253,7 +253,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "a certificate is expired or not valid yet between this node and " + r.where(), Why: "a clock is wrong, or the certificate ran out" + r.because(), Do: "compare the clocks: date; then see peer status on both for the certificates"}
 	},
 	"seed-not-own": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " answers at " + r.Addr.String() + " but calls " + r.Theirs + " its own address", Why: "a virtual address, a balancer or a NAT is not one node, so it counts for none",
+		return problem.Problem{What: r.who() + " answers at " + r.Addr.String() + " but calls " + r.Theirs + " its own address", Why: "a virtual address, a balancer or a NAT is not one node, so it is not counted",
 			Do: "put the nodes' own addresses in the join list, or set advertise on that node"}
 	},
 	// Host names on the join list.
@@ -277,7 +277,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "correct " + r.host() + " in DNS or /etc/hosts, or write that machine's own name into join on all nodes"}
 	},
 	"name-balancer": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the name " + r.host() + " leads to " + r.who() + " by way of " + r.Addr.Addr().String(), Why: "a balancer, a virtual address or a name for several machines is not one machine, so it counts for none",
+		return problem.Problem{What: "the name " + r.host() + " leads to " + r.who() + " by way of " + r.Addr.Addr().String(), Why: "a balancer, a virtual address or a name for several machines is not one machine, so it is not counted",
 			Do: "write the machines' own host names into join on all nodes; if they have none, write dns:" + r.host() + " and set voters"}
 	},
 	"name-outdated": func(r Reason) problem.Problem {
@@ -290,7 +290,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	// A join list without machines.
 	"nodes-unknown": func(r Reason) problem.Problem {
-		return problem.Problem{What: "looking for the other machines", Why: "join names no machine, and nothing has told of any yet", Do: "nothing; if this stays, see the problem discover"}
+		return problem.Problem{What: "looking for the other machines", Why: "join names no machine, and none has been found yet", Do: "nothing; if this stays, see the problem discover"}
 	},
 	"nodes-many": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("%d nodes were heard, too many to form a cluster of %d voters", r.Have, r.Want), Why: "join names no machine, so two groups of them could each form a cluster",
@@ -298,10 +298,10 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	// The roster fell apart.
 	"founder-renamed": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the nodes of roster " + r.Roster.Short() + " are no majority of the join list any more", Why: "a name was corrected, or DNS leads elsewhere now", Do: "nothing: the nodes agree anew"}
+		return problem.Problem{What: "the nodes of roster " + r.Roster.Short() + " are no majority of the join list any more", Why: "a name was corrected, or DNS leads elsewhere now", Do: "nothing: the nodes agree on a new roster"}
 	},
 	"pledge-outdated": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the configuration changed since roster " + r.Roster.Short() + " was agreed on", Why: "cluster, voters or join are others", Do: "nothing, if it is so on all nodes"}
+		return problem.Problem{What: "the configuration changed since roster " + r.Roster.Short() + " was agreed on", Why: "cluster, voters or join has changed", Do: "nothing, if it has changed on all nodes"}
 	},
 	"pledge-moved": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node's address changed since roster " + r.Roster.Short() + " was agreed on", Why: "it was " + r.Ours + " and is " + r.Theirs, Do: "nothing; if it changes often, set advertise or a fixed address"}
@@ -311,16 +311,16 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "nothing: the next roster has the new node; if none comes within minutes, and no node of this one is a member, empty the data directories of all its nodes"}
 	},
 	"founder-silent": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " agreed on a roster and does not answer" + r.since(), Why: "a cluster starts only when all its nodes are there", Do: "start it; the others agree anew without or with it"}
+		return problem.Problem{What: r.who() + " agreed on a roster and does not answer" + r.since(), Why: "a cluster starts only when all its nodes are there", Do: "start it; the others agree on a new roster, with or without it"}
 	},
 	"founder-aborted": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " gave up roster " + r.Roster.Short(), Why: "it missed a node, or found another roster first", Do: "nothing: the nodes agree anew"}
+		return problem.Problem{What: r.who() + " gave up roster " + r.Roster.Short(), Why: "it missed a node, or found another roster first", Do: "nothing: the nodes agree on a new roster"}
 	},
 	"founder-elsewhere": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " agreed on another roster than " + r.Roster.Short(), Why: "nodes that start together may not see the same ones at first", Do: "nothing: the nodes agree anew"}
+		return problem.Problem{What: r.who() + " agreed on another roster than " + r.Roster.Short(), Why: "nodes that start together may not see the same ones at first", Do: "nothing: the nodes agree on a new roster"}
 	},
 	"founder-changed": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " is not what roster " + r.Roster.Short() + " says", Why: "its address or configuration changed: " + r.Ours + ", now " + r.Theirs, Do: "nothing: the nodes agree anew"}
+		return problem.Problem{What: r.who() + " is not what roster " + r.Roster.Short() + " says", Why: "its address or configuration changed: " + r.Ours + ", now " + r.Theirs, Do: "nothing: the nodes agree on a new roster"}
 	},
 	// Two clusters.
 	"foreign-cluster": func(r Reason) problem.Problem {

@@ -82,14 +82,14 @@ func badRows() []badRow {
 			code: "voters-differ", what: "voters differs: 3 here, 2 at a (127.0.0.1)", why: "one number on all nodes", do: "the same voters on all nodes",
 			also: sayToo("voters-differ", "voters differs: 2 here, 3 at b"), mend: set("voters", "2")},
 		{name: "even voters", boxes: 2, exit: 0, spoil: func(*scene) {},
-			code: "voters-even", what: "2 voters survive no more failures than 1", why: "majority of an even number", do: "start another machine with the same file, then set voters to 3"},
+			code: "voters-even", what: "2 voters survive no more failures than 1", why: "an even number of voters", do: "start another machine with the same file, then set voters to 3"},
 		{name: "too many voters", exit: 78, spoil: set("voters", "8"), what: "voters is 8", why: "1 to 7 … voters is set in … peer.yaml:", do: "set voters to 3, or 5"},
 		{name: "join lists differ", boxes: 2, exit: 4, spoil: func(s *scene) {
 			a, b := s.boxes[0], s.boxes[1]
 			s.vars["c"] = loopAddr(freePorts(s.T))
 			a.conf["voters"], b.conf["voters"] = "2", "2"
 			b.conf["join"] = list(a.addr(), b.addr(), s.vars["c"])
-		}, code: "join-differs", what: "join lists differ: [ … {c} … ] here, [ … ] at a (127.0.0.1)", why: "one list on all nodes", do: "set the same join list on all nodes",
+		}, code: "join-differs", what: "join lists differ: [ … {c} … ] here, [ … ] at a (127.0.0.1)", why: "if the lists differ", do: "set the same join list on all nodes",
 			also: sayToo("join-differs", "at b (127.0.0.1)"), mend: func(s *scene) { s.boxes[1].conf["join"] = s.boxes[0].conf["join"] }},
 		{name: "join address unreachable", exit: 4, spoil: func(s *scene) {
 			s.vars["other"] = loopAddr(freePorts(s.T))
@@ -99,7 +99,7 @@ func badRows() []badRow {
 		{name: "stranger at a join address", exit: 4, spoil: func(s *scene) {
 			s.vars["other"] = s.stranger(nil)
 			with(s.vars["other"])(s)
-		}, code: "seed-stranger", what: "something that is no node answers at {other}", why: "does not speak TLS", do: "ss -ltnp", mend: alone},
+		}, code: "seed-stranger", what: "something that is not a node answers at {other}", why: "does not speak TLS", do: "ss -ltnp", mend: alone},
 		{name: "foreign TLS server at a join address", like: "another secret", exit: 4, spoil: func(s *scene) {
 			s.vars["other"] = s.stranger(s.foreign())
 			with(s.vars["other"])(s)

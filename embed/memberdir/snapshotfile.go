@@ -37,7 +37,7 @@ type Content struct {
 }
 
 // CheckSnapshot reads the whole file path and says what it holds. The error wraps
-// [ErrSnapshot] if the file is no etcd snapshot, is damaged or is cut short. It wraps
+// [ErrSnapshot] if the file is not an etcd snapshot, is damaged or is cut short. It wraps
 // [ErrVersion] if a newer etcd wrote it.
 func CheckSnapshot(path string) (SnapshotFacts, error) { return checkSnapshot(path, nil) }
 
@@ -154,7 +154,7 @@ func readContent(tx interface {
 }
 
 func badSnapshot(path, why string, cause error) error {
-	return problem.RefuseCause(failure.ErrSnapshot, cause, "snapshot-damaged", "the file "+path+" is no whole snapshot", why,
+	return problem.RefuseCause(failure.ErrSnapshot, cause, "snapshot-damaged", "the file "+path+" is not a complete snapshot", why,
 		"take another one: peer snapshot ls lists those of a node")
 }
 

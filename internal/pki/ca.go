@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// The span of time in which everything is valid that nobody asked to limit: a
-// box whose clock stands at 1970, or that lay in a warehouse for years, still
-// speaks to its peers. 9999 is how RFC 5280 §4.1.2.5 writes "no end".
+// Certificates without a configured lifetime are valid for this span. So a machine whose clock
+// shows 1970, or that lay in a warehouse for years, can still talk to its peers. 9999 is how RFC
+// 5280 §4.1.2.5 writes "no end".
 var (
 	validFrom  = time.Unix(0, 0).UTC()
 	validUntil = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)

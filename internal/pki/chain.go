@@ -12,10 +12,9 @@ import (
 type chain []*x509.Certificate
 
 // findChain looks for a chain that allows the use; nil if there is none. It
-// prefers one valid at now but takes one valid at any time, for whether a
-// certificate is signed and whether the clock agrees are two questions. There
-// is a time at which all of a chain is valid only if it is so at the beginning
-// of one of its certificates, so those are the times to try.
+// prefers one valid at now but accepts one that is valid at any time, because a wrong signature and
+// a wrong clock are separate faults. If a whole chain is ever valid, it is valid at the start time
+// of one of its certificates. So findChain tries those times.
 func findChain(certs, roots []*x509.Certificate, u x509.ExtKeyUsage, now time.Time) chain {
 	opts := x509.VerifyOptions{
 		Roots:         x509.NewCertPool(),
@@ -51,8 +50,8 @@ func (c chain) end() time.Time {
 	return end
 }
 
-// soon is how long before the end it becomes a problem, unless the chain was
-// made for a short life: then a tenth of that.
+// soon is how long before a chain's expiry a problem is shown. For a short-lived chain it is a
+// tenth of the lifetime.
 const soon = 30 * 24 * time.Hour
 
 // dates tells what is wrong at now with the chain of the certificate in file.

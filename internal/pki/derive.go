@@ -16,8 +16,8 @@ import (
 // ErrCluster is wrapped by the error about a cluster name that cannot be used.
 var ErrCluster = errors.New("unusable cluster name")
 
-// What is derived, once and for all: a change of one of these strings is a new
-// format, because every node of a cluster must come to the same keys.
+// These strings are fixed for good. A change of one of these strings is a new format, because every
+// node of a cluster must come to the same keys.
 const (
 	format         = "quorate/v1"
 	labelGossip    = "gossip"
@@ -26,7 +26,7 @@ const (
 	labelSerial    = "ca-serial"
 )
 
-// Keys is what a secret and a cluster name give. It does not print its keys.
+// Keys has the keys that are derived from a secret and a cluster name. It does not print its keys.
 type Keys struct {
 	cluster   string
 	gossip    hidden
@@ -110,8 +110,8 @@ func (k *Keys) ServerName() string { return "peer." + k.cluster }
 // GossipKey is the AES-256 key of the gossip.
 func (k *Keys) GossipKey() [32]byte { return k.gossip.reveal() }
 
-// FormationKey is the key that authenticates votes on forming a cluster, which
-// those who only gossip must not be able to forge.
+// FormationKey is the key that authenticates votes on forming a cluster. A holder of only the
+// gossip key must not be able to forge those votes.
 func (k *Keys) FormationKey() [32]byte { return k.formation.reveal() }
 
 // String is "pki.Keys(<cluster>, <fingerprint of the CA>)".

@@ -1,7 +1,7 @@
 // Package pki makes everything that a cluster derives from its one secret: the
 // gossip key, the formation key, the certificate authority and the leaf
-// certificates with which members speak TLS to each other; and it checks the
-// certificates of those who bring their own.
+// certificates with which members speak TLS to each other. It also checks certificates from a
+// user's own CA.
 //
 // The same secret and cluster name give the same keys and the same bytes of the
 // CA certificate on every machine and under every build, so machines that never
@@ -13,5 +13,5 @@
 // what is wrong, why, and what to do.
 //
 // Not promised: that secrets leave no trace in memory, swap or a core dump, and
-// forward secrecy of what is derived: who holds the secret can make every key.
+// forward secrecy of the derived keys: anybody with the secret can make every key.
 package pki

@@ -26,8 +26,8 @@ type Files struct {
 
 // RenewAt is the time at which certificates of this lifetime are due for
 // renewal: when two thirds have passed. Without a lifetime it is the zero time:
-// never. Hold the wall clock against it at least every few minutes; a timer set
-// to it does not see that the clock was set.
+// never. Compare the wall clock with it at least every few minutes; a timer set to it does not see
+// that the clock was set.
 func (f Files) RenewAt(lifetime time.Duration) time.Time {
 	if lifetime == 0 {
 		return time.Time{}
@@ -38,14 +38,13 @@ func (f Files) RenewAt(lifetime time.Duration) time.Time {
 // WriteFiles mints a voter's leaves (see [Keys.Mint]) and writes them with the
 // CA certificate into dir, which it makes if need be: files 0600 in a directory
 // 0700, each replaced at once. A directory or key that is open to others is
-// refused ([ErrMode]); what is damaged or missing is made anew, so nothing is
-// lost with the directory.
+// refused ([ErrMode]). Damaged or missing files are created again, so losing the directory does no
+// harm.
 //
-// It may be called again while members use the files: a key that stands there
-// for the same authority is kept, so that a renewal replaces one file, the
-// certificate, and there is no moment at which a handshake finds a certificate
-// and a key that do not match. Under another secret or cluster name the keys
-// are new ones; nobody may use the files then. One caller at a time.
+// It may be called again while members use the files: an existing key for the same authority is
+// kept. So a renewal replaces only the certificate, and a handshake never finds a certificate and a
+// key that do not match. Under another secret or cluster name the keys are new ones; nobody may use
+// the files then. One caller at a time.
 func (k *Keys) WriteFiles(dir string, lifetime time.Duration, now time.Time) (Files, error) {
 	if err := privateDir(dir); err != nil {
 		return Files{}, err
@@ -121,9 +120,9 @@ func (k *Keys) keptKey(certFile, keyFile string) (*ecdsa.PrivateKey, error) {
 	return key, nil
 }
 
-// unlessMissing turns only the absence of a file into nil: a new key because
-// the old one could not be read just now (too many open files, say) would pull
-// it from under the handshakes of a running member.
+// unlessMissing returns nil only if the error says that the file is missing. Other errors, such as
+// too many open files, may be temporary. Replacing the key because of them would break the
+// handshakes of a running member.
 func unlessMissing(path string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

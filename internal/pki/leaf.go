@@ -48,9 +48,8 @@ func (l Leaf) TLS() tls.Certificate {
 
 // Mint makes leaves with new random keys. A voter's server leaf is for servers
 // only and carries the name [Keys.ServerName]; a client leaf is for clients
-// only and carries no name, for etcd holds the names in a client's certificate
-// against the address it comes from. The zero server leaf comes with
-// [RoleClient].
+// only and carries no name, because etcd compares the names in a client's certificate with the
+// client's address. The zero server leaf comes with [RoleClient].
 //
 // Leaves are valid from 1970. With lifetime 0 they end in 9999: voters hold the
 // CA's key, so an end would protect nothing. Otherwise they end lifetime after

@@ -20,8 +20,8 @@ var ErrMode = errors.New("open to others")
 const maxFile = 1 << 20
 
 // readPrivate reads a file that nobody else may read. Symbolic links are
-// followed. It looks at the file it opened, not at the path again, so nobody
-// can change the one for the other in between.
+// followed. It looks at the file it opened, not at the path again, so nobody can swap the file in
+// between.
 func readPrivate(path string) ([]byte, error) { return readFile(path, true) }
 
 // readPublic is readPrivate for what everybody may see.
@@ -56,10 +56,10 @@ func readFile(path string, private bool) ([]byte, error) {
 	return b, err
 }
 
-// checkMode refuses what others than its owner can reach. A file that belongs
-// to root may be readable by its group, for a process that is not root: so
-// root hands keys to a service (0640 root:ssl-cert), and so systemd's
-// LoadCredential looks, whose access control list shows as group bits.
+// checkMode refuses a file that anybody but its owner can access. A file that belongs to root may
+// be readable by its group, if this process is not root. That is how root hands keys to a service
+// (0640 root:ssl-cert). systemd's LoadCredential looks the same, since its access control list
+// shows as group bits.
 func checkMode(path string, info fs.FileInfo) error {
 	owner := os.Geteuid()
 	if s, ok := info.Sys().(*syscall.Stat_t); ok {
@@ -73,12 +73,12 @@ func checkMode(path string, info fs.FileInfo) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "file-mode",
 		What: fmt.Sprintf("%s is open to other users of this machine", path),
-		Why:  fmt.Sprintf("its mode is %#o, and who reads what is in it can join the cluster", info.Mode().Perm()),
+		Why:  fmt.Sprintf("its mode is %#o, and anybody who reads it can join the cluster", info.Mode().Perm()),
 		Do:   do + "; if they should not have read it, replace what it holds",
 	}, Err: ErrMode}
 }
 
-// closing is how a person closes path to others.
+// closing returns advice on closing path to other users.
 func closing(path string, isDir bool, owner, self int, readOnly bool) string {
 	want := "0600"
 	if isDir {

@@ -18,8 +18,8 @@ import (
 // ErrOwn is wrapped by every error of [CheckOwn] about what the files hold.
 var ErrOwn = errors.New("unusable certificate")
 
-// Own names the files of those who bring their own CA and certificates, all in
-// PEM. It does not hold the CA's key.
+// Own names the files of a user's own CA and certificates, all in PEM. It does not hold the CA's
+// key.
 type Own struct {
 	CAFile string // one or more CA certificates; whom they signed is trusted
 
@@ -33,8 +33,8 @@ type Own struct {
 	// that is in the server certificate of every member.
 	ServerName string
 
-	// AllowedCNs are the common names that may speak raft. If empty, whoever
-	// holds a client certificate of the CA may: give it to nobody else then.
+	// AllowedCNs are the common names that may speak raft. If empty, any client certificate of the
+	// CA may speak raft. Then give such certificates only to members.
 	AllowedCNs []string
 }
 
@@ -212,7 +212,7 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 }
 
 // foreign tells whether an editor has put a byte order mark before the PEM, or saved it
-// as UTF-16. etcd reads the file itself, so it must be mended there.
+// as UTF-16. etcd reads the file itself, so the file must be fixed.
 func foreign(text []byte) bool {
 	return bytes.HasPrefix(text, []byte("\xef\xbb\xbf")) || fromUTF16(string(text)) != string(text)
 }

@@ -6,9 +6,9 @@ import (
 	"unicode/utf16"
 )
 
-// typed is the text of a secret as it was meant: without what editors, chats and
-// shells put around it or exchange in it. None of that can make another secret of
-// it, since the checksum covers every character.
+// typed returns the text of a secret without the characters that editors, chats and shells add or
+// replace. That cleaning cannot turn it into another valid secret, since the checksum covers every
+// character.
 func typed(text string) string {
 	t := strings.Map(func(r rune) rune {
 		switch {

@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// A content is what a file shall hold.
+// A content is the new content of a file.
 type content struct {
 	path string
 	b    []byte

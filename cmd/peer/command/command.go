@@ -100,7 +100,7 @@ func App() *cli.App {
 			"With --app NAME, or PEER_APP, they work inside that application: see peer app.\n\n" +
 			"Flags may stand anywhere before --.\n\n" +
 			"Exit codes: 0; 1 error; 2 usage; 3 condition false or time-out; 4 no quorum;\n" +
-			"5 lock lost; 78 a person must mend something; 128+n ended by signal n; lock ends\n" +
+			"5 lock lost; 78 you must fix something first; 128+n ended by signal n; lock ends\n" +
 			"with the code of its command.",
 		Version:              moduleVersion(),
 		Commands:             peerCommands(),

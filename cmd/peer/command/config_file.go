@@ -33,7 +33,7 @@ func (s *settings) readFile(file string, text []byte) error {
 			}
 			return mend(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it, and look at it with "+checkOf(file))
 		case !first:
-			return mend(r.at(&doc)+": a second document begins here", "the file must be one", "remove the line of dashes")
+			return mend(r.at(&doc)+": a second document begins here", "the file must have a single YAML document", "remove the line of dashes")
 		case len(doc.Content) == 1 && doc.Content[0].Kind == yaml.ScalarNode && slip(file, text) != nil:
 			return slip(file, text)
 		case len(doc.Content) == 1:
@@ -96,7 +96,7 @@ func (r fileReader) key(prefix string, word, value *yaml.Node) error {
 	case value.Kind == yaml.AliasNode:
 		return k.fault(origin, "is an alias", "aliases are not read here")
 	case value.Kind == yaml.ScalarNode && (value.Tag == "!!null" || value.Value == ""):
-		return k.fault(origin, "has no value", "a key that is not meant to be set must not be there")
+		return k.fault(origin, "has no value", "leave the key out if you do not want to set it")
 	case k.path == "apps":
 		return k.setApps(r.s, origin, value, r.at)
 	case value.Kind == yaml.ScalarNode && !k.isList():

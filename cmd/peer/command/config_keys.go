@@ -48,9 +48,9 @@ type key struct {
 }
 
 var keys = []key{
-	{"name", "NAME", "what people call this node, and which host name of join it is; if not set, the host name", "gw-a", "", func(s *settings) any { return &s.Name }},
+	{"name", "NAME", "this node's name, by which it also finds itself in join; if not set, the host name", "gw-a", "", func(s *settings) any { return &s.Name }},
 	{"cluster", "NAME", "the cluster's name, the same on all its nodes", "acme", "", func(s *settings) any { return &s.Cluster }},
-	{"join", "HOST,…", "the host names or addresses of the machines that form the cluster, the same list on all of them; dns:NAME or exec:COMMAND finds machines without names, and makes one cluster for sure only of fewer than twice voters", "[n1.acme.lan, n2.acme.lan, n3.acme.lan]", "", func(s *settings) any { return &s.Join }},
+	{"join", "HOST,…", "the host names or addresses of the machines that form the cluster, the same list on all of them; dns:NAME or exec:COMMAND finds machines without names, but then a single cluster is guaranteed only with fewer than twice as many machines as voters", "[n1.acme.lan, n2.acme.lan, n3.acme.lan]", "", func(s *settings) any { return &s.Join }},
 	{"voters", "N", "how many nodes vote; if not set, all machines of join", "3", "", func(s *settings) any { return &s.Voters }},
 	{"start_alone", "BOOL", "a node that ran alone before keeps its data, and the others join it; the same on all nodes", "true", "", func(s *settings) any { return &s.StartAlone }},
 	{"leave_on_close", "BOOL", "leave the cluster before the node stops, and join again at the next start; for pods without volumes", "true", "", func(s *settings) any { return &s.LeaveOnClose }},
@@ -76,7 +76,7 @@ var keys = []key{
 	{"files.dir", "DIR", "the directory for peer files, which other users may read; if not set, files in data_dir", "/var/lib/peer-files", "", func(s *settings) any { return &s.Files.Dir }},
 	{"files.space", "SIZE", "how much all versions of files may take, or none to take no files; 1 GiB of the disk always stays free", "20GiB", "", func(s *settings) any { return (*byteSize)(&s.Files.Space) }},
 	{"files.rate", "SIZE", "how much of files a member writes a second while others write to the store, or none for no limit", "40MiB", "", func(s *settings) any { return (*byteSize)(&s.Files.Rate) }},
-	{"cert_lifetime", "D", "the life of derived certificates, for those who must limit it", "2160h", "", func(s *settings) any { return &s.CertLifetime }},
+	{"cert_lifetime", "D", "the lifetime of derived certificates, if you must limit it", "2160h", "", func(s *settings) any { return &s.CertLifetime }},
 	{"tls.ca_file", "FILE", "certificates of your own in place of derived ones: the CA", "/etc/peer/ca.pem", "", func(s *settings) any { return &s.TLS.CAFile }},
 	{"tls.cert_file", "FILE", "likewise, this member's certificate", "/etc/peer/peer.pem", "", func(s *settings) any { return &s.TLS.CertFile }},
 	{"tls.key_file", "FILE", "likewise, its key, in a file of mode 0600", "/etc/peer/peer.key", "", func(s *settings) any { return &s.TLS.KeyFile }},

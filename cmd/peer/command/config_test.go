@@ -166,7 +166,7 @@ func TestEnvironment(t *testing.T) {
 // What node refuses is told with the keys of the file, and where they were set.
 func TestExplain(t *testing.T) {
 	for _, tt := range []struct{ file, want string }{
-		{"cluster: acme\n", "cluster is set without join | a node without join is alone, and three of them would be three islands (cluster is set in f:1) | set join to the addresses of all nodes, or drop cluster"},
+		{"cluster: acme\n", "cluster is set without join | a node without join is alone, so three such nodes would be three separate clusters (cluster is set in f:1) | set join to the addresses of all nodes, or drop cluster"},
 		{"join: [10.0.0.1]\n", "join is set without cluster | "},
 		{"ttl: 1s\n", "ttl is 1s | leases last whole seconds, and under 2 s an election alone would end them (ttl is set in f:1) | set ttl to 2s"},
 		{"timing: {tick: 1s, election: 1s}\n", "timing is 1s and 1s | timing.election must be 5 to 500 times timing.tick"},

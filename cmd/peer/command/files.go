@@ -27,11 +27,11 @@ const (
 
 func filesCommand(o Options) *cli.Command {
 	guarded := func() cli.Flag {
-		return &cli.BoolFlag{Name: "guarded", Usage: "only while the lock or leadership is held under which this command runs", DisableDefaultText: true}
+		return &cli.BoolFlag{Name: "guarded", Usage: "change only while the lock or leadership around this command is still held", DisableDefaultText: true}
 	}
 	changing := func() []cli.Flag {
 		return []cli.Flag{
-			&cli.IntFlag{Name: "copies", Usage: "let it count once `N` machines have it, or all that have room", Value: 2},
+			&cli.IntFlag{Name: "copies", Usage: "make it current once `N` machines have it, or all that have room", Value: 2},
 			guarded(), outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`; 0 is no limit", 0), socketFlag(o),
 		}
 	}
@@ -42,9 +42,9 @@ func filesCommand(o Options) *cli.Command {
 	}, append(filesNoun.commands(o),
 		command(&cli.Command{
 			Name: "put", Usage: "make a copy of a directory the next version", ArgsUsage: "NAME DIR",
-			Description: "Ends once enough machines have it; the others follow. Nobody may write to DIR\n" +
-				"meanwhile. The same content again is no new version. Put the directory itself, not\n" +
-				"an archive of it: then only what has changed travels.",
+			Description: "Exits once enough machines have it; the others follow. Nobody may write to DIR\n" +
+				"meanwhile. Unchanged content makes no new version. Put the directory itself, not an\n" +
+				"archive of it: then only what has changed travels.",
 			Flags: changing(),
 		}, func(c *call) error {
 			return c.changeFiles("put", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {
@@ -57,11 +57,11 @@ func filesCommand(o Options) *cli.Command {
 				"PEER_FILES_VERSION. That directory stays until CMD has succeeded for a later one. If\n" +
 				"CMD fails it is tried again, after 1s, 2s, 4s, up to 30s, or when there is a newer\n" +
 				"version. Without CMD it prints the number and the directory.\n\n" +
-				"Goes on until it is ended. CMD gets TERM then, and five seconds later KILL.",
+				"Runs until it is stopped. CMD gets TERM then, and five seconds later KILL.",
 			Flags: []cli.Flag{socketFlag(o)},
 		}, runFilesFollow),
 		command(&cli.Command{
-			Name: "back", Usage: "make the former version count again", ArgsUsage: "NAME",
+			Name: "back", Usage: "make the former version current again", ArgsUsage: "NAME",
 			Description: "It gets the next number. A second back undoes the first.",
 			Flags:       changing(),
 		}, func(c *call) error {
@@ -160,7 +160,7 @@ func runFilesFollow(c *call) error {
 		return err
 	}
 	if !filekeys.ValidName(name) {
-		return c.usage(quote(name)+" is no name for files", "it has 1 to 63 of a-z, 0-9, - and _")
+		return c.usage(quote(name)+" is not a valid name for files", "it has 1 to 63 of a-z, 0-9, - and _")
 	}
 	if len(c.line.Cmd) == 0 {
 		return heard(func(c *call) error {

@@ -20,9 +20,9 @@ func secretCommand(o Options) *cli.Command {
 	}, command(&cli.Command{
 		Name:  "new",
 		Usage: "print a new secret",
-		Description: "It has 256 bits from the system's random source, a prefix and a checksum.\n" +
-			"Who has it can join the cluster, so keep it in a file of mode 0600: run umask 077\n" +
-			"before you redirect it into one.",
+		Description: "It has 256 bits from the system's random source, a prefix and a checksum. Anybody who\n" +
+			"has it can join the cluster, so keep it in a file of mode 0600: run umask 077 before\n" +
+			"you redirect it into one.",
 	}, func(c *call) error {
 		return c.printf("%s\n", pki.NewSecret().Text())
 	}), command(&cli.Command{

@@ -17,10 +17,10 @@ import (
 func statusCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "status",
-		Usage: "how the node is, and what is wrong",
-		Description: "The first line is the verdict. Every problem comes with why it is one and what\n" +
-			"to do. It ends with 0 whenever the node answers; to wait for a majority, use\n" +
-			"wait-ready --usable.",
+		Usage: "show the node's state and its problems",
+		Description: "The first line is the verdict. Every problem comes with its cause and what to do.\n" +
+			"Exits with 0 whenever the node answers; to wait for a majority, use wait-ready\n" +
+			"--usable.",
 		Flags: []cli.Flag{outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o)},
 	}, runStatus)
 }

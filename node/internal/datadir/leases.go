@@ -46,7 +46,7 @@ type LeaseList struct {
 func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases {
 	life, lifeErr := d.stayAlive(cluster, tls)
 	if lifeErr != nil {
-		log.Warn("the end of this process cannot be proven: what it holds then lasts for its TTL", "dir", d.Path, "err", lifeErr)
+		log.Warn("the end of this process cannot be proven: if it dies, its locks stay held for their TTL", "dir", d.Path, "err", lifeErr)
 	}
 	l := d.NewLeases(log)
 	l.life = life
@@ -66,7 +66,7 @@ func (l *Leases) Redirect(d Dir, cluster string, tls pki.Files) {
 		return
 	}
 	if _, err := d.stayAlive(cluster, tls); err != nil {
-		l.log.Warn("the end of this process cannot be proven: what it holds then lasts for its TTL", "dir", d.Path, "err", err)
+		l.log.Warn("the end of this process cannot be proven: if it dies, its locks stay held for their TTL", "dir", d.Path, "err", err)
 	}
 }
 

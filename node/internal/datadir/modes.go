@@ -39,7 +39,7 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 		err := closeFiles(append(open, d.Path))
 		if err == nil {
 			log.Warn("the data directory was open to its group, and is closed again", "dir", d.Path, "mode", fmt.Sprintf("%#o", mode), "files", len(open),
-				"why", "Kubernetes does that to the volumes of a pod with fsGroup; fsGroupChangePolicy: OnRootMismatch keeps it from what is in them")
+				"why", "Kubernetes does that to the volumes of a pod with fsGroup; fsGroupChangePolicy: OnRootMismatch keeps it from changing their contents")
 			return nil
 		}
 		return Refuse("the data directory "+d.Path+" is open to its group, and cannot be closed", err.Error(), problem.Writable(d.Path, err), err)

@@ -88,7 +88,7 @@ func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (f
 	return k.change(ctx, name, by, t, func(_ context.Context, p *put, now record) (func(), error) {
 		if now.Former == nil {
 			return nil, problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no former version", "they were put once at most, or were removed",
-				"put the directory that is to count: peer files put "+name+" DIR")
+				"put the directory that you want: peer files put "+name+" DIR")
 		}
 		p.back = now.revision
 		p.record.Sum, p.record.Size, p.record.Files = now.Former.Sum, now.Former.Size, now.Former.Files
@@ -363,7 +363,7 @@ func (p *put) explain(ctx context.Context, err error) error {
 		return nil
 	}
 	if p.unsure != 0 {
-		return problem.RefuseCause(recipes.ErrUnknownOutcome, errors.Join(err, ctx.Err()), "unknown-outcome", "the new version of the files "+p.name+" may count, or may yet",
+		return problem.RefuseCause(recipes.ErrUnknownOutcome, errors.Join(err, ctx.Err()), "unknown-outcome", "the new version of the files "+p.name+" may be current already, or may still become current",
 			"the cluster did not answer its last step", "look with peer files show "+p.name+", or put the same again")
 	}
 	if ctx.Err() == nil || errors.Is(context.Cause(ctx), recipes.ErrClosed) && errors.Is(err, recipes.ErrClosed) {

@@ -227,7 +227,7 @@ func refuse(what, why, do string) error {
 }
 
 func refuseEntry(path, why string) error {
-	return refuse(fmt.Sprintf("%q cannot be given to other machines", path), why, "mend it or leave it out, and put the directory again")
+	return refuse(fmt.Sprintf("%q cannot be given to other machines", path), why, "fix it or leave it out, and put the directory again")
 }
 
 func errSpecial(path string) error {
