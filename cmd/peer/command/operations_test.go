@@ -82,7 +82,9 @@ func (h *hosts) follow(sections []string) {
 			}
 		}
 		blocks := shBlock.FindAllStringSubmatch(s, -1)
-		if len(blocks) == 0 && !strings.HasPrefix(title, "Have two machines") && !strings.HasPrefix(title, "Use the cluster from") { // which are configurations
+		// Two of these sections are configurations. Pairing broadcasts, so cluster-test runs it in namespaces.
+		exempt := []string{"Have two machines", "Use the cluster from", "Pair machines"}
+		if len(blocks) == 0 && !slices.ContainsFunc(exempt, func(p string) bool { return strings.HasPrefix(title, p) }) {
 			h.Errorf("%q has no commands", title)
 		}
 		for _, b := range blocks {
