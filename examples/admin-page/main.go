@@ -1,7 +1,9 @@
-// Admin-page is a product whose own web page manages its cluster. The page shows problems with
-// their advice, and which machines may be switched off. It also makes and restores backups.
+// Admin-page is a product for customers without a shell. On its own web page they pair two or three
+// machines, go on after the loss of one, make and restore backups, and change the secret.
 //
 //	go run ./examples/admin-page /tmp/acme    # and open http://localhost:8080
+//
+// buttons.go and secret.go have the calls of the node, page.html the pages, and words.go the advice.
 package main
 
 import (
@@ -11,11 +13,13 @@ import (
 	"flag"
 	"html/template"
 	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/quorate/quorate/node"
 )
@@ -23,23 +27,24 @@ import (
 //go:embed page.html
 var text string
 
-var page = template.Must(template.New("").Parse(text))
+var pages = template.Must(template.New("").Parse(text))
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	listen := flag.String("listen", "localhost:8080", "address of the page")
+	name := flag.String("name", "", "what the page calls this machine (default: its host name)")
 	flag.Parse()
 	if flag.NArg() != 1 {
-		log.Fatal("usage: admin-page [-listen ADDRESS] DIRECTORY")
+		log.Fatal("usage: admin-page [-listen ADDRESS] [-name NAME] DIRECTORY")
 	}
-	if err := run(ctx, flag.Arg(0), *listen); err != nil {
+	if err := run(ctx, node.Config{DataDir: flag.Arg(0), Name: *name, Logger: slog.Default()}, *listen); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, dir, listen string) error {
-	n, err := node.Start(ctx, node.Config{DataDir: dir})
+func run(ctx context.Context, cfg node.Config, listen string) error {
+	n, err := node.Start(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -49,51 +54,86 @@ func run(ctx context.Context, dir, listen string) error {
 		return err
 	}
 	log.Print("open http://", l.Addr())
-	server := &http.Server{Handler: admin(n)} // in practice behind the product's login
+	server := &http.Server{Handler: routes(n)} // in practice behind the product's login
 	defer context.AfterFunc(ctx, func() { server.Close() })()
+	go func() { <-n.Done(); server.Close() }() // a service manager starts the product again
 	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
-	return nil
+	return n.Err()
 }
 
-// admin returns the page and what its buttons do.
-func admin(n *node.Node) http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
-		if err := page.Execute(w, n.Status()); err != nil {
-			log.Print(err)
-		}
-	})
-	mux.HandleFunc("GET /backup", func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Disposition", `attachment; filename="acme.backup"`)
-		if err := n.Snapshot(r.Context(), w); err != nil {
-			log.Print("backup: ", err)
-			panic(http.ErrAbortHandler) // so that nobody takes a part for the whole
-		}
-	})
-	mux.HandleFunc("POST /restore", button(func(r *http.Request) error {
-		backup, _, err := r.FormFile("backup")
-		if err != nil {
-			return err
-		}
-		defer backup.Close()
-		if _, err := (node.Remote{Socket: n.Socket()}).RestoreFrom(r.Context(), backup); err != nil {
-			return err
-		}
-		return n.Ready(r.Context())
-	}))
-	mux.HandleFunc("POST /remove", button(func(r *http.Request) error { return n.Remove(r.Context(), r.FormValue("id")) }))
+func routes(n *node.Node) http.Handler {
+	a, mux := &admin{n: n}, http.NewServeMux()
+	mux.Handle("GET /{$}", a.page("home", a.readNote))
+	mux.Handle("POST /note", a.page("home", a.writeNote))
+	mux.Handle("GET /invite", a.page("invite", nil))
+	mux.Handle("POST /invite", a.page("invite", a.invite))
+	mux.Handle("POST /allow", a.page("invite", a.allow))
+	mux.Handle("GET /accept", a.page("accept", nil))
+	mux.Handle("POST /accept", a.page("accept", a.accept))
+	mux.Handle("GET /unpair", a.page("unpair", nil))
+	mux.Handle("POST /unpair", a.page("unpair", a.unpair))
+	mux.Handle("GET /remove", a.page("remove", nil))
+	mux.Handle("POST /remove", a.page("remove", a.remove))
+	mux.Handle("GET /take-over", a.page("take-over", a.askTakeOver))
+	mux.Handle("POST /take-over", a.page("take-over", a.takeOver))
+	mux.Handle("GET /give-up", a.page("give-up", nil))
+	mux.Handle("POST /give-up", a.page("give-up", a.giveUp))
+	mux.Handle("GET /restore", a.page("restore", nil))
+	mux.Handle("POST /restore", a.page("restore", a.restore))
+	mux.Handle("POST /undo", a.page("restore", a.undoRestore))
+	mux.Handle("GET /secret", a.page("secret", nil))
+	mux.Handle("POST /secret", a.page("secret", a.changeSecret))
+	mux.Handle("GET /secret/next", a.page("secret", a.awaitSecret))
+	mux.HandleFunc("GET /backup", a.backup)
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 
-// button runs an action. It then shows the page again, or the action's error.
-func button(do func(*http.Request) error) http.HandlerFunc {
+// A view is what a page shows.
+type view struct {
+	node.Status
+	node.Pairing
+	Question *question           // a machine that waits to be let in
+	Changing bool                // the secret is being changed
+	Note     *string             // the product's data; nil if it was not read
+	TakeOver node.TakeOverReport // what a take-over would do
+	Step     node.SecretStep     // the code for which a change of the secret waits
+	Undo     bool                // a restore has just been done
+
+	Err  error    // why the button has done nothing
+	Done []string // what the button has done, in place of the page
+	next string   // the path to which the browser goes in place of the page
+}
+
+// page calls do, which may be nil, and shows the named page.
+func (a *admin) page(name string, do func(context.Context, *http.Request, *view) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if err := do(r); err != nil {
-			http.Error(w, err.Error(), http.StatusConflict)
-			return
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), 4*time.Minute) // a closed tab interrupts nothing
+		defer cancel()
+		v, shown := &view{}, name
+		if do != nil {
+			v.Err = do(ctx, r, v)
 		}
-		http.Redirect(w, r, "/", http.StatusSeeOther)
+		v.Status, v.Pairing, v.Question = a.n.Status(), a.n.Pairing(), a.question.Load()
+		if c := a.change.Load(); c != nil {
+			v.Changing = !c.over.Load()
+		}
+		w.Header().Set("Content-Type", "text/html; charset=utf-8")
+		w.Header().Set("Cache-Control", "no-store") // a page may have a code
+		w.Header().Set("X-Frame-Options", "DENY")
+		switch {
+		case v.Err != nil:
+			log.Print(r.URL.Path, ": ", v.Err)
+			w.WriteHeader(http.StatusConflict)
+		case v.next != "":
+			http.Redirect(w, r, v.next, http.StatusSeeOther)
+			return
+		case v.Done != nil:
+			shown = "done"
+		}
+		if err := pages.ExecuteTemplate(w, shown, v); err != nil {
+			log.Print(err)
+		}
 	}
 }

@@ -1,0 +1,173 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/node"
+)
+
+// admin has one method for each button.
+type admin struct {
+	n        *node.Node
+	question atomic.Pointer[question]
+	change   atomic.Pointer[secretChange]
+	undo     atomic.Pointer[string] // the name of the data that the last restore has replaced
+}
+
+// errStale refuses a button on a page that was open for long: its reader has agreed to something else.
+var errStale = errors.New("things have changed since that page was shown, so nothing was done; please read it again")
+
+// The note stands for the product's data.
+const noteKey = "/acme/note"
+
+func (a *admin) readNote(ctx context.Context, _ *http.Request, v *view) error {
+	if !a.n.Status().Quorum {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if got, err := a.n.Etcd().Get(ctx, noteKey); err == nil { // otherwise the page says that the machine does not work
+		v.Note = new("")
+		for _, kv := range got.Kvs {
+			*v.Note = string(kv.Value)
+		}
+	}
+	return nil
+}
+
+func (a *admin) writeNote(ctx context.Context, r *http.Request, v *view) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if _, err := a.n.Etcd().Put(ctx, noteKey, r.FormValue("note")); err != nil {
+		log.Print("write the note: ", err)
+		return errors.New("the note may not have been saved; look at it again when this machine works")
+	}
+	v.next = "/"
+	return nil
+}
+
+// A question asks whether a machine that knows the code may join.
+type question struct {
+	node.Applicant
+	ID     string // so that a yes on an old page lets no other machine in
+	answer chan bool
+}
+
+func (a *admin) invite(ctx context.Context, _ *http.Request, v *view) error {
+	v.next = "/invite" // which shows Pairing().Invitation
+	_, err := a.n.Invite(ctx, node.InviteOptions{Allow: func(ctx context.Context, who node.Applicant) bool {
+		q := &question{Applicant: who, ID: rand.Text(), answer: make(chan bool, 1)}
+		a.question.Store(q)
+		defer a.question.CompareAndSwap(q, nil)
+		select {
+		case yes := <-q.answer:
+			return yes
+		case <-ctx.Done():
+			return false
+		}
+	}})
+	return err
+}
+
+func (a *admin) allow(_ context.Context, r *http.Request, v *view) error {
+	q, yes := a.question.Load(), r.FormValue("answer") == "yes"
+	if q == nil || q.ID != r.FormValue("id") || !a.question.CompareAndSwap(q, nil) {
+		return errStale
+	}
+	q.answer <- yes
+	if v.Done = []string{q.Name + " may join. Its own page says when it is ready."}; !yes {
+		v.Done = []string{q.Name + " was not let in. The code no longer works."}
+	}
+	return nil
+}
+
+func (a *admin) accept(ctx context.Context, r *http.Request, v *view) error {
+	v.Done = []string{"The code is accepted. The overview says when this machine works."}
+	return a.n.Accept(ctx, r.FormValue("code"), node.AcceptOptions{GiveUpData: r.FormValue("give-up") != ""})
+}
+
+func (a *admin) unpair(ctx context.Context, _ *http.Request, v *view) error {
+	v.Done = []string{"This machine is on its own again."}
+	err := a.n.Unpair(ctx)
+	if problemOf(err).Code != "pair-beside" {
+		return err
+	}
+	if err := a.n.Leave(ctx, node.LeaveOptions{Force: true}); err != nil { // the others count on it
+		return err
+	}
+	return a.n.Unpair(ctx)
+}
+
+func (a *admin) remove(ctx context.Context, r *http.Request, v *view) error {
+	v.Done = []string{"The machine is off the list."}
+	return a.n.Remove(ctx, r.FormValue("id"))
+}
+
+// askTakeOver changes nothing: without Lost, TakeOver only says what would happen.
+func (a *admin) askTakeOver(ctx context.Context, _ *http.Request, v *view) (err error) {
+	v.TakeOver, err = a.n.TakeOver(ctx)
+	return err
+}
+
+func (a *admin) takeOver(ctx context.Context, r *http.Request, v *view) error {
+	if err := a.askTakeOver(ctx, r, v); err != nil {
+		return err
+	}
+	if r.FormValue("confirmed") != v.TakeOver.Confirm { // the sentence names the machines, and what becomes of them
+		return errStale
+	}
+	did, err := a.n.TakeOver(ctx, node.TakeOverOptions{Lost: v.TakeOver.Lost})
+	v.Done = did.Text
+	return err
+}
+
+// giveUp is the other choice of a machine that has stopped after a take-over.
+func (a *admin) giveUp(ctx context.Context, _ *http.Request, v *view) error {
+	if !(view{Status: a.n.Status()}).Has("taken-over") {
+		return errStale
+	}
+	v.Done = []string{"This machine has set its data aside, and gets the other data. The overview says when it works."}
+	return a.n.GiveUpData(ctx)
+}
+
+func (a *admin) backup(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Disposition", `attachment; filename="acme-`+time.Now().Format("2006-01-02-1504")+`.backup"`)
+	if err := a.n.Snapshot(r.Context(), w); err != nil {
+		log.Print("backup: ", err)
+		panic(http.ErrAbortHandler) // so that nobody takes a part for the whole
+	}
+}
+
+func (a *admin) restore(ctx context.Context, r *http.Request, v *view) error {
+	backup, _, err := r.FormFile("backup")
+	if err != nil {
+		return errors.New("no file has arrived; choose a backup")
+	}
+	defer backup.Close()
+	did, err := node.Remote{Socket: a.n.Socket()}.RestoreFrom(ctx, backup)
+	if err != nil {
+		return err
+	}
+	a.undo.Store(&did.Kept)
+	v.Done, v.Undo = []string{"The backup is restored."}, did.Kept != ""
+	return nil
+}
+
+func (a *admin) undoRestore(ctx context.Context, _ *http.Request, v *view) error {
+	kept := a.undo.Load()
+	if kept == nil {
+		return errStale
+	}
+	if _, err := a.n.Restore(ctx, *kept); err != nil {
+		return err
+	}
+	a.undo.CompareAndSwap(kept, nil)
+	v.Done = []string{"The data is as it was before the restore."}
+	return nil
+}
