@@ -163,16 +163,16 @@ func adminPage(t *testing.T, s *site.Site) func(*testing.T) {
 		t.Fatalf("backup: %d %s", code, backup)
 	}
 	kv("del", "greeting")
-	if code, why := restore(backup[:len(backup)/2]); code != http.StatusConflict || why == "" {
+	if code, why := restore(backup[:len(backup)/2]); code != http.StatusConflict || !strings.Contains(why, "not a backup") {
 		t.Errorf("half a backup: %d %s", code, why)
 	}
-	if code, page := restore(backup); code != http.StatusOK || !strings.Contains(page, "All is well") {
+	if code, page := restore(backup); code != http.StatusOK || !strings.Contains(page, "The backup is restored") {
 		t.Errorf("restore: %d %s", code, page)
 	}
 	if v := kv("get", "greeting"); v != "hello\n" {
 		t.Errorf("after the restore: %q", v)
 	}
-	if code, why := get(http.PostForm(server+"/remove", map[string][]string{"id": {"nobody"}})); code != http.StatusConflict || !strings.Contains(why, "nobody") {
+	if code, why := get(http.PostForm(server+"/remove", map[string][]string{"id": {"nobody"}})); code != http.StatusConflict || !strings.Contains(why, "alone") {
 		t.Errorf("remove nobody: %d %s", code, why)
 	}
 	return nil
