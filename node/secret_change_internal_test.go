@@ -410,7 +410,7 @@ func TestChangeSecretGap(t *testing.T) {
 		var (
 			writers sync.WaitGroup
 			acks    [3][]time.Time
-			failed  [3]int
+			failed  = [3]map[string]int{{}, {}, {}}
 		)
 		ctx, stop := context.WithCancel(patient(t))
 		began := time.Now()
@@ -420,7 +420,7 @@ func TestChangeSecretGap(t *testing.T) {
 					if _, err := b.Etcd().Put(ctx, b.cfg.Name, "v"); err == nil {
 						acks[i] = append(acks[i], time.Now())
 					} else if ctx.Err() == nil {
-						failed[i]++
+						failed[i][err.Error()]++
 					}
 				}
 				acks[i] = append(acks[i], time.Now())
@@ -433,8 +433,8 @@ func TestChangeSecretGap(t *testing.T) {
 		wantChanged(t, done, err, boxes...)
 		all := slices.Concat(acks[:]...)
 		gap := longest(all)
-		t.Logf("took %v; longest gap %v in the cluster, %v for one box; %d writes, %d failed", took, gap,
-			max(longest(acks[0]), longest(acks[1]), longest(acks[2])), len(all)-6, failed[0]+failed[1]+failed[2])
+		t.Logf("took %v; longest gap %v in the cluster, %v for one box; %d writes; failed on each box: %v", took, gap,
+			max(longest(acks[0]), longest(acks[1]), longest(acks[2])), len(all)-6, failed)
 		if gap > time.Second || held.Err() != nil {
 			t.Errorf("the target is a gap of 1s at most; the lock: %v", held.Err())
 		}
