@@ -86,13 +86,13 @@ func (n *Node) show(i *pairing.Invitation) Invitation {
 func (n *Node) beginPairing(ctx context.Context) (end func(), err error) {
 	switch {
 	case len(n.cfg.Join) > 0:
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node is not paired by a code", "its configuration has Join, and says which cluster it is in",
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its configuration has Join, and says which cluster it is in",
 			"give the other machine the same configuration and secret")
 	case !n.cfg.TLS.isZero():
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node is not paired by a code", "it has certificates of your own, and a code gives derived ones",
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "it has certificates of your own, and a code gives derived ones",
 			"drop TLS, or set Cluster, Join and Secret on all machines")
 	case n.temporary:
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node is not paired by a code", "its data directory is temporary, so it would forget the others", "set DataDir")
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its data directory is temporary, so it would forget the others", "set DataDir")
 	case n.phase.Load() == Starting:
 		return nil, problem.Refuse(ErrPairing, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
 	case n.life.Err() != nil:

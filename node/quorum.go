@@ -179,11 +179,11 @@ func (f facts) missingMembers() (ps []Problem) {
 	}
 	if names, why, of := f.silent(false); len(names) > 0 {
 		ps = append(ps, Problem{Code: "voter-missing", What: fmt.Sprintf("%d of %d voters %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
-			Why: why + "; the cluster works, and survives " + t.more(), Do: "start what is missing, or see there why the others cannot reach it: peer status"})
+			Why: why + "; the cluster works, and survives " + t.more(), Do: "start what is missing, or look for the cause on that machine: peer status"})
 	}
 	if names, why, of := f.silent(true); len(names) > 0 {
 		ps = append(ps, Problem{Code: "learner-missing", What: fmt.Sprintf("%d of %d learners %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
-			Why: why + "; the cluster works: a learner has no vote", Do: "start what is missing, or see there why the others cannot reach it: peer status"})
+			Why: why + "; the cluster works: a learner has no vote", Do: "start what is missing, or look for the cause on that machine: peer status"})
 	}
 	return ps
 }

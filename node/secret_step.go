@@ -61,7 +61,8 @@ func (n *Node) lookAtSecrets(ctx context.Context) bootstrap.SecretAnswer {
 	return a
 }
 
-// admitSecretStep returns the renewal that takes the step. The caller runs it, and then calls secretSteps.end.
+// admitSecretStep checks one step of a change of the secret, and returns the restart (see renew) that
+// carries it out. The caller runs it, and then calls secretSteps.end.
 func (n *Node) admitSecretStep(q bootstrap.SecretRequest) (renewal, error) {
 	s := &n.secretSteps
 	s.mu.Lock()

@@ -34,9 +34,10 @@ func (t *takingOver) preview() TakeOverReport {
 	r := TakeOverReport{Lost: words}
 	if t.verdict.Overruled != nil {
 		r.Text = []string{
-			"The data on " + lost + " differs from the data on " + self + ". The two cannot be merged.",
-			"If you go on, the data on this machine is used from now on. Work stops on " + lost + ". Everything that was changed there since the machines were separated is no longer used. It is set aside, not deleted.",
-			"If you are not sure, stop here: nothing changes while you wait.",
+			"The data on " + lost + " differs from the data on " + self + ". The two cannot be put together.",
+			"If you go on, the data on this machine is used from now on. Work stops on " + lost + " until somebody chooses there to use the data of " + t.n.cfg.Name + ".",
+			"Everything that was entered or changed on " + lost + " since the machines were separated is no longer used. A copy stays on the disk, but only a technician can get it back.",
+			"If you are not sure, press nothing and ask for help. Waiting deletes nothing, but new entries on " + lost + " add to what you would give up.",
 		}
 		r.Confirm = "I give up the changes that were made on " + lost + "."
 		return r
@@ -49,9 +50,10 @@ func (t *takingOver) preview() TakeOverReport {
 		}
 	}
 	r.Text = append(r.Text,
-		"First try to bring "+lost+" back: check the power and the network cable. If that works, nothing is lost, and you need not go on here.",
-		"If it does not, "+self+" can go on alone. Changes from the last moments before the failure may be missing.",
-		"Before you go on, pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. If a machine still runs there, both work with different data, and you will have to give up the changes on one of them.")
+		"First try to bring "+lost+" back: check the power and the network cable, and wait five minutes. If that works, nothing is lost, and you are done.",
+		"If it does not, "+self+" can go on alone. What was entered in the last moments before the failure, usually less than a second, may be missing for good.",
+		"First pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. If "+lost+" still runs, there will be two different sets of data, and the work on one of them will be lost.",
+		"If you cannot reach the plug, do not tick the box: wait, or send somebody. Waiting loses no data.")
 	r.Text = append(r.Text, t.aboutOldBuilds()...)
 	r.Confirm = "I have pulled the power plug of " + lost + "."
 	return r
@@ -65,7 +67,7 @@ func (t *takingOver) report() TakeOverReport {
 		r.Text = append(r.Text, "To work together again, go to "+lost+" and choose there to use the data of "+t.n.cfg.Name+".")
 		return r
 	}
-	r.Text = append(r.Text, "To bring "+lost+" back after a repair, connect the network cable first, and then the power, while this machine runs. A machine that comes back in this way gets the current data by itself.")
+	r.Text = append(r.Text, "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.cfg.Name+" switched on meanwhile. A machine that comes back in this way gets the current data by itself.")
 	r.Text = append(r.Text, t.aboutOldBuilds()...)
 	return r
 }

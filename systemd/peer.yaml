@@ -4,13 +4,13 @@
 # before what stands here; peer config show --origin says what came from where,
 # and peer config check what is wrong.
 
-# What people call this node, and which host name of join it is; if not set, the host name.
+# This node's name, by which it also finds itself in join; if not set, the host name.
 #name: gw-a
 
 # The cluster's name, the same on all its nodes.
 cluster: acme
 
-# The host names or addresses of the machines that form the cluster, the same list on all of them; dns:NAME or exec:COMMAND finds machines without names, and makes one cluster for sure only of fewer than twice voters.
+# The host names or addresses of the machines that form the cluster, the same list on all of them; dns:NAME or exec:COMMAND finds machines without names, but then a single cluster is guaranteed only with fewer than twice as many machines as voters.
 join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 
 # How many nodes vote; if not set, all machines of join.
@@ -78,7 +78,7 @@ join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 #  space: 20GiB                         # how much all versions of files may take, or none to take no files; 1 GiB of the disk always stays free
 #  rate: 40MiB                          # how much of files a member writes a second while others write to the store, or none for no limit
 
-# The life of derived certificates, for those who must limit it.
+# The lifetime of derived certificates, if you must limit it.
 #cert_lifetime: 2160h
 
 #tls:

@@ -105,8 +105,8 @@ func (d *decision) unlisted() bool {
 
 // dropped reports whether the cluster has removed this node before it had the data. raft never
 // reports that: the log is still empty, so the member knows no other member, and the leader no
-// longer calls it. So dropped uses the list of the leader's node. That list may be a moment old, so
-// no other node may still list this one.
+// longer calls it. So dropped uses the list of the leader's node. That list can be outdated, so
+// the node counts as removed only if no other node lists it either.
 func (d *decision) dropped() bool {
 	if d.s.RaftID == 0 || d.s.Member || d.v.Ready || d.v.Data == DataNone {
 		return false

@@ -124,7 +124,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "nothing: they start the cluster, or leave the roster once enough of its nodes have aborted it"}
 	},
 	"settling": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " has just started", Why: "it is accepted once it has been seen twice", Do: "nothing; if this stays, see there why the process restarts: journalctl -u peer"}
+		return problem.Problem{What: r.who() + " has just started", Why: "it is accepted once it has been seen twice", Do: "nothing; if this stays, find out on that machine why the process restarts: journalctl -u peer"}
 	},
 	"node-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "two nodes call " + r.Addr.String() + " their own, or have one ID", Why: "one is " + r.who(),
@@ -132,7 +132,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"pledges-missing": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("agreed on roster %s, waiting for %s to agree too", r.Roster.Short(), r.who()),
-			Why: fmt.Sprintf("%d of %d have", r.Have, r.Want), Do: "nothing; if this stays, see there what it waits for: peer status"}
+			Why: fmt.Sprintf("%d of %d have", r.Have, r.Want), Do: "nothing; if this stays, find out on that machine what it waits for: peer status"}
 	},
 	"aborts-missing": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("roster %s failed, waiting until enough of its nodes have aborted it", r.Roster.Short()),
@@ -194,7 +194,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "this node begins once more to join cluster " + r.Roster.Short(), Why: "its first start there was interrupted, and a member must not start empty twice under one ID", Do: "nothing"}
 	},
 	"left": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this node has left its cluster", Why: "a person took it out: peer leave", Do: "peer join, if it is to come back"}
+		return problem.Problem{What: "this node has left its cluster", Why: "a person took it out: peer leave", Do: "to bring it back: peer join"}
 	},
 	// The node that leads.
 	"removal-waits": func(r Reason) problem.Problem {

@@ -29,8 +29,8 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 	// After a take-over.
 	"taken-over": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because " + r.names() + " works with different data",
-			Why: "one machine was told to go on alone while the other one still ran, so each may have changes that the other lacks; they cannot be merged",
-			Do:  "choose whose data to use; the other data is set aside, not deleted. To use the data of " + r.names() + ", which is in use now: peer join --give-up-data; to use this machine's instead: peer take-over"}
+			Why: "one machine was told to go on alone while the other one still ran, so each may have changes that the other lacks; they cannot be put together",
+			Do:  "choose whose data to use; what was entered on the other machine since then is no longer used, and only a technician can get it back. To use the data of " + r.names() + ", which is in use now: peer join --give-up-data; to use this machine's instead: peer take-over"}
 	},
 	"other-stopped": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.names() + " has different data, and has stopped", Why: "one machine was told to go on alone while the other one still ran; this machine works",
@@ -51,7 +51,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 	},
 	"take-over-answers": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.names() + " is not lost: it is switched on and answers on the network", Why: "if this machine went on alone now, both could work at once with different data",
-			Do: "check that you mean this machine, and look what is wrong there: peer status there; if it is broken for good, pull its power plug and try again"}
+			Do: "look what is wrong on " + r.names() + ": peer status there; if it cannot be repaired, pull the power plug of " + r.names() + " and try again"}
 	},
 	"take-over-soon": func(r Reason) problem.Problem {
 		return problem.Problem{What: "it is too early to call " + r.names() + " lost", Why: "this machine has missed it for less than ten seconds; it may just be restarting", Do: "wait a minute, and try again if it is not back"}

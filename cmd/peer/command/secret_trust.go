@@ -85,7 +85,7 @@ func secretsTable(all []node.MemberStatus) string {
 	}
 	t.Flush()
 	return b.String() + secretsAdvice(all) + "\n" +
-		"on paired machines, peer secret change does all rounds, also after an interrupted call\n"
+		"on paired machines, peer secret change does all steps; if it was interrupted, run it again\n"
 }
 
 // secretsAdvice says which round is complete. A node does not know which of its two secrets is the new one.

@@ -76,7 +76,7 @@ func statusTable(s node.Status, now time.Time) string {
 		fmt.Fprintf(&b, "\netcd %s, %s used, on %s\n", s.Etcd.Version, used, s.Etcd.Socket)
 	}
 	for _, m := range untold(s) {
-		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or see there why it cannot be reached: peer status\n", called(m), at(m), silence(m, now))
+		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or look for the cause on that machine: peer status\n", called(m), at(m), silence(m, now))
 	}
 	for _, p := range s.Problems {
 		fmt.Fprintf(&b, "\nproblem %s: %s\n  why: %s\n  do:  %s\n", p.Code, p.What, p.Why, p.Do)

@@ -46,10 +46,10 @@ certificates of authority sha256:0123, without end
 etcd 3.7.3, 1.5 MiB of 512.0 MiB used, on /run/peer/etcd.sock
 
 missing "gw\n" at 10.0.0.3:4780: dead in gossip for 3m7s; the cluster RPC says: connection refused
-  do:  start it, or see there why it cannot be reached: peer status
+  do:  start it, or look for the cause on that machine: peer status
 
 missing dddd: never seen by gossip since this node started
-  do:  start it, or see there why it cannot be reached: peer status
+  do:  start it, or look for the cause on that machine: peer status
 
 problem space-low: writes are refused
   why: 96 MiB are free

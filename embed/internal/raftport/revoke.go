@@ -33,8 +33,8 @@ func revokes(message []byte) (leases []int64) {
 	return leases
 }
 
-// mayRevoke tells whether a raft message can have a revocation in it. It only looks for the
-// field. Otherwise each write that a follower forwards would be decoded once more.
+// mayRevoke tells whether a raft message can have a revocation in it. It searches the bytes for the
+// field of a revocation, and does not decode the message. Decoding would slow each forwarded write.
 func mayRevoke(message []byte) (may bool) {
 	const entries, data, leaseRevoke = 7, 4, 9
 	whole := eachField(message, entries, func(entry []byte) bool {
