@@ -25,11 +25,11 @@ func inviteCommand(o Options) *cli.Command {
 
 func acceptCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "accept", Usage: "join the machine on which invite has printed a code", ArgsUsage: "CODE...",
+		Name: "accept", Usage: "join the machine on which invite has printed a code", ArgsUsage: "CODE [PART] [PART]",
 		Description: "CODE finds the other machine on the same network; from another one, use the link that\n" +
-			"invite prints. Case, blanks and dashes do not matter. This node gets the other's data, and\n" +
-			"its programs lose their locks. A node that is of that cluster already gets only the secret.\n" +
-			"To wait until it serves, use wait-ready --quorum.",
+			"invite prints. Case and dashes do not matter, and blanks may part its three groups.\n" +
+			"This node gets the other's data, and its programs lose their locks. A node that is of that\n" +
+			"cluster already gets only the secret. To wait until it serves, use wait-ready --quorum.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "give-up-data", Usage: "accept although this node has data; they are kept aside", DisableDefaultText: true},
 			timeoutFlag("give up after `D`", changeTimeout), socketFlag(o),
