@@ -200,7 +200,8 @@ func TestUnitReadme(t *testing.T) {
 		}
 	}
 	cmd := exec.Command("sh", "-c", script.String())
-	cmd.Env = append(os.Environ(), "CHECKOUT="+checkout, "EDITOR=true")
+	// With an address given, the check does not ask DNS for the names of the example.
+	cmd.Env = append(os.Environ(), "CHECKOUT="+checkout, "EDITOR=true", "PEER_ADVERTISE=10.0.0.1")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s\nin\n%s", err, out, script.String())
