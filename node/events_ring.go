@@ -1,5 +1,7 @@
 package node
 
+import "slices"
+
 // eventsKept is how many events of each kind a node keeps for late readers.
 const eventsKept = 1024
 
@@ -34,9 +36,11 @@ func (r *eventRing) after(pos uint64, batch []numbered) []numbered {
 	return batch
 }
 
+// frequent are the events that must not push out the rare ones.
+var frequent = holdEvents("_acquired", "_released")
+
 func (l *eventLog) ringOf(e Event) *eventRing {
-	switch e.Type {
-	case "lock_acquired", "lock_released", "semaphore_acquired", "semaphore_released":
+	if slices.Contains(frequent, e.Type) {
 		return &l.often
 	}
 	return &l.rare

@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
 )
@@ -34,8 +35,20 @@ type report struct {
 }
 
 // reported are the events that another process may add.
-var reported = []string{"session_lost", "lock_acquired", "lock_released", "lock_lost", "semaphore_acquired", "semaphore_released", "semaphore_lost",
-	"leadership_acquired", "leadership_released", "leadership_lost"}
+var reported = append(holdEvents("_acquired", "_released", "_lost"), "session_lost", "leadership_acquired", "leadership_released", "leadership_lost")
+
+// holdEvents returns the types of events with these endings, for locks and their like.
+func holdEvents(endings ...string) []string {
+	return kinds.OfHolds(func(k kinds.About) (types []string) {
+		if k.Name == kinds.Elections.Name { // its events are those of leadership
+			return nil
+		}
+		for _, end := range endings {
+			types = append(types, k.Name+end)
+		}
+		return types
+	})
+}
 
 func (n *Node) serveReport(w http.ResponseWriter, r *http.Request) {
 	var told report

@@ -26,10 +26,8 @@ const (
 )
 
 // uncompared are the prefixes of keys that the transaction sets back, or that only describe who holds what.
-var uncompared = []string{
-	settingform.NowRoot, settingform.WasRoot, membersKeys, kinds.Root + "sys/",
-	kinds.Root + kinds.Locks.Keys + "/", kinds.Root + kinds.Semaphores.Keys + "/", kinds.Root + kinds.Elections.Keys + "/",
-}
+var uncompared = append(kinds.OfHolds(func(k kinds.About) []string { return []string{kinds.Root + k.Keys + "/"} }),
+	settingform.NowRoot, settingform.WasRoot, membersKeys, kinds.Root+"sys/")
 
 // compared reports whether only replacing the data would bring that key back.
 func compared(key string) bool {

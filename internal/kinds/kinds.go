@@ -43,6 +43,16 @@ type About struct {
 // Title is the plural for a heading.
 func (a About) Title() string { return strings.ToUpper(a.Plural[:1]) + a.Plural[1:] }
 
+// OfHolds returns the texts that name makes for each kind whose keys only say who holds what.
+func OfHolds(name func(About) []string) (all []string) {
+	for _, k := range All() {
+		if k.Claims == k.Keys+"/" {
+			all = append(all, name(k.About)...)
+		}
+	}
+	return all
+}
+
 // Of is a kind of recipe whose state has the type T. Programs get a T as JSON, so its JSON names
 // must stay.
 type Of[T any] struct {
