@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -21,7 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/freeport"
 )
 
-var secretLong = flag.Bool("secret.long", false, "run the long tests of a change of the secret, and measure its longest gap")
+// secretLong runs the long tests, and measures. It is no flag, since a test demands that node has none.
+var secretLong = os.Getenv("QUORATE_LONG") != ""
 
 // pairedBoxes returns boxes a, b, … with one secret: three voters, or one voter and a copy. configure may be nil.
 func pairedBoxes(t *testing.T, n int, configure func(i int, c *Config)) []*box {
@@ -325,8 +325,8 @@ func TestSecretUnfit(t *testing.T) {
 
 // The caller's process ends after each step in turn, and another machine makes the next call.
 func TestChangeSecretKilled(t *testing.T) {
-	if !*secretLong {
-		t.Skip("it takes a minute: -secret.long")
+	if !secretLong {
+		t.Skip("it takes a minute: QUORATE_LONG=1")
 	}
 	boxes := pairedBoxes(t, 3, func(_ int, c *Config) { c.TTL = 5 * time.Second })
 	for steps := 1; steps < 9; steps++ {
@@ -348,8 +348,8 @@ func TestChangeSecretKilled(t *testing.T) {
 // Of five boxes one has a copy and one is served. Both get the new secret. Then each is off during a change, is
 // named, and comes in again by a code.
 func TestChangeSecretFive(t *testing.T) {
-	if !*secretLong {
-		t.Skip("it takes a minute: -secret.long")
+	if !secretLong {
+		t.Skip("it takes a minute: QUORATE_LONG=1")
 	}
 	boxes := pairedBoxes(t, 4, nil)
 	a, served := boxes[0], newBox(t, "e")
@@ -389,10 +389,10 @@ func TestChangeSecretFive(t *testing.T) {
 
 // TestChangeSecretGap measures five changes on three boxes with fsync, while each box writes without a pause:
 //
-//	go test ./node -run TestChangeSecretGap -secret.long -v
+//	QUORATE_LONG=1 go test ./node -run TestChangeSecretGap -v
 func TestChangeSecretGap(t *testing.T) {
-	if !*secretLong {
-		t.Skip("it measures: -secret.long")
+	if !secretLong {
+		t.Skip("it measures: QUORATE_LONG=1")
 	}
 	boxes := pairedBoxes(t, 3, func(_ int, c *Config) { c.EtcdConfig, c.TTL = nil, 0 })
 	held, err := boxes[0].Mutex("m").Lock(patient(t))
