@@ -26,7 +26,7 @@ var words = map[string]struct{ what, do string }{
 	"voters-even":     {"Two machines are left, and work stops if either one fails", "Add a third machine"},
 	"other-secret":    {"The machines have different secrets", "On a machine that works, choose “Invite a machine”. Type the code on the machine that is shut out; it keeps its data"},
 	"name-twice":      {"Two machines have the same name", "Rename one of them, so that you cannot mix them up"},
-	"taken-over":      {do: "Choose below whose data to use. The other data is set aside, not deleted"},
+	"taken-over":      {do: "Choose below whose data to use. Only a technician can get the other data back"},
 	"other-stopped":   {do: "Open the page of that machine, and choose there whose data to use"},
 
 	"code-unanswered":    {"No machine on this network invites with that code", "Check that the other machine still shows this code. If it does, type its long code instead"},
