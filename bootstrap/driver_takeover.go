@@ -60,11 +60,12 @@ func (d *Driver) askFirst() bool {
 }
 
 // slowPeer reports whether gossip shows a member alive that has not answered in this round. It may be
-// the node that took over, on a busy machine.
+// the node that took over, on a busy machine. A node with another secret is not slow: it will never answer.
 func (d *Driver) slowPeer() bool {
 	return slices.ContainsFunc(d.peers(), func(p Peer) bool {
 		n := d.nodes[p.ID]
-		return p.Alive && p.Member != "" && (n == nil || !n.fresh)
+		refuses := slices.ContainsFunc(d.view.Nodes, func(s rules.Seen) bool { return s.ID == p.ID && s.Fault == rules.FaultSecret })
+		return p.Alive && p.Member != "" && (n == nil || !n.fresh) && !refuses
 	})
 }
 

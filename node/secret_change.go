@@ -222,7 +222,19 @@ func (c *secretChange) next() rotate.Step {
 			own = m.answer.Shows
 		}
 	}
+	for i, m := range c.all {
+		all[i].Ready = all[i].Ready || c.aheadOfLeader(m)
+	}
 	return rotate.Next(all, own, c.fresh.Fingerprint())
+}
+
+// aheadOfLeader reports whether m may lack a majority until the next machine has taken round 2. That is so if
+// a machine that is left out runs and leads: it refuses m's new secret, and the others still follow it.
+func (c *secretChange) aheadOfLeader(m *secretMachine) bool {
+	fresh := c.fresh.Fingerprint()
+	return m.answer.Ticket != "" && m.answer.Shows == fresh &&
+		slices.ContainsFunc(c.all, func(o *secretMachine) bool { return o.voter && c.leftOut(o) }) &&
+		slices.ContainsFunc(c.all, func(o *secretMachine) bool { return !c.leftOut(o) && o.answer.Ready && o.answer.Shows != fresh })
 }
 
 func (m *secretMachine) secrets() rotate.Secrets {

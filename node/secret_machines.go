@@ -44,7 +44,10 @@ func (c *secretChange) find() {
 	for _, s := range members {
 		if s.Self || s.Role != "" && s.ID != "" {
 			m := note(s.ID, s.Name)
-			m.self, m.voter, m.leads = s.Self, s.Role == "voter", s.Leader
+			m.self, m.leads = s.Self, s.Leader
+			if s.Role != "" || f.running { // after its own step this node has no role until its member runs
+				m.voter = s.Role == "voter"
+			}
 		}
 	}
 	for _, o := range f.driver.Nodes {
