@@ -60,8 +60,8 @@ func (f facts) tellSecrets(all []MemberStatus) {
 }
 
 // otherSecret adds the problem "other-secret" if members run with a secret that does not fit this node's.
-// Without a quorum it replaces the problems that follow from it: their advice, to start the missing
-// machines, is wrong then.
+// The problems that follow from it stay, since programs and alarms know their codes. They get its advice:
+// starting the missing machines would not help.
 func (f facts) otherSecret(ps []Problem) []Problem {
 	if f.driver == nil || f.phase == Stopped {
 		return ps
@@ -83,13 +83,8 @@ func (f facts) otherSecret(ps []Problem) []Problem {
 	}
 	slices.Sort(names)
 	has := func(code string) bool { return slices.ContainsFunc(ps, func(p Problem) bool { return p.Code == code }) }
-	switch {
-	case cutOff || has("no-quorum"):
-		ps = slices.DeleteFunc(ps, func(p Problem) bool {
-			return slices.Contains([]string{"no-quorum", "seed-other-secret", "members-silent"}, p.Code)
-		})
-	case has("seed-other-secret"):
-		return ps
+	if has("seed-other-secret") && (has("voters-missing") || !cutOff && !has("no-quorum")) {
+		return ps // it says the same, and this node has not lost a cluster
 	}
 	p := Problem{Code: "other-secret", What: "this node has another secret than " + strings.Join(names, ", "),
 		Why: "they run, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
@@ -100,6 +95,11 @@ func (f facts) otherSecret(ps []Problem) []Problem {
 	if f.ownTLS {
 		p.What = "this node has certificates of another CA than " + strings.Join(names, ", ")
 		p.Why, p.Do = "they run, but one side does not accept the other's certificate", "compare tls.ca_file, tls.server_name and tls.allowed_cns on these machines"
+	}
+	for i := range ps {
+		if ps[i].Code == "no-quorum" || ps[i].Code == "members-silent" {
+			ps[i].Do = p.Do
+		}
 	}
 	return slices.Insert(ps, 0, p)
 }

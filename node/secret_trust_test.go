@@ -107,8 +107,8 @@ func TestAlsoTrust(t *testing.T) {
 	}
 	eventually(t, "it says why it is cut off", nodes[2], func() bool {
 		p, told := problemCoded(nodes[2], "other-secret")
-		_, bare := problemCoded(nodes[2], "no-quorum")
-		return told && !bare && !nodes[2].Status().Quorum && strings.Contains(p.What, "n1") && strings.Contains(p.What, "n2")
+		follows, stays := problemCoded(nodes[2], "no-quorum") // programs know that code
+		return told && stays && follows.Do == p.Do && !nodes[2].Status().Quorum && strings.Contains(p.What, "n1") && strings.Contains(p.What, "n2")
 	})
 	id := nodes[2].Status().Etcd.MemberID
 	restart(2, fresh, node.Secret{})

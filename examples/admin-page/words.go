@@ -90,6 +90,9 @@ func (v view) Advice() (all []string) {
 		if text := explain(p); !slices.Contains(all, text) {
 			all = append(all, text)
 		}
+		if p.Code == "other-secret" { // the other problems follow from it
+			break
+		}
 	}
 	return all
 }
