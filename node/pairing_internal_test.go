@@ -185,6 +185,33 @@ func TestAcceptAgainAndUnpair(t *testing.T) {
 	}
 }
 
+// The inviter dies after it has let the other machine in, and before that one has any data.
+func TestUnpairBeforeTheCopy(t *testing.T) {
+	t.Parallel()
+	all := newBoxes(t, "a", "b")
+	a, b := all[0], all[1]
+	b.put(t, "k", "of b")
+	b.accept(t, a.invite(t).Code)
+	b.await(t, "its state file", func() bool { return b.cluster().member.State().Member })
+	b.Close()
+	a.Close()
+	s, err := b.dir.LoadState()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Member, s.EtcdCluster, s.EtcdMember = false, 0, 0
+	if err := errors.Join(b.dir.SaveState(s), b.dir.Discard()); err != nil {
+		t.Fatal(err)
+	}
+	b.start(t)
+	if err := b.Unpair(patient(t)); err != nil {
+		t.Fatal(err)
+	}
+	if got := b.get(t, "k"); got != "of b" {
+		t.Errorf("b reads %q", got)
+	}
+}
+
 // If two machines accept each other's code, at most one gives up its data. Allow holds the first
 // exchange until the second has ended.
 func TestAcceptEachOther(t *testing.T) {
