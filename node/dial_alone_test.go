@@ -15,7 +15,8 @@ import (
 // Defaults in the place of what people had set could do harm.
 func TestDialAfterPowerCut(t *testing.T) {
 	t.Parallel()
-	cluster := nodetest.Cluster(t, 3)
+	long := node.Config{TTL: time.Minute} // a busy machine must not end the registration before the cut
+	cluster := nodetest.Cluster(t, 3, long, long, long)
 	n := cluster.Node(0)
 	if _, err := setting.New(n.Recipes(), "limit", 100).Set(t.Context(), 7); err != nil {
 		t.Fatal(err)

@@ -369,11 +369,16 @@ func TestApplyTriesAgain(t *testing.T) {
 		s := setting.New(v, "x", 0)
 		must(s.Set(ctx, 1))
 		began := time.Now()
-		time.AfterFunc(10*time.Second, func() { must(s.Set(ctx, 2)) })
+		var setter sync.WaitGroup
+		defer setter.Wait() // the agent may see the version before Set has its answer
+		setter.Go(func() {
+			time.Sleep(10 * time.Second)
+			must(s.Set(ctx, 2))
+		})
 		var at []time.Duration
-		ctx, stop := context.WithCancel(ctx)
+		applying, stop := context.WithCancel(ctx)
 		defer stop()
-		s.Apply(ctx, nil, func(_ context.Context, v setting.Version[int]) error {
+		s.Apply(applying, nil, func(_ context.Context, v setting.Version[int]) error {
 			at = append(at, time.Since(began).Round(time.Second))
 			if v.Value == 2 {
 				stop()
