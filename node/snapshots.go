@@ -34,8 +34,12 @@ type SnapshotInfo struct {
 // Snapshot writes a snapshot of this node's data to w, as etcdctl snapshot save does. It needs
 // no quorum. The snapshot is first written into DataDir, so that a slow w delays nothing. If
 // there is no room for that, w gets it straight from the database. The database file then
-// grows with each write until w has the whole snapshot.
+// grows with each write until w has the whole snapshot. It has the same writes as one of
+// [Node.SaveSnapshot].
 func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
+	if err := n.snapshots.catchUp(ctx); err != nil {
+		return err
+	}
 	return n.snapshots.send(ctx, w)
 }
 
@@ -43,7 +47,14 @@ func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
 // snapshots, it stays until RemoveSnapshot. It needs no quorum. When it returns, the file was
 // read back from the disk and found whole. It returns an error that wraps
 // [github.com/quorate/quorate/embed.ErrNoSpace] if there is no room for the file.
+//
+// The snapshot has every write that was acknowledged to this node. While this node's member is cut
+// off, other members acknowledge them. SaveSnapshot then waits up to 5 s for the member, and returns
+// an error that wraps [ErrSnapshot]. If the others are gone too, it saves what the member has.
 func (n *Node) SaveSnapshot(ctx context.Context) (SnapshotInfo, error) {
+	if err := n.snapshots.catchUp(ctx); err != nil {
+		return SnapshotInfo{}, err
+	}
 	return n.snapshots.take(ctx, true)
 }
 

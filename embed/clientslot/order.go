@@ -18,6 +18,9 @@ type revisions struct {
 
 type answer interface{ GetHeader() *pb.ResponseHeader }
 
+// RemoteRevision returns the highest revision that a member of another process has returned, or 0.
+func (s *Slot) RemoteRevision() int64 { return s.seen.far.Load() }
+
 // note records a revision that the occupant by has returned.
 func (r *revisions) note(by *occupant, rev int64) {
 	raise(&r.all, rev)
