@@ -81,13 +81,17 @@ func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 // Etcd connects to the member of the node whose cluster RPC is at addr. A member speaks first, and
 // only while it knows a leader. So the connection proves that this member serves. Etcd fails for a
 // member that is starting, cut off, stopped or of an older version. The error for a member with
-// too many guests wraps [ErrFull].
-func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort) (*EtcdConn, error) {
+// too many guests wraps [ErrFull]. Etcd calls accepted, unless that is nil, when the machine has taken
+// the TCP connection.
+func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*EtcdConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, etcdWait)
 	defer cancel()
 	raw, err := a.dial(ctx, "tcp", addr.String())
 	if err != nil {
 		return nil, fmt.Errorf("connect to the member at %s: %w", addr, classify(err))
+	}
+	if accepted != nil {
+		accepted()
 	}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	conf := a.cfg.TLS.Clone()

@@ -36,7 +36,7 @@ func TestGreeting(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer r.Close()
-			c, err := asker(t, "acme", id.client, nil).Etcd(t.Context(), l.Addr().(*net.TCPAddr).AddrPort())
+			c, err := asker(t, "acme", id.client, nil).Etcd(t.Context(), l.Addr().(*net.TCPAddr).AddrPort(), nil)
 			if !errors.Is(err, tt.err) {
 				t.Fatalf("got %v, want %v", err, tt.err)
 			}

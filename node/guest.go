@@ -86,7 +86,7 @@ func (n *Node) beServed(ctx context.Context) {
 				old.Close()
 			})
 		}
-		if _, since, _ := w.served(); n.cfg.Client && up != nil && !since.IsZero() && time.Since(since) >= guestTick && time.Since(hurried) >= leaderWait {
+		if n.cfg.Client && up != nil && w.stranded() && time.Since(hurried) >= leaderWait {
 			hurried = time.Now()
 			n.cluster().driver.Hurry() // its list of members may be old, and the next round ten seconds away
 		}

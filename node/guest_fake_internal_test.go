@@ -24,12 +24,14 @@ type fakeMembers struct {
 	members []fakeMember
 	told    []int // who is on the list
 	asked   int   // questions by the cluster RPC
+	dialed  int   // connections for etcd
 }
 
 type fakeMember struct {
 	cluster uint64
 	leader  uint64 // as it knows it; without one it does not speak
 	hangs   bool
+	busy    time.Duration // between the connection and the greeting
 	err     error
 }
 
@@ -69,7 +71,13 @@ func (f *fakeMembers) reach(ctx context.Context, addr netip.AddrPort) (m fakeMem
 	return m, nil
 }
 
-func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort) (*bootstrap.EtcdConn, error) {
+func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
+	var busy time.Duration
+	f.change(func() { f.dialed++; busy = f.at(addr).busy })
+	if busy > 0 && accepted != nil {
+		accepted()
+	}
+	wait.Sleep(ctx, busy)
 	m, err := f.reach(ctx, addr)
 	if err = cmp.Or(err, m.err); err != nil || m.leader == 0 {
 		return nil, cmp.Or(err, bootstrap.ErrUnreachable)

@@ -85,7 +85,7 @@ func (w *way) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, erro
 			}
 		}
 	})
-	c, err := w.connect(ctx, at, false)
+	c, err := w.connect(ctx, at, false, nil)
 	cancel()
 	doubt.Wait()
 

@@ -49,7 +49,7 @@ type way struct {
 // memberAsker is a [bootstrap.Asker].
 type memberAsker interface {
 	Ask(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error)
-	Etcd(context.Context, netip.AddrPort) (*bootstrap.EtcdConn, error)
+	Etcd(ctx context.Context, at netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error)
 }
 
 // seatedAt is a member with the cluster RPC address of its node.
@@ -62,7 +62,10 @@ type seatedAt struct {
 const (
 	avoidFor  = 10 * time.Second
 	nextAfter = 30 * time.Millisecond // of silence, after which the next member is tried too
-	fullPause = time.Second           // the minimum pause after a full member has refused: each try costs it a handshake
+	// busyAfter replaces nextAfter for a machine that has taken the connection. When a member dies, all its
+	// guests come at once. If each tried all members, the handshakes would take three times as long.
+	busyAfter = 750 * time.Millisecond
+	fullPause = time.Second // the minimum pause after a full member has refused: each try costs it a handshake
 	// otherAfter is how long this node must be unserved by its own cluster before it accepts a member
 	// of another cluster. It is longer than an election.
 	otherAfter = 3 * time.Second
@@ -138,8 +141,8 @@ func (w *way) find(ctx context.Context) (*bootstrap.EtcdConn, error) {
 }
 
 // connect makes one connection. It refuses a member of another cluster, unless anyCluster is set.
-func (w *way) connect(ctx context.Context, at netip.AddrPort, anyCluster bool) (*bootstrap.EtcdConn, error) {
-	c, err := w.asker.Etcd(ctx, at)
+func (w *way) connect(ctx context.Context, at netip.AddrPort, anyCluster bool, accepted func()) (*bootstrap.EtcdConn, error) {
+	c, err := w.asker.Etcd(ctx, at, accepted)
 	if err != nil {
 		return nil, err
 	}
@@ -190,7 +193,7 @@ func (w *way) Other(ctx context.Context) (net.Conn, error) {
 		// greeting.
 		own, cancel := context.WithTimeout(ctx, leaderWait)
 		defer cancel()
-		if c, err := w.connect(own, l.To, false); err == nil {
+		if c, err := w.connect(own, l.To, false, nil); err == nil {
 			c.Close()
 			return nil, errOtherCluster
 		}
@@ -210,10 +213,10 @@ func (w *way) Return(ctx context.Context, serves func(net.Conn) bool) {
 	if l == nil || len(first) == 0 || first[0] == l.To {
 		return
 	}
-	if c, err := w.connect(ctx, first[0], false); err != nil || !serves(c) {
+	if c, err := w.connect(ctx, first[0], false, nil); err != nil || !serves(c) {
 		return
 	}
-	if c, err := w.connect(ctx, first[0], false); err == nil { // in a race a nearer member might win again
+	if c, err := w.connect(ctx, first[0], false, nil); err == nil { // in a race a nearer member might win again
 		w.keep(c)
 		l.Close()
 	}
@@ -283,47 +286,64 @@ func (w *way) members() []netip.AddrPort {
 func (w *way) race(ctx context.Context, addrs []netip.AddrPort, anyCluster bool) (*bootstrap.EtcdConn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type got struct {
-		c   *bootstrap.EtcdConn
-		err error
-	}
-	results := make(chan got, len(addrs))
+	results := make(chan tried, len(addrs))
 	var errs []error
 	if len(addrs) == 0 {
 		return nil, errors.New("no member is known")
 	}
 	next, under := 0, 0
 	for {
+		accepted := make(chan struct{}, 1)
 		if next < len(addrs) {
 			at := addrs[next]
 			next, under = next+1, under+1
 			go func() {
-				c, err := w.connect(ctx, at, anyCluster)
-				results <- got{c, err}
+				c, err := w.connect(ctx, at, anyCluster, func() { accepted <- struct{}{} })
+				results <- tried{c, err}
 			}()
 		} else if under == 0 {
 			return nil, errors.Join(errs...)
 		}
-		var silent <-chan time.Time
-		if next < len(addrs) {
-			silent = time.After(nextAfter)
+		r, ended := awaitTry(results, accepted, next < len(addrs))
+		if !ended {
+			continue
 		}
+		if under--; r.err != nil {
+			errs = append(errs, r.err)
+			continue
+		}
+		go func() { // close the connections that lost the race
+			for range under {
+				if r := <-results; r.c != nil {
+					r.c.Close()
+				}
+			}
+		}()
+		return r.c, nil
+	}
+}
+
+// tried is how a try to connect has ended.
+type tried struct {
+	c   *bootstrap.EtcdConn
+	err error
+}
+
+// awaitTry waits until a try ends. If there are more members, it gives up when the next try is due.
+func awaitTry(results <-chan tried, accepted <-chan struct{}, more bool) (r tried, ended bool) {
+	if !more {
+		return <-results, true
+	}
+	silent := time.NewTimer(nextAfter)
+	defer silent.Stop()
+	for {
 		select {
 		case r := <-results:
-			under--
-			if r.err != nil {
-				errs = append(errs, r.err)
-				continue
-			}
-			go func() { // close the connections that lost the race
-				for range under {
-					if r := <-results; r.c != nil {
-						r.c.Close()
-					}
-				}
-			}()
-			return r.c, nil
-		case <-silent:
+			return r, true
+		case <-accepted:
+			silent.Reset(busyAfter)
+		case <-silent.C:
+			return r, false
 		}
 	}
 }
@@ -339,6 +359,16 @@ func (w *way) served() (at netip.AddrPort, since time.Time, why string) {
 		return at, w.lost, "none has answered yet"
 	}
 	return at, w.lost, strings.ReplaceAll(w.why.Error(), "\n", "; ")
+}
+
+// stranded reports whether the known members have all failed this node, or have been silent for long.
+func (w *way) stranded() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.serves != nil || w.lost.IsZero() {
+		return false
+	}
+	return time.Since(w.lost) >= leaderWait || w.why != nil && time.Since(w.lost) >= guestTick
 }
 
 // failed notes why no member serves this node.

@@ -207,3 +207,20 @@ func TestWaySparesSlowMembers(t *testing.T) {
 		})
 	})
 }
+
+// A busy member gets time for its handshake. A paused one takes the connection too, and is passed over later.
+func TestWayWaitsForBusyMember(t *testing.T) {
+	inWayTime(t, func(t *testing.T) {
+		w, f := newFakeWay()
+		first := w.members()[0]
+		f.at(first).busy = busyAfter / 2
+		if c := reached(t)(w.Dial(t.Context())); c.To != first || f.dialed != 1 {
+			t.Errorf("%v serves after %d connections, and the first choice is %v", c.To, f.dialed, first)
+		}
+		f.at(first).busy = time.Hour
+		began := time.Now()
+		if c := reached(t)(w.Dial(t.Context())); c.To == first || time.Since(began) != busyAfter {
+			t.Errorf("%v serves after %v", c.To, time.Since(began))
+		}
+	})
+}

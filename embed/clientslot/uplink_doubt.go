@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/quorate/quorate/internal/wait"
@@ -51,9 +52,13 @@ func (u *Uplink) compare(since time.Time) {
 	}
 	defer u.doubted.Store(false)
 	served := func() bool { return u.heard.Load() > int64(since.Sub(u.began)) }
+	far := u.far.ActiveConnection()
 	for time.Since(since) < noService {
+		if far.GetState() != connectivity.Ready {
+			return // no member serves yet, and Dial is already trying all of them
+		}
 		ctx, cancel := context.WithTimeout(u.life, noAnswer)
-		_, err := pb.NewMaintenanceClient(u.far.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+		_, err := pb.NewMaintenanceClient(far).Status(ctx, &pb.StatusRequest{})
 		cancel()
 		if served() || u.life.Err() != nil {
 			return

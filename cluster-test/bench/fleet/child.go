@@ -51,6 +51,8 @@ type child struct {
 	client bool
 	keys   []*recipes.Keys
 	writer *writer.Writer
+
+	profiling *os.File
 }
 
 // Child carries out orders until stdin ends. It is killed, so it closes nothing.
@@ -81,6 +83,8 @@ func (c *child) do(ctx context.Context, o order) (r result, err error) {
 		r.Status = c.nodes[0].Status()
 	case "used":
 		r.Took = figure.OwnProcessorTime()
+	case "profile":
+		err = c.profile(o.Name)
 	case "compare":
 		r.Pairs, err = compare(ctx, c.nodes[0], o)
 	case "write":

@@ -28,6 +28,8 @@ type cluster struct {
 	join    []string
 	members []*process
 
+	profiles string // a directory for them; empty for none
+
 	endpoints []string  // the voters' ports for stock clients, if they have any
 	tls       pki.Files // of these ports
 }
@@ -212,10 +214,19 @@ func (c *cluster) kill(ctx context.Context, victim *process, writers []*process)
 
 // busy is the processor time of all members during d, in percent of a core. It begins when what came
 // before has calmed down.
-func (c *cluster) busy(ctx context.Context, d time.Duration) (percent float64, err error) {
+func (c *cluster) busy(ctx context.Context, name string, d time.Duration) (percent float64, err error) {
+	wait.Sleep(ctx, d/3)
+	err = c.profiled(ctx, name, c.members, func() (err error) {
+		percent, err = c.used(ctx, d)
+		return err
+	})
+	return percent, err
+}
+
+func (c *cluster) used(ctx context.Context, d time.Duration) (percent float64, err error) {
 	var used [2]time.Duration
 	var at [2]time.Time
-	for i, pause := range []time.Duration{d / 3, d} {
+	for i, pause := range []time.Duration{0, d} {
 		if !wait.Sleep(ctx, pause) {
 			return 0, context.Cause(ctx)
 		}

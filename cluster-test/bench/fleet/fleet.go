@@ -17,7 +17,7 @@ import (
 
 // Bench has the flags of the bench.
 type Bench struct {
-	only            string
+	only, profiles  string
 	kills           int
 	gossip          bool
 	guests, clients int
@@ -27,6 +27,7 @@ type Bench struct {
 // Flags adds them to f.
 func (b *Bench) Flags(f *flag.FlagSet) {
 	f.StringVar(&b.only, "only", "", "only these `parts`, with commas: calls, deaths, cost, crowd")
+	f.StringVar(&b.profiles, "profile", "", "write profiles of the parts cost and crowd into this `directory`")
 	f.IntVar(&b.kills, "kills", 9, "how often the leader is killed, and the member that serves")
 	f.IntVar(&b.guests, "guests", 100, "nodes whose cost at the members is measured")
 	f.BoolVar(&b.gossip, "gossip", true, "these nodes take part in gossip; else they are clients")
@@ -58,7 +59,7 @@ func (b *Bench) Run(ctx context.Context, say func(format string, args ...any)) (
 	}
 	for _, p := range parts {
 		began, before := time.Now(), figure.Load()
-		got, err := p.measure(ctx, say)
+		got, err := p.measure(ctx, say, b.profiles)
 		if rows = append(rows, got...); err != nil {
 			return rows, fmt.Errorf("measure %s: %w", p.name, err)
 		}
@@ -67,7 +68,7 @@ func (b *Bench) Run(ctx context.Context, say func(format string, args ...any)) (
 	return rows, nil
 }
 
-func (p part) measure(ctx context.Context, say func(format string, args ...any)) ([]figure.Row, error) {
+func (p part) measure(ctx context.Context, say func(format string, args ...any), profiles string) ([]figure.Row, error) {
 	site, _, err := rig.NewSite()
 	if err != nil {
 		return nil, err
@@ -77,6 +78,7 @@ func (p part) measure(ctx context.Context, say func(format string, args ...any))
 	if err != nil {
 		return nil, err
 	}
+	c.profiles = profiles
 	return p.run(ctx, c)
 }
 
@@ -154,7 +156,7 @@ func (b *Bench) deaths(ctx context.Context, c *cluster) ([]figure.Row, error) {
 // cost is the processor time that guests add to that of idle members. The guests are in one
 // process.
 func (b *Bench) cost(ctx context.Context, c *cluster) ([]figure.Row, error) {
-	alone, err := c.busy(ctx, b.quiet)
+	alone, err := c.busy(ctx, "alone", b.quiet)
 	if err != nil {
 		return nil, err
 	}
@@ -166,14 +168,14 @@ func (b *Bench) cost(ctx context.Context, c *cluster) ([]figure.Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	idle, err := c.busy(ctx, b.quiet)
+	idle, err := c.busy(ctx, "idle", b.quiet)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := guests.ask(ctx, order{Do: "register"}); err != nil {
 		return nil, err
 	}
-	registered, err := c.busy(ctx, b.quiet)
+	registered, err := c.busy(ctx, "registered", b.quiet)
 	if err != nil {
 		return nil, err
 	}
@@ -216,9 +218,15 @@ func (b *Bench) crowd(ctx context.Context, c *cluster) (rows []figure.Row, err e
 		if who == "a follower" {
 			victim = c.members[slices.IndexFunc(c.members, func(m *process) bool { return m != victim })]
 		}
-		at := time.Now()
-		victim.Off()
-		took, err := all("read", at)
+		var at time.Time
+		var took float64
+		alive := append(slices.DeleteFunc(slices.Clone(c.members), func(m *process) bool { return m == victim }), clients)
+		err = c.profiled(ctx, "without-"+victim.name, alive, func() (err error) {
+			at = time.Now()
+			victim.Off()
+			took, err = all("read", at)
+			return err
+		})
 		if err != nil {
 			return rows, err
 		}
