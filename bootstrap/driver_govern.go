@@ -19,9 +19,9 @@ const (
 	idBits      = 44              // random bits between two raft IDs of one node: 2²⁰ IDs for a node's life
 )
 
-// reign is what the Driver knows of each member during one term as raft leader.
+// leadership is what the Driver knows of each member during one term as raft leader.
 // A new leader counts from zero.
-type reign struct {
+type leadership struct {
 	term      uint64
 	committed uint64 // when the last round began
 	counted   time.Time
@@ -30,7 +30,7 @@ type reign struct {
 	busy      bool           // a node is joining, or is about to
 }
 
-// standing counts a member's rounds during one reign.
+// standing counts a member's rounds during one leadership.
 type standing struct{ near, silent, late int }
 
 // leads returns the member's raft state, and whether the member leads now.
@@ -47,14 +47,14 @@ func (d *Driver) leads() (Raft, bool) {
 func (d *Driver) govern(heard []rules.Seen) {
 	r, leads := d.leads()
 	if !leads {
-		if d.reign != nil {
-			d.reign = nil
-			d.ruled.Store(nil)
+		if d.leadership != nil {
+			d.leadership = nil
+			d.governedList.Store(nil)
 		}
 		return
 	}
-	if d.reign == nil || d.reign.term != r.Term {
-		d.reign = &reign{term: r.Term, members: map[RaftID]*standing{}}
+	if d.leadership == nil || d.leadership.term != r.Term {
+		d.leadership = &leadership{term: r.Term, members: map[RaftID]*standing{}}
 	}
 	ctx, cancel := context.WithTimeout(d.ctx, changeWait)
 	defer cancel()
@@ -65,16 +65,16 @@ func (d *Driver) govern(heard []rules.Seen) {
 	}
 	v := d.view
 	v.Nodes = heard
-	d.reign.count(d.state, v, r, &l)
+	d.leadership.count(d.state, v, r, &l)
 	l.Resting = d.resters()
 	step, why := rules.Govern(d.state, v, l)
-	d.reign.why = why
-	d.reign.busy = step.Kind != rules.StepNone || d.reign.settling() || slices.ContainsFunc(l.List, func(e ListEntry) bool { return e.Learner && !e.Near && e.Silent == 0 })
+	d.leadership.why = why
+	d.leadership.busy = step.Kind != rules.StepNone || d.leadership.settling() || slices.ContainsFunc(l.List, func(e ListEntry) bool { return e.Learner && !e.Near && e.Silent == 0 })
 	list := slices.Clone(l.List)
 	for i := range list {
 		list[i].RPC = d.rpcOf(list[i].Node)
 	}
-	d.ruled.Store(&list)
+	d.governedList.Store(&list)
 	if step.Kind != rules.StepNone {
 		d.change(ctx, step)
 	}
@@ -94,7 +94,7 @@ func (d *Driver) rpcOf(node string) netip.AddrPort {
 
 // count updates each member's counters with one round, and copies them into the
 // list.
-func (r *reign) count(s State, v rules.View, raft Raft, l *Leading) {
+func (r *leadership) count(s State, v rules.View, raft Raft, l *Leading) {
 	voters, answered := 0, 0
 	for _, e := range l.List {
 		m := r.members[e.ID]
@@ -147,7 +147,7 @@ func (r *reign) count(s State, v rules.View, raft Raft, l *Leading) {
 
 // settling tells whether a member was near in only one round so far. After two such
 // rounds the list can show which members are safe to switch off.
-func (r *reign) settling() bool {
+func (r *leadership) settling() bool {
 	for _, m := range r.members {
 		if m.near == 1 {
 			return true

@@ -42,7 +42,7 @@ func marked(list, round []ListEntry) []ListEntry {
 // leader answers, it returns what the local member knows.
 func (d *Driver) members() ([]ListEntry, RaftID) {
 	if r, leads := d.leads(); leads {
-		if l := d.ruled.Load(); l != nil {
+		if l := d.governedList.Load(); l != nil {
 			return *l, r.ID
 		}
 		return r.List, r.ID

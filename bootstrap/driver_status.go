@@ -111,8 +111,8 @@ func (d *Driver) show() {
 	if p, ok := rules.OffList(d.state, d.view, s.List); ok {
 		s.Problems = append(s.Problems, p)
 	}
-	if d.reign != nil {
-		for _, r := range d.reign.why {
+	if d.leadership != nil {
+		for _, r := range d.leadership.why {
 			s.Problems = append(s.Problems, r.Problem())
 		}
 	}

@@ -96,7 +96,7 @@ func errBeside(others []string) error {
 
 // hasKeys reports whether the store has a key that would outlast the process, or cannot be read.
 func (n *Node) hasKeys(ctx context.Context) bool {
-	m, _ := n.host.current()
+	m, _ := n.runner.current()
 	if m == nil {
 		return true
 	}

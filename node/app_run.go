@@ -62,7 +62,7 @@ func (n *Node) startApps() error {
 	}
 	n.apps = all
 	if problems := all.keep(); len(problems) > 0 { // keep opens the ports
-		n.swept.Store(&problems)
+		n.missingFiles.Store(&problems)
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ import (
 const callersTTL = 10 * time.Second
 
 func (n *Node) startCallers() (err error) {
-	n.callers, err = recipes.New(n.host.seat.Client(), recipes.Options{
+	n.callers, err = recipes.New(n.runner.slot.Client(), recipes.Options{
 		TTL: max(n.cfg.TTL, callersTTL), Owner: n.cfg.Name, CurrentNode: n.id, Machines: n.machines,
 		Logger: n.log, Missing: n.missing, Notify: n.notify,
 	})

@@ -32,7 +32,7 @@ func (n *Node) startClient() error {
 		return err
 	}
 	f := &cluster{asker: bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: n.cfg.Cluster, Gate: n.hook.Gate})}
-	f.way = &way{self: n.state.ID, asker: f.asker, list: n.seated, log: n.log}
+	f.way = &way{self: n.state.ID, asker: f.asker, list: n.knownMembers, log: n.log}
 	rpc := func(gossip []netip.AddrPort) []netip.AddrPort { return rpcAddrs(gossip, n.cfg.ports()) }
 	f.driver = bootstrap.StartSearchingClient(bootstrap.ClientConfig{
 		State: n.state, Cluster: n.cfg.Cluster, Ask: f.asker.Ask, Local: isLocal, Save: n.dir.SaveState, Logger: n.log,

@@ -67,7 +67,7 @@ func (n *Node) openFiles() (err error) {
 		Client: n.cfg.Client, TTL: n.cfg.TTL, Log: n.log,
 		Event: func(name, text string) { n.events.add(Event{Type: "files_changed", Name: name, Text: text}) },
 		Revision: func() (int64, bool) {
-			if m, _ := n.host.current(); m != nil {
+			if m, _ := n.runner.current(); m != nil {
 				return m.Revision(), true
 			}
 			return 0, false
@@ -104,7 +104,7 @@ func (n *Node) running() map[string]string {
 		return nil
 	}
 	addrs := map[string]string{}
-	for _, m := range n.seated() {
+	for _, m := range n.knownMembers() {
 		addrs[m.node] = m.rpc.String()
 	}
 	for _, x := range c.driver.Status().Nodes {

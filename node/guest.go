@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// A guest is a node without a member. The members of other nodes serve it: its seat holds a
+// A guest is a node without a member. The members of other nodes serve it: its slot holds a
 // [clientslot.Uplink] instead of a member. A node becomes a guest when the leader's node says that the
 // cluster has no place for it. It stays a guest until its own member serves.
 
@@ -28,7 +28,7 @@ const (
 // serveGuest lets another node use the member of this one, on a connection that the cluster RPC
 // has accepted.
 func (n *Node) serveGuest(c net.Conn) {
-	if m, _ := n.host.current(); m != nil {
+	if m, _ := n.runner.current(); m != nil {
 		m.ServeGuest(c, func(full bool) error { return bootstrap.Greet(c, m.Status().ClusterID, full) })
 	}
 }
@@ -42,16 +42,16 @@ func (n *Node) beServed(ctx context.Context) {
 	var waits time.Time // since when this node waits for a place
 	var hurried time.Time
 	for ctx.Err() == nil {
-		m, exchanged := n.host.current()
+		m, exchanged := n.runner.current()
 		rounds := n.cluster().driver.Changed()
-		ready := n.host.Ready()
+		ready := n.runner.Ready()
 		d := n.cluster().driver.Status()
 		if d.Plan != bootstrap.Join || m != nil {
 			waits = time.Time{}
 		} else if waits.IsZero() {
 			waits = time.Now()
 		}
-		if !n.guestSettled.Load() && d.Plan == bootstrap.Join && n.host.guest() && allNear(d.List, n.config().Voters) &&
+		if !n.guestSettled.Load() && d.Plan == bootstrap.Join && n.runner.guest() && allNear(d.List, n.config().Voters) &&
 			(n.cfg.Client || w.there(ctx, d.List)) { // a client has no disk that could replace a voter's
 			n.guestSettled.Store(true)
 		}
@@ -67,14 +67,14 @@ func (n *Node) beServed(ctx context.Context) {
 				break
 			}
 			up = u
-			n.host.lend(up, cutOff)
+			n.runner.lend(up, cutOff)
 			n.events.add(Event{Type: "served", Text: "the members of other nodes serve this one"})
 			n.loop.Go(func() { n.revokeInherited(ctx) })
 		case up != nil && (m != nil && closed(ready) && closed(m.Ready()) && !cutOff || m == nil && d.State.Left): // m.Ready: it answers on etcd.sock
-			n.host.lend(nil, false)
+			n.runner.lend(nil, false)
 			if m == nil {
-				n.door.yield()
-				n.door.free()
+				n.guestSocket.yield()
+				n.guestSocket.free()
 			}
 			old := up
 			up = nil
@@ -91,7 +91,7 @@ func (n *Node) beServed(ctx context.Context) {
 			n.cluster().driver.Hurry() // its list of members may be old, and the next round ten seconds away
 		}
 		if up != nil && m == nil {
-			n.door.open(n)
+			n.guestSocket.open(n)
 		}
 		if closed(ready) {
 			ready = nil
@@ -104,9 +104,9 @@ func (n *Node) beServed(ctx context.Context) {
 		case <-t.C:
 		}
 	}
-	n.door.yield()
+	n.guestSocket.yield()
 	if up != nil {
-		n.host.lend(nil, false) // first, so that no watch is resumed on the closed uplink
+		n.runner.lend(nil, false) // first, so that no watch is resumed on the closed uplink
 		up.Close()
 	}
 }
@@ -138,24 +138,24 @@ func (w *way) answers(ctx context.Context) bool {
 	return err == nil
 }
 
-// seated returns the members of this node's cluster whose address is known.
-func (n *Node) seated() []seatedAt {
+// knownMembers returns the members of this node's cluster whose address is known.
+func (n *Node) knownMembers() []memberAt {
 	c := n.cluster()
 	if c == nil {
 		return nil
 	}
 	d := c.driver.Status()
-	at := map[string]seatedAt{}
+	at := map[string]memberAt{}
 	for _, x := range d.Nodes {
 		if x.Founder.RPC.IsValid() {
-			at[x.ID] = seatedAt{node: x.ID, rpc: x.Founder.RPC}
+			at[x.ID] = memberAt{node: x.ID, rpc: x.Founder.RPC}
 		}
 	}
-	var l []seatedAt
+	var l []memberAt
 	for _, e := range d.List {
 		m, known := at[e.Node]
 		if e.RPC.IsValid() {
-			m, known = seatedAt{node: e.Node, rpc: e.RPC}, true
+			m, known = memberAt{node: e.Node, rpc: e.RPC}, true
 		}
 		m.raft = uint64(e.ID)
 		if known && e.Node != d.State.ID {
@@ -165,24 +165,24 @@ func (n *Node) seated() []seatedAt {
 	return l
 }
 
-// lend makes u serve this process instead of its own member. The own member gets the seat back
+// lend makes u serve this process instead of its own member. The own member gets the slot back
 // when u is nil, or when the member serves and is not cut off.
 func (h *memberRunner) lend(u *clientslot.Uplink, cutOff bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lent, h.cutOff = u, cutOff
-	h.seatOne()
+	h.fillSlot()
 }
 
-// seatOne puts the member or the uplink into the seat. The caller holds mu.
-func (h *memberRunner) seatOne() {
+// fillSlot puts the member or the uplink into the slot. The caller holds mu.
+func (h *memberRunner) fillSlot() {
 	switch {
 	case h.member != nil && (h.lent == nil || closed(h.ready) && !h.cutOff):
-		h.seat.Put(h.member)
+		h.slot.Put(h.member)
 	case h.lent != nil:
-		h.seat.PutUplink(h.lent)
+		h.slot.PutUplink(h.lent)
 	default:
-		h.seat.Clear()
+		h.slot.Clear()
 	}
 }
 

@@ -53,11 +53,11 @@ func (f *fakeMembers) change(do func()) {
 
 func (f *fakeMembers) at(addr netip.AddrPort) *fakeMember { return &f.members[addr.Addr().As4()[3]] }
 
-func (f *fakeMembers) list() (l []seatedAt) {
+func (f *fakeMembers) list() (l []memberAt) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, i := range f.told {
-		l = append(l, seatedAt{node: fmt.Sprint("n", i), rpc: fakeAddr(i), raft: uint64(i + 1)})
+		l = append(l, memberAt{node: fmt.Sprint("n", i), rpc: fakeAddr(i), raft: uint64(i + 1)})
 	}
 	return l
 }

@@ -206,7 +206,7 @@ func (w *way) ask(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, err
 // once.
 func (w *way) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
 	var late <-chan time.Time
-	list := slices.DeleteFunc(w.known(), func(m seatedAt) bool { return w.isForeign(m.rpc) })
+	list := slices.DeleteFunc(w.known(), func(m memberAt) bool { return w.isForeign(m.rpc) })
 	answers := make(chan *bootstrap.Answer, len(list))
 	for _, m := range list {
 		go func() {
@@ -243,7 +243,7 @@ collect:
 		return at, false
 	}
 	for _, e := range best.List {
-		i := slices.IndexFunc(list, func(m seatedAt) bool { return e.ID == best.Leader && m.node == e.Node })
+		i := slices.IndexFunc(list, func(m memberAt) bool { return e.ID == best.Leader && m.node == e.Node })
 		if i >= 0 {
 			return list[i].rpc, true
 		}

@@ -6,16 +6,16 @@ import (
 	"sync"
 )
 
-// door is etcd.sock on a node without a member. A member opens that socket itself.
-type door struct {
+// guestSocket is etcd.sock on a node without a member. A member opens that socket itself.
+type guestSocket struct {
 	mu    sync.Mutex
 	stop  func()      // nil while it is closed
 	file  fs.FileInfo // of the socket
 	taken bool        // by a member, which runs, starts or ends
 }
 
-// open serves etcd.sock through the seat, unless a member has the socket.
-func (d *door) open(n *Node) {
+// open serves etcd.sock through the slot, unless a member has the socket.
+func (d *guestSocket) open(n *Node) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.taken {
@@ -35,11 +35,11 @@ func (d *door) open(n *Node) {
 		return
 	}
 	d.file, _ = os.Lstat(n.etcdSocket)
-	d.stop = n.host.seat.Serve(l)
+	d.stop = n.runner.slot.Serve(l)
 }
 
 // yield closes the socket, for a member that is about to open it.
-func (d *door) yield() {
+func (d *guestSocket) yield() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.taken = true
@@ -50,7 +50,7 @@ func (d *door) yield() {
 }
 
 // free lets open use the socket again after the member has ended.
-func (d *door) free() {
+func (d *guestSocket) free() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.taken = false

@@ -24,7 +24,7 @@ type guestFacts struct {
 }
 
 func (n *Node) guestFacts(c *cluster, d *bootstrap.DriverStatus) guestFacts {
-	if !n.host.guest() && !d.Guest {
+	if !n.runner.guest() && !d.Guest {
 		return guestFacts{}
 	}
 	return c.way.facts()

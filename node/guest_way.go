@@ -24,7 +24,7 @@ import (
 type way struct {
 	self  string // this node's ID
 	asker memberAsker
-	list  func() []seatedAt // the members of the cluster
+	list  func() []memberAt // the members of the cluster
 	log   *slog.Logger
 
 	looking atomic.Bool // a search for the leader is running
@@ -40,7 +40,7 @@ type way struct {
 	lost     time.Time                    // since when no member serves this node
 	why      error                        // why no member serves it
 	refusal  leadRefusal                  // the leader's last refusal
-	last     []seatedAt                   // the last known list of members
+	last     []memberAt                   // the last known list of members
 	avoid    map[netip.AddrPort]time.Time // members that did not answer, and until when they are tried last
 	asking   map[netip.AddrPort]*question
 	foreign  map[netip.AddrPort]time.Time // members of another cluster, and until when that counts
@@ -52,8 +52,8 @@ type memberAsker interface {
 	Etcd(ctx context.Context, at netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error)
 }
 
-// seatedAt is a member with the cluster RPC address of its node.
-type seatedAt struct {
+// memberAt is a member with the cluster RPC address of its node.
+type memberAt struct {
 	node string
 	rpc  netip.AddrPort
 	raft uint64 // its raft ID; 0 if that is not known
@@ -240,12 +240,12 @@ func (w *way) Leave() {
 // known returns the members of the cluster. While no leader supplies a list, it returns the
 // previous members: the next leader is among them. A list that lacks the member that served last
 // may belong to another cluster. In that case the previous members are returned too.
-func (w *way) known() []seatedAt {
+func (w *way) known() []memberAt {
 	list := w.list()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	has := func(l []seatedAt, at netip.AddrPort) bool {
-		return slices.ContainsFunc(l, func(m seatedAt) bool { return m.rpc == at })
+	has := func(l []memberAt, at netip.AddrPort) bool {
+		return slices.ContainsFunc(l, func(m memberAt) bool { return m.rpc == at })
 	}
 	if len(list) > 0 && (!w.servedAt.IsValid() || has(list, w.servedAt)) {
 		w.last = list
@@ -263,11 +263,11 @@ func (w *way) known() []seatedAt {
 // order, which spreads the guests over the members.
 func (w *way) members() []netip.AddrPort {
 	list := w.known()
-	rank := func(m seatedAt) string {
+	rank := func(m memberAt) string {
 		h := sha256.Sum256([]byte(w.self + m.node))
 		return string(h[:])
 	}
-	slices.SortFunc(list, func(a, b seatedAt) int { return strings.Compare(rank(a), rank(b)) })
+	slices.SortFunc(list, func(a, b memberAt) int { return strings.Compare(rank(a), rank(b)) })
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var addrs, last []netip.AddrPort

@@ -16,8 +16,8 @@ import (
 // After the death of a leader nobody tells for a moment who the members are. A guest finds the next
 // one among those that it knew.
 func TestWayBetweenLeaders(t *testing.T) {
-	told := []seatedAt{{node: "a", rpc: netip.MustParseAddrPort("10.0.0.1:4781")}, {node: "b", rpc: netip.MustParseAddrPort("10.0.0.2:4781")}}
-	w := &way{self: "guest", list: func() []seatedAt { return told }}
+	told := []memberAt{{node: "a", rpc: netip.MustParseAddrPort("10.0.0.1:4781")}, {node: "b", rpc: netip.MustParseAddrPort("10.0.0.2:4781")}}
+	w := &way{self: "guest", list: func() []memberAt { return told }}
 	if n := len(w.members()); n != 2 {
 		t.Fatalf("it knows %d members", n)
 	}
@@ -25,7 +25,7 @@ func TestWayBetweenLeaders(t *testing.T) {
 	if n := len(w.members()); n != 2 {
 		t.Errorf("without a leader it knows %d members", n)
 	}
-	told = []seatedAt{{node: "c", rpc: netip.MustParseAddrPort("10.0.0.3:4781")}}
+	told = []memberAt{{node: "c", rpc: netip.MustParseAddrPort("10.0.0.3:4781")}}
 	if m := w.members(); len(m) != 1 || m[0] != told[0].rpc {
 		t.Errorf("the next leader tells %v, and it knows %v", told, m)
 	}

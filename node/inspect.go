@@ -79,7 +79,7 @@ func (in *Inspection) look(cfg Config) error {
 		return in.ask(cfg)
 	}
 	if err != nil {
-		return withCure(cfg, dir, err)
+		return withAdvice(cfg, dir, err)
 	}
 	_, err = checkState(cfg, dir, &state)
 	return err
@@ -104,5 +104,5 @@ func (in *Inspection) ask(cfg Config) error {
 		return datadir.Refuse("the node that uses "+cfg.DataDir+" does not answer", err.Error(), "wait until it runs, or stop it: peer wait-ready", err)
 	}
 	in.Etcd = status.StorageVersion
-	return withCure(cfg, cfg.dataDir(), memberdir.CheckVersion(in.Etcd))
+	return withAdvice(cfg, cfg.dataDir(), memberdir.CheckVersion(in.Etcd))
 }

@@ -47,7 +47,7 @@ func (n *Node) part(ctx context.Context) error {
 
 // lastVoter refuses to leave if the member list has no other member.
 func (n *Node) lastVoter() error {
-	if len(n.host.Raft().List) == 1 {
+	if len(n.runner.Raft().List) == 1 {
 		return errors.New("it is the only member")
 	}
 	return nil

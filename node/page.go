@@ -109,7 +109,7 @@ func (n *Node) eventsOnPage(now time.Time) (s page.Section, last string) {
 
 // memberClient is the client of the member that serves this node, nil while there is none.
 func (n *Node) memberClient() *clientv3.Client {
-	if m, _ := n.host.current(); m == nil && !n.host.guest() {
+	if m, _ := n.runner.current(); m == nil && !n.runner.guest() {
 		return nil
 	}
 	return n.Etcd()

@@ -166,7 +166,7 @@ func (n *Node) standing() standing {
 	if !s.member {
 		return s
 	}
-	m, _ := n.host.current()
+	m, _ := n.runner.current()
 	s.votes = true
 	for _, x := range n.Status().Members {
 		switch {

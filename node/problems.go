@@ -40,7 +40,7 @@ func diagnose(f facts) []Problem {
 		add(p)
 	}
 	if f.phase != Stopped {
-		ps = append(ps, f.swept...)
+		ps = append(ps, f.missingFiles...)
 		ps = append(ps, f.files...)
 	}
 	if f.holders != nil && f.phase != Stopped {

@@ -13,18 +13,18 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// turnout says which voters answered the cluster RPC.
-type turnout struct {
+// votersPresent says which voters answered the cluster RPC.
+type votersPresent struct {
 	voters  int
 	present int      // including this node
 	absent  []string // names, for people
 	cutOff  []string // present voters that raft's leader does not reach
 }
 
-func (t turnout) majority() bool { return t.present > t.voters/2 }
+func (t votersPresent) majority() bool { return t.present > t.voters/2 }
 
 // more says, for people, how many further failures the cluster survives.
-func (t turnout) more() string {
+func (t votersPresent) more() string {
 	switch spare := t.present - len(t.cutOff) - (t.voters/2 + 1); {
 	case spare <= 0:
 		return "no further failure"
@@ -35,10 +35,10 @@ func (t turnout) more() string {
 	}
 }
 
-// turnout counts the voters on etcd's list. A node that answers the cluster RPC
+// votersPresent counts the voters on etcd's list. A node that answers the cluster RPC
 // is counted as present, though its raft may not get through.
-func (f facts) turnout() turnout {
-	var t turnout
+func (f facts) votersPresent() votersPresent {
+	var t votersPresent
 	for _, m := range f.list {
 		if m.Learner {
 			continue
@@ -115,7 +115,7 @@ func (f facts) noQuorum() (Problem, bool) {
 	if !f.running || f.phase == Stopped || f.phase == Blocked {
 		return Problem{}, false
 	}
-	t := f.turnout()
+	t := f.votersPresent()
 	if f.member.Leader != 0 {
 		return f.inDoubt(t)
 	}
@@ -138,7 +138,7 @@ func (f facts) noQuorum() (Problem, bool) {
 // inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader
 // without a majority steps down within an election time-out. If the leader stays, raft works, and
 // only the cluster RPC is blocked.
-func (f facts) inDoubt(t turnout) (Problem, bool) {
+func (f facts) inDoubt(t votersPresent) (Problem, bool) {
 	if t.majority() || len(t.absent) == 0 || !f.askedSince(f.led) {
 		return Problem{}, false
 	}
@@ -167,7 +167,7 @@ func (f facts) missingMembers() (ps []Problem) {
 	if !f.running || f.phase == Stopped || f.phase == Blocked || f.member.Leader == 0 || f.driver == nil || f.driver.Asked.IsZero() {
 		return nil
 	}
-	t := f.turnout()
+	t := f.votersPresent()
 	if !t.majority() {
 		return nil // noQuorum names them
 	}
@@ -216,7 +216,7 @@ func (f facts) voterCutOff() (Problem, bool) {
 	if !f.running || f.phase == Stopped || f.phase == Blocked || f.member.Leader == 0 {
 		return Problem{}, false
 	}
-	t := f.turnout()
+	t := f.votersPresent()
 	if len(t.cutOff) == 0 {
 		return Problem{}, false
 	}
@@ -230,7 +230,7 @@ func (n *Node) missing() string { return n.facts().missing() }
 
 func (f facts) missing() string {
 	if f.running {
-		t := f.turnout()
+		t := f.votersPresent()
 		if len(t.absent) == 0 {
 			return fmt.Sprintf("this member knows no raft leader among %d voters", t.voters)
 		}

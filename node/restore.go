@@ -72,7 +72,7 @@ func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions)
 		return did, err
 	}
 	defer end()
-	m, _ := n.host.current()
+	m, _ := n.runner.current()
 	if len(n.config().Join) > 0 {
 		return did, &Error{Problem: Problem{Code: "restore-cluster", What: "nothing was restored", Why: "this node was paired meanwhile", Do: "run the command again"}, Err: ErrSnapshot}
 	}
@@ -123,7 +123,7 @@ func lostSince(was, now int64) int64 {
 // exchange stops the member, and starts it on the new data, or, after a failure, on the old.
 func (n *Node) exchange(r *restoring, did *Restored) error {
 	ctx := context.WithoutCancel(n.life)
-	if died, err := n.host.stop(ctx); died || err != nil {
+	if died, err := n.runner.stop(ctx); died || err != nil {
 		return errors.Join(fmt.Errorf("restore: %w", err), r.dir.DiscardNext())
 	}
 	state := n.state
@@ -145,7 +145,7 @@ func (n *Node) exchange(r *restoring, did *Restored) error {
 		return ierr
 	}
 	if n.life.Err() != nil { // nothing else would stop the new member
-		return errors.Join(ErrClosed, n.host.Stop(ctx))
+		return errors.Join(ErrClosed, n.runner.Stop(ctx))
 	}
 	n.awaitService()
 	return err
@@ -264,7 +264,7 @@ func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err erro
 		return s, false, err
 	case s.Pledge != nil || s.Home != (bootstrap.Hash{}):
 		return s, false, &Error{Problem: Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is one of several", Why: "the others have its data, and would go on with theirs",
-			Do: "start it, and run the command without --data-dir; if its data is lost: " + cureOfSeveral(datadir.Dir{Path: dir.Path, WAL: s.WALDir})}, Err: ErrSnapshot}
+			Do: "start it, and run the command without --data-dir; if its data is lost: " + adviceInCluster(datadir.Dir{Path: dir.Path, WAL: s.WALDir})}, Err: ErrSnapshot}
 	}
 	return s, false, nil
 }

@@ -25,7 +25,7 @@ const spared = "locks, elections, queues, topics, schedules, services, files, ap
 
 // restoreCluster is Restore by one transaction. It is the only way on a node that is one of several.
 func (n *Node) restoreCluster(ctx context.Context, from string, o RestoreOptions) (did Restored, err error) {
-	m, _ := n.host.current()
+	m, _ := n.runner.current()
 	if m == nil {
 		return did, n.snapshots.noData("restore", "peer snapshot restore")
 	}

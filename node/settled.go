@@ -36,7 +36,7 @@ func (n *Node) Settled(ctx context.Context) error {
 		return err
 	}
 	for pause := settleFirst; ; {
-		m, exchanged := n.host.current()
+		m, exchanged := n.runner.current()
 		if m != nil && n.settled.Load() == m || n.guestSettled.Load() {
 			return nil
 		}
@@ -86,7 +86,7 @@ func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 	switch {
 	case self < 0:
 		return false
-	case !list[self].Learner && !n.host.empty.Load():
+	case !list[self].Learner && !n.runner.empty.Load():
 		return true
 	}
 	r, err := m.Client().Get(ctx, votersKey)
@@ -115,7 +115,7 @@ func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 // unsettled says, for errors, why the next machine must wait.
 func (n *Node) unsettled() string {
 	f := n.facts()
-	if t := f.turnout(); len(t.absent) > 0 {
+	if t := f.votersPresent(); len(t.absent) > 0 {
 		return fmt.Sprintf("%d of %d voters are there; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
 	}
 	for _, x := range f.list {

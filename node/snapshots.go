@@ -156,7 +156,7 @@ func (s *snapshots) takeBy(ctx context.Context, saved bool, save saver) (in Snap
 
 // write writes a snapshot under a temporary name.
 func (s *snapshots) write(ctx context.Context, save saver) (tmp string, facts memberdir.SnapshotFacts, err error) {
-	m, _ := s.n.host.current()
+	m, _ := s.n.runner.current()
 	if m == nil {
 		return "", facts, s.noData("take a snapshot of", "peer snapshot save")
 	}
@@ -176,7 +176,7 @@ func (s *snapshots) write(ctx context.Context, save saver) (tmp string, facts me
 // leaves nothing behind.
 func (s *snapshots) send(ctx context.Context, w io.Writer) error {
 	f, err := s.unnamed(ctx)
-	if m, _ := s.n.host.current(); errors.Is(err, embed.ErrNoSpace) && m != nil {
+	if m, _ := s.n.runner.current(); errors.Is(err, embed.ErrNoSpace) && m != nil {
 		return m.SendSnapshot(ctx, w)
 	}
 	if err != nil {

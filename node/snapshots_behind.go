@@ -20,8 +20,8 @@ const (
 //
 // If no member answers, catchUp returns nil: this member's data may be the only data left.
 func (s *snapshots) catchUp(ctx context.Context) error {
-	m, _ := s.n.host.current()
-	seen := s.n.host.seat.RemoteRevision()
+	m, _ := s.n.runner.current()
+	seen := s.n.runner.slot.RemoteRevision()
 	if m == nil || m.Revision() >= seen || hasMajority(ctx, m.Client(), catchUpWait) || m.Revision() >= seen {
 		return nil
 	}

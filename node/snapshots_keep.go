@@ -31,7 +31,7 @@ func (s *snapshots) keep(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		m, _ := s.n.host.current()
+		m, _ := s.n.runner.current()
 		if m == nil {
 			continue
 		}

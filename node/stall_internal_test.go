@@ -29,7 +29,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, _ := n.host.current()
+	m, _ := n.runner.current()
 	reader := m.Server().Backend().Snapshot() // for which a rewriting waits, with all locks
 	rewritten := make(chan struct{})
 	go func() { defer close(rewritten); m.Server().Defragment() }()

@@ -31,7 +31,7 @@ func readState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 	case errors.Is(err, fs.ErrPermission): // another user has run this node, root perhaps
 		return s, false, datadir.Refuse("the state file cannot be read", err.Error(), problem.Writable(dir.Path, err), err)
 	case !errors.Is(err, fs.ErrNotExist):
-		return s, false, withCure(cfg, dir, err)
+		return s, false, withAdvice(cfg, dir, err)
 	}
 	if dir.HasMember() {
 		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which says whose data it is, is gone", recovery(cfg, dir), nil)
@@ -90,7 +90,7 @@ func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 // noteSingle notes in the state file that the data belongs to a single node, so that no later start
 // mistakes it for something else.
 func (n *Node) noteSingle() error {
-	cluster, member := n.host.IDs()
+	cluster, member := n.runner.IDs()
 	if s := &n.state; s.Started && s.Member && s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == n.cfg.WALDir {
 		return nil
 	}

@@ -28,7 +28,7 @@ func TestWishes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l, err := n.host.Lead(t.Context())
+		l, err := n.runner.Lead(t.Context())
 		if err != nil || l.Paused != paused || l.Voters != 5 || len(l.Gone) != 1 || l.Gone[0] != "0123456789abcdef" || len(l.List) != 1 || l.Quota == 0 {
 			t.Errorf("paused %v: %+v, %v", paused, l, err)
 		}

@@ -72,8 +72,8 @@ func (g *Gossip) called(packet []byte) bool {
 	return true
 }
 
-// astray tells whether this node has data and sees no majority of the join list.
-func (g *Gossip) astray() bool {
+// lostNodes tells whether this node has data and sees no majority of the join list.
+func (g *Gossip) lostNodes() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	there := 1

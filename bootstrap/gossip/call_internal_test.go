@@ -47,7 +47,7 @@ func TestAstray(t *testing.T) {
 		{"member", nil, true}, {"started", nil, true}, {"waiting", nil, false}, {"member", alive, false}, {"member", map[string]Peer{"b": {}}, true},
 	} {
 		g := &Gossip{cfg: Config{Seeds: make([]netip.AddrPort, 3)}, self: Peer{Phase: tt.phase}, peers: tt.peers}
-		if got := g.astray(); got != tt.want {
+		if got := g.lostNodes(); got != tt.want {
 			t.Errorf("%s that sees %v: %v", tt.phase, tt.peers, got)
 		}
 	}

@@ -97,7 +97,7 @@ func (g *Gossip) join() {
 		for _, a := range missing {
 			g.try(a)
 		}
-		if g.astray() {
+		if g.lostNodes() {
 			g.call()
 		}
 		pause := wait + rand.N(wait)

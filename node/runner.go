@@ -19,7 +19,7 @@ import (
 // node Start does. mu guards the fields below it.
 type memberRunner struct {
 	n    *Node
-	seat *clientslot.Slot
+	slot *clientslot.Slot
 
 	tasks   sync.WaitGroup                   // each ends with its member
 	removed atomic.Bool                      // the last member ended because it was taken off the list
@@ -38,7 +38,7 @@ type memberRunner struct {
 }
 
 func newMemberRunner(n *Node) *memberRunner {
-	return &memberRunner{n: n, seat: clientslot.New(), tried: make(chan struct{})}
+	return &memberRunner{n: n, slot: clientslot.New(), tried: make(chan struct{})}
 }
 
 // current returns the member, nil if none runs, and a channel that closes when
@@ -53,7 +53,7 @@ func (h *memberRunner) set(m *embed.Member, ready <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.member, h.ready = m, ready
-	h.seatOne()
+	h.fillSlot()
 	h.changed.Tell()
 }
 
@@ -105,11 +105,11 @@ func (h *memberRunner) try(start func() error) error {
 }
 
 func (h *memberRunner) run(ctx context.Context, c embed.Config) error {
-	h.n.door.yield()
+	h.n.guestSocket.yield()
 	m, err := embed.Start(ctx, c)
 	if err != nil {
-		h.n.door.free()
-		return h.n.withCure(err)
+		h.n.guestSocket.free()
+		return h.n.withAdvice(err)
 	}
 	if err := h.n.sockets.protect(h.n.etcdSocket); err != nil {
 		m.Stop(ctx)
@@ -169,7 +169,7 @@ func (h *memberRunner) stop(ctx context.Context) (died bool, err error) {
 	return false, nil
 }
 
-// take takes the member out of its seat, so that calls wait for the next one, and returns the
+// take takes the member out of its slot, so that calls wait for the next one, and returns the
 // member that is to end.
 func (h *memberRunner) take() *embed.Member {
 	h.mu.Lock()
@@ -186,7 +186,7 @@ func (h *memberRunner) take() *embed.Member {
 	return m
 }
 
-// lose takes m out of its seat, after m has ended because it was removed from the member list.
+// lose takes m out of its slot, after m has ended because it was removed from the member list.
 func (h *memberRunner) lose(m *embed.Member) {
 	if now, _ := h.current(); now == m {
 		h.removed.Store(true)
@@ -199,7 +199,7 @@ func (h *memberRunner) letGo() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.leaving = nil
-	h.n.door.free()
+	h.n.guestSocket.free()
 }
 
 // reset prepares for the first start after a renewal. The last member has ended.

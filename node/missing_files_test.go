@@ -12,7 +12,7 @@ import (
 
 // A second unit with the same RuntimeDirectory= ended, or somebody tidied up /run: the node
 // must not run on where nobody reaches it.
-func TestSweptSocketsComeBack(t *testing.T) {
+func TestRemovedSocketsComeBack(t *testing.T) {
 	t.Parallel()
 	run := filepath.Join(shortDir(t), "run")
 	n := start(t, node.Config{Socket: filepath.Join(run, "peer.sock")})
@@ -39,7 +39,7 @@ func TestSweptSocketsComeBack(t *testing.T) {
 }
 
 // Where the socket cannot be made again, the node says that nobody reaches it.
-func TestSweptSocketIsTold(t *testing.T) {
+func TestRemovedSocketIsTold(t *testing.T) {
 	t.Parallel()
 	run := filepath.Join(shortDir(t), "run")
 	n := start(t, node.Config{Socket: filepath.Join(run, "peer.sock")})

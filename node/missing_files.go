@@ -15,15 +15,15 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// sweptPeriod is how often a node checks that its files are still where other
+// filesPeriod is how often a node checks that its files are still where other
 // processes, and its next start, expect them.
-const sweptPeriod = time.Second
+const filesPeriod = time.Second
 
 // watchFiles notices when somebody removes the files of the running node. It opens removed sockets
 // again, and reports removed data as a problem. It runs on its own goroutine, since a hung disk
 // would block it.
 func (n *Node) watchFiles(ctx context.Context) {
-	t := time.NewTicker(sweptPeriod)
+	t := time.NewTicker(filesPeriod)
 	defer t.Stop()
 	for {
 		select {
@@ -41,7 +41,7 @@ func (n *Node) watchFiles(ctx context.Context) {
 				ps = append(ps, *p)
 			}
 			ps = append(ps, n.apps.keep()...)
-			n.swept.Store(&ps)
+			n.missingFiles.Store(&ps)
 		}
 	}
 }
@@ -60,7 +60,7 @@ func (n *Node) keepSockets() *Problem {
 		l.Exchange(again)
 		n.tellReopened(n.sockets.control)
 	}
-	m, _ := n.host.current()
+	m, _ := n.runner.current()
 	if m == nil {
 		return nil
 	}
@@ -101,12 +101,12 @@ func (n *Node) lookForData() *Problem {
 	}
 	gone := n.dir.Path
 	if !errors.Is(err, dirlock.ErrGone) {
-		m, _ := n.host.current()
+		m, _ := n.runner.current()
 		if m == nil || m.Err() != nil {
 			return nil
 		}
 		gone = m.Misplaced()
-		if now, _ := n.host.current(); gone == "" || now != m { // the directory of a stopped member may have been renamed by this node
+		if now, _ := n.runner.current(); gone == "" || now != m { // the directory of a stopped member may have been renamed by this node
 			return nil
 		}
 	}

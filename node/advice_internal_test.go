@@ -13,7 +13,7 @@ import (
 )
 
 // What to do about lost data depends on what the member does not know.
-func TestCure(t *testing.T) {
+func TestAdvice(t *testing.T) {
 	lost := &Error{Problem: Problem{Code: "data-damaged", Do: "check the disk; move it aside and restore a snapshot"}, Err: embed.ErrDamaged}
 	for _, tt := range []struct {
 		cfg  Config
@@ -25,9 +25,9 @@ func TestCure(t *testing.T) {
 			"the node comes back as a new one and gets a copy of the data; do so on one node at a time"},
 	} {
 		n := &Node{cfg: tt.cfg, dir: datadir.Dir{Path: "/a b", WAL: tt.cfg.WALDir}, state: bootstrap.State{ID: "0123456789abcdef", Ports: bootstrap.Ports{Raft: 7}}}
-		n.host = &memberRunner{n: n}
+		n.runner = &memberRunner{n: n}
 		var got *Error
-		if err := n.withCure(lost); !errors.As(err, &got) || !errors.Is(err, embed.ErrDamaged) || got.Do != tt.want {
+		if err := n.withAdvice(lost); !errors.As(err, &got) || !errors.Is(err, embed.ErrDamaged) || got.Do != tt.want {
 			t.Errorf("got\n%v\nwant\n%s", err, tt.want)
 		}
 	}

@@ -12,11 +12,11 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// withCure adds to an error the command that recovers the node's data: from a snapshot for a
+// withAdvice adds to an error the command that recovers the node's data: from a snapshot for a
 // single node, from the other nodes in a cluster. The member itself knows neither way.
-func (n *Node) withCure(err error) error { return withCure(*n.config(), n.dir, err) }
+func (n *Node) withAdvice(err error) error { return withAdvice(*n.config(), n.dir, err) }
 
-func withCure(cfg Config, dir datadir.Dir, err error) error {
+func withAdvice(cfg Config, dir datadir.Dir, err error) error {
 	var e *Error
 	if !errors.As(err, &e) {
 		return err
@@ -53,13 +53,13 @@ func withRoom(dir string, err error) error {
 // recovery returns the command that recovers this node's data.
 func recovery(cfg Config, dir datadir.Dir) string {
 	if len(cfg.Join) > 0 {
-		return cureOfSeveral(dir)
+		return adviceInCluster(dir)
 	}
 	return recoveryOfOne(dir)
 }
 
-// cureOfSeveral returns the advice for a node of a cluster, where other nodes have the data.
-func cureOfSeveral(dir datadir.Dir) string {
+// adviceInCluster returns the advice for a node of a cluster, where other nodes have the data.
+func adviceInCluster(dir datadir.Dir) string {
 	return resetCommand(dir) + " and start it again: " + problem.AsNew
 }
 
