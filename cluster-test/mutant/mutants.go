@@ -163,26 +163,28 @@ func readList(root, path string) ([]mutant, error) {
 }
 
 // all runs the mutants in their order, n at once, and begins none once begin has
-// ended. The unchanged tests of a package are built once, by the first mutant that needs them.
+// ended. The unchanged tests of a package are built once, and each runs once, for the first mutant
+// that needs it.
 func all(ctx, begin context.Context, r runner, ms []mutant, n int) []outcome {
-	type built struct {
-		once sync.Once
-		bin  string
-		err  error
-	}
-	bins := map[string]*built{}
+	built := map[string]func() (bin string, err error){}
+	sound := map[string]func() (time.Duration, error){}
 	for i, m := range ms {
-		if bins[m.Package] == nil {
-			bins[m.Package] = &built{bin: filepath.Join(r.tmp, fmt.Sprintf("sound%d.test", i))}
+		if built[m.Package] == nil {
+			bin := filepath.Join(r.tmp, fmt.Sprintf("sound%d.test", i))
+			built[m.Package] = sync.OnceValues(func() (string, error) { return bin, r.build(ctx, m.Package, "", bin) })
+		}
+		if sound[m.By] == nil {
+			sound[m.By] = sync.OnceValues(func() (time.Duration, error) {
+				bin, err := built[m.Package]()
+				if err != nil {
+					return 0, err
+				}
+				return r.sound(ctx, m, bin)
+			})
 		}
 	}
 	one := func(m mutant) outcome {
-		b := bins[m.Package]
-		b.once.Do(func() { b.err = r.build(ctx, m.Package, "", b.bin) })
-		if b.err != nil {
-			return outcome{mutant: m, verdict: broken, why: b.err.Error()}
-		}
-		usual, err := r.sound(ctx, m, b.bin)
+		usual, err := sound[m.By]()
 		if err != nil {
 			return outcome{mutant: m, verdict: broken, why: err.Error()}
 		}

@@ -72,7 +72,7 @@ func (r runner) run(ctx context.Context, m mutant, bin string, limit time.Durati
 	pattern := "^" + strings.ReplaceAll(m.Test, "/", "$/^") + "$"
 	ctx, cancel := context.WithTimeout(ctx, limit+10*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, bin, "-test.v", "-test.count=1", "-test.run", pattern, "-test.timeout", limit.String())
+	cmd := exec.CommandContext(ctx, bin, "-test.v", "-test.count=1", "-test.failfast", "-test.run", pattern, "-test.timeout", limit.String())
 	// The go command runs a package's tests in its directory; they read testdata.
 	cmd.Dir = filepath.Join(r.root, filepath.FromSlash(m.Package))
 	cmd.Env = append(os.Environ(), "QUORATE_TESTS=all") // the case that notices may be one that a quick run leaves out
