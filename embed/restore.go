@@ -64,7 +64,7 @@ func play(ctx context.Context, c Config, end uint64) error {
 		case <-time.After(time.Millisecond):
 		}
 		if time.Since(moved) > playMost {
-			return problem.Refuse(ErrFatal, "kept-unplayed", "the log of the kept data was not played to its end", fmt.Sprintf("it is played up to entry %d of %d, and nothing moved for %v", now, end, playMost),
+			return problem.Refuse(ErrFatal, "kept-unplayed", "the log of the old data directory was not replayed to its end", fmt.Sprintf("it is replayed up to entry %d of %d, and nothing moved for %v", now, end, playMost),
 				"see whether the disk and the processors are busy (iostat, top), then try again; if it stops at the same entry, restore a snapshot")
 		}
 	}

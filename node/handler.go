@@ -36,8 +36,8 @@ type HandlerOptions struct {
 	// up to 512 holds and waits at a time.
 	Hold bool
 
-	// Topics adds the topics and their messages, also to the page and to /metrics. With Write
-	// callers can also publish, and with Hold they can be named subscribers.
+	// Topics adds the topics and their messages, also to the page and to /metrics. If Write is set,
+	// callers can also publish. If Hold is set, they can subscribe under a name.
 	Topics bool
 }
 

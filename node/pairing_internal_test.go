@@ -265,3 +265,16 @@ func TestPairingRefused(t *testing.T) {
 		wantRefusal(t, err, "pair-config")
 	}
 }
+
+// Unpair does nothing for a single node, also for one that could never be paired.
+func TestUnpairTemporaryNode(t *testing.T) {
+	t.Parallel()
+	n, err := Start(patient(t), Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	if err := n.Unpair(patient(t)); err != nil {
+		t.Error(err)
+	}
+}

@@ -72,7 +72,7 @@ func (n *Node) readWanted(ctx context.Context, from string, did *Restored) (map[
 		return nil, err
 	}
 	if r.from.kept.Dir != "" {
-		return nil, &Error{Err: ErrSnapshot, Problem: Problem{Code: "restore-cluster", What: "a running cluster cannot restore kept data", Why: "it takes the keys of a snapshot file",
+		return nil, &Error{Err: ErrSnapshot, Problem: Problem{Code: "restore-cluster", What: "a running cluster can restore only a snapshot file", Why: "a name that begins with kept- is an old data directory",
 			Do: "name a snapshot; or " + withAllStopped}}
 	}
 	if did.From = r.from.info; at != 0 {

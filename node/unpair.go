@@ -30,6 +30,9 @@ const (
 //
 // The cluster's secret stays as it is. Change it if this machine is no longer trusted.
 func (n *Node) Unpair(ctx context.Context) error {
+	if n.temporary && len(n.cfg.Join) == 0 {
+		return nil // a single node that can never have been paired
+	}
 	end, err := n.beginPairing(ctx)
 	if err != nil {
 		return err
