@@ -2,11 +2,14 @@ package clientslot
 
 import (
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // The services of a slot's client. Each call goes to the slot's occupant, with
@@ -16,10 +19,25 @@ type slotKV struct{ slot *Slot }
 
 func (k *slotKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
 	read := func(m *occupant) (*pb.RangeResponse, error) { return m.calls.KV.Range(ctx, in, o...) }
-	if in.Serializable {
-		return forward(ctx, k.slot, read)
+	return reread(ctx, k.slot, in.Serializable, read)
+}
+
+// reread makes a read. If the member is removed from its cluster meanwhile, the process goes on
+// and empties the slot. The read then waits for the next occupant, as a later read would.
+func reread[T answer](ctx context.Context, s *Slot, serializable bool, read func(*occupant) (T, error)) (v T, err error) {
+	for {
+		if serializable {
+			v, err = forward(ctx, s, read)
+		} else {
+			v, err = noted(ctx, s, read)
+		}
+		if !errors.Is(err, failure.ErrRemoved) || s.life.Err() != nil {
+			return v, err
+		}
+		if !wait.Sleep(ctx, inprocess.FirstPause) {
+			return v, ctx.Err()
+		}
 	}
-	return noted(ctx, k.slot, read)
 }
 
 func (k *slotKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
@@ -43,8 +61,8 @@ func (k *slotKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o .
 
 func (k *slotKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
 	call := func(m *occupant) (*pb.TxnResponse, error) { return m.calls.KV.Txn(ctx, in, o...) }
-	if isSerializable(in) {
-		return forward(ctx, k.slot, call)
+	if inprocess.OnlyReads(in) {
+		return reread(ctx, k.slot, isSerializable(in), call)
 	}
 	return noted(ctx, k.slot, call)
 }

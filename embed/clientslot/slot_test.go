@@ -1,0 +1,53 @@
+package clientslot
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/embed/internal/inprocess"
+)
+
+// answering is a member that ends each transaction and each read with err.
+type answering struct {
+	pb.KVClient
+	err error
+}
+
+func (a answering) Calls() *inprocess.Calls { return &inprocess.Calls{KV: a, Endpoint: anyMember} }
+
+func (a answering) Range(context.Context, *pb.RangeRequest, ...grpc.CallOption) (*pb.RangeResponse, error) {
+	return &pb.RangeResponse{}, a.err
+}
+
+func (a answering) Txn(context.Context, *pb.TxnRequest, ...grpc.CallOption) (*pb.TxnResponse, error) {
+	return &pb.TxnResponse{}, a.err
+}
+
+// A read goes on with the next occupant. A write may have taken effect, so it is not repeated.
+func TestReadsOutliveRemovedMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New()
+		defer s.Close()
+		s.Put(answering{err: failure.ErrRemoved})
+		c, ctx := s.Client(), t.Context()
+		time.AfterFunc(time.Second, s.Clear)
+		time.AfterFunc(time.Minute, func() { s.Put(answering{}) })
+		if _, err := c.Txn(ctx).Then(clientv3.OpPut("k", "v")).Commit(); !errors.Is(err, failure.ErrRemoved) {
+			t.Errorf("the write ended with %v", err)
+		}
+		read := make(chan error, 2)
+		go func() { _, err := c.Get(ctx, "k"); read <- err }()
+		go func() { _, err := c.Txn(ctx).Then(clientv3.OpGet("k")).Commit(); read <- err }()
+		if err := errors.Join(<-read, <-read); err != nil {
+			t.Errorf("the reads ended with %v", err)
+		}
+	})
+}
