@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -102,8 +103,9 @@ func TestRestoreInACluster(t *testing.T) {
 	}
 
 	// The undo has the writer's last value before the transaction.
-	var at int64
-	if _, err := fmt.Sscan(did.Kept[strings.LastIndexByte(did.Kept, '@')+1:], &at); err != nil {
+	_, revision, _ := strings.Cut(did.Kept, "@")
+	at, err := strconv.ParseInt(revision, 10, 64)
+	if err != nil {
 		t.Fatalf("the undo is %q", did.Kept)
 	}
 	must(n.Restore(ctx, did.Kept))

@@ -84,8 +84,10 @@ func TestGossipPlaintext(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Shutdown()
-	if _, err := m.Join([]string{a.addr.String()}); err == nil {
-		t.Error("a node without a key joined")
+	for range 10 { // memberlist drops an exchange whose caller hangs up early, with or without a key
+		if _, err := m.Join([]string{a.addr.String()}); err == nil {
+			t.Error("a node without a key joined")
+		}
 	}
 	b := startGossip(t, gossipOptions{key: key, seeds: []netip.AddrPort{a.addr}})
 	a.until(t, "one with the key is there", func(p []gossip.Peer) bool {

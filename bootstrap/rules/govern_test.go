@@ -78,6 +78,7 @@ func TestGovern(t *testing.T) {
 		{"the file is nearly full", func(c *council) { c.applies('d'); c.l.Used, c.l.Quota = 90, 100 }, ""},
 		{"no number is in etcd yet", func(c *council) { c.applies('d'); c.l.Voters = 0 }, "voters 3"},
 		{"all say five", func(c *council) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, "voters 5"},
+		{"only the leader says three still", func(c *council) { c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, ""},
 		{"one says three still", func(c *council) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5 }, ""},
 
 		{"a copy, and a voter silent for 119 rounds", func(c *council) { c.silent(119); c.learner('d', true) }, ""},
