@@ -403,6 +403,11 @@ func TestFilesRoom(t *testing.T) {
 	if source.Counts().Sent > 0 {
 		t.Error("it has looked for room after the first byte")
 	}
+	large := m.claim("y", "")
+	if err := large.add(6*partSize, 0, 0); !errors.Is(err, filekeys.ErrNoRoom) {
+		t.Errorf("it promises more room than there is: %v", err)
+	}
+	large.end(false)
 	m.free.Store(freeBytes + 7*partSize)
 	other := m.claim("y", "")
 	must(t, other.add(2*partSize, 0, 0))
