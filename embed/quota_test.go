@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // What is refused for want of space is not there, also where the quota is reached
@@ -37,10 +38,12 @@ func TestQuotaRefuses(t *testing.T) {
 		})
 	})
 	t.Run("over the socket", func(t *testing.T) {
-		c := fast(t)
-		c.Socket, c.QuotaBytes = shortDir(t)+"/s", smallQuota/4
-		startReady(t, c)
-		writeUntilFull(t, dial(t, c.Socket))
+		for range extent.Of(5) { // on a busy machine the file may grow while no write is under way
+			c := fast(t)
+			c.Socket, c.QuotaBytes = shortDir(t)+"/s", smallQuota/4
+			startReady(t, c)
+			writeUntilFull(t, dial(t, c.Socket))
+		}
 	})
 }
 
