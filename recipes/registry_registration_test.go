@@ -192,10 +192,15 @@ func TestLateUpdate(t *testing.T) {
 		if err := r.Update(w.ctx, weigh(3)); err != nil {
 			t.Fatal(err)
 		}
+		revision := func() int64 { return must(c.Etcd().Get(w.ctx, "none")).Header.Revision }
+		before := revision()
 		close(late)
 		time.Sleep(time.Second)
 		if ws := w.weights(); len(ws) != 1 || ws[0] != "3" {
 			t.Errorf("weights %v", ws)
+		}
+		if writes := revision() - before; writes != 0 { // the registration would correct a wrong value at once
+			t.Errorf("the late update caused %d writes", writes)
 		}
 	})
 }
