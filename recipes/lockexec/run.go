@@ -126,7 +126,8 @@ func run(ctx context.Context, h lock, cmd *exec.Cmd, opts ...Options) (exit int,
 func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, doubted bool, err error) {
 	// The first call of Deadline may wait for the disk. A command that runs already would
 	// outlive its lock meanwhile.
-	if !time.Now().Before(h.Deadline()) {
+	deadline := h.Deadline()
+	if !time.Now().Before(deadline) {
 		return -1, false, fmt.Errorf("run %s: no time is left: the lease has ended, or its deadline is not known, because the disk does not answer or refuses writes: %w", cmd.Path, recipes.ErrLost)
 	}
 	g := group{grace: o.Grace, stopGrace: o.StopGrace, background: o.background}
@@ -137,6 +138,8 @@ func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, d
 		o.Unwatched(err)
 	}
 	defer g.dog.Stop()
+	// This process may be paused as soon as the command runs. The watchdog then finds it by its mark.
+	g.tell(situation{deadline: deadline})
 	ended, err := start(cmd)
 	if err != nil {
 		return -1, false, fmt.Errorf("run %s: %w", cmd.Path, err)

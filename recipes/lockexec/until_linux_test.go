@@ -1,0 +1,36 @@
+package lockexec
+
+import (
+	"errors"
+	"os/exec"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+// The caller stands still from the moment at which the command has started. Only the watchdog can end it.
+func TestPausedAtTheStart(t *testing.T) {
+	t.Parallel()
+	cmd := exec.Command("sleep", "600")
+	at := sync.OnceValue(func() time.Time { return time.Now().Add(time.Second) })
+	standStill := sync.OnceFunc(func() {
+		for end := time.Now().Add(time.Minute); syscall.Kill(cmd.Process.Pid, 0) == nil; time.Sleep(10 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Error("the command runs a minute after its deadline")
+				return
+			}
+		}
+	})
+	deadline := func() time.Time {
+		if cmd.Process != nil {
+			standStill()
+		}
+		return at()
+	}
+	if _, err := RunUntil(t.Context(), deadline, cmd, Options{Grace: 200 * time.Millisecond}); !errors.Is(err, recipes.ErrLost) {
+		t.Errorf("it ended with %v", err)
+	}
+}
