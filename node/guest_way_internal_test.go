@@ -224,3 +224,24 @@ func TestWayWaitsForBusyMember(t *testing.T) {
 		}
 	})
 }
+
+// A client asks all machines for the members only when the known ones have failed it, or stay silent.
+func TestWayStranded(t *testing.T) {
+	inWayTime(t, func(t *testing.T) {
+		w, _ := newFakeWay()
+		after := func(d time.Duration, want bool) {
+			t.Helper()
+			if time.Sleep(d); w.stranded() != want {
+				t.Errorf("stranded is %v", !want)
+			}
+		}
+		c := reached(t)(w.Dial(t.Context()))
+		after(time.Minute, false)
+		c.Close()
+		after(guestTick, false) // it is still connecting
+		after(leaderWait, true)
+		reached(t)(w.Dial(t.Context())).Close()
+		w.failed(bootstrap.ErrUnreachable)
+		after(guestTick, true)
+	})
+}
