@@ -18,9 +18,10 @@ import (
 // program.
 type line struct{ cmdline.Line }
 
-// here rewrites the commands in a text to their names in this program. The library's messages name
-// the commands of the peer binary, but a product may have mounted them elsewhere. flags are added
-// to commands that talk to a node, unless they have flags already.
+// here rewrites the commands that text mentions, so that the user can type them in this program.
+// Quorate's messages say "peer status", but a product may have mounted that command as "acme
+// cluster status". flags is added to each command that talks to a node, unless --socket already
+// follows that command.
 func (l line) here(text, flags string) string {
 	commands := Commands()
 	text = docPages.ReplaceAllStringFunc(text, installed)
@@ -47,7 +48,8 @@ var docPages = regexp.MustCompile(`\bdocs/[a-z-]+\.md\b`)
 // docDir is where the packages of peer install the documentation.
 var docDir = "/usr/share/doc/peer"
 
-// installed returns the page's path on this machine, or else its name in the repository.
+// installed returns the path of a documentation page on this machine. If the page is not installed,
+// it returns the page's name in the repository.
 func installed(page string) string {
 	path := filepath.Join(docDir, page)
 	if _, err := os.Stat(path); err != nil {
@@ -56,7 +58,8 @@ func installed(page string) string {
 	return path
 }
 
-// withAdvice rewrites the commands in an error's advice, so that they ask the node that was named.
+// withAdvice rewrites the commands in an error's advice. If the user gave --socket, these commands
+// get the same flag, so that they talk to the same node.
 func (l line) withAdvice(err error) error {
 	var p *problem.Error
 	if !errors.As(err, &p) {

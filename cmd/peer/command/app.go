@@ -103,7 +103,7 @@ func appsTable(w io.Writer, all []node.AppInfo) {
 	t.Flush()
 }
 
-// roundBytes is a size for people, rounded up.
+// roundBytes formats a size in KiB or MiB, rounded up.
 func roundBytes(n int64) string {
 	if n < 10<<20 && (n == 0 || n%(1<<20) != 0) {
 		return fmt.Sprintf("%d KiB", (n+1<<10-1)>>10)

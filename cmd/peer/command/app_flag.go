@@ -14,8 +14,9 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// With --app a command uses the socket of an application in place of the node's. Products do not get the
-// flag, since they may have one of that name; --socket does the same for them.
+// With --app, a command uses an application's socket instead of the node's socket. Products that
+// mount our commands do not get this flag, since they may have an --app of their own. Their users
+// can name the application's socket with --socket.
 
 const envApp = "PEER_APP"
 
@@ -54,7 +55,7 @@ func addAppFlag(c *cli.Command) {
 	}
 }
 
-// chosenApp is the application in which the command is to work, or "".
+// chosenApp returns the application that --app or PEER_APP selects, or "".
 func (c *call) chosenApp() string {
 	switch {
 	case cmdline.FlagOf(c.flags.Command.Flags, "app") == nil:
@@ -92,8 +93,8 @@ func absent(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// clientApps returns the applications for the node that a command with --config starts. That is only the
-// chosen application, with the quota from the file.
+// clientApps returns the applications for the client node that --config starts. The list has at
+// most one entry: the chosen application, with its quota from the configuration file.
 func (c *call) clientApps(inFile []node.App) []node.App {
 	a := node.App{Name: c.chosenApp()}
 	if !appName.MatchString(a.Name) {

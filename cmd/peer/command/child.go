@@ -15,22 +15,24 @@ import (
 // graceful is how long CMD has to end by itself after a TERM, while its lease is renewed.
 const graceful = 5 * time.Second
 
-// sameMoment is how far apart two processes may receive the same signal.
+// sameMoment is how long runJob waits for a signal after CMD has failed. A signal that is sent to
+// both processes may reach CMD first.
 const sameMoment = 300 * time.Millisecond
 
-// A job is one run of CMD for an item, a slot or a version. It has no terminal of its own. So Ctrl-C
-// ends this process, and this process ends the job.
+// A job is one run of CMD, for example for a queue item, a scheduled time or a version of a
+// setting. A job has no controlling terminal. So Ctrl-C reaches only this process, which then stops
+// the job.
 type job struct {
 	path     string
 	env      []string
 	stdin    io.Reader        // nil for none
-	deadline func() time.Time // until when this process holds the item or slot; nil for no limit
-	ttl      time.Duration    // of the lease, if there is a deadline
+	deadline func() time.Time // when this process's hold on the work expires; nil for no limit
+	ttl      time.Duration    // the lease's TTL, if there is a deadline
 }
 
 // runJob runs CMD. The error is nil if CMD exited with 0, and an *exec.ExitError if it failed by
-// itself. If ctx ended CMD, the error is ctx's cause. If the end of the lease did, the error wraps
-// recipes.ErrLost.
+// itself. If CMD was stopped because ctx ended, the error is ctx's cause. If CMD was stopped
+// because the lease was running out, the error wraps recipes.ErrLost.
 func (c *call) runJob(ctx context.Context, j job) error {
 	cmd := c.child(j.path)
 	cmd.Stdin, cmd.Env = j.stdin, append(cmd.Env, j.env...)

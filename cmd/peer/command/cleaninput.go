@@ -29,7 +29,7 @@ func trimmed(text string) string {
 	}
 }
 
-// unread matches what a shell would have replaced in the value, such as $HOME.
+// unread matches shell syntax that no shell has expanded, such as $HOME in a configuration value.
 var unread = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]*|\$[({][^)}]*[)}]?|\\[ '"()&$]`)
 
 // pathOf returns the path that the user meant by a text that no shell has expanded. It
@@ -68,7 +68,8 @@ func homeOf(name string) (string, error) {
 	return u.HomeDir, nil
 }
 
-// givenPath is pathOf for a flag. If a file has exactly the given name, that one is meant.
+// givenPath is like pathOf, for a path on the command line. But if a file named exactly text
+// exists, givenPath returns text unchanged.
 func givenPath(text string) string {
 	if _, err := os.Lstat(text); err == nil {
 		return text

@@ -16,10 +16,11 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// With --config a command of peer needs no daemon: it starts a client node in its own process, and
-// uses that node's sockets. Products do not get the flag, since they may have one of that name.
+// With --config, a command of peer needs no daemon: it starts a client node in its own process, and
+// uses that node's sockets. Products that mount our commands do not get this flag, since they may
+// have a --config of their own.
 
-// clientPatience is how long such a command looks for the cluster before it gives up.
+// clientPatience is how long a command with --config looks for the cluster before it gives up.
 const clientPatience = 10 * time.Second
 
 // withClientFlag gives --config to the commands that talk to a node. The flag is left out of their
@@ -68,7 +69,7 @@ func (c *call) asClient(run func() error) error {
 	if !errors.As(err, &p) {
 		return err
 	}
-	told := p.Problem // the socket ends with this command
+	told := p.Problem // the advice must not name the socket, which disappears with this command
 	told.Do = strings.ReplaceAll(told.Do, "--socket "+problem.Word(n.Socket()), "--config "+problem.Word(s.base))
 	return &coded{codeOf(err), &problem.Error{Problem: told, Err: err}}
 }
@@ -103,16 +104,16 @@ func (c *call) clientSettings() (*settings, error) {
 	return s, s.secret()
 }
 
-// secretEnv returns the only variable that is read in addition to the file. On a laptop the secret
-// is in another place than the file says.
+// secretEnv returns the only two environment variables that override the file. Both name secret
+// files, because a laptop keeps the secret at another path than the configuration file says.
 func secretEnv() []string {
 	const name = envPrefix + "SECRET_FILE"
 	const also = envPrefix + "ALSO_TRUST"
 	return []string{name + "=" + os.Getenv(name), also + "=" + os.Getenv(also)}
 }
 
-// awaitCluster waits until members serve n. The commands status, page and wait-ready go on without
-// a member, since they report what is missing.
+// awaitCluster waits until members serve the client node n. The commands status, page and
+// wait-ready run even if no member serves n, since their job is to report what is wrong.
 func (c *call) awaitCluster(n *node.Node) error {
 	patience := clientPatience
 	if d := c.flags.Duration("timeout"); d > 0 {

@@ -6,18 +6,17 @@
 //	}}
 //	os.Exit(command.Run(ctx, app, os.Args))
 //
-// [Run] takes the place of app.Run, also for the product's own commands, which
-// it hands to the library as they came. It installs no signal handler and never
-// exits; see [WithSignals].
+// [Run] replaces app.Run, also for the product's own commands. It passes their command lines to
+// urfave/cli unchanged. Run installs no signal handler and never exits; see [WithSignals].
 //
 // # Rules of this user interface
 //
-//   - What was asked for goes to stdout. All else goes to stderr, each line
-//     with the program's name and a colon.
-//   - Messages are lower case without a final period: what is wrong, why, and
-//     the next command.
-//   - Data for programs is asked for with -o json or -o yaml. Fields are only ever added
-//     to those formats.
+//   - The requested output goes to stdout. Everything else goes to stderr, where
+//     each line begins with the program's name and a colon.
+//   - Messages are lower case, without a final period. They say what is wrong, why,
+//     and which command to run next.
+//   - -o json and -o yaml select machine-readable output. Later versions may add fields
+//     to these formats, but never remove or rename any.
 //   - No command prompts or uses colour. Only dev --nodes redraws its output: a table,
 //     on a terminal.
 //   - Exit codes: 0; 1 error; 2 usage; 3 condition false or time-out; 4 no quorum; 5
@@ -44,9 +43,9 @@ type Options struct {
 	Socket string
 }
 
-// Commands returns the commands, new ones at each call. They must be run by
-// [Run]. A command refuses to run under urfave/cli alone, because that library
-// loses flags after arguments and mistakes some names for commands.
+// Commands returns the commands. Each call creates new values. They must be run by [Run]. A command
+// refuses to run under urfave/cli alone, because that library loses flags after arguments and
+// mistakes some names for commands.
 func Commands(opts ...Options) []*cli.Command {
 	var o Options
 	if len(opts) > 0 {
@@ -114,22 +113,23 @@ func App() *cli.App {
 	}
 }
 
-// peerCommands returns the commands of the binary. These are the commands that products
-// mount, plus three that configure and start a node, which a product does by itself.
+// peerCommands returns the commands of the peer binary: those that products mount, plus run, config
+// and inspect. Products do not need these three, since they configure and start their nodes
+// themselves.
 func peerCommands() []*cli.Command {
 	all := withClientFlag(withAppFlag(Commands()))
 	return append([]*cli.Command{all[0], runCommand(), configCommand(), inspectCommand()}, all[1:]...)
 }
 
-// A call is one command being run: its flags, and the parts of the command line that the library
-// does not see.
+// A call is one running command. It holds the command's flags, and the parts of the command line
+// that urfave/cli does not see.
 type call struct {
 	flags   *cli.Context
 	ctx     context.Context
 	app     *cli.App
 	line    line
 	signals *relay
-	lost    bool // the lock or other hold is already lost
+	lost    bool // a lock was lost or the cluster is silent; see lostTimeout
 }
 
 // arg returns the argument of that index, or "".
@@ -142,7 +142,8 @@ func (c *call) arg(i int) string {
 
 type callKey struct{}
 
-// command makes a command of ours.
+// command sets run as the action of c, and marks c as ours, so that package cmdline parses its
+// command line.
 func command(c *cli.Command, run func(*call) error) *cli.Command {
 	c.HideHelpCommand = true
 	c.Flags = append(timeFlags(c.Flags), cmdline.Mark{})
@@ -159,7 +160,7 @@ func command(c *cli.Command, run func(*call) error) *cli.Command {
 	return c
 }
 
-// acting makes a command of ours that does something by itself and also has subcommands.
+// acting is like command, for a command that has both an action and subcommands.
 func acting(c *cli.Command, run func(*call) error, commands ...*cli.Command) *cli.Command {
 	c = command(c, run)
 	c.Flags[len(c.Flags)-1] = cmdline.Mark{Acts: true}
@@ -167,7 +168,7 @@ func acting(c *cli.Command, run func(*call) error, commands ...*cli.Command) *cl
 	return c
 }
 
-// group makes a command of ours that only has subcommands.
+// group is like command, for a command that has subcommands but no action.
 func group(c *cli.Command, commands ...*cli.Command) *cli.Command {
 	c.HideHelpCommand = true
 	c.Flags = append(c.Flags, cmdline.Mark{})

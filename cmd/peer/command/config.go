@@ -98,10 +98,10 @@ func runConfigCheck(c *call) error {
 	return c.printf("in order: %s, a node of cluster %s with %s\n", plain(s.Name), s.Cluster, voters)
 }
 
-// demand refuses to run a daemon without any configuration.
+// demand returns an error if nothing is configured, so that a daemon does not start on defaults alone.
 func (s *settings) demand() error {
 	for path, origin := range s.origins {
-		if path != "socket" && path != "files.dir" && origin != "" { // the unit sets files.dir
+		if path != "socket" && path != "files.dir" && origin != "" { // the systemd unit always sets files.dir
 			return nil
 		}
 	}
@@ -111,7 +111,7 @@ func (s *settings) demand() error {
 			"a node alone needs only data_dir; to try things, peer dev needs nothing")
 }
 
-// readSecrets reads what Start would read of keys and certificates.
+// readSecrets checks the secret, keys and certificates that node.Start would read.
 func (s *settings) readSecrets() error {
 	switch {
 	case s.secretFile == "":
@@ -174,8 +174,9 @@ func (s *settings) yaml(origins bool) string {
 	return b.String()
 }
 
-// fields maps the names that package node uses in its errors, such as DataDir, to keys of the file.
-// Names that do not follow from the key, as Secret for secret_file, are listed here.
+// fields maps the field names in errors of package node, such as DataDir, to keys of the
+// configuration file. Most pairs are derived from the key. The others, such as Secret for
+// secret_file, are listed here.
 var fields = func() map[string]string {
 	m := map[string]string{"Secret": "secret_file", "Ports": "ports", "Files": "files", "Dir": "dir", "Rate": "rate", "TLS": "tls", "Timing": "timing", "Tick": "timing.tick", "Election": "timing.election", "CloseTimeout": "CloseTimeout"}
 	for _, k := range keys {
@@ -193,8 +194,8 @@ var fields = func() map[string]string {
 
 var fieldWord = regexp.MustCompile(`\b[A-Z][A-Za-z]+\b`)
 
-// explain rewrites an error of package node for a person who writes the file, and adds where the
-// keys in it were set.
+// explain rewrites an error of package node for the author of the configuration file. It replaces
+// Go field names with the file's keys, and adds where each of these keys was set.
 func (s *settings) explain(err error) error {
 	var p *problem.Error
 	if !errors.As(err, &p) {

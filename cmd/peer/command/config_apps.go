@@ -23,8 +23,8 @@ const (
 	roomForApps     = 384 << 20 // three quarters of the database
 )
 
-// setApps reads the applications from a mapping of names. at returns the position of a part, for
-// errors.
+// setApps reads the applications from a YAML mapping whose keys are their names. at returns the
+// position of a YAML node, for error messages.
 func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.Node) string) error {
 	if all.Kind != yaml.MappingNode {
 		return k.fault(origin, "has the wrong shape", "it takes the names of applications, each with its keys or with {}")
@@ -85,7 +85,8 @@ func (k key) setAppsText(s *settings, origin, text string) error {
 	return nil
 }
 
-// setAppField refuses an empty value. An empty group, say, would open the port to all users.
+// setAppField sets one field of a. It refuses an empty value: an empty group, for example, would
+// open the port to all users.
 func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text string) (err error) {
 	text = trimmed(text)
 	bad := func(what, why string) error { return k.fault(origin, "has "+shown(a.Name)+" with "+what, why) }
@@ -143,7 +144,7 @@ func (s *settings) takeApps(origin string, apps []node.App) {
 	}
 }
 
-// appsText is the applications as the file has them, in one line.
+// appsText formats the applications as one line of YAML, for the configuration file.
 func appsText(apps []node.App) string {
 	var all []string
 	for _, a := range apps {
@@ -194,7 +195,7 @@ func parseBytes(text string) (int64, bool) {
 	return n, err == nil && n > 0
 }
 
-// exactBytes is a size in the largest unit that loses nothing.
+// exactBytes formats a size in the largest unit that needs no rounding.
 func exactBytes(n int64) string {
 	unit := 0
 	for ; unit+1 < len(byteUnits) && n%1024 == 0; unit++ {

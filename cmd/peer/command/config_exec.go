@@ -21,14 +21,15 @@ var (
 	// execEntry finds where a command begins in a join list that is given as one string. The command
 	// extends to the end of the string.
 	execEntry = regexp.MustCompile(`(?i)(?:^|[,;\s])(["']?exec:\s*[^\d\s])`)
-	// dnsEntry finds the spaces of "dns: app", which separate no entries.
+	// dnsEntry finds the spaces after the colon in "dns: app". They do not separate entries.
 	dnsEntry = regexp.MustCompile(`(?i)\b(dns:)\s+`)
 )
 
 // outputMost is how much of a command's output is read, in bytes.
 const outputMost = 64 << 10
 
-// discovery builds Config.Discover from the exec: entries of join, which package node refuses.
+// discovery moves the exec: entries of join into Config.Discover, because package node refuses them
+// in Config.Join.
 func (s *settings) discovery() error {
 	var rest []string
 	var commands [][]string
@@ -58,11 +59,12 @@ func (s *settings) discovery() error {
 	return nil
 }
 
-// commandWords splits a command at spaces outside of quotes. No shell runs it: an image may have none.
+// commandWords splits a command at spaces outside of quotes. The command runs without a shell,
+// since a container image may have none.
 func commandWords(line string) ([]string, error) {
 	var argv []string
 	var word strings.Builder
-	var open rune // the quote that has not ended
+	var open rune // the quote character that is still open, or 0
 	begun := false
 	for _, r := range line + " " {
 		switch {
@@ -97,9 +99,9 @@ func machinesBy(ctx context.Context, argv []string) ([]string, error) {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	var stdout, stderr outputHead
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	// The command must not speak to systemd in the node's name.
+	// The command must not send notifications to systemd on behalf of the node.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
-	// A script that hangs ends with its children.
+	// If a script hangs, its child processes are killed too.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second

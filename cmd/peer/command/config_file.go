@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// readFile takes the keys of a configuration file. A key that is unknown or repeated is an
-// error: otherwise a misspelt key would be noticed only when the cluster needs it.
+// readFile reads the keys of a configuration file into s. An unknown or repeated key is an error:
+// otherwise a misspelt key would be noticed only when the cluster needs it.
 func (s *settings) readFile(file string, text []byte) error {
 	text, err := inUTF8(file, text)
 	if err != nil {
@@ -59,7 +59,8 @@ type fileReader struct {
 
 func (r fileReader) at(n *yaml.Node) string { return fmt.Sprintf("%s:%d", r.file, n.Line) }
 
-// group reads the keys under prefix: all of them, or those of "timing.".
+// group reads the YAML mapping n. prefix is "" at the top level of the file, and for example
+// "timing." in a nested mapping.
 func (r fileReader) group(prefix string, n *yaml.Node) error {
 	name := strings.TrimSuffix(prefix, ".")
 	if n.Kind != yaml.MappingNode {
@@ -126,7 +127,7 @@ func (r fileReader) unknown(prefix string, word *yaml.Node) error {
 	return mend(fmt.Sprintf("%s: unknown key %s", r.at(word), shown(prefix+word.Value)), why, "correct or remove it, and look at it with "+checkOf(r.file))
 }
 
-// names are the keys under prefix, as the file has them.
+// names returns the names of the keys directly below prefix, as they are written in the file.
 func names(prefix string) []string {
 	var out []string
 	for _, k := range keys {

@@ -19,17 +19,17 @@ const (
 	defaultConfig  = "/etc/peer/peer.yaml"
 	defaultSecret  = "/etc/peer/cluster.secret"
 	defaultDataDir = "/var/lib/peer"
-	credential     = "cluster.secret" // its name in systemd's LoadCredential
-	noCredential   = "none"           // its content in the unit when there is no secret
+	credential     = "cluster.secret" // the secret's name in systemd's LoadCredential
+	noCredential   = "none"           // the credential's content if there is no secret file
 )
 
-// settings is a daemon's configuration while it is read.
+// settings collects a daemon's configuration from the file, the environment and the flags.
 type settings struct {
 	node.Config
 	secretFile string
 	alsoFile   string
 	dns        string
-	typedJoin  []string          // join including its exec: entries, once complete has turned them into Discover
+	typedJoin  []string          // join as the user wrote it; set if discovery has removed exec: entries from Join
 	base       string            // the configuration file, or "" if there is none
 	origins    map[string]string // where each key was set, by path; only keys that were set
 	remarks    []remark
@@ -39,10 +39,10 @@ type settings struct {
 // The file format, the variables, the flags, peer config and the example file
 // are derived from it.
 type key struct {
-	path     string // in the file, which nests at the dot: "timing.tick"
+	path     string // the name in the file; a dot means nesting: "timing.tick"
 	takes    string // the placeholder for the value in the help; "" if its flag takes no value
 	usage    string // one line
-	sample   string // a value, as the file has it
+	sample   string // an example value, in the syntax of the file
 	fallback string // the default of peer run; package node has the other defaults
 	at       func(*settings) any
 }
@@ -86,7 +86,7 @@ var keys = []key{
 	{"tls.allowed_cns", "CN,…", "the common names that members' certificates may have", "[peer]", "", func(s *settings) any { return &s.TLS.AllowedCNs }},
 }
 
-// notKeys are words that people try as keys, with the hint for each.
+// notKeys maps names that users mistake for keys to a hint for the error message.
 var notKeys = map[string]string{
 	"join_only": "the nearest is start_alone, with which a node without data only joins",
 	"secret":    "a secret does not belong here; secret_file names the file that holds it",
@@ -109,7 +109,8 @@ func (k key) isList() bool  { _, ok := k.at(&settings{}).(*[]string); return ok 
 func (k key) group() string { g, _, _ := strings.Cut(k.path, "."); return g }
 func (k key) isPath() bool  { return slices.Contains([]string{"FILE", "DIR", "PATH"}, k.takes) }
 
-// set gives the key the value in texts, one or a list. origin says where the value was set.
+// set parses texts and stores the result as the key's value. texts has one element, unless the key
+// takes a list. origin says where the value was set.
 func (k key) set(s *settings, origin string, texts []string) error {
 	s.origins[k.path] = origin
 	s.remarks = slices.DeleteFunc(s.remarks, func(r remark) bool { return r.path == k.path }) // drop the remarks about the value that is replaced
@@ -180,7 +181,7 @@ func (k key) fault(origin, what, why string) error {
 	return mend(fmt.Sprintf("%s: %s %s", origin, k.path, what), why, "write it as in "+k.path+": "+k.sample)
 }
 
-// get is the value as the file would have it, or "" if there is none.
+// get returns the key's value in the syntax of the file, or "" if the key has no value.
 func (k key) get(s settings) string {
 	if k.group() == "ports" && s.Ports == nil {
 		return ""
@@ -224,7 +225,7 @@ func (k key) get(s settings) string {
 	return ""
 }
 
-// scalar is the text for YAML: bare if it can mean nothing else there.
+// scalar formats text as a YAML string. It leaves out the quotes only if YAML cannot misread the text.
 func scalar(text string) string {
 	const safe = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-"
 	bare := text != "" && strings.Trim(text, safe) == "" && text[0] != '-'
@@ -238,7 +239,7 @@ func scalar(text string) string {
 // mend returns a configuration error, with exit code 78.
 func mend(what, why, do string) error { return failure(codeMend, what, why, do) }
 
-// shown quotes a text that came from outside, unless it may be a secret.
+// shown quotes user input for a message. If the input may be a secret, shown returns a placeholder.
 func shown(text string) string {
 	if looksSecret(text) {
 		return "(a secret)"

@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// envPrefix begins the variables of the environment that configure a daemon.
+// envPrefix is the prefix of the environment variables that configure a daemon.
 const envPrefix = "PEER_"
 
 // Commands such as peer lock set these variables for the command that they run, which may itself be
@@ -58,7 +58,7 @@ func configFlags() []cli.Flag {
 	return flags
 }
 
-// A keyFlag is a key as a flag.
+// A keyFlag is the command-line flag for a configuration key.
 type keyFlag struct {
 	*cli.StringFlag
 	key key
@@ -111,7 +111,7 @@ func (c *call) settings() (*settings, error) {
 	return s, nil
 }
 
-// badFlag makes a usage error of a value that cannot be read.
+// badFlag turns the error about a flag's invalid value into a usage error.
 func (c *call) badFlag(err error) error {
 	var p *problem.Error
 	if errors.As(err, &p) {
@@ -135,8 +135,7 @@ func readConfig(file string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// readEnv takes the variables that begin with PEER_. An empty one counts as not
-// set.
+// readEnv reads the variables that begin with PEER_ into s. An empty variable counts as not set.
 func (s *settings) readEnv(environ []string) error {
 	env := map[string]string{}
 	for _, pair := range environ {
@@ -151,7 +150,7 @@ func (s *settings) readEnv(environ []string) error {
 		delete(env, own)
 	}
 	delete(env, envFence)
-	delete(env, envApp) // it is for the other commands
+	delete(env, envApp) // PEER_APP is for other commands, and does not configure a daemon
 	var names []string
 	for _, k := range keys {
 		names = append(names, k.env())
@@ -181,14 +180,15 @@ func (s *settings) readEnv(environ []string) error {
 // other services.
 var linkName = regexp.MustCompile(`_SERVICE_(HOST|PORT(_.*)?)$|_PORT_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?$`)
 
-// serviceLink reports whether a variable is such a link to a service called peer or
-// peer-something, and so not a setting of ours.
+// serviceLink reports whether Kubernetes or Docker set the variable, to describe a service called
+// peer or peer-something. Such a variable begins with PEER_, but is not part of our configuration.
 func serviceLink(name, value string) bool {
 	scheme, _, ok := strings.Cut(value, "://")
 	return linkName.MatchString(name) || strings.HasSuffix(name, "_PORT") && ok && slices.Contains([]string{"tcp", "udp", "sctp"}, scheme)
 }
 
-// split reads a value that the environment or a flag gives as one text.
+// split splits the value of a variable or a flag into list items. If the key takes no list, the
+// result is the whole text.
 func (k key) split(text string) []string {
 	if !k.isList() {
 		return []string{text}
@@ -215,8 +215,8 @@ func (k key) split(text string) []string {
 	return texts
 }
 
-// unlisted returns text without the brackets of a list, which are there if it was copied from the
-// file. Those of [fd00::1] belong to the address.
+// unlisted removes the brackets around a list. A list has them if the user copied it from the
+// configuration file. The brackets of an IPv6 address, such as [fd00::1], are kept.
 func unlisted(text string) string {
 	rest, opened := strings.CutPrefix(text, "[")
 	rest, closed := strings.CutSuffix(rest, "]")
@@ -268,8 +268,8 @@ func (s *settings) secret() error {
 			err = fs.ErrNotExist
 		}
 		if err == nil {
-			// The file's mode is not checked. systemd lets only this user read it, with an
-			// access list that looks like an open mode.
+			// The file's mode is not checked. systemd lets only this user read the file. But it
+			// does so with an access control list, which makes the mode look too permissive.
 			s.secretFile, s.origins["secret_file"] = file, fromCredential
 			s.Secret = node.SecretText(string(text))
 			return nil

@@ -9,10 +9,11 @@ import (
 	"unicode/utf8"
 )
 
-// comment matches a line up to the # that begins its comment, if no quote stands before that.
+// comment matches a line up to the # that begins its comment. It does not match if a quote comes
+// before the #.
 var comment = regexp.MustCompile(`^([^"'#]*[ \t])?#`)
 
-// code is a line of a configuration file without its comment.
+// code returns a line of a configuration file without its comment.
 func code(line string) string {
 	if at := comment.FindStringIndex(line); at != nil {
 		return line[:at[1]-1]
@@ -43,8 +44,9 @@ var (
 	equal = regexp.MustCompile(`^\s*([a-z_]+)\s*=`)
 )
 
-// slip looks at a file that is not YAML or has no keys. It returns the first fault that is
-// invisible or little known.
+// slip looks for the reason why a file is not YAML or has no keys. It returns an error for the
+// first mistake that is hard to see, such as a tab or a lookalike character, or nil if it finds
+// none.
 func slip(file string, text []byte) error {
 	for i, line := range strings.Split(string(text), "\n") {
 		c := code(line)

@@ -13,7 +13,7 @@ import (
 type remark struct {
 	path string // of the key
 	text string
-	err  error // instead of text: a new node refuses the value
+	err  error // set instead of text if a new node must refuse the value; see weigh
 }
 
 func (s *settings) doubt(k key, err error) {
@@ -45,9 +45,9 @@ func (s *settings) notes() (texts []string) {
 	return texts
 }
 
-// hasData reports whether a node has data in dir, or has promised to found a cluster; a refused
-// start leaves neither. If this user may not look into dir, the answer is yes: it is probably the
-// directory of a daemon.
+// hasData reports whether dir holds a node's data, or its pledge to found a cluster. A start that
+// was refused leaves neither behind. If this user may not read dir, hasData returns true, since dir
+// then probably belongs to a daemon.
 func hasData(dir string) bool {
 	if dir == "" {
 		return false
@@ -59,8 +59,8 @@ func hasData(dir string) bool {
 	return err == nil && bytes.Contains(state, []byte(`"pledge"`))
 }
 
-// place returns the path that the user meant by the value. If a path with exactly the given name
-// is in use, such as a directory called ~, the node keeps using it.
+// place returns the path that the user meant by given; see pathOf. But if the literal path is
+// already in use, such as a directory called ~, place returns that path and adds a warning.
 func (s *settings) place(k key, origin, given string) string {
 	path, err := pathOf(given)
 	if path == given && err == nil {

@@ -67,7 +67,7 @@ func runRun(c *call) error {
 	switch {
 	case err == nil:
 	case c.ctx.Err() != nil:
-		return nil // it was asked to stop before it was up
+		return nil // the daemon was asked to stop while the node was starting
 	default:
 		return s.startError(err)
 	}
@@ -109,7 +109,7 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 		case <-c.ctx.Done():
 			up.tell("STOPPING=1", "STATUS=stopping")
 			if err := n.Close(); err != nil {
-				return &coded{codeError, fmt.Errorf("stop the node: %w", err)} // the signal explains no failure
+				return &coded{codeError, fmt.Errorf("stop the node: %w", err)} // exit with 1, not with the signal's code
 			}
 			return nil
 		case <-n.Done():
@@ -137,7 +137,7 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 			if now != was && (stays || was == "") {
 				was = now
 				up.tell("STATUS=" + now)
-				if s.Phase == node.Running { // before that, the logged problems say what the node waits for
+				if s.Phase == node.Running { // in earlier phases, the logged problems say what the node waits for
 					up.log.Info(now)
 				}
 			}
@@ -147,8 +147,8 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 	}
 }
 
-// startError adds the exit code to an error of Start. If the cause may pass by itself, the code is
-// 1, and systemd starts the node again.
+// startError adds the exit code to an error of node.Start. If the cause may be temporary, the code
+// is 1, and systemd restarts the node.
 func (s *settings) startError(err error) error {
 	var p *problem.Error
 	switch {
@@ -165,14 +165,15 @@ func (s *settings) startError(err error) error {
 }
 
 // scarce reports whether the node did not start because the machine lacks disk space, memory or
-// open files. That can pass, for example when a log is rotated. The node should then start without
-// a person's help.
+// open files. Such a shortage can end by itself, for example when a log is rotated. The node should
+// then start without an operator's help.
 func scarce(err error) bool {
 	return errors.Is(err, rpctypes.ErrNoSpace) || slices.ContainsFunc([]error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.ENOMEM, syscall.ENFILE},
 		func(e error) bool { return errors.Is(err, e) })
 }
 
-// headline returns a status in one line: what runs, or what is missing.
+// headline summarizes a status in one line: the node's role, the quorum and the missing members.
+// For a node that is not running, it gives the phase and the first problem.
 func headline(s node.Status) string {
 	if s.Phase != node.Running {
 		if len(s.Problems) == 0 {

@@ -5,16 +5,17 @@ import (
 	"time"
 )
 
-// A node that hangs for a minute ends, so that its supervisor starts it again. systemd's watchdog and
-// the probes of Kubernetes do the same from outside, but Docker does not restart a container whose
-// health check fails.
+// The daemon exits if its node hangs for a minute, so that its supervisor restarts it. systemd's
+// watchdog and the probes of Kubernetes restart a hung node too. But Docker does not restart a
+// container whose health check fails.
 const (
 	hungEvery = 10 * time.Second
 	hungLooks = 6
 )
 
-// hung returns the cause once healthy has failed hungLooks times in a row, and nil when ctx ends.
-// Healthy asks no other node, so a lack of quorum ends no node.
+// hung calls healthy periodically. It returns the last error after hungLooks failures in a row, or
+// nil when ctx ends. Node.Healthy contacts no other node, so a lost quorum does not stop the
+// daemon.
 func hung(ctx context.Context, healthy func(context.Context) error) error {
 	t := time.NewTicker(hungEvery)
 	defer t.Stop()

@@ -14,8 +14,8 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 )
 
-// While Start runs, the supervisor is asked every startBeat to extend its time-out by startMore.
-// So it does not end a node that replays a long log.
+// While node.Start runs, the daemon asks systemd every startBeat to extend the start timeout by
+// startMore. Otherwise systemd would kill a node that is replaying a long log.
 const (
 	startBeat = 10 * time.Second
 	startMore = 30 * time.Second
@@ -66,11 +66,11 @@ func (s supervisor) feed(ctx context.Context, limit time.Duration, healthy func(
 	}
 }
 
-// watchdog returns within which time the watchdog must be fed; 0 if there is none.
+// watchdog returns the timeout of systemd's watchdog, or 0 if there is no watchdog.
 func watchdog() (time.Duration, error) { return daemon.SdWatchdogEnabled(false) }
 
-// forJournal adds the level to every line if w leads to the journal. The lines
-// then need no time.
+// forJournal returns a journal writer if w is connected to systemd's journal, and otherwise w. The
+// journal adds timestamps itself, so its log lines need none.
 func forJournal(w io.Writer) io.Writer {
 	f, ok := w.(*os.File)
 	if !ok {
@@ -83,8 +83,9 @@ func forJournal(w io.Writer) io.Writer {
 	return &journal{w: w}
 }
 
-// journal writes whole lines, each with the prefix by which journald knows its level. A line
-// without a level is a message to a person, and counts as an error.
+// journal prefixes each line with its log level, in the form that journald reads. Each write must
+// consist of whole lines. A line without a level is a message for the user, and is logged as an
+// error.
 type journal struct{ w io.Writer }
 
 var journalLevels = map[string]string{"DEBUG": "<7>", "INFO": "<6>", "WARN": "<4>", "ERROR": "<3>"}

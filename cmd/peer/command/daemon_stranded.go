@@ -12,10 +12,10 @@ import (
 // strandedLooks is how many seconds an unreachable node keeps running.
 const strandedLooks = 5
 
-// stranded counts the seconds in which the node is unreachable because the directory of its
-// socket was removed. systemd makes the directory of RuntimeDirectory= again at each start, which
-// the node itself may not do, so the node ends. Without systemd a restart would not help, and the
-// node goes on.
+// stranded counts the seconds for which the node has been unreachable because its socket's
+// directory was removed. The node may lack the permission to recreate that directory. But systemd
+// recreates a RuntimeDirectory= at each start, so the daemon exits and lets systemd restart it.
+// Without systemd a restart would not help, so the daemon keeps running.
 type stranded int
 
 func (s *stranded) look(socket string, now node.Status) error {

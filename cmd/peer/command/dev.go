@@ -55,11 +55,11 @@ func runDev(c *call) error {
 	}
 	if dir := c.path("dir"); dir != "" {
 		if p, err := readPlan(dir, 1); len(p.Bases) > 1 {
-			return err // otherwise the nodes' data would seem to be gone
+			return err // dir belongs to dev --nodes; a single node would ignore that data
 		}
 	}
 	begin := time.Now()
-	// A Start that is cut short may leave files behind; it takes milliseconds.
+	// Start is not cancelled, since that could leave files behind. It takes only milliseconds.
 	n, err := node.Start(context.WithoutCancel(c.ctx), node.Config{DataDir: c.path("dir"), Socket: c.path("socket"), Logger: log})
 	if err != nil {
 		return c.startError(err)
@@ -89,7 +89,7 @@ func (c *call) hold(n *node.Node, ready func()) error {
 			}
 		case <-c.ctx.Done():
 			if err := n.Close(); err != nil {
-				return &coded{codeError, fmt.Errorf("stop the node: %w", err)} // the signal explains no failure
+				return &coded{codeError, fmt.Errorf("stop the node: %w", err)} // exit with 1, not with the signal's code
 			}
 			return nil
 		case <-n.Done():
@@ -115,8 +115,8 @@ func (c *call) startError(err error) error {
 	return &coded{codeMend, &problem.Error{Problem: told, Err: err}}
 }
 
-// endError adds the exit code to the reason why a node ended by itself. A restart cures most
-// causes, but not those listed here.
+// endError wraps the error with which a node stopped by itself. A restart fixes most causes. The
+// causes listed here need an operator, so they get exit code 78.
 func endError(err error) error {
 	var p *problem.Error
 	if errors.As(err, &p) {
@@ -148,8 +148,8 @@ func (c *call) welcome(n *node.Node, took time.Duration) string {
 	return b.String()
 }
 
-// pathWord returns the change of PATH that the pasted line needs if the shell would not find the
-// program by its name, as after go run.
+// pathWord returns a PATH assignment for the export line that welcome prints. It is needed if the
+// shell would not find this program by name, as after go run. Otherwise pathWord returns "".
 func pathWord(program string) string {
 	exe, err := os.Executable()
 	if err != nil || filepath.Base(exe) != program {
@@ -165,7 +165,7 @@ func pathWord(program string) string {
 	return " PATH=" + problem.Word(filepath.Dir(exe)) + `:"$PATH"`
 }
 
-// logger writes text to stderr from --log-level on.
+// logger returns a logger that writes text to stderr, at --log-level and above.
 func (c *call) logger() (*slog.Logger, error) {
 	var level slog.Level
 	name := c.flags.String("log-level")
@@ -176,7 +176,7 @@ func (c *call) logger() (*slog.Logger, error) {
 	if _, ok := c.app.ErrWriter.(*journal); ok {
 		opts.ReplaceAttr = func(groups []string, a slog.Attr) slog.Attr {
 			if a.Key == slog.TimeKey && len(groups) == 0 {
-				return slog.Attr{} // the journal has it
+				return slog.Attr{} // the journal adds its own timestamp
 			}
 			return a
 		}

@@ -31,7 +31,7 @@ func newBoard(w io.Writer) *board {
 	return b
 }
 
-// say prints a text that stays.
+// say prints a message above the table, where redrawing does not erase it.
 func (b *board) say(text string) {
 	b.wipe()
 	fmt.Fprintln(b.w, strings.TrimRight(text, "\n"))
@@ -95,14 +95,15 @@ func (b *board) paint() {
 	io.WriteString(b.w, out.String())
 }
 
-// unsaid leaves out the problems about missing members, since headline already names those members.
+// unsaid returns ps without the problems about missing members, since headline already names those
+// members.
 func unsaid(ps []node.Problem) []node.Problem {
 	return slices.DeleteFunc(slices.Clone(ps), func(p node.Problem) bool {
 		return p.Code == "voter-missing" || p.Code == "learner-missing"
 	})
 }
 
-// rows is what the board shows of the nodes.
+// rows returns the board's row for each node.
 func (f *fleet) rows() []row {
 	out := make([]row, len(f.nodes))
 	for i, n := range f.nodes {

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A child is what the parent tells the process of one node, through its stdin:
-// the secret must not be seen in a process list.
+// A child is the configuration that dev --nodes sends to the process of one node. It is sent
+// through stdin, because the secret must not appear in a process list.
 type child struct {
 	Name string
 	Dir  string
@@ -22,8 +22,8 @@ type child struct {
 	plan
 }
 
-// childTimeout is how long a node tries to give back its locks when it stops. With quorum that is
-// quick. Without quorum it is impossible.
+// childTimeout is how long a node tries to release its locks when it stops. It can be short: with
+// quorum the release is quick, and without quorum it is impossible.
 const childTimeout = 2 * time.Second
 
 var errParentGone = errors.New("the process that started this node is gone")

@@ -43,13 +43,13 @@ func fleetCommands() []*cli.Command {
 	return all
 }
 
-// An ask is a request of another process to the fleet.
+// An ask is a request that another process sends to the fleet, such as to kill a node.
 type ask struct {
 	verb, node string
 	result     chan error
 }
 
-// errLater means that the answer follows when the process of the node has ended.
+// errLater means that the request will be answered later, when the node's process has exited.
 var errLater = errors.New("later")
 
 var errStopping = errors.New("the nodes are being stopped")
@@ -153,10 +153,10 @@ func (f *fleet) serve(ctx context.Context, l net.Listener) {
 	server := &http.Server{Handler: mux, ReadTimeout: 5 * time.Second, MaxHeaderBytes: 16 << 10}
 	stop := context.AfterFunc(ctx, func() { server.Close() })
 	defer stop()
-	server.Serve(l) // it ends by Close, and removes the socket
+	server.Serve(l) // returns after Close, which also removes the socket
 }
 
-// askFleet asks the parent of the nodes.
+// askFleet sends a request, such as kill, to the dev --nodes process that started the nodes.
 func askFleet(c *call, verb string) error {
 	if c.arg(0) == "" {
 		return c.usage("NODE is empty", "an unset variable, perhaps")
@@ -191,8 +191,8 @@ func askFleet(c *call, verb string) error {
 	return nil
 }
 
-// fleetDir returns the directory of the nodes: that of --dir, or DIR if PEER_SOCKET is
-// DIR/n1/peer.sock.
+// fleetDir returns the directory of dev --nodes. It is the value of --dir, or else DIR if
+// PEER_SOCKET is like DIR/n1/peer.sock.
 func (c *call) fleetDir() (string, error) {
 	for _, l := range c.flags.Lineage() {
 		if l.Command != nil && l.String("dir") != "" {

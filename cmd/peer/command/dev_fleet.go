@@ -104,8 +104,8 @@ func loadPlan(dir string, n int) (plan, error) {
 	}
 	p = plan{Cluster: "dev", Secret: node.NewSecret()}
 	for range n {
-		// Gossip, cluster RPC and raft. While this process lives, package freeport gives these
-		// ports to no other user, even if the node is down.
+		// Reserve three ports: for gossip, the cluster RPC and raft. While this process lives,
+		// package freeport gives them to no other caller, even if the node is down.
 		base, _, err := freeport.Block(3)
 		if err != nil {
 			return p, err
@@ -123,8 +123,8 @@ func loadPlan(dir string, n int) (plan, error) {
 	return p, nil
 }
 
-// again returns the command line of this command with another word behind it. It keeps the flags of
-// the program in which the command is mounted, and drops the command's own.
+// again returns the current command line with the subcommand word appended. It keeps the flags of
+// the program in which the command is mounted, and drops the flags of the command itself.
 func (c *call) again(word string) []string {
 	last := 0
 	for i, w := range c.line.Argv {

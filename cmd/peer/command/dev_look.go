@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	lookPeriod = 200 * time.Millisecond // between two looks at a node
-	lookLimit  = 2 * time.Second        // for one look: the node may first ask another one that is paused
+	lookPeriod = 200 * time.Millisecond // between two polls of a node's status
+	lookLimit  = 2 * time.Second        // for one poll: the node may have to wait for a paused node
 )
 
 // watch polls a node's status.

@@ -21,14 +21,14 @@ import (
 // stopLimit is the time after which a node that was asked to stop is killed.
 const stopLimit = 20 * time.Second
 
-// A fleet is the processes of dev --nodes. One goroutine, run, owns all of it;
-// the others send to its channels.
+// A fleet is the set of node processes that dev --nodes starts. Only the goroutine of run changes
+// the fleet's state. Other goroutines send to the fleet's channels.
 type fleet struct {
 	c     *call
 	dir   string
 	plan  plan
 	exe   string
-	args  []string // what each process is called with
+	args  []string // the arguments of each process
 	nodes []*devNode
 	board *board
 	begin time.Time
@@ -52,7 +52,7 @@ type devNode struct {
 	kill    *time.Timer
 	state   string // for people: running, paused, stopping, killed, …
 	doom    string // the state once the process has ended
-	again   bool   // start it again then
+	again   bool   // restart the node once the process has ended
 	waiting []chan error
 	seen    node.Status
 	fault   error // the error of the last poll; if set, seen is from an earlier one
@@ -129,8 +129,8 @@ func (f *fleet) run() error {
 	return f.failed
 }
 
-// startOn starts all processes on one thread that lives as long as the fleet. On Linux a child dies
-// with the thread that started it.
+// startOn starts all processes on one thread that lives as long as the fleet. This is needed
+// because on Linux a child is killed when the thread that started it exits; see childAttr.
 func (f *fleet) startOn(ctx context.Context) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -172,7 +172,7 @@ func (f *fleet) start(n *devNode) error {
 	return nil
 }
 
-// stop asks a process to end in good order, and kills it if it does not.
+// stop asks the node's process to shut down cleanly, and kills it after stopLimit.
 func (n *devNode) stop(doom string) {
 	n.state, n.doom = "stopping", doom
 	process := n.cmd.Process
@@ -259,7 +259,8 @@ func (n *devNode) answer(err error) {
 func (n *devNode) log() string    { return filepath.Join(n.dir, "log") }
 func (n *devNode) socket() string { return filepath.Join(n.dir, "peer.sock") }
 
-// lastWords returns the last messages for people in a log.
+// lastWords returns the messages for the user at the end of a log file. These are the lines that
+// begin with the program's name.
 func lastWords(file, program string) string {
 	text, err := os.ReadFile(file)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// dnsAddr returns where the key dns says to answer. It is not valid if the key is empty or not set.
+// dnsAddr returns the listen address from the configuration key dns. The address is invalid if the
+// key is empty or not set.
 func (s *settings) dnsAddr() (netip.AddrPort, error) {
 	if s.dns == "" {
 		return netip.AddrPort{}, nil
@@ -23,8 +24,8 @@ func (s *settings) dnsAddr() (netip.AddrPort, error) {
 	return addr, nil
 }
 
-// checkDNS returns why DNS questions could not be answered. It is not an error if the node of
-// this configuration already runs and has the port.
+// checkDNS returns an error if the DNS server could not listen on its address. A port in use is not
+// an error if the node of this configuration already runs and answers there.
 func (s *settings) checkDNS(ctx context.Context) error {
 	addr, err := s.dnsAddr()
 	if !addr.IsValid() {
@@ -58,7 +59,8 @@ func startNameserver(n *node.Node, addr netip.AddrPort, log *slog.Logger) (*name
 	return server, err
 }
 
-// devDNS does the same for the flag --dns of peer dev. says is a line for its welcome, or empty.
+// devDNS starts the DNS server if peer dev has the flag --dns. says is a line for the welcome text,
+// or empty.
 func (c *call) devDNS(n *node.Node, log *slog.Logger) (says string, stop func(), err error) {
 	if !c.flags.IsSet("dns") {
 		return "", func() {}, nil

@@ -33,8 +33,8 @@ const (
 	codeSignal   = 128
 )
 
-// coded is an error that decides the exit code. Its method must not be called
-// ExitCode: the library would exit by itself.
+// coded is an error that decides the exit code. It must not have a method named ExitCode, because
+// urfave/cli would then exit the process itself.
 type coded struct {
 	code int
 	err  error
@@ -54,7 +54,7 @@ func exit(code int) error { return &coded{code, nil} }
 // usage is a usage error of a command that is already running.
 func (c *call) usage(what, why string) error { return cmdline.Usage(c.line.Path, what, why) }
 
-// libraryUsage turns the library's error about a flag's value into one of ours.
+// libraryUsage turns an error of urfave/cli about a flag's value into our usage error.
 func libraryUsage(lib *cli.Context, err error, _ bool) error {
 	var path []cmdline.Level
 	if in, ok := lib.Context.Value(callKey{}).(*call); ok {
@@ -68,7 +68,8 @@ func libraryUsage(lib *cli.Context, err error, _ bool) error {
 	return cmdline.Usage(path, text, "")
 }
 
-// form says how the value of a flag is written. The library says only that it could not read it.
+// form describes the valid values of a flag, or returns "". urfave/cli itself only reports that it
+// could not parse the value.
 func form(path []cmdline.Level, name string) string {
 	for _, l := range path {
 		switch cmdline.FlagOf(l.Flags, name).(type) {
@@ -116,9 +117,9 @@ func codeOf(err error) int {
 		return codeNoQuorum
 	case errors.Is(err, context.DeadlineExceeded):
 		return codeFalse
-	case errors.Is(err, context.Canceled): // the host's main ended ctx
+	case errors.Is(err, context.Canceled): // the product's main cancelled ctx
 		return codeSignal + int(syscall.SIGINT)
-	case errors.As(err, &theirs): // from one of the host's own commands
+	case errors.As(err, &theirs): // from one of the product's own commands
 		return theirs.ExitCode()
 	}
 	return codeError
@@ -155,7 +156,8 @@ func report(w io.Writer, program string, err error) {
 	}
 }
 
-// inProduct removes from err advice that holds for the peer binary only.
+// inProduct replaces the advice in a socket error if app is a product. The original advice applies
+// only to the peer binary.
 func inProduct(app *cli.App, err error) error {
 	var p *problem.Error
 	if cmdline.Marked(app.Flags) || !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) || !errors.As(err, &p) {

@@ -77,7 +77,8 @@ func filesCommand(o Options) *cli.Command {
 	)...)
 }
 
-// filesGuard is the lock or leadership under which an outer peer runs this command.
+// filesGuard identifies the lock or leadership under which this command runs. An enclosing peer
+// lock or peer election run holds it.
 type filesGuard struct {
 	key   string
 	fence int64

@@ -39,7 +39,7 @@ func (b *byteSize) set(text string) bool {
 	return true
 }
 
-// String is the size as set reads it; "" for 0.
+// String formats the size so that set can parse it. It returns "" for 0.
 func (b byteSize) String() string {
 	switch {
 	case b == 0:

@@ -78,7 +78,8 @@ func (c *call) notFreed(err error) error {
 	return failure(1, what, err.Error(), wait)
 }
 
-// release frees what a program held. No process of that program may still run.
+// release frees the locks and other leases of a dead program. All processes of that program must
+// have ended.
 func (c *call) release(l *node.Legacy) error {
 	if l.Empty() {
 		l.Drop()
@@ -92,5 +93,6 @@ func (c *call) release(l *node.Legacy) error {
 	return nil
 }
 
-// inUse reports whether a process has the directory: a successor of CMD, or an unrelated process.
+// inUse reports whether err says that a process has locked the data directory. That process is a
+// successor of CMD, or an unrelated process.
 func inUse(err error) bool { return errors.Is(err, node.ErrInUse) }

@@ -23,9 +23,9 @@ import (
 // warmEvery is how often the guard uses its connections to the other nodes, to keep them open.
 const warmEvery = 20 * time.Second
 
-// guard runs CMD as a subreaper. Every process that CMD starts, even a daemon, becomes a
-// child of this process when its own parent ends. So wait(2) knows when none of them runs
-// any more.
+// guard makes this process a subreaper, and runs CMD. Every process that CMD starts, even a daemon,
+// then becomes a child of this process when its own parent ends. So wait(2) reports when all of
+// them have ended.
 func (c *call) guard(g *node.Guard) error {
 	path, err := exec.LookPath(c.line.Cmd[0])
 	if err != nil {
@@ -50,7 +50,7 @@ func (c *call) guard(g *node.Guard) error {
 		}
 	})
 	defer c.signals.take(nil)
-	defer context.AfterFunc(c.ctx, func() { // ctx ends by an earlier signal, or by the host program
+	defer context.AfterFunc(c.ctx, func() { // an earlier signal or the product may cancel ctx
 		s := syscall.SIGTERM
 		if sig := (signalError{}); errors.As(context.Cause(c.ctx), &sig) {
 			if n, ok := sig.signal.(syscall.Signal); ok {
@@ -79,12 +79,12 @@ func (c *call) guard(g *node.Guard) error {
 	return nil
 }
 
-// fromTerminal are the signals that a terminal sends to CMD as well.
+// fromTerminal reports whether s is a signal that a terminal sends to CMD as well as to this process.
 func fromTerminal(s syscall.Signal) bool {
 	return s == syscall.SIGINT || s == syscall.SIGQUIT || s == syscall.SIGTSTP
 }
 
-// pass hands a signal to CMD, or to its successors once it has ended.
+// pass sends a signal to CMD. If CMD has ended, it sends the signal to all children of this process.
 func (c *call) pass(cmd int, s syscall.Signal) {
 	children := childrenOf(os.Getpid())
 	if slices.Contains(children, cmd) {
@@ -95,8 +95,8 @@ func (c *call) pass(cmd int, s syscall.Signal) {
 	}
 }
 
-// keepWarm holds connections to the other nodes open. It warns if there is still no node
-// after a minute. The directory is then probably wrong, which would otherwise go unnoticed
+// keepWarm keeps connections to the other nodes open. It warns if no node has run on the data
+// directory after a minute. --data-dir is then probably wrong, which would otherwise go unnoticed
 // until CMD dies.
 func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 	wait := time.Second
@@ -116,11 +116,11 @@ func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 	}
 }
 
-// await waits for CMD, or for the successor that took over its directory, and returns the
-// exit code of the last of them. If that process died, await also returns what it held,
-// once none of its descendants runs any more.
+// await waits for CMD, and for any successor that took over CMD's data directory. It returns the
+// exit code of the last of these processes. If that process left leases behind, await kills all
+// remaining descendants, waits for their end, and returns the leases too.
 func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
-	var foreign error // a process that is not a descendant has the directory
+	var foreign error // why Take failed; reported if no descendant is left to take over
 	for gone, last := false, cmd; ; {
 		pid, status, err := reap(0)
 		if err != nil { // no child is left
@@ -160,19 +160,20 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 	}
 }
 
-// keeps says why what was held is not freed.
+// keeps tells the user why the program's locks are not freed early.
 func (c *call) keeps(err error) { report(c.app.ErrWriter, c.app.Name, c.notFreed(err)) }
 
-// successor stands for whichever descendant has the directory after CMD.
+// successor is a placeholder PID. It stands for any descendant that takes over the data directory
+// from CMD.
 const successor = 0
 
 // succession is how long a process that CMD has started may need to take CMD's place.
 const succession = 5 * time.Second
 
-// taken returns what the dead program held, or nil if it held nothing. A program that closed its
-// node, or had none, may have made way for a successor. If a successor takes the directory a moment
-// later, the error says that it is in use. code is the exit code of the last descendant that ended
-// meanwhile.
+// taken returns the leases that the dead program held, or nil if it held none. A program that
+// closed its node, or never had one, may have started a successor. So taken waits for up to
+// succession while descendants run. If a successor locks the data directory meanwhile, the error
+// wraps node.ErrInUse. code is the exit code of the last descendant that ended during the wait.
 func taken(g *node.Guard) (left *node.Legacy, code int, err error) {
 	for end := time.Now().Add(succession); ; time.Sleep(20 * time.Millisecond) {
 		pid, status, none := reap(syscall.WNOHANG)
@@ -197,8 +198,9 @@ func taken(g *node.Guard) (left *node.Legacy, code int, err error) {
 	}
 }
 
-// lapses reports whether the directory becomes free within a second. Between fork and exec, a child
-// still holds its dead parent's open files and their locks.
+// lapses reports whether the data directory is unlocked within a second. The lock can briefly
+// outlive a killed process: between fork and exec, a child still holds its parent's open files and
+// their locks.
 func lapses(g *node.Guard) bool {
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		left, err := g.Take()
@@ -256,7 +258,7 @@ func childrenOf(parent int) (children []int) {
 	return children
 }
 
-// aloneInGroup returns nil when no other process runs in the control group of this one.
+// aloneInGroup returns nil if this process is the only one in its control group.
 func aloneInGroup(ctx context.Context) error {
 	self, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {

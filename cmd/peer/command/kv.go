@@ -19,8 +19,8 @@ const ownKeys = "/quorate/"
 // maxValue is etcd's limit for a request, less some room for the key.
 const maxValue = 3<<19 - 4<<10
 
-// pageSize is how many keys ls asks for at once, to stay under the limit of a
-// message.
+// pageSize is how many keys kv ls reads in one request. It keeps a response below the size limit of
+// a message.
 const pageSize = 256
 
 func kvCommand(o Options) *cli.Command {
@@ -166,8 +166,8 @@ func (c *call) key() (string, error) {
 	return c.arg(0), nil
 }
 
-// refuseOwn refuses changes to keys of the recipes, also by a prefix that
-// contains some of them.
+// refuseOwn returns an error if key belongs to the recipes. If prefix is true, key is a prefix, and
+// is also refused if it covers the recipes' keys.
 func (c *call) refuseOwn(key string, prefix bool) error {
 	switch {
 	case strings.HasPrefix(key, ownKeys):
@@ -180,8 +180,8 @@ func (c *call) refuseOwn(key string, prefix bool) error {
 	return nil
 }
 
-// An entry is a key with its value, for programs. A key or value that is not
-// text is given in base64, in a field whose name says so.
+// An entry is a key with its value, for JSON output. A key or value that is not valid UTF-8 is
+// given in key_base64 or value_base64 instead.
 type entry struct {
 	Key         string `json:"key,omitempty"`
 	KeyBase64   string `json:"key_base64,omitempty"`

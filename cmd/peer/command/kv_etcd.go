@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// etcdCall is the ctx of one command's calls.
+// etcdCall is the context for the etcd requests of one command.
 type etcdCall = context.Context
 
 // withEtcd runs do on the node's etcd, bounded by --timeout. what names the
@@ -29,7 +29,7 @@ func (c *call) reach(ctx context.Context, what string, err error) error {
 	return err
 }
 
-// pages reads all keys with that prefix as of one revision.
+// pages reads all keys with the prefix, one page at a time. All pages are read at the same revision.
 func pages(ctx context.Context, kv clientv3.KV, prefix string, keysOnly bool) iter.Seq2[[]*mvccpb.KeyValue, error] {
 	return func(yield func([]*mvccpb.KeyValue, error) bool) {
 		from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)

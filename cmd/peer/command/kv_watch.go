@@ -6,7 +6,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A change is one event of kv watch, for programs.
+// A change is one event of kv watch, for JSON output.
 type change struct {
 	Type string `json:"type"` // put or delete
 	entry

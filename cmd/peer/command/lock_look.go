@@ -50,7 +50,7 @@ func lockText(l recipes.LockInfo, now time.Time) string {
 	return b.String()
 }
 
-// contenderTable adds the holders and the waiters, one a line.
+// contenderTable writes a table to b, with one row for each holder and each waiter.
 func contenderTable(b *strings.Builder, holders, waiters []recipes.Contender, now time.Time) {
 	if len(holders)+len(waiters) == 0 {
 		return
@@ -76,7 +76,8 @@ func contenderTable(b *strings.Builder, holders, waiters []recipes.Contender, no
 	t.Flush()
 }
 
-// owner returns the owner's name, or says that another program made the claim.
+// owner returns the name of c's owner. A claim that another program made has no owner name, and is
+// shown as "(foreign)".
 func owner(c recipes.Contender) string {
 	if c.Owner == "" {
 		return "(foreign)"
@@ -84,7 +85,8 @@ func owner(c recipes.Contender) string {
 	return plain(c.Owner)
 }
 
-// since returns how long ago t was. The clocks of two machines may differ.
+// since formats how long ago t was, or returns "-" if t is zero. t may come from another machine's
+// clock, so a time in the future is shown as 0s.
 func since(t, now time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -92,8 +94,8 @@ func since(t, now time.Time) string {
 	return age(t, now)
 }
 
-// breakCommand makes the command break, which calls do to take a lock or other hold from the holder
-// with a given fence. all returns the holders and waiters.
+// breakCommand returns the subcommand break for locks or semaphores. It calls do to evict the
+// holder that has a given fence. all returns the holders and waiters.
 func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, do func(ctx context.Context, c *recipes.Client, name string, fence int64) error) *cli.Command {
 	return command(&cli.Command{
 		Name: "break", Usage: "take a " + n.name + " away from its holder", ArgsUsage: "NAME FENCE",

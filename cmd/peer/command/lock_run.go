@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes/lockexec"
 )
 
-// holding runs cmd under what is held, as lockexec.Run does, until ctx ends. Meanwhile all signals
-// are passed on to cmd.
+// holding runs cmd under the lock or leadership held, as lockexec.Run does, until ctx ends.
+// Meanwhile all signals except SIGTSTP are passed on to cmd.
 func (c *call) holding(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (int, error) {
 	signals := make(chan os.Signal, 16)
 	c.signals.take(func(s os.Signal) {

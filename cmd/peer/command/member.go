@@ -127,7 +127,7 @@ func runMemberLs(c *call) error {
 	return c.print(s.Members, func(w io.Writer) { membersTable(w, s.Members) })
 }
 
-// membersTable is the members for people.
+// membersTable prints the table of member ls.
 func membersTable(w io.Writer, all []node.MemberStatus) {
 	t := newTable(w)
 	fmt.Fprintln(t, "NAME\tROLE\tADDRESS\tSTATE\tSAFE TO SWITCH OFF")

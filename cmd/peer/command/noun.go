@@ -17,17 +17,17 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A noun is a kind of named thing, such as locks. All nouns have the same commands ls, show and
-// watch. T is the library's type for one such thing. Programs get it as JSON, so its JSON names
-// must stay.
+// A noun describes how to show one kind of recipe, such as locks. All nouns have the same
+// subcommands ls, show and watch. T is the type that describes one object, such as
+// recipes.LockInfo. -o json prints T for other programs, so T's JSON field names must not change.
 type noun[T any] struct {
 	name  string // the singular: "lock"
 	about string // what ls lists: "locks that somebody holds"
 
-	heads []string                          // of the table that ls prints
-	cells func(t T, now time.Time) []string // a row of it
-	// text describes one thing for people. Its first line is a summary, and watch prints only
-	// that. It ends without a newline.
+	heads []string                          // the column headings for ls
+	cells func(t T, now time.Time) []string // one row for ls
+	// text describes one object for people, without a final newline. The first line is a summary,
+	// and watch prints only that line.
 	text func(t T, now time.Time) string
 
 	// These come from the table in package kinds.
@@ -36,7 +36,7 @@ type noun[T any] struct {
 	watch func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[T, error]
 }
 
-// commands are ls, show and watch.
+// commands returns the subcommands ls, show and watch.
 func (n noun[T]) commands(o Options) []*cli.Command {
 	formats := func() cli.Flag { return outputFlag("table", "json", "yaml") }
 	return []*cli.Command{
@@ -132,7 +132,7 @@ func (c *call) printNext(v any, text func(now time.Time) string) error {
 	return c.printf("%s  %s\n", now.Format(time.StampMilli), first)
 }
 
-// print prints v as -o says: for programs, or with table for people.
+// print prints v in the format that -o selects. Unless that is JSON or YAML, print calls table.
 func (c *call) print(v any, table func(io.Writer)) error {
 	switch c.format() {
 	case "json":
@@ -145,7 +145,7 @@ func (c *call) print(v any, table func(io.Writer)) error {
 	return c.printf("%s", b.String())
 }
 
-// name is the first argument, the name of something.
+// name returns the first argument, NAME. An empty NAME is a usage error.
 func (c *call) name() (string, error) {
 	if c.arg(0) == "" {
 		return "", c.usage("NAME is empty", "an unset variable, perhaps")
@@ -153,13 +153,13 @@ func (c *call) name() (string, error) {
 	return c.arg(0), nil
 }
 
-// askFlags adds the flags of a command that asks once.
+// askFlags appends --timeout and --socket to flags. It is for commands that make one request and exit.
 func askFlags(o Options, flags ...cli.Flag) []cli.Flag {
 	return append(flags, timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o))
 }
 
-// withClient runs do on a client of the node, bounded by --timeout. what names the operation in
-// errors. Errors that carry a problem stay as they are.
+// withClient runs do with a client of the node, bounded by --timeout. what names the operation in
+// errors. Most errors that already carry a problem are returned unchanged.
 func (c *call) withClient(what string, do func(context.Context, *recipes.Client) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
-// outputFlag is -o with these formats, of which the first is the default.
+// outputFlag returns the flag -o, which accepts the given formats. The first format is the default.
 func outputFlag(formats ...string) cli.Flag {
 	return &cli.StringFlag{
 		Name: "output", Aliases: []string{"o"}, Value: formats[0],
@@ -59,8 +59,9 @@ func printError(err error) error {
 	return &coded{codeError, fmt.Errorf("print: %w", err)} // coded, so that it does not look like a failure of the node
 }
 
-// heard runs a command that prints changes, and ends it when its reader has gone, as with "| head
-// -1". The next write would notice that too, but it may be days away.
+// heard wraps a command that prints a stream. It cancels the command as soon as the reader of
+// stdout has gone, as with "| head -1". The next write would detect that too, but the next write
+// may be days away.
 func heard(run func(*call) error) func(*call) error {
 	return func(c *call) error {
 		out, ok := c.app.Writer.(*os.File)
@@ -116,7 +117,7 @@ func toYAML(v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Not all JSON is YAML, so it is read as JSON.
+	// The YAML parser rejects some valid JSON, so the JSON decoder builds the tree.
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	var tree any
@@ -133,7 +134,7 @@ func toYAML(v any) ([]byte, error) {
 	return b.Bytes(), enc.Close()
 }
 
-// yamlNode is a value that was read from JSON. Numbers stay as they were written.
+// yamlNode converts a decoded JSON value to a YAML node. Numbers keep their original text.
 func yamlNode(v any) *yaml.Node {
 	n := &yaml.Node{}
 	switch v := v.(type) {
@@ -162,7 +163,7 @@ func yamlNode(v any) *yaml.Node {
 	return n
 }
 
-// plain returns s for a line of text: quoted if it has characters that cannot be seen.
+// plain makes s safe to print in one line. It quotes s if s has unprintable characters or is not UTF-8.
 func plain(s string) string {
 	if !utf8.ValidString(s) {
 		return strconv.Quote(s)

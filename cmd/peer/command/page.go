@@ -76,9 +76,9 @@ func runPage(c *call) error {
 	return err
 }
 
-// pageHandler passes on only the requests that the page needs, since the socket can do more. It
-// refuses callers who do not know path, and web pages of other sites. It accepts any port, since
-// an ssh tunnel may change it.
+// pageHandler forwards to the node only the requests that the page needs, since the node's socket
+// allows much more. It refuses callers who do not know the secret path, and requests from web pages
+// of other sites. It accepts any port in the Host header, since an ssh tunnel may change the port.
 func (c *call) pageHandler(path string) http.Handler {
 	node := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -102,7 +102,8 @@ func (c *call) pageHandler(path string) http.Handler {
 	return page.Linked(path+"/", web.Guard([]string{"localhost", "127.0.0.1", "::1"}, mux))
 }
 
-// silence says why the node gave no page, in the words of the other commands.
+// silence explains why the node did not deliver the page. It uses the same messages as the other
+// commands.
 func (c *call) silence(ctx context.Context, err error) problem.Problem {
 	var p *problem.Error
 	if !errors.As(err, &p) {

@@ -96,7 +96,7 @@ func runAccept(c *call) error {
 	return nil
 }
 
-// pair runs a call about pairing, bounded by --timeout.
+// pair runs the pairing request do, bounded by --timeout. what names the operation in errors.
 func (c *call) pair(what string, do func(context.Context) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {

@@ -83,7 +83,7 @@ func queueCommand(o Options) *cli.Command {
 	}, queueNoun.commands(o)...)...)
 }
 
-// values is a queue as the command line sees it.
+// values is a queue of raw JSON values, which is the type that the queue commands use.
 type values = recipes.Queue[json.RawMessage]
 
 // withQueue runs do on the queue that the command names.
@@ -135,7 +135,7 @@ func runEnqueue(c *call) error {
 	if _, err := c.name(); err != nil {
 		return err
 	}
-	var vs []json.RawMessage // read all of them first: --timeout is for the node, not for the program that writes them
+	var vs []json.RawMessage // read all items first, so that a slow writer of stdin does not use up --timeout
 	lines := bufio.NewScanner(c.app.Reader)
 	lines.Buffer(nil, maxValue)
 	for lines.Scan() {
@@ -157,8 +157,8 @@ func runEnqueue(c *call) error {
 	})
 }
 
-// valueOf returns a word as an item. JSON can hold only UTF-8. Other bytes are refused: encoding
-// would replace them, and a file name, for example, would no longer name its file.
+// valueOf converts a text to the JSON value of an item. It refuses text that is not UTF-8. JSON
+// encoding would replace the invalid bytes, and so corrupt a file name, for example.
 func valueOf(word string) (json.RawMessage, error) {
 	if !utf8.ValidString(word) {
 		return nil, failure(codeError, "the item "+quote(word[:min(len(word), 100)])+" is not UTF-8", "items are JSON, which allows only UTF-8", "convert it with iconv, or enqueue it as base64")

@@ -89,7 +89,8 @@ func (c *call) nextItem(q *values, name string) (*recipes.Delivery[json.RawMessa
 	return nil, failure(codeFalse, "no item in queue "+quote(name)+" within "+c.flags.Duration("timeout").String(), "", "wait longer, or see "+c.self("queue show "+problem.Name(name)))
 }
 
-// handle runs CMD on one item, settles the item by CMD's exit code, and returns how CMD ended.
+// handle runs CMD on one item, and marks the item as done or failed according to CMD's exit code. A
+// non-nil result ends the command, also under --loop.
 func (c *call) handle(d *recipes.Delivery[json.RawMessage], path string, ttl time.Duration) error {
 	ctx := d.Context(c.ctx)
 	err := c.runJob(ctx, job{path: path, env: []string{envItem + "=" + d.ID, envFence + "=" + strconv.FormatInt(d.Fence(), 10)}, stdin: strings.NewReader(string(d.Value) + "\n"), deadline: d.Deadline, ttl: ttl})

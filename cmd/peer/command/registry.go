@@ -113,7 +113,8 @@ func runRegister(c *call) error {
 	return c.ctx.Err()
 }
 
-// manyFlag is a flag that may be repeated. The library's own such flag splits a,b into two values.
+// manyFlag is a flag that may be repeated. Unlike cli.StringSliceFlag, it does not split a value at
+// commas.
 type manyFlag struct{ *cli.GenericFlag }
 
 func (f manyFlag) Apply(set *flag.FlagSet) error {
@@ -174,7 +175,8 @@ func (c *call) withService(do func(*recipes.Service) error) error {
 	return do(client.Service(name, recipes.ServiceOptions{Zone: c.flags.String("zone")}))
 }
 
-// answer prints what was found in the copy of a service, and says if that may be out of date.
+// answer prints text, the result of a lookup in the local copy of service s. It warns on stderr if
+// that copy may be stale.
 func (c *call) answer(s *recipes.Service, text string, err error) error {
 	if err != nil {
 		return c.registryError(err)
@@ -185,7 +187,7 @@ func (c *call) answer(s *recipes.Service, text string, err error) error {
 	return c.printf("%s\n", text)
 }
 
-// registryError says what a person at the shell can do about err.
+// registryError rewrites an error of the registry for the command line, with an exit code and advice.
 func (c *call) registryError(err error) error {
 	var p *problem.Error
 	switch {

@@ -81,7 +81,7 @@ func serviceText(s recipes.ServiceInfo, _ time.Time) string {
 	return strings.TrimSuffix(b.String(), "\n")
 }
 
-// reasons adds why health checks fail.
+// reasons writes a table to b that says why instances fail their health checks.
 func reasons(b *strings.Builder, all []recipes.Instance) {
 	t, some := newTable(b), false
 	for _, in := range all {
@@ -131,5 +131,5 @@ func appliedTable(b *strings.Builder, all []recipes.Instance) {
 	t.Flush()
 }
 
-// mostIDs is how many instances a line names.
+// mostIDs is the maximum number of instance IDs in one row of appliedTable.
 const mostIDs = 10

@@ -16,24 +16,23 @@ import (
 
 type signalsKey struct{}
 
-// oneStop is the time after the first signal in which further signals are ignored. A closing
-// terminal sends two signals, and so does timeout(1). Neither asks for an immediate stop.
+// oneStop is how long further signals are ignored after the first one. A closing terminal sends two
+// signals in quick succession, and so does timeout(1). That second signal does not mean "exit at
+// once".
 const oneStop = 500 * time.Millisecond
 
-// WithSignals gives [Run] the signals that the process receives. The first one
-// ends the command in good order. A second one, half a second later or more, makes
-// Run return at once, while the command still runs, so that main can exit. While
-// peer lock runs its command, that command gets the signals instead. SIGTSTP
-// suspends the process, but not while a lock is held. Without WithSignals, the end
-// of ctx does what the first signal does.
+// WithSignals gives [Run] the signals that the process receives. The first signal stops the command
+// gracefully. A second signal, at least half a second later, makes Run return at once, so that main
+// can exit although the command still runs. While peer lock runs a command, that command gets the
+// signals instead. SIGTSTP suspends the process, but not while a lock is held. Without WithSignals,
+// cancelling ctx has the effect of the first signal.
 func WithSignals(ctx context.Context, signals <-chan os.Signal) context.Context {
 	return context.WithValue(ctx, signalsKey{}, signals)
 }
 
-// Run reads args, of which args[0] is the program, runs the command on app and
-// returns the exit code. It reports errors to app.ErrWriter and never exits,
-// also not for the app's own commands. Several may run at a time, each with an
-// app of its own.
+// Run parses args, runs the command on app, and returns the exit code. args[0] is the program. Run
+// reports errors to app.ErrWriter and never exits the process, not even for the app's own commands.
+// Several calls of Run may be active at once, if each has its own app.
 func Run(ctx context.Context, app *cli.App, args []string) int {
 	defer cmdline.RestHere()()
 	if len(args) == 0 {
@@ -77,7 +76,7 @@ func Run(ctx context.Context, app *cli.App, args []string) int {
 }
 
 func run(ctx context.Context, app *cli.App, args []string, r *relay) error {
-	if app.ExitErrHandler == nil { // the library's default handler exits the process
+	if app.ExitErrHandler == nil { // the default handler of urfave/cli exits the process
 		app.ExitErrHandler = func(*cli.Context, error) {}
 		defer func() { app.ExitErrHandler = nil }()
 	}
@@ -104,7 +103,7 @@ func run(ctx context.Context, app *cli.App, args []string, r *relay) error {
 	return l.withAdvice(err)
 }
 
-// relay passes signals to a command that takes them.
+// relay forwards signals to a command that handles them itself, such as peer lock.
 type relay struct {
 	mu sync.Mutex
 	to func(os.Signal)

@@ -130,8 +130,8 @@ func runSchedule(c *call) error {
 	return err
 }
 
-// runSlot runs CMD for one slot. If this process is ended meanwhile, or may lose the run, another
-// machine runs the slot.
+// runSlot runs CMD for one scheduled time. If this process is stopped meanwhile, or loses its
+// lease, another machine repeats the run, unless --once is set.
 func (c *call) runSlot(ctx context.Context, j *schedule.Job, path string, ttl time.Duration) error {
 	slot := j.Slot.Format(time.RFC3339)
 	run := job{path: path, env: []string{envSlot + "=" + slot, envFence + "=" + strconv.FormatInt(j.Fence(), 10)}, deadline: j.Deadline, ttl: ttl}
@@ -153,7 +153,7 @@ func (c *call) runSlot(ctx context.Context, j *schedule.Job, path string, ttl ti
 	return err
 }
 
-// timesOf reads SPEC: a length of time, or a line of cron.
+// timesOf parses SPEC, which is a duration or a cron expression.
 func timesOf(spec string) (schedule.When, error) {
 	spec = trimmed(spec)
 	every, named := strings.CutPrefix(spec, "@every")

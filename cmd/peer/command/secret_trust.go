@@ -12,7 +12,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// The unit hands over defaultAlso as a credential, so that this file can be root's alone, like the secret's.
+// The systemd unit passes the file defaultAlso to the daemon as a credential. So the file can be
+// readable by root only, like the file of the main secret.
 const (
 	defaultAlso    = "/etc/peer/also.secret"
 	alsoCredential = "also.secret"
@@ -64,7 +65,8 @@ func (c *call) checkAlsoTrust(s *settings) error {
 	return nil
 }
 
-// secretsDiffer reports whether the secret is changing: a node trusts two, or two nodes show different ones.
+// secretsDiffer reports whether a change of the secret is under way: a node trusts two secrets, or
+// two nodes present different secrets.
 func secretsDiffer(all []node.MemberStatus) bool {
 	return slices.ContainsFunc(all, func(m node.MemberStatus) bool {
 		return m.AlsoTrusts != "" || m.Shows != "" && slices.ContainsFunc(all, func(o node.MemberStatus) bool { return o.Shows != "" && o.Shows != m.Shows })
@@ -88,7 +90,8 @@ func secretsTable(all []node.MemberStatus) string {
 		"on paired machines, peer secret change does all steps; if it was interrupted, run it again\n"
 }
 
-// secretsAdvice says which round is complete. A node does not know which of its two secrets is the new one.
+// secretsAdvice says whether a round of the secret's change is complete, and what to do next. A
+// node does not know which of its two secrets is the new one, so the advice covers both cases.
 func secretsAdvice(all []node.MemberStatus) string {
 	first, same := all[0], true
 	var unknown []string

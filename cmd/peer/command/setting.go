@@ -57,7 +57,7 @@ func settingCommand(o Options) *cli.Command {
 		settingWatchCommand(o, looks[2]))
 }
 
-// anySetting is a setting as the command line sees it.
+// anySetting is a setting with a raw JSON value, which is the type that the setting commands use.
 type anySetting = setting.Setting[json.RawMessage]
 
 // changeSetting runs do on the setting that the command names, and prints the new version.

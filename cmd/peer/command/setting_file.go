@@ -31,7 +31,7 @@ func (a applier) write(content string) error {
 	return nil
 }
 
-// replace puts a new file in the old one's place. It keeps its mode and its owner.
+// replace atomically replaces the file with a new one, which gets the old file's mode and owner.
 func (a applier) replace(content string) error {
 	mode, next := fs.FileMode(0o644), filepath.Join(filepath.Dir(a.file), "."+filepath.Base(a.file)+".next")
 	was, err := os.Stat(a.file)
@@ -55,8 +55,9 @@ func (a applier) replace(content string) error {
 	return durable.SyncDir(filepath.Dir(a.file))
 }
 
-// overwrite writes into an existing file, which is never empty meanwhile. If the write is
-// interrupted, the next check finds the wrong content and writes again.
+// overwrite writes content into an existing file, and truncates the file only afterwards. So a
+// reader never sees an empty file in between. If the write is interrupted, the next call of write
+// finds the wrong content and writes again.
 func overwrite(file, content string) error {
 	f, err := os.OpenFile(file, os.O_WRONLY, 0)
 	if err != nil {

@@ -65,7 +65,7 @@ func settingText(s setting.Info, now time.Time) string {
 // longestCell is how many characters of a value a table shows.
 const longestCell = 60
 
-// valueCell is a value for a line of text.
+// valueCell formats a value for one line of text, cut off after longestCell characters.
 func valueCell(v setting.Version[json.RawMessage]) string {
 	if v.Deleted {
 		return "(deleted)"
@@ -80,18 +80,20 @@ func valueCell(v setting.Version[json.RawMessage]) string {
 // unescaped undoes the HTML escaping of Go's JSON encoder.
 var unescaped = strings.NewReplacer(`\\`, `\\`, `\u003c`, "<", `\u003e`, ">", `\u0026`, "&")
 
-// contentOf is a value as a file: a text as it is, all else as indented JSON.
+// contentOf returns the file content for a value. A JSON string becomes plain text, and any other
+// value becomes indented JSON.
 func contentOf(v json.RawMessage) string {
 	var text string
 	if json.Unmarshal(v, &text) == nil && string(v) != "null" {
 		return text
 	}
 	var b bytes.Buffer
-	json.Indent(&b, v, "", "  ") // it came from JSON
+	json.Indent(&b, v, "", "  ") // cannot fail: v is valid JSON
 	return unescaped.Replace(b.String()) + "\n"
 }
 
-// valueText returns a value for a terminal, without control characters that would change it.
+// valueText formats a value for a terminal. If the value has control characters, it returns the
+// escaped form, so that they cannot affect the terminal.
 func valueText(v json.RawMessage) string {
 	text := contentOf(v)
 	if strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && r != '\t' && !unicode.IsPrint(r) }) {

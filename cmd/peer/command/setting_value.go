@@ -42,11 +42,11 @@ func (c *call) settingValue() (json.RawMessage, error) {
 	return jsonOf(b, c.flags.String("file"), c.flags.Bool("text"))
 }
 
-// jsonOf returns the JSON for a value that the user gave, perhaps in the named file. Text that was
-// probably meant as another kind of value is an error, since programs that expect that value could
-// not use it.
+// jsonOf converts the user's value b to JSON. file names the file that b came from, if any, and
+// text is the flag --text. Without --text, a value that looks like broken JSON or like YAML is an
+// error. It would be stored as a string, which the programs that read the setting could not use.
 func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
-	bare := bytes.TrimSpace(bytes.TrimPrefix(b, []byte("\uFEFF"))) // editors on Windows write that mark
+	bare := bytes.TrimSpace(bytes.TrimPrefix(b, []byte("\uFEFF"))) // editors on Windows write a byte order mark
 	var v any
 	err := json.Unmarshal(bare, &v)
 	switch {
@@ -69,7 +69,7 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 	return b, nil
 }
 
-// foreign is how other languages spell values of JSON.
+// foreign maps literals of other languages to their spelling in JSON.
 var foreign = map[string]string{"True": "true", "TRUE": "true", "False": "false", "FALSE": "false", "None": "null", "Null": "null", "NULL": "null", "undefined": "null"}
 
 var (
@@ -111,8 +111,9 @@ func mistaken(s, file string) (what, do string) {
 	return "", ""
 }
 
-// isYAML reports whether s is a value in YAML. Nearly every text is valid YAML, so s must have
-// several keys, or a value that is not text. named says that the file name marks it as YAML.
+// isYAML reports whether s was probably meant as YAML. Nearly every text is valid YAML, so s must
+// have several keys, or a value that is not a string. named says that the file has a YAML
+// extension; then any mapping or list counts.
 func isYAML(s string, named bool) bool {
 	d := yaml.NewDecoder(strings.NewReader(s))
 	var doc, more yaml.Node

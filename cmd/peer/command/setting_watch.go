@@ -51,7 +51,7 @@ func settingWatchCommand(o Options, look *cli.Command) *cli.Command {
 	})
 }
 
-// An applier brings a setting to a program that does not know the library.
+// An applier delivers a setting to a program that does not use Quorate, by writing a file or running CMD.
 type applier struct {
 	c    *call
 	name string
@@ -97,8 +97,9 @@ func (c *call) applySetting() error {
 	return s.Apply(c.ctx, me, a.apply)
 }
 
-// registerAgent registers this process in the service that Applied checks. It returns nil without
-// --service.
+// registerAgent registers this process as an instance of the service that --service names.
+// Setting.Applied can then wait until this process has applied a version. Without --service,
+// registerAgent returns nil.
 func (c *call) registerAgent(client *recipes.Client) (*recipes.Registration, error) {
 	if !c.flags.IsSet("service") {
 		return nil, nil
@@ -110,7 +111,8 @@ func (c *call) registerAgent(client *recipes.Client) (*recipes.Registration, err
 	return client.Register(c.ctx, recipes.Instance{Service: c.flags.String("service"), ID: id, Addr: recipes.NoAddr}, recipes.RegisterOptions{NoWait: true, Distinct: !c.flags.IsSet("id")})
 }
 
-// fileToWrite resolves the links in --file, so that a link to a file stays a link.
+// fileToWrite returns the absolute path for --file. It resolves symbolic links, so that a write
+// replaces the link's target and not the link.
 func (c *call) fileToWrite() (string, error) {
 	if strings.TrimSpace(c.flags.String("file")) == "" {
 		return "", c.usage("--file is empty", "an unset variable, perhaps")

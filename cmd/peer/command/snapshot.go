@@ -66,7 +66,7 @@ func runSnapshotSave(c *call) error {
 	}
 }
 
-// printer marks write errors as failures to print.
+// printer wraps its write errors with printError, so that they do not look like failures of the node.
 type printer struct{ w io.Writer }
 
 func (p printer) Write(b []byte) (int, error) {
@@ -77,7 +77,7 @@ func (p printer) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// fetchSnapshot writes a snapshot into file, which has either its old or the whole new content.
+// fetchSnapshot fetches a snapshot from the node, checks it, and atomically replaces file with it.
 func (c *call) fetchSnapshot(file string) error {
 	f, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+".*")
 	if err != nil {

@@ -68,7 +68,7 @@ func runSnapshotRestore(c *call) error {
 	return c.printf("%s\n", c.line.here(restoredText(did, dry), ""))
 }
 
-// restoredText is one line for people.
+// restoredText summarizes the result of a restore in one line.
 func restoredText(did node.Restored, dry bool) string {
 	verb := "restored"
 	if dry {

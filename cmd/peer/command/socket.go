@@ -16,8 +16,9 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// When a command ends, it tries to give back what it holds for as long as closeTimeout, or
-// lostTimeout if the cluster is known to be silent. What is left ends with its lease.
+// When a command ends, it tries for up to closeTimeout to release what it holds. If the cluster is
+// known not to answer, the limit is lostTimeout. Anything that is not released expires with its
+// lease.
 const (
 	closeTimeout = 5 * time.Second
 	lostTimeout  = 250 * time.Millisecond
@@ -38,7 +39,7 @@ func timeoutFlag(usage string, value time.Duration) cli.Flag {
 	return &cli.DurationFlag{Name: "timeout", Usage: usage, Value: value}
 }
 
-// withTimeout is the command's ctx bounded by --timeout, where 0 is no bound.
+// withTimeout returns the command's ctx, bounded by --timeout. A timeout of 0 means no limit.
 func (c *call) withTimeout() (context.Context, context.CancelFunc, error) {
 	switch d := c.flags.Duration("timeout"); {
 	case d < 0:
@@ -55,7 +56,7 @@ func (c *call) withTimeout() (context.Context, context.CancelFunc, error) {
 // and printed commands may run in another directory.
 func (c *call) socket() string {
 	s := c.path("socket")
-	if s == "" { // PEER_SOCKET= is not a configuration error
+	if s == "" { // an empty PEER_SOCKET means the default
 		s = DefaultSocket
 	}
 	if abs, err := filepath.Abs(s); err == nil {
@@ -87,8 +88,9 @@ func (c *call) dial(ctx context.Context, opts ...recipes.Options) (*recipes.Clie
 	}, nil
 }
 
-// explain says why a call got no answer, before ctx ended or before the node gave up. If the cluster
-// has no quorum, that is the reason, and the exit code says so.
+// explain turns the error of a failed request into a message for the user. If the request timed
+// out, here or in the node, explain asks the node for its status. If the cluster has no quorum, the
+// message and the exit code say so.
 func (c *call) explain(ctx context.Context, what string, err error) error {
 	do := c.self("status") + " --socket " + problem.Word(c.socket())
 	switch {
@@ -113,14 +115,15 @@ func (c *call) explain(ctx context.Context, what string, err error) error {
 	return failure(codeNoQuorum, what+": no quorum", whyNoQuorum(s, "the node knows no leader"), "see which members are down: "+do)
 }
 
-// unanswered says whether the node gave up waiting for the others. It does so after some seconds,
-// which may be before ctx ends.
+// unanswered reports whether the node gave up waiting for the other members. The node has its own
+// timeout of some seconds, which may expire before the caller's timeout.
 func unanswered(err error) bool {
 	var e rpctypes.EtcdError
 	return errors.As(err, &e) && e.Code() == codes.Unavailable
 }
 
-// whyNoQuorum returns the reason that the node gives, or else the text known.
+// whyNoQuorum returns the node's own explanation of why it has no quorum. If the status has none,
+// it returns the fallback text known.
 func whyNoQuorum(s node.Status, known string) string {
 	for _, p := range s.Problems {
 		if p.Code == "no-quorum" {
@@ -133,5 +136,5 @@ func whyNoQuorum(s node.Status, known string) string {
 	return known
 }
 
-// self returns how to call another of our commands, such as "acme cluster status".
+// self returns the command line for another of our commands, such as "acme cluster status" for "status".
 func (c *call) self(words string) string { return c.line.Beside(words) }

@@ -52,7 +52,7 @@ func runStatus(c *call) error {
 	return c.printf("%s", c.line.here(statusTable(s, time.Now()), ""))
 }
 
-// statusTable is the status for people, as of now.
+// statusTable formats the status for people. Ages are relative to now.
 func statusTable(s node.Status, now time.Time) string {
 	var b strings.Builder
 	fmt.Fprintln(&b, verdict(s, now))
@@ -132,7 +132,7 @@ func shortened(cell string) string {
 	return cell
 }
 
-// verdict is the status in one line.
+// verdict summarizes the status in one line.
 func verdict(s node.Status, now time.Time) string {
 	h := s.Health()
 	quorum := "yes"
@@ -168,7 +168,8 @@ func verdict(s node.Status, now time.Time) string {
 	return strings.Join(parts, ", ")
 }
 
-// there says how many of the members answer. Other known nodes do not count.
+// there returns a text such as "2 of 3 members", which says how many members answer. Nodes without
+// a member are not counted.
 func there(s node.Status, h node.Health) string {
 	n := 0
 	for _, m := range s.Members {
@@ -179,8 +180,8 @@ func there(s node.Status, h node.Health) string {
 	return fmt.Sprintf("%d of %d members", n-len(h.Missing), n)
 }
 
-// untold returns the missing members that no problem names yet. An older node names them only after
-// ten seconds.
+// untold returns the missing members that no problem mentions yet. A node of an older version
+// reports a missing member only after ten seconds.
 func untold(s node.Status) []node.MemberStatus {
 	return slices.DeleteFunc(s.Health().Missing, func(m node.MemberStatus) bool {
 		return slices.ContainsFunc(s.Problems, func(p node.Problem) bool {
@@ -190,7 +191,7 @@ func untold(s node.Status) []node.MemberStatus {
 	})
 }
 
-// isSeveral reports whether the node is one of several, or is to be.
+// isSeveral reports whether the status lists any node besides the local one.
 func isSeveral(s node.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return !m.Self })
 }
@@ -230,7 +231,7 @@ func ending(end *time.Time, now time.Time) string {
 	return "end in " + age(now, *end) + ", on " + end.UTC().Format(time.DateOnly)
 }
 
-// age returns the time between the two, as precise as people want it.
+// age formats the interval between two times, in seconds, minutes or days, depending on its length.
 func age(from, to time.Time) string {
 	switch d := to.Sub(from); {
 	case d >= 48*time.Hour:

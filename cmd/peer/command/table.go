@@ -24,7 +24,8 @@ const (
 )
 
 // Flush prints the table. A cell that is far longer than the others of its column does not widen
-// the column. It only shifts the next cells of its own row, until there is room again.
+// the column. It only pushes the following cells of its own row to the right, until their padding
+// has absorbed the excess.
 func (t *table) Flush() error {
 	lines := strings.Split(t.text.String(), "\n")
 	rows := make([][]string, len(lines))

@@ -12,13 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopGlance is how soon a CMD that was stopped at the terminal is continued.
+// stopGlance is how often lendTerminal checks whether CMD was suspended, for example by Ctrl-Z.
 const stopGlance = 100 * time.Millisecond
 
 // lendTerminal makes CMD's process group the terminal's foreground group, so that an editor or a
-// shell under a lock can read keys, and gets Ctrl-C itself. It does so only if peer is the only
-// process of the foreground group: in a pipeline the other processes would lose the terminal. The
-// returned function takes the terminal back.
+// shell under a lock can read keys, and gets Ctrl-C itself. It does so only if peer is in the
+// foreground, and both stdin and stdout are the terminal. In a pipeline the other processes would
+// lose the terminal. The returned function takes the terminal back.
 //
 // Ctrl-Z would stop CMD, and no shell would continue its group. So a stopped CMD is continued at
 // once.
@@ -69,7 +69,7 @@ func lendTerminal(cmd *exec.Cmd, note func(string, ...any)) (takeBack func()) {
 	}
 }
 
-// inForeground says that f is our terminal and this process group has it.
+// inForeground reports whether f is our terminal, and our process group is its foreground group.
 func inForeground(f *os.File) bool {
 	front, err := unix.IoctlGetInt(int(f.Fd()), unix.TIOCGPGRP)
 	return err == nil && front == unix.Getpgrp()
@@ -90,7 +90,7 @@ func setForeground(tty int) {
 	unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 }
 
-// columns is the width of the terminal f, or 0 if it is none.
+// columns returns the width of the terminal f, or 0 if f is not a terminal.
 func columns(f *os.File) int {
 	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	if err != nil {
@@ -102,7 +102,7 @@ func columns(f *os.File) int {
 	return int(size.Col)
 }
 
-// deaf waits until the reader of the pipe f has gone. If ctx ends first, it returns
+// deaf returns true as soon as the reader of the pipe f has gone. If ctx ends first, it returns
 // false within a second.
 func deaf(ctx context.Context, f *os.File) bool {
 	for fds := []unix.PollFd{{Fd: int32(f.Fd())}}; ctx.Err() == nil; {

@@ -9,11 +9,10 @@ import (
 	"syscall"
 )
 
-// lendTerminal does nothing here: CMD runs in a background group and cannot
-// read the terminal.
+// lendTerminal does nothing on this system: CMD runs in a background group and cannot read the terminal.
 func lendTerminal(*exec.Cmd, func(string, ...any)) (takeBack func()) { return func() {} }
 
-// columns is 0: no terminal is known here.
+// columns returns 0: terminals are not detected on this system.
 func columns(*os.File) int { return 0 }
 
 // deaf returns false: on this system only a write shows that the reader has gone.

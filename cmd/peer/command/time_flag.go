@@ -8,11 +8,11 @@ import (
 	"github.com/quorate/quorate/internal/duration"
 )
 
-// timeFlag is a flag for a length of time, which it reads as the configuration file does. The
-// library's own flag knows no days, and refuses blanks.
+// timeFlag is a duration flag that accepts the same syntax as the configuration file.
+// cli.DurationFlag accepts neither days nor spaces.
 type timeFlag struct{ *cli.DurationFlag }
 
-// timeFlags replaces each of the library's duration flags with a timeFlag.
+// timeFlags replaces each cli.DurationFlag in flags with a timeFlag.
 func timeFlags(flags []cli.Flag) []cli.Flag {
 	for i, f := range flags {
 		if f, is := f.(*cli.DurationFlag); is {
@@ -33,7 +33,7 @@ func (f timeFlag) Apply(set *flag.FlagSet) error {
 	return nil
 }
 
-// timeValue converts a time to the form that the library reads.
+// timeValue converts a duration to the syntax that cli.DurationFlag accepts.
 type timeValue struct{ flag.Value }
 
 func (v timeValue) Set(text string) error {

@@ -31,7 +31,7 @@ func topicCommand(o Options) *cli.Command {
 	}, topicNoun.commands(o)...)...)
 }
 
-// messages is a topic as the command line sees it.
+// messages is a topic of raw JSON values, which is the type that the topic commands use.
 type messages = recipes.Topic[json.RawMessage]
 
 func runForget(c *call) error {
@@ -44,7 +44,7 @@ func runForget(c *call) error {
 	})
 }
 
-// topicError gives the library's refusals their exit codes, and advice for the command line.
+// topicError adds an exit code, and advice for the command line, to the errors of a topic.
 func (c *call) topicError(name string, err error) error {
 	var p *problem.Error
 	switch {
@@ -62,7 +62,8 @@ func (c *call) topicError(name string, err error) error {
 	return err
 }
 
-// refuseEmpty refuses flags that were given without a value: they would silently mean something else.
+// refuseEmpty returns a usage error if one of the flags was given with an empty value. Otherwise
+// the command would silently act as if the flag were not given.
 func (c *call) refuseEmpty(flags ...string) error {
 	for _, f := range flags {
 		if c.flags.IsSet(f) && strings.TrimSpace(c.flags.String(f)) == "" {

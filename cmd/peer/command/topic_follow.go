@@ -28,7 +28,7 @@ func choiceFlags(flags ...cli.Flag) []cli.Flag {
 	}, flags...)
 }
 
-// choice reads those flags.
+// choice reads the flags of choiceFlags.
 func (c *call) choice() (recipes.SubscribeOptions, error) {
 	o := recipes.SubscribeOptions{Only: c.flags.String("only"), After: strings.TrimSpace(c.flags.String("after"))}
 	if d := c.flags.Duration("since"); d < 0 {
@@ -150,8 +150,8 @@ func runTopicReceive(c *call) error {
 		return c.reach(ctx, "receive from topic "+quote(name), err)
 	}
 	defer done()
-	var last bool     // the command ends with the message that it has just had
-	var outcome error // and with this result
+	var last bool     // the command exits after the message that it has just handled
+	var outcome error // the command's result, if last is set
 	o.TTL = ttl
 	err = recipes.NewTopic[json.RawMessage](client, name).Subscribe(ctx, as, func(held context.Context, m *recipes.Message[json.RawMessage]) error {
 		if !idle.Stop() && context.Cause(ctx) == errNoMessage {
@@ -187,8 +187,8 @@ func runTopicReceive(c *call) error {
 	return c.topicError(name, err)
 }
 
-// subscriberNotes tells on stderr what the library logs about a subscriber: that it has failed, has
-// missed messages, or has lost its name.
+// subscriberNotes is a log handler that prints the warnings of package recipes about a subscriber
+// to stderr. They say that the subscriber has failed, has missed messages, or has lost its name.
 type subscriberNotes struct{ c *call }
 
 func (n subscriberNotes) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }

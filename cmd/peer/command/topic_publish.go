@@ -85,7 +85,7 @@ func byteCount(text string) int {
 	return int(min(n*uint64(unit), 1<<31-1))
 }
 
-// publish publishes one word within --timeout, and prints its ID.
+// publish publishes word as one message within --timeout, and prints the message's ID.
 func (c *call) publish(t *messages, word string, o recipes.PublishOptions) (string, error) {
 	if !utf8.ValidString(word) {
 		return "", failure(codeError, "the message "+quote(word[:min(len(word), 100)])+" is not UTF-8", "messages are JSON, which allows only UTF-8", "convert it with iconv, or publish it as base64")

@@ -12,11 +12,11 @@ import (
 
 const modulePath = "github.com/quorate/quorate"
 
-// A build says what this binary was made of.
+// A build describes the versions from which this binary was built.
 type build struct {
 	Version  string `json:"version"`            // of the module; "(devel)" for a checkout
 	Revision string `json:"revision,omitempty"` // of the source
-	Modified bool   `json:"modified,omitempty"` // the source was not committed
+	Modified bool   `json:"modified,omitempty"` // the source had uncommitted changes
 	Go       string `json:"go"`
 	Etcd     string `json:"etcd"`
 	Platform string `json:"platform"`

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// defaultTimeout bounds commands that only ask.
+// defaultTimeout is the default of --timeout for commands that make one short request.
 const defaultTimeout = 10 * time.Second
 
 func waitReadyCommand(o Options) *cli.Command {

@@ -1,5 +1,5 @@
-// Share writes what a package of peer installs below /usr/share: man pages and
-// completions, all from the commands themselves.
+// Share generates the man pages and shell completions that a package of peer installs below
+// /usr/share. They are derived from the commands themselves.
 //
 //	go run ./cmd/peer/share DIR
 package main
@@ -27,7 +27,7 @@ func main() {
 	}
 }
 
-// Where shells look for the completions of packages.
+// completions maps each shell to the path at which it looks for peer's completion script.
 var completions = map[string]string{
 	"bash": "bash-completion/completions/peer",
 	"zsh":  "zsh/vendor-completions/_peer",
@@ -62,7 +62,7 @@ func write(dir string) error {
 	return nil
 }
 
-// run is what peer prints for args.
+// run runs peer with args in this process, and returns its output.
 func run(args ...string) (string, error) {
 	app := command.App()
 	var out, errs bytes.Buffer

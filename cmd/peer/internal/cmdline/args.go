@@ -1,5 +1,8 @@
-// Package cmdline reads a command line for commands of urfave/cli, and prints its help and
-// completions. It knows no command.
+// Package cmdline parses a command line for commands of urfave/cli, and prints their help and
+// completions. It defines no commands itself.
+//
+// In this package, "the library" is urfave/cli. A command is "ours" if it has a [Mark]. All other
+// commands belong to the host, which is the program that mounts our commands.
 package cmdline
 
 import (
@@ -10,42 +13,42 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The library reads flags only up to the first argument, takes an argument that is
-// called like a subcommand (or help, or h) for that subcommand, and drops the
-// first --. That would break a lock called help. So this package reads the command
-// line, and gives the library only what it reads correctly: command words, each
-// followed by its flags. The arguments are passed separately, in the context.
+// urfave/cli has three limitations. It reads flags only up to the first argument. It mistakes an
+// argument for a subcommand of the same name (or for help, or h), which would break a lock called
+// help. And it drops the first --. So this package parses the command line, and gives urfave/cli
+// only the part that it reads correctly: command words, each followed by its flags. The arguments
+// are passed separately, in the context.
 //
 // The rules:
 //
-//   - Flags may stand anywhere before --. A flag belongs to the command that
-//     knows it: first the one it was written after, then those further right,
-//     then those further left.
+//   - Flags may stand anywhere before --. A flag belongs to the first command
+//     that defines it. The search begins at the command before the flag, goes on
+//     with the commands further right, and ends with those further left.
 //   - A value that begins with - is written --flag=-value, so that a flag
 //     cannot swallow the next one.
-//   - After -- nothing is a flag. Where CMD is taken, a -- before the name
-//     makes the next word the name, and the -- after the name starts CMD.
+//   - After -- nothing is a flag. In a command that takes NAME -- CMD, a -- before
+//     NAME makes the next word NAME, and the -- after NAME starts CMD.
 //   - If a command takes CMD and also has subcommands, a line with a -- never
 //     calls a subcommand. So lock "$NAME" -- CMD runs CMD, whatever "$NAME" is.
 //     The exception: no CMD begins with -, so lock show -- --odd calls the
 //     subcommand show.
-//   - -h and --help work everywhere before CMD. The word help means the same where
-//     nothing but a command can stand: peer help lock, but not peer kv get help.
+//   - -h and --help work everywhere before CMD. The word help works too, but only
+//     where a command is expected: in peer help lock, but not in peer kv get help.
 
-// A Line is a command line as it was understood.
+// A Line is a parsed command line.
 type Line struct {
 	Argv     []string // the program, command words and flags: what the library sees
 	Operands []string // the arguments
-	Cmd      []string // CMD and its arguments, where one is taken
+	Cmd      []string // CMD and its arguments, if the command runs one
 	Path     []Level  // the app and the commands, in order
 	Help     bool     // -h was given
-	Foreign  bool     // leads to a command that is not ours: the library reads it as it came
+	Foreign  bool     // the command is not ours: urfave/cli gets the line unchanged
 }
 
 // Last is the command that runs.
 func (l Line) Last() Level { return l.Path[len(l.Path)-1] }
 
-// A given flag, before it is known which command it belongs to.
+// A given is a flag from the command line that is not yet assigned to a command.
 type given struct {
 	word  string // as it was written: "--ttl"
 	name  string
@@ -62,8 +65,8 @@ type reader struct {
 	asked bool  // help was asked for by the word help
 }
 
-// Parse reads args, of which args[0] is the program. The error is a usage
-// error. It is a pure function.
+// Parse parses args, in which args[0] is the program. Any error is a usage error. Parse has no side
+// effects.
 func Parse(root Level, args []string) (Line, error) {
 	r := &reader{Line: Line{Path: []Level{root}}}
 	rest := args[1:]
@@ -91,7 +94,7 @@ func Parse(root Level, args []string) (Line, error) {
 				return Line{Argv: args, Foreign: true}, nil
 			case word == "help" && r.err == nil:
 				r.Help, r.asked = true, true
-			case r.stray() != "": // in dev --node 3, the flag is wrong and not the 3
+			case r.stray() != "": // for dev --node 3, report the unknown flag, not an unknown command 3
 				r.fail(unknownFlag(r.Path, r.stray()))
 				rest = nil
 			default:
@@ -108,15 +111,16 @@ func Parse(root Level, args []string) (Line, error) {
 	return r.finish(args)
 }
 
-// isName reports whether word is an argument rather than a subcommand, at a place before CMD where
-// both are possible.
+// isName reports whether word is an argument rather than a subcommand. It is called for commands
+// that take both NAME -- CMD and subcommands, such as lock.
 func (r *reader) isName(word string, rest []string) bool {
 	i := slices.Index(rest, "--")
 	cmd := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
 	return word == "--" || cmd || len(r.Operands) > 0 || r.Last().command(word) == nil
 }
 
-// stray returns the first flag that neither the commands so far nor any below them know, or "".
+// stray returns the first given flag that is unknown to all commands read so far and to their
+// subcommands. It returns "" if there is no such flag.
 func (r *reader) stray() string {
 	for _, g := range r.flags {
 		if r.find(g) == nil && r.Last().below(g.name) == nil {
@@ -126,7 +130,7 @@ func (r *reader) stray() string {
 	return ""
 }
 
-// dashes reads what follows a -- after a command.
+// dashes reads the words after a --, and returns those that remain to be parsed.
 func (r *reader) dashes(rest []string) []string {
 	s := shapeOf(r.Last().Takes)
 	switch {
@@ -172,7 +176,8 @@ func (r *reader) flag(word string, rest []string) []string {
 	return rest
 }
 
-// find returns the flag of the path that g means; see the rules above.
+// find returns the definition of the given flag g, or nil if no command in the path has it. See the
+// rules at the top of this file.
 func (r *reader) find(g given) cli.Flag {
 	f, _ := r.bind(g)
 	return f
@@ -197,7 +202,7 @@ func (r *reader) bind(g given) (cli.Flag, int) {
 	return nil, 0
 }
 
-// fail keeps the first fault.
+// fail records a usage error, unless there is one already.
 func (r *reader) fail(what, why string) {
 	if r.err == nil {
 		r.err = Usage(r.Path, what, why)
@@ -207,7 +212,7 @@ func (r *reader) fail(what, why string) {
 // finish gives every flag to its command and checks the arguments.
 func (r *reader) finish(args []string) (Line, error) {
 	if r.Help {
-		if !r.Last().ours { // the host's help for the host's commands
+		if !r.Last().ours { // urfave/cli prints the help for the host's commands
 			return Line{Argv: args, Foreign: true}, nil
 		}
 		if r.asked {
@@ -272,7 +277,7 @@ func (r *reader) check() {
 // IsFlag reports whether a word of a command line is a flag.
 func IsFlag(word string) bool { return len(word) > 1 && word[0] == '-' && word != "--" }
 
-// Mounted is the path without our own commands.
+// Mounted returns the path at which our commands are mounted: Path without our commands at its end.
 func (l Line) Mounted() []Level {
 	path := l.Path
 	for len(path) > 1 && path[len(path)-1].ours {
@@ -281,5 +286,6 @@ func (l Line) Mounted() []Level {
 	return path
 }
 
-// Beside returns how to call another of our commands, such as "acme cluster status".
+// Beside returns the command line for another of our commands, such as "acme cluster status" for
+// "status".
 func (l Line) Beside(words string) string { return PathName(l.Mounted()) + " " + words }

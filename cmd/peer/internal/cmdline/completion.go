@@ -9,8 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// CompleteFlag at the end of a command line asks for the words that may follow. The
-// scripts below use it. Its name comes from the library.
+// CompleteFlag at the end of a command line asks for the words that may follow. The scripts below
+// use it. urfave/cli defines the flag's name.
 const CompleteFlag = "--generate-bash-completion"
 
 // The words after -- are another program's command line, which the shell completes by itself.
@@ -89,7 +89,7 @@ func Complete(ctx context.Context, app *cli.App, args []string) error {
 	switch f := FlagOf(l.Last().Flags, strings.TrimLeft(typed, "-")); {
 	case typed == "" && len(l.Operands) == 0:
 		next = commandNames(l.Last())
-	case typed == "" || f != nil && TakesValue(f): // a value comes, perhaps a file
+	case typed == "" || f != nil && TakesValue(f): // a value follows; the shell may complete a file name
 	default:
 		for i := len(l.Path) - 1; i >= 0; i-- {
 			for _, f := range l.Path[i].Flags {

@@ -7,8 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// helpTemplate is for the library's printer, which aligns what is separated by
-// tabs.
+// helpTemplate is the template for cli.HelpPrinter, which aligns columns that are separated by tabs.
 const helpTemplate = `{{.Name}}{{if .About}} - {{.About}}{{end}}
 
 usage: {{.Usage}}
@@ -37,7 +36,7 @@ func ShowHelp(w io.Writer, path []Level) {
 	})
 }
 
-// UsageLine is the command line in one line.
+// UsageLine returns the one-line synopsis of the last command of the path.
 func UsageLine(path []Level) string {
 	at := path[len(path)-1]
 	words := []string{PathName(path)}

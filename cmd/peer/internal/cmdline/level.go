@@ -14,13 +14,13 @@ type Level struct {
 	Takes    string // the arguments: "NAME -- CMD [ARG…]"
 	Flags    []cli.Flag
 	Commands []*cli.Command
-	ours     bool // made by this package, so read by its rules
+	ours     bool // it has a Mark, so this package parses its command line
 	runs     bool // a command of ours that has subcommands and also its own action
-	acts     bool // a level of the host's that may do something with an unknown word
-	helps    bool // a level to which the library adds help and h
+	acts     bool // it has an action; a host's action may accept an unknown word
+	helps    bool // urfave/cli adds the subcommands help and h to it
 }
 
-// AppLevel is the top of the commands of a.
+// AppLevel returns the top level, which stands for the app a itself.
 func AppLevel(a *cli.App) Level {
 	return Level{Name: a.Name, about: a.Usage, text: a.Description, Takes: a.ArgsUsage, Flags: a.Flags, Commands: a.Commands, ours: Marked(a.Flags), acts: true}
 }
@@ -56,7 +56,7 @@ func (l Level) leads() bool {
 	return false
 }
 
-// below returns a flag of ours somewhere under the level.
+// below returns the flag of that name from one of our commands anywhere below l, or nil.
 func (l Level) below(name string) cli.Flag {
 	for _, c := range l.Commands {
 		next := CommandLevel(c)

@@ -9,16 +9,17 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// reading is held while the library parses a command line, because the library then writes to flags and
-// a command that all apps of the process share. It is not held while the product's Before, Action or
-// After runs, since those may take long. It is also released during a command.Run that a function of
-// the product calls, which would otherwise wait for ever.
+// reading is held while urfave/cli parses a command line. During parsing, urfave/cli writes to
+// global flags and to a global command, which all apps of the process share. reading is not held
+// while the product's Before, Action or After runs, since those may take long. It is also released
+// if a callback of the product calls command.Run; that nested call would otherwise deadlock.
 var reading sync.Mutex
 
-// holder points to the held flag of the run that has locked reading. reading guards it.
+// holder points to the variable held of the RunLibrary call that has locked reading. holder is
+// guarded by reading.
 var holder *bool
 
-// RunLibrary is app.RunContext for several apps at a time.
+// RunLibrary is like app.RunContext, but several apps may use it concurrently.
 func RunLibrary(ctx context.Context, app *cli.App, args []string) error {
 	held := new(bool)
 	read(held)
@@ -50,9 +51,9 @@ func outside(held *bool, f func() error) error {
 	return f()
 }
 
-// RestHere releases reading if this goroutine holds it. That is the case in a function that the
-// library calls while it parses: the Action of a flag, OnUsageError, CommandNotFound, or the Set of
-// a value.
+// RestHere releases the parser's lock, reading, until resume is called. It does nothing unless this
+// goroutine holds the lock. A goroutine holds it inside the callbacks that urfave/cli calls while
+// it parses: the Action of a flag, OnUsageError, CommandNotFound, or the Set of a value.
 func RestHere() (resume func()) {
 	if !readsHere() {
 		return func() {}
@@ -60,8 +61,9 @@ func RestHere() (resume func()) {
 	return rest(holder)
 }
 
-// readsHere reports whether this goroutine holds reading: it is in RunLibrary, and not in a
-// function that runs outside. Only the stack says so, since the product may pass any context.
+// readsHere reports whether this goroutine holds reading. It does if RunLibrary is on its stack,
+// with no later call of the function outside. The answer cannot be stored in a context, since the
+// product may pass any context.
 func readsHere() bool {
 	var pcs [64]uintptr
 	own := ""
@@ -87,7 +89,7 @@ func readsHere() bool {
 	}
 }
 
-// allApart returns copies of the commands whose functions are wrapped by apart.
+// allApart returns copies of the commands, in which Before, Action and After are wrapped by apart.
 func allApart(held *bool, commands []*cli.Command) []*cli.Command {
 	all := make([]*cli.Command, len(commands))
 	for i, c := range commands {
@@ -99,9 +101,9 @@ func allApart(held *bool, commands []*cli.Command) []*cli.Command {
 	return all
 }
 
-// apart wraps f so that it runs with reading released. held says whether this run holds
-// reading. The check is needed because f may run another command line on the same app, whose
-// functions are then already wrapped.
+// apart wraps f so that it runs with reading released. held says whether this RunLibrary call holds
+// reading. The wrapper must check held, because f may run another command line on the same app.
+// That nested run finds functions that are already wrapped, and reading must not be released twice.
 func apart[F ~func(*cli.Context) error](held *bool, f F) F {
 	if f == nil {
 		return nil

@@ -20,8 +20,8 @@ func unknownCommand(at Level, word string) (what, why string) {
 	return "unknown command " + strconv.Quote(word), "the nearest is " + Nearest(word, names)
 }
 
-// elsewhere maps command names of other tools to ours. The nearest name by spelling may do the
-// opposite: get is nearest to set.
+// elsewhere maps command names of other tools to ours. It is tried first, because the name with the
+// nearest spelling may do the opposite: for get, that would be set.
 var elsewhere = map[string][]string{
 	"get":    {"show"},
 	"list":   {"ls"},
@@ -35,7 +35,7 @@ var elsewhere = map[string][]string{
 	"remove": {"delete", "del", "rm"},
 }
 
-// unknownFlag does the same for a flag, among all that this command line may have.
+// unknownFlag names the unknown flag, and suggests the nearest flag that this command line accepts.
 func unknownFlag(path []Level, word string) (what, why string) {
 	names := []string{"--help"}
 	for _, l := range path {

@@ -8,10 +8,10 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// A shape is how many arguments a command takes. It is parsed from the help text, so
-// the two cannot disagree. A bare word is required, and a word in brackets is
-// optional. The last word may end in ..., and can then be repeated. -- says that CMD follows, and
-// [-- says that CMD may follow.
+// A shape says how many arguments a command takes. It is parsed from the command's ArgsUsage, so
+// the help and the parser cannot disagree. In ArgsUsage, a bare word is required, and a word in
+// brackets is optional. A last word that ends in "..." can be repeated. "--" says that CMD follows,
+// and "[--" says that CMD may follow.
 type shape struct {
 	names    []string
 	min, max int
@@ -42,8 +42,9 @@ func shapeOf(takes string) shape {
 	return s
 }
 
-// Mark says that a command is ours. It is kept among the flags, since a cli.Command has no
-// other place for it. It has no name, so a user cannot set it.
+// Mark marks a command as ours, which means that this package parses its command line. The mark is
+// kept among the flags, since a cli.Command has no other place for it. It has no name, so a user
+// cannot set it.
 type Mark struct {
 	Acts bool // the command has its own action, in addition to subcommands
 }

@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	mostCopies = 1000            // services that are answered from a copy; for others the cluster is asked
-	copyLasts  = 2 * time.Minute // recipes closes an unread copy within this time
+	mostCopies = 1000            // services with a local copy; for others, each query reads the cluster
+	copyLasts  = 2 * time.Minute // package recipes closes an unused copy within this time
 	mostAsks   = 256             // questions that wait for the cluster
 )
 
-// found is what the cluster has under a name.
+// found is the result of looking up a service or an election.
 type found struct {
 	endpoints []endpoint // those that may be in an answer
 	exists    bool       // an instance is registered, or the election has a leader
-	stale     bool       // it may be outdated
-	err       error      // why nothing is known
+	stale     bool       // the result may be outdated
+	err       error      // why the lookup failed
 }
 
 // cluster reads services and elections.
@@ -33,7 +33,7 @@ type cluster struct {
 
 	mu     sync.Mutex
 	most   int
-	copies map[string]*serviceCopy // by what was asked
+	copies map[string]*serviceCopy // by the name in the query
 }
 
 type serviceCopy struct {
@@ -46,8 +46,8 @@ func newCluster(n Node) *cluster {
 	return &cluster{node: n, asks: make(chan struct{}, mostAsks), most: mostCopies, copies: map[string]*serviceCopy{}}
 }
 
-// service returns the instances of a service, from a copy if there is room for one. A copy
-// also works without a majority.
+// service returns the instances of a service. It reads them from a local copy, which also works
+// without a majority. If the limit of copies is reached, it reads from the cluster instead.
 func (c *cluster) service(ctx context.Context, asked, name string) (f found) {
 	var all []recipes.Instance
 	if s := c.copyOf(asked, name); s != nil {
@@ -70,9 +70,10 @@ func (c *cluster) service(ctx context.Context, asked, name string) (f found) {
 	return f
 }
 
-// copyOf returns the copy of a service, or nil. Only a name that exists gets a new copy. An
-// existing copy is still read when the name is gone: after a restore it keeps the instances until
-// they have registered again.
+// copyOf returns the local copy of a service, or nil. asked is the name in the query, and name is
+// the matching service, or "" if there is none. A new copy is made only for a service that exists.
+// An existing copy is still used after the service's keys have gone: after a restore, the copy
+// keeps the instances until they have registered again.
 func (c *cluster) copyOf(asked, name string) *recipes.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +96,8 @@ func (c *cluster) copyOf(asked, name string) *recipes.Service {
 	return s.service
 }
 
-// leader asks a majority each time. A node that is cut off must not send clients to a former leader.
+// leader returns the leader of an election. It asks a majority each time, because a node that is
+// cut off must not send clients to a former leader.
 func (c *cluster) leader(ctx context.Context, _, name string) (f found) {
 	if name == "" {
 		return f
@@ -118,8 +120,8 @@ func (c *cluster) leader(ctx context.Context, _, name string) (f found) {
 	return f
 }
 
-// ask runs a read that needs a majority. Without a majority such reads wait. Their number is
-// limited, to leave room for the questions that a copy answers.
+// ask runs a read that needs a majority. Such reads block while there is no majority. So ask limits
+// their number, to leave capacity for the queries that a local copy can answer.
 func (c *cluster) ask(ctx context.Context, read func() error) error {
 	select {
 	case c.asks <- struct{}{}:

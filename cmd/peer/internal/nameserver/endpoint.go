@@ -15,7 +15,7 @@ import (
 // An endpoint is where an instance or a leader is reached.
 type endpoint struct {
 	ip     netip.Addr
-	host   string // in place of ip
+	host   string // a host name; set only if ip is not
 	port   uint16 // 0 if it is not known
 	weight int
 }
@@ -37,7 +37,7 @@ func at(host string, port uint16) endpoint {
 	return e
 }
 
-// endpointOf returns false for an instance without an address.
+// endpointOf returns the endpoint of an instance. It returns false if the instance has no usable address.
 func endpointOf(in recipes.Instance) (endpoint, bool) {
 	host, service, err := net.SplitHostPort(in.Addr)
 	if err != nil {
@@ -49,8 +49,8 @@ func endpointOf(in recipes.Instance) (endpoint, bool) {
 	return e, e.hasHost()
 }
 
-// endpointIn reads a leader's value, which may be any text. It has an endpoint if it is an IP
-// address, a host and a port, or a URL.
+// endpointIn extracts an endpoint from a leader's value, which may be any text. The endpoint has a
+// host only if the value is an IP address, host:port, or a URL.
 func endpointIn(value string) endpoint {
 	value = strings.TrimSpace(value)
 	if _, err := netip.ParseAddr(value); err == nil {

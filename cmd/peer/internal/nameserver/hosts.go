@@ -11,18 +11,19 @@ import (
 )
 
 const (
-	hostLasts    = 5 * time.Second // how long the result of a lookup counts
+	hostLasts    = 5 * time.Second // how long the result of a lookup is cached
 	hostTimeout  = 5 * time.Second
 	hostPatience = time.Second // how long a question waits for lookups
-	mostHosts    = 1024        // that are remembered, or being looked up
+	mostHosts    = 1024        // host names that are cached or being looked up
 	hostsAnswer  = 64          // host names that one answer uses
 )
 
-// hosts looks up the host names with which instances are registered. A CNAME would not do: it
-// names one instance alone, and the resolvers in most programs do not follow it by themselves.
+// hosts resolves the host names with which instances are registered. Answering with a CNAME would
+// not work: a CNAME names only one instance, and the resolvers in most programs do not follow it by
+// themselves.
 //
-// The names come from the cluster, never from a question. Each has one lookup at a time, so a name
-// that leads back to this server ends with the time-out.
+// The host names come from the cluster, never from a DNS query. At most one lookup runs for each
+// name. So if resolving a name leads back to this server, the lookup times out instead of looping.
 type hosts struct {
 	ctx      context.Context
 	resolver *net.Resolver
@@ -88,7 +89,8 @@ func (hs *hosts) addresses(ctx context.Context, es []endpoint) (ips []netip.Addr
 	return ips, whole
 }
 
-// lookUp returns a recent lookup of the name, or begins one. It returns nil if there is no room.
+// lookUp returns a running or recent lookup of the name, or starts a new one. It returns nil if the
+// cache is full.
 func (hs *hosts) lookUp(name string) *host {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()

@@ -48,7 +48,8 @@ func ParseAddr(text string) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(ip.Unmap(), uint16(n)), nil
 }
 
-// Check returns why Start could not open the port. It opens it for a moment.
+// Check returns the error that Start would get when it opens the port, or nil. To find out, Check
+// opens the port for a moment.
 func Check(addr netip.AddrPort) error {
 	udp, tcp, err := openPorts(addr)
 	if err != nil {
@@ -69,7 +70,7 @@ func Answers(ctx context.Context, addr netip.AddrPort) bool {
 	return ok && soa.Mbox == mailbox
 }
 
-// reachable returns where this machine reaches a server that listens at addr.
+// reachable returns the address that this machine can dial to reach a server that listens at addr.
 func reachable(addr netip.AddrPort) netip.AddrPort {
 	if addr.Addr().IsUnspecified() {
 		return netip.AddrPortFrom(loopback, addr.Port())

@@ -10,13 +10,13 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// names are the services, or the elections, that have a key in the store. One watch keeps them, so
-// a question for any other name costs nothing.
+// names is the set of the services, or of the elections, that have a key in the store. One watch
+// keeps the set up to date. So a query for an unknown name causes no request to the cluster.
 type names struct {
 	mu      sync.RWMutex
-	keys    map[string]map[string]struct{} // of each name
-	spelled map[string][]string            // the names by each of their spellings
-	parents map[string]int                 // how many spellings end in a dot and this text
+	keys    map[string]map[string]struct{} // the store's keys for each name
+	spelled map[string][]string            // the names for each DNS spelling; see lower and plain
+	parents map[string]int                 // for "b": how many spellings end in ".b"
 	current bool                           // the names are up to date with the cluster
 }
 
@@ -24,7 +24,8 @@ func newNames() *names {
 	return &names{keys: map[string]map[string]struct{}{}, spelled: map[string][]string{}, parents: map[string]int{}}
 }
 
-// follow keeps the names until ctx ends. Each key is prefix, an escaped name, a slash, and more.
+// follow keeps the set up to date until ctx ends. Each key consists of prefix, an escaped name, a
+// slash, and a rest that does not matter here.
 func (ns *names) follow(ctx context.Context, c *recipes.Client, prefix string) {
 	for changes, fresh := range c.Keys(prefix).Watch(ctx) {
 		ns.mu.Lock()
@@ -71,10 +72,10 @@ func (ns *names) spell(name string, n int) {
 	}
 }
 
-// A match is what the names say about a question.
+// A match is the result of looking up a queried name in names.
 type match struct {
 	names   []string // the best matches; the answer is clear only if there is exactly one
-	parent  bool     // longer names end in it
+	parent  bool     // the queried name is a parent domain of other names
 	current bool
 }
 
@@ -111,7 +112,7 @@ func lower(name string) string {
 	return string(b)
 }
 
-// plain spells a name with the characters that every resolver takes.
+// plain returns name in lower case, with a hyphen for each character that some resolvers reject.
 func plain(name string) string {
 	return strings.Map(func(r rune) rune {
 		if 'a' <= r && r <= 'z' || '0' <= r && r <= '9' || r == '_' || r == '.' {

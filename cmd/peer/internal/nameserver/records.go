@@ -12,10 +12,10 @@ import (
 	"github.com/miekg/dns"
 )
 
-// mostTold is the most endpoints in one answer. That many fit into a message over TCP.
+// mostTold is the maximum number of endpoints in one answer. That many fit into a message over TCP.
 const mostTold = 500
 
-// records answers with endpoints, of which there is at least one.
+// records answers q with the endpoints es, which must not be empty.
 func (z *zone) records(ctx context.Context, q dns.Question, es []endpoint) answer {
 	switch q.Qtype {
 	case dns.TypeSRV:
@@ -73,7 +73,7 @@ func addressRecord(name string, ip netip.Addr) dns.RR {
 
 // serviceRecords returns SRV records, and the addresses of their targets.
 func serviceRecords(q dns.Question, es []endpoint) (a answer) {
-	// Weights of DNS have 16 bits. Larger ones keep their proportions.
+	// An SRV weight has 16 bits. If a weight is larger, all weights are scaled down proportionally.
 	heaviest := slices.MaxFunc(es, func(x, y endpoint) int { return cmp.Compare(x.weight, y.weight) }).weight
 	scale := min(1, math.MaxUint16/float64(heaviest))
 	told, named := map[endpoint]bool{}, map[netip.Addr]bool{}

@@ -1,8 +1,9 @@
-// Package nameserver answers DNS questions about the services and leaders of a cluster. It has
+// Package nameserver answers DNS questions about the services and leaders of a cluster. It serves
 // the zone "peer." and refuses all other names. docs/dns.md says what it answers.
 //
-// Questions cannot make it grow: it keeps two lists of the names that exist, and a bounded number
-// of copies of services and of looked-up hosts.
+// Queries cannot make the server's memory grow without limit. It keeps the names of the existing
+// services and elections, a bounded number of copies of services, and a bounded cache of host
+// lookups.
 package nameserver
 
 import (
@@ -22,7 +23,7 @@ import (
 )
 
 const (
-	mostQuestions   = 2048 // under way; more get SERVFAIL at once
+	mostQuestions   = 2048 // in progress at once; further queries get SERVFAIL immediately
 	mostConnections = 512
 	largestQuestion = 1232                    // bytes over UDP
 	patience        = 1500 * time.Millisecond // for one answer; resolvers give up after two seconds or more
@@ -39,7 +40,7 @@ type Node interface {
 type Config struct {
 	Addr     netip.AddrPort // for UDP and TCP; port 0 is a free one
 	Log      *slog.Logger   // if nil, nothing is logged
-	Resolver *net.Resolver  // looks up the host names of instances; if nil, the machine's does
+	Resolver *net.Resolver  // looks up the host names of instances; if nil, net.DefaultResolver
 }
 
 // A Server answers until it is closed.
@@ -55,7 +56,8 @@ type Server struct {
 	running sync.WaitGroup
 }
 
-// Start opens the port and answers for n. It does not wait for the cluster. Close must follow.
+// Start opens the port and answers queries about n's cluster. It does not wait for the cluster. The
+// caller must call Close.
 func Start(n Node, cfg Config) (*Server, error) {
 	udp, tcp, err := openPorts(cfg.Addr)
 	if err != nil {
@@ -96,7 +98,7 @@ func (s *Server) serve(d *dns.Server) error {
 	return <-started
 }
 
-// Addr returns where it listens.
+// Addr returns the address on which the server listens.
 func (s *Server) Addr() netip.AddrPort { return s.addr }
 
 // Close closes the port, and waits for the answers under way.
@@ -131,13 +133,13 @@ func (s *Server) reply(r *dns.Msg, udp bool) *dns.Msg {
 		}
 	}
 	if udp {
-		// EDNS would allow more. But the sender of a datagram may be forged, so no answer is much
-		// larger than its question.
+		// EDNS would allow larger answers. But the sender address of a datagram may be forged, so
+		// answers stay small, which limits amplification attacks.
 		m.Truncate(dns.MinMsgSize)
 		return m
 	}
 	m.Truncate(dns.MaxMsgSize)
-	m.Truncated = false // TCP is the largest transport, and the records are a random sample
+	m.Truncated = false // a retry would get no more, and the records are a random sample
 	return m
 }
 
@@ -184,7 +186,8 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// A conn gives up on a client that reads nothing. The library limits only the time of reads.
+// A conn adds a write timeout, so that a client that reads nothing cannot block the server. Package
+// dns sets only read timeouts.
 type conn struct {
 	net.Conn
 	leave func()

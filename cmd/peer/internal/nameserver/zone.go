@@ -44,7 +44,7 @@ const noMajority = "this node reaches no majority; see peer status"
 
 // A zone answers questions.
 type zone struct {
-	self                netip.Addr // of the name server
+	self                netip.Addr // the address of this name server
 	services, elections *names
 	cluster             *cluster
 	hosts               *hosts
@@ -89,7 +89,8 @@ func (z *zone) answer(ctx context.Context, q dns.Question) answer {
 	return answer{records: addressRecords(q, []netip.Addr{ip})}
 }
 
-// labelsOf returns the parts of a name as bytes, in lower case. In the text of a name, some are escaped.
+// labelsOf returns the labels of a domain name, unescaped and in lower case. It goes through the
+// wire format, because the text form of a name escapes some bytes.
 func labelsOf(name string) (labels []string) {
 	var wire [256]byte
 	if _, err := dns.PackDomainName(name, wire[:], 0, nil, false); err != nil {
@@ -115,8 +116,8 @@ func (z *zone) soa() dns.RR {
 	return &dns.SOA{Hdr: header(origin, dns.TypeSOA), Ns: nameOf(z.self), Mbox: mailbox, Serial: 1, Refresh: 3600, Retry: 600, Expire: 86400, Minttl: ttl}
 }
 
-// A lookup returns what the cluster has for a question. name is "" if the list of names has
-// nothing for it.
+// A lookup reads a service or an election from the cluster. asked is the name in the query. name is
+// the matching name in the store, or "" if none matches.
 type lookup func(ctx context.Context, asked, name string) found
 
 // named answers for a service or an election.
@@ -144,7 +145,7 @@ func (z *zone) named(ctx context.Context, q dns.Question, ns *names, asked strin
 	case len(f.endpoints) > 0:
 	case f.stale || !f.exists && !m.current:
 		return cannotKnow(noMajority)
-	case f.exists || m.parent: // NXDOMAIN would also deny the longer names
+	case f.exists || m.parent: // NXDOMAIN would also deny that names below this one exist
 		return answer{}
 	default:
 		return noName
