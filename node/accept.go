@@ -15,28 +15,30 @@ import (
 	"github.com/quorate/quorate/node/internal/pairing"
 )
 
-// AcceptOptions says what Accept may do. The zero value is the careful way.
+// AcceptOptions says what Accept may do. The zero value is the safe default.
 type AcceptOptions struct {
-	// GiveUpData lets a node accept although it has data. It then has those of the other machine. Its
-	// own are not deleted: they stay in DataDir, as [Pairing].Kept. If false, Accept refuses that.
+	// GiveUpData lets a node accept a code although it has data. The node then uses the other
+	// machine's data. Its old data is not deleted: it stays in DataDir, as [Pairing].Kept. If false,
+	// Accept refuses on a node that has data.
 	GiveUpData bool
 }
 
 // Accept makes this node join the machine on which [Node.Invite] has returned code. code is
-// [Invitation].Code or Link, as a person has typed it: case, blanks and dashes do not matter. A code
-// finds the inviter by a broadcast on this machine's networks; a link names its address. Accept ends
-// this node's own invitation, and waits for the inviter's [InviteOptions].Allow.
+// [Invitation].Code or Link, as a person has typed it: case, blanks and dashes do not matter. With a
+// code, Accept finds the inviter by a broadcast on this machine's networks; a link contains the
+// inviter's address. Accept ends this node's own invitation, and waits for the inviter's
+// [InviteOptions].Allow.
 //
-// Accept is for a node without Join. It returns once the node has begun again as a new one of that
-// cluster, and [Node.Ready] waits until it serves. The program keeps its handles, but loses its locks
-// and all else that it holds. After a crash the node is as before, or paired.
+// Accept is for a node without Join. It returns once the node has restarted in-process as a new node
+// of that cluster, and [Node.Ready] waits until it serves. The program keeps its handles, but loses
+// its locks and all else that it holds. After a crash the node is either unchanged or paired.
 //
-// A node that is of the inviter's cluster already gets only the secret, and keeps its data and locks.
-// That brings back a machine that was off while the secret changed.
+// A node that already belongs to the inviter's cluster gets only the secret, and keeps its data and
+// locks. That brings back a machine that was off while the secret changed.
 //
-// If Accept is refused, the error wraps [ErrPairing], and its Problem says why in words for a page. A
-// mistyped code costs none of the five guesses. A node with other members beside it must call
-// [Node.Leave] first.
+// If Accept is refused, the error wraps [ErrPairing], and its Problem says why, in words that suit
+// end users. A mistyped code does not count as one of the five allowed guesses. A node whose cluster
+// has other members must call [Node.Leave] first.
 func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) error {
 	_, ports := n.pairedPorts()
 	c, link, err := pairing.Parse(code, uint16(ports.RPC))
@@ -110,7 +112,8 @@ func (n *Node) hasKeys(ctx context.Context) bool {
 		if strings.HasPrefix(string(kv.Key), membersKeys) {
 			continue
 		}
-		if one, err := m.Client().Get(ctx, string(kv.Key)); err != nil || len(one.Kvs) > 0 && one.Kvs[0].Lease == 0 { // a list of keys may lack their leases
+		// Read the key again: a keys-only read may not return the lease.
+		if one, err := m.Client().Get(ctx, string(kv.Key)); err != nil || len(one.Kvs) > 0 && one.Kvs[0].Lease == 0 {
 			return true
 		}
 	}
@@ -143,7 +146,7 @@ func (n *Node) fetchGrant(ctx context.Context, c pairing.Code, link netip.AddrPo
 	return f.Find(ctx, udp, n.neighbours(), q)
 }
 
-// neighbours returns where an inviter is looked for.
+// neighbours returns the addresses at which Accept looks for an inviter.
 func (n *Node) neighbours() []netip.AddrPort {
 	switch _, ports := n.pairedPorts(); {
 	case n.hook.PairedCall != nil:
@@ -155,7 +158,7 @@ func (n *Node) neighbours() []netip.AddrPort {
 	}
 }
 
-// notAccepted says why there is no grant.
+// notAccepted turns a failure to get the inviter's grant into an error for the user.
 func notAccepted(ctx context.Context, err error, link netip.AddrPort) error {
 	const again = "make a new code on the other machine: peer invite"
 	switch {
@@ -180,7 +183,7 @@ func notAccepted(ctx context.Context, err error, link netip.AddrPort) error {
 	return problem.Refuse(ErrPairing, "pair-broken", "the other machine did not finish the pairing", err.Error(), again)
 }
 
-// useGrant writes paired.json, and begins again.
+// useGrant writes paired.json, and restarts the node in-process.
 func (n *Node) useGrant(ctx context.Context, g pairing.Grant, at netip.AddrPort, o AcceptOptions) error {
 	_, ports := n.pairedPorts()
 	addrs := []netip.AddrPort{netip.AddrPortFrom(at.Addr(), uint16(ports.Gossip))} // the inviter may not know its own address yet

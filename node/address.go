@@ -15,22 +15,23 @@ import (
 )
 
 // ownAddress is the address that this node advertises. It is found at the start. If the machine gets
-// another address later, by DHCP for example, the node begins again. A node with data also starts
-// while the network is down and no address can be found. It then advertises the address that it had
-// when its cluster formed. After Start has returned, the state loop owns mine and unplugged.
+// another address later, by DHCP for example, the node restarts in-process (see renew). A node with
+// data also starts while the network is down and no address can be found. It then advertises the
+// address that it had when its cluster formed. After Start has returned, the state loop owns mine
+// and unplugged.
 type ownAddress struct {
 	find      bootstrap.OwnAddr
 	mine      netip.Addr              // the advertised address; not valid for a single node
-	any       bool                    // the node is paired, so nobody can set its address: any is better than none
-	followed  bool                    // a renewal has changed mine
+	any       bool                    // the node is paired and has no address setting, so any address may be used
+	followed  bool                    // mine has changed since Start, in a renewal
 	unplugged bool                    // no address could be found at the start
-	next      netip.Addr              // the machine's new address at the last look; not valid if it has none
+	next      netip.Addr              // the new address that the last check found; not valid if there is none
 	problem   atomic.Pointer[Problem] // nil if there is none
 }
 
 // ownAddr returns the address at which the others reach this node.
 func (n *Node) ownAddr(o bootstrap.OwnAddr) (netip.Addr, error) {
-	was := n.address.mine // valid in a renewal
+	was := n.address.mine // valid only in a renewal, not at the first start
 	n.address.forget()
 	if o.Unlisted && len(o.Near) == 0 { // the machine may get a second network later
 		for _, p := range n.state.Peers {
@@ -50,7 +51,7 @@ func (n *Node) ownAddr(o bootstrap.OwnAddr) (netip.Addr, error) {
 	if !was.IsValid() && (n.state.Member || n.state.Started) {
 		was = lastAddr(n.state)
 	}
-	if !was.IsValid() && n.address.any { // its page must work without a cable
+	if !was.IsValid() && n.address.any { // the program's pairing page must work without a network
 		was = netip.MustParseAddr(loopback)
 	}
 	if !was.IsValid() {
@@ -96,8 +97,8 @@ func (a *ownAddress) forget() {
 	a.problem.Store(nil)
 }
 
-// followAddress makes the node begin again if its machine has a new address. What the process holds
-// stays, if the others are reached within its TTL.
+// followAddress restarts the node in-process if its machine has a new address. The process keeps
+// its locks if the node reaches the other nodes again within the TTL.
 func (n *Node) followAddress() {
 	if !n.address.look() {
 		return
@@ -111,14 +112,15 @@ func (n *Node) followAddress() {
 	}}, nil)
 }
 
-// errRenewed ends a renewal whose work another one has done.
+// errRenewed cancels a renewal because another renewal has already done its work.
 var errRenewed = errors.New("the node has begun again meanwhile")
 
-// look checks whether the advertised address is still right. It reports whether the machine has
-// another one, and it is the first look that sees it.
+// look checks whether the advertised address is still right. It returns true if the machine has a
+// new address that the previous check had not seen.
 //
-// An address from the start is right while the machine has it. One that the node fell back on, such as
-// that of a bridge for containers while the cable was out, is right only until there is a better one.
+// The address chosen at the start stays right as long as the machine has it. A fallback address is
+// right only until there is a better one. An example is the address of a container bridge, chosen
+// while the cable was unplugged.
 func (a *ownAddress) look() (moved bool) {
 	if !a.mine.IsValid() {
 		return false

@@ -13,7 +13,7 @@ import (
 )
 
 // withAdvice adds to an error the command that recovers the node's data: from a snapshot for a
-// single node, from the other nodes in a cluster. The member itself knows neither way.
+// single node, from the other nodes in a cluster. Package embed knows about neither of these.
 func (n *Node) withAdvice(err error) error { return withAdvice(*n.config(), n.dir, err) }
 
 func withAdvice(cfg Config, dir datadir.Dir, err error) error {
@@ -38,7 +38,7 @@ func withAdvice(cfg Config, dir datadir.Dir, err error) error {
 	return &Error{Problem: told, Err: err}
 }
 
-// withRoom adds how to make room on the disk of dir, if err says that it is full. The package that
+// withRoom adds advice on freeing space in dir, if err says that the disk is full. The package that
 // writes the certificates knows nothing about disks.
 func withRoom(dir string, err error) error {
 	var e *Error

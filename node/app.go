@@ -22,8 +22,8 @@ type App struct {
 	Name string
 
 	// Port serves etcd's API, as gRPC and as JSON, and the HTTP routes below /v1/. If another
-	// program has it, the node starts all the same, shows a Problem, and tries again each second.
-	// If zero, there are only the sockets.
+	// program uses the port, the node starts anyway, shows a Problem, and retries each second. If
+	// zero, there are only the sockets.
 	Port int
 
 	// Listen is the IP address of Port. Unless it is a loopback address, the port speaks TLS and
@@ -37,12 +37,13 @@ type App struct {
 	Group string
 
 	// Quota bounds what the application stores, in bytes, with its history of 30 s; at least 64 KiB.
-	// Beyond it writes fail with etcd's "database space exceeded", and deletions work. Each node
-	// learns every 30 s what was written through other nodes. If zero, 64 MiB.
+	// Above the quota, writes fail with etcd's "database space exceeded", but deletions still work.
+	// Each node learns every 30 s what was written through other nodes. If zero, 64 MiB.
 	Quota int64
 
 	// Files is how many bytes the application's own [recipes.Files] may take on this machine. They
-	// lie in @NAME of Config.Files.Dir, which Group may read. If zero, it has none here.
+	// are stored in the subdirectory @NAME of Config.Files.Dir, which Group may read. If zero, this
+	// machine stores no files for the application.
 	Files int64
 }
 

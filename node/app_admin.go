@@ -123,8 +123,8 @@ func (n *Node) RemoveApp(ctx context.Context, name string, opts ...RemoveAppOpti
 }
 
 // AppCertificate makes a new certificate for an application, signed by the cluster's CA. It returns
-// [ErrApp] if there is no such application, or with Config.TLS: then the error says which common name your
-// own CA must sign.
+// [ErrApp] if there is no such application, or if Config.TLS is set. In the second case the error says
+// which common name your own CA must sign.
 func (n *Node) AppCertificate(ctx context.Context, name string, opts ...AppCertificateOptions) (AppCertificate, error) {
 	lifetime := first(opts).For
 	if lifetime != 0 && lifetime < time.Minute {

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/node/internal/appport"
 )
 
-// startPort sets up the servers of the application's port; keep opens the port. The handler local
-// serves a loopback port.
+// startPort sets up the servers of the application's port; keep opens the port. If the port is on
+// loopback, local handles its HTTP routes.
 func (s *servedApp) startPort(local http.Handler) (err error) {
 	cfg := appport.Config{App: s.Name, Addr: s.addr(), Log: s.n.log}
 	mux := http.NewServeMux()
@@ -97,7 +97,7 @@ func (s *servedApp) portTLS() (*appport.TLS, error) {
 	keys := func() *pki.Keys { return s.n.identity.load().keys } // they change with the secret
 	t.CAs = func() []byte { return keys().CAPEM() }
 	// The certificate proves that this is a node of the cluster, under whichever name or address the caller
-	// knows it. Making one costs less than the handshake.
+	// knows it. Making a new certificate costs less than the handshake.
 	t.Certificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		dialled := hello.Conn.LocalAddr().(*net.TCPAddr).IP.String()
 		leaf, err := keys().MintAppPort([]string{dialled, s.host(), hello.ServerName}, s.n.cfg.CertLifetime, time.Now())

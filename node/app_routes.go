@@ -14,8 +14,8 @@ import (
 // nodeOnly are the routes of the control socket that concern the whole node or cluster.
 var nodeOnly = []string{"/v1/events", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/metrics"}
 
-// routes returns the routes of the control socket, inside the application. remote says that a network is
-// between the callers and the node.
+// routes returns the routes of the control socket, restricted to the application. remote says that the
+// callers connect over a network.
 func (s *servedApp) routes(remote bool) http.Handler {
 	n := s.n
 	client := func() *recipes.Client { return s.callers }

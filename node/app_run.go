@@ -165,8 +165,8 @@ func letPass(dir string) error {
 	return os.Chmod(dir, fi.Mode()|pass)
 }
 
-// keep opens ports that were in use and sockets that were removed. It returns the remaining
-// problems.
+// keep retries the ports that could not be opened, and reopens the sockets that were removed. It
+// returns the remaining problems.
 func (all apps) keep() (problems []Problem) {
 	for _, s := range all {
 		own := s.keep()
@@ -262,7 +262,7 @@ func (all apps) close(ctx context.Context, others ...*recipes.Client) error {
 func (s *servedApp) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.cancel() // streams end by their ctx
+	s.cancel() // this ends the open streams
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	for _, server := range s.servers {

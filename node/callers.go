@@ -16,13 +16,13 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Other processes on the machine hold locks through the control socket. They survive when this
-// process is killed, so their locks must not end early then. These locks therefore use the leases
-// of a separate client. The node does not record those leases, so neither the next start nor a
-// [Guard] revokes them.
+// Other processes on the machine hold locks through the control socket. Those processes keep
+// running if this process is killed, so their locks must not be revoked early. These locks
+// therefore use the leases of a separate client. The node does not record those leases, so neither
+// the next start nor a [Guard] revokes them.
 
-// callersTTL is the minimum TTL of these leases. A caller reads a line every two seconds, and each
-// line must stay valid for five.
+// callersTTL is the minimum TTL of these leases. The node sends each holder a line of JSON every
+// two seconds, and each line must prove the hold for five more seconds.
 const callersTTL = 10 * time.Second
 
 func (n *Node) startCallers() (err error) {
@@ -44,7 +44,7 @@ func (n *Node) notify(e recipes.Event) {
 // holds returns the handlers through which HTTP callers hold locks and other recipes.
 func (n *Node) holds() *api.Holds {
 	return &api.Holds{Room: api.AtMost(maxHolds), Caller: n.caller, API: n.api(nil), Client: func() *recipes.Client {
-		if n.phase.Load() == Starting { // Start writes the client before the phase
+		if n.phase.Load() == Starting { // Start sets n.callers before it changes the phase
 			return nil
 		}
 		return n.callers
@@ -61,8 +61,8 @@ func withCaller(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// caller names the process that sent a request, as the owner of a lock: box1:4711. A process in
-// another PID namespace has no number here.
+// caller returns the lock owner's name for the process that sent a request, such as box1:4711. For
+// a process in another PID namespace, the name has no PID.
 func (n *Node) caller(r *http.Request) string {
 	if pid, _ := r.Context().Value(callerKey{}).(int); pid > 0 {
 		return n.cfg.Name + ":" + strconv.Itoa(pid)
@@ -90,7 +90,7 @@ func (n *Node) closeClients(ctx context.Context) error {
 	return err
 }
 
-// rest gives back what this process and its callers hold. Calls wait until resume.
+// rest releases what this process and its callers hold. Calls wait until resume.
 func (n *Node) rest(ctx context.Context) error {
 	given := make(chan error, 1)
 	go func() { given <- n.apps.rest(ctx, n.callers) }()

@@ -13,7 +13,8 @@ import (
 // A client is a guest that never gets a member: see [Config].Client. It runs neither gossip nor a
 // cluster RPC server, so no other node knows it.
 
-// A driver knows the other nodes. It is a [bootstrap.Driver], or a [bootstrap.Client] on a client.
+// A driver tracks the state of the other nodes. It is a [bootstrap.Driver], or a [bootstrap.Client]
+// if Config.Client is set.
 type driver interface {
 	Status() bootstrap.DriverStatus
 	Changed() <-chan struct{}
@@ -64,8 +65,8 @@ func isLocal(addr netip.Addr) bool {
 	})
 }
 
-// checkClientDir refuses the directory of a member. As a client, that node would not answer its
-// cluster, which would lose a vote without knowing why.
+// checkClientDir refuses to run a client on a member's data directory. A client does not answer
+// other nodes, so the cluster would lose a vote without knowing why.
 func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 	if !s.Started && !s.Member && (s.Pledge == nil || s.Left) && !dir.HasMember() {
 		return nil

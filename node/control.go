@@ -36,7 +36,7 @@ const (
 	readTimeout     = 5 * time.Second
 	readyTimeout    = 2 * time.Second
 	maxControlConns = 1024
-	maxStreams      = 192 // streams stay open, so some connections are kept for short requests
+	maxStreams      = 192 // streams stay open; the limit leaves connections free for short requests
 	maxHolds        = 512 // likewise, counted separately from streams
 )
 
@@ -88,8 +88,8 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	return c
 }
 
-// routeOwn adds the routes through which callers use the recipes. Of these, a program can mount only the
-// holds.
+// routeOwn adds the routes through which callers use the recipes. Of these routes, [Node.Handler] offers
+// only those for holds.
 func (n *Node) routeOwn(mux api.Mux) {
 	n.api(api.AtMost(maxStreams)).RouteKeys(mux)
 	n.api(nil).RouteRemovals(mux)
@@ -100,7 +100,7 @@ func (n *Node) routeOwn(mux api.Mux) {
 
 // stop ends all requests, and returns when none is left.
 func (c *control) stop() {
-	c.cancel() // streams end by their ctx
+	c.cancel() // this ends the open streams
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	if c.server.Shutdown(ctx) != nil {

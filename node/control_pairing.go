@@ -37,7 +37,7 @@ func (n *Node) routePairing(mux *http.ServeMux) {
 				http.Error(w, "read request: "+err.Error(), http.StatusBadRequest)
 				return
 			}
-			http.NewResponseController(w).SetReadDeadline(time.Time{}) // the server's would end the call
+			http.NewResponseController(w).SetReadDeadline(time.Time{}) // the server's read timeout would end the call
 			err := do(r.Context(), q)
 			answer(w, n.Pairing(), err)
 		})
@@ -57,7 +57,7 @@ func (r Remote) Pairing(ctx context.Context) (Pairing, error) {
 	return r.pairing(ctx, http.MethodGet, "", nil)
 }
 
-// Invite is [Node.Invite] of the remote node. It has no Allow.
+// Invite is [Node.Invite] of the remote node. It does not support [InviteOptions].Allow.
 func (r Remote) Invite(ctx context.Context) (Invitation, error) {
 	p, err := r.pairing(ctx, http.MethodPost, "/invite", nil)
 	return p.Invitation, err

@@ -63,7 +63,8 @@ func (s *snapshots) receive(body io.Reader) (path string, err error) {
 	}
 }
 
-// Restore is [Node.Restore] of the remote node. A relative name is one that the node knows.
+// Restore is [Node.Restore] of the remote node. If from has no directory part, the node looks it up
+// among its snapshots and kept data.
 func (r Remote) Restore(ctx context.Context, from string, opts ...RestoreOptions) (did Restored, err error) {
 	if filepath.Base(from) != from {
 		if from, err = filepath.Abs(from); err != nil {
@@ -73,7 +74,7 @@ func (r Remote) Restore(ctx context.Context, from string, opts ...RestoreOptions
 	return did, r.fetch(ctx, http.MethodPost, restorePath(from, opts), nil, &did)
 }
 
-// RestoreFrom is Restore of a snapshot that this process reads.
+// RestoreFrom is like Restore, but this process reads the snapshot and uploads it to the node.
 func (r Remote) RestoreFrom(ctx context.Context, snapshot io.Reader, opts ...RestoreOptions) (did Restored, err error) {
 	return did, r.fetch(ctx, http.MethodPost, restorePath("", opts), snapshot, &did)
 }

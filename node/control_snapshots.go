@@ -9,14 +9,13 @@ import (
 	"github.com/quorate/quorate/internal/web"
 )
 
-// routeSnapshots adds what the control socket offers of snapshots. A refusal is a Problem as
-// JSON.
+// routeSnapshots adds the snapshot routes to the control socket. A refusal is a Problem as JSON.
 //
 //	GET    /v1/snapshots         the list, as SnapshotInfo
 //	POST   /v1/snapshots         takes one, and answers with it
 //	GET    /v1/snapshots/{name}  reads that one, and says what it holds
 //	DELETE /v1/snapshots/{name}  removes it
-//	GET    /v1/snapshot          a new one itself; a connection that ends early is an error
+//	GET    /v1/snapshot          streams a new snapshot; a connection that ends early is an error
 func (n *Node) routeSnapshots(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/snapshots", func(w http.ResponseWriter, r *http.Request) {
 		all, err := n.Snapshots()

@@ -1,10 +1,10 @@
-// Package node is the public face of Quorate: one [Node] is this process's part of
+// Package node is the public API of Quorate: one [Node] is this process's part of
 // a coordination cluster.
 //
-// The nouns: a [Node] runs an etcd member in the process, or uses those of other nodes, and gives
-// locks, keys and watches by direct calls. Its [Status] gives its state, with a [Problem] for each
-// thing that a person may have to fix; its [Event]s say what happened. Other processes of the same
-// machine reach it through its sockets, by [Dial] and [Remote].
+// The main types: a [Node] runs an etcd member in the process, or uses those of other nodes, and
+// offers locks, keys and watches through direct calls. Its [Status] gives its state, with a
+// [Problem] for each thing that a person may have to fix; its [Event]s say what happened. Other
+// processes of the same machine reach it through its sockets, by [Dial] and [Remote].
 //
 // The smallest program:
 //
@@ -24,7 +24,7 @@
 //
 // # One of several
 //
-// With Config.Join a node is one of several on machines of their own. They find each other by gossip,
+// With Config.Join a node is one of several, each on its own machine. They find each other by gossip,
 // agree once on which nodes form the cluster, and form it. All need the same Cluster, Join and Secret,
 // and nothing else is deployed:
 //
@@ -39,9 +39,9 @@
 // and a node with data starts from its disk without asking other nodes. A node that comes later, or
 // whose disk was emptied, finds the cluster and asks to be let in.
 //
-// Any number of machines may have that configuration. Config.Voters of them vote, three
-// here, and one more keeps a copy of the data. The other nodes have no member: the members
-// of these four serve them, and all calls are the same.
+// Any number of machines may have that configuration. Config.Voters of them vote, three here, and
+// one more keeps a copy of the data. The remaining nodes run no etcd member. The members of those
+// four nodes serve them, and the API is the same on every node.
 //
 // Package nodetest has clusters for tests, whose nodes can be killed and cut off.
 //
@@ -56,17 +56,17 @@
 //
 // # Life of a node
 //
-// [Start] waits for nothing but this machine, so an error from it is something that a person must fix
-// here. The running node reports whether the other nodes are there: [Node.Status] never blocks,
-// [Node.Events] streams, and [Node.Ready] waits until one linearizable read has succeeded. Recipes can
-// be used at once. They wait under their own ctx, and their errors say which nodes are missing. A
-// machine that is switched on alone runs its own programs, and reads what is on its disk with
-// clientv3.WithSerializable. A script that exchanges or updates one machine after another goes on once
-// [Node.Settled] has returned nil.
+// [Start] does not wait for other machines, so an error from it is something that a person must fix on
+// this machine. The running node reports whether the other nodes are there: [Node.Status] never
+// blocks, [Node.Events] streams, and [Node.Ready] waits until one linearizable read has succeeded.
+// Recipes can be used at once. They wait under their own ctx, and their errors say which nodes are
+// missing. A machine that is switched on alone runs its own programs, and reads what is on its disk
+// with clientv3.WithSerializable. A script that replaces or updates one machine after another may
+// continue once [Node.Settled] has returned nil.
 //
-// [Node.Close] gives back what the node holds, stops it, and keeps its data and its membership.
-// [Node.Done] and [Node.Err] report that a node ended by itself. Several nodes may live in one
-// process.
+// [Node.Close] releases the node's locks and other holds, and stops the node. Its data and its
+// membership stay. [Node.Done] and [Node.Err] report that a node ended by itself. Several nodes may
+// live in one process.
 //
 // # What a host must know
 //

@@ -9,21 +9,21 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A Problem is something that a person may have to mend, in the same shape
-// everywhere: Code is stable and kebab-case, What is wrong, Why as far as known,
-// and what to Do next.
+// A Problem is something that a person may have to fix. It has the same fields
+// everywhere. Code is a stable kebab-case identifier, What says what is wrong,
+// Why gives the cause as far as it is known, and Do says what to do next.
 type Problem = problem.Problem
 
-// Error is an error that carries a Problem. errors.Is finds the sentinel under
-// it, errors.As this type.
+// Error is an error that carries a Problem. errors.Is finds the sentinel that
+// it wraps, and errors.As finds the Error itself.
 type Error = problem.Error
 
-// What errors.Is finds in the errors of this package; docs/errors.md is made
+// The sentinels that this package's errors wrap. docs/errors.md is generated
 // from these comments.
 var (
 	// ErrConfig: Start refused a Config that contradicts itself.
 	// Why: a field is missing that another one demands, or its value cannot be used; the text names it.
-	// Do: mend that field; Start has changed nothing.
+	// Do: fix that field; Start has changed nothing.
 	ErrConfig = errors.New("node: configuration refused")
 
 	// ErrClosed: the node was closed.
@@ -51,15 +51,15 @@ var (
 	// Do: see who is missing with `peer status`, and start or reconnect them.
 	ErrNoQuorum = recipes.ErrNoQuorum
 
-	// ErrMembers: a change of who is a member was refused.
-	// Why: it would take a node out that runs, or that the others need for a majority; or there is no such member.
+	// ErrMembers: a change of membership was refused.
+	// Why: the node to remove still runs, the others need it for a majority, or there is no such member.
 	// Do: follow the error's advice; `peer member ls` shows who is a member, and who may be
 	// switched off.
 	ErrMembers = errors.New("node: members not changed")
 
 	// ErrSnapshot: a snapshot cannot be taken, read or removed.
 	// Why: there is no such file, it is damaged or cut short, or the node has no data yet.
-	// Do: what the text says; `peer snapshot ls` lists those that there are.
+	// Do: what the text says; `peer snapshot ls` lists the existing snapshots.
 	ErrSnapshot = embed.ErrSnapshot
 
 	// ErrApp: a call about an application was refused.

@@ -41,7 +41,7 @@ type Event struct {
 	Text  string    `json:"text"`            // for people
 	Fence int64     `json:"fence,omitempty"` // of the lock
 
-	problem *Problem // in parts, for the status page
+	problem *Problem // the Problem behind Text, for the status page
 }
 
 // EventOptions says where a stream of events starts and ends.
@@ -49,8 +49,8 @@ type EventOptions struct {
 	// After is the ID of the last event already seen. If the node no longer has
 	// that event or a later one, the stream starts with a reset event, followed by
 	// the events that are kept. If empty, the stream starts with the events that
-	// are kept: the last 1,024 of locks and semaphores taken and given back, and
-	// the last 1,024 of all else.
+	// are kept: the last 1,024 events about acquiring and releasing locks and
+	// semaphores, and the last 1,024 other events.
 	After string
 	// Backlog ends the stream after the events that have already happened. If
 	// false, it goes on until its ctx ends or the node is closed.

@@ -16,19 +16,22 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// FilesConfig says where this machine keeps the directories of [Node.Files], and how much of them.
+// FilesConfig says where this machine keeps the directories of [Node.Files], and how much space they may
+// take.
 type FilesConfig struct {
-	// Dir is a directory for files alone, of this node alone. Programs of other users can read the files
-	// only if it is set, since DataDir is closed to them. If it is missing it is created with mode 0750.
-	// If empty, "files" in DataDir.
+	// Dir is the directory for the files. It must hold nothing else, and no other node may use it.
+	// Programs of other users can read the files only if it is set, since DataDir is closed to them. If
+	// it is missing it is created with mode 0750. If empty, "files" in DataDir.
 	Dir string
 
-	// Space is how many bytes all versions may take together; plan for three of each name. If zero, there
-	// is no limit. If negative, this machine takes no files. In any case 1 GiB of the disk stays free.
+	// Space is how many bytes all versions may take together; plan for three versions of each name. If
+	// zero, there is no limit. If negative, this machine takes no files. In any case 1 GiB of the disk
+	// stays free.
 	Space int64
 
-	// Rate is how many bytes of files a member writes a second while others write to the store, whose log
-	// waits for the same disk. If zero, 40 MiB; if negative, there is no limit.
+	// Rate limits how many bytes of files a member writes per second while clients write to the store.
+	// The store's log shares the disk, and would be slowed down. If zero, 40 MiB; if negative, there is
+	// no limit.
 	Rate int64
 }
 
@@ -44,7 +47,8 @@ func (c *FilesConfig) check() (err error) {
 	return err
 }
 
-// Files returns the directory of that name which all machines have, [recipes.Client.Files] of this node.
+// Files returns the directory of that name, which is copied to all machines: [recipes.Client.Files] of
+// this node.
 func (n *Node) Files(name string) *recipes.Files { return n.client.Files(name) }
 
 // nodeFiles is the node's part of the Files recipe.

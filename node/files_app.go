@@ -11,8 +11,9 @@ import (
 	"github.com/quorate/quorate/node/internal/files/store"
 )
 
-// openFiles returns the Keeper of the application's files, which are in @NAME of the node's directory for
-// files. The application's group may read that, and only pass through the directory above it.
+// openFiles returns the Keeper of the application's files. They are in the subdirectory @NAME of the
+// node's directory for files. The application's group may read that subdirectory, and has only search
+// permission on its parent.
 func (s *servedApp) openFiles() (*files.Keeper, error) {
 	all := s.n.files.dir
 	dir := filepath.Join(all, "@"+s.Name)

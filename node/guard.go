@@ -19,25 +19,25 @@ import (
 
 // A Guard releases what a dead process held, through the other nodes of its cluster.
 // Locks, elections and registrations are then free at once, and not only after their TTL.
-// The caller must know that nothing still runs that the dead process had started. See
-// peer guard, and docs/failover.md for what is never ended early.
+// The caller must know that all programs that the dead process had started have ended
+// too. See peer guard, and docs/failover.md for what is never ended early.
 type Guard struct {
 	dir   datadir.Dir
 	asker *bootstrap.Asker // for the cluster named in told; nil until first used
 	told  datadir.Alive
-	ca    []byte   // the authorities that asker trusts; they change with the secret
-	shown *os.File // see guarded.go
-	early []byte   // the content of the file alive at Begin; nil if there was none
+	ca    []byte   // the CA certificates that asker trusts; they change with the secret
+	shown *os.File // a locked file that shows the node that it is guarded; see guarded.go
+	early []byte   // the content of the file "alive" when Begin was called; nil if there was none
 }
 
 // NewGuard returns a Guard for the node with that data directory. The node may run, or
 // never have run. Close frees what the Guard has open.
 func NewGuard(dataDir string) *Guard { return &Guard{dir: datadir.Dir{Path: dataDir}} }
 
-// Begin says that the program is about to start. Leases that an earlier process left do not belong to
-// this program, and the program may go into the background before it has a node. So until the program
-// has a node, the error of Take wraps [fs.ErrNotExist]. Without Begin, Take returns what the last
-// process left.
+// Begin tells the Guard that the guarded program is about to start. The program may go into the
+// background before it starts a node, and the leases of an earlier process are not this program's. So
+// after Begin, Take returns an error that wraps [fs.ErrNotExist] until the program has started a
+// node. Without Begin, Take returns what the last process left.
 func (g *Guard) Begin() {
 	f, err := g.dir.OpenAlive()
 	if err != nil {
@@ -92,7 +92,7 @@ func (l *Legacy) Empty() bool { return len(l.leases) == 0 }
 // to start.
 func (l *Legacy) Closed() bool { return l.closed }
 
-// Drop leaves everything to its TTL.
+// Drop releases nothing: the leases expire with their TTL.
 func (l *Legacy) Drop() { l.lock.Close() }
 
 // Take returns what the dead process held. It does not wait: while a process has the
@@ -182,7 +182,7 @@ func (g *Guard) tell(ctx context.Context, c datadir.Alive, e bootstrap.Ended) er
 	if len(others) == 0 {
 		return fmt.Errorf("no other node is known in %s", g.dir.Path)
 	}
-	ca, _ := os.ReadFile(c.TLS.CAFile) // tlsConfigs reports an error
+	ca, _ := os.ReadFile(c.TLS.CAFile) // if this read fails, tlsConfigs reports the error
 	if g.asker == nil || c.Cluster != g.told.Cluster || c.TLS.CAFile != g.told.TLS.CAFile || ca != nil && !bytes.Equal(ca, g.ca) {
 		_, client, err := (&certificates{files: c.TLS}).tlsConfigs()
 		if err != nil {

@@ -1,7 +1,7 @@
 package node
 
 // show tells the node that g guards it. If that fails, the only effect is that the node cannot
-// report when g is gone.
+// report the guard's end as a problem.
 func (g *Guard) show() {
 	if g.shown == nil {
 		g.shown = g.dir.ShowGuard()

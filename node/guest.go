@@ -11,12 +11,12 @@ import (
 
 // A guest is a node without a member. The members of other nodes serve it: its slot holds a
 // [clientslot.Uplink] instead of a member. A node becomes a guest when the leader's node says that the
-// cluster has no place for it. It stays a guest until its own member serves.
+// cluster needs no further member. It stays a guest until its own member serves.
 
 const (
 	guestTick = 500 * time.Millisecond
-	// placeWait is how long a node without a member waits for a place before other nodes serve it.
-	// A place can take long, for example while copying the data would stop all writes.
+	// placeWait is how long a node waits to be admitted as a member before other nodes serve it.
+	// Admission can take long, for example while copying the data would stop all writes.
 	placeWait = 15 * time.Second
 	// cutOffFor is how long this node's member may be without a leader before other nodes serve this
 	// process.
@@ -39,7 +39,7 @@ func (n *Node) beServed(ctx context.Context) {
 	t := time.NewTicker(guestTick)
 	defer t.Stop()
 	var up *clientslot.Uplink
-	var waits time.Time // since when this node waits for a place
+	var waits time.Time // since when this node has waited to be admitted
 	var hurried time.Time
 	for ctx.Err() == nil {
 		m, exchanged := n.runner.current()
@@ -70,7 +70,7 @@ func (n *Node) beServed(ctx context.Context) {
 			n.runner.lend(up, cutOff)
 			n.events.add(Event{Type: "served", Text: "the members of other nodes serve this one"})
 			n.loop.Go(func() { n.revokeInherited(ctx) })
-		case up != nil && (m != nil && closed(ready) && closed(m.Ready()) && !cutOff || m == nil && d.State.Left): // m.Ready: it answers on etcd.sock
+		case up != nil && (m != nil && closed(ready) && closed(m.Ready()) && !cutOff || m == nil && d.State.Left): // m.Ready: etcd.sock is served
 			n.runner.lend(nil, false)
 			if m == nil {
 				n.guestSocket.yield()
@@ -78,7 +78,7 @@ func (n *Node) beServed(ctx context.Context) {
 			}
 			old := up
 			up = nil
-			n.loop.Go(func() { // running calls end first
+			n.loop.Go(func() { // give running calls time to finish
 				select {
 				case <-time.After(partingFor):
 				case <-ctx.Done():
@@ -88,7 +88,7 @@ func (n *Node) beServed(ctx context.Context) {
 		}
 		if n.cfg.Client && up != nil && w.stranded() && time.Since(hurried) >= leaderWait {
 			hurried = time.Now()
-			n.cluster().driver.Hurry() // its list of members may be old, and the next round ten seconds away
+			n.cluster().driver.Hurry() // the member list may be stale, and the next round ten seconds away
 		}
 		if up != nil && m == nil {
 			n.guestSocket.open(n)
@@ -112,7 +112,8 @@ func (n *Node) beServed(ctx context.Context) {
 }
 
 // allNear reports whether the list has at least want voters, and the leader's node finds all of
-// them up to date. If so, a node without a vote cannot be the replacement of a voter's disk.
+// them up to date. If so, no voter is missing, so this node cannot be a voter that came back with
+// an empty disk.
 func allNear(list []bootstrap.ListEntry, want int) bool {
 	voters := 0
 	for _, e := range list {
@@ -165,8 +166,8 @@ func (n *Node) knownMembers() []memberAt {
 	return l
 }
 
-// lend makes u serve this process instead of its own member. The own member gets the slot back
-// when u is nil, or when the member serves and is not cut off.
+// lend makes the uplink u serve this process instead of the local member. The local member gets the
+// slot back when u is nil, or when that member is ready and not cut off.
 func (h *memberRunner) lend(u *clientslot.Uplink, cutOff bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -18,12 +18,12 @@ import (
 const (
 	leaderWait  = 2 * time.Second        // for the first answer about the leader
 	leaderMore  = 300 * time.Millisecond // for the other answers after the first
-	leadFirst   = 4 * time.Millisecond   // between two requests for the leader
+	leadFirst   = 4 * time.Millisecond   // the first pause between two searches for the leader
 	leadMost    = 500 * time.Millisecond
 	lookStep    = 50 * time.Millisecond
-	lookMost    = time.Second      // a guest with the shortest TTL still finds the next leader in time
-	askAllAfter = time.Second      // how long only the serving member is asked for the leader, before all members are
-	oldFor      = 10 * time.Second // how long a refusal counts: a node that stops writing does not ask the leader again
+	lookMost    = time.Second      // short enough for a guest with the shortest TTL to find the next leader in time
+	askAllAfter = time.Second      // until then only the serving member is asked who leads; later all members are
+	oldFor      = 10 * time.Second // when a refusal expires; a node that stops writing never learns that it has ended
 )
 
 // Lead connects to the member that leads.
@@ -151,8 +151,8 @@ func (w *way) Look(ctx context.Context, anew bool) {
 	}
 }
 
-// looks spaces the searches for the leader while writes are slow and the leader stays the same. A
-// leader with a slow disk would otherwise be asked ten times a second by each guest.
+// looks backs off the searches for the leader while writes are slow and the leader stays the same.
+// A leader with a slow disk would otherwise be asked ten times a second by each guest.
 type looks struct {
 	next  time.Time
 	pause time.Duration
@@ -168,16 +168,18 @@ func (l *looks) note(same bool) {
 	}
 }
 
-// question is a request to one member that is under way. All who want to ask that member share it.
+// question is a request to one member that is in flight. All goroutines that want to ask that member
+// share it.
 type question struct {
 	done   chan struct{}
 	answer bootstrap.Answer
 	err    error
 }
 
-// ask asks one member. The request goes on even if its answer is no longer needed. Cancelling it would
-// close the connection, and the next request would cost a busy member a handshake. So would a second
-// request at the same time. Closing the asker ends the request.
+// ask requests one member's state. The request continues even if its answer is no longer needed.
+// Cancelling it would close the connection, and the next request would cost a busy member a handshake.
+// A second concurrent request would cost one too, so callers share the request. Closing the asker ends
+// it.
 func (w *way) ask(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, error) {
 	w.mu.Lock()
 	if q := w.asking[at]; q != nil {
@@ -202,8 +204,8 @@ func (w *way) ask(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, err
 	return q.answer, q.err
 }
 
-// leader asks all members concurrently for the leader. A member that names itself is believed at
-// once.
+// leader asks all members concurrently for the leader. If a member says that it is the leader
+// itself, the other answers are not awaited.
 func (w *way) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
 	var late <-chan time.Time
 	list := slices.DeleteFunc(w.known(), func(m memberAt) bool { return w.isForeign(m.rpc) })

@@ -11,7 +11,7 @@ type guestSocket struct {
 	mu    sync.Mutex
 	stop  func()      // nil while it is closed
 	file  fs.FileInfo // of the socket
-	taken bool        // by a member, which runs, starts or ends
+	taken bool        // a member owns the socket: it is starting, running or stopping
 }
 
 // open serves etcd.sock through the slot, unless a member has the socket.
@@ -31,7 +31,7 @@ func (d *guestSocket) open(n *Node) {
 	}
 	l, err := n.sockets.open(n.etcdSocket)
 	if err != nil {
-		n.log.Debug("open etcd's socket", "err", err) // it is tried again
+		n.log.Debug("open etcd's socket", "err", err) // a later call retries
 		return
 	}
 	d.file, _ = os.Lstat(n.etcdSocket)

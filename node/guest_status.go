@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 )
 
-// unservedGrace is how long a guest may be unserved before that is a problem. Finding the next
-// member takes less time.
+// unservedGrace is how long a guest may be unserved before that is a problem. Switching to another
+// member normally takes less time.
 const unservedGrace = 2 * time.Second
 
 // guestFacts describes how the members of other nodes serve this node.

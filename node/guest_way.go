@@ -28,7 +28,7 @@ type way struct {
 	log   *slog.Logger
 
 	looking atomic.Bool // a search for the leader is running
-	looks   looks       // belongs to that search
+	looks   looks       // the backoff of that search; only the running search uses it
 
 	mu       sync.Mutex
 	serves   *link                        // for reads and watches
@@ -43,7 +43,7 @@ type way struct {
 	last     []memberAt                   // the last known list of members
 	avoid    map[netip.AddrPort]time.Time // members that did not answer, and until when they are tried last
 	asking   map[netip.AddrPort]*question
-	foreign  map[netip.AddrPort]time.Time // members of another cluster, and until when that counts
+	foreign  map[netip.AddrPort]time.Time // members of another cluster, and when each entry expires
 }
 
 // memberAsker is a [bootstrap.Asker].
@@ -61,11 +61,12 @@ type memberAt struct {
 
 const (
 	avoidFor  = 10 * time.Second
-	nextAfter = 30 * time.Millisecond // of silence, after which the next member is tried too
-	// busyAfter replaces nextAfter for a machine that has taken the connection. When a member dies, all its
-	// guests come at once. If each tried all members, the handshakes would take three times as long.
+	nextAfter = 30 * time.Millisecond // how long a member may be silent before the next one is tried too
+	// busyAfter replaces nextAfter once a machine has accepted the connection. When a member dies, all its
+	// guests reconnect at once. If each tried all members, the handshakes would take three times as long.
 	busyAfter = 750 * time.Millisecond
-	fullPause = time.Second // the minimum pause after a full member has refused: each try costs it a handshake
+	// fullPause is the minimum pause after a member with too many guests has refused. Each try costs it a handshake.
+	fullPause = time.Second
 	// otherAfter is how long this node must be unserved by its own cluster before it accepts a member
 	// of another cluster. It is longer than an election.
 	otherAfter = 3 * time.Second
@@ -73,7 +74,7 @@ const (
 
 var errOtherCluster = errors.New("its member is of another cluster than the one that served this node")
 
-// link is a connection that tells its way when it ends.
+// link is a connection to a member. Closing it also clears it from the way that uses it.
 type link struct {
 	*bootstrap.EtcdConn
 	w *way
@@ -125,7 +126,8 @@ func (w *way) find(ctx context.Context) (*bootstrap.EtcdConn, error) {
 	own, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if forlorn {
-		defer time.AfterFunc(leaderWait, cancel).Stop() // silent members must leave time for the other cluster
+		// Time out early, so that there is time left to try the other cluster.
+		defer time.AfterFunc(leaderWait, cancel).Stop()
 	}
 	c, err := w.race(own, w.members(), false)
 	if forlorn && errors.Is(err, errOtherCluster) && !errors.Is(err, bootstrap.ErrFull) {
@@ -216,7 +218,8 @@ func (w *way) Return(ctx context.Context, serves func(net.Conn) bool) {
 	if c, err := w.connect(ctx, first[0], false, nil); err != nil || !serves(c) {
 		return
 	}
-	if c, err := w.connect(ctx, first[0], false, nil); err == nil { // in a race a nearer member might win again
+	// Dial the first choice directly: in a race a nearer member might win again.
+	if c, err := w.connect(ctx, first[0], false, nil); err == nil {
 		w.keep(c)
 		l.Close()
 	}
@@ -323,13 +326,14 @@ func (w *way) race(ctx context.Context, addrs []netip.AddrPort, anyCluster bool)
 	}
 }
 
-// tried is how a try to connect has ended.
+// tried is the result of one attempt to connect.
 type tried struct {
 	c   *bootstrap.EtcdConn
 	err error
 }
 
-// awaitTry waits until a try ends. If there are more members, it gives up when the next try is due.
+// awaitTry waits for the result of an attempt. If more is true, there are untried members, and awaitTry
+// returns without a result when the next attempt is due.
 func awaitTry(results <-chan tried, accepted <-chan struct{}, more bool) (r tried, ended bool) {
 	if !more {
 		return <-results, true
@@ -348,7 +352,8 @@ func awaitTry(results <-chan tried, accepted <-chan struct{}, more bool) (r trie
 	}
 }
 
-// served returns the serving member's address. If there is none, it returns since when and why.
+// served returns the serving member's address. If there is none, it returns since when this node is
+// unserved, and why.
 func (w *way) served() (at netip.AddrPort, since time.Time, why string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -361,7 +366,8 @@ func (w *way) served() (at netip.AddrPort, since time.Time, why string) {
 	return at, w.lost, strings.ReplaceAll(w.why.Error(), "\n", "; ")
 }
 
-// stranded reports whether the known members have all failed this node, or have been silent for long.
+// stranded reports whether no member serves this node, and the attempts to connect have failed or have long
+// been unanswered.
 func (w *way) stranded() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

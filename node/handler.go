@@ -16,9 +16,10 @@ import (
 // HandlerOptions for [Node.Handler]; the zero value is usable.
 type HandlerOptions struct {
 	// Hosts are the names under which browsers reach the program, such as
-	// "acme.example", with a port if only that one is meant. The address of the server
+	// "acme.example", with a port to allow only that port. The address of the server
 	// and localhost, with its port, are always allowed. Behind a proxy, and where ports
-	// are mapped, Hosts must name what browsers show; others get status 421.
+	// are mapped, Hosts must name what browsers show; requests for other hosts get
+	// status 421.
 	Hosts []string
 
 	// Write adds the routes that change settings, enqueue items and begin runs of schedules.
@@ -42,14 +43,14 @@ type HandlerOptions struct {
 }
 
 // Handler returns the routes of the control socket, to mount into the program's own mux;
-// docs/http.md has the routes. It only reads, unless Write or Hold is set. It knows the
-// paths without a prefix: if you mount it below one, cut that off by [http.StripPrefix].
+// docs/http.md has the routes. It only reads, unless Write or Hold is set. It expects
+// paths without a prefix: if you mount it below a prefix, use [http.StripPrefix].
 //
 // Every user of the handler sees the names, values and addresses of all that the cluster
 // coordinates: put it behind the program's login. Web pages of other sites are refused.
 //
-// Streams last until their caller goes or the node ends, so [http.Server.Shutdown]
-// waits for them. Each handler serves up to 192 at a time.
+// Streams last until their caller disconnects or the node ends, so
+// [http.Server.Shutdown] waits for them. Each handler serves up to 192 at a time.
 func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 	mux, o := http.NewServeMux(), first(opts)
 	shown := kinds.Mounted()
@@ -108,7 +109,7 @@ func onlyOf[F interface{ GetName() string }](shown []kinds.Kind, gather func() (
 
 // started returns the node's client; nil while the node is still starting.
 func (n *Node) started() *recipes.Client {
-	if n.phase.Load() == Starting { // Start writes the client before the phase
+	if n.phase.Load() == Starting { // Start sets n.client before it changes the phase
 		return nil
 	}
 	return n.client

@@ -21,7 +21,7 @@ import (
 // Inspection says whether this build would start on a node's data.
 type Inspection struct {
 	Running  bool      `json:"running"`  // a node uses the data now
-	Missing  bool      `json:"missing"`  // there is no data directory; Start makes it, and a wrong name looks the same
+	Missing  bool      `json:"missing"`  // there is no data directory: Start would create it, or its name is wrong
 	ID       string    `json:"id"`       // the node ID; empty if it never ran
 	Etcd     string    `json:"etcd"`     // the etcd version of the data, such as "3.7.0"; empty if there is no data yet
 	Problems []Problem `json:"problems"` // what Start would refuse; never nil
@@ -67,7 +67,7 @@ func (in *Inspection) look(cfg Config) error {
 	}
 	in.ID, in.Running = state.ID, dir.Locked() // a node without a member locks it too
 	if dir.NextReady() || pairing != nil && (pairing.Anew || pairing.Unpair != "") {
-		return nil // a restore or a pairing was ordered, and the start finishes it
+		return nil // a restore or a pairing is pending, and the next start finishes it
 	}
 	c := embed.Config{Name: state.ID, Dir: dir.Member(), WALDir: cfg.WALDir}
 	if len(cfg.Join) > 0 {

@@ -22,13 +22,15 @@ type InviteOptions struct {
 }
 
 // Invite returns a code with which one other machine joins this one: see [Node.Accept]. The code works
-// once, for ten minutes, and not after five wrong ones. A new invitation ends the one before, and so
-// does the end of the process. [Node.Pairing] says how it stands. ctx bounds only the call.
+// once, and for ten minutes; five wrong guesses cancel it. A new invitation cancels the previous one,
+// and so does the end of the process. [Node.Pairing] shows the invitation's state. ctx bounds only the
+// call.
 //
 // Invite is for a node without Join. The first call makes the node a cluster of one, with a new secret
 // in DataDir/paired.json, and opens the ports 4780 to 4782. Its keys and locks stay, and calls wait for
-// about a second. Certificates that it has made for applications must be made again. Two machines have
-// one vote and a copy, three have three votes. Any of them can invite the next.
+// about a second. Certificates that it has made for applications must be made again. With two machines,
+// one votes and the other keeps a copy of the data. With three, all vote. Any of them can invite
+// another machine.
 //
 // If the node cannot be paired, the error wraps [ErrPairing].
 func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, error) {
@@ -56,7 +58,7 @@ func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, e
 }
 
 // becomePaired makes a single node a cluster of one. The secret is new, because machines that were
-// made from one image may share that of the single node.
+// made from one image may all have the same single-node secret.
 func (n *Node) becomePaired(ctx context.Context) error {
 	p := paired{Cluster: "paired-" + strings.ToLower(rand.Text()[:12]), Secret: NewSecret()}
 	return n.renew(ctx, renewal{
@@ -91,7 +93,8 @@ func (n *Node) grant() (pairing.Grant, error) {
 	return pairing.Grant{Name: n.cfg.Name, Cluster: s.file.Cluster, Secret: s.file.Secret, Trust: s.file.Trust, Join: joinOf(at)}, nil
 }
 
-// joinMost is how many addresses paired.json has at most. Gossip tells the others.
+// joinMost is the maximum number of addresses in paired.json. The node learns the remaining ones by
+// gossip.
 const joinMost = 8
 
 // joinOf returns the addresses that other machines can use, each once.
@@ -124,8 +127,9 @@ func (n *Node) tellApplicant(who pairing.Caller, state string) {
 	n.events.add(e)
 }
 
-// faceApplicant helps a machine with several networks. While it was alone, it could only guess which
-// address to advertise. If the first applicant came by another one, the node begins again with that.
+// faceApplicant corrects the advertised address of a machine with several networks. While the node
+// was alone, it could only guess which address to advertise. If the first applicant reached it at
+// another address, the node restarts in-process with that address.
 func (n *Node) faceApplicant(who pairing.Caller) {
 	s := n.setup()
 	other := netip.AddrPortFrom(who.Addr, s.cluster.own.Gossip.Port())
@@ -137,7 +141,7 @@ func (n *Node) faceApplicant(who pairing.Caller) {
 		if p == nil {
 			return err
 		}
-		p.Join = []string{other.String()} // the own address is the one that leads there
+		p.Join = []string{other.String()} // the node advertises the local address that has the route to this one
 		return p.write(n.dir)
 	}}, nil)
 }

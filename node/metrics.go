@@ -17,12 +17,12 @@ import (
 func Gatherer() prometheus.Gatherer { return embed.Gatherer() }
 
 // Collector returns the node's metrics, whose names begin with quorate_, for the program's own
-// registry; docs/alerts.md says which to alarm on. Nothing is registered anywhere unless you do
-// it. Of several nodes in one process, wrap each with a label of its own.
+// registry; docs/alerts.md says which to alarm on. The node does not register them anywhere. If a
+// process has several nodes, wrap each collector with a different label.
 //
-// The member that leads raft also reports on locks, queues, topics and schedules. For that it asks
-// the cluster, at most a tenth of the time, and leaves out metrics that get no answer within two
-// seconds.
+// The member that leads raft also reports on locks, queues, topics and schedules. For that it
+// queries the cluster. It spends at most a tenth of the time on these queries, and leaves out
+// metrics that get no answer within two seconds.
 func (n *Node) Collector() prometheus.Collector {
 	return &meter.Collector{Client: n.started, Files: n.files.Keeper, Now: func() meter.State {
 		s := n.Status()

@@ -18,7 +18,7 @@ import (
 
 const (
 	pairedFormat = 1
-	pairedVoters = 3 // one or two machines have one vote and a copy; the third makes three votes
+	pairedVoters = 3 // with one or two machines there is one voter; with three, all vote
 )
 
 // paired is the content of paired.json. The file takes the place of Cluster, Secret and Join on a
@@ -27,11 +27,11 @@ type paired struct {
 	Format  int      `json:"format"`
 	Cluster string   `json:"cluster"`
 	Secret  string   `json:"secret"`
-	Trust   string   `json:"trust,omitempty"` // a second secret that is believed, while the secret changes
-	Join    []string `json:"join"`            // gossip addresses at which the other machines were
-	Anew    bool     `json:"anew,omitempty"`  // the data in the directory are from before the pairing
+	Trust   string   `json:"trust,omitempty"` // a second secret that is accepted while the secret changes
+	Join    []string `json:"join"`            // the last known gossip addresses of the other machines
+	Anew    bool     `json:"anew,omitempty"`  // the directory still has the data from before the pairing
 
-	Own    bool   `json:"own,omitempty"`    // with Anew: these data can run alone
+	Own    bool   `json:"own,omitempty"`    // with Anew: that data can run as a single node
 	With   string `json:"with,omitempty"`   // the name of the last inviter, for people
 	Kept   string `json:"kept,omitempty"`   // where the last Accept has put the node's data
 	Back   string `json:"back,omitempty"`   // the kept data that Unpair brings back
@@ -107,7 +107,8 @@ func (p paired) write(dir datadir.Dir) error {
 // The addresses go to Discover and not to Join. Any of them may belong to another machine by now,
 // so none counts as a machine. That is safe: with StartAlone no node forms a cluster.
 func (p paired) apply(cfg Config) Config {
-	if single, _ := (Config{}).Check(); cfg.Timing == single.Timing { // a check has filled it in, and it is too fast for a network
+	if single, _ := (Config{}).Check(); cfg.Timing == single.Timing {
+		// Check has set the single-node default, which is too fast for a network.
 		cfg.Timing = Timing{}
 	}
 	cfg.Cluster, cfg.Secret = p.Cluster, SecretText(p.Secret)
@@ -132,7 +133,7 @@ func withPairing(cfg Config) (_ Config, p *paired, err error) {
 	return cfg, p, cfg.check()
 }
 
-// loadPairing finishes what Accept or Unpair has ordered, and publishes the configuration in force.
+// loadPairing finishes a pending Accept or Unpair, and publishes the effective configuration.
 func (n *Node) loadPairing() error {
 	cfg, p, err := withPairing(n.cfg)
 	if err == nil && p != nil && p.Anew {

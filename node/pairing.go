@@ -16,12 +16,12 @@ import (
 
 var (
 	// ErrPairing: Invite, Accept or Unpair was refused, and the node is as it was.
-	// Why: the code is mistyped, wrong or over; nobody answers to it; or this machine has data, or other machines beside it.
+	// Why: the code is mistyped, wrong or expired; no machine answers to it; or this machine has data or fellow members.
 	// Do: what the text says; `peer invite` on the other machine makes a new code.
 	ErrPairing = errors.New("node: pairing refused")
 )
 
-// Pairing is what a page shows about pairing.
+// Pairing is the node's pairing state, for display in a user interface.
 type Pairing struct {
 	Paired     bool       `json:"paired"`              // this node has invited or accepted
 	With       string     `json:"with,omitempty"`      // the name of the node whose code it has accepted last
@@ -29,8 +29,8 @@ type Pairing struct {
 	Invitation Invitation `json:"invitation,omitzero"` // the last one of this process; zero if there was none
 }
 
-// An Invitation lets one other machine in. Code and Link are empty unless it is open. Show them only to
-// people who may have all data of the cluster.
+// An Invitation lets one other machine in. Code and Link are empty unless State is "open". Show them
+// only to people who may have all data of the cluster.
 type Invitation struct {
 	Code string    `json:"code,omitempty"` // such as K7QF-2M9X-P4TD, for a machine on the same network
 	Link string    `json:"link,omitempty"` // the code with this machine's address, for a QR code or another network
@@ -45,7 +45,7 @@ type Invitation struct {
 
 // An Applicant is a machine that has tried a code.
 type Applicant struct {
-	Name    string `json:"name"`    // as it calls itself, so it proves nothing; printable, at most 64 characters
+	Name    string `json:"name"`    // as the machine claims, not verified; printable, at most 64 characters
 	Address string `json:"address"` // the IP address from which it came
 }
 
@@ -53,12 +53,12 @@ func applicant(c pairing.Caller) Applicant { return Applicant{Name: c.Name, Addr
 
 // pairer is the node's part of pairing. It outlasts renewals.
 type pairer struct {
-	turn       chan struct{} // a lock with one slot, for Invite, Accept and Unpair
+	turn       chan struct{} // a lock for Invite, Accept and Unpair, as a channel of capacity 1
 	invitation atomic.Pointer[pairing.Invitation]
 	finder     atomic.Pointer[pairing.Finder] // while Accept looks for an inviter
 }
 
-// Pairing returns whether this node is paired, and how its last invitation stands. It never blocks.
+// Pairing returns whether this node is paired, and the state of its last invitation. It never blocks.
 func (n *Node) Pairing() Pairing {
 	s := n.setup()
 	return Pairing{Paired: s.paired, With: s.file.With, Kept: s.file.Kept, Invitation: n.show(n.pairer.invitation.Load())}
@@ -114,8 +114,8 @@ func (n *Node) pairedPorts() (netip.Addr, bootstrap.Ports) {
 	return listenAddr(n.hook.PairedListen, nil), cfg.ports()
 }
 
-// openPorts opens the ports of a paired node on a single one. If one is taken, the node refuses before
-// it has changed anything or used up a code.
+// openPorts opens, on a single node, the ports that it will use once it is paired. So if a port is
+// taken, the node can refuse before it has changed anything or used up a code.
 func (n *Node) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
 	listen, ports := n.pairedPorts()
 	for _, m := range n.Status().Members {
@@ -143,17 +143,17 @@ func (n *Node) pairingPacket(s *bootstrap.Sockets, packet []byte, from netip.Add
 	}
 	n.pairer.finder.Load().Hear(packet, from)
 	if answer := n.pairer.invitation.Load().Answer(packet, uint16(s.Ports.RPC)); answer != nil {
-		s.UDP.WriteToUDPAddrPort(answer, from) // the other side asks again
+		s.UDP.WriteToUDPAddrPort(answer, from) // an error does no harm: the other side asks again
 	}
 	return true
 }
 
 // A standing says what leaving its cluster would mean for a node.
 type standing struct {
-	member bool     // it has data, or has begun to get them
+	member bool     // it has data, or has begun to copy it
 	votes  bool     // it has a vote, or that is not known
 	others []string // the names of the other members
-	own    bool     // it is the only member and has been since it was single, so its data can run alone
+	own    bool     // it began as a single node and is the only member, so its data can run alone
 }
 
 func (n *Node) standing() standing {

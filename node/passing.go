@@ -10,11 +10,12 @@ import (
 // once.
 const passingGrace = 5 * time.Second
 
-// youngProblems records when each problem began that may solve itself. The state loop owns it.
+// youngProblems records when each possibly transient problem began. The state loop owns it.
 type youngProblems map[string]time.Time // by code
 
-// lasting returns ps without the problems that may pass and are younger than passingGrace. fresh are
-// the problems of that kind that have just appeared; they are logged as information only.
+// lasting returns ps without the transient problems (see mayPass) that are younger than
+// passingGrace. fresh lists the transient problems that have just appeared; they are logged as
+// information only.
 func (s youngProblems) lasting(ps []Problem, mayPass func(code string) bool, now time.Time) (told, fresh []Problem) {
 	for code := range s {
 		if !slices.ContainsFunc(ps, func(p Problem) bool { return p.Code == code }) {

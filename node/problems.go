@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// leaderlessGrace is how long an election may go on before it is a problem
-	// to show.
+	// leaderlessGrace is how long an election may go on before Status shows a
+	// problem.
 	leaderlessGrace = 2 * time.Second
-	// absentGrace is how long too few voters may answer before that is a problem. It
-	// is the time needed to ask all of them.
+	// absentGrace is how long a majority of the voters may be unreachable before
+	// that is a problem. It is the time needed to ask all of them.
 	absentGrace = 300 * time.Millisecond
 	// missingGrace is how long a member may be silent, while there is quorum, before that causes an
 	// event. A restart takes less time. Status shows the silent member at once.

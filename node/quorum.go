@@ -104,7 +104,7 @@ func nameOf(m embed.MemberInfo, n *bootstrap.NodeStatus) string {
 	return name + " (" + addr + ")"
 }
 
-// askedSince says whether the others were asked within that time.
+// askedSince reports whether the driver has asked the other nodes within the last d.
 func (f facts) askedSince(d time.Duration) bool {
 	return f.driver != nil && f.now.Sub(f.driver.Asked) < d
 }
@@ -188,8 +188,8 @@ func (f facts) missingMembers() (ps []Problem) {
 	return ps
 }
 
-// silent returns the names of the voters, or learners, that have not answered for at least patience.
-// It also returns the causes, and the total number of voters or learners.
+// silent returns the names of the voters, or learners, that have not answered for at least
+// f.patience. It also returns the causes, and the total number of voters or learners.
 func (f facts) silent(learners bool) (names []string, why string, of int) {
 	var whys []string
 	for _, m := range f.list {

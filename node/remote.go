@@ -239,7 +239,8 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 }
 
 // hungUp reports whether the other end closed the connection during a read or a write.
-// If the reader of net/http notices that first, it closes our end under the writer.
+// If net/http's reading goroutine notices that first, it closes our end, and the write
+// fails with net.ErrClosed.
 func hungUp(err error) bool {
 	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed)
 }
@@ -263,8 +264,9 @@ const statusPath = "/v1/status"
 
 var errOlder = errors.New("node: of an older version")
 
-// unknown explains why the server does not know a path. An older node that was not
-// restarted yet still serves the status. etcd on its own socket does not.
+// unknown explains why the server does not know a path. If the server does serve
+// the status, it is a node of an older version. If not, the socket is not a
+// control socket; it may be etcd's.
 func (r Remote) unknown(ctx context.Context, path string) error {
 	if path != statusPath {
 		if _, err := r.Status(ctx); err == nil {

@@ -24,7 +24,7 @@ import (
 const (
 	reportsPath = "/v1/events"
 	reportWait  = time.Second // for one answer; a node that hangs must not hold up its users
-	reportsMost = 256         // the most events in one request, and in the waiting list
+	reportsMost = 256         // the most events in one request, and in the send queue
 	reportText  = 512         // the most bytes of one text; the node keeps thousands of texts
 )
 
@@ -37,10 +37,10 @@ type report struct {
 // reported are the events that another process may add.
 var reported = append(holdEvents("_acquired", "_released", "_lost"), "session_lost", "leadership_acquired", "leadership_released", "leadership_lost")
 
-// holdEvents returns the types of events with these endings, for locks and their like.
+// holdEvents returns the event types with these suffixes, for locks and similar recipes.
 func holdEvents(endings ...string) []string {
 	return kinds.OfHolds(func(k kinds.About) (types []string) {
-		if k.Name == kinds.Elections.Name { // its events are those of leadership
+		if k.Name == kinds.Elections.Name { // the events of elections are named leadership_*
 			return nil
 		}
 		for _, end := range endings {
@@ -77,7 +77,7 @@ func refuseReport(w http.ResponseWriter, what, why string) {
 		Do: "hold locks by node.Dial, which reports them, or by POST /v1/locks/NAME"})
 }
 
-// brief cuts a text that another process has sent.
+// brief truncates a text that another process has sent.
 func brief(text string) string {
 	if len(text) <= reportText {
 		return text
@@ -94,7 +94,7 @@ type reporter struct {
 	mu      sync.Mutex
 	waiting []Event
 	sending bool
-	refused bool // by a node of an older version
+	refused bool // the node has refused a report, as older versions do
 	idle    sync.WaitGroup
 }
 

@@ -8,14 +8,15 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// Reset makes the node of cfg a new one: it next starts without data and with another node ID, and
-// joins its cluster as a new machine does. Of cfg only DataDir and WALDir are used; if WALDir is empty,
-// the log is where the node had it. The error wraps [ErrInUse] if a node runs there.
+// Reset turns the node of cfg into a new node: it next starts without data and with another node ID,
+// and joins its cluster as a new machine does. Reset uses only cfg.DataDir and cfg.WALDir; if WALDir is
+// empty, it uses the log directory that the node last had. The error wraps [ErrInUse] if a node runs
+// there.
 //
 // Nothing is deleted. Reset moves what the node had to DataDir/kept-<etcd's cluster ID>-<UTC time> and
-// returns that path, which is empty if there was nothing. A log in WALDir is moved to the same name
-// there. Remove both when you need the space. If root calls Reset, the directories that it creates
-// belong to the owner of DataDir.
+// returns that path, which is empty if there was nothing. A log in WALDir is moved to a directory of
+// the same name in WALDir. Remove both when you need the space. If root calls Reset, the directories
+// that it creates belong to the owner of DataDir.
 func Reset(cfg Config) (kept string, err error) {
 	if cfg.DataDir == "" {
 		return "", refuse("DataDir is empty", "a node without a data directory stores nothing", "name the directory")

@@ -33,31 +33,32 @@ type Restored struct {
 	Lost int64         `json:"lost"` // how many revisions newer the replaced data was; 0 if that is not known
 	Wait time.Duration `json:"wait"` // how long nothing is served, in nanoseconds, because a lock may still be held; a dry run on a running node gives the current value
 
-	// Of a restore by one transaction:
+	// These fields are set if the restore is done by one transaction, as in a cluster:
 	Keys     int    `json:"keys,omitempty"`     // how many keys were put or deleted
 	Settings int    `json:"settings,omitempty"` // how many settings got a new version
 	Spared   string `json:"spared,omitempty"`   // what stayed as it was, for people; empty if the data was replaced
 }
 
-// Restore replaces this node's data. from is a name that Snapshots lists, data that an earlier restore
-// has kept, or a file. The node goes on running: calls wait meanwhile, watches are told that their
-// history was compacted, and fences go on growing. Keys on leases are not restored. If a process may
-// still hold a lock, lead or handle an item, nothing is served until that lease has ended, however long
-// its TTL is. A node that is closed meanwhile has its old data at its next start.
+// Restore replaces this node's data. The argument from names a snapshot that Snapshots lists, data that
+// an earlier restore has kept, or a file. The node goes on running: calls wait meanwhile, watches are
+// told that their history was compacted, and fences go on growing. Keys on leases are not restored. If
+// a process may still hold a lock, lead or handle an item, nothing is served until that lease has
+// ended, however long its TTL is. A node that is closed meanwhile has its old data at its next start.
 //
 // The replaced data is kept in DataDir, and can be restored in the same way. Queue items that were
-// finished since the snapshot come back, and the IDs of Enqueue since then are forgotten.
+// finished since the snapshot come back, and the IDs given to Enqueue since then are forgotten.
 //
-// The above applies to a single node. Once its member has stopped, ctx no longer cancels Restore. If
-// somebody holds a lock, and only keys and settings differ from a snapshot, a single node restores as a
-// cluster does, and the lock stays. With NoWait it always replaces its data.
+// The above applies to a single node. Once its member has stopped, ctx no longer cancels Restore. There
+// is one exception: if somebody holds a lock, and only keys and settings differ from the snapshot, a
+// single node restores as a cluster does (see below), and the lock stays. With NoWait a single node
+// always replaces its data.
 //
 // In a cluster nothing is stopped, and Restore waits for no lease. One transaction makes the program's
 // own keys equal to the snapshot, and gives each setting a new version with the old value. Locks,
-// queues, all other recipes and all keys on leases stay as they are. At most 50,000 keys with 8 MiB may
-// differ. The node must have a member, and takes two snapshots that stay. Restored.Kept is then a
-// snapshot's name, @ and a revision; restoring that undoes this restore exactly. If the error wraps
-// [recipes.ErrUnknownOutcome], call Restore again.
+// queues, all other recipes and all keys on leases stay as they are. At most 50,000 keys, of 8 MiB in
+// total, may differ. The node must have a member. It saves a snapshot before and after the transaction,
+// and keeps both. Restored.Kept then has the form SNAPSHOT@REVISION; restoring that undoes this restore
+// exactly. If the error wraps [recipes.ErrUnknownOutcome], call Restore again.
 //
 // If a restore is refused, the error wraps [ErrSnapshot], and nothing has changed.
 func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions) (did Restored, err error) {
@@ -183,10 +184,10 @@ func (n *Node) awaitHolders(r *restoring, did *Restored, state *bootstrap.State)
 	return err
 }
 
-// Restore is [Node.Restore] on the data directory of a single node that does not run, or does not start. Of
-// cfg it uses DataDir, WALDir and Logger. If WALDir is empty, the log is where the node had it. Restore must
-// run as the owner of the directory, or as root. It also works if the old data cannot be read. It waits until
-// the old locks have expired; a dry run gives that time in [Restored.Wait].
+// Restore is [Node.Restore] on the data directory of a single node that does not run, or does not start. It
+// uses only cfg.DataDir, cfg.WALDir and cfg.Logger. If WALDir is empty, it uses the log directory that the
+// node last had. Restore must run as the owner of the directory, or as root. It also works if the old data
+// cannot be read. It waits until the old locks have expired; a dry run gives that time in [Restored.Wait].
 func Restore(ctx context.Context, cfg Config, from string, opts ...RestoreOptions) (did Restored, err error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)

@@ -23,7 +23,7 @@ const withAllStopped = `set the cluster back with all nodes stopped, as docs/sna
 // spared is what a restore in a running cluster leaves as it is.
 const spared = "locks, elections, queues, topics, schedules, services, files, applications, keys on leases"
 
-// restoreCluster is Restore by one transaction. It is the only way on a node that is one of several.
+// restoreCluster is Restore by one transaction. A node of a cluster always restores this way.
 func (n *Node) restoreCluster(ctx context.Context, from string, o RestoreOptions) (did Restored, err error) {
 	m, _ := n.runner.current()
 	if m == nil {
@@ -61,7 +61,7 @@ func (n *Node) restoreCluster(ctx context.Context, from string, o RestoreOptions
 
 // readWanted reads the keys to restore. from may end in @ and a revision.
 func (n *Node) readWanted(ctx context.Context, from string, did *Restored) (map[string]string, error) {
-	end, err := n.snapshots.begin(ctx) // so that no new snapshot causes this one to be deleted meanwhile
+	end, err := n.snapshots.begin(ctx) // hold the snapshot lock, so that this snapshot is not deleted meanwhile
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +81,8 @@ func (n *Node) readWanted(ctx context.Context, from string, did *Restored) (map[
 	return memberdir.SnapshotKeys(r.from.info.Path, at, setback.Restores)
 }
 
-// splitRevision splits NAME@REVISION. The revision is 0 for any other text, and for the name of a file.
+// splitRevision splits NAME@REVISION. The revision is 0 if from has another form, or is the name of an
+// existing file.
 func splitRevision(from string) (name string, at int64) {
 	if i := strings.LastIndexByte(from, '@'); i > 0 {
 		rev, err := strconv.ParseInt(from[i+1:], 10, 64)

@@ -71,7 +71,7 @@ func (r *restoring) find(from string) error {
 	return err
 }
 
-// unreadable is for data that belong to another user, such as root.
+// unreadable returns the error for data that belongs to another user, such as root.
 func unreadable(path string, err error) error {
 	return &Error{Problem: Problem{Code: "snapshot-unreadable", What: path + " cannot be read by this user", Why: err.Error(),
 		Do: fmt.Sprintf("give it to this user, as root: chown -R %d %s", os.Geteuid(), problem.Word(path))}, Err: errors.Join(ErrSnapshot, err)}

@@ -14,9 +14,9 @@ import (
 )
 
 // A single node has two ways to restore. Replacing its data brings everything back, but ends all locks
-// and waits for their TTL. The transaction of a cluster keeps the locks, but cannot bring back queues or
-// topics, whose order is that of their revisions. So the node takes the transaction if somebody holds
-// something, and nothing differs that the transaction would leave out.
+// and waits for their TTL. One transaction, as in a cluster, keeps the locks. But it cannot bring back
+// queues or topics, because their order depends on revisions. So the node uses the transaction only if
+// somebody holds something, and the transaction can restore everything that differs.
 
 const (
 	recipesRoot = "/quorate/"
@@ -25,7 +25,8 @@ const (
 	comparedMost = 256 << 20
 )
 
-// uncompared are the prefixes of keys that the transaction sets back, or that only describe who holds what.
+// uncompared are the prefixes that the comparison with the snapshot skips. The transaction restores their
+// keys, or the keys only describe who holds what.
 var uncompared = append(kinds.OfHolds(func(k kinds.About) []string { return []string{kinds.Root + k.Keys + "/"} }),
 	settingform.NowRoot, settingform.WasRoot, membersKeys, kinds.Root+"sys/")
 
@@ -37,7 +38,7 @@ func compared(key string) bool {
 // restoreKeepingLocks restores a single node by one transaction. It returns false if it has changed
 // nothing, and the data must be replaced instead.
 func (n *Node) restoreKeepingLocks(ctx context.Context, from string, o RestoreOptions) (did Restored, done bool, err error) {
-	_, at := splitRevision(from) // the undo of such a restore
+	_, at := splitRevision(from) // NAME@REVISION undoes an earlier restore by transaction
 	if at == 0 && (o.NoWait || !n.transactionSuffices(ctx, from)) {
 		return did, false, nil
 	}
@@ -49,7 +50,8 @@ func (n *Node) restoreKeepingLocks(ctx context.Context, from string, o RestoreOp
 }
 
 // transactionSuffices reports whether somebody holds something, and the snapshot has the same queues,
-// topics and the like as the store. After any error it returns false: replacing the data reports it.
+// topics and the like as the store. After any error it returns false; Restore then tries to replace
+// the data, and reports errors from there.
 func (n *Node) transactionSuffices(ctx context.Context, from string) bool {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()

@@ -23,18 +23,18 @@ type memberRunner struct {
 
 	tasks   sync.WaitGroup                   // each ends with its member
 	removed atomic.Bool                      // the last member ended because it was taken off the list
-	empty   atomic.Bool                      // the last member began with an empty directory, in a cluster that ran already
+	empty   atomic.Bool                      // the last member joined a running cluster with an empty directory
 	formed  atomic.Pointer[bootstrap.Roster] // the roster on which the cluster formed; nil if it formed without this node
 
 	mu      sync.Mutex
 	member  *embed.Member
 	lent    *clientslot.Uplink // the connection to the members of other nodes; see guest.go
-	cutOff  bool               // the member knows no leader, and other nodes' members do
+	cutOff  bool               // the member knows no leader, but the members of other nodes do
 	ready   <-chan struct{}    // closed once member serves
 	leaving *embed.Member      // a member that was asked to stop and has not ended yet
 	changed wait.News          // signals each change of member
-	tried   chan struct{}      // closed when a start was first tried
-	first   error              // the result of that first try
+	tried   chan struct{}      // closed after the first attempt to start a member
+	first   error              // the result of that attempt
 }
 
 func newMemberRunner(n *Node) *memberRunner {

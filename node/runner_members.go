@@ -21,9 +21,9 @@ import (
 // membership.
 var _ bootstrap.ChangingMember = (*memberRunner)(nil)
 
-// The leader's node decides by etcd's member list and by these keys. votersKey holds how many
-// voters are wanted. Below goneKey are the IDs of nodes that do not come back; these keys and
-// pauseKey are on leases.
+// The leader's node bases its changes of membership on etcd's member list and on these keys.
+// votersKey holds how many voters are wanted. Below goneKey are the IDs of nodes that do not come
+// back; these keys and pauseKey are on leases.
 const (
 	membersKeys = "/quorate/v1/members/"
 	votersKey   = membersKeys + "voters"
@@ -53,8 +53,8 @@ func (h *memberRunner) Enter(ctx context.Context, list []bootstrap.ListEntry, id
 	})
 }
 
-// serving returns a channel that closes once the member has answered a linearizable read. That
-// proves more than etcd's own notice, and comes seconds earlier.
+// serving returns a channel that closes once the member has answered a linearizable read. The read
+// proves more than etcd's own ready signal, and succeeds seconds earlier.
 func (h *memberRunner) serving(m *embed.Member) <-chan struct{} {
 	c := make(chan struct{})
 	h.tasks.Go(func() {
@@ -131,8 +131,8 @@ func isCorrupt(m *embed.Member) bool {
 	return slices.Contains(m.Status().Alarms, pb.AlarmType_CORRUPT.String())
 }
 
-// alarmed returns the members on the list whose data is damaged, by etcd's alarms. An alarm for a
-// member that was removed would stop writes for ever, so it is lifted.
+// alarmed returns the members on the list whose data is damaged, according to etcd's alarms. An
+// alarm for a removed member would stop writes for ever, so alarmed disarms it.
 func alarmed(ctx context.Context, m *embed.Member, list []embed.MemberInfo) ([]bootstrap.RaftID, error) {
 	if !isCorrupt(m) {
 		return nil, nil

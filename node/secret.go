@@ -30,8 +30,8 @@ func SecretText(text string) Secret {
 func NewSecret() string { return pki.NewSecret().Text() }
 
 // Fingerprint reads the secret, and returns the 8 hexadecimal digits by which [MemberStatus] names it.
-// Nothing about the secret follows from them. It is empty for the zero value. The errors are those that
-// Start has for this secret.
+// The digits reveal nothing about the secret. The result is empty for the zero value. The errors are
+// those that Start would return for this secret.
 func (s Secret) Fingerprint() (string, error) {
 	secret, err := s.load()
 	return secret.Fingerprint(), err

@@ -14,22 +14,23 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// ErrSecretChange: a change of the cluster's secret was refused, or has not come to its end.
+// ErrSecretChange: a change of the cluster's secret was refused, or did not finish.
 // Why: a machine is off, too old or not paired, or another change runs; the text names it.
 // Do: what the text says, and change the secret again; the machines go on working together meanwhile.
 var ErrSecretChange = errors.New("node: secret not changed")
 
 // ChangeSecretOptions for [Node.ChangeSecret]; the zero value is usable.
 type ChangeSecretOptions struct {
-	// Without has the names or IDs of machines that do not get the new secret, whether they are off
-	// or run. Such a machine is cut off afterwards, and keeps its data. A code lets it in again.
-	// The other machines must have a majority of the votes.
+	// Without has the names or IDs of machines that do not get the new secret, whether they are
+	// running or not. Such a machine is cut off afterwards, and keeps its data. It can join again
+	// with a pairing code. The other machines must have a majority of the votes.
 	Without []string `json:"without,omitempty"`
 
-	// ByCode keeps the new secret from somebody who has the old one: use it after a leak. The new secret
-	// then reaches each other machine by a code. Progress gets one code after the other, and a person gives
-	// each to [Node.Accept] on one of the waiting machines, within ten minutes. [Node.Pairing] shows it too.
-	// If false, the new secret travels over TLS that the old one authenticates.
+	// ByCode hides the new secret from somebody who has the old one: use it after a leak. Each other machine
+	// then gets the new secret through a pairing code. Progress receives the codes one at a time, and
+	// [Node.Pairing] shows the current one. A person must pass each code to [Node.Accept] on one of the
+	// waiting machines, within ten minutes. If false, the new secret travels over TLS that the old secret
+	// authenticates.
 	ByCode bool `json:"by_code,omitempty"`
 
 	// Progress is called before each step, on the caller's goroutine. It may be nil.
@@ -40,7 +41,7 @@ type ChangeSecretOptions struct {
 type SecretStep struct {
 	Round   int    `json:"round"`   // 1 to 3
 	Machine string `json:"machine"` // the name of the machine that takes the step; empty with Code
-	Text    string `json:"text"`    // for people; it does not have the code
+	Text    string `json:"text"`    // for people; it never contains Code
 
 	// With ChangeSecretOptions.ByCode: the change waits until one of the machines in Waiting accepts Code or
 	// Link, which are those of an [Invitation].
@@ -67,15 +68,16 @@ const (
 )
 
 // ChangeSecret gives all paired machines a new secret, and returns when none accepts the old one any
-// more. The change has three rounds. In each, one machine after the other begins again inside its
-// process. Calls wait for a moment then, and a write may fail as it does when a leader stops. Locks stay.
+// more. The change has three rounds. In each round the nodes restart in-process, one after the other.
+// Calls wait for a moment then, and a write may fail as it does when a leader stops. Locks stay.
 //
-// ChangeSecret needs a majority and every machine. It refuses before the first step if one is off, unless
-// Without names that one. If it fails or its machine dies halfway, all machines go on working together,
-// and the old secret may still count: call it again, on any machine.
+// ChangeSecret needs a majority and every machine. It refuses before the first step if a machine is off,
+// unless Without names it. If it fails or its machine dies halfway, all machines go on working together,
+// and the old secret may still be accepted: call it again, on any machine.
 //
-// Certificates of applications end with the old secret, and so does the access of processes with
-// Config.Client. Machines with Config.Secret use Config.AlsoTrust instead.
+// After the change, the existing certificates of applications are invalid, and processes with
+// Config.Client lose their access. On machines that set Config.Secret, change the secret with
+// Config.AlsoTrust instead.
 //
 // The errors wrap [ErrSecretChange], and also [ErrNoQuorum] or the cause of ctx where that is the reason.
 func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (SecretChanged, error) {
@@ -99,7 +101,7 @@ func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (S
 	defer func() {
 		ctx, cancel := context.WithTimeout(n.life, secretFirstWait)
 		defer cancel()
-		_ = held.Release(ctx) // it goes on in the background
+		_ = held.Release(ctx) // after an error the release continues in the background
 	}()
 	c := &secretChange{n: n, opts: first(opts), held: held, fresh: pki.NewSecret()}
 	defer func() { c.code.invitation.Withdraw() }()
@@ -117,7 +119,7 @@ func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (S
 	return done, nil
 }
 
-// lockSecret keeps two changes apart: each would replace the secret that the other is about to use.
+// lockSecret prevents two concurrent changes: each would replace the secret that the other is about to use.
 func (n *Node) lockSecret(ctx context.Context) (*recipes.Held, error) {
 	ctx, cancel := context.WithTimeout(ctx, secretWait)
 	defer cancel()
@@ -146,14 +148,15 @@ type secretChange struct {
 	tries int           // how often it was sent; 0 before the first step
 }
 
-// A secretAttempt tells a repeated step from a new one.
+// A secretAttempt identifies a step, so that a retry can be told from a new step.
 type secretAttempt struct {
 	id   string
 	kind rotate.Kind
 	from rotate.Secrets
 }
 
-// run looks at all machines before each step, so it needs no answer to a step and keeps nothing on disk.
+// run carries out the change. It reads the state of all machines before each step, so it needs no answer to a
+// step and keeps nothing on disk.
 func (c *secretChange) run(ctx context.Context) error {
 	for c.find(); len(c.all) == 0; c.find() {
 		if err := c.pause(ctx); err != nil {
@@ -163,7 +166,7 @@ func (c *secretChange) run(ctx context.Context) error {
 	if err := c.leaveOut(c.opts.Without); err != nil {
 		return err
 	}
-	var waitsFor error // found by the last look that ctx has not cut short
+	var waitsFor error // what the change waits for, as of the last complete call of look
 	for since := time.Now(); ; {
 		c.look(ctx)
 		if ctx.Err() != nil {
@@ -228,8 +231,9 @@ func (c *secretChange) next() rotate.Step {
 	return rotate.Next(all, own, c.fresh.Fingerprint())
 }
 
-// aheadOfLeader reports whether m may lack a majority until the next machine has taken round 2. That is so if
-// a machine that is left out runs and leads: it refuses m's new secret, and the others still follow it.
+// aheadOfLeader reports whether m may lack a majority until the next machine has taken round 2. That happens
+// if the raft leader is on a machine that is left out. That leader refuses m's new secret, and the other
+// machines still follow the leader.
 func (c *secretChange) aheadOfLeader(m *secretMachine) bool {
 	fresh := c.fresh.Fingerprint()
 	return m.answer.Ticket != "" && m.answer.Shows == fresh &&
@@ -241,7 +245,7 @@ func (m *secretMachine) secrets() rotate.Secrets {
 	return rotate.Secrets{Shows: m.answer.Shows, Also: m.answer.Also}
 }
 
-// take takes the step that is due on m. The machines of a round may take it in any order.
+// take carries out the step that is due on m. Within a round, the order of the machines does not matter.
 func (c *secretChange) take(ctx context.Context, m *secretMachine, k rotate.Kind) error {
 	if !c.opts.ByCode || k != rotate.Trust {
 		return c.step(ctx, m, k)
@@ -253,7 +257,7 @@ func (c *secretChange) take(ctx context.Context, m *secretMachine, k rotate.Kind
 	return c.awaitCode(ctx)
 }
 
-// step sends one step. The next look tells whether it was taken.
+// step sends one step. The next call of look shows whether the machine has carried it out.
 func (c *secretChange) step(ctx context.Context, m *secretMachine, k rotate.Kind) error {
 	if now := (secretAttempt{m.id, k, m.secrets()}); now != c.last {
 		c.last, c.tries = now, 0
@@ -263,7 +267,8 @@ func (c *secretChange) step(ctx context.Context, m *secretMachine, k rotate.Kind
 			"see peer status and the log there, and change the secret again")
 	}
 	c.tries++
-	// The lock is valid after the look. So the next caller looks later, and sees this step or makes its ticket void.
+	// Check the lock after reading the machines' state. If it is still held, the next holder of the lock reads the
+	// state later. That read either sees this step, or invalidates the step's ticket.
 	if ctx.Err() == nil && !c.held.Valid() {
 		return secretRefused("secret-interrupted", "the change of the secret has not come to its end", "this machine has lost the lock "+secretLock,
 			"change the secret again; all machines go on working together, and the old secret may still count")

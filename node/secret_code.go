@@ -11,10 +11,10 @@ import (
 )
 
 // With ChangeSecretOptions.ByCode, round 1 sends nothing over the cluster RPC. This machine learns the new secret
-// first, and invites. Each other machine accepts a code, and so gets both secrets over TLS that only the code
-// authenticates. Rounds 2 and 3 carry no secret.
+// first, and creates invitations. Each other machine accepts a code, and so gets both secrets over TLS that only
+// the code authenticates. Rounds 2 and 3 carry no secret.
 
-// secretCodePoll is the pause between two looks while a person types.
+// secretCodePoll is the pause between two checks while a person types the code.
 const secretCodePoll = 200 * time.Millisecond
 
 // A secretCode is the invitation for which a change waits.
@@ -24,7 +24,7 @@ type secretCode struct {
 	used       time.Time           // when it was first seen as used
 }
 
-// awaitCode sees to it that an invitation is open for the machines that lack the new secret.
+// awaitCode ensures that an invitation is open for the machines that lack the new secret.
 func (c *secretChange) awaitCode(ctx context.Context) error {
 	lacking := c.names(func(m *secretMachine) bool { return !c.leftOut(m) && m.answer.Also != c.fresh.Fingerprint() })
 	if c.code.invitation == nil || len(lacking) < c.code.lacking {
@@ -38,7 +38,7 @@ func (c *secretChange) awaitCode(ctx context.Context) error {
 	case c.code.used.IsZero():
 		c.code.used = time.Now()
 	case time.Since(c.code.used) > secretWait:
-		// That machine has the new secret, so the change must not go on with it.
+		// An unexpected machine has the new secret, so the change must not continue with that secret.
 		return secretRefused("secret-code", fmt.Sprintf("%q at %s has used the code", by.Name, by.Addr), "none of "+strings.Join(lacking, ", ")+" has got the new secret by it", again)
 	}
 	select {

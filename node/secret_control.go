@@ -29,7 +29,7 @@ func (n *Node) routeSecret(mux *http.ServeMux) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 		if err == nil && len(bytes.TrimSpace(body)) > 0 {
 			d := json.NewDecoder(bytes.NewReader(body))
-			d.DisallowUnknownFields() // with a slip in "without", the machine would get the new secret
+			d.DisallowUnknownFields() // after a typo in "without", an excluded machine would get the new secret
 			err = d.Decode(&opts)
 		}
 		if err != nil {
@@ -37,7 +37,7 @@ func (n *Node) routeSecret(mux *http.ServeMux) {
 			return
 		}
 		control, began := http.NewResponseController(w), false
-		control.SetReadDeadline(time.Time{}) // it would end the call, as if its caller had gone
+		control.SetReadDeadline(time.Time{}) // the server's read timeout would end the call
 		send := func(l secretLine) {
 			w.Header().Set("Content-Type", "application/x-ndjson")
 			began = true

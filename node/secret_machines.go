@@ -21,16 +21,16 @@ type secretMachine struct {
 	rpc                netip.AddrPort
 	self, voter, leads bool
 
-	answer bootstrap.SecretAnswer // to the last look
-	err    error                  // why there is none
+	answer bootstrap.SecretAnswer // its answer in the last call of look
+	err    error                  // why it did not answer
 }
 
 // find adds the machines that need the new secret: members, other nodes that run, and served machines that are off.
-// It forgets none, since this node's gossip begins empty after each of its own steps.
+// It never removes a machine, because each step on this node restarts gossip with an empty list.
 func (c *secretChange) find() {
 	f := c.n.facts()
 	if f.driver == nil {
-		return // a renewal runs, and the look will say that this machine is not ready
+		return // this node is restarting; look will report it as not ready
 	}
 	members := f.members(c.n.id(), c.n.cfg.Name)
 	note := func(id, name string) *secretMachine {
@@ -59,7 +59,7 @@ func (c *secretChange) find() {
 			m.rpc = cmp.Or(o.Founder.RPC, o.RPCAddr, m.rpc)
 		}
 	}
-	// The leader's machine goes last, so that the lead moves only once in a round.
+	// The leader's machine goes last, so that the leader changes only once in a round.
 	slices.SortStableFunc(c.all, func(a, b *secretMachine) int {
 		return cmp.Or(compareBool(a.leads, b.leads), strings.Compare(a.name, b.name))
 	})
@@ -75,7 +75,7 @@ func compareBool(a, b bool) int {
 	return -1
 }
 
-// leaveOut resolves ChangeSecretOptions.Without. It refuses an unknown name: after a slip, a stolen machine that
+// leaveOut resolves ChangeSecretOptions.Without. It refuses an unknown name: after a typo, a stolen machine that
 // still runs would get the new secret.
 func (c *secretChange) leaveOut(names []string) error {
 	var former []bootstrap.NodeStatus
@@ -123,7 +123,8 @@ func (c *secretChange) names(fit func(*secretMachine) bool) []string {
 	return names
 }
 
-// look asks all machines at once. A machine that is left out gets no request at all.
+// look asks all machines concurrently which secrets they have. A machine that is left out gets no request at
+// all.
 func (c *secretChange) look(ctx context.Context) {
 	c.find()
 	var wg sync.WaitGroup

@@ -12,19 +12,21 @@ import (
 	"github.com/quorate/quorate/node/internal/rotate"
 )
 
-// This file is one machine's part in a change of the secret; secret_change.go is the caller's.
+// This file has what each machine does in a change of the secret. secret_change.go has the code that directs
+// the change.
 
 const (
-	secretLook      = "look"      // the step that changes nothing
-	secretReadyWait = time.Second // how long a look waits for a majority
+	secretLook      = "look"      // the request that only reads a machine's state
+	secretReadyWait = time.Second // how long that request waits for a majority
 )
 
-// secretSteps orders the looks and steps that reach this node. A step needs the ticket of the last look. So
-// a late request of a caller that has died changes nothing once the next caller has looked.
+// secretSteps orders the requests that reach this node: looks, which read its state, and steps, which
+// change its secrets. Each look issues a new ticket, and a step needs the latest ticket. So a delayed step
+// from a dead caller changes nothing once the next caller has read the state.
 type secretSteps struct {
 	mu     sync.Mutex
 	ticket string         // empty if no step is allowed
-	seen   rotate.Secrets // what the look with that ticket has told
+	seen   rotate.Secrets // the secrets that were reported together with that ticket
 	busy   bool           // a step runs
 	failed string         // the error of the last step
 }

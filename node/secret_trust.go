@@ -47,7 +47,7 @@ func (n *Node) gossipSecrets() gossip.Secrets {
 	return s
 }
 
-// tellSecrets fills in which secrets each node uses. Other nodes tell that by gossip.
+// tellSecrets fills in which secrets each node uses. Other nodes announce theirs by gossip.
 func (f facts) tellSecrets(all []MemberStatus) {
 	for i := range all {
 		m := &all[i]
@@ -59,9 +59,10 @@ func (f facts) tellSecrets(all []MemberStatus) {
 	}
 }
 
-// otherSecret adds the problem "other-secret" if members run with a secret that does not fit this node's.
-// The problems that follow from it stay, since programs and alarms know their codes. They get its advice:
-// starting the missing machines would not help.
+// otherSecret adds the problem "other-secret" if members run with a secret that does not match this
+// node's. The resulting problems, such as "no-quorum", stay in the list, since programs and alarms know
+// their codes. Their advice is replaced by that of "other-secret", because starting the missing machines
+// would not help.
 func (f facts) otherSecret(ps []Problem) []Problem {
 	if f.driver == nil || f.phase == Stopped {
 		return ps
@@ -84,7 +85,7 @@ func (f facts) otherSecret(ps []Problem) []Problem {
 	slices.Sort(names)
 	has := func(code string) bool { return slices.ContainsFunc(ps, func(p Problem) bool { return p.Code == code }) }
 	if has("seed-other-secret") && (has("voters-missing") || !cutOff && !has("no-quorum")) {
-		return ps // it says the same, and this node has not lost a cluster
+		return ps // "seed-other-secret" says the same, and this node has not lost a cluster
 	}
 	p := Problem{Code: "other-secret", What: "this node has another secret than " + strings.Join(names, ", "),
 		Why: "they run, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
@@ -104,5 +105,5 @@ func (f facts) otherSecret(ps []Problem) []Problem {
 	return slices.Insert(ps, 0, p)
 }
 
-// refusesSecret reports whether a node runs, and TLS with it fails because of the authority.
+// refusesSecret reports whether a node runs, and TLS with it fails because the two nodes have different CAs.
 func refusesSecret(n bootstrap.NodeStatus) bool { return !n.RPC && n.RPCFault == rules.FaultSecret }

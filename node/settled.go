@@ -12,25 +12,26 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// The first and the longest pause between two checks whether the member has its place.
+// The first and the longest pause between two checks whether the member is settled; see
+// [Node.Settled].
 const (
 	settleFirst = 50 * time.Millisecond
 	settleMost  = 3 * time.Second
 )
 
-// Settled waits until you may go on with the next machine, to replace or update it. That is so when
-// this node is [Node.Ready] and has its place in the cluster. If its machine or disk was replaced,
-// the node must vote, or keep the extra copy while enough other nodes vote. The cluster then
-// survives the loss of any other machine. A node that starts with its data has its place at once. A
-// node for which the cluster has no place is settled once it has seen all voters running, because
-// its disk might be the replacement of a voter's. A node that has its place keeps it when another
-// machine fails later.
+// Settled waits until you may go on with the next machine, to replace or update it. The node must
+// be [Node.Ready], and must have its place in the cluster. If its machine or disk was replaced,
+// that means that the node votes, or keeps the extra copy of the data while enough other nodes
+// vote. The cluster then survives the loss of any other machine. A node that starts with its data
+// has its place at once. A node that the cluster does not need as a member is settled once it has
+// seen all voters running; until then it might be a voter that came back with an empty disk. A
+// settled node stays settled when another machine fails later.
 //
 // If one machine has the only vote, waiting never makes it safe to replace that machine: call
 // [Node.Leave] there first.
 //
-// The errors are those of Ready. If ctx ends while only the place is missing, the error does not
-// wrap [ErrNoQuorum].
+// The errors are those of Ready. If ctx ends while the node is ready but not yet settled, the error
+// does not wrap [ErrNoQuorum].
 func (n *Node) Settled(ctx context.Context) error {
 	if err := n.Ready(ctx); err != nil {
 		return err
@@ -40,7 +41,7 @@ func (n *Node) Settled(ctx context.Context) error {
 		if m != nil && n.settled.Load() == m || n.guestSettled.Load() {
 			return nil
 		}
-		if m == nil { // many nodes may wait like this one, and all ask the same other node
+		if m == nil { // back off: many nodes may be waiting, and all ask the same node
 			n.askOthers(ctx, time.Now(), freshWait)
 			pause = min(2*pause, settleMost)
 		} else {
@@ -57,7 +58,8 @@ func (n *Node) Settled(ctx context.Context) error {
 	}
 }
 
-// settle waits until the member m has its place, and notes that for as long as m runs.
+// settle waits until the member m is settled (see hasPlace), and records that for as long as m
+// runs.
 func (n *Node) settle(ctx context.Context, m *embed.Member) {
 	for pause := settleFirst; !n.hasPlace(ctx, m); pause = min(2*pause, settleMost) {
 		select {
@@ -71,8 +73,9 @@ func (n *Node) settle(ctx context.Context, m *embed.Member) {
 	n.settled.Store(m)
 }
 
-// hasPlace reports whether the cluster could now lose another machine. A voter that started with
-// its data has its place once m.List returns, because that read passed through its own log.
+// hasPlace reports whether the cluster could now lose another machine. For a voter that started
+// with its data, it is enough that m.List returns: that read is linearizable, so the voter has
+// caught up.
 func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 	members, err := m.List(ctx)
 	if err != nil {

@@ -31,10 +31,10 @@ type SnapshotInfo struct {
 	Etcd     string    `json:"etcd,omitempty"` // the etcd version of its cluster; set only by CheckSnapshot
 }
 
-// Snapshot writes a snapshot of this node's data to w, as etcdctl snapshot save does. It needs
-// no quorum. The snapshot is first written into DataDir, so that a slow w delays nothing. If
-// there is no room for that, w gets it straight from the database. The database file then
-// grows with each write until w has the whole snapshot. It has the same writes as one of
+// Snapshot writes a snapshot of this node's data to w, as etcdctl snapshot save does. It needs no
+// quorum. The snapshot is first written into DataDir, so that a slow w delays nothing. If there is
+// no room for that, w gets it straight from the database. The database file then grows with each
+// write until w has the whole snapshot. The snapshot contains the same writes as a snapshot from
 // [Node.SaveSnapshot].
 func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
 	if err := n.snapshots.catchUp(ctx); err != nil {
@@ -48,9 +48,10 @@ func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
 // read back from the disk and found whole. It returns an error that wraps
 // [github.com/quorate/quorate/embed.ErrNoSpace] if there is no room for the file.
 //
-// The snapshot has every write that was acknowledged to this node. While this node's member is cut
-// off, other members acknowledge them. SaveSnapshot then waits up to 5 s for the member, and returns
-// an error that wraps [ErrSnapshot]. If the others are gone too, it saves what the member has.
+// The snapshot has every write that was acknowledged to this node. While the local member is cut
+// off, other members acknowledge the node's writes, so the local member may lack some. SaveSnapshot
+// then waits up to 5 s for it to catch up. If it does not, the error wraps [ErrSnapshot]. If no
+// other member answers either, SaveSnapshot saves what the local member has.
 func (n *Node) SaveSnapshot(ctx context.Context) (SnapshotInfo, error) {
 	if err := n.snapshots.catchUp(ctx); err != nil {
 		return SnapshotInfo{}, err
@@ -90,12 +91,12 @@ func checkSnapshot(path string) (in SnapshotInfo, facts memberdir.SnapshotFacts,
 	return in, facts, nil
 }
 
-// snapshots takes, lists and deletes the snapshots of one node. turn is a lock with one slot: code
-// that changes snapshots takes it first.
+// snapshots takes, lists and deletes the snapshots of one node. turn is a lock, as a channel of
+// capacity 1: code that changes snapshots takes it first.
 type snapshots struct {
 	n        *Node
 	every    time.Duration
-	dir      datadir.Dir // once Start has taken the data directory
+	dir      datadir.Dir // set once Start has locked the data directory
 	turn     chan struct{}
 	problems atomic.Pointer[[]Problem]
 	reads    atomic.Pointer[string] // the name of the snapshot that a restore is reading
@@ -120,7 +121,8 @@ func (s *snapshots) take(ctx context.Context, saved bool) (SnapshotInfo, error) 
 	return s.takeBy(ctx, saved, (*embed.Member).SaveSnapshot)
 }
 
-// takeNow takes a snapshot that stays, and does not give way to writes: a restore waits for it.
+// takeNow takes a snapshot that is never deleted automatically. It does not pause for client writes,
+// because a restore is waiting for it.
 func (s *snapshots) takeNow(ctx context.Context) (SnapshotInfo, error) {
 	return s.takeBy(ctx, true, (*embed.Member).SaveSnapshotNow)
 }
@@ -172,8 +174,8 @@ func (s *snapshots) write(ctx context.Context, save saver) (tmp string, facts me
 	return tmp, facts, err
 }
 
-// send writes a snapshot to w, from a file whose name is removed first: a slow reader or a crash
-// leaves nothing behind.
+// send writes a snapshot to w, from a temporary file that is unlinked first, so a slow reader or a
+// crash leaves nothing behind.
 func (s *snapshots) send(ctx context.Context, w io.Writer) error {
 	f, err := s.unnamed(ctx)
 	if m, _ := s.n.runner.current(); errors.Is(err, embed.ErrNoSpace) && m != nil {
@@ -238,7 +240,7 @@ func (s *snapshots) drop(files []datadir.Snapshot) {
 	}
 }
 
-// files are the snapshots that there are, newest first.
+// files returns the existing snapshots, newest first.
 func (s *snapshots) files() ([]datadir.Snapshot, error) {
 	files, err := s.dir.ListSnapshots()
 	if err != nil {

@@ -16,7 +16,8 @@ const (
 )
 
 // catchUp waits until this node's member has every write that the process has seen. Other members
-// serve the process while its own is cut off or copies the data, so that member may lack them.
+// serve the process while the local member is cut off or is copying the data, so the local member
+// may lack some writes.
 //
 // If no member answers, catchUp returns nil: this member's data may be the only data left.
 func (s *snapshots) catchUp(ctx context.Context) error {
@@ -38,8 +39,8 @@ func (s *snapshots) catchUp(ctx context.Context) error {
 	return behind(m, seen)
 }
 
-// hasMajority reports whether c answers a read on a majority in time. The member that answers has
-// then applied every acknowledged write.
+// hasMajority reports whether a linearizable read on c succeeds in time. The member that answers
+// has then applied every acknowledged write.
 func hasMajority(ctx context.Context, c *clientv3.Client, within time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()

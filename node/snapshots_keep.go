@@ -12,9 +12,9 @@ import (
 
 const (
 	snapshotLook  = 5 * time.Second // between two checks whether a snapshot is due, or space is short
-	snapshotFirst = time.Minute     // none is taken sooner after a start: a node that restarts often would take many
+	snapshotFirst = time.Minute     // the delay after a start; without it, frequent restarts would make many snapshots
 	snapshotAgain = 10 * time.Minute
-	snapshotOld   = 3 // intervals after which a missing snapshot is a problem of its own
+	snapshotOld   = 3 // after this many intervals without a snapshot, that is a separate problem
 )
 
 // keep takes snapshots as they become due, until ctx ends.

@@ -65,7 +65,8 @@ func planSockets(cfg Config, dataDir string) (sockets, error) {
 }
 
 // listen opens the control socket with its modes. A socket that a killed
-// process left behind is replaced; one that answers is not touched.
+// process left behind is replaced; a socket that still accepts connections is
+// not touched.
 func (s sockets) listen() (net.Listener, error) {
 	if err := s.prepareDir(); err != nil {
 		return nil, err

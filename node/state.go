@@ -39,10 +39,10 @@ func readState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 	return s, false, nil
 }
 
-// checkState refuses a data directory of another cluster, or of the other kind of node. Its member
-// would run in the wrong cluster, and three former single nodes would be three clusters. It also
-// refuses the directory of a single node whose data is missing, perhaps because a disk is not
-// mounted. In a cluster the driver checks that.
+// checkState refuses a data directory of another cluster, or of the other kind of node. Otherwise
+// the member would run in the wrong cluster, and three former single nodes would be three clusters.
+// It also refuses the directory of a single node whose data is missing, perhaps because a disk is
+// not mounted. In a cluster the driver checks for missing data.
 //
 // It writes nothing, since Inspect calls it too. If a single node's data is to start a cluster, it
 // notes that in state and returns true. Start must then save the state.
@@ -79,7 +79,7 @@ func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 			return false, datadir.Refuse("the data directory "+dir.Path+" is of a single node", "Join is set, but each former single node would form a separate cluster",
 				"to make this node's data that of the cluster, set StartAlone on all nodes; to join without them, "+resetCommand(dir)+"; to run it as it was, drop Cluster, Join and Secret", nil)
 		default:
-			s.Started, s.Member = true, true // files of format 1 do not say so
+			s.Started, s.Member = true, true // state files of format 1 lack these flags
 			*state = bootstrap.Grow(s)
 			return true, nil
 		}

@@ -51,8 +51,8 @@ type MemberStatus struct {
 	Self    bool   `json:"self"`     // is this node
 	PeerURL string `json:"peer_url"` // where its raft is reached
 
-	// What the raft leader's node found in its last round, a few seconds ago at most.
-	// Without a leader no voter may be stopped.
+	// The following fields say what the raft leader's node found in its last check, a
+	// few seconds ago at most. Without a leader no voter may be stopped.
 	State      string `json:"state"`            // for people: leads, runs, up to date, silent, …
 	SafeToStop bool   `json:"safe_to_stop"`     // the cluster goes on without it: its machine may be switched off
 	Needed     string `json:"needed,omitempty"` // why it is not safe to stop, for people
@@ -66,8 +66,9 @@ type MemberStatus struct {
 	Version string     `json:"version,omitempty"` // of its program
 	Silent  bool       `json:"silent,omitempty"`  // it did not answer when last asked, and gossip shows it dead or may not have noticed yet
 
-	// The secrets of a node of a cluster, by their [Secret.Fingerprint]. Other nodes tell them by gossip, so they
-	// may be seconds old. They are empty for a node of an older version, and for all others on a client.
+	// The secrets of a node of a cluster, by their [Secret.Fingerprint]. Other nodes announce theirs by gossip,
+	// so they may be seconds old. They are empty for a node of an older version, and a client sees them for no
+	// other node.
 	Shows      string `json:"shows,omitempty"`       // of its Config.Secret
 	AlsoTrusts string `json:"also_trusts,omitempty"` // of its Config.AlsoTrust; empty if it has none
 }

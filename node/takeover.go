@@ -13,20 +13,23 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// takeOverPatience is how long TakeOver waits for a machine to be silent for long enough.
+// takeOverPatience is how long TakeOver retries while a lost machine has not yet been silent for long
+// enough.
 const takeOverPatience = 30 * time.Second
 
 // TakeOverOptions says which machines are lost. The zero value only asks what would happen.
 type TakeOverOptions struct {
-	// Lost has the names or node IDs of the lost machines, as [TakeOverReport.Lost] gives them. It is a
-	// person's word that these machines are off. Never fill it in without asking a person.
+	// Lost has the names or node IDs of the lost machines, as [TakeOverReport.Lost] gives them. By
+	// setting it, a person confirms that these machines are off. Never fill it in without asking a
+	// person.
 	Lost []string `json:"lost,omitempty"`
 }
 
 // A TakeOverReport says what a take-over would do, or did. Its texts are for a product's customers:
-// show all of Text, and ask for Confirm before you pass Lost on. The wording may change.
+// show all of Text, and have the person agree to Confirm before you pass Lost to TakeOver. The
+// wording may change.
 type TakeOverReport struct {
-	Done    bool     `json:"done"`              // the node has taken over; false if it was only asked
+	Done    bool     `json:"done"`              // the node has taken over; false for a preview
 	Lost    []string `json:"lost"`              // the machines that it goes on without
 	Text    []string `json:"text"`              // paragraphs of plain text
 	Confirm string   `json:"confirm,omitempty"` // what the person must affirm, as the label of a check box; empty once Done
@@ -37,14 +40,14 @@ type TakeOverReport struct {
 // are lost for good. Without Lost it changes nothing, and says what would happen or why it is refused.
 //
 // No program can tell a dead machine from a broken cable. If a machine that was called lost still runs,
-// there are two clusters, and two can hold one lock. So a person must have switched it off.
+// there are two clusters, and one lock can have two holders. So a person must have switched it off.
 //
-// The node becomes the only voter of a new cluster, under a new node ID. The last writes before the
-// loss may be missing. Keys on leases are gone, and fences go on growing. The process loses what it holds,
-// and its calls wait. If anybody held a lock, nothing is served for that lock's TTL. Other machines
-// join by themselves. So does a lost one that returns, unless it has run on: then the side that has
-// written less stops with the problem taken-over. On such a node [Node.GiveUpData] joins the other side,
-// and TakeOver makes the other side stop.
+// The node becomes the only voter of a new cluster, under a new node ID. The last writes before the loss
+// may be missing. Keys on leases are gone, and fences go on growing. The process loses what it holds, and
+// its calls wait. If anybody held a lock, nothing is served for that lock's TTL. Other machines join by
+// themselves. So does a lost machine that returns, unless it has kept running. In that case there are two
+// sides, and the side that has written less stops with the problem "taken-over". On a node that has
+// stopped, [Node.GiveUpData] joins the other side, and TakeOver makes the other side stop.
 //
 // A lost machine must have been silent for 10 seconds; with Lost, TakeOver waits for that. Once the
 // member has stopped, ctx no longer cancels the call. A refusal wraps [ErrMembers], and nothing has changed.
@@ -71,7 +74,7 @@ func (n *Node) takeOver(ctx context.Context, w rules.Word) (TakeOverReport, erro
 	}
 	for began := time.Now(); ; {
 		err := n.renew(ctx, renewal{why: "it goes on without " + strings.Join(t.word.Lost, ", "), check: func() error { return t.check(ctx) }, endHeld: true, change: t.change})
-		if n.id() == t.id && n.Err() == nil { // the state file decides, also after an error
+		if n.id() == t.id && n.Err() == nil { // a new ID in the state file means success, even after an error
 			break
 		}
 		if !t.verdict.Soon || time.Since(began) > takeOverPatience {
@@ -97,7 +100,7 @@ type takingOver struct {
 	n       *Node
 	word    rules.Word
 	verdict rules.Verdict
-	silent  []lostPorts // of the lost nodes, where nothing listened at the check
+	silent  []lostPorts // the lost nodes' ports on which nothing listened during check
 	data    *restoring
 	id      string // the new node ID, once it is chosen
 	kept    string
@@ -123,7 +126,7 @@ func (t *takingOver) check(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("ask the other nodes: %w", context.Cause(ctx))
 	}
-	if d.Asked.Before(asked) { // old answers prove nothing
+	if d.Asked.Before(asked) { // answers from before this check prove nothing
 		return refused("take-over-unchecked", "this machine cannot go on alone now", "it could not check whether the others answer", "mend its own problems first: peer status")
 	}
 	if t.verdict = d.MayTakeOver(t.word); t.verdict.Refusal != nil {
@@ -148,8 +151,8 @@ func (t *takingOver) checkRoom() (err error) {
 	return nil
 }
 
-// change makes a new cluster of the stopped member's data. One write of the state file commits it, so
-// after a crash the node is the old one or the new one.
+// change creates a new cluster from the stopped member's data. One write of the state file commits
+// it, so after a crash the node is the old one or the new one.
 func (t *takingOver) change(ctx context.Context) error {
 	n, r, was := t.n, t.data, t.n.state
 	stopped := time.Now()

@@ -15,11 +15,11 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A node that hangs, or whose certificate has run out, answers no question but may still serve. Its
-// kernel accepts connections, so a take-over tries the ports too.
+// A node that hangs, or whose certificate has expired, does not answer the cluster RPC but may
+// still serve clients. Its kernel accepts connections, so a take-over tries the ports too.
 const (
 	probeDial = 300 * time.Millisecond
-	probeHold = 500 * time.Millisecond // for which a connection must stay open
+	probeHold = 500 * time.Millisecond // how long a connection must stay open to count
 )
 
 // lostPorts are the TCP ports of a member's node.

@@ -36,7 +36,8 @@ func (r Remote) TakeOver(ctx context.Context, opts ...TakeOverOptions) (did Take
 		return did, fmt.Errorf("take over: %w", err)
 	}
 	err = r.fetch(ctx, http.MethodPost, takeOverPath, bytes.NewReader(body), &did)
-	if p := (*Error)(nil); errors.Is(err, ErrSnapshot) && errors.As(err, &p) { // fetch takes each refusal for one of a snapshot
+	// fetch wraps refusals in ErrSnapshot, which is wrong for a take-over.
+	if p := (*Error)(nil); errors.Is(err, ErrSnapshot) && errors.As(err, &p) {
 		return did, &Error{Problem: p.Problem, Err: ErrMembers}
 	}
 	return did, err

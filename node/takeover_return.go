@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// What a node does for the case that another one has taken over from it.
+// This file has what a node does when another node has taken over its cluster.
 var _ bootstrap.YieldingMember = (*memberRunner)(nil)
 
 // bootedWithin is the uptime below which a node assumes that the other machines are booting too.
@@ -29,8 +29,8 @@ func (h *memberRunner) JustBooted() bool {
 	return err == nil && seconds < bootedWithin.Seconds()
 }
 
-// EndHolds tells all holders at once that they have lost what they hold. They would otherwise believe
-// in it for the rest of a TTL, while the other cluster gives it to others.
+// EndHolds tells all holders at once that they have lost what they hold. Otherwise they would rely on
+// their locks for the rest of a TTL, while the other cluster grants the same locks to others.
 func (h *memberRunner) EndHolds(end bool) {
 	switch n := h.n; {
 	case n.phase.Load() == Starting: // nothing is held yet
@@ -51,7 +51,8 @@ func logAndList(d memberdir.Directory) (end bootstrap.Position, list []bootstrap
 	return bootstrap.Position{Index: d.LastIndex, Term: d.LastTerm}, list
 }
 
-// winnerSilent refuses to give up the data of a node that has yielded, while there is nobody to join.
+// winnerSilent returns the refusal of GiveUpData on a node that has stopped after a take-over, while
+// the winning side does not answer. The node would have no cluster to join.
 func winnerSilent(d bootstrap.DriverStatus) error {
 	name := cmp.Or(d.State.Yields.Name, "the other machine")
 	return refused("winner-silent", "the data of "+name+" cannot be used now", "that machine does not answer, or has stopped too; this machine keeps its data",

@@ -8,10 +8,11 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// These texts decide between one cluster and two. Their reader may know nothing of this library, so
-// they speak of machines, plugs and data, and name no command.
+// A person who misunderstands these texts may split the cluster in two. Their reader may know
+// nothing of this library, so they speak of machines, plugs and data, and name no command.
 
-// lost returns the words by which a person names the lost machines, and their names for a sentence.
+// lost returns the identifiers of the lost machines, for TakeOverOptions.Lost, and their names
+// joined for use in a sentence.
 func (t *takingOver) lost() (words []string, names string) {
 	var l []string
 	for _, x := range t.verdict.Lost {

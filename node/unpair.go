@@ -15,8 +15,8 @@ import (
 
 // The steps of Unpair, in paired.json. Each may be repeated after a crash.
 const (
-	unpairAside = "aside" // the data of the cluster are to be moved aside
-	unpairBack  = "back"  // the data of before are to come back, and paired.json is to go
+	unpairAside = "aside" // next: move the cluster's data aside
+	unpairBack  = "back"  // next: bring back the data from before the pairing, and remove paired.json
 )
 
 // Unpair makes a paired node a single one again, and closes its ports. A node that has accepted a code
@@ -57,7 +57,8 @@ func (n *Node) Unpair(ctx context.Context) error {
 	})
 }
 
-// mayUnpair returns why this node must stay. wasOwn is what the caller has planned for.
+// mayUnpair returns why this node must stay paired. wasOwn is the value of standing.own on which the
+// caller has based its plan.
 func (n *Node) mayUnpair(wasOwn bool) error {
 	switch s := n.standing(); {
 	case len(s.others) > 0 && (s.votes || n.Status().Quorum):
@@ -71,7 +72,8 @@ func (n *Node) mayUnpair(wasOwn bool) error {
 	return nil
 }
 
-// orderUnpair notes in paired.json that the next begin unpairs the node, from that step on.
+// orderUnpair records in paired.json that the next start or renewal must unpair the node, beginning
+// with that step.
 func (n *Node) orderUnpair(step string) error {
 	p, err := readPaired(n.dir)
 	if p == nil {
@@ -83,7 +85,7 @@ func (n *Node) orderUnpair(step string) error {
 	return p.write(n.dir)
 }
 
-// finishUnpair does the steps that p has ordered. paired.json goes last.
+// finishUnpair carries out the pending steps of p.Unpair. It removes paired.json last.
 func (p *paired) finishUnpair(dir datadir.Dir) error {
 	if p.Unpair == unpairAside {
 		if _, err := dir.Reset(time.Now()); err != nil {
@@ -98,7 +100,7 @@ func (p *paired) finishUnpair(dir datadir.Dir) error {
 		return datadir.Refuse("the data in "+p.Back+" cannot be brought back", err.Error(), dir.Advice(err), err)
 	}
 	s, err := dir.LoadState()
-	if err == nil { // the first invitation gave the single node a home
+	if err == nil { // the first invitation set Home, which a single node must not have
 		s.Home, s.Peers = bootstrap.Hash{}, nil
 		err = dir.SaveState(s)
 	}
