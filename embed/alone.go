@@ -17,7 +17,8 @@ import (
 // etcdctl), its status, and a snapshot. All other requests wait for the quorum, as calls in process
 // do.
 
-// errAlone has a code that clients neither retry by themselves nor take as a permanent refusal.
+// errAlone has a gRPC code that clients do not retry automatically, and do not treat as a permanent
+// refusal.
 var errAlone = status.Error(codes.Aborted, rpctypes.ErrNoLeader.Error()+
 	": this member has found no majority since its start, and has done nothing; it answers reads of its own copy (etcdctl get --consistency=s)")
 
@@ -58,8 +59,8 @@ func (s awaiting) RecvMsg(req any) error {
 	return s.m.awaitQuorum(s.Context(), req)
 }
 
-// hadQuorum reports whether the member has had a quorum. It is also true before
-// Srv is set: etcd's own listeners serve only after a quorum.
+// hadQuorum reports whether the member has had a quorum. It also returns true
+// before gates.Quota.Srv is set: etcd's own listeners serve only after a quorum.
 func (m *Member) hadQuorum() bool {
 	s := m.gates.Quota.Srv.Load()
 	return s == nil || isClosed(s.ReadyNotify())

@@ -17,7 +17,7 @@ type pulse struct {
 
 type beat struct {
 	done chan struct{}
-	err  error // once done is closed
+	err  error // valid once done is closed
 }
 
 func (p *pulse) take(read func() error) *beat {

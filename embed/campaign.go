@@ -6,16 +6,16 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// campaign makes a member that founds its cluster alone stand for election at
-// once. Otherwise raft would wait for a random election timeout, up to 1.5 s
-// with the usual timing. campaign sends the message by which a leader hands
-// over. raft ignores it until the member is a voter, so campaign repeats it for
-// a while. After that, raft's own timer takes over.
+// campaign makes a member that founds its cluster alone stand for election at once.
+// Otherwise raft would wait for a random election timeout, up to 1.5 s with the
+// usual timing. campaign sends MsgTimeoutNow, the message with which a leader
+// transfers leadership. raft ignores that message until the member is a voter, so
+// campaign repeats it for a while. After that, raft's own timer takes over.
 //
-// Only a new member may do this. raft panics at an election if entries are gone
-// from memory that it does not yet know to be applied. etcd drops entries a
-// moment before it tells raft, once there are a hundred. A new member has only
-// one entry.
+// Only a new member may do this. raft panics at an election if a log entry was
+// dropped from memory before raft learned that it is applied. Once the log has a
+// hundred entries, etcd drops entries a moment before it tells raft that they are
+// applied. A new member has only one entry.
 func (m *Member) campaign() {
 	const tries, pause = 20, 2 * time.Millisecond
 	self := m.srv.MemberID()

@@ -23,7 +23,7 @@ func classify(msg string, cause error, dir string) error {
 	case disk.IsFull(cause):
 		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
 			disk.Room(dir, cause)+", then restart the process")
-	case failure.IsNoFiles(cause): // before the cases for the log: the data is not damaged
+	case failure.IsNoFiles(cause): // must come before the WAL cases: the data is not damaged
 		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process may open no more files", why,
 			failure.MoreFiles+", then restart the process")
 	case errors.Is(cause, syscall.ENOMEM):
@@ -42,7 +42,7 @@ func classify(msg string, cause error, dir string) error {
 		"restart the process; if it happens again, keep the data directory and the log and report it")
 }
 
-// classifyStart turns what etcd returned from its start into our error.
+// classifyStart turns an error from etcd's start into our error.
 func classifyStart(err error, c Config) error {
 	msg := err.Error()
 	var listen *net.OpError

@@ -10,13 +10,14 @@ import (
 )
 
 // etcd keeps every revision until it is compacted. etcd's own compactor runs every
-// five minutes at best, and a busy queue fills the default quota in two. This
+// five minutes at best, and a busy queue fills the default quota in two minutes. This
 // compactor runs every ten seconds and keeps at least thirty seconds of history, for
-// watches that resume. While history takes more than an eighth of the room beside
-// the data, it runs every second and keeps at least five seconds. If the data alone
-// take most of the quota, it runs every five seconds and keeps five.
+// watches that resume. While history takes more than an eighth of the quota that the
+// live data leave free, the compactor runs every second and keeps at least five
+// seconds. If the live data alone take most of the quota, it runs every five seconds
+// and keeps five seconds.
 //
-// Each compaction reads the whole database, a thousand keys at a time, and holds up all
+// Each compaction reads the whole database, a thousand keys at a time, and blocks all
 // writes meanwhile. That takes seconds if values are large and must be read from disk.
 // So large databases are compacted less often, and size alone never makes compaction
 // more frequent.
@@ -29,13 +30,14 @@ const (
 	readPerSecond  = 4 << 20 // bytes that compactions read at most, on average
 )
 
-// compactor decides what to compact. It has no clock and does nothing itself.
-// It gets samples on every member, so that a new leader knows the past at once.
+// compactor decides what to compact. It reads no clock and has no side effects.
+// Every member feeds its compactor samples, so that a new leader already knows when
+// each revision was reached.
 type compactor struct {
-	seen  []revisionAt // by time; the first may be older than keepHistory, no other is
-	last  time.Time    // of the latest decision to compact
-	asked int64        // the latest revision compacted at
-	live  int64        // the fewest bytes in use since then, which no compaction frees; 0 before the first
+	seen  []revisionAt // oldest first; only the first may be older than keepHistory
+	last  time.Time    // when it last decided to compact
+	asked int64        // the revision of that compaction
+	live  int64        // the live data: the fewest bytes in use since then; 0 before the first compaction
 }
 
 type revisionAt struct {
@@ -47,14 +49,14 @@ type revisionAt struct {
 type look struct {
 	at           time.Time
 	rev          int64 // the store's current revision
-	inUse, quota int64 // bytes; without a quota it is negative
+	inUse, quota int64 // bytes; quota is negative if there is none
 	leader       bool  // this member leads
 }
 
 // decide returns the revision to compact at, or 0.
 //
-// The promised history before l.at always stays: the store already had the
-// target revision when that history began.
+// The history that is promised for the time before l.at is never compacted: the
+// store had already reached the target revision when that period began.
 func (c *compactor) decide(l look) int64 {
 	c.note(l)
 	c.live = min(c.live, l.inUse)
@@ -70,20 +72,22 @@ func (c *compactor) decide(l look) int64 {
 		return 0
 	}
 	target := c.before(l.at.Add(-keep))
-	if target <= c.asked { // no revision moved since
+	if target <= c.asked { // no new revision since the last compaction
 		return 0
 	}
 	c.last, c.asked, c.live = l.at, target, l.inUse
 	return target
 }
 
-// compactEach is the usual time between two compactions of a database of so many bytes.
+// compactEach is the usual time between two compactions of a database with inUse bytes
+// in use.
 func compactEach(inUse int64) time.Duration {
 	return max(compactEvery, time.Duration(inUse/readPerSecond)*time.Second)
 }
 
-// failed takes back the latest decision, so that it is made again even without a new
-// revision. A full database takes no writes until its history is gone.
+// failed undoes the latest decision, so that the compaction is retried even without a
+// new revision. That matters because a full database accepts no writes until its
+// history is compacted.
 func (c *compactor) failed() { c.asked, c.live = 0, 0 }
 
 // note records when a revision was first seen.
@@ -108,7 +112,7 @@ func (c *compactor) before(t time.Time) int64 {
 	return 0
 }
 
-// compact carries the decisions out until the member ends.
+// compact runs the compactions that the compactor decides on, until the member ends.
 func (m *Member) compact() {
 	t := time.NewTicker(lookEvery)
 	defer t.Stop()
@@ -126,7 +130,8 @@ func (m *Member) compact() {
 			leader: m.srv.Leader() == m.srv.MemberID(),
 		}
 		at := c.decide(l)
-		// Followers compact when the leader does, without warning, so they read ahead regularly.
+		// Followers compact when the leader does, without warning, so they load the database
+		// into the page cache regularly.
 		soon := !l.leader && l.rev != read.rev && l.at.Sub(read.at) >= compactEach(l.inUse)
 		if soon || at != 0 && l.at.Sub(read.at) >= pressedHistory {
 			m.cfg.dir().ReadAhead(m.life, nil)

@@ -18,12 +18,12 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// EtcdConfig is etcd's own configuration, for the escape hatch of [Config].
+// EtcdConfig is etcd's own configuration, which the field EtcdConfig of [Config] may change.
 type EtcdConfig = etcdembed.Config
 
-// Config is what a member needs to know. Name, Dir and PeerURL are required by
-// [Start]; Name and Dir by [StartVirtual], which uses only the fields that its
-// comment names.
+// Config is what a member needs to know. [Start] requires Name, Dir and PeerURL.
+// [StartVirtual] requires Name and Dir, and uses only the fields that its comment
+// lists.
 type Config struct {
 	// Name is the member's name in the cluster, unique and never reused. It is
 	// how a data directory is recognised: a directory that holds a member of
@@ -39,21 +39,22 @@ type Config struct {
 	WALDir string
 
 	// PeerURL is the address that other members use, "https://10.0.0.1:4782". It may change
-	// between two starts. While a founder has no data, its entry in InitialCluster counts.
+	// between two starts. A founder that has no data yet uses its entry in InitialCluster
+	// instead.
 	PeerURL string
 
 	// ListenURL is the address that the member listens on, such as
 	// "https://0.0.0.0:4782". If empty, PeerURL.
 	ListenURL string
 
-	// InitialCluster are the founders, name to peer URL. If nil, this member
-	// founds a cluster alone. It is ignored when Dir holds a member.
+	// InitialCluster maps the names of the founders to their peer URLs. If nil, this
+	// member founds a cluster alone. It is ignored when Dir holds a member.
 	InitialCluster map[string]string
 
 	// RaftID is set for a member that joins a running cluster. It is the member's ID on
-	// that cluster's list; see [Member.Admit]. InitialCluster are then members of the
-	// cluster, of which one must answer. If Dir already holds a member, that member must
-	// have this ID.
+	// that cluster's list; see [Member.Admit]. InitialCluster must then list members of
+	// that cluster, and at least one of them must answer. If Dir already holds a member,
+	// that member must have this ID.
 	RaftID uint64
 	// Token distinguishes clusters founded with equal names and addresses. If
 	// empty, "quorate". It is ignored when Dir holds a member.
@@ -71,24 +72,25 @@ type Config struct {
 	// SocketMode is the mode of Socket. If zero, 0600.
 	SocketMode fs.FileMode
 
-	// Meanwhile answers on Socket until the member has had its first quorum, if an [Uplink] has the
-	// slot. Else, and if nil, callers wait for the quorum.
+	// Meanwhile is a slot that serves the requests on Socket until the member has had its first
+	// quorum. It does so only while a [clientslot.Uplink] is in the slot. Otherwise, or if
+	// Meanwhile is nil, requests wait for the quorum.
 	Meanwhile *clientslot.Slot
 
-	// Tick is raft's clock and heartbeat, Election the time without a heartbeat
-	// after which a new leader is sought. If zero, 100 ms and 1 s. Election is
-	// at least five Ticks and at most 50 s; both are whole milliseconds, and
-	// equal on all members.
+	// Tick is the interval of raft's clock and heartbeats. Election is the time without
+	// a heartbeat after which an election starts. If zero, 100 ms and 1 s. Election is
+	// at least five Ticks and at most 50 s; both are whole milliseconds, and equal on
+	// all members.
 	Tick, Election time.Duration
 
 	// QuotaBytes bounds the database; past it etcd refuses writes until an
 	// alarm is lifted. If zero, 512 MiB. It should be equal on all members.
 	QuotaBytes int64
 
-	// MinFreeBytes is the least free space on the disks of Dir and WALDir. Below it,
-	// writes that need space are refused, because a full disk kills the member. They
-	// are also refused when few inodes are left. If zero, 128 MiB; if negative, there
-	// is no guard.
+	// MinFreeBytes is the free space that must remain on the disks of Dir and WALDir.
+	// Below it, writes that need space are refused, because a full disk kills the
+	// member. They are also refused when few inodes are left. If zero, 128 MiB; if
+	// negative, there is no guard.
 	MinFreeBytes int64
 
 	// Governed, if set, means that only the program changes the members, by
@@ -106,9 +108,9 @@ type Config struct {
 	// logged.
 	Logger *slog.Logger
 
-	// OnFatal is called once, with what Err returns, when the member dies by
-	// itself. It must not block for long: when etcd panics, the process ends as
-	// soon as it returns, or after one second.
+	// OnFatal is called once when the member dies, with the error that [Member.Err]
+	// returns. OnFatal must not block for long: when etcd panics, the process ends as
+	// soon as OnFatal returns, or after one second.
 	OnFatal func(error)
 
 	// EtcdConfig may change etcd's configuration and is applied last. Nothing is
@@ -136,7 +138,7 @@ const (
 	maxSocketPath   = 107 // sun_path is 108 bytes with its closing zero
 )
 
-// withDefaults fills what was left out. It is pure.
+// withDefaults returns c with defaults in the unset fields. It has no side effects.
 func (c Config) withDefaults() Config {
 	if c.Tick == 0 {
 		c.Tick = defaultTick
@@ -162,7 +164,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// check refuses a configuration that is wrong in itself. It does not touch the machine.
+// check refuses an invalid configuration. It looks only at the values, not at files or ports.
 func (c Config) check(virtual bool) error {
 	if err := fips.Check(); err != nil {
 		return &problem.Error{Problem: err.(*problem.Error).Problem, Err: errors.Join(ErrConfig, err)}
@@ -196,7 +198,7 @@ func (c Config) check(virtual bool) error {
 	return nil
 }
 
-// absolute makes the paths independent of later changes of directory.
+// absolute makes the paths independent of later changes of the working directory.
 func (c *Config) absolute() error {
 	for _, p := range []*string{&c.Dir, &c.WALDir, &c.Socket} {
 		if *p == "" {

@@ -14,8 +14,9 @@ import (
 )
 
 // etcd itself sends copies of its database: to clients that ask for a snapshot, and to members
-// that are further behind than the log reaches. Each copy keeps the file open until its reader
-// has the last byte. So all copies are registered with Rewrites.
+// that need entries which the log no longer has. Each copy keeps the file open until its reader
+// has the last byte. The file cannot be rewritten (defragmented) meanwhile, so all copies are
+// registered with inprocess.Rewrites.
 
 // sendCopy answers a process that asks for a snapshot on the socket.
 func (m *Member) sendCopy(next grpc.StreamHandler) grpc.StreamHandler {
@@ -31,8 +32,8 @@ func (m *Member) sendCopy(next grpc.StreamHandler) grpc.StreamHandler {
 	}
 }
 
-// copyStream ends with its context, even while the other process reads nothing. gRPC alone
-// would wait.
+// copyStream is a stream whose SendMsg returns when the context ends, even if the receiver
+// has stopped reading. gRPC's own SendMsg would keep blocking.
 type copyStream struct {
 	*boundStream
 	of *inprocess.FileCopy
@@ -56,8 +57,9 @@ type memberCopies struct {
 	via http.RoundTripper
 }
 
-// watchCopies registers the copies for other members with Rewrites. If this etcd keeps its client
-// elsewhere, a rewrite does not see those copies and blocks all calls until they end.
+// watchCopies registers the copies for other members with Rewrites. That needs etcd's private HTTP
+// client. If this version of etcd lacks that field, a rewrite does not see those copies, and blocks
+// all calls until the copies end.
 func (m *Member) watchCopies() {
 	if t := m.private.pipeline; t != nil {
 		c := &memberCopies{&m.gates.Rewrites, t}
@@ -71,8 +73,9 @@ type sending struct{}
 // RoundTrip is called by etcd's own client, which sends the request as it is if this returns
 // ErrSkipAltProtocol.
 //
-// The copy already reads the file. A rewrite that has just begun would wait for it while holding all
-// of etcd's locks. So the copy is given up, and raft asks for a new one.
+// By now the copy is already reading the database file. A rewrite that has just begun would wait for
+// the copy while holding all of etcd's locks. So during a rewrite the copy is aborted, and raft asks
+// for a new one.
 func (c *memberCopies) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Path != rafthttp.RaftSnapshotPrefix || req.Context().Value(sending{}) != nil {
 		return nil, http.ErrSkipAltProtocol

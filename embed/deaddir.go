@@ -10,11 +10,11 @@ import (
 )
 
 // dead holds the directories of members that died in this process. Such a member still
-// has its files open and locked, and its goroutines may be about to write. Only the
-// end of the process ends them. Directories are identified by device and inode. So a
-// restored copy under the same name counts as new, and another path to the same
-// directory does not. They are kept open, or the inode of a removed directory could be
-// reused.
+// has its files open and locked, and its goroutines may be about to write. Those
+// goroutines end only with the process. Directories are identified by device and inode.
+// So a restored copy at the same path counts as a new directory, and a second path to
+// the same directory does not. The directories are kept open, so that the inode of a
+// removed directory cannot be reused.
 var dead struct {
 	mu   sync.Mutex
 	dirs map[inode]deadDir
@@ -27,8 +27,8 @@ type deadDir struct {
 
 type inode struct{ dev, ino uint64 }
 
-// markDead blocks the member's directory for the rest of this process, and cuts
-// the member off from the others. The directory's lock is never given back.
+// markDead blocks the member's directory for the rest of this process, and cuts the
+// member off from the others. The directory's lock is never released.
 func (m *Member) markDead(cause error) {
 	if m.port != nil {
 		go m.port.Cut()

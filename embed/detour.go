@@ -11,21 +11,23 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 )
 
-// detours sends etcd's other requests, beside raft's messages, to a member's current address while
-// the member list is wrong. Lease renewals are among them. At a silent address, a renewal would
-// hang for longer than a short lease lives.
+// detours redirects etcd's HTTP requests to a member's current address while the member list has a
+// stale one. It handles the requests that are not raft messages, such as lease renewals. At an
+// address that does not answer, a renewal would hang for longer than the TTL of a short lease.
 //
-// It also ends etcd's questions for the versions of other members when this member stops. etcd's stop
-// waits for them, and each silent member would delay it by seven seconds.
+// When this member stops, detours also cancels etcd's requests for the versions of other members.
+// etcd's stop waits for those requests, and each unresponsive member would delay the stop by seven
+// seconds.
 type detours struct {
 	mu      sync.Mutex
 	members map[types.ID]detour
-	srv     *etcdserver.EtcdServer // nil until the first one
+	srv     *etcdserver.EtcdServer // nil until the first detour is added
 	via     http.RoundTripper
 	life    context.Context // of the member
 }
 
-// attach puts d before etcd's transport. A later etcd may have another kind, and via is nil then.
+// attach makes etcd's transport pass its requests to d. via is nil if a later version of etcd uses
+// another type of transport.
 func (d *detours) attach(life context.Context, via *http.Transport) {
 	if via != nil {
 		d.life, d.via = life, via
@@ -34,7 +36,8 @@ func (d *detours) attach(life context.Context, via *http.Transport) {
 	}
 }
 
-// A detour holds until the member's entry in the list changes.
+// A detour is a member's current address. It is valid until that member's entry in the member list
+// changes.
 type detour struct {
 	listed []string
 	to     url.URL
@@ -60,14 +63,14 @@ func (d *detours) add(srv *etcdserver.EtcdServer, id types.ID, to url.URL) {
 	d.members[id] = detour{listed: x.PeerURLs, to: to}
 }
 
-// find returns where to look for the member that is listed at host.
+// find returns the ID and the current host of the member that the member list has at host.
 func (d *detours) find(host string) (id types.ID, now string, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for id, x := range d.members {
 		m := d.srv.Cluster().Member(id)
 		if m == nil || !slices.Equal(m.PeerURLs, x.listed) {
-			delete(d.members, id) // the list is newer
+			delete(d.members, id) // the member's entry has changed since the detour was added
 			continue
 		}
 		for _, listed := range x.listed {
@@ -87,7 +90,7 @@ type (
 // RoundTrip is called by etcd's own transport, which sends the request as it is if this returns
 // ErrSkipAltProtocol.
 func (d *detours) RoundTrip(req *http.Request) (*http.Response, error) {
-	if req.Context().Value(detoured{}) != nil { // detour only once: another member may have had the new address
+	if req.Context().Value(detoured{}) != nil { // redirect only once: the new address may be another member's old one
 		return nil, http.ErrSkipAltProtocol
 	}
 	if req.Method == http.MethodGet && req.Context().Value(bounded{}) == nil {
@@ -106,7 +109,8 @@ func (d *detours) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// whileAlive sends a request that ends with the member. A GET changes nothing, so it can end at any time.
+// whileAlive sends a request that is cancelled when the member ends. That is safe because a GET changes
+// nothing.
 func (d *detours) whileAlive(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(context.WithValue(req.Context(), bounded{}, true))
 	stop := context.AfterFunc(d.life, func() { cancel(context.Cause(d.life)) })

@@ -25,11 +25,11 @@ var (
 	ErrGoverned       = failure.ErrGoverned       // etcd clients do not change who is a member
 	ErrSnapshot       = failure.ErrSnapshot       // snapshot cannot be used
 
-	// ErrNoSpace means that a disk is full or nearly so. It wraps etcd's own
-	// error for a full database, so that code which handles one handles both.
+	// ErrNoSpace means that a disk is full or nearly so. It wraps etcd's own error for
+	// a full database, so code that handles etcd's error also handles this one.
 	ErrNoSpace = failure.ErrNoSpace
 
-	// ErrNoMember is wrapped by calls on the client of a [clientslot.Slot] whose context ended before
-	// a member took the slot.
+	// ErrNoMember means that the context of a call ended while the call waited for a member to take
+	// the [clientslot.Slot].
 	ErrNoMember = clientslot.ErrNoMember
 )

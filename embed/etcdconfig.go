@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// etcdConfig is the one place where our configuration becomes etcd's. Each line
-// has its reason; what is not named here keeps etcd's default.
+// etcdConfig is the one place where our configuration becomes etcd's. Settings that
+// are not named here keep etcd's defaults.
 func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.Config, error) {
 	peer, err := url.Parse(c.PeerURL)
 	if err != nil {
@@ -44,13 +44,13 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	e.ListenPeerUrls = []url.URL{*listen}
 	e.AdvertisePeerUrls = []url.URL{*peer}
 	e.InitialCluster = initialCluster(c)
-	e.InitialClusterToken = c.Token // part of the cluster's ID: two foundings can never talk
+	e.InitialClusterToken = c.Token // part of the cluster ID: clusters with different tokens never mix
 	e.TickMs = uint(c.Tick / time.Millisecond)
 	e.ElectionMs = uint(c.Election / time.Millisecond)
 	e.PreVote = true                          // a member that was cut off does not depose a working leader on its return
 	e.StrictReconfigCheck = c.Governed == nil // refuses membership changes that would lose quorum, and a learner beside a dead voter
 	e.QuotaBackendBytes = c.QuotaBytes
-	e.AutoCompactionRetention = "0" // off: its shortest period is five minutes, ours is in compact.go
+	e.AutoCompactionRetention = "0" // off: etcd compacts every five minutes at best; see compact.go
 	e.UnsafeNoFsync = c.NoFsync     // only when asked for
 	e.EnableGRPCGateway = false     // no JSON API is needed here
 	e.EnablePprof = false           // no debug handlers
@@ -58,8 +58,8 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	e.ZapLoggerBuilder = etcdembed.NewZapLoggerBuilder(lg) // never etcd's own, whose Fatal ends the process
 	e.GRPCAdditionalServerOptions = opts                   // guards the socket like the in-process client
 
-	// No client port: this package serves Socket itself, see etcdSocket. etcd's check against founding
-	// twice needs a client URL.
+	// No client port: this package serves Socket itself, see etcdSocket. A client URL is still
+	// advertised: etcd needs it to detect that a member is founded a second time.
 	e.ListenClientUrls, e.AdvertiseClientUrls = nil, nil
 	if c.Socket != "" {
 		e.AdvertiseClientUrls = []url.URL{{Scheme: "unix", Path: c.Socket}}
@@ -99,18 +99,19 @@ func (c Config) peerTLS() transport.TLSInfo {
 		CertFile: c.PeerTLS.CertFile, KeyFile: c.PeerTLS.KeyFile,
 		ClientCertFile: c.PeerTLS.ClientCertFile, ClientKeyFile: c.PeerTLS.ClientKeyFile,
 		TrustedCAFile:  c.PeerTLS.CAFile,
-		ClientCertAuth: true, // both sides prove themselves
+		ClientCertAuth: true, // both sides authenticate
 		ServerName:     c.PeerTLS.ServerName,
 		AllowedCNs:     c.PeerTLS.AllowedCNs, // the role is in the common name
-		// etcd would check the names in a client certificate against the caller's
-		// address. Here an address is never an identity.
+		// etcd would check the names in a client certificate against the caller's address.
+		// We never identify a member by its address.
 		SkipClientSANVerify: true,
 	}
 }
 
-// setGates: CompactHashCheck finds a member whose data differs at each
-// compaction, for free. InitialCorruptCheck stays off: with silent peers it
-// holds the start for 14 s; see CheckCorruption. FastLeaseKeepAlive stays on.
+// setGates sets etcd's feature gates. CompactHashCheck is on: at each compaction it
+// detects members whose data differ, at no extra cost. InitialCorruptCheck stays
+// off: it delays the start by 14 s if peers do not answer; see CheckCorruption.
+// FastLeaseKeepAlive stays on.
 func setGates(g featuregate.MutableFeatureGate) error {
 	err := g.SetFromMap(map[string]bool{
 		string(features.CompactHashCheck):    true,
@@ -137,8 +138,8 @@ func initialCluster(c Config) string {
 // virtualURL is never listened on or dialled: a virtual member is alone.
 const virtualURL = "http://127.0.0.1:1"
 
-// virtualConfig is what StartEtcd would hand to the bare server, without
-// listeners and without fsync.
+// virtualConfig returns the server configuration that StartEtcd would build, but
+// without listeners and without fsync.
 func virtualConfig(c Config, lg *zap.Logger) (config.ServerConfig, error) {
 	peers, err := types.NewURLs([]string{virtualURL})
 	if err != nil {
@@ -178,7 +179,7 @@ func virtualConfig(c Config, lg *zap.Logger) (config.ServerConfig, error) {
 		DowngradeCheckTime:         etcdembed.DefaultDowngradeCheckTime,
 		WarningApplyDuration:       etcdembed.DefaultWarningApplyDuration,
 		AuthToken:                  "simple",
-		BackendBatchInterval:       time.Second, // commits are for crashes, and it has none
+		BackendBatchInterval:       time.Second, // commits matter only after a crash; a virtual member has none
 		BackendBatchLimit:          10000,
 		UnsafeNoFsync:              true,
 		Logger:                     lg,

@@ -20,8 +20,9 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// etcdSocket is where etcd's socket is served. etcd itself would open it only after the first quorum. It
-// would also not notice if the socket file is deleted, as when /run is cleaned.
+// etcdSocket is the unix socket on which this package serves etcd's API. etcd itself would open the
+// socket only after the first quorum. etcd would also not notice if the socket file is deleted, as when
+// /run is cleaned.
 type etcdSocket struct {
 	mu     sync.Mutex
 	now    *listen.Socket // nil if there is none
@@ -29,7 +30,7 @@ type etcdSocket struct {
 	closed bool
 }
 
-// open listens at the member's socket. Callers wait until it is served.
+// open listens at the member's socket. Clients that connect wait until serveSocket has run.
 func (d *etcdSocket) open(c Config) error {
 	l, err := net.Listen("unix", c.Socket)
 	if err != nil {
@@ -51,7 +52,7 @@ func (d *etcdSocket) shut() {
 	}
 }
 
-// close ends the socket for good.
+// close closes the socket permanently: KeepSocket does not create it again.
 func (d *etcdSocket) close() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -59,7 +60,7 @@ func (d *etcdSocket) close() {
 	d.shut()
 }
 
-// hangUp ends the connections. The server has ended before, and so have all calls.
+// hangUp closes the socket's connections. By then etcd's server has stopped, and all calls have ended.
 func (d *etcdSocket) hangUp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -84,7 +85,7 @@ func (m *Member) KeepSocket() (again bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	defer unlock() // a later process sees that the socket is in use
+	defer unlock() // from then on, the listening socket shows that the path is in use
 	if err := d.open(m.cfg); err != nil {
 		return false, err
 	}

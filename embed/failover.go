@@ -27,10 +27,10 @@ import (
 )
 
 // When a process dies and its machine lives on, the kernel at once closes its connections
-// and refuses new ones. A member that sees both signs from its raft leader does not wait
+// and refuses new ones. A member that sees both happen to its raft leader does not wait
 // for an election timeout. It forgets the leader, and asks for votes when its turn comes
 // (failoverRule). It asks for pre-votes first. Members that still hear from the leader
-// refuse them, so a wrong guess deposes no leader.
+// refuse pre-votes, so a member that wrongly suspects the leader cannot depose it.
 type failover struct {
 	off  bool
 	kept uint64 // how many applied log entries stay in memory
@@ -45,8 +45,8 @@ func newFailover() *failover {
 	return &failover{streams: map[uint64]int{}, ended: make(chan struct{}, 1), refused: make(chan struct{}, 1)}
 }
 
-// follow reads the relevant settings from etcd's configuration. Without pre-votes, a
-// wrong guess would depose a live leader.
+// follow reads the relevant settings from etcd's configuration. The quick failover is
+// off if pre-votes are off, because a wrong suspicion would then depose a live leader.
 func (h *failover) follow(c *etcdembed.Config) {
 	h.off, h.kept = !c.PreVote, c.SnapshotCatchUpEntries
 }
@@ -57,7 +57,7 @@ func (h *failover) watch(next http.Handler) http.Handler {
 		if strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/") {
 			if id, err := types.IDFromString(q.Header.Get("X-Server-From")); err == nil {
 				h.count(uint64(id), 1)
-				context.AfterFunc(q.Context(), func() { h.count(uint64(id), -1) }) // it ends with the connection
+				context.AfterFunc(q.Context(), func() { h.count(uint64(id), -1) }) // the context ends with the connection
 			}
 		}
 		next.ServeHTTP(w, q)
@@ -72,7 +72,8 @@ func (h *failover) count(id uint64, n int) {
 	}
 }
 
-// sent is told of each message that leaves this member.
+// sent is called with each raft message that this member sends on a stream. It
+// signals when the message refuses a pre-vote.
 func (h *failover) sent(message []byte) {
 	if kind, ok := raftport.MessageType(message); !ok || kind != raftpb.MsgPreVoteResp {
 		return
@@ -122,7 +123,7 @@ func (m *Member) isGone(id uint64) bool {
 	if i < 0 || len(members[i].PeerURLs) == 0 {
 		return false
 	}
-	for try := range 6 { // the kernel may not have closed all its files yet
+	for try := range 6 { // the kernel may not have closed all files of the dead process yet
 		var answers []error
 		for _, u := range members[i].PeerURLs {
 			answers = append(answers, m.knock(u))
@@ -182,7 +183,7 @@ func (m *Member) inherit(dead uint64) {
 	default:
 	}
 	for began := time.Now(); ; {
-		term, committed := m.srv.Term(), m.srv.CommittedIndex() // before the look at the leader
+		term, committed := m.srv.Term(), m.srv.CommittedIndex() // must be read before the leader
 		leader := uint64(m.srv.Leader())
 		if leader == 0 {
 			settled = handed
@@ -193,7 +194,7 @@ func (m *Member) inherit(dead uint64) {
 		if do.over {
 			return
 		}
-		doom() // before it is forgotten: the next leader may be known at once
+		doom() // before raft forgets the leader: the next leader may be known at once
 		err := m.srv.Process(m.life, forget(self, term))
 		if err == nil {
 			m.gates.Leaderships.Orphan(m.life)
@@ -220,8 +221,9 @@ func (m *Member) inherit(dead uint64) {
 	}
 }
 
-// forget and hup are messages for the dead leader's term alone. raft drops them once
-// a vote of the next term has begun. Asking again then would restart that vote.
+// forget and hup build raft messages that are valid only in the dead leader's term.
+// raft drops them once the election of the next term has begun. Otherwise a late
+// request for votes would restart that election.
 func forget(self, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgForgetLeader.Enum(), To: &self, From: &self, Term: &term}
 }
@@ -233,15 +235,17 @@ func hup(self, term uint64) *raftpb.Message {
 
 // ask makes raft ask the other members for pre-votes.
 //
-// raft panics at an election if entries are gone from memory that it does not know to be
-// applied. boundLog drops only older entries: see beyond. etcd drops all but the last
-// kept applied entries. So raft must know of enough entries, and no entry may be applied
-// before raft has the message:
-//   - raft knows that the entries up to settled are applied. etcd got them before it
-//     learned that there is no leader, and raft sends a batch only when the previous
-//     one is done.
-//   - No entry changes the database while ask holds its lock. Entries that are replayed
-//     after a start change nothing, so ask does nothing until the member is ready.
+// raft panics at an election if a log entry was dropped from memory before raft learned
+// that it is applied. boundLog never drops such an entry: see beyond. etcd drops all
+// applied entries but the last failover.kept. So raft must know of nearly all applied
+// entries, and no further entry may be applied before raft has the message. Two facts
+// ensure that:
+//   - raft knows that the entries up to settled are applied. etcd received those
+//     entries before it learned that there is no leader, and raft sends a batch only
+//     when the previous one is done.
+//   - No entry can change the database while ask holds the database's write lock. That
+//     lock does not stop entries that are replayed after a start, since they change
+//     nothing. So ask does nothing until the member is ready.
 func (m *Member) ask(term, settled uint64) (asked bool, err error) {
 	select {
 	case <-m.srv.ReadyNotify():
@@ -250,7 +254,7 @@ func (m *Member) ask(term, settled uint64) (asked bool, err error) {
 	}
 	node := m.private.raft
 	if node == nil {
-		return false, nil // a later etcd keeps it elsewhere: raft's own clock decides
+		return false, nil // this etcd lacks the private field: raft's election timeout applies
 	}
 	return inprocess.Reading(&m.gates.Store, func() (bool, error) {
 		tx := m.srv.Backend().BatchTx()
@@ -259,8 +263,9 @@ func (m *Member) ask(term, settled uint64) (asked bool, err error) {
 		if !mayStand(settled, m.srv.AppliedIndex(), m.failover.kept) {
 			return false, nil
 		}
-		// Not by srv.Process: that takes the lock of the member list first, and etcd takes the
-		// database's while it holds that one.
+		// srv.Process could deadlock here, because it takes the lock of the member list. etcd
+		// takes the two locks in the opposite order: first the member list's, then the
+		// database's.
 		return true, node.Step(m.life, hup(uint64(m.srv.MemberID()), term))
 	})
 }

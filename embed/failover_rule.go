@@ -6,37 +6,37 @@ import (
 )
 
 // A failoverRule says what a member does, and when, after its raft leader's process has
-// ended. All its times scale with the election timeout, which operators set by the
-// network's latency. With fixed times, two distant members would stand in the same term
-// again and again.
+// ended. All its times scale with the election timeout, which operators choose to suit
+// the network's latency. With fixed times, two distant members would stand for election
+// in the same term again and again.
 type failoverRule struct {
 	dead     uint64
-	turn     int // 0 asks first; below 0: never
+	turn     int // place in the order of asking for votes: 0 is first, negative is never
 	election time.Duration
 
 	forgotten bool
-	pause     time.Duration // after the last time it asked
+	pause     time.Duration // the pause after the latest request for votes
 }
 
 // A move is what to do now.
 type move struct {
 	over bool          // nothing is left to do
 	ask  bool          // ask for votes; else only forget the leader
-	wait time.Duration // until the next one
+	wait time.Duration // until the next move
 }
 
-// next returns the move at time at after the leader's end was proven. leader is
-// the known leader, or 0. luck is a random number from 0 to 1.
+// next returns the move to make now. at is the time since the leader's process was
+// found dead. leader is the known leader, or 0. luck is random, from 0 to 1.
 func (s *failoverRule) next(at time.Duration, leader uint64, luck float64) move {
 	switch {
-	case at >= s.election: // raft's own clock takes over
+	case at >= s.election: // raft's election timeout takes over
 		return move{over: true}
 	case leader == 0:
 		s.forgotten = true
 	case leader != s.dead:
 		return move{over: true}
 	case s.forgotten && at > s.election/25:
-		return move{over: true} // the leader lives; an earlier message could be an old one
+		return move{over: true} // the leader is alive; before this time, its message could be a delayed one
 	}
 	first := s.election/400 + time.Duration(s.turn)*s.election/8
 	if s.turn < 0 || at < first {
@@ -50,15 +50,15 @@ func (s *failoverRule) next(at time.Duration, leader uint64, luck float64) move 
 	return move{ask: true, wait: s.pause + time.Duration(luck*float64(s.pause))}
 }
 
-// unable is called when this member could not ask yet, which passes soon. It resets the pause
-// and returns when to try again.
+// unable is called when this member could not ask for votes yet, which is a short-lived
+// state. unable resets the pause and returns when to try again.
 func (s *failoverRule) unable() (wait time.Duration) {
 	s.pause = 0
 	return s.election / 200
 }
 
-// prefer is called when this member has refused a pre-vote. Its own log is better, so
-// it need not wait for its turn.
+// prefer is called when this member has refused a pre-vote. This member's log is then
+// more up to date than the candidate's, so it need not wait for its turn.
 func (s *failoverRule) prefer() { s.turn = min(s.turn, 0) }
 
 // turnOf returns a member's place in the order of asking for votes. All voters but the
@@ -75,7 +75,7 @@ func turnOf(self, dead uint64, members []MemberInfo) int {
 }
 
 // mayStand reports whether memory still holds all log entries that raft does not know to
-// be applied: see ask. One more entry may be being applied.
+// be applied: see ask. It allows for one more entry that etcd may be applying right now.
 func mayStand(settled, applied, kept uint64) bool {
 	return settled > 0 && applied < settled+kept
 }

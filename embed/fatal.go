@@ -10,22 +10,21 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// lastWord is what etcd's logger calls after a Fatal or Panic entry, in place
-// of os.Exit or panic. It records the first one and then holds the calling
-// goroutine for ever.
+// lastWord is what etcd's logger calls after a Fatal or Panic entry, in place of
+// os.Exit or panic. It records the first such entry and then holds (blocks) the
+// calling goroutine for ever.
 //
-// Holding is safe. To every other goroutine a held goroutine is just slow,
-// which etcd must tolerate anyway. It releases no lock and runs no deferred
-// call. runtime.Goexit is not safe: it runs the deferred calls, and etcd's
-// assume success. For example, txn.End lets the backend commit half of an entry
-// with the index that marks it as applied. The restarted member would skip the
-// other half.
+// Holding is safe. To every other goroutine a held goroutine is just slow, which etcd
+// must tolerate anyway. A held goroutine releases no lock and runs no deferred call.
+// runtime.Goexit is not safe: it runs the deferred calls, and etcd's deferred calls
+// assume success. For example, txn.End lets the backend commit half of an entry with
+// the index that marks it as applied. The restarted member would skip the other half.
 //
-// A held goroutine is never freed. That is the price, and why a member that
-// died cannot be started again in this process.
+// A held goroutine is never freed. That is why a member that died cannot be started
+// again in this process.
 type lastWord struct {
 	once sync.Once
-	dir  string        // of the log
+	dir  string        // the directory of the write-ahead log
 	said chan struct{} // closed once err is set
 	err  error
 	// doomed is called, on the panicking goroutine, for a panic that will end the process.
@@ -41,10 +40,9 @@ func newLastWord() *lastWord {
 func (w *lastWord) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
 	err := classify(ce.Message, errorField(fields), w.dir)
 	if ce.Level == zapcore.PanicLevel && panicking() {
-		// etcd's scheduler recovers a Go panic of the apply loop and logs it
-		// with Panic. By then the deferred calls between have run, locks are
-		// released, and the argument above does not hold: the process must end
-		// before the backend's next commit.
+		// etcd's scheduler recovers a Go panic of the apply loop and logs it with Panic. By
+		// then the loop's deferred calls have run and released their locks, so holding the
+		// goroutine is not safe. The process must end before the backend's next commit.
 		w.say(err)
 		if w.doomed != nil {
 			saySoon(func() { w.doomed(err) })

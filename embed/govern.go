@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// governed is etcd's cluster service when the program decides on members; see
-// Config.Governed. etcd's clients may read the list and ask for removals.
+// governed is etcd's cluster service when only the program may change the member
+// list; see Config.Governed. etcd's clients may read the list and ask for removals.
 type governed struct {
 	pb.ClusterClient
 	m *Member

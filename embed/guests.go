@@ -17,29 +17,30 @@ import (
 )
 
 // guests are the nodes without a member that this member serves, on connections which the caller
-// has accepted. They have their own gRPC server. The socket's server is etcd's, and etcd may
-// have a second one with certificates that guests lack.
+// has accepted. Guests get a separate gRPC server: the server on the socket is etcd's, and etcd
+// may run a second server that requires certificates which guests lack.
 type guests struct {
 	mu    sync.Mutex
-	conns chan net.Conn // nil until the first
+	conns chan net.Conn // nil until the first guest connects
 	count atomic.Int64
 	most  atomic.Int64 // see guestPlaces
 	steps steps
 }
 
-// guestsMost is how many connections of guests a member takes. A refused guest tries the next member.
+// guestsMost is the maximum number of guest connections on a member. A refused guest tries the next
+// member.
 const guestsMost = 2048
 
 // guestPlaces is guestsMost, or less in a process with a low limit of open files. Half of the
 // files stay free: a member that cannot open its next log file dies.
 func guestPlaces(files uint64) int64 { return int64(min(files/2, guestsMost)) }
 
-// ServeGuest serves etcd's protocol on one connection of another node until that ends. The caller
-// closes c.
+// ServeGuest serves etcd's protocol on one connection of another node, until the connection ends.
+// The caller closes c.
 //
-// A member that has had no quorum yet, or finds no leader within half an election time-out, returns
-// without sending anything. Otherwise it calls greet first, with full set if it has too many
-// guests. It returns at once if it is full or if greet fails.
+// ServeGuest returns without sending anything if the member has had no quorum yet, or finds no leader
+// within half an election timeout. Otherwise it first calls greet, with full set if the member has
+// too many guests. It then returns at once if full was set or if greet fails.
 func (m *Member) ServeGuest(c net.Conn, greet func(full bool) error) {
 	if m.life.Err() != nil || !m.hadQuorum() || !m.knowsLeader(m.cfg.Election/2) {
 		return
@@ -60,8 +61,9 @@ func (m *Member) ServeGuest(c net.Conn, greet func(full bool) error) {
 	}
 }
 
-// knowsLeader waits that long for a leader. The guests of a dead leader come during the election:
-// if they were refused, each would pay for another handshake.
+// knowsLeader reports whether a leader is known, and waits up to patience for one. The guests of a
+// dead leader reconnect during the election. If they were refused, each would need another
+// handshake.
 func (m *Member) knowsLeader(patience time.Duration) bool {
 	t := time.NewTimer(patience)
 	defer t.Stop()
@@ -80,7 +82,7 @@ func (m *Member) knowsLeader(patience time.Duration) bool {
 	}
 }
 
-// enter takes a place for one connection, and reports whether there was one.
+// enter counts one more connection, or returns false if the limit is reached.
 func (g *guests) enter() bool {
 	if g.count.Add(1) <= g.most.Load() {
 		return true
@@ -89,7 +91,8 @@ func (g *guests) enter() bool {
 	return false
 }
 
-// listener is where the server for guests takes connections. The first call starts it.
+// listener returns the channel that passes connections to the server for guests. The first call
+// starts that server.
 func (g *guests) listener(m *Member) chan<- net.Conn {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -99,7 +102,7 @@ func (g *guests) listener(m *Member) chan<- net.Conn {
 			grpc.StaticStreamWindowSize(clientslot.Window), grpc.StaticConnWindowSize(clientslot.Window))...)
 		v3lockpb.RegisterLockServer(s, m.calls.Locks)
 		v3electionpb.RegisterElectionServer(s, m.calls.Elections)
-		g.steps.began = time.Now().Add(-time.Minute) // so stood is true until the first step
+		g.steps.began = time.Now().Add(-time.Minute) // so stood returns true until walk has run
 		g.steps.most = min(stoodFor, m.cfg.Election/3)
 		m.tasks.Go(func() { s.Serve(&handedListener{g.conns, m.life}) })
 		m.tasks.Go(func() {
@@ -111,12 +114,12 @@ func (g *guests) listener(m *Member) chan<- net.Conn {
 	return g.conns
 }
 
-// fromGuest refuses a write where this member does not lead.
+// fromGuest refuses a guest's write if this member is not the leader.
 func (m *Member) fromGuest(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if writes(req) {
-		// After a pause, a process believes for a moment that it still leads. raft would forward
-		// its writes, and they would land after newer writes of other nodes. Only a majority can
-		// confirm the leader.
+		// After a stall, a member believes for a moment that it still leads. raft would forward
+		// the guest's writes to the new leader, where they would be applied after newer writes of
+		// other nodes. Only a majority can confirm the leader.
 		if m.guests.steps.stood() && m.srv.LinearizableReadNotify(ctx) != nil || m.srv.Leader() != m.srv.MemberID() {
 			return nil, clientslot.ErrNotLeading
 		}
@@ -124,8 +127,9 @@ func (m *Member) fromGuest(ctx context.Context, req any, info *grpc.UnaryServerI
 	return m.learnerUnary(ctx, req, info, next)
 }
 
-// guestStream refuses renewals of leases where this member does not lead. It would have to ask the
-// leader for each by HTTP, and the guest would never learn that it is in the wrong place.
+// guestStream refuses lease renewals if this member is not the leader. A follower would have to
+// forward each renewal to the leader by HTTP, and the guest would never learn that it should connect
+// to the leader.
 func (m *Member) guestStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
 		ss = whileLeading{ss, m}
@@ -179,20 +183,20 @@ func (c *handed) Close() error {
 	return c.Conn.Close()
 }
 
-// steps notices that this process stood still: it was paused, or had no processor.
+// steps detects that this process has stalled: it was paused, or got no CPU time.
 type steps struct {
-	began       time.Time     // set before anything else is called, like most
-	most        time.Duration // a longer pause is noticed; a shorter one is too short for an election
+	began       time.Time     // began and most are set before any method is called
+	most        time.Duration // longer stalls are detected; shorter ones are too short for an election
 	last, doubt atomic.Int64  // nanoseconds since began
 }
 
 const (
 	stoodFor = 300 * time.Millisecond
-	stepsIn  = 6 // steps for each period of most
+	stepsIn  = 6 // ticks of walk in each period of steps.most
 	doubtFor = time.Second
 )
 
-// stood reports whether the process stood still a moment ago, or does not know.
+// stood reports whether the process stalled a moment ago, or may have.
 func (s *steps) stood() bool {
 	now := int64(time.Since(s.began))
 	return now-s.last.Load() > int64(s.most) || now < s.doubt.Load()

@@ -16,15 +16,15 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// joinWait bounds the question for the cluster's ID.
+// joinWait is the timeout for asking other members for the cluster ID.
 const joinWait = 5 * time.Second
 
-// joinLog creates the log of a member that was admitted to a running cluster, if it
-// has none. The log's head has the member ID and the cluster ID. The leader sends the
-// rest.
+// joinLog creates the log of a member that was admitted to a running cluster, if the
+// member has no log yet. The log's header holds the member ID and the cluster ID. The
+// leader sends the rest.
 //
-// etcd would ask the other members for this member's ID, and take the first answer.
-// A late member may still list this address with an old raft ID that has voted.
+// etcd would ask the other members for this member's ID, and take the first answer. A
+// lagging member may still list this address with an old raft ID that has voted.
 // Voting again under that ID with an empty log would break raft's safety. Here the
 // caller sets the ID. The other members are only asked for the cluster ID, which
 // never changes.
@@ -75,7 +75,7 @@ func askCluster(ctx context.Context, c Config) (types.ID, error) {
 		a := <-answers
 		if a.err == nil {
 			cancel()
-			for range asked - i - 1 { // they use rt
+			for range asked - i - 1 { // wait for the other requests, which still use rt
 				<-answers
 			}
 			return a.id, nil

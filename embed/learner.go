@@ -74,7 +74,8 @@ func (m *Member) learns() bool {
 	}
 }
 
-// led returns the stream. If the stream requires a leader, it also ends when the leader stays away.
+// led returns the stream. If the stream requires a leader, it also ends when there has been no
+// leader for several election timeouts.
 func (m *Member) led(ss grpc.ServerStream) grpc.ServerStream {
 	if !inprocess.IncomingRequiresLeader(ss.Context()) {
 		return ss
@@ -83,8 +84,8 @@ func (m *Member) led(ss grpc.ServerStream) grpc.ServerStream {
 	return &boundStream{ServerStream: ss, ctx: ledContext{m.gates.Absences.Bound(metadata.NewOutgoingContext(ss.Context(), md))}}
 }
 
-// ledContext reports ErrNoLeader from Err when the leader stayed away, like etcd's
-// context for a stream.
+// ledContext is a context whose Err returns ErrNoLeader if it ended for lack of a
+// leader. etcd's contexts for streams do the same.
 type ledContext struct{ context.Context }
 
 func (c ledContext) Err() error {

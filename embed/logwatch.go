@@ -9,12 +9,12 @@ import (
 
 // logWatch reads two events from etcd's log that etcd reports nowhere else: this member
 // was removed from the cluster, or the connection to another member broke. A member
-// that was away during its removal learns it only from its peers' refusals; its own
-// list still has it.
+// that was offline during its removal is still in its own member list. It learns of the
+// removal only when its peers refuse it.
 type logWatch struct {
 	zapcore.LevelEnabler
 	removed *atomic.Bool
-	lost    chan struct{} // gets a value when a connection broke, unless it has one
+	lost    chan struct{} // is signalled, without blocking, when a connection breaks
 }
 
 func newLogWatch(removed *atomic.Bool, lost chan struct{}) zapcore.Core {

@@ -9,9 +9,9 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// A process that was served by the members of others gets a member of its own. The new member has
-// to copy the data first, which may take minutes. Until then the other members go on answering on
-// the socket, or the locks of its callers would be lost.
+// A node that other nodes' members have served may get a member of its own. The new member has to
+// copy the data first, which may take minutes. Until then, calls on the socket are still relayed
+// to the other members. Otherwise the socket's clients would lose their locks.
 
 // meanwhile returns the slot that answers on the socket, nil if this member does.
 func (m *Member) meanwhile() *clientslot.Slot {

@@ -16,12 +16,13 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// Changes of the cluster's list of members, for the program that governs it (see
-// Config.Governed). Each is proposed once. If no answer comes, for example because the
-// leader was lost, a linearizable read of the list shows the outcome. nil means that
-// the list is as asked. After an error the change may still take effect.
+// The methods in this file change the cluster's member list, for a program that sets
+// Config.Governed. Each change is proposed once. If no answer comes, for example
+// because the leader was lost, a linearizable read of the list shows the outcome. A nil
+// error means that the list has the change. After an error the change may still take
+// effect.
 
-// List is the cluster's list of members as a quorum has it, by ID.
+// List returns the cluster's member list, sorted by ID. It makes a linearizable read.
 func (m *Member) List(ctx context.Context) ([]MemberInfo, error) {
 	for {
 		l, err := inprocess.Once(ctx, m.caller(), func(ctx context.Context) ([]*membership.Member, error) {
@@ -36,8 +37,8 @@ func (m *Member) List(ctx context.Context) ([]MemberInfo, error) {
 	}
 }
 
-// Admit puts a member on the list as a learner, which has no vote. x has the raft ID
-// and the name under which it will start, and its one peer URL.
+// Admit puts a member on the list as a learner, which has no vote. x holds the raft ID
+// and the name with which the new member will start, and its single peer URL.
 func (m *Member) Admit(ctx context.Context, x MemberInfo) error {
 	urls, err := types.NewURLs(x.PeerURLs)
 	if err != nil {
@@ -51,8 +52,8 @@ func (m *Member) Admit(ctx context.Context, x MemberInfo) error {
 	}, func(l []MemberInfo) bool { return entry(l, x.ID) != nil })
 }
 
-// Promote gives a learner its vote. Only the member that leads can, since it alone
-// knows how far the learner has got.
+// Promote gives a learner its vote. Only the leader can do that, since only the
+// leader knows how far the learner has caught up.
 func (m *Member) Promote(ctx context.Context, id uint64) error {
 	return m.change(ctx, "give a member its vote", func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.PromoteMember(ctx, id)
@@ -87,7 +88,8 @@ func (m *Member) HandOn(ctx context.Context, to uint64) error {
 	}
 }
 
-// change proposes one change. It keeps a third of ctx's time to find out the outcome.
+// change proposes one change. It reserves a third of ctx's time to find out the
+// outcome.
 func (m *Member) change(ctx context.Context, what string, propose func(context.Context) ([]*membership.Member, error), done func([]MemberInfo) bool) error {
 	try, cancel := ctx, context.CancelFunc(func() {})
 	if end, ok := ctx.Deadline(); ok {

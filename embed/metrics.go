@@ -7,9 +7,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metricPrefixes are the families that importing etcd's server registers in the
-// default registry: its own, and those of its gRPC server and its watch over
-// file descriptors. Nothing of Go's own collectors, nor of the host, matches.
+// metricPrefixes match the metric families that importing etcd's server registers
+// in the default registry: those of etcd itself, of its gRPC server, and of its
+// file descriptor monitor. They match no metric of Go's collectors or of the host
+// program.
 var metricPrefixes = []string{"etcd_", "grpc_server_", "os_fd_"}
 
 // Gatherer is the default Prometheus registry narrowed to etcd's families, for
@@ -23,7 +24,7 @@ func Gatherer() prometheus.Gatherer {
 	return prometheus.GathererFunc(only(etcdFamily, prometheus.DefaultGatherer.Gather))
 }
 
-// only narrows a gathering to the families of some names.
+// only wraps gather so that it returns only the families whose names keep accepts.
 func only[F interface{ GetName() string }](keep func(string) bool, gather func() ([]F, error)) func() ([]F, error) {
 	return func() ([]F, error) {
 		all, err := gather()

@@ -9,7 +9,8 @@ import (
 	"github.com/quorate/quorate/embed/internal/raftport"
 )
 
-// peerHandler answers the other members: it is etcd's handler behind ours.
+// peerHandler returns the handler for requests of other members: etcd's handler,
+// wrapped in ours.
 func (m *Member) peerHandler() http.Handler {
 	h := m.gates.Store.WhileOpen(raftport.Comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
 	h = raftport.KeepLeases(h, m.gates.Revocations.IsAsked, m.failover.sent, m.log)
@@ -26,7 +27,8 @@ func (m *Member) otherPeerURLs() (urls []string) {
 	return urls
 }
 
-// callSilence bounds the silence on outgoing connections, which also carry
-// databases. It is longer than the bound on incoming ones, because the kernel
-// counts a receiver's wait for its disk as silence.
+// callSilence is how long an outgoing connection may go unacknowledged before it is
+// closed. It is longer than the timeout for incoming connections, because outgoing
+// ones also carry copies of the database. While the receiver waits for its disk, it
+// accepts no data, and the kernel counts that time too.
 var callSilence = 10 * time.Second

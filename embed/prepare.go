@@ -16,16 +16,16 @@ import (
 // allocated whole, and a second one is prepared.
 const freshBytes = 160 << 20
 
-// freshFiles is how many files and directories that makes.
+// freshFiles is how many files and directories a new member creates.
 const freshFiles = 16
 
-// locks are the functions that unlock a member's directories. If it has a socket, the last
-// one unlocks its path.
+// locks are the functions that unlock a member's directories. If the member has a socket,
+// the last function unlocks the socket's path.
 type locks []func()
 
-// unlock releases the locks. It first waits for child processes that are being started: they
-// still hold etcd's locked log files for a moment. The next member would die of that, as if
-// its data were damaged.
+// unlock releases the locks. It first waits for child processes that are being started:
+// between fork and exec, a child still holds etcd's locked log files. The next member would
+// fail to lock those files and die, as if its data were damaged.
 func (l locks) unlock() {
 	if len(l) > 0 {
 		listen.Settle()
@@ -35,10 +35,10 @@ func (l locks) unlock() {
 	}
 }
 
-// prepare makes sure, before etcd touches anything, that the directories are
-// ours, usable and this member's, and that the socket can be made. After a
-// refusal here, the cause can be fixed and the start tried again in the same
-// process.
+// prepare runs before etcd touches anything. It locks the directories, and checks
+// that they are writable and hold no other member's data. It also checks that the
+// socket can be created. After a refusal here, the cause can be fixed and the start
+// tried again in the same process.
 func prepare(c Config) (held locks, err error) {
 	defer func() {
 		if err != nil {
@@ -94,7 +94,8 @@ func tryWrite(dir string) error {
 	return os.Remove(f.Name())
 }
 
-// checkFresh refuses to found a member that would die at once.
+// checkFresh refuses to create a member that would die at once for lack of disk space or
+// inodes.
 func checkFresh(c Config) error {
 	if c.MinFreeBytes < 0 {
 		return nil
@@ -115,11 +116,10 @@ func checkFresh(c Config) error {
 	return nil
 }
 
-// checkData reads the data before etcd does. A refusal costs nothing: the
-// directory is untouched and can be tried again. etcd would panic on many of
-// these faults, partly on its own goroutines, where no recover is possible. It
-// would also run another member's data under our name, and write that name into
-// it.
+// checkData reads the data before etcd does. A refusal here leaves the directory
+// untouched, so the start can be retried. etcd would panic on many of these faults,
+// partly on its own goroutines, where no recover is possible. etcd would also start
+// on another member's data under our name, and write that name into the data.
 func checkData(c Config) error {
 	switch found, err := memberdir.Inspect(c.dir(), c.owner()); {
 	case err != nil:

@@ -11,13 +11,14 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// private is all that this package reads of etcd's private fields. etcd gives no other way to
-// them. A field is nil where this etcd has none of that name and type, and the member then runs
-// without what needs it. Each is set before the server starts and never again, or is atomic.
+// private holds all the private fields of etcd that this package reads. etcd has no API for
+// them. A field is nil if this version of etcd has no field of that name and type. The member
+// then runs without the feature that needs the field. etcd sets each field once before the
+// server starts, or the field is atomic.
 type private struct {
 	raft      raft.Node            // takes no lock of etcd's; for the quick failover
-	log       *raft.MemoryStorage  // for the bound of the log in memory
-	copies    *atomic.Int64        // counts copies of the database on their way to members; also for that bound
+	log       *raft.MemoryStorage  // for boundLog
+	copies    *atomic.Int64        // counts database copies being sent to members; for boundLog
 	transport rafthttp.Transporter // to the other members; for Redirect
 	pipeline  *http.Transport      // sends the copies; for rewrites, which must know of them
 	requests  *http.Transport      // sends renewals of leases to the leader; for detours

@@ -10,17 +10,18 @@ import (
 )
 
 // Propose hands raft a transaction that may have more operations and bytes than etcd takes from a
-// client. etcd checks those limits only where a call is made, so every member applies it, also one
-// of an older build. The limits of clients stay as they are.
+// client. etcd checks those limits only when it receives a client's call. So every member applies
+// the transaction, even a member of an older build. The limits of clients stay as they are.
 //
-// There is no answer: nil says only that raft has the proposal, which may get lost. The caller learns
-// the outcome from a key that the transaction writes. It must also make sure that no key is written
-// twice.
+// Propose does not wait for the result: a nil error means only that raft has the proposal, which may
+// get lost. The caller learns the outcome from a key that the transaction writes. The caller must
+// also make sure that the transaction writes no key twice.
 func (m *Member) Propose(ctx context.Context, txn *pb.TxnRequest) error {
 	if err := m.guard.refusal(); err != nil {
 		return err
 	}
-	// No call waits for the ID 0: etcd's own IDs have the time in them.
+	// The request ID is 0. No other call waits for that ID, because etcd's own request IDs contain the
+	// time.
 	data, err := proto.Marshal(&pb.InternalRaftRequest{Header: &pb.RequestHeader{}, Txn: txn})
 	if err != nil {
 		return fmt.Errorf("propose a transaction: %w", err)

@@ -9,16 +9,17 @@ import (
 )
 
 // logMost is how many bytes of raft's log stay in memory after they were applied, for members
-// that are late. etcd keeps 5,000 entries there, however large they are: a setting of 1 MiB that
+// that lag behind. etcd keeps 5,000 entries there, however large they are: a value of 1 MiB that
 // changes each minute would take 5 GiB after some days.
 const logMost = 64 << 20
 
-// boundLog drops log entries beyond most bytes from memory. A member that needs a dropped
-// entry gets a copy of the database, as it does with etcd's own bound.
+// boundLog drops old log entries from memory once they take more bytes than the given limit. A
+// member that needs a dropped entry gets a copy of the database, as it does with etcd's own
+// bound.
 func (m *Member) boundLog(most int) {
 	log, copies := m.private.log, m.private.copies
 	if log == nil || copies == nil {
-		return // a later etcd keeps its own bound
+		return // this etcd lacks the private fields: only its own bound applies
 	}
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
@@ -43,8 +44,8 @@ func (m *Member) boundLog(most int) {
 // from raft's last snapshot, which is at most 100 entries behind the applied index:
 //   - A member that lacks entries gets the database as of that snapshot, and needs all
 //     later entries.
-//   - raft panics if an entry is gone that it does not know to be applied. It learns that
-//     one step later, and a step has one entry or at most 1 MiB of entries.
+//   - raft panics if an entry is dropped before raft learns that it is applied. raft learns
+//     that one batch later, and a batch has one entry or at most 1 MiB of entries.
 func beyond(log *raft.MemoryStorage, most int) uint64 {
 	first, _ := log.FirstIndex()
 	s, _ := log.Snapshot()

@@ -10,8 +10,9 @@ import (
 // Redirect makes this member reach member id at url, whatever the member list says,
 // until that entry of the list changes. It is for members that must find each other
 // before they can correct the list. The peer at url must still have a certificate of
-// this cluster, and the right cluster ID and member ID. Redirect may be repeated: etcd
-// forgets it when it replays an earlier change of the list.
+// this cluster, and the right cluster ID and member ID. It is safe to call Redirect
+// again. That may be needed: etcd forgets the address when it replays an earlier change
+// of the list.
 func (m *Member) Redirect(id uint64, url string) error {
 	urls, err := types.NewURLs([]string{url})
 	if err != nil {

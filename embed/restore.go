@@ -9,15 +9,16 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Refound makes the database in c.Dir the beginning of a new cluster in which the member of c is
-// alone; see [memberdir.NewCluster].
+// Refound founds a new cluster on the database in c.Dir, with the member that c describes as its
+// only member; see [memberdir.NewCluster].
 func Refound(c Config, log string, at int64) (clusterID, memberID uint64, err error) {
 	c = c.withDefaults()
 	return memberdir.NewCluster(c.Dir, memberdir.Founder{Name: c.Name, PeerURL: c.PeerURL, Token: c.Token}, log, at)
 }
 
 // TakeKept writes the data of kept into the new directory dir, for [Refound]; see
-// [memberdir.ImportKept]. A member without a network plays their log.
+// [memberdir.ImportKept]. A temporary member without a network replays the log of
+// that data.
 func TakeKept(ctx context.Context, dir string, kept memberdir.Kept) error {
 	return memberdir.ImportKept(ctx, dir, kept, func(quota int64, end uint64) error {
 		return play(ctx, Config{Name: "kept", Dir: dir, QuotaBytes: quota, MinFreeBytes: -1, Tick: virtualTick}.withDefaults(), end)
@@ -27,7 +28,8 @@ func TakeKept(ctx context.Context, dir string, kept memberdir.Kept) error {
 // playMost is how long the replay of a log may make no progress.
 const playMost = time.Minute
 
-// play has a member without a network apply its log up to end.
+// play starts a member without a network, and waits until it has applied its log up to the index
+// end.
 func play(ctx context.Context, c Config, end uint64) error {
 	m := newMember(c)
 	started := make(chan error, 1)

@@ -14,21 +14,23 @@ import (
 // member's file, and lift the alarm, in that order. Here deleting is enough: the
 // compactor drops the history, and this file does the rest.
 
-// QuotaResume is how much of the quota may be in use, in bytes, for writes to go
-// on after it was reached.
+// QuotaResume returns a size in bytes. After the quota was reached, writes resume
+// when no more than that size is in use.
 func QuotaResume(quota int64) int64 { return quota / 4 * 3 }
 
-// relief decides what a member does after the quota was reached. It is pure.
-// The gap between the two bounds allows for the overhead of a rewritten file.
+// relief decides what a member does after the quota was reached. It has no side
+// effects. The gap between QuotaResume and seven eighths of the quota allows for
+// the overhead of a rewritten file.
 func relief(l look, size int64) (shrink, lift bool) {
 	roomy := l.quota / 8 * 7
 	return size > roomy && l.inUse <= QuotaResume(l.quota), l.leader && size <= roomy
 }
 
-// shrinkAgain is how long a file that could not be rewritten is left alone.
+// shrinkAgain is the pause before a failed rewrite of the database file is retried.
 const shrinkAgain = 30 * time.Second
 
-// shrink carries relief out until the member ends.
+// shrink calls relieve each second while the NOSPACE alarm is raised, until the member
+// ends.
 func (m *Member) shrink() {
 	t := time.NewTicker(lookEvery)
 	defer t.Stop()
@@ -44,7 +46,7 @@ func (m *Member) shrink() {
 		}
 		m.gates.Quota.Reached.Store(true) // so writers check the alarm instead of the busy database
 		done := make(chan error, 1)
-		// Attached to the server, which therefore does not close the file meanwhile.
+		// GoAttach keeps the server from closing the file meanwhile.
 		m.srv.GoAttach(func() { done <- m.relieve() })
 		select {
 		case <-m.life.Done():
@@ -58,11 +60,11 @@ func (m *Member) shrink() {
 	}
 }
 
-// relieve looks at the database once. While its file is rewritten, nothing else
-// is written, and nothing read.
+// relieve checks the database once, and lifts the alarm or rewrites the file as
+// relief decides. A rewrite blocks all reads and writes.
 func (m *Member) relieve() error {
-	// Pages that a commit frees count as free only after the next commit, and
-	// without writes there is none. This call changes no data and forces a commit.
+	// Pages that a commit frees count as free only after the next commit, and without
+	// writes there is no next commit. This call changes no data and forces a commit.
 	m.srv.KV().Commit()
 	be := m.srv.Backend()
 	shrink, lift := relief(look{inUse: be.SizeInUse(), quota: m.cfg.QuotaBytes, leader: m.srv.Leader() == m.srv.MemberID()}, be.Size())
@@ -85,8 +87,8 @@ func (m *Member) relieve() error {
 	return m.srv.Defragment()
 }
 
-// liftQuota lets writes in again. A member whose own file is still too large
-// raises the alarm anew.
+// liftQuota clears the NOSPACE alarms, so that writes are accepted again. A member
+// whose own file is still too large raises the alarm anew.
 func (m *Member) liftQuota() {
 	ctx, cancel := context.WithTimeout(m.life, lookEvery)
 	defer cancel()

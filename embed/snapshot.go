@@ -16,14 +16,14 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// SaveSnapshot writes all data of this member into the new file path, as
+// SaveSnapshot writes all data of this member into a new file at the given path, as
 // `etcdctl snapshot save` does, but without the free pages of the database. It asks no
-// other member. The file is synced and read back before SaveSnapshot returns; after
-// an error there is none.
+// other member. The file is synced and read back before SaveSnapshot returns; after an
+// error no file is left.
 //
-// It is refused with [ErrNoSpace] if twice [Config.MinFreeBytes] would not stay free
-// beside it. It ends with ctx and with the member. It gives way to writes: under constant
-// writes, 500 MiB take a minute or two.
+// SaveSnapshot fails with [ErrNoSpace] if the file would leave less than twice
+// [Config.MinFreeBytes] free. It stops when ctx or the member ends. It pauses while clients
+// write: under constant writes, 500 MiB take a minute or two.
 func (m *Member) SaveSnapshot(ctx context.Context, path string) (memberdir.SnapshotFacts, error) {
 	return m.newSnapshot(ctx, path, m.srv.AppliedIndex)
 }
@@ -33,7 +33,8 @@ func (m *Member) SaveSnapshotNow(ctx context.Context, path string) (memberdir.Sn
 	return m.newSnapshot(ctx, path, func() uint64 { return 0 })
 }
 
-// newSnapshot pauses while the result of writes grows.
+// newSnapshot writes a snapshot to the new file path. writes returns a count of writes; newSnapshot
+// pauses while that count grows.
 func (m *Member) newSnapshot(ctx context.Context, path string, writes func() uint64) (memberdir.SnapshotFacts, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -68,7 +69,8 @@ func (m *Member) saveSnapshot(ctx context.Context, path string, writes func() ui
 }
 
 // grown reports whether the database has grown so much during a copy that the copy should end soon.
-// Freed pages are not reused until it ends. was is the number of bytes in use when the copy began.
+// Freed pages are not reused until the copy ends. was is the number of bytes in use when the copy
+// began.
 func grown(was, now, quota int64) bool {
 	room := quota - was
 	if quota < 0 {
@@ -77,10 +79,10 @@ func grown(was, now, quota int64) bool {
 	return now-was > room/16
 }
 
-// SendSnapshot writes a snapshot to w straight from the database, for a disk without room
-// for a file. Meanwhile the database file grows with each write, so w should be fast. If w
-// is stuck and has a SetWriteDeadline method, as connections do, it is cut off when the file
-// must be rewritten.
+// SendSnapshot writes a snapshot to w straight from the database, for a disk without room for
+// a file. Meanwhile the database file grows with each write, so w should be fast. If w stalls
+// while the database file must be rewritten, SendSnapshot interrupts the write. For that, w
+// needs a SetWriteDeadline method, as connections have.
 func (m *Member) SendSnapshot(ctx context.Context, w io.Writer) error {
 	ctx, cancel := m.within(ctx)
 	defer cancel()

@@ -13,7 +13,8 @@ import (
 
 // prepareSocket frees the path of a unix socket and reserves it for this member until
 // unlock. It removes a socket that a killed process left, and refuses a socket that is in
-// use. etcd itself would remove both, and also any file at that path when it stops.
+// use. etcd itself would remove the socket in both cases. When etcd stops, it would also
+// remove any file at that path.
 func prepareSocket(path string) (unlock func(), err error) {
 	if len(path) > maxSocketPath {
 		return nil, problem.Refuse(ErrSocket, "socket-path-long", fmt.Sprintf("the socket path %s is too long", path),

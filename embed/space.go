@@ -8,12 +8,12 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// spaceGuard refuses writes before the disk is full, because a full disk is a
-// failed log write, and that kills the member.
+// spaceGuard refuses writes before the disk is full, because on a full disk a write
+// to the log fails, and that kills the member.
 type spaceGuard struct {
 	min     int64 // bytes; negative: no guard
 	dirs    []string
-	free    atomic.Int64 // the lowest value of the disks, at the last check
+	free    atomic.Int64 // free bytes on the fullest disk, at the last check
 	files   atomic.Int64 // the same for free inodes
 	noFiles atomic.Bool  // inodes are nearly used up
 	low     atomic.Bool  // space or inodes are low
@@ -26,7 +26,8 @@ func newSpaceGuard(min int64, dirs ...string) *spaceGuard {
 	return g
 }
 
-// look reads the disks. A disk that cannot be read changes nothing.
+// look measures the free space on the disks. If a disk cannot be read, the previous
+// values stay.
 func (g *spaceGuard) look() {
 	least, files, few := int64(-1), int64(disk.Unlimited), false
 	for _, d := range g.dirs {
@@ -50,7 +51,7 @@ func (g *spaceGuard) look() {
 	g.low.Store(spaceLow(g.low.Load(), least, g.min) || few)
 }
 
-// spaceLow decides whether writes are refused. Once they are, they stay so
+// spaceLow decides whether writes are refused. Once refusals have begun, they go on
 // until an eighth more than the minimum is free. Otherwise each accepted write
 // would start the refusals again.
 func spaceLow(was bool, free, min int64) bool {

@@ -28,9 +28,9 @@ type Status struct {
 	Committed     uint64
 	DBSize        int64 // of the file; it does not shrink by itself
 	DBInUse       int64
-	Quota         int64 // 0: EtcdConfig took it away
-	FreeBytes     int64 // on the fullest of the member's disks; -1: not looked at
-	FreeFiles     int64 // how many more files can be made there: free inodes; -1: not looked at
+	Quota         int64 // 0: Config.EtcdConfig disabled the quota
+	FreeBytes     int64 // on the fullest of the member's disks; -1: not measured
+	FreeFiles     int64 // how many more files can be made there: free inodes; -1: not measured
 	SpaceLow      bool  // writes are refused for lack of FreeBytes or FreeFiles
 	Learner       bool
 	Alarms        []string // "NOSPACE" (past Quota), "CORRUPT"; of any member
@@ -61,8 +61,8 @@ func (m *Member) Status() Status {
 	return s
 }
 
-// Members are the members of the cluster as this one knows them, by ID. It
-// never blocks.
+// Members returns this member's copy of the member list, sorted by ID. It never
+// blocks.
 func (m *Member) Members() []MemberInfo {
 	at := m.samples.last.Load()
 	if at == nil {
@@ -78,19 +78,21 @@ func (m *Member) Members() []MemberInfo {
 // LeaderChanged is closed when this member next learns of a new leader.
 func (m *Member) LeaderChanged() <-chan struct{} { return m.srv.LeaderChangedNotify() }
 
-// PeerLost gets a value when a connection to another member broke: its process ended, or the
-// network did. It is the earliest sign of both. Only one goroutine may read it.
+// PeerLost gets a value when a connection to another member broke: that member's process
+// ended, or the network failed. It is the earliest sign of either. Only one goroutine may
+// read the channel.
 func (m *Member) PeerLost() <-chan struct{} { return m.lost }
 
-// CheckCorruption compares this member's data with the others'. It needs a
-// quorum, and returns an error that wraps ErrDamaged if this member differs,
-// and ErrStopped or what Err says when the member ends before the answer. It is
-// not part of Start: members that do not answer hold it up for seconds each, and
-// a Stop meanwhile too.
+// CheckCorruption compares this member's data with the others'. It needs a quorum.
+// The error wraps ErrDamaged if this member differs. If the member ends before the
+// answer, CheckCorruption returns ErrStopped or the error from Err. Start does not
+// run this check: each member that does not answer delays it by seconds, and also
+// delays a concurrent Stop.
 func (m *Member) CheckCorruption() error {
 	result := make(chan error, 1)
-	// Attached to the server, which therefore does not close its store while the
-	// check reads it: that would be a panic. A server that stops attaches nothing.
+	// GoAttach keeps the server from closing its store while the check reads it, which
+	// would panic. If the server is already stopping, GoAttach does not run the
+	// function.
 	m.srv.GoAttach(func() { result <- m.srv.CorruptionChecker().InitialCheck() })
 	select {
 	case err := <-result:
@@ -174,8 +176,8 @@ func (p *sampler) alarms() (names []string) {
 	return names
 }
 
-// sampleEvery is how old a sample gets. A disk that fills at 100 MB/s loses
-// less than the guard's minimum in this time.
+// sampleEvery is the interval between two samples. A disk that fills at 100 MB/s
+// loses less than the default MinFreeBytes in this time.
 const sampleEvery = time.Second
 
 func (m *Member) sample() {
@@ -197,5 +199,5 @@ func (m *Member) sample() {
 
 // Misplaced returns the path of the log or the database if it was removed or moved while
 // the member runs. The member goes on with its open files, but the next start would not
-// find them. Misplaced returns "" if both are in place. It reads directories.
+// find them. Misplaced returns "" if both are in place. It accesses the file system.
 func (m *Member) Misplaced() string { return m.cfg.dir().Misplaced() }

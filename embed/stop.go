@@ -40,7 +40,7 @@ func (m *Member) watchFate() {
 				listeners = nil // etcd is being closed; StoppingNotify follows
 				continue
 			}
-			if err == nil || m.isStopping() { // a listener that we close complains
+			if err == nil || m.isStopping() { // a listener also reports an error when we close it
 				continue
 			}
 			m.fail(problem.RefuseCause(ErrFatal, err, "member-died", "the member stopped serving", err.Error(), "restart the process"))
@@ -49,8 +49,8 @@ func (m *Member) watchFate() {
 	}
 }
 
-// stoppedItself handles a server that ended without being told to, which it
-// does when it learns that it is no longer a member.
+// stoppedItself handles an etcd server that stopped without a call of Stop. The
+// server does that when it learns that it is no longer a member.
 func (m *Member) stoppedItself() {
 	if m.isStopping() {
 		return
@@ -79,12 +79,12 @@ func (m *Member) fail(err error) {
 	}
 }
 
-// die ends a member of which a goroutine is held.
+// die ends a member after a fatal error, when lastWord holds one of etcd's goroutines.
 func (m *Member) die(err error) {
 	m.markDead(err)
 	m.finish(err)
-	// Cut it off: a leader whose apply loop is held would otherwise go on sending
-	// heartbeats but serve no request.
+	// Stop its raft messages: a leader whose apply loop is held would otherwise go on
+	// sending heartbeats but serve no request.
 	go m.srv.PauseSending()
 	m.closeEtcd()
 	m.tellFatal(err)
@@ -116,9 +116,10 @@ func (m *Member) reportEnd(err error) {
 	m.tellFatal(err)
 }
 
-// closeEtcd closes the server, then etcd's listeners, without waiting. This
-// order takes milliseconds; Etcd.Close first waits seconds for open streams,
-// and for ever on a member that was never ready (etcd#9533).
+// closeEtcd closes the server, then etcd's listeners, without waiting. In this
+// order, closing takes milliseconds. If Etcd.Close came first, it would wait
+// seconds for open streams, and for ever on a member that was never ready
+// (etcd#9533).
 func (m *Member) closeEtcd() {
 	m.closeEtcdOne.Do(func() {
 		go func() {
@@ -134,10 +135,11 @@ func (m *Member) closeEtcd() {
 	})
 }
 
-// stopServer hands leadership on and stops the server. It waits for one election
-// timeout, after which raft gives the transfer up. The next leader has then
-// probably stopped too, as when all members stop at once. etcd itself would wait
-// for two elections and five seconds. A pending transfer ends with the server.
+// stopServer transfers leadership and stops the server. It waits at most one
+// election timeout for the transfer, after which raft aborts it. In that case the
+// chosen successor has probably stopped too, as when all members stop at once. etcd
+// itself would wait for two election timeouts plus five seconds. A pending transfer
+// ends with the server.
 func (m *Member) stopServer() {
 	handed := make(chan struct{})
 	go func() {
@@ -197,8 +199,8 @@ func (m *Member) Abandon(ctx context.Context) error {
 	return m.Stop(ctx)
 }
 
-// closeAll closes from the outside in and gives the directory back. It does not
-// return if a goroutine that it waits for is held.
+// closeAll closes the client, the socket and etcd, in that order, and then unlocks
+// the directories. It does not return if a goroutine that it waits for is held.
 func (m *Member) closeAll() {
 	m.closeOne.Do(func() {
 		m.client.Close()
@@ -216,5 +218,6 @@ func (m *Member) closeAll() {
 
 func (m *Member) isStopping() bool { return isClosed(m.stopping) }
 
-// isDead reports whether a goroutine of etcd's is held.
+// isDead reports whether etcd had a fatal error, so that lastWord holds one of its
+// goroutines.
 func (m *Member) isDead() bool { return isClosed(m.last.said) }

@@ -56,7 +56,7 @@ type maintenanceService struct {
 	*World
 }
 
-// Status has the size and the quota of the application in place of those of the database.
+// Status reports the application's size and quota instead of the database's.
 func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	a, err := s.maintenance.Status(ctx, &pb.StatusRequest{})
 	if err != nil {

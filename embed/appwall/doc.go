@@ -3,11 +3,13 @@
 // A [World] serves etcd's gRPC and JSON APIs. It puts the application's prefix before every key, and
 // cuts it off in every answer. The application stays in its range for four reasons:
 //
-//  1. A request reaches the store only by a method that is written here. All others are refused, also
-//     those of a later etcd.
+//  1. A request reaches the store only through a method that this package implements. All other methods
+//     are refused, including any that a later etcd adds.
 //  2. Each key in a request gets the prefix. Each end of a range gets it too, or becomes the first key
-//     after the prefix. Names have no slash, so no prefix is the beginning of another.
-//  3. Fields that this build does not know are dropped. A newer member might find more keys in them.
+//     after the application's range. Application names have no slash, so no prefix is the beginning of
+//     another.
+//  3. Fields that this build does not know are dropped. A newer member might read keys from such a
+//     field, and those keys would lack the prefix.
 //  4. The IDs of leases can be guessed, so each lease of an application has a mark: a key on that lease,
 //     outside the prefix. A lease without the mark does not exist for the application.
 //
@@ -18,8 +20,8 @@
 //	/quorate/v1/app/NAME/certs       its version says how often certificates were revoked
 //	/quorate/v1/app/NAME/port/NODE   the URL of a network port, on a lease of that node
 //
-// A mark ends in the ID of its lease, as the claim of a lock does. So a restore waits for all leases of
-// applications.
+// The key of a mark ends in the ID of its lease, as the key of a lock's claim does. A restore waits for
+// the leases of such keys to end, so it waits for all leases of applications.
 //
-// Like package embed, this one promises no compatibility of its names.
+// Like package embed, this package does not promise a stable API.
 package appwall

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 )
 
-// maxJSON bounds the body of a request: the largest value fits in base64.
+// maxJSON limits the body of a request. It is enough for the largest value, encoded in base64.
 const maxJSON = 4 << 20
 
 // RouteJSON adds etcd's JSON API to mux: /v3/ and /version. It is etcd's own gateway, and calls the

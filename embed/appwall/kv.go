@@ -32,7 +32,7 @@ func (s kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServe
 		return err
 	}
 	ctx := passed(out.Context())
-	if !r.Serializable { // the stream may be long, but the wait for a majority is bounded
+	if !r.Serializable { // the stream has no timeout, so first wait for a majority with a timeout
 		bound, cancel := context.WithTimeout(ctx, answerTimeout)
 		_, err := s.kv.Range(bound, &pb.RangeRequest{Key: r.Key, CountOnly: true})
 		cancel()
@@ -117,7 +117,8 @@ func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	return a, err
 }
 
-// admit keeps a translated put off foreign leases, and returns the bytes that it adds to the store.
+// admit makes sure that a put can use only a lease of the application. It returns the bytes that the
+// put adds to the store. The key of r must already have the prefix.
 func (s kvService) admit(ctx context.Context, r *pb.PutRequest) (cost int64, err error) {
 	if r.Lease, err = s.leases.own(ctx, r.Lease); err != nil {
 		return 0, err
@@ -135,7 +136,8 @@ func (s kvService) admit(ctx context.Context, r *pb.PutRequest) (cost int64, err
 	return keyCost(r.Key, value), nil
 }
 
-// take refuses a write that is too large, by itself or for the quota.
+// take charges a write to the quota. It refuses a write that exceeds the request size limit or the
+// quota.
 func (s kvService) take(ctx context.Context, r proto.Message, cost int64) error {
 	if cost > 0 && proto.Size(r) > maxRequest {
 		return rpctypes.ErrGRPCRequestTooLarge
@@ -177,7 +179,7 @@ func refused(err error) bool {
 	return false
 }
 
-// Compact does nothing: history belongs to all, and the node compacts it by itself.
+// Compact does nothing: the whole cluster shares one history, and the node compacts it automatically.
 func (s kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	a, err := s.kv.Range(ctx, &pb.RangeRequest{Key: s.wall.prefix, CountOnly: true})
 	if err == nil && r.Revision > a.Header.Revision {

@@ -15,7 +15,7 @@ import (
 )
 
 // noSuchLease stands in for a lease that is not the application's. etcd gives out positive IDs only, so
-// it answers exactly as for a lease that has ended.
+// it answers for this ID exactly as for a lease that has ended.
 const noSuchLease = math.MinInt64 + 1
 
 // mostKnown bounds how many leases are remembered.
@@ -75,7 +75,8 @@ func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	if err := s.quota.take(ctx, leaseCost); err != nil {
 		return nil, err
 	}
-	// The grant goes on if the caller leaves. No quota would count a lease without a mark, perhaps for years.
+	// Finish the grant even if the caller cancels. Otherwise a lease without a mark could remain, perhaps for
+	// years, and no quota would count it.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()
@@ -91,7 +92,8 @@ func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	return a, nil
 }
 
-// discard revokes a lease whose ID nobody got. It tries until the lease or the world has ended.
+// discard revokes a lease whose ID was never returned to the client. It retries until the lease has ended
+// or the World is closed.
 func (s leaseService) discard(id int64) {
 	for {
 		ctx, cancel := context.WithTimeout(s.life, answerTimeout)

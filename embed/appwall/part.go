@@ -45,7 +45,7 @@ func Names(ctx context.Context, store grpc.ClientConnInterface) ([]string, error
 			}
 			key := a.Kvs[0].Key
 			name, rest, ok := bytes.Cut(key[len(root):], []byte("/"))
-			if !ok || root == notesRoot && string(rest) == "certs" { // that number outlives the application
+			if !ok || root == notesRoot && string(rest) == "certs" { // this key outlives the application
 				from = append(key, 0)
 				continue
 			}
@@ -63,7 +63,7 @@ type Usage struct {
 	Bytes        int64 // as the quota counts them
 }
 
-// Usage adds up what this member has of the application.
+// Usage adds up the application's keys and leases, from the local copy of the serving member.
 func (p Part) Usage(ctx context.Context) (u Usage, err error) {
 	w := newWall(p.name, nil)
 	err = stream(ctx, p.kv, &pb.RangeRequest{Key: w.prefix, RangeEnd: w.end, Serializable: true}, func(a *pb.RangeStreamResponse) error {
@@ -109,7 +109,7 @@ func (p Part) revoke(ctx context.Context, id int64) error {
 
 // Remove deletes the application's keys, and reports whether it did. While the application has leases,
 // a client may hold a lock, so Remove does nothing. With force it revokes the leases too. The count of
-// certificate revocations stays, or revoked certificates would count again.
+// certificate revocations stays, or revoked certificates would become valid again.
 func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 	w, marks := newWall(p.name, nil), p.note("lease/")
 	remove := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: w.prefix, RangeEnd: w.end}}}}}
@@ -130,8 +130,8 @@ func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 	return a.GetSucceeded(), err
 }
 
-// Revocations says how often the application's certificates were revoked. If local is set, this member
-// answers alone.
+// Revocations says how often the application's certificates were revoked. If local is set, the read is
+// serializable and needs no majority.
 func (p Part) Revocations(ctx context.Context, local bool) (int64, error) {
 	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: p.note("certs"), Serializable: local})
 	if err != nil || len(a.Kvs) == 0 {
@@ -146,7 +146,8 @@ func (p Part) RevokeCertificates(ctx context.Context) error {
 	return err
 }
 
-// portTTL is how long other nodes still list the port of a node that is down. A restart takes less.
+// portTTL is how long other nodes still list the port of a node that is down. A restart takes less
+// time than that.
 const portTTL = time.Minute
 
 // Announce tells the other nodes this node's network port, from now until the world is closed.
@@ -168,7 +169,8 @@ func (w *World) Announce() {
 	})
 }
 
-// announce renews the lease or gets a new one. It writes the URL if that lease does not have it yet.
+// announce renews the lease or gets a new one. It writes the port's URL under that lease, unless it
+// has already done so.
 func (w *World) announce(lease *int64, told *string) error {
 	ctx, cancel := context.WithTimeout(w.life, answerTimeout)
 	defer cancel()

@@ -11,11 +11,11 @@ import (
 
 const (
 	history   = 30 * time.Second       // how long the store keeps what was overwritten or deleted
-	fillEvery = 100 * time.Millisecond // how often a writer asks how full the database is
+	fillEvery = 100 * time.Millisecond // how often writes check how full the database is
 	leaseCost = 256                    // bytes; a lease takes memory and space, also without keys
 )
 
-// keyCost is what one version of a key takes, with its revisions.
+// keyCost returns the bytes that one version of a key takes, including its revision numbers.
 func keyCost(key, value []byte) int64 { return int64(len(key) + len(value) + 32) }
 
 // A Shortage says why writes of an application are refused.
@@ -28,8 +28,8 @@ const (
 )
 
 // quota bounds what an application stores, history included: writing one key again and again fills the
-// store as well. While clients write, it counts the stored bytes every 30 s. In between it adds up the
-// writes of this node.
+// store as well. While clients write, quota counts the stored bytes every 30 s. In between it adds up
+// the writes of this node.
 type quota struct {
 	most  int64
 	count func(context.Context) (int64, error)                 // what the application has now, without history
@@ -39,9 +39,9 @@ type quota struct {
 	mu       sync.Mutex
 	counting bool
 	counted  time.Time
-	size     int64 // at that time
-	past     int64 // history at that time, at most
-	written  int64 // since then
+	size     int64 // bytes without history, at the last count
+	past     int64 // upper bound for the bytes of history, at the last count
+	written  int64 // bytes written since the last count
 
 	filling bool
 	filled  time.Time

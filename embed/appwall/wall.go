@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	keysRoot  = "/quorate/app/"    // of what applications store
-	notesRoot = "/quorate/v1/app/" // of what nodes store about them
+	keysRoot  = "/quorate/app/"    // prefix of the keys that applications store
+	notesRoot = "/quorate/v1/app/" // prefix of the keys that nodes store about applications
 
 	maxOps = 128 // in one part of a transaction, as in a stock etcd
 )
@@ -35,7 +35,8 @@ func after(prefix []byte) []byte {
 	return end
 }
 
-// key translates one key in place. etcd refuses an empty key, but would not see it behind the prefix.
+// key translates one key in place. It refuses an empty key as etcd does, because with the prefix etcd
+// would accept it.
 func (w wall) key(key *[]byte) error {
 	if len(*key) == 0 {
 		return rpctypes.ErrGRPCEmptyKey
@@ -95,7 +96,7 @@ func (w wall) op(op *pb.RequestOp, puts *[]*pb.PutRequest) error {
 	return rpctypes.ErrGRPCKeyNotFound // what etcd says to an operation that it does not know
 }
 
-// watch translates the range of a watch in place. There an empty key means the first one.
+// watch translates the range of a watch in place. In a watch, an empty key means the smallest key.
 func (w wall) watch(r *pb.WatchCreateRequest) error {
 	if len(r.Key) == 0 {
 		r.Key = []byte{0}

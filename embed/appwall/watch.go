@@ -15,11 +15,12 @@ import (
 type watchService struct {
 	pb.UnimplementedWatchServer
 	*World
-	streams atomic.Int64 // counts them
+	streams atomic.Int64 // how many streams were opened
 }
 
 func (s *watchService) Watch(out pb.Watch_WatchServer) error {
-	// A request for progress reaches all watches with the same metadata, so each stream has its own.
+	// A request for progress reaches all watches with the same metadata, so each stream gets unique
+	// metadata.
 	ctx := metadata.AppendToOutgoingContext(passed(out.Context()), "quorate-app-stream", s.cfg.Name+"/"+strconv.FormatInt(s.streams.Add(1), 10))
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -28,7 +29,7 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 		return err
 	}
 	s.work.Go(func() { // it ends when this handler has returned, at the latest
-		if err := s.ask(out, in); !errors.Is(err, io.EOF) { // the gateway's callers ask once, and go on reading
+		if err := s.ask(out, in); !errors.Is(err, io.EOF) { // JSON clients send once, then only read
 			cancel(err)
 		}
 	})
@@ -39,7 +40,7 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 			return context.Cause(ctx)
 		case err != nil:
 			return err
-		case a.CancelReason == rpctypes.ErrStopped.Error(): // clients resume after the end of a stream, not of a watch
+		case a.CancelReason == rpctypes.ErrStopped.Error(): // clients resume only if the whole stream ends
 			return rpctypes.ErrGRPCStopped
 		case a.CancelReason == rpctypes.ErrNoLeader.Error():
 			return rpctypes.ErrGRPCNoLeader

@@ -38,18 +38,18 @@ import (
 )
 
 const (
-	answerTimeout = 7 * time.Second // after which etcd, too, says that a request timed out
+	answerTimeout = 7 * time.Second // the same as etcd's request timeout
 	maxRequest    = 1536 << 10      // bytes, as in a stock etcd
 	maxStreams    = 4096            // calls at a time on one connection
 	workers       = 32              // goroutines that keep their stacks from call to call
-	window        = 256 << 10       // a fixed window spares the pings by which gRPC would size it
+	window        = 256 << 10       // a fixed window avoids the pings that gRPC sends to size it
 )
 
 // Config describes one application on one node.
 type Config struct {
 	Name  string                   // of the application; it has no slash
 	Quota int64                    // bytes
-	Store grpc.ClientConnInterface // leads to the whole store; answers must be the caller's own copies
+	Store grpc.ClientConnInterface // reaches the whole store; this package modifies its answers in place
 	Log   *slog.Logger
 
 	// For MemberList:
@@ -72,7 +72,7 @@ type World struct {
 	maintenance pb.MaintenanceClient
 
 	server *grpc.Server
-	pipe   *bufconn.Listener // connects own and the gateway to server, so they pass the wall too
+	pipe   *bufconn.Listener // connects own and json to server, so their keys get the prefix too
 	own    *clientv3.Client
 	json   *grpc.ClientConn
 
@@ -150,7 +150,7 @@ func (c knownFields) Unmarshal(data mem.BufferSlice, v any) error {
 	return proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(buf.ReadOnlyData(), m)
 }
 
-// unary bounds a call as etcd does. The node's own client would wait for a majority for ever.
+// unary gives a call the same timeout as etcd does. The node's own client would wait for a majority for ever.
 func unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	bound := passed(ctx)
 	if strings.HasPrefix(info.FullMethod, "/etcdserverpb.") { // the other services may wait for locks
@@ -175,7 +175,8 @@ func streaming(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next g
 	return nil
 }
 
-// passed is the context for a call to the store. Of the caller's metadata only the demand for a leader counts.
+// passed returns the context for a call to the store. It keeps only the require-leader flag of the caller's
+// metadata.
 func passed(ctx context.Context) context.Context {
 	if !inprocess.IncomingRequiresLeader(ctx) {
 		return ctx

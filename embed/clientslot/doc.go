@@ -1,5 +1,7 @@
-// Package clientslot gives a process one etcd client for its whole life, whoever serves it.
+// Package clientslot gives a process one etcd client for its whole life, whichever member serves the
+// calls.
 //
-// A [Slot] is empty at first, and calls wait. Then the member of this process takes it, or an [Uplink]
-// to the members of other processes. Like package embed, this one promises no compatibility.
+// A [Slot] is empty at first, and calls wait. Later the slot gets an occupant: either the local
+// member, or an [Uplink] to the members of other processes. Like package embed, this one promises no
+// compatibility.
 package clientslot

@@ -10,7 +10,8 @@ import (
 
 // A serializable read is answered from one member's copy. On a single member such reads never go back in
 // time. Here the next call may reach another member, which may be behind. So the slot remembers the
-// highest revision that it has seen, and repeats an older answer after a read on a majority.
+// highest revision that it has seen. If an answer is older, the slot makes a linearizable read, so that
+// the member catches up, and then retries.
 type revisions struct {
 	all atomic.Int64 // from any occupant
 	far atomic.Int64 // of the members of other processes
@@ -21,7 +22,7 @@ type answer interface{ GetHeader() *pb.ResponseHeader }
 // RemoteRevision returns the highest revision that a member of another process has returned, or 0.
 func (s *Slot) RemoteRevision() int64 { return s.seen.far.Load() }
 
-// note records a revision that the occupant by has returned.
+// note records a revision that an occupant has returned.
 func (r *revisions) note(by *occupant, rev int64) {
 	raise(&r.all, rev)
 	if by.far {
@@ -35,8 +36,9 @@ func raise(to *atomic.Int64, rev int64) {
 	}
 }
 
-// floor returns the lowest revision that an answer from by may have. For the local member only
-// revisions from remote members count: it must answer from its copy even without a majority.
+// floor returns the lowest acceptable revision for an answer from the given occupant. For the
+// local member only revisions from remote members count: it must answer from its copy even
+// without a majority.
 func (r *revisions) floor(by *occupant) int64 {
 	if by.far {
 		return r.all.Load()
@@ -63,7 +65,7 @@ func forward[T answer](ctx context.Context, s *Slot, read func(*occupant) (T, er
 			if !behind && (probed || floor == 0 || rpctypes.Error(err) != rpctypes.ErrFutureRev) {
 				return v, err
 			}
-			// The member answers this one when it has caught up.
+			// This read is linearizable, so the member answers it only after it has caught up.
 			r, err := by.calls.KV.Range(ctx, &pb.RangeRequest{Key: proofKey, CountOnly: true})
 			if err != nil {
 				var zero T

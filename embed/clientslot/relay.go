@@ -36,7 +36,8 @@ func (s *Slot) Serve(l net.Listener) (stop func()) {
 	}
 }
 
-// RelayCall makes one call of another process by the slot, for a gRPC server that has decoded req.
+// RelayCall forwards another process's unary call through the slot. It is for a gRPC server that
+// has already decoded req.
 func (s *Slot) RelayCall(ctx context.Context, name string, req any) (any, error) {
 	method := methodOf(name)
 	if method == nil {
@@ -53,7 +54,8 @@ func (s *Slot) RelayCall(ctx context.Context, name string, req any) (any, error)
 	return resp, nil
 }
 
-// Relay makes one call of another process by the slot, and passes on all that either side sends.
+// Relay forwards another process's call through the slot, and passes on all that either side
+// sends.
 func (s *Slot) Relay(from grpc.ServerStream) error { return relay(from, slotConn{s}) }
 
 func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
@@ -117,7 +119,7 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 	}
 }
 
-// passed returns the context for the relayed call. It keeps the caller's demand for a leader.
+// passed returns the context for the relayed call. It keeps the caller's require-leader flag.
 func passed(ctx context.Context) context.Context {
 	if !inprocess.IncomingRequiresLeader(ctx) {
 		return ctx

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// ErrNoMember is wrapped by calls on a slot's client whose context ended before
-// a member took the slot.
+// ErrNoMember means that the context of a call ended while the call waited for a
+// member to take the slot.
 var ErrNoMember = errors.New("embed: no member yet")
 
 // A Slot holds the member of this process. It has a client from the start, even
@@ -23,7 +23,7 @@ var ErrNoMember = errors.New("embed: no member yet")
 // their context ends. The member may be exchanged, for example when a new
 // cluster is given up before its first quorum.
 //
-// mu owns the fields below it.
+// mu guards the fields below it.
 type Slot struct {
 	watcher *slotWatcher
 	lease   clientv3.Lease
@@ -42,7 +42,7 @@ type Slot struct {
 // An occupant serves the calls of a slot: the member of this process, or an [Uplink].
 type occupant struct {
 	calls *inprocess.Calls
-	far   bool // an Uplink: its watches go on with the next occupant
+	far   bool // it is an Uplink, whose watches resume on the next occupant
 }
 
 // New returns an empty slot. The caller closes it.
@@ -79,8 +79,9 @@ type keptWatcher struct {
 	slot *Slot
 }
 
-// Client is the slot's client, which Close ends. If a user has closed it, the next call
-// returns a new client: some helpers of clientv3 refuse a closed one.
+// Client returns the slot's client, which works until [Slot.Close]. If a user has
+// closed that client, Client returns a new one: some helpers of clientv3 refuse a
+// closed one.
 func (s *Slot) Client() *clientv3.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,7 +102,7 @@ func (s *Slot) tell() {
 // A LocalMember is the member of this process: an *embed.Member.
 type LocalMember interface{ Calls() *inprocess.Calls }
 
-// Put lets m take the slot. Calls that wait go on.
+// Put makes m the slot's occupant. Waiting calls then proceed.
 func (s *Slot) Put(m LocalMember) { s.put(&occupant{calls: m.Calls()}) }
 
 func (s *Slot) put(o *occupant) {

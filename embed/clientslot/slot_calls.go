@@ -22,8 +22,9 @@ func (k *slotKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallO
 	return reread(ctx, k.slot, in.Serializable, read)
 }
 
-// reread makes a read. If the member is removed from its cluster meanwhile, the process goes on
-// and empties the slot. The read then waits for the next occupant, as a later read would.
+// reread makes a read, and retries it if the member is removed from its cluster meanwhile.
+// After a removal, the process keeps running and empties the slot. The retry then waits for the
+// next occupant, as a later read would.
 func reread[T answer](ctx context.Context, s *Slot, serializable bool, read func(*occupant) (T, error)) (v T, err error) {
 	for {
 		if serializable {
@@ -41,7 +42,7 @@ func reread[T answer](ctx context.Context, s *Slot, serializable bool, read func
 }
 
 func (k *slotKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
-	if in.Serializable && k.slot.seen.far.Load() > 0 { // the member must have caught up before the first part
+	if in.Serializable && k.slot.seen.far.Load() > 0 { // the member must catch up before the stream begins
 		if _, err := k.Range(ctx, &pb.RangeRequest{Key: proofKey, CountOnly: true, Serializable: true}); err != nil {
 			return nil, err
 		}

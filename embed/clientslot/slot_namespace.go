@@ -11,13 +11,14 @@ import (
 
 // Close on a clientv3/namespace watcher closes the watcher below it and waits for its watches to
 // end. Each of these watches checks for the Close whenever it gets a response. All users of a slot
-// share one watcher, which cannot know whose Close it got. So after a Close, every namespace watch
-// gets a few empty responses. The watches of the closed namespace end at them. Other watches must
-// accept such a response at any time anyway.
+// share one watcher, which cannot tell which namespace called Close. So after a Close, every
+// namespace watch gets a few empty responses. The watches of the closed namespace end when they get
+// such a response. Other watches must accept such a response at any time anyway.
 
 const namespaceWatcher = "go.etcd.io/etcd/client/v3/namespace.(*watcherPrefix)."
 
-// ofNamespace tells whether that method of a namespace's watcher called the caller of this function.
+// ofNamespace reports whether its caller was called by the named method of a clientv3/namespace
+// watcher.
 func ofNamespace(method string) bool {
 	var at [4]uintptr
 	frames := runtime.CallersFrames(at[:runtime.Callers(3, at[:])])
@@ -32,7 +33,7 @@ func ofNamespace(method string) bool {
 	}
 }
 
-// Watch is clientv3.Watcher's.
+// Watch implements clientv3.Watcher.
 func (w keptWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	from := w.Watcher.Watch(ctx, key, opts...)
 	if !ofNamespace("Watch") {
@@ -55,10 +56,10 @@ func (w keptWatcher) Close() error {
 }
 
 // closedTold is how many empty responses a watch gets after a Close. One is not enough: if a
-// consumer reads at that moment, the watch may go on by chance.
+// consumer reads at that moment, the watch may deliver the response and miss the Close.
 const closedTold = 40
 
-// pass hands the responses of a namespace's watch on.
+// pass forwards the responses of a namespace's watch, and adds the empty responses after a Close.
 func (s *Slot) pass(ctx context.Context, from clientv3.WatchChan, out chan<- clientv3.WatchResponse, closed <-chan struct{}) {
 	defer close(out)
 	var last clientv3.WatchResponse

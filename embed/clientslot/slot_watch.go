@@ -21,7 +21,7 @@ type slotWatcher struct {
 	progress atomic.Bool    // RequestProgress has been called
 }
 
-// Watch is clientv3.Watcher's.
+// Watch implements clientv3.Watcher.
 func (w *slotWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	if w.isClosing() {
 		return closedWatch()
@@ -74,7 +74,8 @@ type following struct {
 	progress bool  // the caller wants progress responses
 }
 
-// follow delivers the responses from by until they end, and reports whether the watch may resume.
+// follow delivers the responses from one occupant until they end, and reports whether the watch
+// may resume.
 func (f *following) follow(ctx context.Context, by *occupant, in clientv3.WatchChan) bool {
 	for {
 		var r clientv3.WatchResponse
@@ -130,8 +131,8 @@ func (f *following) wanted(r *clientv3.WatchResponse) bool {
 	return f.progress || f.w.progress.Load()
 }
 
-// RequestProgress is clientv3.Watcher's. Without a member there is nothing to
-// report.
+// RequestProgress implements clientv3.Watcher. If the slot is empty, it waits for
+// an occupant.
 func (w *slotWatcher) RequestProgress(ctx context.Context) error {
 	o, err := w.slot.wait(ctx)
 	if err != nil {

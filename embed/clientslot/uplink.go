@@ -26,27 +26,29 @@ import (
 )
 
 // Members is how an [Uplink] reaches the members of other processes. Each returned connection
-// has had a first message from its member, which proves that the member serves.
+// has already received a first message from its member, which proves that the member serves
+// requests.
 type Members interface {
-	Dial(context.Context) (net.Conn, error)  // for reads and watches, from now on
+	Dial(context.Context) (net.Conn, error)  // connects to the member that serves reads and watches from now on
 	Other(context.Context) (net.Conn, error) // to a different member than Dial's, for a second opinion
 	Leave()                                  // ends the connection of Dial, and avoids its member for a while
 
-	// Return ends the connection of Dial if it is not to the first choice and the first choice
-	// serves. serves tests a connection to the first choice, and closes it.
+	// Return ends Dial's connection if it is not to the preferred member, and the preferred
+	// member serves requests again. The function serves tests a connection to the preferred
+	// member, and closes that connection.
 	Return(ctx context.Context, serves func(net.Conn) bool)
 
-	// Lead connects to the member that leads raft, for writes. ask returns the raft ID of the leader
-	// as the member of Dial knows it, 0 for none; that costs no new connection.
+	// Lead connects to the member that leads raft, for writes. ask gets the leader's raft ID from the
+	// member that Dial connected to, so it needs no new connection. The ID is 0 if there is no leader.
 	Lead(ctx context.Context, ask func(context.Context) (uint64, error)) (net.Conn, error)
 	// Look ends the connection of Lead if another member leads, or if anew is set.
 	Look(ctx context.Context, anew bool)
 }
 
-// An Uplink serves a process that has no member through the members of other processes. Reads
-// and watches go to one member, and are repeated on another one if that fails. Writes go to the
-// member that leads raft, and are sent once. A follower would forward them, perhaps after a
-// pause or a partition, when the sender has long made newer writes.
+// An Uplink serves a process that has no member through the members of other processes. Reads and
+// watches go to one member, and are retried on another member if the first one fails. Writes go to
+// the member that leads raft, and are sent once. A follower would forward writes to the leader.
+// After a stall or a partition it might do so long after the sender has made newer writes.
 type Uplink struct {
 	to    Members
 	life  context.Context
@@ -63,7 +65,7 @@ type Uplink struct {
 	dialed  atomic.Int64 // how often the leader was dialed
 	heard   atomic.Int64 // when a read was last answered, since began
 	doubted atomic.Bool  // another member is being asked for a second opinion
-	excused time.Time    // until when needless second opinions count; owned by the goroutine that set doubted
+	excused time.Time    // rate limit of needless second opinions; owned by the goroutine that set doubted
 }
 
 const (
@@ -71,14 +73,15 @@ const (
 	redialFirst  = 10 * time.Millisecond
 	redialMost   = 500 * time.Millisecond
 	dialPatience = 5 * time.Second
-	leadIdle     = time.Minute      // after which the connection to the leader is closed
+	leadIdle     = time.Minute      // idle time after which the connection to the leader is closed
 	leadMissing  = 7 * time.Second  // how long a write waits for a leader, as on a member
-	askEvery     = 10 * time.Second // so that a watch on a member that hangs is not taken for a quiet one
-	returnEvery  = 5 * time.Minute  // on average
+	askEvery     = 10 * time.Second // interval of the reads that detect a hung member behind quiet watches
+	returnEvery  = 5 * time.Minute  // average interval of attempts to return to the preferred member
 )
 
-// Window is how many bytes may be on their way between a member and another node. If it is not fixed,
-// gRPC measures the link with a ping after nearly each message, which doubles the packets.
+// Window is gRPC's flow-control window: how many bytes may be in flight between a member and another
+// node. If it is not fixed, gRPC measures the link with a ping after nearly each message, which
+// doubles the packets.
 const Window = 4 << 20
 
 // NewUplink returns an Uplink to these members. The caller closes it.
@@ -118,7 +121,7 @@ func NewUplink(to Members) (*Uplink, error) {
 	return u, nil
 }
 
-// Close ends the calls under way, with [ErrStopped], and the connections.
+// Close ends the calls under way, with embed.ErrStopped, and closes the connections.
 func (u *Uplink) Close() error {
 	u.end(failure.ErrStopped)
 	err := errors.Join(u.far.Close(), u.lead.Close())
@@ -133,7 +136,7 @@ func (u *Uplink) Close() error {
 // watches resume on that occupant.
 func (s *Slot) PutUplink(u *Uplink) { s.put(&occupant{calls: u.calls, far: true}) }
 
-// repeated makes one read, and repeats it until ctx ends: a connection that breaks is no answer.
+// repeated makes one read. After a broken connection or a temporary error, it retries until ctx ends.
 func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
 	defer u.whenLate(u.compare)()
 	for pause := time.Millisecond; ; pause = min(2*pause, inprocess.MaxPause) {
@@ -186,7 +189,7 @@ func (u *Uplink) leaveFollower(ctx context.Context) {
 
 // askLeader returns the raft ID of the leader as the serving member knows it, 0 for none.
 func (u *Uplink) askLeader(ctx context.Context) (uint64, error) {
-	defer u.whenLate(u.compare)() // that member may be the leader that hangs
+	defer u.whenLate(u.compare)() // the serving member may itself be a hung leader
 	s, err := u.calls.Maintenance.Status(ctx, &pb.StatusRequest{})
 	return s.GetLeader(), err
 }
@@ -219,7 +222,7 @@ func (u *Uplink) awaitLeader(ctx context.Context) error {
 	}
 }
 
-// ErrNotLeading refuses another node's write before anything has happened.
+// ErrNotLeading is a follower's refusal of another node's write. The write has had no effect.
 var ErrNotLeading = status.Error(codes.FailedPrecondition, "quorate: this member does not lead")
 
 func isNotLeading(err error) bool {

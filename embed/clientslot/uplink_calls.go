@@ -44,8 +44,8 @@ func (k *farKV) Compact(ctx context.Context, in *pb.CompactionRequest, _ ...grpc
 	return led(ctx, k.u, func(ctx context.Context) (*pb.CompactionResponse, error) { return k.leader.Compact(ctx, in) })
 }
 
-// farLease is the lease service through an uplink. The embedded client is for reads. A follower
-// would have to ask the leader for a renewal by HTTP.
+// farLease is the lease service through an uplink. The embedded client is for reads. Renewals
+// go straight to the leader, because a follower would have to forward each one by HTTP.
 type farLease struct {
 	pb.LeaseClient
 	leader pb.LeaseClient

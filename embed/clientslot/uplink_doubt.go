@@ -13,18 +13,19 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// The uplink leaves a silent member sooner than a member that answers but cannot serve. The
-// second case may be only an election.
+// The uplink leaves a member that does not answer at all after noAnswer. It waits longer,
+// noService, for a member that answers but cannot serve reads, because the cause may be only
+// an election.
 const (
 	overdue   = 250 * time.Millisecond // an unanswered call starts a check after this time
 	noAnswer  = 150 * time.Millisecond
 	noService = time.Second
-	doubtMost = time.Second // between two looks
+	doubtMost = time.Second // the longest pause between two checks
 )
 
-// A second opinion costs a member a handshake. If all members are slow because they are busy, each of a
-// thousand nodes would ask for one again and again, and keep them busy. So after a few needless second
-// opinions, a node limits their rate.
+// A second opinion is a test read on another member, and costs that member a handshake. If all members
+// are slow because they are busy, a thousand nodes would keep asking for second opinions, and so keep
+// the members busy. So after a few needless second opinions, a node limits their rate.
 const (
 	falseAlarms   = 3
 	falseAlarmFor = 5 * time.Second
@@ -44,8 +45,8 @@ func (u *Uplink) whenLate(look func(since time.Time)) (done func()) {
 	return func() { t.Stop(); cancel() }
 }
 
-// compare runs when the serving member has answered no read after since. It asks another member,
-// and moves there if that member answers.
+// compare runs when the serving member has answered no read since the given time. It asks another
+// member, and switches to that member if it answers.
 func (u *Uplink) compare(since time.Time) {
 	if !u.doubted.CompareAndSwap(false, true) {
 		return

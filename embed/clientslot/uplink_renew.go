@@ -57,7 +57,7 @@ func (s *leadStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 		if s.u.dialed.Load() == s.dialed {
 			s.u.leaveFollower(s.Ctx)
 		}
-		err = rpctypes.ErrGRPCLeaderChanged // clients try again after this one
+		err = rpctypes.ErrGRPCLeaderChanged // clients retry after this error
 	}
 	return r, err
 }
@@ -71,8 +71,9 @@ func (s *leadStream) answered() {
 	}
 }
 
-// renewals is a caller's keep-alive stream that opens no new stream on the leader. Send notes the lease,
-// Recv renews it. Each KeepAliveOnce opens one, and so does each proof of a session.
+// renewals is a caller's keep-alive stream that opens no new stream on the leader. Send queues the
+// lease, and Recv renews it. Each KeepAliveOnce creates a renewals stream, and so does each proof of a
+// session.
 type renewals struct {
 	grpc.ClientStream // only for the methods that nobody calls
 	ctx               context.Context
@@ -81,7 +82,7 @@ type renewals struct {
 	closeSend         sync.Once
 }
 
-// renewalsDue is how many renewals of one stream may wait before Send does.
+// renewalsDue is how many renewals of one stream may be queued before Send blocks.
 const renewalsDue = 64
 
 func (r *renewals) Send(in *pb.LeaseKeepAliveRequest) error {
@@ -89,7 +90,7 @@ func (r *renewals) Send(in *pb.LeaseKeepAliveRequest) error {
 	case r.due <- in.ID:
 		return nil
 	case <-r.ctx.Done():
-		return io.EOF // Recv says why
+		return io.EOF // Recv returns the error
 	}
 }
 
@@ -116,13 +117,14 @@ func (r *renewals) Context() context.Context     { return r.ctx }
 func (r *renewals) Header() (metadata.MD, error) { return nil, nil }
 func (r *renewals) Trailer() metadata.MD         { return nil }
 
-// renew renews one lease on the stream that was kept, or else on a new one. A renewal may be repeated.
+// renew renews one lease on the idle stream if there is one, or else on a new stream. It is safe to
+// retry a renewal.
 func (l *farLease) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	if s := l.u.renewer.take(); s != nil {
 		if r, err := l.renewOn(ctx, s, id); err == nil || ctx.Err() != nil || isNotLeading(err) {
 			return r, err
 		}
-		// Its connection may have ended long ago.
+		// The idle stream's connection may have ended long ago, so retry on a new stream.
 	}
 	life, end := context.WithCancel(l.u.life)
 	stop := context.AfterFunc(ctx, end)
@@ -138,10 +140,11 @@ func (l *farLease) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveRespo
 }
 
 // renewOn uses s exclusively, and keeps it for reuse only after the answer has come. So no caller
-// ever gets the answer to an earlier request, which would prove a lease for longer than it lives.
+// ever gets the answer to an earlier request. With such a stale answer, the caller would trust its
+// lease for longer than the lease lives.
 func (l *farLease) renewOn(ctx context.Context, s *keptStream, id int64) (r *pb.LeaseKeepAliveResponse, err error) {
 	stop := context.AfterFunc(ctx, s.end)
-	if err = s.Send(&pb.LeaseKeepAliveRequest{ID: id}); err == nil || err == io.EOF { // then Recv says why
+	if err = s.Send(&pb.LeaseKeepAliveRequest{ID: id}); err == nil || err == io.EOF { // after EOF, Recv returns the error
 		r, err = s.Recv()
 	}
 	if stop() && err == nil {

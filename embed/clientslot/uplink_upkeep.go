@@ -14,12 +14,13 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// proofKey is read, never written: a read of an absent key takes the same way through a majority.
+// proofKey is the key for test reads. It is never written: a linearizable read needs a majority even
+// if the key is absent.
 var proofKey = []byte("/quorate/v1/sys/proof")
 
-// tend makes a read now and then, unless other reads were answered. Otherwise a hanging member with
-// only watches would go unnoticed. tend also requests progress for each watch, so that the watch
-// can resume after older history is compacted.
+// tend makes a read now and then, unless other reads were answered. Otherwise a process that only
+// watches would not notice that its member hangs. tend also requests progress for each watch, so that
+// the watch can resume after older history is compacted.
 func (u *Uplink) tend() {
 	for heard := u.heard.Load(); wait.Sleep(u.life, askEvery); heard = u.heard.Load() {
 		u.renewer.expire()
@@ -32,9 +33,9 @@ func (u *Uplink) tend() {
 	}
 }
 
-// goBack checks now and then whether the first choice among the members serves again. Otherwise,
-// after some faults, all nodes would use the one member that never failed. The interval is random, so
-// that nodes do not all move at once.
+// goBack checks now and then whether the preferred member serves requests again. Otherwise, after
+// some faults, all nodes would use the one member that never failed. The interval is random, so that
+// nodes do not all move at once.
 func (u *Uplink) goBack() {
 	for wait.Sleep(u.life, returnEvery/2+rand.N(returnEvery)) {
 		ctx, cancel := context.WithTimeout(u.life, dialPatience)
@@ -44,7 +45,8 @@ func (u *Uplink) goBack() {
 }
 
 // countingWatcher knows whether watches are open. clientv3 has one stream for watches that
-// require a leader and one for the rest. A progress request alone would open such a stream.
+// require a leader and one for the rest. A progress request would open such a stream even if
+// it had no watches.
 type countingWatcher struct {
 	clientv3.Watcher
 	plain, led atomic.Int64

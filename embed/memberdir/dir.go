@@ -25,8 +25,8 @@ type Dir struct {
 	Log  string // a directory for the log; may be empty
 }
 
-// WAL is where the log is. etcd replaces the directory it is given, which a
-// mount point and our lock do not survive, so etcd gets a subdirectory.
+// WAL returns the directory of the log. etcd replaces the directory that it is
+// given, which would break a mount point and our lock. So etcd gets a subdirectory.
 func (at Dir) WAL() string {
 	if at.Log != "" {
 		return filepath.Join(at.Log, "wal")
@@ -40,7 +40,8 @@ func (at Dir) DB() string { return filepath.Join(at.Data, "member", "snap", "db"
 // HasLog reports whether the log has a file.
 func (at Dir) HasLog() (bool, error) { return isLog(at.WAL()) }
 
-// Misplaced returns the path of the log or of the database if that is not there, else "".
+// Misplaced returns the path of the log or of the database if it is missing, and "" if both
+// exist.
 func (at Dir) Misplaced() string {
 	if there, err := at.HasLog(); err == nil && !there {
 		return at.WAL()
@@ -51,7 +52,8 @@ func (at Dir) Misplaced() string {
 	return ""
 }
 
-// Clear removes the log and the database. It is for a member that [Inspect] found unborn.
+// Clear removes the log and the database. It is for a member that died in its first start,
+// which [Inspect] reports as Unborn.
 func (at Dir) Clear() error {
 	for _, d := range []string{at.WAL(), filepath.Join(at.Data, "member")} {
 		if err := os.RemoveAll(d); err != nil {
@@ -61,7 +63,7 @@ func (at Dir) Clear() error {
 	return nil
 }
 
-// CreateLog makes a log with nothing but its head, which has the member ID and the cluster ID.
+// CreateLog makes a log with only a header, which holds the member ID and the cluster ID.
 func (at Dir) CreateLog(member, cluster uint64) error {
 	head, err := proto.Marshal(&pb.Metadata{NodeID: &member, ClusterID: &cluster})
 	if err != nil {
@@ -105,7 +107,7 @@ func (at Dir) ForgetRepairs(log *slog.Logger) {
 }
 
 // FreeBytes returns how much this user may still write on the disk of path. If path does
-// not exist, its directory counts.
+// not exist, FreeBytes measures its parent directory.
 func FreeBytes(path string) (int64, error) {
 	free, err := disk.Look(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -35,7 +35,7 @@ type Kept struct {
 	Log string // the directory of the log's files; if empty, in Dir
 }
 
-// Size is that of the database, in bytes.
+// Size returns the size of the database file, in bytes.
 func (k Kept) Size() (int64, error) {
 	fi, err := os.Stat(Dir{Data: k.Dir}.DB())
 	if err != nil {
@@ -44,15 +44,17 @@ func (k Kept) Size() (int64, error) {
 	return fi.Size(), nil
 }
 
-// HasLog says whether the log is where k says.
+// HasLog reports whether the log exists at the place that k names. It also returns true if that place
+// cannot be read.
 func (k Kept) HasLog() bool {
 	there, err := isLog(cmp.Or(k.Log, Dir{Data: k.Dir}.WAL()))
 	return there || err != nil
 }
 
 // ImportKept writes the data of kept into the new directory dir, for NewCluster. It applies the log to
-// its end, because after a kill the latest acknowledged writes are only in the log. kept stays as it
-// is. play must make a member with that quota apply the log in dir up to entry end.
+// its end, because after a kill the latest acknowledged writes are only in the log. The files of kept
+// are not changed. play must start a member on dir with the given quota, and have it apply the log up
+// to the index end.
 func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int64, end uint64) error) error {
 	log := cmp.Or(kept.Log, Dir{Data: kept.Dir}.WAL())
 	for from, to := range map[string]string{filepath.Dir(Dir{Data: kept.Dir}.DB()): "snap", log: "wal"} {
@@ -113,7 +115,7 @@ func commitAll(dir string) (end uint64, err error) {
 		_, state, entries, err := w.ReadAll()
 		if err != nil {
 			w.Close()
-			if errors.Is(err, io.ErrUnexpectedEOF) && !repaired && wal.Repair(lg, dir) { // a torn write, as etcd's start takes it
+			if errors.Is(err, io.ErrUnexpectedEOF) && !repaired && wal.Repair(lg, dir) { // repair a torn write, like etcd
 				continue
 			}
 			return 0, err
@@ -127,9 +129,9 @@ func commitAll(dir string) (end uint64, err error) {
 	}
 }
 
-// playRoom is a quota that the data in dir cannot reach while their log is played. It must not be
-// much larger, since etcd reserves that much address space at once. Some boards have 512 GiB of it
-// for a process, and systemd can give it less.
+// playRoom returns a quota that the data in dir cannot reach while their log is replayed. The quota
+// must not be much larger than needed, since etcd reserves that much address space at once. On some
+// boards a process has only 512 GiB of address space, and systemd can limit it further.
 func playRoom(dir string) (int64, error) {
 	const playSpare = 512 << 20
 	sum := int64(playSpare)
@@ -146,7 +148,7 @@ func playRoom(dir string) (int64, error) {
 	return sum, err
 }
 
-// copyDir copies the files of a directory, which has no others below it.
+// copyDir copies the regular files of a directory. It does not descend into subdirectories.
 func copyDir(ctx context.Context, from, to string) error {
 	if err := os.MkdirAll(to, 0o700); err != nil {
 		return err

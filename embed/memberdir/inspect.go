@@ -74,8 +74,8 @@ func Inspect(at Dir, owner Owner) (found Found, err error) {
 // CheckVersion refuses data of that version of etcd, if it is newer than this program's.
 func CheckVersion(version string) error { return (&dbFacts{cluster: version}).checkVersion() }
 
-// present says whether there is a log, and a database. A database of no bytes is none: a
-// process was killed when it had just made the file.
+// present reports whether there is a log, and whether there is a database. An empty
+// database file does not count: a process was killed just after it created the file.
 func present(at Dir) (hasLog, hasDB bool, err error) {
 	if hasLog, err = isLog(at.WAL()); err == nil && !hasLog {
 		err = checkLogPlace(at)
@@ -98,9 +98,9 @@ func isLog(dir string) (bool, error) {
 	return slices.ContainsFunc(names, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") }), nil
 }
 
-// checkLogPlace refuses a WALDir that was set after the member began without
-// one. Otherwise the log would seem lost and the data damaged, and an operator
-// might empty a sound directory.
+// checkLogPlace refuses a WALDir that was set after the member first started
+// without one. Otherwise the log would seem lost and the data damaged, and an
+// operator might empty a sound directory.
 func checkLogPlace(at Dir) error {
 	inside := Dir{Data: at.Data}.WAL()
 	if at.Log == "" {
@@ -130,7 +130,8 @@ func logGone(at Dir) error {
 		"if the log has a directory of its own, set WALDir to it and see that its disk is mounted; if it is lost, move the data directory aside and restore a snapshot, or let this node join anew")
 }
 
-// unreadable says why data cannot be read. Only some reasons are damage.
+// unreadable returns the error for data that cannot be read. Only some causes mean that
+// the data are damaged.
 func unreadable(what, path string, err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
@@ -144,10 +145,11 @@ func unreadable(what, path string, err error) error {
 	return failure.Damaged(fmt.Sprintf("%s %s cannot be read: %v", what, path, err), err)
 }
 
-// unborn reports whether a member was stopped or killed in its first instant,
-// after it made its log and before it wrote its founders into it. etcd would
-// start it without any voter, and so without a leader for ever. It cannot have
-// sent a message: it has no entry, no term, no vote, nothing applied.
+// unborn reports whether a member was stopped or killed early in its first start:
+// after it created its log, and before it wrote the founders into the log. etcd
+// would start such a member without any voter, so it would never have a leader. The
+// member cannot have sent a message: it has no entry, no term, no vote, nothing
+// applied.
 func unborn(db *dbFacts, log *logFacts) bool {
 	return log.unborn() && db.applied == 0 && len(db.names) == 0
 }
@@ -157,7 +159,7 @@ func (l *logFacts) unborn() bool { return l.clean && l.last == 0 && !l.voted }
 // Directory is what a member directory holds, as Look finds it.
 type Directory struct {
 	Log    bool // there is a log
-	Unborn bool // the log has nothing but its head: its member never sent a message
+	Unborn bool // the log has only its header: its member never sent a message
 
 	ClusterID, MemberID uint64 // of the log; 0 without one
 	LastIndex, LastTerm uint64 // of its last entry; a term that cannot be read is 0
@@ -172,8 +174,8 @@ type Listed struct {
 	Learner bool
 }
 
-// Look reads what is in the directories at without changing them, while no member runs
-// there. If the log or the database is damaged, the error wraps ErrDamaged, and the
+// Look reads a member's directories without changing them. No member may be running on
+// them. If the log or the database is damaged, the error wraps ErrDamaged, and the
 // result has what Look found in the log. If the log is not in WALDir, the error wraps
 // ErrConfig. Other errors mean that the data cannot be read now.
 func Look(at Dir) (Directory, error) {

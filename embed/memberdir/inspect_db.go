@@ -26,11 +26,11 @@ type dbFacts struct {
 	names            map[string]string // member ID to name
 	removed          map[string]bool   // IDs of members that were taken off the list
 	members          []Listed          // the member list
-	applied          uint64            // index of the last log entry it has in it
+	applied          uint64            // index of the last log entry that was applied to it
 }
 
 func (d *dbFacts) checkVersion() error {
-	ours, v := version.V3_7, version.V3_7 // for their type; both are set
+	ours, v := version.V3_7, version.V3_7 // only for the type; Set overwrites both
 	if err := ours.Set(version.Version); err != nil {
 		return fmt.Errorf("parse etcd's version: %w", err)
 	}
@@ -45,9 +45,9 @@ func (d *dbFacts) checkVersion() error {
 	return nil
 }
 
-// checkLogless refuses a database without a log, as where the log's disk is not mounted. An
-// empty database is accepted: it is left by a first start that was cut off before it made the
-// log.
+// checkLogless refuses a database without a log, for example when the log's disk is not
+// mounted. An empty database is accepted: it is left by a first start that was cut off before
+// it made the log.
 func (d *dbFacts) checkLogless(at Dir) error {
 	if d.applied == 0 {
 		return nil
@@ -55,8 +55,8 @@ func (d *dbFacts) checkLogless(at Dir) error {
 	return logGone(at)
 }
 
-// checkName compares the name with the one this member published when it first
-// started.
+// checkName compares the owner's name with the name that the directory's member
+// published when it first started.
 func (d *dbFacts) checkName(at Dir, owner Owner, log *logFacts) error {
 	name := d.names[log.member.String()]
 	if name == "" || name == owner.Name {
@@ -68,9 +68,9 @@ func (d *dbFacts) checkName(at Dir, owner Owner, log *logFacts) error {
 }
 
 // checkFounder refuses a log and a database of different members, for example if only one of
-// them was put back after a restore. etcd would skip the log's entries as applied, going by the
-// database's index. The check covers only a member that founded its cluster alone: it is on its
-// own list from the first entry. A member that joined later may not be on its list yet.
+// them was put back after a restore. etcd would trust the database's applied index, and skip
+// the log's entries. The check covers only a member that founded its cluster alone: it is on
+// its own list from the first entry. A member that joined later may not be on its list yet.
 func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
 	id := log.member.String()
 	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
@@ -108,9 +108,9 @@ func readDB(path string) (*dbFacts, error) {
 	return facts, nil
 }
 
-// viewDB reads the file of a database without changing it. A missing page causes a fault
-// signal, and a damaged page a panic. On this goroutine both become errors. It holds no
-// lock afterwards, whatever happens.
+// viewDB reads the file of a database without changing it. A missing page causes a memory
+// fault, and a damaged page causes a panic. On this goroutine both become errors. viewDB
+// holds no lock afterwards, whatever happens.
 func viewDB(path string, look func(*bolt.Tx) error) (err error) {
 	var file *os.File
 	defer func() {
@@ -132,7 +132,7 @@ func viewDB(path string, look func(*bolt.Tx) error) (err error) {
 	}
 	db, err := bolt.Open(path, 0o600, &bolt.Options{
 		ReadOnly: true,
-		Timeout:  time.Second, // a member that died in this process keeps its lock to the end
+		Timeout:  time.Second, // a member that died in this process never releases its lock
 		OpenFile: func(name string, flag int, mode os.FileMode) (*os.File, error) {
 			f, err := os.OpenFile(name, flag, mode)
 			file = f

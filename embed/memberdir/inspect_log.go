@@ -27,17 +27,17 @@ type logFacts struct {
 	clean   bool     // it could be read to its end
 }
 
-// readLog reads the last segment of the log, which is where a torn write is,
-// and the only one that etcd repairs. A record that cannot be read ends the
-// reading without an error: whether etcd may cut it off is for checkIndex to
-// say. Damage in earlier segments is found by etcd's own start.
+// readLog reads the last segment of the log. A torn write can only be there, and
+// etcd repairs no other segment. readLog stops without an error at a record that
+// cannot be read: checkIndex decides whether etcd may cut that record off. Damage
+// in earlier segments is found by etcd's own start.
 func readLog(dir string) (*logFacts, error) {
 	names, err := segments(dir)
 	if err != nil {
 		return nil, err
 	}
 	facts, err := readSegment(dir, names[len(names)-1])
-	if err == nil && facts.term == 0 && len(names) > 1 { // just begun: its last entry stands in the one before
+	if err == nil && facts.term == 0 && len(names) > 1 { // a new segment: the last entry is in the previous one
 		if before, err := readSegment(dir, names[len(names)-2]); err == nil && before.last == facts.last {
 			facts.term = before.term
 		}
@@ -53,7 +53,7 @@ func readSegment(dir, name string) (*logFacts, error) {
 	defer f.Close()
 	facts := &logFacts{last: firstIndex(name)}
 	if facts.last > 0 {
-		facts.last-- // a segment that was just begun follows on this entry
+		facts.last-- // if the segment is empty, the log ends just before its first index
 	}
 	dec := wal.NewDecoder(fileutil.NewFileReader(f))
 	for {
@@ -74,7 +74,7 @@ func readSegment(dir, name string) (*logFacts, error) {
 
 func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 	switch rec.GetType() {
-	case wal.CrcType: // a segment's checksum goes on from the one before
+	case wal.CrcType: // a segment's checksum continues that of the previous segment
 		dec.UpdateCRC(rec.GetCrc())
 	case wal.MetadataType:
 		var md pb.Metadata
@@ -87,7 +87,7 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 		if err := proto.Unmarshal(rec.Data, &e); err != nil {
 			return fmt.Errorf("decode log entry: %w", err)
 		}
-		l.last, l.term = e.GetIndex(), e.GetTerm() // an entry replaces those of its index and after
+		l.last, l.term = e.GetIndex(), e.GetTerm() // an entry overwrites all from its index on
 	case wal.StateType:
 		l.voted = true
 	case wal.SnapshotType:

@@ -22,8 +22,8 @@ type AtRest struct {
 }
 
 // ReadAtRest reads the data of a stopped member: the database, and the newer entries of the log.
-// After a kill, the writes of the last 100 ms are only in the log. asked selects the keys for
-// Held.
+// After a kill, the writes of the last 100 ms are only in the log. The function asked selects
+// the keys whose leases count for AtRest.Held.
 //
 // If a part cannot be read, ReadAtRest returns the facts from the rest, and an error. The
 // error wraps fs.ErrNotExist if there are no data.
@@ -42,12 +42,13 @@ func ReadAtRest(k Kept, asked func(key []byte, lease int64) bool) (AtRest, error
 		return AtRest{Revision: l.revision}, err
 	}
 	if ferr := l.follow(log, applied); err != nil || ferr != nil {
-		err = fmt.Errorf("read what is held: %v", errors.Join(err, ferr)) // a part that is missing is no ErrNotExist
+		err = fmt.Errorf("read what is held: %v", errors.Join(err, ferr)) // %v: must not wrap ErrNotExist
 	}
 	return AtRest{Revision: l.revision, Held: l.longest()}, err
 }
 
-// RevisionAtRest is the highest revision in the database in dir, which no member uses.
+// RevisionAtRest is the highest revision in the database in dir. No member may be running on
+// dir.
 func RevisionAtRest(dir string) (at int64, err error) {
 	err = viewDB(Dir{Data: dir}.DB(), func(tx *bolt.Tx) error { at = knownRevision(tx); return nil })
 	return at, err
@@ -112,8 +113,8 @@ func leased(keys *bolt.Bucket, asked func(key []byte, lease int64) bool) (map[st
 	return held, err
 }
 
-// keyAndLease reads these two out of an encoded KeyValue, and skips its value, which may be
-// large.
+// keyAndLease reads the key and the lease ID from an encoded KeyValue, and skips its value,
+// which may be large.
 func keyAndLease(b []byte) (key []byte, lease int64, err error) {
 	const keyField, leaseField = 1, 6
 	for len(b) > 0 {

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// follow applies the log entries after applied to l. It cannot know which branch of a transaction
-// ran, so it counts all of its puts and none of its deletions. So a free key may count as held, but
-// never the other way round. Entries that no majority has are applied too.
+// follow updates l with the log entries whose index is above applied. It cannot know which branch
+// of a transaction ran, so it counts all of its puts and none of its deletions. So a free key may
+// count as held, but never the other way round. Uncommitted entries count too.
 func (l *leases) follow(dir string, applied uint64) error {
 	names, err := segments(dir)
 	if err != nil {
@@ -33,7 +33,7 @@ func (l *leases) follow(dir string, applied uint64) error {
 	end := uint64(0)
 	for i, name := range names[first:] {
 		last, err := l.followSegment(filepath.Join(dir, name), applied)
-		torn := errors.Is(err, io.ErrUnexpectedEOF) && first+i == len(names)-1 // it was never acknowledged
+		torn := errors.Is(err, io.ErrUnexpectedEOF) && first+i == len(names)-1 // a torn write was never acknowledged
 		if err != nil && !torn {
 			return fmt.Errorf("read log: %w", err)
 		}
@@ -93,7 +93,7 @@ func (l *leases) followSegment(path string, applied uint64) (last uint64, err er
 
 // apply applies a request's effect on leases and selected keys.
 func (l *leases) apply(r *pb.InternalRaftRequest) {
-	l.revision++ // at most
+	l.revision++ // an upper bound: not every request makes a revision
 	switch {
 	case r.LeaseGrant != nil:
 		l.ttl[r.LeaseGrant.ID] = r.LeaseGrant.TTL
@@ -134,7 +134,7 @@ func (l *leases) mayPut(t *pb.TxnRequest) {
 	}
 }
 
-// inRange tells whether etcd's range from key to end has k.
+// inRange reports whether k is in the etcd range from key to end.
 func inRange(k, key, end []byte) bool {
 	switch {
 	case len(end) == 0:

@@ -33,9 +33,9 @@ var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 // revisionsASecond is more revisions than any etcd writes in a second.
 const revisionsASecond = 1 << 20
 
-// NextRevision returns the revision at which restored data go on. known is the highest revision
-// that any client has seen. The result follows the clock, so two separate restores of the same
-// data give different revisions. If the clock is wrong, the result is far above known.
+// NextRevision returns the revision at which a restored cluster continues. known is the highest
+// revision that any client has seen. The result follows the clock, so two separate restores of
+// the same data give different revisions. If the clock is wrong, the result is far above known.
 func NextRevision(known int64, now time.Time) int64 {
 	if at := now.Unix() * revisionsASecond; !now.Before(earliest) && at > known+revisionsASecond {
 		return at
@@ -46,10 +46,11 @@ func NextRevision(known int64, now time.Time) int64 {
 // Founder is the one member of a new cluster.
 type Founder struct{ Name, PeerURL, Token string }
 
-// NewCluster turns the unused database in data into a new cluster with this member alone. It goes
-// on at revision at; older watches get a compaction error. All leases and their keys are deleted.
-// NewCluster creates the log in the directory log. The caller must move it to the member's log
-// directory before the start.
+// NewCluster turns the database in the directory data into a new cluster whose only member is f.
+// No member may be running on that database. The cluster continues at the revision given by at;
+// watches from older revisions get a compaction error. All leases and their keys are deleted.
+// NewCluster creates the log in the directory log. The caller must move the log to the member's
+// log directory before the start.
 //
 // The cluster and the member get new IDs, whatever f says: with the old ones etcd would replay
 // an old log over the data.
@@ -110,8 +111,8 @@ func strictLogger() *zap.Logger {
 
 const foundedIndex, foundedTerm = 1, 1 // of the entry that adds the member
 
-// foundAlone leaves self alone in the member list, and forgets what only the old cluster knew. The
-// cluster's version stays, or no member could join.
+// foundAlone makes self the only entry of the member list, and deletes the old cluster's state,
+// such as its alarms and removed members. The cluster's version stays, or no member could join.
 func foundAlone(tx *bolt.Tx, self *membership.Member) error {
 	for _, name := range [][]byte{schema.Members.Name(), schema.MembersRemoved.Name(), schema.Alarm.Name()} {
 		if err := tx.DeleteBucket(name); err != nil && tx.Bucket(name) != nil {
@@ -142,7 +143,7 @@ func foundAlone(tx *bolt.Tx, self *membership.Member) error {
 }
 
 // dropLeased deletes all leases, and deletes their keys at revision at. A key without its lease
-// would stay for ever. So would a kept lease that an old process goes on renewing.
+// would stay for ever. If the leases were kept, an old process could renew one for ever.
 func dropLeased(tx *bolt.Tx, at int64) error {
 	keys := tx.Bucket(schema.Key.Name())
 	held, err := leased(keys, func([]byte, int64) bool { return true })

@@ -12,11 +12,12 @@ import (
 )
 
 const (
-	copyStep = 1 << 20   // how much of a copy is one transaction
-	outStep  = 128 << 10 // how much of it the disk gets at once, since the log's writes wait for that
+	copyStep = 1 << 20   // bytes copied in one transaction
+	outStep  = 128 << 10 // bytes flushed at once; few, because writes to the log wait for each flush
 )
 
-// Tx is a read transaction on the database: etcd's snapshot has bolt's in it.
+// Tx is a read transaction on the database. The snapshots of etcd's backend implement it, because they
+// embed a bolt transaction.
 type Tx interface {
 	Size() int64
 	WriteTo(io.Writer) (int64, error)
@@ -24,8 +25,8 @@ type Tx interface {
 }
 
 // CopyDB writes what tx sees into the empty file path, without free pages. It does what
-// bolt.Compact does, but on one transaction, so that it can end half-way and check the free
-// space.
+// bolt.Compact does, but reads from the given transaction, and can stop half-way and check
+// the free space.
 func CopyDB(tx Tx, path string, room func(written int64) error, p *throttle) (was Content, err error) {
 	if err := room(0); err != nil {
 		return was, err
@@ -52,7 +53,7 @@ func CopyDB(tx Tx, path string, room func(written int64) error, p *throttle) (wa
 	return was, c.commit()
 }
 
-// copier writes pairs in steps.
+// copier writes key-value pairs in transactions of about copyStep bytes.
 type copier struct {
 	db       *bolt.DB
 	file     *os.File // the file of db
@@ -133,8 +134,8 @@ func (c *copier) rollback() {
 	}
 }
 
-// sealSnapshot cuts the file of a closed database to its pages and writes their checksum
-// behind them, which is the form of etcd's snapshots.
+// sealSnapshot truncates the file of a closed database after its last page, and appends a
+// checksum. That is the format of etcd's snapshots.
 func sealSnapshot(path string, p *throttle) error {
 	var size int64
 	if err := viewDB(path, func(tx *bolt.Tx) error { size = tx.Size(); return nil }); err != nil {
@@ -162,7 +163,8 @@ func sealSnapshot(path string, p *throttle) error {
 }
 
 // FinishSnapshot makes a snapshot of the file that CopyDB has written. It syncs the file, reads it back
-// from the disk, and compares that with what was copied. ctx is that of p.
+// from the disk, and compares that with what was copied. ctx must be the context with which p was
+// created.
 func FinishSnapshot(ctx context.Context, path string, was Content, p *throttle) (facts SnapshotFacts, err error) {
 	if err := sealSnapshot(path, p); err != nil {
 		return facts, fmt.Errorf("write snapshot: %w", err)

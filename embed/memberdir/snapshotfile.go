@@ -30,15 +30,16 @@ type SnapshotFacts struct {
 	content Content
 }
 
-// Content is a checksum over all pairs, whichever pages they are on.
+// Content is a checksum over all key-value pairs. It does not depend on the pages that
+// hold them.
 type Content struct {
 	sum  uint32
 	keys int64
 }
 
 // CheckSnapshot reads the whole file path and says what it holds. The error wraps
-// [ErrSnapshot] if the file is not an etcd snapshot, is damaged or is cut short. It wraps
-// [ErrVersion] if a newer etcd wrote it.
+// embed.ErrSnapshot if the file is not an etcd snapshot, is damaged or is cut short. It
+// wraps embed.ErrVersion if a newer etcd wrote it.
 func CheckSnapshot(path string) (SnapshotFacts, error) { return checkSnapshot(path, nil) }
 
 func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
@@ -123,8 +124,9 @@ func knownRevision(tx *bolt.Tx) int64 {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// readContent walks over all pairs in order, and gives each to put if there is one; a
-// bucket comes first by itself, with a nil key.
+// readContent walks over all key-value pairs in order, and passes each to put unless
+// put is nil. Before the pairs of a bucket, it calls put once with the bucket's name
+// and a nil key.
 func readContent(tx interface {
 	ForEach(func(name []byte, b *bolt.Bucket) error) error
 }, put func(bucket, k, v []byte) error) (c Content, err error) {

@@ -10,31 +10,32 @@ import (
 
 // throttle pauses background work while clients write. Both need the same disk and processors: a
 // sync of any file delays the sync of the log, and so the write that waits for it. After each
-// stint the work rests sixteen times as long, so it runs for one seventeenth of the time.
-// Without writes it does not rest.
+// burst of work, throttle pauses for sixteen times as long as the burst took, so the work runs for
+// one seventeenth of the time. Without writes there are no pauses.
 type throttle struct {
 	ctx    context.Context
 	writes func() uint64 // grows with each write
 	seen   uint64
 	busy   time.Time   // when a write was last seen
-	since  time.Time   // when the stint under way began
+	since  time.Time   // when the current burst of work began
 	Hurry  func() bool // if set and true, the work does not rest
 }
 
 const (
-	shortStint = 100 * time.Microsecond // shorter stints get no rest
+	shortStint = 100 * time.Microsecond // no pause follows a shorter burst of work
 	restFactor = 16
-	longRest   = 100 * time.Millisecond // on a slow disk: 512 MiB then rest for a minute
+	longRest   = 100 * time.Millisecond // the longest pause; on a slow disk, 512 MiB pause for a minute in all
 	quietAfter = time.Second
 )
 
-// NewThrottle is for work that ends with ctx. The result of writes grows with each write of others.
+// NewThrottle returns a throttle for work that ends with ctx. writes must return a counter that
+// grows with each write of a client.
 func NewThrottle(ctx context.Context, writes func() uint64) *throttle {
 	return &throttle{ctx: ctx, writes: writes, seen: writes(), since: time.Now()}
 }
 
-// rest is to be called again and again during the work, which ends if it returns an error. A
-// nil Throttle never rests.
+// rest pauses the work if clients are writing. The work must call it often, and must stop if
+// it returns an error. A nil throttle never pauses.
 func (p *throttle) rest() error {
 	if p == nil {
 		return nil

@@ -20,9 +20,9 @@ func New(l *slog.Logger, hook zapcore.CheckWriteHook, ears ...zapcore.Core) *zap
 	)
 }
 
-// slogCore is a zapcore.Core on a slog.Handler. zap's named fields become
-// attributes, its namespaces groups; its levels above Error become Error, since
-// slog has none and the hook handles them.
+// slogCore is a zapcore.Core on a slog.Handler. zap's fields become attributes, and
+// its namespaces become groups. Levels above Error become Error: slog has no higher
+// level, and the hook handles such entries.
 type slogCore struct {
 	h       slog.Handler
 	repeats *repeats // shared by all cores of one logger
@@ -74,7 +74,8 @@ func slogLevel(l zapcore.Level) slog.Level {
 	return slog.LevelError
 }
 
-// attrs lets zap encode its own fields, which knows all of their kinds.
+// attrs converts zap's fields to attributes. It uses zap's encoder, which knows all
+// field types.
 func attrs(fields []zapcore.Field) []slog.Attr {
 	out := make([]slog.Attr, 0, len(fields))
 	for i, f := range fields {

@@ -9,7 +9,8 @@ import (
 
 // lasting are warnings that etcd repeats, some with every heartbeat, for as long as
 // their cause lasts. A machine that is off for a weekend would fill the log of the
-// others. Each is logged once an hour for each other member, and as debug between.
+// others. Each warning is logged once an hour for each other member, and at debug
+// level in between.
 var lasting = map[string]bool{
 	"dropped internal Raft message since sending buffer is full":                     true, // if its network swallows packets
 	"timed out waiting for read index response (local node might have slow network)": true,

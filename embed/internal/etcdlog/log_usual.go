@@ -34,13 +34,13 @@ var usual = map[string]string{
 	"failed to find remote peer in cluster":                                                                              "said by a member that stops, of those it has just let go",
 }
 
-// stillApplying ends a warning of raft's, whose beginning differs: a member that
-// starts has not applied its first entries when its first election is due. If
-// that lasts there is no quorum, which Status says.
+// stillApplying is the end of a raft warning whose beginning varies. raft logs it
+// when a starting member's first election is due before its first entries are
+// applied. If that state lasts, there is no quorum, and Status reports it.
 const stillApplying = " since there are still pending configuration changes to apply"
 
 // waited reports whether a slow request only waited for a leader, as reads do during the first
-// election. If that lasts there is no quorum, which Status says.
+// election. If the wait lasts, there is no quorum, and Status reports it.
 func waited(e zapcore.Entry, fields []zapcore.Field) bool {
 	return e.Message == "apply request took too long" && slices.ContainsFunc(fields, func(f zapcore.Field) bool {
 		err, ok := f.Interface.(error)

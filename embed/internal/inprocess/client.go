@@ -23,10 +23,10 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A Seam puts something between an in-process client and the server, for tests
+// A Seam intercepts the calls from an in-process client to the server, for tests
 // that inject faults. Each function gets the service that it wraps; nil wraps
-// nothing. What a KV seam returns is subject to the client's own read-retry,
-// like an answer of the server.
+// nothing. The client retries a read after an error from a KV seam, just as after
+// an error from the server.
 type Seam struct {
 	KV      func(pb.KVClient) pb.KVClient
 	Lease   func(pb.LeaseClient) pb.LeaseClient
@@ -159,18 +159,19 @@ func (v *Server) calls(seam Seam) *Calls {
 	return r
 }
 
-// FirstKeepAlive is clientv3's timeout for the first keep-alive answer. One
-// second here selects its default of five.
+// FirstKeepAlive is clientv3's timeout for the first keep-alive answer. clientv3
+// treats the value of one second as "use the default", which is five seconds.
 const FirstKeepAlive = time.Second
 
-// NewClient is like v3client.New, without its faults. It adds the rules of
-// calls, a watcher that cannot deadlock, and lease renewals without goroutines.
+// NewClient is like v3client.New, without its faults. It adds the retry rules of
+// Server.calls, a watcher that cannot deadlock, and lease renewals without
+// goroutines.
 func (v *Server) NewClient(seam Seam) (*clientv3.Client, *Calls) {
 	r := v.calls(seam)
 	return r.Client(v.s.Logger().Named("client")), r
 }
 
-// Client returns a client that makes its calls by r.
+// Client returns a client that makes its calls through r.
 func (r *Calls) Client(log *zap.Logger) *clientv3.Client {
 	c := Connected(r.Life, log, r)
 	c.SetEndpoints(r.Endpoint)
@@ -193,8 +194,9 @@ func (r *Calls) Client(log *zap.Logger) *clientv3.Client {
 	return c
 }
 
-// NoAuth refuses to turn on etcd's users and roles. In process there is no
-// token to check, so a member with them on would refuse its own host.
+// NoAuth refuses to turn on etcd's users and roles. In process there is no token to
+// check, so with authentication on, a member would refuse the program that embeds
+// it.
 type NoAuth struct{ pb.AuthClient }
 
 func (NoAuth) AuthEnable(context.Context, *pb.AuthEnableRequest, ...grpc.CallOption) (*pb.AuthEnableResponse, error) {

@@ -20,10 +20,10 @@ import (
 // inProcess is the endpoint of clients whose member has no socket.
 const inProcess = "in-process"
 
-// Connected returns an etcd client that ends with life. Its connection passes all
-// calls to the parameter to, and never dials. Services made by clientv3.NewKV and
-// similar functions use that connection. The caller must set the client's own
-// services.
+// Connected returns an etcd client that ends with life. The client's connection
+// never dials: it forwards all calls to the given ClientConnInterface. Services
+// made by clientv3.NewKV and similar functions use that connection. The caller must
+// set the client's own services.
 func Connected(life context.Context, log *zap.Logger, to grpc.ClientConnInterface) *clientv3.Client {
 	c, err := clientv3.New(clientv3.Config{Context: life, Logger: log, Endpoints: []string{inProcess}, DialOptions: []grpc.DialOption{
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, in, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, o ...grpc.CallOption) error {
@@ -36,7 +36,7 @@ func Connected(life context.Context, log *zap.Logger, to grpc.ClientConnInterfac
 			return nil, errors.New("calls are made in process, there is nothing to connect to")
 		}),
 	}})
-	if err != nil { // these options cannot cause one
+	if err != nil { // cannot happen with these options
 		return clientv3.NewCtxClient(life, clientv3.WithZapLogger(log))
 	}
 	return c
@@ -131,7 +131,7 @@ func (r *Calls) Recipe(ctx context.Context, in any) (any, error) {
 	return nil, errOther
 }
 
-// NewStream is grpc.ClientConnInterface's.
+// NewStream implements grpc.ClientConnInterface.
 func (r *Calls) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
 	switch method {
 	case pb.Watch_Watch_FullMethodName:

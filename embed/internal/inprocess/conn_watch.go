@@ -12,8 +12,8 @@ import (
 )
 
 // watches is a gRPC watch stream on top of the client's own watcher.
-// clientv3.NewWatcher uses it for an in-process client. Sending never waits for the
-// reader, or the two could deadlock (etcd#18879).
+// clientv3.NewWatcher uses it for an in-process client. SendMsg never waits for
+// RecvMsg, or the client could deadlock (etcd#18879).
 type watches struct {
 	local
 	to  clientv3.Watcher
@@ -22,7 +22,7 @@ type watches struct {
 	// Owned by the one goroutine that sends.
 	open    map[int64]context.CancelFunc
 	nextID  int64
-	created chan struct{} // closed once the last watch has said that it was created
+	created chan struct{} // closed once the newest watch has sent its created response
 }
 
 // watched is an answer, or the error that ends the stream.

@@ -74,7 +74,8 @@ func ownAll(ops []*pb.ResponseOp) {
 	}
 }
 
-// ownKeys copies the keys that came without a value, as all do from the index.
+// ownKeys copies the keys that have no value. That covers all keys that come from the store's
+// index.
 func ownKeys(kvs []*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		if kv.Value == nil {

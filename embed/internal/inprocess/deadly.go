@@ -14,7 +14,8 @@ import (
 )
 
 // Deadly refuses requests that etcd accepts and then crashes on. If such a request reaches the log,
-// it ends all members, and again at each start. TestEveryRPC looks for more of them.
+// it crashes all members, and crashes them again at each restart. TestEveryRPC looks for more of
+// them.
 func Deadly(s *etcdserver.EtcdServer, req any) error {
 	switch r := req.(type) {
 	case *pb.StatusRequest:

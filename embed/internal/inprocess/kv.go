@@ -14,10 +14,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// retryKV repeats reads over a change of leader until their context ends, and
-// sends every write exactly once. A repeated guarded write would report "not
-// acquired" although the first one succeeded. So only the caller, which knows
-// what its key means, may try again.
+// retryKV retries reads across a change of leader until their context ends, and
+// sends every write exactly once. If a conditional write such as a lock's were
+// retried, it would report "not acquired" although the first one succeeded. So only
+// the caller, which knows what its key means, may try again.
 type retryKV struct {
 	pb.KVClient
 	Caller
@@ -64,13 +64,13 @@ func (r *retryKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...gr
 	})
 }
 
-// Caller bounds calls by the member's life: after a Fatal, etcd may never
-// answer again. Writes are bounded by the leadership of their leader too.
+// Caller ends calls when the member ends: after a Fatal, etcd may never answer
+// again. A write also ends soon after the leader changes; see leaderships.
 type Caller struct {
 	Life        context.Context
 	Leaderships *leaderships
 	Log         *slog.Logger
-	server      *etcdserver.EtcdServer // asked for its leader; nil if etcd has already checked that
+	server      *etcdserver.EtcdServer // for the require-leader check; nil if etcd has already made it
 }
 
 // Once makes one call that ends when ctx or the member does.
@@ -102,8 +102,8 @@ func Call[T any](ctx context.Context, c Caller, f func(context.Context) (T, erro
 	return v, err
 }
 
-// Write makes one call that changes something. It ends when its leader's leadership
-// does, too.
+// Write makes one call that changes something. The call also ends soon after the
+// leader changes; see leaderships.
 func Write[T any](ctx context.Context, c Caller, f func(context.Context) (T, error)) (T, error) {
 	if err := c.leader(ctx); err != nil {
 		var zero T
@@ -117,7 +117,7 @@ const (
 	MaxPause   = 200 * time.Millisecond
 )
 
-// read repeats a call without effects while the cluster is between leaders.
+// read retries a read-only call while the cluster has no leader.
 func read[T any](ctx context.Context, c Caller, f func(context.Context) (T, error)) (T, error) {
 	var zero T
 	for pause := FirstPause; ; pause = min(2*pause, MaxPause) {
@@ -187,9 +187,9 @@ func NeedsSpace(t *pb.TxnRequest) bool {
 	return false
 }
 
-// guardKV refuses what needs space while the disk is nearly full, or the database at
-// its quota. Deletes and compaction pass: they are how space is made. Calls that
-// read the store keep it open meanwhile.
+// guardKV refuses writes that need space while the disk is nearly full or the database
+// is at its quota. Deletes and compactions are allowed, because they free space. Calls
+// that read the store keep it open meanwhile.
 type guardKV struct {
 	pb.KVClient
 	space func() error

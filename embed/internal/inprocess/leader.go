@@ -15,7 +15,7 @@ import (
 // its member knows no raft leader. etcd's server does that for calls on the socket. This
 // file applies the same rules, and clientv3's, to calls in process.
 
-// leaderPatience is how long clientv3 repeats a refused call that it may repeat.
+// leaderPatience is how long clientv3 retries a refused call that is safe to retry.
 const leaderPatience = 2500 * time.Millisecond
 
 // RequiresLeader reports whether ctx comes from clientv3.WithRequireLeader.
@@ -52,7 +52,8 @@ func (c Caller) awaitLeader(ctx context.Context) error {
 // absences ends the streams that require a leader after several election timeouts without one.
 type absences struct{ leaderships }
 
-// Follow looks for a leader as etcd does for the streams on the socket.
+// Follow checks for a leader once per election timeout, as etcd does for the streams on the
+// socket.
 func (a *absences) Follow(life context.Context, s *etcdserver.EtcdServer, election time.Duration) {
 	for absent := 0; wait.Sleep(life, election); {
 		if s.Leader() != 0 {
@@ -65,8 +66,8 @@ func (a *absences) Follow(life context.Context, s *etcdserver.EtcdServer, electi
 	}
 }
 
-// Bound returns ctx. If ctx requires a leader, the result also ends when the leader stays
-// away, with ErrNoLeader as its cause.
+// Bound returns ctx. If ctx requires a leader, the result also ends after several election
+// timeouts without a leader, with ErrNoLeader as its cause.
 func (a *absences) Bound(ctx context.Context) context.Context {
 	if a == nil || !RequiresLeader(ctx) {
 		return ctx

@@ -13,12 +13,13 @@ import (
 )
 
 // A write goes to the raft leader. If the leader dies or steps down, the write may get
-// lost, and etcd waits for the answer until the caller's deadline. So each write
-// belongs to a leadership. A leadership ends shortly after there is a new leader and
-// this member has applied all that the new leader took over.
+// lost, and etcd waits for the answer until the caller's deadline. So each write is tied
+// to a leadership: a context for the time in which one member leads. A leadership ends
+// shortly after there is a new leader and this member has applied all entries that the
+// new leader inherited.
 //
-// If the leader's process is known to have ended, it can forward no more writes, so its
-// leadership ends sooner. Later writes wait for the next leader.
+// If the leader's process is known to have ended, that process can forward no more
+// writes, so its leadership ends sooner. Later writes wait for the next leader.
 //
 // A write whose leadership ended has an unknown outcome, as after any other error. It
 // may have taken effect, and still may.
@@ -52,15 +53,15 @@ func (r *leaderships) next(life context.Context) *leadership {
 	return r.now.Swap(&leadership{ctx, end})
 }
 
-// Doom notes that the leader of this leadership seems to have ended.
+// Doom records that the process of the current leader seems to have ended.
 func (r *leaderships) Doom(leader uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.orphaned = append(r.orphaned, orphaned{r.now.Load(), leader})
 }
 
-// Orphan begins a new leadership after the leader was forgotten. It does nothing if a new leadership
-// has begun since Doom.
+// Orphan begins a new leadership after raft has forgotten the dead leader. It does nothing if a new
+// leadership has begun since Doom.
 func (r *leaderships) Orphan(life context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,8 +96,8 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 			continue // the first leader: earlier writes have waited for it
 		}
 		old, dead := r.next(life), r.takeOrphaned()
-		// A new leader answers no read before it has committed what it took over, and a
-		// read waits until this member has applied that.
+		// A new leader answers no read before it has committed the entries that it
+		// inherited. A read also waits until this member has applied those entries.
 		for pause := time.Millisecond; s.LinearizableReadNotify(life) != nil && wait.Sleep(life, pause); {
 			pause = min(2*pause, MaxPause)
 		}
@@ -104,17 +105,19 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 	}
 }
 
-// orphanShare divides the grace for a dead leader's writes: 2 ms with the usual timing.
+// orphanShare shortens the grace period for writes sent to a dead leader. They get
+// grace/orphanShare, which is 2 ms with the usual timing.
 const orphanShare = 250
 
 // end ends the previous leadership after grace. It ends the leaderships of dead leaders earlier.
 func end(life context.Context, grace time.Duration, leader uint64, old *leadership, dead []orphaned) {
-	// A write that began as the leader was forgotten went to the next one, with the read above. It
-	// gets a moment for its answer; if that is too short, it fails like a lost write.
+	// A write that began just as raft forgot the dead leader was sent to the next leader, together
+	// with the read in Follow. Give that write a moment to get its answer. If the moment is too
+	// short, the write fails like a lost write.
 	wait.Sleep(life, grace/orphanShare)
 	late := []*leadership{old}
 	for _, o := range dead {
-		if o.leader == leader { // it lives, and may still answer
+		if o.leader == leader { // the suspected leader is alive, and may still answer
 			late = append(late, o.leadership)
 		} else {
 			o.end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// retryLease bounds lease calls by the member's life and repeats the two that
+// retryLease ends lease calls when the member ends, and retries the two calls that
 // only read.
 type retryLease struct {
 	pb.LeaseClient
@@ -56,7 +56,8 @@ func (r *retryLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest,
 }
 
 // LeaseKeepAlive refuses once the member is gone, with an error that clientv3
-// takes for final: its loop repeats etcd's own "server stopped" without pause.
+// treats as final. After etcd's own "server stopped" error, clientv3 would retry in
+// a busy loop.
 func (r *retryLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
 	if r.Life.Err() != nil {
 		return nil, context.Cause(r.Life)
@@ -69,7 +70,7 @@ func (r *retryLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (
 	return &LivingStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, Life: r.Life}, nil
 }
 
-// LivingStream ends with the member.
+// LivingStream is a keep-alive stream that ends with the member.
 type LivingStream struct {
 	pb.Lease_LeaseKeepAliveClient
 	Ctx  context.Context
@@ -183,9 +184,10 @@ func (r *renewals) next() (id int64, ok, closed bool) {
 	return id, true, r.closed
 }
 
-// renew fills the header before it renews, like etcd's lease server. With a
-// later header, a lease revoked at revision 3 could be answered "alive" at
-// revision 4, and the term could be a later leader's than the one that renewed.
+// renew fills the header before it renews, like etcd's lease server. If the header
+// were filled afterwards, a lease revoked at revision 3 could be reported alive at
+// revision 4. The header could also have the term of a later leader than the one
+// that renewed the lease.
 func (r *renewals) renew(id int64) (*pb.LeaseKeepAliveResponse, error) {
 	resp := &pb.LeaseKeepAliveResponse{ID: id, Header: &pb.ResponseHeader{
 		ClusterId: uint64(r.s.Cluster().ID()),

@@ -75,10 +75,10 @@ func takesSpace(req any) bool {
 	return false
 }
 
-// Past makes the call of next without etcd's own quota check. That check uses the
-// database with which the server started, even after a copy from the leader has replaced
-// it. A member whose old file was full would refuse writes for ever, and raise the alarm
-// each time.
+// Past serves req like next, but bypasses etcd's own quota check. That check measures
+// the database with which the server started, even after a copy from the leader has
+// replaced that database. A member whose old file was full would refuse writes for ever,
+// and raise the alarm each time.
 func (g *quotaGate) Past(ctx context.Context, req any, next grpc.UnaryHandler) (any, error) {
 	s := g.Srv.Load()
 	if s == nil {

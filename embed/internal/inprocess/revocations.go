@@ -9,10 +9,10 @@ import (
 )
 
 // Only the raft leader revokes expired leases. But a leader that was paused for longer
-// than a lease lasts finds all leases overdue when it resumes. It checks that it still
-// leads only if its clock has not ticked lately (isActive in etcd's server.go;
-// etcd#15247). By the time it proposes the revocations, it may follow a new leader that
-// has renewed the leases. raft then forwards the proposals to that leader.
+// than a lease lasts finds all leases overdue when it resumes. It verifies that it is
+// still the leader only if raft's clock has not ticked recently (isActive in etcd's
+// server.go; etcd#15247). By the time it proposes the revocations, it may follow a new
+// leader that has renewed the leases. raft then forwards the proposals to that leader.
 //
 // So a follower must not forward a revocation unless a client asked for it.
 // revocations records the leases that clients asked to revoke; the raft port drops

@@ -15,18 +15,19 @@ import (
 )
 
 const (
-	// rewriteMost is the longest time that a slow disk is given to rewrite the file of
-	// a database: one of the default quota, at a megabyte a second.
+	// rewriteMost is the longest time allowed for a rewrite of the database file. It is
+	// enough for a database of the default quota on a disk that writes a megabyte a
+	// second.
 	rewriteMost = 10 * time.Minute
 
 	// copyStill is how long a copy may make no progress while a rewrite waits.
 	copyStill = 10 * time.Second
 )
 
-// Rewrites keeps rewrites (defragmentation) and copies of the database file apart. bolt cannot
-// close a file that is being read, and etcd takes all its locks before it tries. All reads and
-// writes would then wait for the reader, which may be a paused process. So a rewrite waits here,
-// before any lock of etcd's is taken.
+// Rewrites keeps rewrites (defragmentation) of the database file from overlapping with copies of
+// it. bolt cannot close a file that is being read, and etcd takes all its locks before it tries
+// to close the file. All reads and writes would then wait for the reader, which may be a paused
+// process. So a rewrite waits here, before any lock of etcd's is taken.
 type Rewrites struct {
 	mu      sync.Mutex
 	copies  map[*FileCopy]struct{} // under way
@@ -85,7 +86,7 @@ func (r *Rewrites) Begin(ctx context.Context) (end func(), err error) {
 }
 
 // Copying waits until no rewrite is running or waiting, and blocks rewrites until the copy has
-// ended. cut is called if the copy stands still while a rewrite waits.
+// ended. cut is called if the copy stalls while a rewrite waits.
 func (r *Rewrites) Copying(ctx context.Context, cut func()) (*FileCopy, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -118,7 +119,7 @@ func (r *Rewrites) add(cut func()) *FileCopy {
 	return c
 }
 
-// GoesOn is called whenever the reader has taken some of the copy.
+// GoesOn records progress. It is called whenever the reader has read a part of the copy.
 func (c *FileCopy) GoesOn() { c.taken.Store(time.Now().UnixNano()) }
 
 func (c *FileCopy) End() {
@@ -128,7 +129,7 @@ func (c *FileCopy) End() {
 	c.of.tell()
 }
 
-// wait gives up the lock until something changes, for a second at most.
+// wait releases the lock until something changes, for a second at most.
 func (r *Rewrites) wait(ctx context.Context) error {
 	if r.changed == nil {
 		r.changed = make(chan struct{})
@@ -178,7 +179,8 @@ func CutOff(ctx context.Context, err error) error {
 	return err
 }
 
-// takenParts is a snapshot for a reader in this process.
+// takenParts is a snapshot stream to a reader in this process. It records each sent part as
+// progress.
 type takenParts struct {
 	grpc.ServerStreamingServer[pb.SnapshotResponse]
 	of *FileCopy

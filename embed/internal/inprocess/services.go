@@ -23,7 +23,7 @@ type service struct {
 	server any
 }
 
-// Invoke is grpc.ClientConnInterface's.
+// Invoke implements grpc.ClientConnInterface.
 func (s service) Invoke(ctx context.Context, method string, in, out any, _ ...grpc.CallOption) error {
 	for _, m := range s.desc.Methods {
 		if !strings.HasSuffix(method, "/"+m.MethodName) {
@@ -46,7 +46,7 @@ func (s service) Invoke(ctx context.Context, method string, in, out any, _ ...gr
 	return status.Error(codes.Unimplemented, method)
 }
 
-// NewStream is grpc.ClientConnInterface's.
+// NewStream implements grpc.ClientConnInterface.
 func (service) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
 	return nil, status.Error(codes.Unimplemented, method)
 }
@@ -67,7 +67,8 @@ type maintenance struct {
 	server   pb.MaintenanceServer
 }
 
-// Status is answered only while the member is in its own list: before, etcd panics.
+// Status is answered only once the member is in its own member list. Before that, etcd
+// would panic.
 func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grpc.CallOption) (*pb.StatusResponse, error) {
 	return read(ctx, m.Caller, func(ctx context.Context) (*pb.StatusResponse, error) {
 		if !m.s.IsMemberExist(m.s.MemberID()) {
@@ -77,8 +78,8 @@ func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grp
 	})
 }
 
-// Defragment skips the report to gRPC's health service. In process there is none,
-// and etcd's own Defragment would panic.
+// Defragment skips the report to gRPC's health service. In process, etcd's
+// maintenance server has no health service, so its own Defragment would panic.
 func (m *maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest, _ ...grpc.CallOption) (*pb.DefragmentResponse, error) {
 	return Once(ctx, m.Caller, func(ctx context.Context) (*pb.DefragmentResponse, error) {
 		end, err := m.rewrites.Begin(ctx)
@@ -90,7 +91,8 @@ func (m *maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest, _
 	})
 }
 
-// Snapshot ends with the member, which cannot close a database that is being read.
+// Snapshot ends when the member ends, because the member cannot close a database that
+// is being read.
 func (m *maintenance) Snapshot(ctx context.Context, in *pb.SnapshotRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.SnapshotResponse], error) {
 	ctx, cut := context.WithCancelCause(ctx)
 	f, err := stream(ctx, m.Life, m.store, func(out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {

@@ -41,7 +41,8 @@ func (s *store) Leave() {
 	}
 }
 
-// Reading makes a call that may read the store, if that is open.
+// Reading calls f and keeps the store open meanwhile. If the store is closing, it returns
+// ErrGRPCStopped instead.
 func Reading[T any](s *store, f func() (T, error)) (T, error) {
 	if !s.Enter() {
 		var zero T
@@ -51,9 +52,10 @@ func Reading[T any](s *store, f func() (T, error)) (T, error) {
 	return f()
 }
 
-// Keep makes the server wait for the readers before it closes its store. Readers end with
-// the member, which has ended by then or is about to. A reader that sends to a stuck
-// process does not end, so it is cut off after DeadPatience.
+// Keep makes the server wait for the readers before it closes its store. The wait is
+// short: readers end when the member ends, and by then the member has ended or is about
+// to. A reader that sends to a stalled client does not end, so it is cut off after
+// DeadPatience.
 func (s *store) Keep(e *etcdserver.EtcdServer) {
 	wait := sync.OnceFunc(func() {
 		<-e.StoppingNotify()
@@ -86,8 +88,9 @@ func (s *store) cut() {
 	}
 }
 
-// WhileOpen answers other members' requests that read the store only while it is open.
-// raft's messages do not read it, and go on until the server has ended.
+// WhileOpen wraps the handler for other members' requests. Once the store is closing, it
+// refuses the requests that read the store. raft's messages do not read the store, so
+// they pass until the server has ended.
 func (s *store) WhileOpen(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if q.URL.Path == "/version" || q.URL.Path == etcdserver.PeerHashKVPath {

@@ -12,9 +12,9 @@ import (
 // Survive is deferred by each call into etcd that a client asked for. etcd panics at some requests,
 // which would end the process and all that runs in it.
 //
-// It is safe to go on, since such a goroutine changes none of etcd's state. It only proposes
-// changes, which another goroutine applies. A panic inside the store is not stopped: the goroutine
-// may hold locks, and the data may be damaged.
+// It is safe to go on, since the goroutine of such a call changes none of etcd's state. It only
+// proposes changes, which another goroutine applies. A panic inside the store is not recovered: the
+// goroutine may hold locks, and the data may be damaged.
 func (c Caller) Survive(err *error) {
 	p := recover()
 	if p == nil {

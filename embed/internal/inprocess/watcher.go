@@ -18,14 +18,14 @@ import (
 
 var errWatcherClosed = errors.New("watcher is closed")
 
-// watcher is the in-process clientv3.Watcher: each Watch has a stream of the
-// store and one goroutine to itself, so no watch can wait for another. DESIGN.md
-// of this package says why it replaces clientv3's own.
+// watcher is the in-process clientv3.Watcher: each Watch has its own watch stream
+// from the store and its own goroutine, so no watch can block another. DESIGN.md of
+// this package says why it replaces clientv3's own.
 //
 // It differs from a remote client's watcher in four ways. A watch ends with
-// ErrStopped when the server stops; a remote watch waits for the server to
-// return. Revisions are never fragmented, so WithFragment has no effect. Events
-// for a slow consumer wait in the store, not in memory, so a consumer behind a
+// ErrStopped when the server stops; a remote watch waits for the server to return.
+// Revisions are never fragmented, so WithFragment has no effect. Events for a slow
+// consumer wait in the store, not in memory, so a consumer that falls behind a
 // compaction gets ErrCompacted. A learner serves watches.
 type watcher struct {
 	server   *etcdserver.EtcdServer
@@ -39,7 +39,7 @@ type watcher struct {
 	supervised chan struct{} // closed when supervise has returned
 	require    chan struct{} // wakes supervise: a watch that requires a leader was added
 
-	idle chan mvcc.WatchStream // to be used again
+	idle chan mvcc.WatchStream // unused streams, kept for reuse
 
 	pumps sync.WaitGroup // goroutines that may touch the store
 	all   sync.WaitGroup // all goroutines of watches
@@ -48,7 +48,7 @@ type watcher struct {
 	closed   bool
 	ended    cause // why there are no new watches, if not 0
 	watches  map[*watch]struct{}
-	required int  // how many of watches require a leader
+	required int  // how many open watches require a leader
 	seen     bool // such a watch was opened since the last check, so there was a leader
 }
 
@@ -86,7 +86,7 @@ func startWatcher(s *etcdserver.EtcdServer, life <-chan struct{}, election time.
 	return w
 }
 
-// Watch is clientv3.Watcher's. The watch is registered when Watch returns.
+// Watch implements clientv3.Watcher. The watch is registered when Watch returns.
 func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	op := clientv3.OpWatch(key, opts...)
 	if ctx.Err() != nil {
@@ -116,11 +116,11 @@ func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 }
 
 // RequestProgress asks for a progress response in all open watches whose ctx has
-// the same outgoing metadata as ctx (clientv3 has one stream, and so one scope of
-// progress, for each metadata). It does not block: each watch answers when it has
-// delivered everything up to the revision the store had at the request; the
-// answers to several requests may be one. A watch that starts at a future
-// revision answers after that revision.
+// the same outgoing metadata as ctx (clientv3 opens one stream for each distinct
+// metadata, and a progress request covers one stream). RequestProgress does not
+// block. Each watch answers when it has delivered all events up to the store's
+// revision at the time of the request. One response may answer several requests. A
+// watch that starts at a future revision answers after that revision.
 func (w *watcher) RequestProgress(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -186,8 +186,8 @@ func (w *watcher) add(h *watch) cause {
 	case w.ended != 0:
 		return w.ended
 	}
-	// ended is set under the same lock, so no watch is added once the wait has
-	// begun.
+	// endAll sets ended under the same lock, so no watch is added once endAll waits for
+	// pumps.
 	w.pumps.Add(1)
 	w.all.Add(1)
 	w.watches[h] = struct{}{}
@@ -227,8 +227,8 @@ func (w *watcher) failure(reason string) *clientv3.WatchResponse {
 	return &clientv3.WatchResponse{Header: w.header(0), Canceled: true, CancelReason: reason}
 }
 
-// final returns the last response of a watch that ended for c. It returns nil
-// for a cancelled or closed watch, which gets no last response in clientv3
+// final returns the last response of a watch that ended with cause c. It returns
+// nil for a cancelled or closed watch, which gets no last response in clientv3
 // either.
 func (w *watcher) final(c cause) *clientv3.WatchResponse {
 	switch c {

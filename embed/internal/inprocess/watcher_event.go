@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// response returns the consumer's own copy of r. The store gives the same
-// KeyValue to all watchers, and the bytes of a key are those in its index. A
-// consumer that modified them would damage both.
+// response returns the consumer's own copy of r. The store gives the same KeyValue
+// to all watchers, and the bytes of a key are those in its index. A consumer that
+// modified them would corrupt the index and the events of other watchers.
 func (h *watch) response(r mvcc.WatchResponse) clientv3.WatchResponse {
 	out := clientv3.WatchResponse{Header: h.w.header(r.Revision)}
 	if len(r.Events) == 0 {
@@ -31,7 +31,7 @@ func (h *watch) response(r mvcc.WatchResponse) clientv3.WatchResponse {
 // previous is the key as it was before kv; nil if that has been compacted
 // meanwhile, as it is for remote clients.
 func (h *watch) previous(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
-	// Not under the watch's context: its end must not look like a missing value.
+	// Do not use the watch's context: a cancelled read would look like a missing value.
 	r, err := h.w.server.Watchable().Range(context.Background(), kv.Key, nil, mvcc.RangeOptions{Rev: kv.ModRevision - 1})
 	if err != nil || len(r.KVs) == 0 {
 		return nil
@@ -62,8 +62,8 @@ func copyEvent(e *mvccpb.Event) *mvccpb.Event {
 	return &c.event
 }
 
-// watchRange is op's range as the store wants it: a nil end is a single key, an
-// empty one everything from key on.
+// watchRange returns op's range in the store's form. A nil end means a single key.
+// An empty end means all keys from key on.
 func watchRange(op clientv3.Op) (key, end []byte) {
 	key, end = op.KeyBytes(), op.RangeBytes()
 	if len(key) == 0 {

@@ -19,7 +19,8 @@ const (
 )
 
 // The store drops a request for progress while it has events for the watch, or
-// while the watch's 128 slots are full; it is repeated after these pauses.
+// while the stream's buffer of 128 responses is full. The request is then retried,
+// with pauses between these bounds.
 const (
 	progressRetryMin = 5 * time.Millisecond
 	progressRetryMax = time.Second
@@ -32,7 +33,7 @@ type watch struct {
 	w        *watcher
 	ctx      context.Context
 	scope    string // see scopeOf
-	requires bool   // a leader
+	requires bool   // the watch requires a leader
 	prevKV   bool
 	notify   bool // progress is wanted from time to time
 
@@ -40,7 +41,7 @@ type watch struct {
 	id     mvcc.WatchID
 	out    chan clientv3.WatchResponse
 
-	poke     chan struct{} // cause or requested was set
+	poke     chan struct{} // signalled when cause or requests is set
 	cause    atomic.Uint32
 	requests atomic.Bool // somebody called RequestProgress
 
@@ -62,7 +63,8 @@ func newWatch(ctx context.Context, w *watcher, op clientv3.Op, scope string, req
 	}
 }
 
-// open registers the watch with the store. The store is open: add was called.
+// open registers the watch with the store. The store cannot close meanwhile, because
+// watcher.add has counted this watch.
 func (h *watch) open(op clientv3.Op) (err error) {
 	key, end := watchRange(op)
 	h.stream = h.w.stream()
@@ -85,7 +87,7 @@ func (h *watch) abandon() {
 	h.w.all.Done()
 }
 
-// end makes the watch end for c, unless it is ending already.
+// end ends the watch with cause c, unless it is ending already.
 func (h *watch) end(c cause) {
 	if h.cause.CompareAndSwap(0, uint32(c)) {
 		h.wake()
@@ -122,8 +124,8 @@ func (h *watch) run() {
 	}
 }
 
-// tell sends the last response, if there is one, and closes out; false means
-// that the consumer has not even taken the response before.
+// tell sends the last response, if there is one, and closes h.out. It returns
+// false, and does neither, if the consumer has not yet read the previous response.
 func (h *watch) tell(final *clientv3.WatchResponse) bool {
 	if final != nil {
 		select {
@@ -136,7 +138,7 @@ func (h *watch) tell(final *clientv3.WatchResponse) bool {
 	return true
 }
 
-// tellLate tells a slow consumer.
+// tellLate is like tell, but waits for a slow consumer.
 func (h *watch) tellLate(final *clientv3.WatchResponse) {
 	defer h.w.all.Done()
 	defer close(h.out)
@@ -223,7 +225,7 @@ func (h *watch) send(r clientv3.WatchResponse) bool {
 	}
 }
 
-// final is the last response for the reason the watch ends.
+// final returns the watch's last response, which depends on why the watch ends.
 func (h *watch) final() *clientv3.WatchResponse {
 	return h.w.final(cause(h.cause.Load()))
 }

@@ -2,7 +2,8 @@ package inprocess
 
 import "go.etcd.io/etcd/server/v3/storage/mvcc"
 
-// idleStreams is how many streams are kept for watches to come: half a megabyte.
+// idleStreams is how many unused streams are kept for later watches. Together they take
+// half a megabyte.
 const idleStreams = 64
 
 // stream returns a stream of the store without a watch on it.
@@ -15,8 +16,9 @@ func (w *watcher) stream() mvcc.WatchStream {
 	}
 }
 
-// giveBack takes a stream whose watch is cancelled: the store sends nothing more
-// on it. A stream is 8 KB, nearly all of what a watch costs.
+// giveBack drains a stream and keeps it for reuse. Its watch must be cancelled, so
+// that the store sends nothing more on it. A stream is worth reusing because it
+// takes 8 KB, nearly all of what a watch costs.
 func (w *watcher) giveBack(s mvcc.WatchStream) {
 	for len(s.Chan()) > 0 {
 		r := <-s.Chan()

@@ -7,9 +7,9 @@ import "time"
 // the streams of remote clients.
 const leaderlessElections = 3
 
-// supervise ends all watches when the watcher closes or the server stops. It
-// ends those that require a leader when the leader stays away. It counts
-// elections only while a watch requires a leader.
+// supervise ends all watches when the watcher closes or the server stops. It ends
+// the watches that require a leader after leaderlessElections timeouts without one.
+// It counts election timeouts only while a watch requires a leader.
 func (w *watcher) supervise() {
 	defer close(w.supervised)
 	ticker := time.NewTicker(w.election)
@@ -36,7 +36,7 @@ func (w *watcher) supervise() {
 			switch seen := w.leaderSeen(); {
 			case w.leader() != 0:
 				leaderless = 0
-			case seen: // and lost since the last tick
+			case seen: // there was a leader since the last tick, but it is gone
 				leaderless = 1
 			default:
 				leaderless++
@@ -52,8 +52,8 @@ func (w *watcher) supervise() {
 	}
 }
 
-// closingCause returns why the watcher is closed. A stopped server takes
-// priority, since it causes the client's end.
+// closingCause returns why the watcher is closed. A stopped server takes priority,
+// because the server's stop also closes the client, and so the watcher.
 func (w *watcher) closingCause() cause {
 	select {
 	case <-w.server.StoppingNotify():

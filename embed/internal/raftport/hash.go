@@ -13,15 +13,15 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// Comparable answers other members' requests for a hash of the data only where equal data
-// have equal hashes. The leader compares them each minute; where they differ, the cluster
-// refuses all writes until an operator acts.
+// Comparable answers other members' requests for a hash of the data only at revisions where
+// equal data are sure to have equal hashes. The leader compares the hashes each minute. If
+// they differ, the cluster refuses all writes until an operator acts.
 //
 // etcd's hash leaves out what a compaction drops, using the set of revisions that the
 // compaction keeps. etcd takes an empty set to mean no compaction, and then hashes all that
-// is still there. Take a compaction at the deletion of the last key. A member that has done
-// it has the tombstone in the set; a member that is about to do it has an empty set. Their
-// hashes differ, so a revision without keys is not compared.
+// is still there. Consider a compaction at the revision that deleted the last key. A member
+// that has compacted has the tombstone in the set. A member that is about to compact has an
+// empty set. Their hashes differ, so a revision without keys is not compared.
 func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if q.URL.Path != etcdserver.PeerHashKVPath {

@@ -19,8 +19,9 @@ import (
 // copy of the data, the copy may already contain the entry. The member then never applies it.
 // etcd tries again after seven seconds; until then no caller gets an answer.
 //
-// So the leader accepts that entry only when the member has the data. The sign is the member's
-// request for messages: without the data it does not know the other members.
+// So the leader accepts that entry only when the member has the data. The leader knows that when
+// the member opens its stream for raft messages: without the data, the member does not know the
+// other members and opens no stream.
 type joining struct {
 	mu    sync.Mutex
 	asked map[string]chan struct{} // by the member's ID; closed once it has asked this one for messages
@@ -48,8 +49,9 @@ func (c *joining) came(id string) {
 	}
 }
 
-// joiningMost is below the time after which etcd takes its proposal for lost. The wait blocks one of
-// the four connections that the member uses before its streams are open.
+// joiningMost is the longest wait for the member's data. It is shorter than the timeout after which
+// etcd considers the proposal lost. The wait blocks one of the four connections that the member uses
+// before its streams are open.
 const joiningMost = 5 * time.Second
 
 // AfterData wraps the handler of the raft port; see joining.

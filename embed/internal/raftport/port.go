@@ -33,12 +33,13 @@ type Port struct {
 }
 
 // founding answers for a member that founds its cluster with others, until it has started. Each
-// founder asks the others for their member lists during its start, and waits a second for each. All
-// start at the same time, so a founder without a list says so at once. Raft's own calls wait.
+// founder asks the others for their member lists during its start, and waits up to a second for
+// each answer. All founders start at the same time, so a founder that has no list yet refuses that
+// request at once. All other requests wait until the member has started.
 type founding struct {
 	member  http.Handler
 	started chan struct{} // closed once member is set
-	end     func()        // of the port
+	end     func()        // closes ended; called when the port is closed
 	ended   chan struct{}
 }
 
@@ -74,14 +75,14 @@ const (
 	unprovenPerHost = 64
 )
 
-// Open listens on the peer URLs of ec, and removes them from ec. Callers wait
-// until Serve, but see founding.
+// Open listens on the peer URLs of ec, and removes them from ec. Incoming requests
+// wait until Serve is called; for the exception, see founding.
 func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds bool) (*Port, error) {
 	p := &Port{log: log, Failed: make(chan error, len(ec.ListenPeerUrls))}
 	p.srv = &http.Server{
 		ReadHeaderTimeout: handshakeWait, // bounds the handshake too; a body may be a whole database and has no bound
 		IdleTimeout:       rafthttp.ConnReadTimeout,
-		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug), // strangers can cause these lines at will
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug), // anyone who connects can cause these lines
 		ConnState:         p.connState,
 	}
 	lc := net.ListenConfig{
@@ -159,7 +160,7 @@ func (p *Port) connState(c net.Conn, s http.ConnState) {
 // Cut ends all connections and accepts no new ones.
 func (p *Port) Cut() {
 	for _, l := range p.listeners {
-		l.Close() // first, so that no connection comes in behind the sweep below
+		l.Close() // first, so that no connection is accepted after srv.Close
 	}
 	p.loops.Wait()
 	if p.founding != nil {
@@ -193,7 +194,7 @@ func (l *raftListener) Accept() (net.Conn, error) {
 					l.log.Warn("no other member can connect to this one for the moment", "error", err)
 					l.said = time.Now()
 				}
-				if !errors.Is(err, syscall.EINVAL) { // which says that the port does not listen any more
+				if !errors.Is(err, syscall.EINVAL) { // EINVAL means that the port no longer listens
 					err = refusal{err}
 				}
 			}

@@ -67,8 +67,8 @@ func eachField(b []byte, number protowire.Number, do func([]byte) bool) bool {
 	return true
 }
 
-// MessageType reads the first field alone: thousands of other messages pass for each
-// proposal.
+// MessageType returns the type of an encoded raft message. It decodes only the first
+// field, for speed: there may be thousands of other messages for each proposal.
 func MessageType(message []byte) (raftpb.MessageType, bool) {
 	number, kind, n := protowire.ConsumeTag(message)
 	if number != 1 || kind != protowire.VarintType {
@@ -79,14 +79,14 @@ func MessageType(message []byte) (raftpb.MessageType, bool) {
 }
 
 // KeepLeases wraps the handler of the raft port, and drops revocations that no client
-// asked for. A member normally sends messages as answers to the other members' long
-// requests, and filters them itself. While those streams are closed, it sends its own
-// requests, and the receiver must filter. The receiver cannot know what clients asked
-// for, so it drops every revocation. raft may lose any message, and the lease then ends
-// by its TTL.
+// asked for. A member normally sends its raft messages on streams that the other members
+// have opened, and filters the messages itself. While those streams are closed, the
+// member sends each message as an HTTP request, and the receiver must filter. The
+// receiver cannot know what clients asked for, so it drops every revocation. That is
+// safe: raft allows any message to be lost, and the lease then expires by its TTL.
 //
-// isAsked reports whether a client wants that lease ended. sent, if not nil, is told of each
-// message that leaves by an answer.
+// isAsked reports whether a client wants that lease ended. sent, if not nil, is called with
+// each message that this member sends on such a stream.
 func KeepLeases(h http.Handler, isAsked func(lease int64) bool, sent func(message []byte), log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		switch {

@@ -3,15 +3,17 @@ package raftport
 import "time"
 
 // A cut network may drop packets silently. TCP then retries with growing pauses:
-// most of a minute after a cut of one minute. etcd intends to end a stream after
-// five seconds of silence, but sets that limit on a dialer that is never used.
-// So this package tells the kernel to give up sooner, and the members reconnect.
+// after an outage of one minute, the next retry may take most of another minute.
+// etcd intends to end a stream after five seconds of silence, but sets that limit
+// on a dialer that is never used. So this package tells the kernel to give up
+// sooner, and the members reconnect.
 const (
 	// probeEvery is how often the other end of a quiet connection is asked
 	// whether it is there. Its kernel answers, however busy the process is.
 	probeEvery = time.Second
 
-	// answerSilence bounds the silence on incoming connections. In a healthy
-	// cluster they carry all raft messages from this member.
+	// answerSilence is how long an incoming connection may go unacknowledged before it
+	// is closed. In a healthy cluster, incoming connections carry all raft messages
+	// from this member.
 	answerSilence = 3 * time.Second
 )

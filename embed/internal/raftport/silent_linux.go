@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// giveUpAfter makes the kernel end the connections of a listener when what was
-// sent has not been answered for d. Accepted connections inherit it.
+// giveUpAfter makes the kernel end the connections of a listener when sent data
+// stay unacknowledged for d. Accepted connections inherit this socket option.
 func giveUpAfter(d time.Duration) func(network, address string, c syscall.RawConn) error {
 	return func(_, _ string, c syscall.RawConn) error {
 		var err error
@@ -28,9 +28,9 @@ func setGiveUp(fd int, d time.Duration) error {
 	return os.NewSyscallError("setsockopt", unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d/time.Millisecond)))
 }
 
-// BoundCalls looks each second for connections that this member made to others,
-// and bounds their silence. etcd has no hook for them, so they are found among
-// the files of the process.
+// BoundCalls looks each second for connections that this member made to others, and
+// sets the given TCP user timeout on them. etcd has no hook for these connections, so
+// BoundCalls searches the file descriptors of the process.
 func BoundCalls(life context.Context, peerURLs func() []string, silence time.Duration) {
 	t := time.NewTimer(probeEvery)
 	defer t.Stop()
@@ -78,8 +78,8 @@ func boundCallsTo(others map[netip.AddrPort]bool, d time.Duration) {
 	}
 }
 
-// boundCall works on a copy of fd, since the number may be another file's by
-// now.
+// boundCall works on a duplicate of fd, since that number may be reused for another
+// file at any time.
 func boundCall(fd int, others map[netip.AddrPort]bool, d time.Duration) {
 	own, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
@@ -96,7 +96,7 @@ func boundCall(fd int, others map[netip.AddrPort]bool, d time.Duration) {
 	unix.SetsockoptInt(own, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
 	unix.SetsockoptInt(own, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, probe)
 	unix.SetsockoptInt(own, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, probe)
-	setGiveUp(own, d) // last: it marks the connection as done
+	setGiveUp(own, d) // last, because a set timeout marks the connection as handled
 }
 
 // remoteOf returns the remote address of a TCP connection, or the zero value.

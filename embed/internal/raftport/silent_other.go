@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// giveUpAfter does nothing where the kernel has no such bound. The probes end
-// quiet connections. Connections with unsent data end when TCP gives up.
+// giveUpAfter does nothing where the kernel has no TCP user timeout. Keep-alive
+// probes still end dead connections that are idle. Connections with unsent data end
+// when TCP gives up.
 func giveUpAfter(time.Duration) func(network, address string, c syscall.RawConn) error { return nil }
 
-// BoundCalls has no way here to find the connections.
+// BoundCalls does nothing: on this system it cannot find the connections.
 func BoundCalls(context.Context, func() []string, time.Duration) {}
