@@ -33,7 +33,7 @@ type Machines struct {
 type machine struct {
 	cfg      node.Config
 	id       string
-	gate     *bootstrap.Gate // of gossip and cluster RPC; it outlives the process
+	gate     *bootstrap.Gate // for gossip and cluster RPC; it is kept across restarts of the node
 	isolated bool
 	hook     *testhook.Hook
 	node     *node.Node // nil while it is down
@@ -57,12 +57,11 @@ func (x *machine) runs() bool {
 // They are closed when the test ends; an error of Close, or a node that ended by
 // itself, fails the test.
 //
-// Give no Config, one for all nodes, or one for each. The DataDir of a common
-// Config is the directory in which each node gets one of its own. Join and Ports
-// are always set by Cluster. The defaults: nodes named n1, n2, … of the cluster
-// "test" with a new secret, on free ports, in temporary directories, raft's clock
-// at 50 ms and 1 s, and no waiting for the disk. The test's log gets the nodes'
-// warnings and errors, but only errors of etcd and memberlist.
+// Give no Config, one for all nodes, or one for each. With one Config for all, each node gets its
+// own directory inside DataDir. Join and Ports are always set by Cluster. By default the nodes are
+// named n1, n2, … and form the cluster "test" with a new secret. They use free ports and temporary
+// directories, a raft tick of 50 ms, an election timeout of 1 s, and no fsync. The test's log gets
+// the nodes' warnings and errors, but only errors of etcd and memberlist.
 //
 // The members speak raft through a relay that can cut them off, so do not measure
 // speed here. Cluster is not for testing/synctest bubbles.
@@ -121,7 +120,7 @@ func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 	return m
 }
 
-// add makes a machine for the next node, with its ports from block on.
+// add makes a machine for the next node. block is its first port.
 func (m *Machines) add(c node.Config, block int) {
 	name := fmt.Sprint("n", len(m.all)+1)
 	fill(&c.Name, name)
@@ -267,11 +266,11 @@ func (m *Machines) String() string {
 	return b.String()
 }
 
-// portBlock is the ports of one node: gossip, cluster RPC, raft as others see
-// it, and raft behind the relay.
+// portBlock is the number of ports of one node: gossip, cluster RPC, raft as others see it, and
+// raft behind the relay.
 const portBlock = 4
 
-// freeBlocks are the first ports of n blocks, no two the same.
+// freeBlocks reserves n distinct blocks of ports, and returns the first port of each.
 func freeBlocks(t testing.TB, n int) []int {
 	t.Helper()
 	first, release, err := freeport.Block(n * portBlock)

@@ -28,7 +28,7 @@ func ClusterByName(t testing.TB, n int, cfg ...node.Config) *Machines {
 	return cluster(t, n, &resolver{last: firstHost, hosts: map[string]netip.Addr{}}, cfg)
 }
 
-// SilenceDNS makes the resolver of a [ClusterByName] swallow all questions from now on, or answer again.
+// SilenceDNS sets whether the resolver of a [ClusterByName] leaves all queries unanswered from now on.
 func (m *Machines) SilenceDNS(silent bool) {
 	m.t.Helper()
 	if m.dns == nil {

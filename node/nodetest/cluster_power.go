@@ -26,8 +26,8 @@ func (m *Machines) Stop(i int) {
 // connections, as after the death of a process. For a machine that falls silent,
 // call [Machines.Isolate] first.
 //
-// Unlike after kill -9, the test's own goroutines go on: their contexts end, and
-// their calls return errors. The sockets and the lock file are removed in order.
+// Unlike after kill -9, the test's own goroutines go on: their contexts end, and their calls
+// return errors. The sockets and the lock file are cleaned up as in a normal shutdown.
 func (m *Machines) Kill(which ...int) {
 	m.t.Helper()
 	for _, i := range which {

@@ -45,8 +45,8 @@ func newWire() *wire {
 	return &wire{cuts: map[int]bool{}, taps: map[int]*tap{}, keys: map[string]int{}, relays: map[*relay]struct{}{}}
 }
 
-// tap returns the hook that puts a tap before node i, whose member then listens
-// on the port inner.
+// tap returns the hook that puts a tap in front of node i. The node's member then listens on the
+// port inner.
 func (w *wire) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.Config) (netip.AddrPort, error) {
 	return func(public netip.AddrPort, server, client *tls.Config) (netip.AddrPort, error) {
 		key, err := clientKey(client)
@@ -129,9 +129,9 @@ func (w *wire) drop(r *relay) {
 	delete(w.relays, r)
 }
 
-// connect dials the member and finds out which node is calling. It dials first to save a
-// handshake: a node that waits to be admitted has no member yet, and the others call it
-// ten times a second.
+// connect dials the member and finds out which node is calling. It dials before the TLS
+// handshake with the caller, which is wasted if the dial fails. That is common: a node that
+// waits to be admitted has no member yet, and the others call it ten times a second.
 func (w *wire) connect(r *relay, at netip.AddrPort, server, client *tls.Config) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 	defer cancel()
@@ -177,7 +177,7 @@ func (r *relay) copy() {
 	<-done
 }
 
-// close sends no TLS close alert, which could block.
+// close closes both connections without a TLS close alert, which could block.
 func (r *relay) close() {
 	for _, c := range []net.Conn{r.caller, r.member} {
 		switch c := c.(type) {

@@ -22,9 +22,8 @@ func shortDir() (string, error) {
 	return os.MkdirTemp(where, "q")
 }
 
-// memory is a file system in memory, on Linux. A server in virtual time makes
-// some twenty files and directories, and that is most of what a seed costs on a
-// disk.
+// memory is an in-memory file system on Linux. A server in virtual time makes about twenty
+// files and directories. On a disk, that would take most of the time of a seed's run.
 const memory = "/dev/shm"
 
 const virtualPrefix = "quorate-virtual-"
@@ -46,8 +45,9 @@ func virtualDir() (dir string, remove func(), err error) {
 }
 
 // sweep removes the directories that test runs left in memory after a panic, a timeout
-// or Ctrl-C. They would otherwise stay until a reboot. A directory that is in use is
-// locked a moment after it was made.
+// or Ctrl-C. They would otherwise stay until a reboot. It skips locked directories,
+// which are in use. It also skips new ones, since a directory is locked only a moment
+// after it is made.
 func sweep(where string) {
 	dirs, _ := filepath.Glob(filepath.Join(where, virtualPrefix+"*"))
 	for _, dir := range dirs {

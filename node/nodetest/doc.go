@@ -9,9 +9,9 @@
 // restarts of real nodes.
 //
 // [Virtual] runs a test many times, each time with another seed, on a fresh and
-// real etcd server in virtual time: inside a testing/synctest bubble, where a
-// sleep of ten minutes takes no time. Use it for time-outs, lost answers and
-// crashes, in thousands of orders. The words:
+// real etcd server in virtual time: inside a testing/synctest bubble, where a sleep
+// of ten minutes takes no time. Use it to test timeouts, lost answers and crashes,
+// in thousands of different orders. Its terms are:
 //
 //   - [VirtualNode]: the server, and the first process on it. It is a
 //     recipes.Source, so the code under test can use it as a node.
@@ -30,13 +30,13 @@
 // take-overs and races around them can be tested to the millisecond, thousands
 // of times.
 //
-// There is no network, no slow disk, no second member and no busy CPU. Faults are
-// made between the client and the server; the one member answers at once and never
-// forgets. A seed repeats the decisions about faults, call by call, but not the
-// schedule of goroutines that can run at the same instant. So a failure that
-// depends on both may take a few repetitions (go test -count). A paused [Process]
-// sends and receives nothing, but its goroutines and timers go on, as they would
-// not under SIGSTOP. Test real processes, machines and disks with real ones.
+// There is no network, no slow disk, no second member and no busy CPU. Faults are injected
+// between the client and the server. The one member answers at once and never loses data. A
+// seed repeats the decisions about faults, call by call, but not the schedule of goroutines
+// that can run at the same instant. So a failure that depends on both may take a few
+// repetitions (go test -count). A paused [Process] sends and receives nothing, but unlike
+// under SIGSTOP its goroutines and timers keep running. To test the behavior of processes,
+// machines and disks, use real ones.
 //
 // Importing this package makes the segments of etcd's log small in this process.
 // Servers in virtual time keep their files in /dev/shm, if it exists and TMPDIR is

@@ -31,10 +31,10 @@ const (
 	// (rpctypes.ErrTimeoutDueToLeaderFail).
 	Unknown Fault = "unknown"
 
-	// LostWatch: a watch goes silent for up to MaxDelay, whatever happens, and
-	// then ends: its channel closes, at times after a response whose Err is
-	// rpctypes.ErrStopped. What it was about to deliver is lost with it. It
-	// stands for a member that stops, and for a half-open connection.
+	// LostWatch: a watch delivers no events for up to MaxDelay, and then ends. Its
+	// channel closes, sometimes after a response whose Err is rpctypes.ErrStopped.
+	// The events that it was about to deliver are lost. It stands for a member that
+	// stops, and for a half-open connection.
 	LostWatch Fault = "lost-watch"
 
 	// Compaction: the server compacts its history, and a watch that is behind ends
@@ -46,13 +46,12 @@ const (
 
 	// NoLeader: for up to Faults.MaxNoLeader the process reaches no raft leader. It
 	// stands for an election, and for a process on the wrong side of a partition.
-	// Writes fail with rpctypes.ErrNoLeader and are not executed; reads are
-	// repeated, by the client, until their context ends or the leader is back, but
-	// serializable ones are answered; renewals wait as reads do. Watches get no
-	// events. Watches opened with clientv3.WithRequireLeader end with ErrNoLeader
-	// after three election timeouts (3 s), and new ones are refused. The server
-	// does not stand still: leases expire on it, whereas a real cluster without a
-	// leader expires none.
+	// Writes fail with rpctypes.ErrNoLeader and are not executed. The client
+	// retries reads and renewals until their context ends or the leader is back.
+	// Serializable reads are answered. Watches get no events. Watches opened with
+	// clientv3.WithRequireLeader end with ErrNoLeader after three election timeouts
+	// (3 s), and new ones are refused. The server keeps running, so its leases
+	// expire, whereas a real cluster without a leader expires none.
 	NoLeader Fault = "no-leader"
 
 	// NoSpace: puts and lease grants are refused with rpctypes.ErrNoSpace and not
@@ -79,8 +78,8 @@ type Faults struct {
 	MaxNoLeader time.Duration
 }
 
-// DefaultFaults are what Faults means without an argument: a bad day, on which
-// a sixth of all calls meets a fault.
+// DefaultFaults are the rates that the Faults methods use without an argument. They
+// simulate a bad day: about a sixth of all calls get a fault.
 var DefaultFaults = Faults{Delay: 0.08, Error: 0.03, Unknown: 0.04, LostWatch: 0.04, Compaction: 0.03, NoLeader: 0.002}
 
 func (f Faults) withDefaults() Faults {
@@ -115,11 +114,11 @@ const (
 	atEvents             // a response of a watch
 )
 
-// verdict is one decision. Every decision draws the same number of values, so
-// that the n-th one of a method does not depend on the results of earlier ones.
+// verdict is one decision about a fault. Every decision draws the same number of random
+// values, so that a method's n-th decision does not depend on the results of earlier ones.
 type verdict struct {
 	fault   Fault         // "" = none
-	after   bool          // Delay: the answer is late, and not the request; Unknown: executed later
+	after   bool          // Delay: delay the answer instead of the request; Unknown: execute later
 	variant uint64        // which error
 	wait    time.Duration // Delay, Unknown, LostWatch
 	span    time.Duration // NoLeader

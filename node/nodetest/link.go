@@ -7,20 +7,21 @@ import (
 	"time"
 )
 
-// link stands between one process and the server, and makes the faults. It treats
-// a call in this order: a pause holds it; a dead process or a missing leader makes
-// it fail; the dice decide; the call is executed; a pause holds the answer; a dead
-// process loses it.
+// link sits between one process and the server, and injects the faults. It handles a
+// call in this order. The call waits while the process is paused, and fails if the
+// process is dead. The dice then choose a fault. The call fails if there is no leader,
+// and is otherwise executed. The answer waits while the process is paused, and is lost
+// if the process is dead.
 type link struct {
 	v    *VirtualNode
 	name string // of the process and its incarnation
 	dice *dice
 
 	mu         sync.Mutex
-	faults     *Faults       // nil = those of the VirtualNode
-	own        bool          // faults was set for this process; nil then means none
+	faults     *Faults       // used only if own is set
+	own        bool          // use faults instead of the VirtualNode's; nil faults then means none
 	paused     chan struct{} // closed by resume; nil = running
-	leaderless time.Time     // until when
+	leaderless time.Time     // the process has no leader until this time
 
 	gone chan struct{} // closed by kill
 	once sync.Once
@@ -59,7 +60,8 @@ func (l *link) setLeaderless(until time.Time) {
 	l.v.leaderMoved()
 }
 
-// leaderlessUntil is in the past if there is a leader.
+// leaderlessUntil returns when the time without a leader ends. That is in the past if
+// there is a leader.
 func (l *link) leaderlessUntil() time.Time {
 	l.mu.Lock()
 	own := l.leaderless
@@ -104,7 +106,8 @@ func (l *link) dead() bool {
 	}
 }
 
-// errDead is final for every client: none repeats a call that was cancelled.
+// errDead returns the error for calls of a dead process. It wraps context.Canceled, so
+// no client retries the call.
 func (l *link) errDead() error {
 	return fmt.Errorf("process %s has ended: %w", l.name, context.Canceled)
 }
@@ -147,7 +150,7 @@ func (l *link) awaitLeader(ctx context.Context, patience time.Duration) (found b
 	end := time.NewTimer(patience)
 	defer end.Stop()
 	for {
-		moves := l.v.leaderMoves() // before looking, so that none is missed
+		moves := l.v.leaderMoves() // subscribe before the check, so that no change is missed
 		if l.hasLeader() {
 			return true, nil
 		}

@@ -22,13 +22,14 @@ const readyTimeout = 3 * time.Minute
 // New returns a running node that is closed when the test ends; an error of
 // Close, or a node that ended by itself, fails the test. The node is Ready.
 //
-// Without a Config, or where its fields are empty: a single node on a temporary
-// directory with a short path, raft's clock at 20 and 100 ms, no waiting for
-// the disk, a free port, and the node's warnings and errors in the test's log.
-// A Config.EtcdConfig is called after these are set and can override them.
+// Without a Config, or where its fields are empty, New uses these defaults: a
+// single node in a temporary directory with a short path, a raft tick of 20 ms, an
+// election timeout of 100 ms, no fsync, and a free port. The node's warnings and
+// errors go to the test's log. A Config.EtcdConfig is called after these are set
+// and can override them.
 //
-// New is not for testing/synctest bubbles, because of its sockets; [Virtual]
-// is.
+// New cannot run in a testing/synctest bubble, because it uses sockets. Use
+// [Virtual] there.
 func New(t testing.TB, cfg ...node.Config) *node.Node {
 	t.Helper()
 	var c node.Config
@@ -36,8 +37,8 @@ func New(t testing.TB, cfg ...node.Config) *node.Node {
 		c = cfg[0]
 	}
 	if c.DataDir == "" {
-		// Not t.TempDir: its paths carry the test's name, and a socket's path
-		// has 107 bytes.
+		// Not t.TempDir: its paths include the test's name, and a socket's path may
+		// have only 107 bytes.
 		dir, err := shortDir()
 		if err != nil {
 			t.Fatalf("make a data directory: %v", err)

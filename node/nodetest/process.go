@@ -38,7 +38,7 @@ func (v *VirtualNode) newProcess(name string, incarnation int, o recipes.Options
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	o.CloseEtcd = false // crash closes it, so that nothing is given back
+	o.CloseEtcd = false // Crash closes the etcd client, so that nothing is released
 	c, err := recipes.New(p.etcd, o)
 	if err != nil {
 		p.etcd.Close()
@@ -61,8 +61,8 @@ func (p *Process) Etcd() *clientv3.Client { return p.etcd }
 // Run the process's own work under it.
 func (p *Process) Context() context.Context { return p.ctx }
 
-// Faults begins seeded faults in all that this process does. They replace earlier
-// ones. Without an argument they are DefaultFaults.
+// Faults starts to inject seeded faults into all calls of this process. The rates
+// replace any earlier ones. Without an argument they are DefaultFaults.
 func (p *Process) Faults(f ...Faults) { p.link.setFaults(chosen(f)) }
 
 // Heal ends the process's faults, a pause, and a time without a leader.
@@ -73,8 +73,8 @@ func (p *Process) Heal() {
 }
 
 // Crash ends the process as kill -9 does: nothing reaches the server any more,
-// nothing is given back, and its leases end when their time is up. Requests on
-// their way may still arrive. What the process held is lost for it at once, its
+// nothing is released, and its leases expire after their TTL. Requests in flight
+// may still arrive. The process sees at once that it has lost what it held. Its
 // Context ends, and its clients refuse all calls. A further Crash has no effect.
 //
 // [VirtualNode.Process] with the same name starts it again.
@@ -86,11 +86,11 @@ func (p *Process) Crash() {
 	p.cancel()
 	p.v.late.Go(func() {
 		ctx, cancel := context.WithCancel(context.Background())
-		cancel()             // nothing is waited for, and nothing can be given back
-		p.recipes.Close(ctx) // its error only says that
+		cancel()             // so that Close does not wait; it can release nothing anyway
+		p.recipes.Close(ctx) // its error only says that nothing was released
 		p.etcd.Close()
 	})
-	p.v.awaitIdle() // what it held is lost now; the rest of Close may take its time
+	p.v.awaitIdle() // the process has now lost what it held; the rest of Close may finish later
 }
 
 // Crashed reports whether Crash was called.

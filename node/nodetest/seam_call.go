@@ -19,21 +19,21 @@ const (
 	refusalTime = time.Millisecond
 )
 
-// through takes one call over l: do executes it on the server.
+// through sends one call over l, with l's faults. do executes the call on the server.
 func through[T any](ctx context.Context, l *link, method string, at site, do func(context.Context) (T, error)) (T, error) {
 	var zero T
 	if err := l.pass(); err != nil {
 		return zero, err
 	}
 	if err := ctx.Err(); err != nil {
-		return zero, err // it ended in a pause: nothing was sent
+		return zero, err // the context ended during a pause: nothing was sent
 	}
 	r, err := attempt(ctx, l, method, at, do)
 	if perr := l.pass(); perr != nil {
 		return zero, perr
 	}
 	if err == nil && ctx.Err() != nil {
-		err = ctx.Err() // executed, and the answer was held too long
+		err = ctx.Err() // the call was executed, but its answer came too late
 	}
 	if err != nil {
 		return zero, err

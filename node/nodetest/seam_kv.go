@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// faultyKV is the KV seam.
+// faultyKV injects faults into the KV calls of a process.
 type faultyKV struct {
 	pb.KVClient
 	l *link
@@ -61,7 +61,8 @@ func (k *faultyKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...g
 	})
 }
 
-// has reports whether either branch of t has, at any depth, such an operation.
+// has reports whether either branch of t has, at any depth, an operation for which
+// the function is returns true.
 func has(t *pb.TxnRequest, is func(*pb.RequestOp) bool) bool {
 	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
 		for _, op := range ops {
@@ -74,5 +75,5 @@ func has(t *pb.TxnRequest, is func(*pb.RequestOp) bool) bool {
 }
 
 func isWrite(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
-func isAsked(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() } // of a majority
+func isAsked(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() } // needs a majority
 func isPut(op *pb.RequestOp) bool   { return op.GetRequestPut() != nil }

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// faultyLease is the lease seam.
+// faultyLease injects faults into the lease calls of a process.
 type faultyLease struct {
 	pb.LeaseClient
 	l *link
@@ -43,8 +43,8 @@ func (f *faultyLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest
 	})
 }
 
-// LeaseKeepAlive gives a stream in which each renewal is a call of its own: an
-// error of one ends the stream, as a broken connection would.
+// LeaseKeepAlive returns a stream in which each renewal gets faults like a separate
+// call. An error of one renewal ends the stream, as a broken connection would.
 func (f *faultyLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
 	if err := f.l.pass(); err != nil {
 		return nil, err
@@ -83,8 +83,8 @@ func (s *faultyRenewals) Send(in *pb.LeaseKeepAliveRequest) error {
 	}
 	d := s.l.decide("keep-alive", atWrite)
 	mark(s.ctx, d.fault)
-	// A member without a leader holds a renewal until there is one, or the
-	// caller gives up, or it gives up itself.
+	// A member without a leader delays a renewal until there is a leader, the
+	// caller gives up, or the member's own timeout ends.
 	if !s.l.hasLeader() {
 		mark(s.ctx, NoLeader)
 		found, err := s.l.awaitLeader(s.ctx, requestTimeout)

@@ -15,8 +15,8 @@ import (
 // three election timeouts.
 const leaderPatience = 3 * time.Second
 
-// faultyWatcher is the watch seam: one goroutine stands between each watch of
-// the process and its consumer.
+// faultyWatcher injects faults into the watches of a process. One goroutine sits
+// between each watch and its consumer.
 type faultyWatcher struct {
 	next clientv3.Watcher
 	l    *link
@@ -110,7 +110,7 @@ type faultyWatch struct {
 	in       clientv3.WatchChan
 	out      chan clientv3.WatchResponse
 	requires bool
-	doom     *verdict // it is lost after a while, even if nothing happens
+	doom     *verdict // if set, the watch is lost after a while, even without any event
 }
 
 func (f *faultyWatch) run() {
@@ -123,7 +123,7 @@ func (f *faultyWatch) run() {
 	for {
 		var moves <-chan struct{}
 		if f.requires {
-			moves = f.l.v.leaderMoves() // before looking, so that none is missed
+			moves = f.l.v.leaderMoves() // subscribe before the check, so that no change is missed
 			if !f.leaderIsThere() {
 				return
 			}

@@ -40,7 +40,7 @@ func (v *VirtualNode) bite(f Fault) {
 // keptNotes is how many notes a failed seed prints.
 const keptNotes = 60
 
-// note remembers what was done to the processes, for the story.
+// note records what was done to a process, for the report that a failed seed prints.
 func (v *VirtualNode) note(format string, args ...any) {
 	line := fmt.Sprintf("%12v  ", time.Since(v.began)) + fmt.Sprintf(format, args...)
 	v.mu.Lock()

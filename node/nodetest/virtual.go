@@ -13,12 +13,12 @@ import (
 	"testing/synctest"
 )
 
-// SeedVariable is the environment variable that names the seeds [Virtual] runs
-// instead of all: "17", or a list such as "3,17,100-200".
+// SeedVariable is the environment variable that selects the seeds that [Virtual]
+// runs, in place of the usual ones: "17", or a list such as "3,17,100-200".
 const SeedVariable = "QUORATE_SEED"
 
-// enough is how many seeds may fail before Virtual starts no more: a fault of
-// the code under test often fails all of them.
+// enough is how many seeds may fail before Virtual starts no more. A bug in the
+// code under test often makes all seeds fail.
 const enough = 3
 
 // Virtual runs fn once for each seed from 1 to seeds, as the subtests seed=1,
@@ -34,9 +34,9 @@ const enough = 3
 //
 //	QUORATE_SEED=17 go test -run '^TestFailover$' .
 //
-// which runs that seed alone; QUORATE_SEED takes lists and ranges too, also
-// beyond seeds: QUORATE_SEED=1000-9999 looks further. After three failed seeds
-// no more are started.
+// That command runs only this seed. QUORATE_SEED also takes lists and ranges, and
+// they may exceed the argument seeds, as in QUORATE_SEED=1000-9999. After three
+// failed seeds no more are started.
 func Virtual(t *testing.T, seeds int, fn func(t *testing.T, v *VirtualNode)) {
 	t.Helper()
 	list, err := chosenSeeds(os.Getenv(SeedVariable), seeds)
@@ -96,10 +96,11 @@ func runSeed(t *testing.T, seed int64, fn func(t *testing.T, v *VirtualNode)) {
 	ended = true
 }
 
-// replayLine is for a shell in the directory of the test's package.
+// replayLine returns the shell command that repeats a seed. It must be run in the
+// directory of the test's package.
 func replayLine(test string, seed int64) string {
 	parts := strings.Split(test, "/")
-	parts = parts[:len(parts)-1] // seed=N: the variable says that
+	parts = parts[:len(parts)-1] // drop seed=N: the environment variable selects the seed
 	for i, p := range parts {
 		parts[i] = "^" + regexp.QuoteMeta(p) + "$" // a subtest may have any name
 	}
@@ -107,7 +108,7 @@ func replayLine(test string, seed int64) string {
 	return fmt.Sprintf("%s=%d go test -count=1 -run '%s' .", SeedVariable, seed, pattern)
 }
 
-// chosenSeeds are 1 to n, or what the variable's text names.
+// chosenSeeds returns the seeds that text names, or 1 to n if text is empty.
 func chosenSeeds(text string, n int) ([]int64, error) {
 	if text == "" {
 		list := make([]int64, max(n, 0))

@@ -38,12 +38,12 @@ type VirtualNode struct {
 	faults     *Faults
 	leaderless time.Time
 	full       time.Time // until when there is no space
-	moved      wait.News // a leader may have gone
+	moved      wait.News // signals that a process may have lost the leader
 	processes  map[string]*Process
 	started    map[string]int
 	injected   map[Fault]int
 	bitten     map[Fault]int
-	notes      []string // the last of them
+	notes      []string // the latest notes, at most keptNotes
 	dropped    int
 }
 
@@ -70,7 +70,7 @@ func startVirtual(t *testing.T, seed int64, dir string) *VirtualNode {
 	return v
 }
 
-// end ends all processes, without giving anything back, and the server.
+// end crashes all processes, so they release nothing, and then stops the server.
 func (v *VirtualNode) end() {
 	v.mu.Lock()
 	v.ended = true
@@ -106,7 +106,7 @@ func (v *VirtualNode) Recipes() *recipes.Client { return v.self.Recipes() }
 // of any process.
 func (v *VirtualNode) Etcd() *clientv3.Client { return v.self.Etcd() }
 
-// Self returns the first process, to crash or pause it, say.
+// Self returns the first process, for example to crash or pause it.
 func (v *VirtualNode) Self() *Process { return v.self }
 
 // Server returns an etcd client that meets no faults, to look at what the
@@ -231,8 +231,8 @@ func (v *VirtualNode) ExpireLease(id clientv3.LeaseID) bool {
 	return err == nil
 }
 
-// Compact compacts the server's history up to now. So that even the newest
-// watch can be behind, it first puts the key /quorate/nodetest.
+// Compact compacts the server's history up to now. It first puts the key
+// /quorate/nodetest, so that even the newest watch can fall behind the compaction.
 func (v *VirtualNode) Compact() {
 	v.note("compaction")
 	v.count(Compaction)
@@ -254,10 +254,10 @@ func (v *VirtualNode) compact() (rev int64, err error) {
 	return rev, err
 }
 
-// Elapse lets d of virtual time pass and returns when every goroutine of the
-// bubble waits for something: all work that was due is then done. Several
-// goroutines may call it at once, unlike synctest.Wait, so use it instead;
-// Process.Crash calls it too.
+// Elapse lets d of virtual time pass, and returns when every goroutine of the bubble
+// is blocked. All work that was due is then done. Use it instead of synctest.Wait,
+// which only one goroutine may call at a time, and which Process.Crash calls too.
+// Several goroutines may call Elapse at once.
 func (v *VirtualNode) Elapse(d time.Duration) {
 	time.Sleep(d)
 	v.awaitIdle()

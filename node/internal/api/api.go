@@ -1,8 +1,8 @@
 // Package api serves the recipes over HTTP, with the same JSON as `peer … ls` and `show -o json`.
 // It also reports the leader in the forms that load balancers expect.
 //
-// Every answer, except in a stream, comes from a majority and not from a copy that could be
-// outdated. The routes that change something are separate. Package node mounts both.
+// Every answer, except in a stream, is read from a majority, and not from a copy that could be stale. The
+// routes that change something are separate from those that read. Package node mounts both sets.
 package api
 
 import (
@@ -35,7 +35,7 @@ type API struct {
 	Members func(ctx context.Context, fresh bool) any
 	// Ended is closed when the node has ended.
 	Ended <-chan struct{}
-	// Streams bounds how many streams are served at a time, with all others that share it.
+	// Streams limits how many streams are served at a time. Other handlers may share this limit.
 	Streams Slots
 	// Kinds lists the kinds that are served; if nil, all.
 	Kinds []kinds.Kind
@@ -81,30 +81,31 @@ func (a API) Route(mux Mux) {
 	mux.HandleFunc("OPTIONS /v1/elections/{name}/me", a.serveMe)
 }
 
-// shows reports whether the kind with that plural is served. Its other routes are mounted only then.
+// shows reports whether the kind with that plural is served. A kind's additional routes are mounted
+// only if it is.
 func (a API) shows(plural string) bool {
 	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
 
-// ask runs do with a client, within limit.
+// ask calls do with the node's client, and with limit as its timeout.
 func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do func(context.Context, *recipes.Client) error) error {
 	c := a.Client()
 	if c == nil {
 		return errStarting
 	}
-	// The server's read timeout would end the call, as if its caller had gone. A server that cannot
-	// set deadlines has no such timeout.
+	// The server's read timeout would cancel the request, as if the caller had disconnected. A
+	// server that cannot set deadlines has no such timeout.
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithTimeout(r.Context(), limit)
 	defer cancel()
 	return do(ctx, c)
 }
 
-// Exact refuses a path with an empty part, which an unset variable leaves behind. A mux would
-// redirect it, and load balancers count a redirect as success.
+// Exact refuses a path with an empty segment, which an unset variable causes. A mux would redirect
+// such a path, and load balancers count a redirect as success.
 func Exact(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !strings.HasPrefix(r.URL.Path, "/") { // http.StripPrefix took "/cluster/" away, and not "/cluster"
+		if !strings.HasPrefix(r.URL.Path, "/") { // http.StripPrefix removed "/cluster/" instead of "/cluster"
 			r = r.Clone(r.Context())
 			r.URL.Path = "/" + r.URL.Path
 			if r.URL.RawPath != "" {

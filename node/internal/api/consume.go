@@ -21,30 +21,31 @@ import (
 )
 
 const (
-	mostItems = 100         // of one caller at a time
+	mostItems = 100         // that one caller may hold at a time
 	remembers = time.Minute // how long a caller may repeat a verdict whose answer was lost
 )
 
 // An item is what a caller works on: an item of a queue, a run of a schedule, or a message of a topic.
-// Only the first verdict counts. It comes from the caller, or from the end of its connection.
+// A verdict, such as done or failed, settles it. Only the first verdict counts. The caller sends the
+// verdict, or the end of its connection counts as one.
 type item struct {
-	line     func(hold string) any // gives it to the caller
+	line     func(hold string) any // returns the line that delivers the item to the caller
 	fence    int64
 	guard    interface{ Guard() clientv3.Cmp }
-	verdicts []string          // those that it can have; if nil, all
-	valid    func() bool       // the caller still has it
-	finish   func(error) error // carries out a verdict, which is given as the result of a handler in Go
+	verdicts []string          // the allowed verdicts; nil allows all
+	valid    func() bool       // reports whether the caller still holds the item
+	finish   func(error) error // applies a verdict, given as the error that a Go handler would return
 
-	turn    chan struct{} // holds a token while a verdict is under way
-	verdict string        // by which it is settled; needs the turn
-	over    bool          // the caller is too late; needs the turn
-	settled chan struct{} // closed with the verdict
+	turn    chan struct{} // a lock: holds a token while a verdict is being applied
+	verdict string        // the verdict that settled the item; guarded by turn
+	over    bool          // it is too late for a verdict; guarded by turn
+	settled chan struct{} // closed when verdict is set
 }
 
-// past is the verdict on a former item; empty if its caller gave none.
+// past is the verdict on an item that has ended. It is empty if the caller gave none.
 type past string
 
-// itemLine gives an item to a caller.
+// itemLine returns a function that builds the line which delivers an item to a caller.
 func itemLine(it recipes.Item[json.RawMessage], fence int64) func(hold string) any {
 	return func(hold string) any {
 		return struct {
@@ -56,7 +57,7 @@ func itemLine(it recipes.Item[json.RawMessage], fence int64) func(hold string) a
 
 var errSettled = &problem.Error{Problem: problem.Problem{Code: "settled", What: "the item was already settled in another way", Why: "an earlier request settled it", Do: "go on with the next item"}, Err: recipes.ErrLocked}
 
-// settle ends the item, or says how it was ended.
+// settle applies a verdict. Repeating the same verdict succeeds, and a different one is an error.
 func (it *item) settle(verdict string, result error) error {
 	if it.verdicts != nil && !slices.Contains(it.verdicts, verdict) {
 		return requestError("this item cannot be settled as "+verdict, "it is not from a queue", "send one of: "+strings.Join(it.verdicts, ", "))
@@ -84,10 +85,10 @@ type consumer struct {
 	hs     *Holds
 	caller context.Context // ends with the connection
 	lines  *lines
-	told   sync.Once // that the node is closing
+	told   sync.Once // tells the caller only once that the node is closing
 
 	mu   sync.Mutex
-	gone bool           // no further item begins
+	gone bool           // the caller has left, and gets no more items
 	busy sync.WaitGroup // items that the caller has
 }
 
@@ -109,8 +110,8 @@ func (hs *Holds) serveConsumer(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// consume begins an answer whose lines are items. The context of do ends when the caller has gone, and
-// its items are settled.
+// consume begins an answer whose lines are items. The context of do ends once the caller has
+// disconnected and all its items are settled.
 func (hs *Holds) consume(w http.ResponseWriter, r *http.Request, do func(context.Context, *recipes.Client, *consumer) error) {
 	hs.stream(w, r, firstWait, func(c *recipes.Client, l *lines, _ func()) error {
 		k := &consumer{hs: hs, caller: r.Context(), lines: l}
@@ -121,8 +122,8 @@ func (hs *Holds) consume(w http.ResponseWriter, r *http.Request, do func(context
 	})
 }
 
-// leave returns when no item is left to the caller. Only then may the consumer stop: after that
-// failures are not counted.
+// leave waits until the caller holds no more items. The consumer must not stop earlier, since a
+// failure is not counted after the consumer has stopped.
 func (k *consumer) leave() {
 	k.mu.Lock()
 	k.gone = true
@@ -152,11 +153,12 @@ func (k *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMessa
 	return k.offer(ctx, &item{line: itemLine(d.Item, d.Fence()), fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle})
 }
 
-// offer gives an item to the caller, and returns when it is settled, or why it never will be.
+// offer gives an item to the caller, and waits until the item is settled. An error says why the caller
+// will never settle it.
 func (k *consumer) offer(ctx context.Context, it *item) error {
 	it.turn, it.settled = make(chan struct{}, 1), make(chan struct{})
 	id := k.hs.keep(k.caller, it)
-	defer func() { k.hs.drop(id, past(it.verdict)) }() // without the item's value
+	defer func() { k.hs.drop(id, past(it.verdict)) }() // keep only the verdict, and not the item's value
 	defer context.AfterFunc(ctx, k.lines.hurry)()
 	err := k.lines.say(it.line(id))
 	if err == nil {
@@ -175,7 +177,7 @@ func (k *consumer) offer(ctx context.Context, it *item) error {
 			}
 		}
 	}
-	it.turn <- struct{}{} // a verdict that is under way counts
+	it.turn <- struct{}{} // wait for a verdict that is being applied: it still counts
 	defer func() { <-it.turn }()
 	it.over = true
 	if it.verdict != "" {

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/kinds"
 )
 
-// written is the part of the description that does not follow from the table of kinds.
+// written is the part of the OpenAPI document that is not generated from the table of kinds.
 //
 //go:embed openapi.json
 var written []byte
@@ -37,7 +37,7 @@ var description = sync.OnceValues(func() (doc object, err error) {
 	return doc, describeFiles(paths, schemas)
 })
 
-// fill sets a key that o does not have.
+// fill sets o[key] to v, unless o has that key already.
 func fill(o object, key string, v any) {
 	if o[key] == nil {
 		o[key] = v
@@ -63,7 +63,7 @@ func reading(id, answer string, schema object) object {
 	}}
 }
 
-// schemaOf describes what encoding/json makes of a type. The type must not contain itself.
+// schemaOf returns the schema of a type's JSON encoding. The type must not contain itself.
 func schemaOf(t reflect.Type) object {
 	switch kind := t.Kind(); {
 	case t == reflect.TypeFor[time.Time]():

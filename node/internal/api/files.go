@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Guard returns the condition that the hold with that ID still stands.
+// Guard returns a transaction condition that is true while the hold with that ID is still held.
 func (hs *Holds) Guard(id string) (clientv3.Cmp, error) {
 	switch what, _ := hs.byID.Load(id); h := what.(type) {
 	case *hold:

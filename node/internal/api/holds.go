@@ -15,17 +15,18 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// assured is how long one line of the answer stays valid. A caller that reads no clock must stop
-// after a silence of that length.
+// assured is the least time for which one line of the answer stays valid. A caller that does not
+// read the clock must stop its work if no line arrives for that long.
 const assured = 5 * time.Second
 
-// Holds answers callers that take part in the cluster. A caller keeps what it takes while its
-// connection is open. The node renews the lease.
+// Holds serves HTTP callers that take locks, leaderships, items and so on. A caller keeps what it
+// takes while its connection is open. The node renews the lease.
 //
-// No two callers have the same thing at a time, and three rules ensure that. No caller is told a
-// time beyond the lease's certain life. The lease ends early only if its caller has closed the
-// connection, or the time that it was told is over. And no restart and no guard ends the lease: so
-// Client must not be the one whose leases the node remembers.
+// Three rules ensure that no two callers hold the same thing at a time. First, no caller is
+// promised a time at which the lease might have expired. Second, the lease is ended early only if
+// its caller has closed the connection, or the promised time is over. Third, neither a restart nor
+// the guard process revokes the lease. So Client must not be the client whose leases the node
+// records on disk.
 type Holds struct {
 	// Client holds locks on behalf of the callers; nil while the node is still starting.
 	Client func() *recipes.Client
@@ -33,17 +34,17 @@ type Holds struct {
 	Caller func(*http.Request) string
 	// Room bounds how many callers hold something or wait for it.
 	Room Slots
-	// API sets settings, and says which kinds are served and when the node has ended.
+	// API writes the settings. It also says which kinds are served, and when the node has ended.
 	API API
 	// Uptime is the clock of the callers; if nil, the time since the machine started.
 	Uptime func() (time.Duration, bool)
-	// Remote says that callers come over a network, by a mounted handler. See remote.go.
+	// Remote says that callers come over a network, through a mounted handler. See remote.go.
 	Remote bool
 	// NoSettings refuses to set settings under a hold.
 	NoSettings bool
 
 	byID    sync.Map // string → *hold, *item, past or *listed
-	present sync.Map // string → *presence, for what remote callers have now
+	present sync.Map // string → *presence, for the current holds of remote callers
 }
 
 // Route adds the routes to mux.
@@ -89,15 +90,15 @@ type hold struct {
 	lines  *lines
 	remote bool
 
-	unwanted chan struct{} // closed when the caller gives it back
+	unwanted chan struct{} // closed when the caller asks to release the hold
 	giveBack func()        // closes unwanted
-	over     chan struct{} // closed when it is given back
-	err      error         // why that is not known to be done; valid after over
+	over     chan struct{} // closed when the release has ended
+	err      error         // why the release is not confirmed; valid once over is closed
 
 	mu      sync.Mutex
-	until   time.Time // the latest time that the caller was told
-	counted time.Time // the latest time that it was told as seconds to count
-	ends    bool      // the caller is told no later one
+	until   time.Time // the latest deadline that was promised to the caller
+	counted time.Time // the latest deadline that was promised as a number of seconds
+	ends    bool      // the hold is ending: no later deadline is promised
 }
 
 // event is a line about what its caller waits for or holds.
@@ -105,16 +106,16 @@ type event struct {
 	Event string `json:"event"`
 	Hold  string `json:"hold,omitempty"`
 	Fence int64  `json:"fence,omitempty"`
-	// The caller holds it while From <= now < Until, in seconds since the machine started. A caller
-	// with a different clock will find itself outside that interval.
+	// The hold is valid while From <= now < Until, in seconds since the machine started. A caller
+	// with a different clock will find its own time outside that interval.
 	From  float64 `json:"from,omitempty"`
 	Until float64 `json:"until,omitempty"`
 }
 
-// ending is the last line.
+// ending is the line that tells the caller to stop, or that it has lost a hold.
 type ending struct {
 	Event string `json:"event"`
-	Hold  string `json:"hold,omitempty"` // of an item, if the others go on
+	Hold  string `json:"hold,omitempty"` // set if only this item is lost, and the others go on
 	problem.Problem
 }
 
@@ -139,8 +140,7 @@ func (hs *Holds) keep(caller context.Context, what any) (id string) {
 	return id
 }
 
-// drop forgets an ID. If the argument then is not nil, the ID refers to that value for a while
-// first.
+// drop forgets an ID. If the argument then is not nil, the ID first refers to that value for a minute.
 func (hs *Holds) drop(id string, then any) {
 	if p, ok := hs.present.LoadAndDelete(id); ok {
 		p.(*presence).note(-1)
@@ -160,8 +160,9 @@ func (hs *Holds) remove(h *hold, err error) {
 	close(h.over)
 }
 
-// serve tells the caller that it holds h, until either of them ends that. It returns when nobody
-// relies on h any more. caller ends with the connection, and held with the hold.
+// serve keeps telling the caller that it holds h, until the caller or the node ends the hold. It
+// returns when nobody relies on h any more. The context caller ends with the connection, and the
+// context held ends with the hold.
 func (h *hold) serve(caller, held context.Context) {
 	if h.remote {
 		defer h.outlast()
@@ -170,9 +171,9 @@ func (h *hold) serve(caller, held context.Context) {
 	defer t.Stop()
 	for {
 		gone := caller.Done()
-		// The server also ends the request's context when writing a line timed out. The caller may
-		// still be alive then. A remote caller relies on the seconds that it was told, so we wait
-		// for those.
+		// The server also cancels the request's context when writing a line times out. The caller
+		// may still be alive then, so the cancellation is ignored. For a remote caller that is not
+		// needed: outlast waits until the promised seconds are over.
 		if h.lines.stuck.Load() && !h.remote {
 			gone = nil
 		}
@@ -198,10 +199,10 @@ func (h *hold) serve(caller, held context.Context) {
 	}
 }
 
-// assure returns the line by which the caller knows until when it surely holds h. It returns false
-// if the hold is not certain for the given minimum time.
+// assure returns the line that tells the caller until when it surely holds h. It returns false
+// unless the hold is certain for longer than least.
 func (h *hold) assure(least time.Duration) (event, bool) {
-	now, known := h.uptime() // first: if the process is paused in between, the time told is too early
+	now, known := h.uptime() // read first: a pause after this only makes the promised time earlier
 	left, ok := h.promise(least, false)
 	if !ok {
 		return event{}, false
@@ -213,8 +214,8 @@ func (h *hold) assure(least time.Duration) (event, bool) {
 	return e, true
 }
 
-// promise returns for how long the caller surely holds h, and remembers that. counts says that the
-// caller is told it as seconds.
+// promise returns for how long the caller surely holds h, and records that deadline. counts says
+// that the caller gets the result as a number of seconds, which it counts down itself.
 func (h *hold) promise(least time.Duration, counts bool) (left time.Duration, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -235,9 +236,9 @@ func (h *hold) promise(least time.Duration, counts bool) (left time.Duration, ok
 // hundredths returns d in seconds, as /proc/uptime has them.
 func hundredths(d time.Duration) float64 { return float64(d/(10*time.Millisecond)) / 100 }
 
-// end says why the caller must stop. If it has not lost h yet, end waits until the caller has
-// closed the connection, or the time that it was told is over. It waits also if the node's own
-// member has died: the members of other nodes may serve this one, and would free h.
+// end tells the caller why it must stop. If h is not lost yet, end waits until the caller has closed the
+// connection, or the promised time is over. It waits even if the local member has died: the members of
+// other nodes may serve this node, and a release through them would free h too early.
 func (h *hold) end(gone <-chan struct{}, cause error) {
 	if errors.Is(cause, recipes.ErrLost) {
 		h.lines.say(ending{Event: "lost", Problem: problem.Problem{Code: "lost", What: "you do not hold it any more", Why: cause.Error(), Do: "stop the work, and take it again"}})
@@ -286,8 +287,8 @@ func unfit(what any) error {
 	return requestError("this hold does not accept that request", why, do)
 }
 
-// serveHold is for callers that cannot read the node's clock. They count the seconds from before
-// they asked.
+// serveHold is for callers that cannot read the node's clock. It answers with a number of seconds,
+// which the caller counts from the moment before it sent the request.
 func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 	what := hs.find(r)
 	switch what := what.(type) {
@@ -341,7 +342,7 @@ func (hs *Holds) serveRelease(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveNoHold says why a request below /v1/holds has no answer.
+// serveNoHold refuses a request below /v1/holds that matches no route.
 func serveNoHold(w http.ResponseWriter, r *http.Request) {
 	web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "there is nothing at " + r.Method + " " + r.URL.Path,
 		Why: "the ID of a hold is one part of the path", Do: "send GET or DELETE /v1/holds/ID, or POST /v1/holds/ID/done, failed, later or rejected"})

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// serveItems answers as peer queue peek -o json prints it.
+// serveItems answers with the same JSON as `peer queue peek -o json`.
 func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 	most := 20
 	if q := r.URL.Query(); q.Has("max") {

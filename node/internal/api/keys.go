@@ -79,7 +79,7 @@ func keyOf(r *http.Request) (string, error) {
 type keyState struct {
 	Key         string  `json:"key"`
 	Value       *string `json:"value,omitempty"`
-	ValueBase64 string  `json:"value_base64,omitempty"` // of what is no text
+	ValueBase64 string  `json:"value_base64,omitempty"` // used if the value is not valid UTF-8
 	Version     int64   `json:"version,omitempty"`
 }
 
@@ -179,8 +179,8 @@ func (a API) deleteKey(w http.ResponseWriter, r *http.Request, key string) error
 	return nil
 }
 
-// writeKey carries out one operation if the key has the version that the request names, and returns
-// the revision. The function make also returns the key's lease.
+// writeKey executes one operation if the key has the version that the request names, and returns
+// the revision. The function make returns the operation, and the key's new lease or 0.
 func (a API) writeKey(w http.ResponseWriter, r *http.Request, key string, make func(context.Context, *recipes.Client) (clientv3.Op, clientv3.LeaseID, error)) (version int64, err error) {
 	o, err := condition(r.Header)
 	if err != nil {
@@ -202,7 +202,7 @@ func (a API) writeKey(w http.ResponseWriter, r *http.Request, key string, make f
 			}
 		}
 		if lease != 0 && err == nil && !done {
-			c.Etcd().Revoke(ctx, lease) // else it ends by itself
+			c.Etcd().Revoke(ctx, lease) // if this fails, the lease expires by itself
 		}
 		return err
 	})
@@ -226,5 +226,5 @@ func versionIs(key string, o setting.SetOptions) []clientv3.Cmp {
 	if o.IfVersion == 0 {
 		return nil
 	}
-	return []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", max(o.IfVersion, 0))} // 0 is that of no key
+	return []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", max(o.IfVersion, 0))} // 0 means no such key
 }

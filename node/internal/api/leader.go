@@ -15,7 +15,7 @@ import (
 // leaderTimeout bounds a request for the leader. Load balancers do not wait much longer.
 const leaderTimeout = 2 * time.Second
 
-// answerName answers as the leader-elector side container does, in one line.
+// answerName answers in one line, in the format of the leader-elector sidecar container.
 func answerName(w http.ResponseWriter, code int, name string) {
 	web.AnswerLine(w, code, struct {
 		Name string `json:"name"`
@@ -56,8 +56,8 @@ func (a API) serveMe(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// leader asks a majority each time. A copy whose watch has ended unnoticed would send traffic to a
-// dead machine for ever.
+// leader reads the leader from a majority each time. A cached copy whose watch has ended unnoticed
+// would send traffic to a dead machine for ever.
 func (a API) leader(w http.ResponseWriter, r *http.Request) (*recipes.Candidate, error) {
 	var e recipes.ElectionInfo
 	err := a.ask(w, r, leaderTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
@@ -67,8 +67,8 @@ func (a API) leader(w http.ResponseWriter, r *http.Request) (*recipes.Candidate,
 	return e.Leader, err
 }
 
-// nameOf returns the leader's name: its value, or its machine. A leader of etcdctl elect without a
-// value has only its key.
+// nameOf returns the leader's name: its value, or else its machine. A leader that ran `etcdctl
+// elect` without a value has neither, so its key is the name.
 func nameOf(leader recipes.Candidate) string {
 	return cmp.Or(leader.Value, machine(leader.Owner), leader.Key)
 }
@@ -76,8 +76,8 @@ func nameOf(leader recipes.Candidate) string {
 // isMe reports whether the leader belongs to this node: its process uses the node, or its value is
 // the node's name. If value is given, only a leader of that name counts.
 //
-// Machines may share a name, as new boards often do. So a name says nothing while another node has
-// it too, and an ID always counts before the name of a machine.
+// Machines may share a host name, as newly installed boards often do. So a name is ignored while
+// another node has it too, and a node's ID always takes precedence over a machine's name.
 func (a API) isMe(leader recipes.Candidate, value string) bool {
 	asked := value != ""
 	switch {
@@ -99,7 +99,7 @@ func (a API) isMe(leader recipes.Candidate, value string) bool {
 	return asked || leader.Value == a.Name || !elsewhere && machine(leader.Owner) == a.Name
 }
 
-// machine returns an owner without its process: "box1" for "box1:4711".
+// machine returns an owner without its process ID: "box1" for "box1:4711".
 func machine(owner string) string {
 	if i := strings.LastIndexByte(owner, ':'); i > 0 && strings.Trim(owner[i+1:], "0123456789") == "" {
 		return owner[:i]

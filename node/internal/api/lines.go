@@ -11,18 +11,18 @@ import (
 
 const (
 	beat      = 2 * time.Second        // between two lines of an answer
-	firstWait = 250 * time.Millisecond // a refusal within this time has a status, and not a line
-	lastWord  = time.Second            // how long a line may take once something waits for it
+	firstWait = 250 * time.Millisecond // a refusal within this time is an HTTP status, and not a line
+	lastWord  = time.Second            // the write timeout of a line, once hurry was called
 )
 
 // lines is a long-lived answer: one JSON object a line.
 type lines struct {
 	w    http.ResponseWriter
-	turn chan struct{} // holds a token while a line is written, which lasts if nobody reads
-	last time.Time     // when the last line was written; needs the turn
+	turn chan struct{} // a lock: holds a token during a write, which blocks if nobody reads
+	last time.Time     // when the last line was written; guarded by turn
 
 	begun atomic.Bool
-	stuck atomic.Bool // a line was given up since nobody read it
+	stuck atomic.Bool // a write timed out, since the caller did not read
 
 	mu      sync.Mutex
 	rc      *http.ResponseController // nil after end
@@ -31,24 +31,24 @@ type lines struct {
 
 func newLines(w http.ResponseWriter) *lines {
 	l := &lines{w: w, turn: make(chan struct{}, 1), rc: http.NewResponseController(w)}
-	// The server's time-outs would end the answer with its first silence. A server that cannot set
-	// deadlines has no such timeout.
+	// The server's timeouts would end the answer as soon as it is idle. A server that cannot set
+	// deadlines has no such timeouts.
 	l.rc.SetReadDeadline(time.Time{})
 	l.rc.SetWriteDeadline(time.Time{})
 	h := w.Header()
 	h.Set("Cache-Control", "no-store, no-transform")
-	h.Set("X-Accel-Buffering", "no") // nginx would hold the lines back
+	h.Set("X-Accel-Buffering", "no") // or nginx would buffer the lines
 	return l
 }
 
-// say writes v, and returns when it is on its way.
+// say writes v as a line, and flushes it.
 func (l *lines) say(v any) error {
 	l.turn <- struct{}{}
 	defer func() { <-l.turn }()
 	return l.write(v)
 }
 
-// write needs the turn.
+// write is say for a caller that holds turn.
 func (l *lines) write(v any) error {
 	text, err := line(v)
 	if err != nil {
@@ -73,11 +73,11 @@ func (l *lines) write(v any) error {
 	return err
 }
 
-// repeat writes v after a moment, and then whenever there was no line for a while, until stop is
-// called.
+// repeat writes v after the time first, and then whenever no line was written for the time beat,
+// until stop is called.
 func (l *lines) repeat(first time.Duration, v any) (stop func()) {
 	var t *time.Timer
-	over := false // needs the turn
+	over := false // guarded by turn
 	l.turn <- struct{}{}
 	t = time.AfterFunc(first, func() {
 		l.turn <- struct{}{}
@@ -100,8 +100,8 @@ func (l *lines) repeat(first time.Duration, v any) (stop func()) {
 	}
 }
 
-// hurry gives up a line that nobody reads, so that nothing waits for it. Each later line gets the
-// same time limit again. So a caller that lost one item, but still reads, gets other items.
+// hurry sets a write timeout, so that a line which nobody reads blocks nothing for long. Each later line
+// gets the same timeout anew. So a caller that has lost one item, but still reads, gets other items.
 func (l *lines) hurry() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -109,14 +109,15 @@ func (l *lines) hurry() {
 	l.bound()
 }
 
-// bound needs mu.
+// bound sets the write deadline. The caller holds mu.
 func (l *lines) bound() {
 	if l.rc != nil {
 		l.rc.SetWriteDeadline(time.Now().Add(lastWord))
 	}
 }
 
-// end must be called before the handler returns: the answer belongs to the server then.
+// end must be called before the handler returns, since only the server may use the response writer
+// after that.
 func (l *lines) end() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

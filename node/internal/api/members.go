@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// memberRound is how often a stream checks whether the members have changed. Their state is in no
-// key, so it cannot be watched.
+// memberRound is how often a stream checks whether the members have changed. Their state is not
+// stored in any key, so it cannot be watched.
 const memberRound = time.Second
 
 // serveMembers answers without a majority too: that is when people ask which members are missing.

@@ -30,7 +30,8 @@ var errNeverSet = &problem.Error{Problem: problem.Problem{Code: "not-found", Wha
 // once more if they were sent again.
 var errOnce = errors.New("not to be repeated blindly")
 
-// once marks err if the request may have taken effect; do says how to find out.
+// once wraps err in errOnce if the request may have taken effect. do tells the user how to find out
+// whether it has.
 func once(err error, do string) error {
 	if !errors.Is(err, recipes.ErrUnknownOutcome) {
 		return err

@@ -15,13 +15,13 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// listed is an instance whose program has its connection open.
+// listed is a registered instance of a service, whose program still has its connection open.
 type listed struct {
 	*recipes.Registration
 	end func() // ends the answer
 }
 
-// serveInstance lists an instance of a service while its caller's connection is open.
+// serveInstance keeps an instance of a service registered while the caller's connection is open.
 func (hs *Holds) serveInstance(w http.ResponseWriter, r *http.Request) {
 	in := recipes.Instance{}
 	err := parameters(r, "/v1/services/NAME", nil)
@@ -33,7 +33,7 @@ func (hs *Holds) serveInstance(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	in.Service = r.PathValue("name")
-	r.Body = http.NoBody // it is read
+	r.Body = http.NoBody // the body was read above
 	hs.stream(w, r, firstWait, func(c *recipes.Client, l *lines, quiet func()) error {
 		reg, err := c.Register(r.Context(), in)
 		if err != nil {
@@ -53,7 +53,7 @@ func (hs *Holds) serveInstance(w http.ResponseWriter, r *http.Request) {
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), releaseTimeout)
 		defer cancel()
-		reg.Close(ctx) // what is not answered in time goes on
+		reg.Close(ctx) // after a timeout the removal goes on in the background
 		return nil
 	})
 }
@@ -90,7 +90,7 @@ func (hs *Holds) serveUpdate(w http.ResponseWriter, r *http.Request) {
 		Addr       *string            `json:"addr"`
 		Zone       *string            `json:"zone"`
 		Weight     *int               `json:"weight"`
-		Metadata   map[string]*string `json:"metadata"` // null deletes one
+		Metadata   map[string]*string `json:"metadata"` // null deletes an entry
 		NotServing *bool              `json:"not_serving"`
 	}
 	if err := readInstance(w, r, &change, `{"metadata": {"progress": "40 %"}}`); err != nil {
@@ -135,7 +135,8 @@ func set[T any](field, to *T) {
 	}
 }
 
-// serveGuardedSetting sets a setting if the caller still holds what it names, in one transaction.
+// serveGuardedSetting sets a setting only if the caller still has the hold that the request names.
+// One transaction checks the hold and writes.
 func (hs *Holds) serveGuardedSetting(w http.ResponseWriter, r *http.Request) {
 	if hs.NoSettings {
 		refuseWith(w, http.StatusForbidden, &problem.Error{Problem: problem.Problem{Code: "read-only", What: "settings cannot be changed here",

@@ -26,8 +26,9 @@ var (
 		Do: "give that wrapper the method Unwrap, or mount the handler outside of it"}}
 )
 
-// A presence ends the request of a remote caller that has something and does not ask about it. A
-// caller that only waits has no ID to ask about. If it has gone, that shows once it gets something.
+// A presence ends the request of a remote caller that holds something and stops asking about it. A
+// caller that only waits has no ID to ask about. If such a caller has gone, that is noticed only after
+// it gets a hold.
 type presence struct {
 	mu    sync.Mutex
 	has   int         // holds, items and instances
@@ -36,7 +37,7 @@ type presence struct {
 
 type presenceKey struct{}
 
-// note records a sign of life, and that the caller has more things or fewer.
+// note records a sign of life, and adds more to the number of things that the caller holds.
 func (p *presence) note(more int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,8 +48,8 @@ func (p *presence) note(more int) {
 	}
 }
 
-// lasting wraps a handler with a long-lived answer. For a remote caller the request's context also
-// ends when the caller is forgotten, and with the node.
+// lasting wraps a handler with a long-lived answer. For a remote caller, the request's context also
+// ends when the node ends, or when the caller has not asked about its holds for the time forgotten.
 func (hs *Holds) lasting(serve http.HandlerFunc) http.HandlerFunc {
 	if !hs.Remote {
 		return serve
@@ -85,7 +86,7 @@ func endedByNode(request context.Context) error {
 	return nil
 }
 
-// flushes reports whether http.ResponseController can flush w, and sends nothing.
+// flushes reports whether http.ResponseController can flush w. The check sends nothing.
 func flushes(w http.ResponseWriter) bool {
 	for {
 		switch inner := w.(type) {
@@ -99,8 +100,8 @@ func flushes(w http.ResponseWriter) bool {
 	}
 }
 
-// outlast waits until the seconds that a remote caller was told are over, or until it gives h back. A
-// proxy may have closed the connection, and the caller may not know of that.
+// outlast waits until the seconds that were promised to a remote caller are over, or until the caller
+// releases h. A proxy may have closed the connection without the caller knowing.
 func (h *hold) outlast() {
 	h.mu.Lock()
 	h.ends = true

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// A resource is a kind of things with names, such as locks. All have the same two requests,
-// GET /v1/<plural> and GET /v1/<plural>/{name}, each also as a stream.
+// A resource is a kind of named things, such as locks. Every resource has the same two routes, GET
+// /v1/<plural> and GET /v1/<plural>/{name}. Both can also answer as a stream.
 type resource struct {
 	kinds.Kind
 	extra
@@ -23,13 +23,13 @@ type resource struct {
 
 // extra has the HTTP features that only some kinds have.
 type extra struct {
-	as      map[string]func(any) any // other forms of one thing, by what ?as= calls them
+	as      map[string]func(any) any // other output formats of one thing, by the value of ?as=
 	etag    func(any) string
-	changes string // the requests that change them
+	changes string // the requests that change things of this kind, for messages
 	held    bool   // callers can have one while their connection is open: see Holds
 }
 
-// extras are by the plural of their kind. A kind needs no entry.
+// extras maps the plural of a kind to its extra features. A kind without any needs no entry.
 var extras = map[string]extra{
 	"elections":  {held: true},
 	"locks":      {held: true},
@@ -108,7 +108,7 @@ func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
 	web.Answer(w, http.StatusOK, form(one))
 }
 
-// serveElse says why a request below the resource has no answer.
+// serveElse refuses a request below the resource that matches no route.
 func (res resource) serveElse(w http.ResponseWriter, r *http.Request) {
 	rest, named := strings.CutPrefix(r.URL.Path, "/v1/"+res.Plural+"/")
 	switch {

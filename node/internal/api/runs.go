@@ -31,7 +31,7 @@ func (hs *Holds) serveRunner(w http.ResponseWriter, r *http.Request) {
 		}
 		var offers sync.WaitGroup
 		confirming, giveUp := context.WithCancel(context.WithoutCancel(ctx))
-		defer func() { // the node may be closing: a verdict has a moment left for its answer
+		defer func() { // the node may be closing: give a pending verdict a moment to be confirmed
 			defer time.AfterFunc(lastWord, giveUp).Stop()
 			offers.Wait()
 			giveUp()
@@ -42,16 +42,17 @@ func (hs *Holds) serveRunner(w http.ResponseWriter, r *http.Request) {
 				return context.Cause(ctx) // the caller never got it
 			}
 			run := &run{c: c, name: name, job: job, result: make(chan error, 1)}
-			// The run is ended only after this function has returned, and a verdict is answered only
-			// after that. So the verdict is awaited in another goroutine.
+			// The run ends only after this function has returned, and the caller's verdict is answered
+			// only after the run has ended. So another goroutine waits for the verdict.
 			offers.Go(func() {
 				defer k.busy.Done()
 				run.tell(k.offer(ctx, run.item(ctx, confirming)))
 			})
 			err := <-run.result
 			if errors.Is(err, errDied) {
-				// An error would be the job's result, and the slot would be over. A job that does not
-				// return counts as one whose process died: it is begun again, three times at most.
+				// A returned error would be the job's result, and the scheduled run would be over. A
+				// job that does not return is treated as if its process had died: it is restarted, at
+				// most three times.
 				runtime.Goexit()
 			}
 			return err
@@ -87,15 +88,16 @@ type run struct {
 	job    *schedule.Job
 	result chan error // what the job returns
 	once   sync.Once
-	told   error // that result; valid after once
+	told   error // the result that was sent; valid after once has run
 }
 
-// tell gives the job its result, unless it has one.
+// tell gives the job its result, unless it has one already.
 func (r *run) tell(result error) {
 	r.once.Do(func() { r.told = result; r.result <- result })
 }
 
-// item is the run as its caller has it. ctx is the job's, and confirming bounds the wait for a verdict.
+// item returns the run as an item for the caller. ctx is the job's context. confirming limits the wait
+// for the confirmation of a verdict.
 func (r *run) item(ctx, confirming context.Context) *item {
 	value, _ := json.Marshal(struct {
 		Slot      time.Time `json:"slot"`
@@ -107,7 +109,7 @@ func (r *run) item(ctx, confirming context.Context) *item {
 		valid: func() bool { return ctx.Err() == nil && time.Now().Before(r.job.Deadline()) },
 		finish: func(result error) error {
 			if r.tell(result); (r.told == nil) != (result == nil) {
-				return errSettled // an earlier verdict was not confirmed, and counts all the same
+				return errSettled // a different verdict came earlier; it counts, though it was not confirmed
 			}
 			return r.confirm(confirming)
 		},

@@ -15,14 +15,14 @@ import (
 
 const heartbeat = 15 * time.Second
 
-// Slots bound how many streams there are at a time. Streams stay open, and there must be room for
-// short requests, such as the status.
+// Slots limit how many streams are open at a time. Streams last long, and must leave room for short
+// requests, such as those for the status.
 type Slots chan struct{}
 
-// AtMost has n slots.
+// AtMost returns Slots for n streams.
 func AtMost(n int) Slots { return make(Slots, n) }
 
-// Serve runs serve if a slot is free, and else returns an error to refuse with.
+// Serve calls serve if a slot is free. Otherwise it returns the error with which to refuse the request.
 func (s Slots) Serve(serve func()) error {
 	select {
 	case s <- struct{}{}:
@@ -35,8 +35,8 @@ func (s Slots) Serve(serve func()) error {
 	}
 }
 
-// A Stream writes server-sent events. mu owns the response writer, which is shared
-// with the goroutine that keeps the stream alive.
+// A Stream writes server-sent events. mu guards the response writer, which is shared with the
+// goroutine that keeps the stream alive.
 type Stream struct {
 	mu   sync.Mutex
 	w    http.ResponseWriter
@@ -48,10 +48,10 @@ type Stream struct {
 func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("X-Accel-Buffering", "no") // nginx would hold the events back
+	w.Header().Set("X-Accel-Buffering", "no") // or nginx would buffer the events
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	s := &Stream{w: w, rc: http.NewResponseController(w)}
-	// The server's time-outs would end the stream with its first silence.
+	// The server's timeouts would end the stream as soon as it is idle.
 	for _, set := range []func(time.Time) error{s.rc.SetReadDeadline, s.rc.SetWriteDeadline} {
 		if err := set(time.Time{}); err != nil && !errors.Is(err, http.ErrNotSupported) {
 			return nil, err
@@ -64,10 +64,11 @@ func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
 	return s, nil
 }
 
-// Close returns when nothing writes any more.
+// Close stops the keep-alive goroutine, and waits until it has ended.
 func (s *Stream) Close() { s.stop() }
 
-// Event writes v as JSON, with an ID to resume after and a type unless they are empty.
+// Event writes an event with v as JSON. id is the ID after which a client can resume, and kind is
+// the event's type. Each is left out if it is empty.
 func (s *Stream) Event(id, kind string, v any) error {
 	data, err := line(v)
 	if err != nil {

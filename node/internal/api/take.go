@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// acquire takes something for a caller. It calls work while that is held, and returns once it is
-// given back.
+// acquire takes something for a caller, such as a lock. It calls work while it holds the thing, and
+// returns after the release.
 type acquire func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error
 
 // stream begins a long-lived answer, if there is room for it, and ends it with the error of do.
@@ -35,7 +35,7 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 		l := newLines(w)
 		defer l.end()
 		if hs.Remote {
-			defer context.AfterFunc(r.Context(), l.hurry)() // a line to a forgotten caller may never end
+			defer context.AfterFunc(r.Context(), l.hurry)() // a write to an unresponsive caller may block for ever
 		}
 		quiet := l.repeat(first, event{Event: "waiting"})
 		err := do(c, l, quiet)
@@ -49,7 +49,7 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 			err = ended
 		}
 		switch {
-		case err == nil, r.Context().Err() != nil && ended == nil: // all is said, or nobody is there
+		case err == nil, r.Context().Err() != nil && ended == nil: // nothing is left to say, or the caller has gone
 		case l.begun.Load():
 			l.say(ending{Event: "lost", Problem: problemOf(err)})
 		default:
@@ -65,8 +65,8 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 // within the time first is sent as an HTTP status. A later one is sent as a line.
 func (hs *Holds) hold(w http.ResponseWriter, r *http.Request, first time.Duration, do acquire) {
 	hs.stream(w, r, first, func(c *recipes.Client, l *lines, quiet func()) error {
-		// The end of the connection ends the wait, and nothing else: hold.serve decides when a hold
-		// ends.
+		// A closed connection cancels only the wait for the hold. Once the hold is acquired,
+		// hold.serve decides when it ends.
 		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer cancel()
 		held := context.AfterFunc(r.Context(), cancel)
@@ -86,12 +86,13 @@ func (hs *Holds) hold(w http.ResponseWriter, r *http.Request, first time.Duratio
 	})
 }
 
-// releaseTimeout is how long a release may take. After that it goes on without its caller.
+// releaseTimeout is how long a caller waits for a release. After that the release goes on in the
+// background.
 const releaseTimeout = 5 * time.Second
 
-// use calls work while h is held, and then gives it back.
+// use calls work while h is held, and then releases h.
 func use(ctx context.Context, h *recipes.Held, work func(context.Context, *recipes.Held)) error {
-	done, err := h.Busy() // so that the end of the node waits for the caller
+	done, err := h.Busy() // so that a closing node waits for the caller
 	if err != nil {
 		return err
 	}
@@ -101,7 +102,7 @@ func use(ctx context.Context, h *recipes.Held, work func(context.Context, *recip
 	return released(ctx, h)
 }
 
-// released gives h back, and returns once that is confirmed.
+// released releases h, and waits until the release is confirmed.
 func released(ctx context.Context, h *recipes.Held) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
@@ -152,21 +153,21 @@ func (hs *Holds) serveCandidate(w http.ResponseWriter, r *http.Request) {
 			work(ctx, led)
 			return recipes.ErrStandDown
 		})
-		if led != nil { // Run does not say whether others can lead yet
+		if led != nil { // Run does not report whether the release was confirmed
 			err = released(ctx, led)
 		}
 		return err
 	})
 }
 
-// patience is how long a caller waits, by ?wait=.
+// patience is how long a caller is willing to wait, as set by ?wait=.
 type patience struct {
 	never bool
 	most  time.Duration // 0 is for ever
 }
 
 func (p *patience) parse(v string) (err error) {
-	if wait, err := strconv.ParseBool(v); err == nil && v != "1" { // which may be meant as a second
+	if wait, err := strconv.ParseBool(v); err == nil && v != "1" { // "1" may be meant as one second, and not as true
 		p.never = !wait
 		return nil
 	}
@@ -176,7 +177,8 @@ func (p *patience) parse(v string) (err error) {
 	return err
 }
 
-// first is when the first line may come. A caller that does not wait gets a status.
+// first returns the delay before the first line of the answer. For a caller that does not wait the
+// delay is long, so that a refusal comes as an HTTP status.
 func (p patience) first() time.Duration {
 	if p.never {
 		return 2 * answerTimeout
@@ -184,7 +186,7 @@ func (p patience) first() time.Duration {
 	return firstWait
 }
 
-// take takes something within the time.
+// take calls the function take with the timeout that p allows.
 func (p patience) take(ctx context.Context, take func(context.Context) (*recipes.Held, error)) (*recipes.Held, error) {
 	most := p.most
 	if p.never {
@@ -223,8 +225,8 @@ var (
 	errClosing = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is closing", Why: "it is being stopped or restarted", Do: "ask again in a moment"}, Err: recipes.ErrClosed}
 )
 
-// parameters reads the parameters of a request, each with the function of the same name. An unknown
-// parameter is refused, since the caller relies on its effect.
+// parameters parses the query parameters of a request, each with the function that read has under
+// its name. An unknown parameter is refused, since the caller expects it to have an effect.
 func parameters(r *http.Request, example string, read map[string]func(string) error) error {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -262,8 +264,8 @@ func notEmpty(v string) error {
 	return nil
 }
 
-// noBody reads the body to its end: before that the server does not notice that the caller closes
-// the connection. Options in a body would be overlooked, so they are refused.
+// noBody reads the body to its end, since the server notices a closed connection only after that.
+// It refuses a body with content, since options in it would be ignored.
 func noBody(w http.ResponseWriter, r *http.Request) error {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	switch b = bytes.TrimSpace(b); {

@@ -37,8 +37,8 @@ func targets(s recipes.ServiceInfo) []targetGroup {
 	return all
 }
 
-// labelName has _ for each character that the name of a label may not have, as in
-// Prometheus' own discoveries.
+// labelName replaces each character that is not allowed in a label's name with _, as Prometheus'
+// own service discoveries do.
 func labelName(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {

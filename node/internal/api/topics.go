@@ -23,8 +23,8 @@ func topicOf(c *recipes.Client, r *http.Request) *recipes.Topic[json.RawMessage]
 	return recipes.NewTopic[json.RawMessage](c, r.PathValue("name"))
 }
 
-// choosing returns the readers of the parameters that choose messages. In a query a + means a
-// space, but people write the wildcard + unescaped.
+// choosing returns the parsers of the query parameters that select messages. In a query a + decodes to a
+// space, but people write the wildcard + unescaped. So the parsers turn such a space back into +.
 func choosing(o *recipes.SubscribeOptions) map[string]func(string) error {
 	return map[string]func(string) error{
 		"only": func(v string) error {
@@ -52,7 +52,7 @@ func choosing(o *recipes.SubscribeOptions) map[string]func(string) error {
 	}
 }
 
-// serveMessages answers with the newest messages, or with a stream of those that come.
+// serveMessages answers with the newest messages, or with a stream of new messages.
 func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 	var o recipes.SubscribeOptions
 	most, read := 20, choosing(&o)
@@ -84,10 +84,10 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 	web.Answer(w, http.StatusOK, last)
 }
 
-// followMessages sends each message as an event with its ID. The stream begins with the ID after
-// which it reads, so a browser that connects again misses nothing, even if no message had come yet.
+// followMessages sends each message as an event with its ID. First it sends the ID after which the stream
+// starts. So a browser that reconnects misses nothing, even if it had not received a message yet.
 func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.SubscribeOptions) {
-	if id := strings.TrimSpace(r.Header.Get("Last-Event-ID")); id != "" { // the URL is that of the first connection
+	if id := strings.TrimSpace(r.Header.Get("Last-Event-ID")); id != "" { // a reconnect repeats the first URL
 		o.After, o.Since = id, time.Time{}
 	}
 	var t *recipes.Topic[json.RawMessage]
@@ -129,10 +129,11 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 	}
 }
 
-// canFollow returns why Follow would not begin, while a refusal can still have a status.
+// canFollow returns the error with which Follow would fail to start. It runs before the stream
+// begins, while a refusal can still be sent as an HTTP status.
 func canFollow(ctx context.Context, t *recipes.Topic[json.RawMessage], o recipes.SubscribeOptions) error {
 	ctx, cancel := context.WithCancel(ctx)
-	all := t.Follow(ctx, o) // has asked the cluster, and checked the options
+	all := t.Follow(ctx, o) // this call already asks the cluster and checks the options
 	cancel()
 	for _, err := range all {
 		if !errors.Is(err, context.Canceled) {
@@ -186,9 +187,9 @@ type messageLine struct {
 	*recipes.Message[json.RawMessage]
 }
 
-// serveSubscriber makes the caller a named subscriber while its connection is open. A verdict is the
-// result of the handler: the position is stored within a second, and the answer does not wait for
-// that.
+// serveSubscriber makes the caller a named subscriber while its connection is open. The caller's
+// verdict on a message becomes the result of the handler. The subscriber's position is stored within
+// a second, and the answer to the verdict does not wait for that.
 func (hs *Holds) serveSubscriber(w http.ResponseWriter, r *http.Request) {
 	o := recipes.SubscribeOptions{Owner: hs.Caller(r)}
 	if err := parameters(r, "?only=web/+/errors&since=1h", choosing(&o)); err != nil {
@@ -202,7 +203,7 @@ func (hs *Holds) serveSubscriber(w http.ResponseWriter, r *http.Request) {
 				return context.Cause(ctx) // the caller never got it
 			}
 			defer k.busy.Done()
-			var result error // written and read under the item's turn
+			var result error // guarded by the item's lock turn
 			valid := func() bool { return ctx.Err() == nil && time.Now().Before(m.Deadline()) }
 			err := k.offer(ctx, &item{
 				line:  func(hold string) any { return messageLine{event{Event: "message", Hold: hold, Fence: m.Fence()}, m} },

@@ -76,7 +76,7 @@ func (a API) writeSetting(w http.ResponseWriter, r *http.Request, write func(con
 		return err
 	})
 	switch {
-	case done.Version > 0 && !errors.Is(err, setting.ErrChanged): // an error says only that this node has not seen it yet
+	case done.Version > 0 && !errors.Is(err, setting.ErrChanged): // written; err only says that this node lags
 		w.Header().Set("ETag", etag(done.Version))
 		web.Answer(w, http.StatusOK, done)
 	case errors.Is(err, setting.ErrChanged) && o.IfVersion != 0:
@@ -112,7 +112,7 @@ func condition(h http.Header) (o setting.SetOptions, err error) {
 
 // receipt is the answer to a new item or message.
 type receipt struct {
-	Ref       string `json:"ref,omitempty"` // names an item in ?after=
+	Ref       string `json:"ref,omitempty"` // the name by which ?after= refers to the item
 	ID        string `json:"id"`
 	Duplicate bool   `json:"duplicate,omitempty"`
 }
@@ -168,7 +168,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 			for id := range strings.SplitSeq(strings.Join(vs, ","), ",") {
 				o.After = append(o.After, strings.TrimSpace(id))
 			}
-			continue // it may be there several times; Enqueue refuses what names no item
+			continue // after may be given several times; Enqueue refuses a value that names no item
 		default:
 			err = errors.New("items have priority, delay, key and after")
 		}
@@ -182,14 +182,14 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 	return o, nil
 }
 
-// idempotencyKey returns the ID by which a request is safe to repeat; it is empty if there is none.
+// idempotencyKey returns the ID that makes a request safe to repeat, or "" if there is none.
 func idempotencyKey(r *http.Request) (id string, err error) {
 	keys := r.Header.Values("Idempotency-Key")
 	if len(keys) == 0 {
 		return "", nil
 	}
 	id = strings.TrimSpace(keys[0])
-	if s, err := strconv.Unquote(id); err == nil && id[0] == '"' { // the standard to be has it in quotes
+	if s, err := strconv.Unquote(id); err == nil && id[0] == '"' { // the draft standard puts the key in quotes
 		id = s
 	}
 	if id == "" || len(keys) > 1 {

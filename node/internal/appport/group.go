@@ -16,13 +16,13 @@ import (
 	"strings"
 )
 
-// A Group says who may use a port on loopback: its members, root and the user of this process. It works
-// on Linux only.
+// A Group says who may use a port on loopback: the members of a Unix group, root, and the user of this
+// process. It works on Linux only.
 type Group struct {
 	Name string
 	ID   int
 
-	owner func(from, to netip.AddrPort) (uid int, err error) // in tests
+	owner func(from, to netip.AddrPort) (uid int, err error) // replaces ownerOf in tests
 }
 
 // admits returns why the process at the other end may not connect, or nil.
@@ -61,11 +61,11 @@ var errNoOwner = errors.New("the kernel knows no process for this connection")
 
 // ownerOf asks the kernel which user has the other end of a loopback connection.
 func ownerOf(from, to netip.AddrPort) (int, error) {
-	for range 3 { // a table that changes while it is read may leave out a line
+	for range 3 { // a read may miss a line if the table changes meanwhile
 		for _, path := range []string{"/proc/self/net/tcp", "/proc/self/net/tcp6"} {
 			table, err := os.Open(path)
 			if err != nil {
-				continue // a machine without IPv6 has no second one
+				continue // a machine without IPv6 has no tcp6 table
 			}
 			uid, ok := findOwner(table, from, to)
 			table.Close()

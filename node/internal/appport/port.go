@@ -1,8 +1,8 @@
 // Package appport is the TCP port of an application. It decides who may connect, and sorts the
 // connections into gRPC and HTTP/1.
 //
-// Nothing that a caller sends is read before it is let in. On loopback the kernel says whose connection
-// it is; over the network a certificate does.
+// Nothing that a caller sends is read before the caller is admitted. On loopback the kernel identifies
+// the caller. Over the network a certificate identifies it.
 package appport
 
 import (
@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	maxConns     = 1024            // that were let in
-	maxArriving  = 1024            // that are not yet; strangers cannot take the places of the others
-	perHost      = 256             // of those, from one address
+	maxConns     = 1024            // admitted connections
+	maxArriving  = 1024            // connections not admitted yet; counted apart, so strangers cannot crowd out others
+	perHost      = 256             // connections not admitted yet, from one address
 	arriveWithin = 5 * time.Second // for the handshake
-	speakWithin  = time.Minute     // for the first bytes after it
+	speakWithin  = time.Minute     // for the first bytes after the handshake
 )
 
-// Config says where a port is, and for whom. With neither Group nor TLS everybody is let in.
+// Config says where a port listens, and who may connect. With neither Group nor TLS, everybody is admitted.
 type Config struct {
 	App   string // the application's name
 	Addr  netip.AddrPort
@@ -35,7 +35,8 @@ type Config struct {
 	Log   *slog.Logger
 }
 
-// A Port hands the connections that it lets in to GRPC and HTTP, which exist also while it is not open.
+// A Port hands the connections that it admits to the listeners GRPC and HTTP. Both exist even while the
+// port is not open.
 type Port struct {
 	GRPC, HTTP net.Listener
 
@@ -51,7 +52,7 @@ type Port struct {
 
 	mu       sync.Mutex
 	listener net.Listener
-	conns    map[*conn]bool // that were let in
+	conns    map[*conn]bool // the admitted connections
 	said     time.Time      // when a refusal was last logged
 }
 
@@ -131,7 +132,7 @@ func (p *Port) open() (all []*conn) {
 	return all
 }
 
-// receive lets a connection in or turns it away. It calls arrived once that is decided.
+// receive admits or refuses a connection. It calls arrived once that is decided.
 func (p *Port) receive(raw net.Conn, arrived func()) {
 	defer arrived()
 	defer context.AfterFunc(p.life, func() { raw.Close() })()
@@ -182,7 +183,7 @@ func (p *Port) receive(raw net.Conn, arrived func()) {
 	}
 }
 
-// logRefusal logs once in ten seconds at most: clients try again and again.
+// logRefusal logs at most once in ten seconds, since refused clients keep retrying.
 func (p *Port) logRefusal(c net.Conn, why error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -192,13 +193,13 @@ func (p *Port) logRefusal(c net.Conn, why error) {
 	}
 }
 
-// A conn was let in.
+// A conn is an admitted connection.
 type conn struct {
-	net.Conn                    // with TLS, if there is any
-	raw       net.Conn          // without
-	in        *bufio.Reader     // has the bytes that were looked at; larger reads pass it by
-	round     int64             // the number in its certificate
-	authority *x509.Certificate // has signed its certificate
+	net.Conn                    // with TLS, if the port uses it
+	raw       net.Conn          // without TLS
+	in        *bufio.Reader     // holds the peeked bytes; larger reads bypass its buffer
+	round     int64             // the revocation count in the caller's certificate
+	authority *x509.Certificate // the CA that signed the caller's certificate
 	closed    func()
 }
 

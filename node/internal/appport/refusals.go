@@ -22,15 +22,15 @@ import (
 
 var errTooMany = fmt.Errorf("the port has %d connections already", maxConns)
 
-// refusals tells callers why they may not connect, in gRPC or in JSON. It has a server of its own, which
-// can do nothing else.
+// refusals tells callers why they may not connect, in gRPC or in JSON. It uses a separate HTTP server,
+// which can only refuse.
 type refusals struct {
 	queue  *queue
 	server *http.Server
 	places listen.Places
 }
 
-// A refusedConn lasts for a few seconds.
+// A refusedConn is the connection of a refused caller. It stays open for a few seconds, to tell the caller why.
 type refusedConn struct {
 	net.Conn
 	why   problem.Problem
@@ -77,13 +77,13 @@ func (r *refusals) close() {
 func refuse(w http.ResponseWriter, r *http.Request) {
 	p := r.Context().Value(whyKey{}).(problem.Problem)
 	text := p.What + ": " + p.Why + "; " + p.Do
-	w.Header().Set("Connection", "close") // the next connection is judged anew
+	w.Header().Set("Connection", "close") // so that the caller is checked again on its next connection
 	switch {
 	case strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc"):
 		w.Header().Set("Content-Type", "application/grpc")
 		w.Header().Set("Grpc-Status", strconv.Itoa(int(codes.PermissionDenied)))
 		w.Header().Set("Grpc-Message", url.PathEscape(text))
-	case strings.HasPrefix(r.URL.Path, "/v3/"): // in the form of etcd's gateway
+	case strings.HasPrefix(r.URL.Path, "/v3/"): // in the error format of etcd's HTTP gateway
 		web.AnswerLine(w, http.StatusForbidden, map[string]any{"code": int(codes.PermissionDenied), "message": text})
 	default:
 		web.Answer(w, http.StatusForbidden, p)

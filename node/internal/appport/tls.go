@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	majorityWithin = 500 * time.Millisecond // after which a handshake goes by this member's own data
+	majorityWithin = 500 * time.Millisecond // after this, a handshake uses the local member's data
 	revokedEvery   = 500 * time.Millisecond // how often open connections are checked for revoked certificates
 )
 
 // TLS says who may use a port over the network: callers with a certificate of this application that was
 // made after the last revocation.
 type TLS struct {
-	// Certificate returns the port's own.
+	// Certificate returns the port's server certificate.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	// CAs returns the authorities that sign the callers' certificates now, in PEM.
 	CAs func() []byte
@@ -27,7 +27,7 @@ type TLS struct {
 	Revocations func(ctx context.Context, local bool) (int64, error)
 }
 
-// handshake puts TLS on c, and notes the number in the caller's certificate.
+// handshake runs the TLS handshake on c, and records the revocation count in the caller's certificate.
 func (p *Port) handshake(c *conn) error {
 	ctx, cancel := context.WithTimeout(p.life, arriveWithin)
 	defer cancel()
@@ -58,8 +58,9 @@ func (p *Port) authorities() *x509.CertPool {
 	return pool
 }
 
-// revocations asks a majority, so that a revocation holds on all nodes at once. Without one the port
-// still lets callers in: etcd answers serializable reads then.
+// revocations reads the revocation count from a majority, so that a revocation takes effect on all
+// nodes at once. Without a majority it reads the local member's count. So the port still admits
+// callers, and etcd can answer their serializable reads.
 func (p *Port) revocations(ctx context.Context) (int64, error) {
 	short, cancel := context.WithTimeout(ctx, majorityWithin)
 	defer cancel()
@@ -69,8 +70,8 @@ func (p *Port) revocations(ctx context.Context) (int64, error) {
 	return p.cfg.TLS.Revocations(ctx, true)
 }
 
-// closeRevoked ends the connections whose certificates were revoked after their handshake, or whose
-// authority has ended with its secret.
+// closeRevoked closes each connection whose certificate was revoked after its handshake. It also closes
+// those whose CA is no longer trusted, because the cluster's secret has changed.
 func (p *Port) closeRevoked() {
 	t := time.NewTicker(revokedEvery)
 	defer t.Stop()

@@ -16,13 +16,14 @@ import (
 )
 
 // A process locks the file "alive" in the data directory at its first start there. The lock is
-// freed only when the process ends: the kernel drops it when no thread can run any more. The
-// directory's lock proves less, since Close frees it even while a callback still runs.
+// freed only when the process ends: the kernel drops it when no thread can run any more. So a free
+// lock proves that the process has ended. The directory's lock does not prove that, since Close
+// frees it even while a callback still runs.
 
 // Alive is the content of the file alive: the facts that a guard needs and that no other file has.
 type Alive struct {
 	Format  int       `json:"format"`
-	Life    string    `json:"life"` // a random ID of the process; its list of leases has the same
+	Life    string    `json:"life"` // a random ID of the process; leases.json has the same ID
 	Cluster string    `json:"cluster"`
 	TLS     pki.Files `json:"tls"`
 }
@@ -37,10 +38,11 @@ var alive = struct {
 	files map[string]*os.File
 }{life: bootstrap.NewBoot(), files: map[string]*os.File{}}
 
-// aliveWait is how long a start waits for a guard that reads the previous process's leases.
+// aliveWait is how long a start waits for the lock. A guard may hold it while it reads the previous
+// process's leases.
 const aliveWait = time.Second
 
-// ErrOtherLives says that a process has the lock of the file alive.
+// ErrOtherLives says that another process holds the lock on the file "alive".
 var ErrOtherLives = errors.New("an earlier process on the directory has not ended")
 
 // stayAlive takes the lock, and returns this process's random ID. Without the lock, a guard

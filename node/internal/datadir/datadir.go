@@ -62,7 +62,7 @@ func (d Dir) join(names ...string) string {
 // Member is the member's directory.
 func (d Dir) Member() string { return d.join(memberName) }
 
-// Log is the member's log if that is outside its directory, else "".
+// Log is the directory of the member's log if the log is outside the member's directory, else "".
 func (d Dir) Log() string {
 	if d.WAL == "" {
 		return ""
@@ -76,7 +76,7 @@ func (d Dir) TLS() string { return d.join(tlsName) }
 // Secret is the file with the secret of a single node.
 func (d Dir) Secret() string { return d.join(secretName) }
 
-// Paired is the file of a node that is paired.
+// Paired is the file with the cluster and secret that the node got by pairing.
 func (d Dir) Paired() string { return d.join("paired.json") }
 
 // Socket is the default place of the control socket.
@@ -143,7 +143,7 @@ func (d Dir) Lock() (*dirlock.Dir, error) {
 	return lock, nil
 }
 
-// Locked reports whether a node has the directory.
+// Locked reports whether a node holds the directory's lock.
 func (d Dir) Locked() bool { return dirlock.Held(d.Path) }
 
 // Advice returns what to do about a file in the directory that cannot be written.

@@ -13,8 +13,8 @@ import (
 // A guard keeps the file "guard" locked. So the node notices when its guard was killed. The lock has
 // no other use.
 
-// ShowGuard takes that lock and holds it until the file is closed. It returns nil if another guard
-// has it.
+// ShowGuard locks the file "guard", and holds the lock until the returned file is closed. It returns
+// nil if another guard has the lock.
 func (d Dir) ShowGuard() *os.File {
 	f, err := os.OpenFile(d.join(guardName), os.O_RDONLY|os.O_CREATE, 0o600)
 	if err != nil {
@@ -41,14 +41,14 @@ func (d Dir) Guarded() (bool, error) {
 	return false, err
 }
 
-// OpenAlive opens the file alive to read it.
+// OpenAlive opens the file "alive" for reading.
 func (d Dir) OpenAlive() (*os.File, error) { return os.Open(d.join(aliveName)) }
 
-// LockAlive opens and locks the file alive, which proves that its process has ended. It does not wait:
-// the error is ErrOtherLives while a process has the lock.
+// LockAlive opens and locks the file "alive". Success proves that the process which wrote the file has
+// ended. LockAlive does not wait: the error is ErrOtherLives while a process has the lock.
 func (d Dir) LockAlive() (*os.File, error) {
 	f, err := os.OpenFile(d.join(aliveName), os.O_RDWR, 0)
-	if errors.Is(err, unix.EROFS) { // a failing disk becomes read-only; writing is tried first, since some network file systems need it for a lock
+	if errors.Is(err, unix.EROFS) { // a failing disk turns read-only; O_RDWR comes first, as NFS locks may need it
 		f, err = d.OpenAlive()
 	}
 	if err != nil {
@@ -61,7 +61,7 @@ func (d Dir) LockAlive() (*os.File, error) {
 	return f, nil
 }
 
-// ReadAlive reads the file alive.
+// ReadAlive reads the file "alive".
 func ReadAlive(f io.ReaderAt) (c Alive, err error) {
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<16))
 	if err == nil {

@@ -39,14 +39,14 @@ type nextNote struct {
 	Kept    string `json:"kept"`         // the name under which the old data is kept
 }
 
-// A slot is a directory that a restore renames.
+// A slot identifies one of the directories that a restore renames.
 type slot int
 
 const (
 	dataPlace slot = iota
 	dataNext
 	dataKept
-	logPlace // these three only if the log is in WALDir
+	logPlace // the three log slots are used only if the log is in WALDir
 	logNext
 	logKept
 )
@@ -142,7 +142,7 @@ func (d Dir) NextLog() string {
 	return filepath.Join(d.Next(), "member", logName)
 }
 
-// NextReady reports whether the new data of a restore are whole.
+// NextReady reports whether the new data of a restore are completely written.
 func (d Dir) NextReady() bool { return there(filepath.Join(d.Next(), noteName)) }
 
 // Order commits a restore: it makes the new data the node's own. cluster and member are the new etcd
@@ -168,7 +168,7 @@ func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time
 	return kept, d.SaveState(*state)
 }
 
-// giveNext gives the new data to the node's user, if root has written them.
+// giveNext makes the node's user the owner of the new data, if root has written them.
 func (d Dir) giveNext() error {
 	err := durable.GiveAll(d.Path, nextDir)
 	if err == nil && d.WAL != "" {

@@ -23,7 +23,7 @@ type Leases struct {
 	log  *slog.Logger
 
 	mu     sync.Mutex
-	old    []int64 // of a previous run, not yet revoked
+	old    []int64 // leases of a previous run that are not revoked yet
 	live   []int64
 	closed bool
 	frozen bool // the file stays as it is
@@ -36,8 +36,8 @@ const leaseFormat = 1
 type LeaseList struct {
 	Format int     `json:"format"`
 	Leases []int64 `json:"leases"`
-	Life   string  `json:"life,omitempty"`   // of the process that wrote it; see alive.go
-	Closed bool    `json:"closed,omitempty"` // the node was closed, and could not give these back
+	Life   string  `json:"life,omitempty"`   // the random ID of the process that wrote the list; see alive.go
+	Closed bool    `json:"closed,omitempty"` // the node was closed, and could not revoke these leases
 }
 
 // OpenLeases reads the leases that the previous process left. While that process lives, one of its
@@ -60,7 +60,8 @@ func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases
 	return l
 }
 
-// Redirect tells a guard the cluster and certificates that the node has after a renewal.
+// Redirect writes the node's current cluster and certificates into the file "alive", where a guard
+// reads them. They may change when the node restarts within its process.
 func (l *Leases) Redirect(d Dir, cluster string, tls pki.Files) {
 	if l.life == "" { // a guard does nothing for this process
 		return
@@ -73,7 +74,7 @@ func (l *Leases) Redirect(d Dir, cluster string, tls pki.Files) {
 // NewLeases returns an empty list. It is for a temporary directory, which no later process uses.
 func (d Dir) NewLeases(log *slog.Logger) *Leases { return &Leases{path: d.join(leaseName), log: log} }
 
-// ReadLeases reads the list of a directory, which may have none.
+// ReadLeases reads the directory's list of leases. A missing file counts as an empty list.
 func (d Dir) ReadLeases() (c LeaseList, err error) {
 	b, err := os.ReadFile(d.join(leaseName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -91,8 +92,8 @@ func (d Dir) ReadLeases() (c LeaseList, err error) {
 	return c, nil
 }
 
-// Record is recipes.Options.Record. It is called with the whole live set before a
-// new lease carries a key, and before a caller is told a lease's deadline.
+// Record implements recipes.Options.Record. It is called with all live leases before a key is
+// attached to a new lease, and before a caller is told a lease's deadline.
 func (l *Leases) Record(live []int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,10 +113,10 @@ func (l *Leases) ForgetInherited() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.old = nil
-	_ = l.write() // to revoke them again does no harm
+	_ = l.write() // an error is harmless: the next start only revokes them again
 }
 
-// Close notes that the node was closed, if anything is left on the list.
+// Close records in the file that the node was closed, if any lease is left on the list.
 func (l *Leases) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -124,7 +125,7 @@ func (l *Leases) Close() {
 	}
 }
 
-// Freeze keeps the file as a killed process leaves it.
+// Freeze stops all further writes, so the file stays as a killed process would leave it.
 func (l *Leases) Freeze() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -13,10 +13,10 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// MakePrivate refuses a data directory that other users can enter, since it holds keys. If
-// this node made the directory and only its group has access, MakePrivate removes that
-// access. Kubernetes causes this: at each start of a pod, it opens a volume and all its
-// files to the pod's fsGroup.
+// MakePrivate refuses a data directory that other users can enter, since it holds keys. If this
+// node made the directory and only its group has access, MakePrivate removes that access instead.
+// Kubernetes grants such access: at each start of a pod, it opens a volume and all its files to the
+// pod's fsGroup.
 func (d Dir) MakePrivate(log *slog.Logger) error {
 	fi, err := os.Stat(d.Path)
 	if err != nil {
@@ -95,7 +95,7 @@ func closeFiles(paths []string) error {
 	return nil
 }
 
-// GiveFiles gives files that root created in another user's directory to that user. Otherwise
+// GiveFiles makes the directory's owner the owner of the files that root created in it. Otherwise
 // that user's node could not start after a person ran it once by hand as root.
 func (d Dir) GiveFiles(log *slog.Logger) {
 	for _, dir := range []string{d.Path, d.WAL} {
@@ -108,8 +108,8 @@ func (d Dir) GiveFiles(log *slog.Logger) {
 	}
 }
 
-// CheckOwner refuses a user other than root and the directory's owner, since the node could not
-// read that user's files.
+// CheckOwner returns an error unless this process runs as root or as the directory's owner. The
+// node could not read the files that any other user writes.
 func (d Dir) CheckOwner() error {
 	fi, err := os.Stat(d.Path)
 	if err != nil {

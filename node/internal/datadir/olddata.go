@@ -27,8 +27,8 @@ func keptName(cluster uint64, now time.Time) string {
 	return keptOf(cluster) + now.UTC().Format(keptTime)
 }
 
-// unusedKept returns such a name that is not in use. The check is needed because, with an
-// unknown cluster, two names made within one second are the same.
+// unusedKept returns a name for kept data that is not in use. The check is needed because two names
+// made within one second are the same if the cluster ID is unknown.
 func (d Dir) unusedKept(cluster uint64, now time.Time) string {
 	for ; ; now = now.Add(time.Second) {
 		name := keptName(cluster, now)
@@ -55,8 +55,9 @@ func IsKept(name string) bool {
 	return strings.HasPrefix(name, keptPrefix) && filepath.Base(name) == name
 }
 
-// Keep renames the member's directory, then its log if that is elsewhere. The log goes last: while
-// it is in place the node has data, so Keep is called again after a crash.
+// Keep renames the member's directory to kept-…, and then the log if that is elsewhere. The log goes
+// last: while it is in place, the node counts as having data. So after a crash between the renames,
+// Keep is called again.
 func (d Dir) Keep(cluster uint64, now time.Time) error {
 	name := keptName(cluster, now)
 	if missing(d.Member()) && d.WAL != "" {
@@ -68,10 +69,10 @@ func (d Dir) Keep(cluster uint64, now time.Time) error {
 	return moveTo(d.Log(), d.path(logKept, name))
 }
 
-// halfKept handles a process that was killed between the two renames of Keep. It returns the
-// name that the member's directory got then, or else name.
+// halfKept handles a process that was killed between the two renames of Keep. It returns the name that
+// the member's directory got in the first rename. If there is no such directory, it returns name.
 func (d Dir) halfKept(cluster uint64, name string) string {
-	for _, kept := range slices.Backward(named(d.Path, keptOf(cluster))) { // by age
+	for _, kept := range slices.Backward(named(d.Path, keptOf(cluster))) { // newest first
 		if missing(d.path(logKept, kept)) {
 			return kept
 		}
@@ -96,7 +97,7 @@ func (d Dir) ForgetKept(cluster uint64) error {
 		}
 		for _, name := range named(dir, keptOf(cluster)) {
 			if there(d.join(name, stateName)) {
-				continue // Reset kept it, and only a person deletes that
+				continue // Reset made this directory, and only a person may delete it
 			}
 			errs = append(errs, os.RemoveAll(filepath.Join(dir, name)))
 		}
@@ -138,7 +139,7 @@ func (d Dir) Discard() error {
 	return nil
 }
 
-// KeptAt returns where the member's data and log are in dir, a directory kept-….
+// KeptAt returns the paths of the member's data and log for dir, which is a directory of kept data (kept-…).
 func (d Dir) KeptAt(dir string) memberdir.Kept {
 	kept := memberdir.Kept{Dir: dir}
 	if whole := (Dir{Path: dir}); whole.HasMember() { // Reset kept a whole data directory

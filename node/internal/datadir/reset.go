@@ -80,8 +80,8 @@ func (d Dir) LastReset() (newest string) {
 	return newest
 }
 
-// WALBeforeReset is the directory for the log that the node had before Reset, or "". If the node has
-// begun anew since then, only its new state file counts.
+// WALBeforeReset returns the log directory that the node had before Reset, or "". If the node has
+// started again since then, it returns "", since only the new state file counts.
 func (d Dir) WALBeforeReset() string {
 	if d.HasState() {
 		return ""
@@ -97,9 +97,10 @@ func (d Dir) WALBeforeReset() string {
 	return s.WALDir
 }
 
-// BringBack undoes the Reset that made the directory kept, in a data directory that has just been reset.
-// It does nothing if kept is empty or gone, and may be repeated after a crash. The list of leases and
-// the certificates do not come back: the node makes them anew.
+// BringBack undoes an earlier Reset: it moves the files back from the directory named kept. The data
+// directory must have just been reset. BringBack does nothing if kept is "" or the directory is gone,
+// and may be repeated after a crash. The list of leases and the certificates do not come back: the node
+// creates them again.
 func (d Dir) BringBack(kept string) error {
 	if !IsKept(kept) || missing(d.path(dataKept, kept)) {
 		return nil

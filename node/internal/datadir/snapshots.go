@@ -14,11 +14,11 @@ import (
 
 // When to take a snapshot and which ones to delete, as pure functions of the file names.
 
-// A Snapshot is a snapshot in the directory of snapshots, as its name tells.
+// A Snapshot describes a file in the directory of snapshots. All its fields come from the file's name.
 type Snapshot struct {
 	Revision int64 // the highest revision in its data; it also grows across restores, so it sorts snapshots even if clocks are wrong
 	At       time.Time
-	Saved    bool // by hand: it stays until a person removes it
+	Saved    bool // saved by hand: it stays until a person removes it
 }
 
 const (
@@ -50,15 +50,16 @@ func ParseSnapshot(name string) (f Snapshot, ok bool) {
 	return f, err == nil && terr == nil && f.Name() == name
 }
 
-// newestFirst sorts by history.
+// newestFirst sorts snapshots by revision, the highest first.
 func newestFirst(files []Snapshot) {
 	slices.SortFunc(files, func(a, b Snapshot) int {
 		return cmp.Or(cmp.Compare(b.Revision, a.Revision), b.At.Compare(a.At), cmp.Compare(a.Name(), b.Name()))
 	})
 }
 
-// Of the automatic snapshots, the node keeps the newest two, and the last one of each of
-// the latest dates and weeks. These are at most eight, and reach back two to three weeks.
+// Of the automatic snapshots, the node keeps the newest two. It also keeps the last one of each of
+// the latest four dates, and of each of the latest four weeks. These are at most eight, and reach
+// back two to three weeks.
 const (
 	keptNewest = 2
 	keptDates  = 4
@@ -90,9 +91,9 @@ func Surplus(files []Snapshot) (gone []Snapshot) {
 	return gone
 }
 
-// Spare returns the snapshots that may be deleted when space is short, in the order of
-// deletion. Two always stay: the newest, and the last one of an earlier date, since the
-// newest may already contain the mistake.
+// Spare returns the snapshots that may be deleted when space is short, in the order of deletion.
+// Two always stay: the newest, and the last one of an earlier date. The newest alone is not enough,
+// since it may already contain the mistake that a user wants to undo.
 func Spare(files []Snapshot) (may []Snapshot) {
 	var newest, earlier *Snapshot
 	for i, f := range files {
@@ -115,13 +116,13 @@ const (
 	flashPerDay   = 1 << 30 // the most bytes of snapshots written in a day
 )
 
-// SnapshotEach is the time between two snapshots of so many bytes.
+// SnapshotEach returns the time between two snapshots that have size bytes each.
 func SnapshotEach(every time.Duration, size int64) time.Duration {
 	return max(cmp.Or(every, snapshotEvery), time.Duration(float64(size)/flashPerDay*float64(24*time.Hour)))
 }
 
-// SnapshotAge reports whether the data has changed since the newest snapshot, and that snapshot's
-// age as a multiple of each. A snapshot dated in the future counts as very old.
+// SnapshotAge reports whether the data has changed since the newest snapshot. It also returns that
+// snapshot's age, divided by the interval each. A snapshot dated in the future counts as very old.
 func SnapshotAge(files []Snapshot, revision int64, now time.Time, each time.Duration) (moved bool, age float64) {
 	const oldest = 1e9
 	if len(files) == 0 {
@@ -139,7 +140,7 @@ func (d Dir) Snapshots() string { return d.join(snapshotsName) }
 // Snapshot is the path of the snapshot of that name.
 func (d Dir) Snapshot(name string) string { return d.join(snapshotsName, name) }
 
-// Named is the path of a name that a person gave: that of a snapshot, or of kept data.
+// Named returns the path for a name that a user gave. The name refers to a snapshot, or to kept data.
 func (d Dir) Named(name string) string {
 	if _, ok := ParseSnapshot(name); ok {
 		return d.Snapshot(name)

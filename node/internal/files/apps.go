@@ -6,11 +6,12 @@ import (
 	"sync"
 )
 
-// Each application has a Keeper of its own, with its own directory, on a client behind its wall. So it
-// finds a sum only among its own files, whatever it writes into its keys. Those keys hold no addresses:
-// an application may not learn them, nor choose whom the node connects to.
+// Each application has its own Keeper, with its own directory, and with a client that sees only the
+// application's keys. So whatever an application writes into its keys, a version's sum is looked up
+// only among its own files. Its keys hold no addresses of nodes: an application must not learn them,
+// nor choose where the node connects to.
 
-// hidden stands in a key for the address of a node.
+// hidden replaces the address of a node in an application's keys.
 const hidden = "-"
 
 // apps are the Keepers of the applications of one node.
@@ -19,8 +20,8 @@ type apps struct {
 	all map[string]*Keeper
 }
 
-// App returns a Keeper for an application. It shares k's port, and its account of the disk. space is in
-// bytes; if it is not positive, the application has no files here.
+// App returns a Keeper for an application. It shares k's port, and k's accounting of disk space. space
+// is in bytes; if it is not positive, the application has no files here.
 func (k *Keeper) App(name, dir string, space int64) *Keeper {
 	cfg := k.cfg
 	cfg.Dir, cfg.Space, cfg.Log = dir, space, cfg.Log.With("app", name)
@@ -49,7 +50,7 @@ func (k *Keeper) Apps() map[string]*Keeper {
 	return maps.Clone(k.apps.all)
 }
 
-// inApp sends the requests of an application's Keeper to that of the same application.
+// inApp routes the requests of an application's Keeper to the same application's Keeper on the other node.
 type inApp struct {
 	*http.Transport
 	app string

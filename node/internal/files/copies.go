@@ -20,13 +20,13 @@ import (
 
 const (
 	helloTimeout = 5 * time.Second
-	// joinTimeout is how long a put waits for the key of a node that takes files. That node may be cut off
-	// from the store, or have left the cluster.
+	// joinTimeout is how long a put waits until a node that takes files has written its machine key. That
+	// node may be cut off from the store, or may have left the cluster.
 	joinTimeout = 30 * time.Second
-	mostNamed   = 5 // machines in a message
+	mostNamed   = 5 // the most machines that one message names
 )
 
-// A tally counts the machines that take files, for one version.
+// A tally counts the machines that take files: how many have a version, are getting it, or have failed to get it.
 type tally struct{ whole, coming, failed int }
 
 type verdict int
@@ -37,28 +37,29 @@ const (
 	fails
 )
 
-// decide says whether a version may count. copies is how many machines were asked for.
+// decide says whether a version may become the current one. copies is the number of copies that the caller
+// asked for.
 func (t tally) decide(copies int) verdict {
 	switch {
 	case t.whole >= max(copies, 2):
 		return counts
 	case t.coming > 0:
 		return waits
-	case t.whole >= 2, t.whole == 1 && t.failed == 0: // all have it that can; one is enough only if it is alone
+	case t.whole >= 2, t.whole == 1 && t.failed == 0: // nobody else can get it; one copy suffices on a lone machine
 		return counts
 	}
 	return fails
 }
 
-// A census is the nodes that take files and have no key yet. Nodes write their keys only once files are
-// used, so the first put must ask who is there.
+// A census lists the nodes that take files and have no machine key yet. Nodes write their keys only once
+// files are used, so the first put must ask the nodes directly.
 type census struct {
 	taken   time.Time
 	awaited []string // their IDs
 }
 
-// count tallies the machines. It returns conditions that two of the copies are still there, and what the
-// other machines lack. The caller holds mu.
+// count tallies the machines. It also returns transaction conditions that two of the copies still exist,
+// and for each machine without a copy the reason. The caller holds mu.
 func (p *put) count(running map[string]string) (t tally, copies []clientv3.Cmp, lacking []string) {
 	for node, m := range p.view.machines {
 		h := p.view.has[p.name][node]
@@ -85,8 +86,8 @@ func (p *put) count(running map[string]string) (t tally, copies []clientv3.Cmp, 
 	return t, copies, lacking
 }
 
-// awaitCopies waits until enough machines have the version. It returns nil if the keys are to be read
-// again: next has changed, or it is time to look at the guard.
+// awaitCopies waits until enough machines have the version. It returns nil if the caller must read the
+// keys again: the key "next" has changed, or it is time to check the put's guard condition.
 func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, error) {
 	look := time.NewTimer(time.Second)
 	defer look.Stop()
@@ -136,8 +137,8 @@ func some(texts []string) string {
 	return strings.Join(texts, "; ")
 }
 
-// takeCensus asks the nodes without a key whether they take files. A node of an older version refuses the
-// connection. One that is too slow to answer is waited for.
+// takeCensus asks the nodes without a machine key whether they take files. A node that runs an older release
+// refuses the connection. A node that answers too slowly is assumed to take files, so the put waits for it.
 func (p *put) takeCensus(ctx context.Context) {
 	var nodes map[string]string
 	if p.Nodes != nil {
@@ -182,7 +183,7 @@ func (k *Keeper) hello(ctx context.Context, addr string) error {
 	return nil
 }
 
-// forward has another node make a change, since no machine could fetch from this one.
+// forward asks another node to make a change, since no machine could fetch the files from this one.
 func (k *Keeper) forward(ctx context.Context, change func(context.Context, Remote) (filekeys.Version, error)) (filekeys.Version, error) {
 	ctx, leave, err := k.enter(ctx)
 	if err != nil {
@@ -192,7 +193,7 @@ func (k *Keeper) forward(ctx context.Context, change func(context.Context, Remot
 	if k.RPC() == "" && !k.cfg.Client || k.app != "" && !k.takes() {
 		return filekeys.Version{}, errTakesNone()
 	}
-	if _, err := ask(ctx, func(ctx context.Context) (any, error) { // then the members are known
+	if _, err := ask(ctx, func(ctx context.Context) (any, error) { // after a read, the members are known
 		return k.etcd.Get(ctx, filekeys.FilesPrefix, clientv3.WithCountOnly())
 	}); err != nil {
 		return filekeys.Version{}, err
@@ -207,7 +208,7 @@ func (k *Keeper) forward(ctx context.Context, change func(context.Context, Remot
 			continue
 		}
 		v, err := change(ctx, Remote{Web: k.web, Host: addr})
-		v.Dir = "" // that is on the other machine
+		v.Dir = "" // the directory is on the other machine
 		return v, err
 	}
 	if ctx.Err() != nil {

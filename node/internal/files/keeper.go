@@ -1,10 +1,13 @@
 // Package files gives a directory to all machines of a cluster. Each node has a Keeper, which compares
 // the keys (package filekeys) with the disk (package store), and fetches what is missing.
 //
-// A version counts only when two machines have it, and stays available from then on, by two rules:
-//   - The transaction that writes now demands that two machines still say that they have the version.
-//   - A machine takes a version out of its key has before it removes it, and that write demands that now
-//     and next are as the machine saw them.
+// A version "counts" once it is the cluster's current version, which the key "now" names. The key "next"
+// names a version that is being put. Each machine lists the versions that it has in its key "has".
+//
+// A version counts only when two machines have it. Two rules keep it available from then on:
+//   - The transaction that writes "now" requires that two machines still list the version.
+//   - A machine removes a version from its key "has" before it deletes the files. That write requires
+//     that "now" and "next" have not changed since the machine read them.
 //
 // Until somebody puts files, a Keeper has one idle watch. It writes nothing and holds no lease.
 package files
@@ -30,8 +33,8 @@ import (
 
 const (
 	tryTimeout = 5 * time.Second // of one request to the store
-	// idleRenew is how often an idle Keeper opens its watch anew. A watch stays silent if the cluster was
-	// set up again, with lower revisions.
+	// idleRenew is how often an idle Keeper reopens its watch. An old watch would get no events if the
+	// cluster was set up again with lower revisions.
 	idleRenew = 5 * time.Minute
 )
 
@@ -41,20 +44,21 @@ type Config struct {
 	Name   string
 	Dir    string
 	Space  int64 // bytes; 0 for no limit, negative if this machine takes no files
-	Rate   int64 // bytes a second while others write to the store; 0 for no limit
+	Rate   int64 // bytes a second written to disk while others write to the store; 0 for no limit
 	Client bool  // the node has no port
 	TTL    time.Duration
 	Log    *slog.Logger
 
-	// Revision returns that of the member on this machine, and false if there is none.
+	// Revision returns the revision of the local member, and false if there is no such member.
 	Revision func() (int64, bool)
-	// Event is told when this machine changes to another version.
+	// Event is called when this machine switches to another version.
 	Event func(name, text string)
-	// Look reads the room on the disk; for tests.
+	// Look reads the free space of the disk; for tests.
 	Look func(dir string) (disk.Free, error)
 }
 
-// A Cluster is how a Keeper reaches the others. The answers change when the node begins again.
+// A Cluster is how a Keeper reaches the other nodes. The results of its functions may change when the
+// node restarts.
 type Cluster struct {
 	Recipes *recipes.Client
 	RPC     func() string // this node's address; empty for a single node and a client
@@ -67,7 +71,7 @@ type Cluster struct {
 // A Keeper keeps the files of one node. It implements filekeys.Node.
 type Keeper struct {
 	cfg   Config
-	app   string // whose files these are; empty for the node's own
+	app   string // the application that owns these files; empty for the node's own files
 	apps  apps
 	store *store.Store
 	life  context.Context
@@ -78,9 +82,9 @@ type Keeper struct {
 	started chan struct{} // closed by Start
 	etcd    *clientv3.Client
 	web     inApp
-	needed  chan struct{} // somebody on this machine uses files
-	due     chan struct{} // the loop is to look again
-	moved   chan struct{} // the lease may be of another cluster
+	needed  chan struct{} // signals that somebody on this machine uses files
+	due     chan struct{} // wakes the loop for another round
+	moved   chan struct{} // signals that the lease may belong to another cluster
 	busy    *busy
 	lease   atomic.Int64 // 0 while there is none
 
@@ -89,15 +93,15 @@ type Keeper struct {
 	view     view
 	attempts map[version]*attempt
 	stuck    map[string]error // by name: why the link could not be changed
-	puts     map[string]bool  // Record.Put of those under way
-	follows  map[string]int   // by name
-	news     wait.News        // of all these, and of links
+	puts     map[string]bool  // the IDs (Record.Put) of the puts in progress
+	follows  map[string]int   // the number of watchers, by name
+	news     wait.News        // signals a change of these fields, or of a link
 }
 
 // New returns a Keeper that ends with life. It does nothing before Start.
 func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
 
-// newKeeper makes the node's own Keeper, or one beside that.
+// newKeeper makes the node's own Keeper if own is nil. Otherwise it makes one that shares the disk with own.
 func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
@@ -127,7 +131,7 @@ func (k *Keeper) Moved() {
 // takes reports whether this machine keeps files at all.
 func (k *Keeper) takes() bool { return k.cfg.Space >= 0 }
 
-// serves reports whether other machines can count on this one.
+// serves reports whether other machines can fetch files from this one.
 func (k *Keeper) serves() bool { return k.takes() && !k.cfg.Client }
 
 // Start begins to keep the files.
@@ -172,13 +176,13 @@ func (k *Keeper) Close(ctx context.Context) {
 		k.web.CloseIdleConnections()
 	}
 	if lease := k.lease.Swap(0); lease != 0 && ctx.Err() == nil {
-		ctx, cancel := context.WithTimeout(ctx, time.Second) // else its TTL ends it
+		ctx, cancel := context.WithTimeout(ctx, time.Second) // if this fails, the lease expires
 		defer cancel()
 		k.etcd.Revoke(ctx, clientv3.LeaseID(lease))
 	}
 }
 
-// enter admits a call. Its context ends with the Keeper, and Close waits for leave.
+// enter admits a call. The returned context ends with the Keeper. Close waits until leave is called.
 func (k *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), err error) {
 	select {
 	case <-k.started:
@@ -212,8 +216,8 @@ func (k *Keeper) run() {
 	k.loop()
 }
 
-// awaitUse waits until the store has a key of files, or somebody uses them here. A client waits only for
-// that. It returns false if the Keeper has ended.
+// awaitUse waits until the store has a key for files, or somebody uses files on this node. A client node
+// waits only for local use. awaitUse returns false if the Keeper has ended.
 func (k *Keeper) awaitUse() bool {
 	ctx, cancel := context.WithCancel(k.life)
 	var watching sync.WaitGroup
@@ -244,7 +248,7 @@ func (k *Keeper) awaitUse() bool {
 	}
 }
 
-// hasKeys reports whether there is a key of files, or one comes while its watch lasts.
+// hasKeys reports whether a key for files exists, or is created before the watch ends.
 func (k *Keeper) hasKeys(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, idleRenew)
 	defer cancel()
@@ -252,7 +256,7 @@ func (k *Keeper) hasKeys(ctx context.Context) bool {
 	if created, ok := <-events; !ok || created.Err() != nil {
 		return false
 	}
-	// In this order no key is missed.
+	// The read comes after the watch is created, so no key is missed.
 	if r, err := k.etcd.Get(ctx, filekeys.FilesPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly()); err != nil || r.Count > 0 {
 		return err == nil
 	}
@@ -315,7 +319,7 @@ func (k *Keeper) countFollower(name string, by int) {
 	k.poke()
 }
 
-// next returns a channel that closes with the next news.
+// next returns a channel that is closed at the next change of the Keeper's state.
 func (k *Keeper) next() <-chan struct{} {
 	k.mu.Lock()
 	defer k.mu.Unlock()

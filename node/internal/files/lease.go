@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// keepLease keeps the lease on which this node's keys stand, and replaces one that has ended. Nothing
-// depends on when it ends: each transaction names the keys that it relies on.
+// keepLease renews the lease of this node's keys, and replaces a lease that has ended. Safety does not
+// depend on when the lease ends: each transaction checks the keys that it relies on.
 func (k *Keeper) keepLease() {
 	for try := 0; k.life.Err() == nil; {
 		if err := k.renewLease(); err != nil {
@@ -40,8 +40,8 @@ func (k *Keeper) renewLease() error {
 		}
 		return err
 	}
-	// The lease of an earlier process of this node tells of versions that may be gone, and its next keeps
-	// other machines from putting.
+	// Revoke the lease of an earlier process of this node. Its keys list versions that may be gone, and
+	// its key "next" would block the puts of other machines.
 	old, err := k.etcd.Get(ctx, filekeys.MachineKey(k.cfg.ID()))
 	if err != nil {
 		return err

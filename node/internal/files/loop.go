@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	lookEvery   = 10 * time.Second // for readers that have let go, and for what somebody has removed
+	lookEvery   = 10 * time.Second // to notice released readers' locks, and files that somebody has removed
 	lookAgain   = time.Second      // after something has failed
 	retryMost   = 30 * time.Second
 	mostFetches = 8 // at a time
@@ -26,9 +26,9 @@ const (
 // An attempt is this machine's effort to get one version.
 type attempt struct {
 	cancel context.CancelFunc // nil while no fetch runs
-	put    string             // Record.Put of the key for which it was last begun
+	put    string             // the ID (Record.Put) of the put for which the last fetch began
 	tries  int
-	source bool // another machine had all of it then
+	source bool // another machine had the whole version when the last fetch began
 
 	err       error // of the last try
 	why       string
@@ -36,11 +36,11 @@ type attempt struct {
 	notBefore time.Time
 }
 
-// A round is one look at all names. Only the loop has one, so links and keys change one at a time.
+// A round is one pass over all names. Only the loop runs rounds, so links and keys change one at a time.
 type round struct {
 	*Keeper
 	lease   clientv3.LeaseID
-	written map[string]written // by key, under that lease
+	written map[string]written // the last write of each key under this lease
 	verify  bool
 	again   bool // something has failed, or is to be tried later
 }
@@ -118,8 +118,8 @@ func (r *round) look() {
 	r.dropUnused(names)
 }
 
-// link makes this machine's link agree with now. A key that is missing, or cannot be read, changes
-// nothing: the store may have been emptied.
+// link points this machine's link at the version in the key "now". If that key is missing or unreadable,
+// the link stays: the store may have been emptied.
 func (r *round) link(name string, now record) {
 	current := r.store.Current(name)
 	var err error
@@ -170,7 +170,7 @@ func (r *round) want(of version, put string, counts bool) bool {
 		}
 	}
 	switch {
-	case a.cancel != nil, running == mostFetches, !source && !counts: // the source of next will say that it has it
+	case a.cancel != nil, running == mostFetches, !source && !counts: // for "next", wait until a source lists it
 	case a.put == put && (a.source || !source) && time.Now().Before(a.notBefore):
 		r.again = true
 	default:
@@ -202,7 +202,7 @@ func (k *Keeper) fetch(ctx context.Context, of version, a *attempt, try int) {
 		return
 	}
 	if a.err == nil || errors.Is(a.err, store.ErrNoSource) != errors.Is(err, store.ErrNoSource) {
-		a.why = whyOf(err) // it stays, since each change is a write to the store
+		a.why = whyOf(err) // keep the reason stable, since each change costs a write to the store
 		k.cfg.Log.Info("files cannot be fetched", "name", of.name, "err", err)
 	}
 	if a.since.IsZero() {
@@ -212,7 +212,7 @@ func (k *Keeper) fetch(ctx context.Context, of version, a *attempt, try int) {
 	a.tries++
 }
 
-// whyOf is an error without its advice, for other machines to show.
+// whyOf returns the text of an error without its advice, for other machines to show.
 func whyOf(err error) string {
 	why := err.Error()
 	if p := (*problem.Error)(nil); errors.As(err, &p) {
@@ -239,8 +239,8 @@ func (r *round) endAttempts(wanted map[version]bool) {
 	}
 }
 
-// tell writes what this machine has of name, and then removes what it no longer offers. It returns false
-// if the store did not take the write.
+// tell publishes which versions of name this machine has, and then removes the versions that it no
+// longer offers. It returns false if the write to the store did not succeed.
 func (r *round) tell(name string, ks keys) bool {
 	whole, drop := r.store.Plan(name, []string{ks.now.Sum, ks.next.Sum}, time.Now())
 	if r.serves() {
@@ -291,8 +291,8 @@ func (a *attempt) failed() bool {
 	return a.err != nil && (!errors.Is(a.err, store.ErrNoSource) || time.Since(a.since) > patience)
 }
 
-// write gives one of this node's keys a value, "" to delete it, unless it has that. It reports whether
-// the key has the value now.
+// write sets one of this node's keys to value, unless the key has that value already. The value ""
+// deletes the key. write reports whether the key has the value now.
 func (r *round) write(key, value string, conditions ...clientv3.Cmp) bool {
 	if r.lease == 0 {
 		return false
@@ -323,7 +323,7 @@ func (r *round) write(key, value string, conditions ...clientv3.Cmp) bool {
 	return false
 }
 
-// dropOrphan deletes a next of this node whose put has ended.
+// dropOrphan deletes the key "next" if this node wrote it for a put that has ended.
 func (r *round) dropOrphan(name string, next record) {
 	r.mu.Lock()
 	orphan := next.Node == r.cfg.ID() && !r.puts[next.Put]

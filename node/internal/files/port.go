@@ -9,17 +9,17 @@ import (
 	"time"
 )
 
-// peerIdle is how long a connection of another node stays without a request.
+// peerIdle is how long a connection from another node stays open without a request.
 const peerIdle = time.Minute
 
-// Serve answers another node on a connection to the RPC port, until that ends. The node has shown its
-// certificate. Beside the requests of package store there are:
+// Serve answers another node on a connection to the RPC port, until the connection ends. That node
+// has already shown its certificate. In addition to the routes of package store, Serve has these:
 //
 //	GET  /hello               204 if this machine takes files
 //	PUT  /v1/files/NAME       as on the control socket, for nodes that others cannot fetch from
 //	POST /v1/files/NAME/back  likewise
 //
-// Below /app/APP all of them are for the files of that application.
+// The same routes exist below /app/APP, for the files of the application APP.
 func (k *Keeper) Serve(c net.Conn) {
 	select {
 	case <-k.started: // the port opens a moment earlier
@@ -58,7 +58,7 @@ func (k *Keeper) peerRoutes() *http.ServeMux {
 	return mux
 }
 
-// oneConn is a listener with one connection. It ends when the server is done with that.
+// oneConn is a listener with one connection. It ends when the server has closed that connection.
 type oneConn struct {
 	conn   net.Conn
 	once   sync.Once
@@ -66,7 +66,7 @@ type oneConn struct {
 }
 
 func (l *oneConn) Accept() (c net.Conn, err error) {
-	l.once.Do(func() { c = struct{ net.Conn }{l.conn} }) // net/http must not see its TLS, and look at the protocol again
+	l.once.Do(func() { c = struct{ net.Conn }{l.conn} }) // hide the TLS, or net/http would check its protocol again
 	if c != nil {
 		return c, nil
 	}

@@ -22,15 +22,15 @@ import (
 // unanswered is the stage of a put that waits for the store.
 const unanswered = "the cluster did not answer"
 
-// A put makes one version count.
+// A put is one attempt to make a version the cluster's current one.
 type put struct {
 	*Keeper
 	name   string
 	terms  filekeys.Terms
-	record filekeys.Record // as next has it
-	back   int64           // the revision of now that a Back goes back from; else 0
-	stage  string          // what it waits for, for errors
-	unsure int64           // the number of a commit that got no answer; else 0
+	record filekeys.Record // as written to the key "next"
+	back   int64           // for Back: the revision of the key "now" that is to be undone; else 0
+	stage  string          // what the put waits for, for error messages
+	unsure int64           // the version number of a commit that got no answer; else 0
 	census census
 }
 
@@ -50,7 +50,7 @@ func (k *Keeper) Put(ctx context.Context, name, dir string, t filekeys.Terms) (f
 	})
 }
 
-// putTar is Put of a tar stream.
+// putTar is like Put, but reads the files from a tar stream.
 func (k *Keeper) putTar(ctx context.Context, name, by string, in io.Reader, t filekeys.Terms) (filekeys.Version, error) {
 	if !k.serves() {
 		return k.forward(ctx, func(ctx context.Context, to Remote) (filekeys.Version, error) {
@@ -96,7 +96,7 @@ func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (f
 	})
 }
 
-// change runs a put whose version prepare chooses.
+// change runs a put. The function prepare chooses its version.
 func (k *Keeper) change(ctx context.Context, name, by string, t filekeys.Terms, prepare func(context.Context, *put, record) (release func(), err error)) (v filekeys.Version, err error) {
 	ctx, leave, err := k.enter(ctx)
 	if err != nil {
@@ -108,7 +108,7 @@ func (k *Keeper) change(ctx context.Context, name, by string, t filekeys.Terms, 
 	k.mu.Lock()
 	k.puts[p.record.Put] = true
 	k.mu.Unlock()
-	defer func() { // the loop deletes its next, if that is still there
+	defer func() { // afterwards the loop deletes this put's key "next", if it still exists
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		delete(k.puts, p.record.Put)
@@ -134,7 +134,7 @@ func (k *Keeper) change(ctx context.Context, name, by string, t filekeys.Terms, 
 	return counts.Version(p.awaitLink(ctx, counts)), nil
 }
 
-// await waits until ready, which is called under mu.
+// await waits until ready returns true. It holds mu while it calls ready.
 func (p *put) await(ctx context.Context, ready func() bool) error {
 	for {
 		p.mu.Lock()
@@ -151,7 +151,7 @@ func (p *put) await(ctx context.Context, ready func() bool) error {
 	}
 }
 
-// ask sends a request until it is answered. It must be safe to repeat.
+// ask retries a request until it is answered. The request must be safe to repeat.
 func ask[T any](ctx context.Context, send func(context.Context) (T, error)) (T, error) {
 	for try := 1; ; try++ {
 		tctx, cancel := context.WithTimeout(ctx, tryTimeout)
@@ -163,7 +163,7 @@ func ask[T any](ctx context.Context, send func(context.Context) (T, error)) (T, 
 	}
 }
 
-// refused reports whether the cluster has answered with a no that waiting does not change.
+// refused reports whether the cluster has refused a request, so that a retry would not help.
 func refused(err error) bool {
 	for _, no := range []error{rpctypes.ErrNoSpace, rpctypes.ErrCorrupt, rpctypes.ErrEmptyKey, rpctypes.ErrRequestTooLarge, rpctypes.ErrPermissionDenied} {
 		if errors.Is(err, no) {
@@ -188,8 +188,8 @@ func recordOf(r *etcdserverpb.ResponseOp) (got record) {
 	return got
 }
 
-// read returns now and next as a majority has them. It returns an error if the guard is lost, unless this
-// put counts already.
+// read reads the keys "now" and "next" from a majority. It returns an error if the put's guard condition is
+// false, unless this put has already been committed.
 func (p *put) read(ctx context.Context) (now, next record, err error) {
 	both := []clientv3.Op{clientv3.OpGet(filekeys.Now(p.name)), clientv3.OpGet(filekeys.Next(p.name))}
 	r, err := ask(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
@@ -201,11 +201,11 @@ func (p *put) read(ctx context.Context) (now, next record, err error) {
 	now, next = recordOf(r.Responses[0]), recordOf(r.Responses[1])
 	switch {
 	case now.Put == p.record.Put:
-	case now.Former != nil && now.Former.Put == p.record.Put: // it has counted, and was replaced at once
+	case now.Former != nil && now.Former.Put == p.record.Put: // committed, and replaced right away
 		now = record{*now.Former, now.revision}
 	case !r.Succeeded:
 		if now.Number < p.unsure {
-			p.unsure = 0 // that commit had the same guard
+			p.unsure = 0 // the unanswered commit had the same guard, so it can no longer succeed
 		}
 		err = problem.Refuse(recipes.ErrLost, "lost", "the files "+p.name+" stay as they are", "the lock or leadership that guards the change is lost", "acquire it again, and decide anew")
 	case now.revision != 0 && now.V == 0:
@@ -216,7 +216,7 @@ func (p *put) read(ctx context.Context) (now, next record, err error) {
 	return now, next, err
 }
 
-// roomForName refuses a further name once there are too many.
+// roomForName refuses a new name if the cluster has the maximum number of names.
 func (p *put) roomForName(now record) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -233,8 +233,8 @@ func (p *put) roomForName(now record) error {
 	return nil
 }
 
-// base returns the list of the version that counts, from which files keep their times; nil if no machine
-// gives it.
+// base returns the file list of the cluster's current version, or nil if no machine supplies it. Unchanged
+// files keep their modification times from that list.
 func (p *put) base(ctx context.Context, now record) store.List {
 	if now.Sum == "" {
 		return nil
@@ -243,8 +243,8 @@ func (p *put) base(ctx context.Context, now record) store.List {
 	return l
 }
 
-// publish takes the turn, waits for the copies, and writes now. After each step it reads the keys again,
-// so a lost answer and a lost lease need no path of their own.
+// publish writes the key "next", waits for the copies, and then writes the key "now". After each step it
+// reads the keys again, so a lost answer and a lost lease need no special handling.
 func (p *put) publish(ctx context.Context) (filekeys.Record, error) {
 	for {
 		now, next, err := p.read(ctx)
@@ -255,8 +255,8 @@ func (p *put) publish(ctx context.Context) (filekeys.Record, error) {
 			return now.Record, nil
 		}
 		if next.Put != p.record.Put {
-			// Without its next, no commit of this put can take effect any more. The record shows the last two
-			// versions, so one that was earlier may have been this one.
+			// The key "next" is not this put's, so no commit of this put can take effect any more. The key "now"
+			// shows only the last two versions. So an unanswered commit of an older number may have succeeded.
 			if p.unsure != 0 && now.Number > p.unsure && (now.Former == nil || now.Former.Number != p.unsure) {
 				return filekeys.Record{}, recipes.ErrUnknownOutcome
 			}
@@ -279,7 +279,7 @@ func (p *put) publish(ctx context.Context) (filekeys.Record, error) {
 	}
 }
 
-// takeTurn writes next if there is none, and else waits a while for it to go.
+// takeTurn writes the key "next" if it does not exist. Otherwise it waits a while for the other put to end.
 func (p *put) takeTurn(ctx context.Context, now, next record) error {
 	tctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
@@ -308,8 +308,8 @@ func (p *put) takeTurn(ctx context.Context, now, next record) error {
 	return context.Cause(ctx)
 }
 
-// commit makes the version count, if the keys are as they were read. The same content again is no new
-// version.
+// commit makes the version the current one, if the keys have not changed since they were read. If the current
+// version has the same content, commit creates no new version.
 func (p *put) commit(ctx context.Context, now, next record, copies []clientv3.Cmp) (counts filekeys.Record, ok bool, err error) {
 	counts, then := now.Record, []clientv3.Op{clientv3.OpDelete(filekeys.Next(p.name))}
 	if now.Sum != p.record.Sum {
@@ -357,7 +357,7 @@ func (p *put) awaitLink(ctx context.Context, counts filekeys.Record) string {
 	return p.store.Dir(p.name, counts.Sum)
 }
 
-// explain says of a put that has failed whether it may count all the same.
+// explain turns the error of a failed put into one that says whether the version may have been committed anyway.
 func (p *put) explain(ctx context.Context, err error) error {
 	if err == nil {
 		return nil

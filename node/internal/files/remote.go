@@ -52,7 +52,7 @@ func (r Remote) putSource(ctx context.Context, name string, src *store.Source, t
 		if !errors.Is(perr, io.ErrClosedPipe) {
 			return v, perr
 		}
-		if errors.Is(err, recipes.ErrUnknownOutcome) { // the node has not got all of it
+		if errors.Is(err, recipes.ErrUnknownOutcome) { // the node did not receive all files, so nothing has changed
 			return v, problem.RefuseCause(errBroken, ctx.Err(), "files-late", "the files "+name+" stay as they are", "the connection to the node ended while they were sent",
 				"try again; peer status says how the node is")
 		}
@@ -120,8 +120,8 @@ func (r Remote) Watch(ctx context.Context, name string, tell func(filekeys.Versi
 // Hold implements filekeys.Node.
 func (r Remote) Hold(dir string) (func(), error) { return store.Hold(dir) }
 
-// ask sends a request, and gives an answer that is no refusal to read. If the node has surely done
-// nothing, the error is a problem.
+// ask sends a request, and passes the body of a successful answer to read. If the node has surely
+// done nothing, the error is a *problem.Error.
 func (r Remote) ask(ctx context.Context, method, path string, body io.ReadCloser, accept string, read func(io.Reader) error) error {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+r.Host+"/v1/files/"+path, body)
 	if err != nil {

@@ -22,14 +22,14 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Routes are what the control socket offers of files, beside the lists that every kind has. No mounted
-// handler has them.
+// Routes are the control socket's routes for files, in addition to the GET routes that every kind has.
+// No mounted handler has them.
 type Routes struct {
 	Keeper  *Keeper
 	Holds   *api.Holds
 	Streams api.Slots
 
-	forwarded bool // the caller is another node, which says who puts
+	forwarded bool // the caller is another node, which names the origin of the put in ?by=
 }
 
 // Route adds the routes to mux.
@@ -65,7 +65,7 @@ func (rs Routes) handle(serve handler) http.HandlerFunc {
 			return
 		}
 		defer leave()
-		// Files take any time. But a caller that stands still must not keep the node from closing.
+		// A transfer may take any time. But a stalled client must not keep the node from closing.
 		rc := http.NewResponseController(w)
 		rc.SetReadDeadline(time.Time{})
 		rc.SetWriteDeadline(time.Time{})
@@ -114,7 +114,7 @@ func (rs Routes) terms(r *http.Request) (t filekeys.Terms, err error) {
 	if err != nil {
 		return t, badRequest("the query cannot be read", err.Error(), "escape its values")
 	}
-	for key := range q { // a guard that is misspelt must not be left out
+	for key := range q { // a misspelt guard must not be ignored
 		if key != "copies" && key != "guard" && key != "hold" && !(key == "by" && rs.forwarded) {
 			return t, badRequest("?"+strconv.Quote(key)+" is not known", "files take copies, guard and hold", "leave it out")
 		}
@@ -209,7 +209,7 @@ func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) e
 		}
 		w.Header().Set("Content-Type", "application/x-tar")
 		if k.store.Pack(name, current.Sum, w) != nil {
-			panic(http.ErrAbortHandler) // the reader must not take it for whole
+			panic(http.ErrAbortHandler) // so that the client does not take the stream for complete
 		}
 		return nil
 	}
@@ -217,7 +217,7 @@ func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) e
 
 var errAbsent = errors.New("no such files")
 
-// A kind of error has a status. Its codes tell a Remote which error it was.
+// kinds maps errors to HTTP statuses and problem codes. A Remote uses the code to restore the error.
 var kinds = []struct {
 	err    error
 	status int

@@ -13,13 +13,13 @@ import (
 // A Lag is a name whose newest version this machine cannot get.
 type Lag struct {
 	Name   string
-	Number int64  // of the version that counts
-	Gone   bool   // no machine has it
-	Why    string // else
-	Do     string // likewise; may be empty
+	Number int64  // the number of the cluster's current version
+	Gone   bool   // no machine has that version
+	Why    string // the reason, unless Gone is set
+	Do     string // what to do, unless Gone is set; may be empty
 }
 
-// Lags returns the names with which a person may have to help. It does no I/O, and may be called on nil.
+// Lags returns the names that may need an operator's attention. It does no I/O, and may be called on nil.
 func (k *Keeper) Lags() (all []Lag) {
 	if k == nil {
 		return nil
@@ -50,14 +50,14 @@ func (k *Keeper) Lags() (all []Lag) {
 	return all
 }
 
-// A State is what metrics tell of one name.
+// A State is what the metrics report about one name.
 type State struct {
 	Name         string
-	Newest, Here int64 // the numbers of the version that counts, and of this machine's
-	Size         int64 // of this machine's, in bytes
+	Newest, Here int64 // the numbers of the cluster's current version, and of this machine's version
+	Size         int64 // of this machine's version, in bytes
 }
 
-// States returns the names that are in use, and how much has travelled.
+// States returns the names that are in use, and how many bytes were sent and received.
 func (k *Keeper) States() (all []State, counts store.Counts) {
 	k.mu.Lock()
 	for name, ks := range k.view.names {

@@ -10,21 +10,21 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A view is the keys of files, decoded. Keeper.mu guards it.
+// A view is a decoded copy of the keys for files. Keeper.mu guards it.
 type view struct {
 	names    map[string]keys
 	machines map[string]filekeys.Machine // by node
 	has      map[string]map[string]has   // by name, then by node
 	own      map[string]string           // the values of this node's keys, by key
 
-	// The revisions up to which the two prefixes are known; 0 while the copy does not follow the store.
+	// The revisions up to which the two prefixes are known; 0 while the copy is stale.
 	filesAt, hasAt int64
 }
 
-// keys are now and next of one name.
+// keys holds the keys "now" and "next" of one name.
 type keys struct{ now, next record }
 
-// A record is a key with a version. One that cannot be read has only its revision.
+// A record is the decoded value of a key "now" or "next". If the value is unreadable, only revision is set.
 type record struct {
 	filekeys.Record
 	revision int64 // 0 if there is no key
@@ -35,7 +35,7 @@ type has struct {
 	revision int64
 }
 
-// A version names one content of one name.
+// A version identifies one content of a name, by its sum.
 type version struct{ name, sum string }
 
 func newView() view {
@@ -105,7 +105,7 @@ func (v *view) takeHas(self string, c recipes.Change) {
 	}
 }
 
-// source reports whether another machine serves all of a version.
+// source reports whether another machine has the complete version, and serves it.
 func (v *view) source(self string, of version) bool {
 	for node, h := range v.has[of.name] {
 		if node != self && h.Whole(of.sum) && v.machines[node].RPC != "" {
@@ -130,7 +130,8 @@ func (k *Keeper) others(of version, try int) store.Others {
 			if k.app != "" {
 				m.RPC = addrs[node]
 			}
-			// One that has failed brings no share. Without a source, its parts may be the last ones.
+			// Leave out a machine whose fetch failed, since it would not fetch its share. But keep it if
+			// no machine has the whole version: it may have the last copy of some parts.
 			if _, failed := h.Wrong[of.sum]; node != k.cfg.ID() && m.RPC != "" && !(failed && source) {
 				peers = append(peers, store.Peer{ID: node, Addr: m.RPC, Whole: h.Whole(of.sum)})
 			}
@@ -141,18 +142,18 @@ func (k *Keeper) others(of version, try int) store.Others {
 
 const (
 	busyWindow = 500 * time.Millisecond
-	busyWrites = 5 // within busyWindow; a few are always there
+	busyWrites = 5 // within busyWindow; even an idle cluster has a few writes
 )
 
-// busy tells whether others write to the store. Their writes wait for the disk of this machine if it has
-// a member.
+// busy detects whether others write to the store. If this machine has a member, those writes wait for
+// its disk, so a transfer of files would slow them down.
 type busy struct {
 	revision func() (int64, bool)
-	own      atomic.Int64 // writes for files themselves
+	own      atomic.Int64 // writes to the keys for files, which do not count
 
 	mu    sync.Mutex
 	since time.Time
-	seen  int64 // writes of others until since
+	seen  int64 // the number of other writes up to the time since
 	until time.Time
 }
 

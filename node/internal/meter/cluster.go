@@ -19,7 +19,7 @@ const (
 	askTimeout = 2 * time.Second
 	// mostNames bounds how many locks, queues, topics and schedules have series of their own.
 	mostNames = 200
-	// mostSubscribers does so for the subscribers of all topics together.
+	// mostSubscribers is the same limit for the subscribers of all topics together.
 	mostSubscribers = 1000
 )
 
@@ -45,8 +45,8 @@ func describeCluster(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// A cluster remembers the last reading. Long queues are slow to read. So it spends at most a tenth
-// of the time reading, however often it is asked.
+// A cluster caches the metrics that were last read from the cluster, since long queues are slow to
+// read. It spends at most a tenth of the time reading, however often it is asked.
 type cluster struct {
 	mu    sync.Mutex
 	last  []prometheus.Metric
@@ -97,7 +97,7 @@ func read(client *recipes.Client) (all []prometheus.Metric) {
 			gauge(lastFailed, one(s.Error != ""), name)
 		}
 	}
-	if topics, err := client.Topics(ctx); err == nil { // last, since it reads most
+	if topics, err := client.Topics(ctx); err == nil { // last, since topics are the most to read
 		all = append(all, topicMetrics(topics)...)
 	}
 	return all

@@ -52,8 +52,8 @@ var (
 	disk        = desc("disk_free_bytes", "Free space of the disk with this node's data.")
 )
 
-// counted are events that are reported from the start, at 0: an alarm sees no increase if the first
-// value is 1.
+// counted lists the event types whose counters are reported from the start, with the value 0. An
+// alert would see no increase if a counter's first value were 1.
 var counted = []string{"leader_changed", "quorum_lost", "session_lost", "lock_lost", "semaphore_lost", "election_lost"}
 
 // Describe implements [prometheus.Collector].
@@ -65,8 +65,8 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	describeFiles(ch)
 }
 
-// Collect implements [prometheus.Collector]. Without a majority it leaves out what only the
-// cluster knows, after up to two seconds.
+// Collect implements [prometheus.Collector]. Without a majority it waits up to two seconds, and
+// then leaves out the metrics that must be read from the cluster.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	now := c.Now()
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {

@@ -12,8 +12,8 @@ import (
 
 const dialWait = 3 * time.Second
 
-// Ask tries the code at the RPC address of an inviter. If the inviter's Allow asks a person, Ask waits
-// for that. The error wraps ErrNobody if there was no connection, so that no code was tried.
+// Ask tries the code at the RPC address of an inviter. If the inviter's Allow asks a person, Ask waits for the
+// decision. The error wraps ErrNobody if there was no connection, which means that no code was tried.
 func Ask(ctx context.Context, at netip.AddrPort, code Code, q Request) (Grant, error) {
 	c, err := (&net.Dialer{Timeout: dialWait}).DialContext(ctx, "tcp", at.String())
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 
 const (
 	alphabet = "0123456789ABCDEFGHJKMNPQRSTVWXYZ" // Crockford's base32
-	codeLen  = 12                                 // eleven random characters, and one that checks them
-	tagLen   = 2                                  // these are sent openly
+	codeLen  = 12                                 // eleven random characters and a check character
+	tagLen   = 2                                  // the first characters, which are sent unencrypted
 )
 
 // A Code is twelve characters of the alphabet, without dashes.
@@ -27,8 +27,8 @@ func NewCode() Code {
 	return Code(append(b, checkOf(string(b))))
 }
 
-// checkOf returns the check character: the text as a polynomial over GF(32), at x. Each position has
-// its own weight, so every wrong character and every exchange of two characters changes the result.
+// checkOf returns the check character: it evaluates the text as a polynomial over GF(32) at the element x. Each
+// position has its own weight, so any one wrong character and any swap of two characters changes the result.
 func checkOf(text string) byte {
 	sum := 0
 	for i := range len(text) {
@@ -48,8 +48,8 @@ func (c Code) Link(at netip.AddrPort) string { return string(c) + "@" + at.Strin
 
 func (c Code) tag() string { return string(c[:tagLen]) }
 
-// Parse reads a code or a link as a person has typed or pasted it. at is not valid for a code. port is
-// for a link that has none. The error wraps ErrMistyped, and quotes at most one character of the code.
+// Parse reads a code or a link as a person has typed or pasted it. at is valid only for a link. port is the
+// default for a link without a port. The error wraps ErrMistyped, and quotes at most one character of the code.
 func Parse(text string, port uint16) (c Code, at netip.AddrPort, err error) {
 	text, where, isLink := strings.Cut(strings.Map(plain, text), "@")
 	var b []byte
@@ -85,7 +85,8 @@ func Parse(text string, port uint16) (c Code, at netip.AddrPort, err error) {
 	return Code(b), netip.AddrPortFrom(ip, at.Port()), nil
 }
 
-// plain drops blanks, quotes and invisible characters, and narrows the wide forms of East Asian keyboards.
+// plain drops blanks, quotes and invisible characters. It maps the full-width forms of East Asian
+// keyboards to ASCII.
 func plain(r rune) rune {
 	if r >= '！' && r <= '～' {
 		r -= '！' - '!'

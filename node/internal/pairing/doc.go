@@ -1,5 +1,5 @@
-// Package pairing lets one machine give its cluster's secret to another, by a code of twelve characters
-// that a person carries over. It knows no node and no file.
+// Package pairing lets one machine give its cluster's secret to another. A person copies a code of twelve
+// characters from the first machine to the second. The package depends on no node, and uses no file.
 //
 //	find    "quorate find 1\nK7"                   by UDP, to all neighbours; K7 begins the code
 //	here    "quorate here 1\nK7 4781 ID"           the inviter's RPC port, and which invitation it is
@@ -9,10 +9,10 @@
 //	request {"format","name","only"}
 //	reply   a [Grant], or {"refused"}
 //
-// Nothing before TLS is believed. The inviter shows its certificate to everybody, so a stranger can try
-// codes on a computer of its own. It must find 45 bits behind scrypt before the invitation ends, and the
-// salt makes work useless that was done before. The accepting side shows nothing that depends on the code
-// until it has checked the inviter's certificate.
+// Nothing that is sent before TLS is trusted. The inviter shows its certificate to everybody, so an
+// attacker can try codes offline. The attacker must find 45 bits, with one scrypt for each try, before
+// the invitation ends. The salt makes precomputation useless. The accepting side sends nothing that
+// depends on the secret part of the code until it has checked the inviter's certificate.
 package pairing
 
 import "errors"

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// No packet of memberlist's begins like these: with a label their first byte is 244.
+// No memberlist packet begins with these strings: a memberlist packet with a label begins with the byte 244.
 const (
 	findMagic = "quorate find 1\n"
 	hereMagic = "quorate here 1\n"
@@ -23,8 +23,8 @@ const (
 const (
 	findEvery  = 250 * time.Millisecond
 	findRounds = 12
-	triesMost  = 3  // inviters at which one call of Find tries the code
-	dialsMost  = 12 // addresses that it dials
+	triesMost  = 3  // the most inviters at which one call of Find tries the code
+	dialsMost  = 12 // the most addresses that one call of Find dials
 )
 
 // IsPacket reports whether a packet belongs to pairing.
@@ -33,7 +33,7 @@ func IsPacket(p []byte) bool {
 }
 
 // Answer returns the answer to a packet, or nil. An invitation that is over answers too, so that the
-// other side can say that. It may be called on nil.
+// other side can tell its user that it is over. Answer may be called on nil.
 func (i *Invitation) Answer(packet []byte, rpcPort uint16) []byte {
 	if i == nil || string(packet) != findMagic+i.Code.tag() {
 		return nil
@@ -79,8 +79,8 @@ func (f *Finder) Hear(packet []byte, from netip.AddrPort) {
 	}
 }
 
-// Find calls the addresses to from the socket udp, and tries the code at the machines that answer. The
-// caller reads udp, and passes its packets to Hear. Find returns the grant and where it came from.
+// Find sends queries from the socket udp to the addresses in to, and tries the code at the machines that
+// answer. The caller reads udp, and passes its packets to Hear. Find returns the grant and where it came from.
 func (f *Finder) Find(ctx context.Context, udp *net.UDPConn, to []netip.AddrPort, q Request) (Grant, netip.AddrPort, error) {
 	t := time.NewTicker(findEvery)
 	defer t.Stop()
@@ -96,7 +96,7 @@ func (f *Finder) Find(ctx context.Context, udp *net.UDPConn, to []netip.AddrPort
 			f.call(udp, to, round)
 			round++
 		case who := <-f.heard:
-			if slices.Contains(tried, who.id) || slices.Contains(dialled, who.rpc) { // a wrong code costs one guess
+			if slices.Contains(tried, who.id) || slices.Contains(dialled, who.rpc) { // each try would cost a guess
 				continue
 			}
 			dialled = append(dialled, who.rpc)
@@ -115,8 +115,8 @@ func (f *Finder) Find(ctx context.Context, udp *net.UDPConn, to []netip.AddrPort
 	return Grant{}, netip.AddrPort{}, failure
 }
 
-// call sends the question. The first round leaves IPv6 out: its answers come from link-local addresses,
-// which say nothing about the network that a cluster can use.
+// call sends the query. The first round leaves out IPv6: answers over IPv6 come from link-local
+// addresses, which do not show which network a cluster can use.
 func (f *Finder) call(udp *net.UDPConn, to []netip.AddrPort, round int) {
 	for _, a := range to {
 		if round > 0 || a.Addr().Is4() {
@@ -125,7 +125,7 @@ func (f *Finder) call(udp *net.UDPConn, to []netip.AddrPort, round int) {
 	}
 }
 
-// Neighbours returns the addresses that reach all machines on the networks of this one, with that port.
+// Neighbours returns the broadcast and multicast addresses of this machine's networks, with that port.
 func Neighbours(port uint16) (all []netip.AddrPort) {
 	interfaces, _ := net.Interfaces() // without any, nobody answers
 	for _, i := range interfaces {

@@ -32,25 +32,26 @@ const (
 
 // A Caller is a machine that has tried a code.
 type Caller struct {
-	Name  string // as it calls itself
+	Name  string // the name that the machine claims
 	Addr  netip.Addr
-	Local netip.Addr // at which it has reached the inviter
+	Local netip.Addr // the inviter's address that the machine connected to
 }
 
 // Terms say what an invitation gives, and to whom.
 type Terms struct {
-	// Grant is asked at the moment of each exchange, since the secret may have changed.
+	// Grant is called anew for each exchange, since the secret may have changed.
 	Grant func() (Grant, error)
 	// Allow, if set, decides about a caller that knows the code. ctx ends with the connection or the invitation.
 	Allow func(ctx context.Context, who Caller) bool
-	// Tell is told of each wrong code, with Open or Void, and of the end, with Used or Denied.
+	// Tell is called after each wrong code, with the state Open or Void. It is also called with Used or Denied
+	// when a caller ends the invitation.
 	Tell func(who Caller, state string)
 }
 
 // An Invitation admits one machine. It is safe for concurrent use.
 type Invitation struct {
 	Code Code
-	Ends time.Time // its monotonic reading counts
+	Ends time.Time // compared by its monotonic clock reading
 
 	terms     Terms
 	salt      []byte
@@ -88,7 +89,7 @@ func (i *Invitation) now() string {
 	return i.state
 }
 
-// move changes the state if it is from, and reports whether it was.
+// move sets the state to to, if the state equals from. It reports whether it changed the state.
 func (i *Invitation) move(from, to string, by Caller) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -113,8 +114,8 @@ func (i *Invitation) Withdraw() {
 	}
 }
 
-// guess reports whether one more connection may try a code, and counts it. It counts before the code
-// is looked at, so that connections at the same time get no more tries.
+// guess reports whether one more connection may try a code, and counts the try. It counts before the code is
+// checked, so that concurrent connections get no extra tries.
 func (i *Invitation) guess() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -174,7 +175,7 @@ func (i *Invitation) Serve(c net.Conn) {
 	}
 }
 
-// decide answers a caller that knows the code. state is set if the invitation ends by it.
+// decide answers a caller that knows the code. state is set if this answer ends the invitation.
 func (i *Invitation) decide(c net.Conn, who Caller, q Request) (_ reply, state string) {
 	over := reply{Refused: refusedOver}
 	g, err := i.terms.Grant()
@@ -188,7 +189,7 @@ func (i *Invitation) decide(c net.Conn, who Caller, q Request) (_ reply, state s
 	}
 	if i.terms.Allow != nil {
 		allowed := i.ask(c, who)
-		if g, err = i.terms.Grant(); !allowed || err != nil { // a stranger may have the code, so it ends
+		if g, err = i.terms.Grant(); !allowed || err != nil { // a stranger may know the code, so end the invitation
 			if !i.move(Asking, Denied, who) {
 				return over, ""
 			}

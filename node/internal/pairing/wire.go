@@ -22,7 +22,8 @@ const (
 	saltLen  = 16
 	lineMost = 8 << 10 // bytes of a message
 	nameMost = 64      // characters of a name
-	// stepWait bounds an exchange, but for the time in which a person decides. It has room for scrypt on a small board.
+	// stepWait is the timeout of an exchange, not counting the time in which a person decides. It is long enough for
+	// scrypt on a slow machine.
 	stepWait = 30 * time.Second
 )
 
@@ -117,16 +118,16 @@ func printable(name string) string {
 	return string(r[:min(len(r), nameMost)])
 }
 
-// Cost is scrypt's N. With it each try of a code needs 32 MiB. Only tests change it, before they begin:
-// under the race detector one try takes seconds.
+// Cost is scrypt's parameter N. With this value, each try of a code needs 32 MiB. Only tests change it, before they
+// begin, since one try takes seconds under the race detector.
 var Cost = 1 << 15
 
 func stretch(c Code, salt []byte, cost int) ([]byte, error) {
 	return scrypt.Key([]byte(c), append([]byte(magic), salt...), cost, 8, 1, 32)
 }
 
-// tlsConfigs returns both sides of TLS for those who know the code. The certificates hold from 1970 to
-// 9999, so no clock matters.
+// tlsConfigs derives the TLS configurations of server and client from the code. The certificates are valid from 1970
+// to 9999, so a wrong clock does not matter.
 func tlsConfigs(c Code, salt []byte) (server, client *tls.Config, err error) {
 	key, err := stretch(c, salt, Cost)
 	if err != nil {
@@ -149,7 +150,8 @@ func tlsConfigs(c Code, salt []byte) (server, client *tls.Config, err error) {
 	return server, client, nil
 }
 
-// oneGuess refuses a chain of certificates, which could lead to the CAs of many codes at once.
+// oneGuess refuses a chain of certificates. A chain could lead to the CAs of many codes, and so try them all in one
+// handshake.
 func oneGuess(s tls.ConnectionState) error {
 	if len(s.PeerCertificates) > 1 {
 		return errors.New("more than one certificate")

@@ -1,11 +1,12 @@
 // Package rotate decides the steps by which the machines of a cluster get a new secret. It is pure: it knows
 // secrets only by their fingerprints, and touches no disk and no network.
 //
-// A machine shows one secret, and may trust a second one. Two machines work together while each trusts what the
-// other shows. A change has three rounds, and no step parts two machines that take part.
+// A machine shows one secret (it authenticates itself with it), and may trust a second one. Two machines work
+// together while each trusts the secret that the other shows. A change has three rounds, and no step disconnects
+// two machines that take part.
 //
-// A change that was interrupted is not resumed with its secret, which a machine that is left out now may have got.
-// The next change has a new secret, and starts from whatever state it finds.
+// An interrupted change is not resumed with the same new secret, since a machine that is now excluded may have
+// received that secret. The next change makes another secret, and starts from whatever state it finds.
 package rotate
 
 import "slices"
@@ -22,7 +23,7 @@ func (s Secrets) trusts(secret string) bool { return s.Shows == secret || s.Also
 type Machine struct {
 	Secrets
 	Ready   bool // it answered, and serves
-	Without bool // a person has said that the change goes on without it
+	Without bool // the operator has excluded this machine from the change
 }
 
 // A Kind says what is to be done next.
@@ -30,11 +31,11 @@ type Kind string
 
 const (
 	Trust Kind = "trust" // round 1: the machine trusts the new secret too, in place of its second one
-	Use   Kind = "use"   // round 2: it exchanges its two secrets
+	Use   Kind = "use"   // round 2: the machine swaps its two secrets, so it shows the other one
 	Drop  Kind = "drop"  // round 3: it forgets its second secret
 	Wait  Kind = "wait"  // nothing may change, because the machine is not ready
 	Stuck Kind = "stuck" // the machine does not trust the caller's secret
-	Done  Kind = "done"  // all that take part have the new secret alone
+	Done  Kind = "done"  // all machines that take part have only the new secret
 )
 
 // A Step is one thing to do. Machine is an index; it means nothing for Done.
@@ -43,8 +44,8 @@ type Step struct {
 	Machine int
 }
 
-// Next returns the next step towards the secret fresh. own is the secret that the caller's machine shows. Of the
-// machines that could take the step, Next chooses the first.
+// Next returns the next step towards the new secret, which is fresh. own is the secret that the caller's machine
+// shows. Of the machines that could take the step, Next chooses the first.
 func Next(all []Machine, own, fresh string) Step {
 	first := func(is func(Machine) bool) int {
 		return slices.IndexFunc(all, func(m Machine) bool { return !m.Without && is(m) })
@@ -73,8 +74,8 @@ func Next(all []Machine, own, fresh string) Step {
 	return Step{Trust, distrusts}
 }
 
-// Apply returns a machine's secrets after a step. fresh counts only for Trust. It works on fingerprints, and on
-// the secrets themselves. ok is false if the step does not apply.
+// Apply returns a machine's secrets after a step. Only Trust uses the argument fresh. Apply works both on
+// fingerprints and on the secrets themselves. ok is false if the step does not apply.
 func Apply(s Secrets, k Kind, fresh string) (_ Secrets, ok bool) {
 	switch {
 	case k == Trust && fresh != "" && fresh != s.Shows:

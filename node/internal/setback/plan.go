@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/settingform"
 )
 
-// A span is the keys from one on, up to another. The end "\x00" is open.
+// A span is a range of keys that includes from and excludes end. The end "\x00" means no upper limit.
 type span struct{ from, end string }
 
 const ownRoot = "/quorate/"
@@ -68,7 +68,8 @@ func differences(want map[string]string, now view) (put, del []string) {
 	return put, del
 }
 
-// planChanges writes only what differs, on condition that no plain key was written since now.
+// planChanges writes only what differs. Its condition is that no plain key was written after the
+// revision of now.
 func planChanges(want map[string]string, now view) plan {
 	put, del := differences(want, now)
 	p := plan{keys: len(put) + len(del)}
@@ -85,13 +86,13 @@ func planChanges(want map[string]string, now view) plan {
 	return p
 }
 
-// planAll puts each wanted key and deletes each gap between them, whatever others write meanwhile.
-// Its condition is that none of these keys is on a lease: it could be a lock of etcd's own clients,
-// and another caller would get it.
+// planAll puts each wanted key and deletes each range between them, whatever others write meanwhile.
+// Its condition is that none of these keys has a lease. A key with a lease could be a lock of etcd's
+// own clients, and deleting it would give the lock to a second caller.
 func planAll(want map[string]string, now view) plan {
 	put, del := differences(want, now)
 	p := plan{keys: len(put) + len(del)}
-	stops := map[string]bool{} // true: it is on a lease, and stays
+	stops := map[string]bool{} // true if the key has a lease, and so stays
 	for key := range want {
 		stops[key] = false
 	}
@@ -102,7 +103,7 @@ func planAll(want map[string]string, now view) plan {
 	}
 	sorted := slices.Sorted(maps.Keys(stops))
 	for _, s := range plainSpans {
-		gap, free := s.from, s.from // where the next deletion begins, and the next condition
+		gap, free := s.from, s.from // the starts of the next range to delete, and of the next range to check
 		for _, key := range sorted {
 			if !s.has(key) {
 				continue

@@ -24,18 +24,19 @@ const (
 )
 
 const (
-	quietTries = 5  // that write only what differs
-	allTries   = 20 // in all
+	quietTries = 5  // the first tries, which write only what differs
+	allTries   = 20 // all tries together
 	page       = 5_000
-	outcomeFor = 15 * time.Second // after which a proposal counts as lost
+	outcomeFor = 15 * time.Second // after this time a proposal counts as lost
 )
 
-// markKey is written by each try, and says what came of it. Each try demands the revision that the key
-// had before. So only one write follows that revision, and a try that was given up cannot come late.
+// markKey is written by each try, and records whether the try succeeded. Each try requires that the key
+// still has the revision that was read before. So only one write can follow that revision, and an
+// abandoned try cannot take effect later.
 const markKey = "/quorate/v1/sys/restore"
 
 var (
-	// ErrLarge says that the transaction would pass MaxKeys or MaxBytes.
+	// ErrLarge says that the transaction would exceed MaxKeys or MaxBytes.
 	ErrLarge = errors.New("too much differs for one transaction")
 	// ErrBusy says that others wrote during each try.
 	ErrBusy = errors.New("others write all the time")
@@ -55,7 +56,7 @@ type Result struct {
 	Revision       int64 // of the first transaction that took effect; 0 if none did
 }
 
-// Look says what Run would set back, and refuses what that would refuse.
+// Look is a dry run: it reports what Run would set back, and refuses what Run would refuse.
 func (s Store) Look(ctx context.Context, want map[string]string) (Result, error) {
 	now, err := s.read(ctx, 0)
 	if err != nil {
@@ -65,9 +66,9 @@ func (s Store) Look(ctx context.Context, want map[string]string) (Result, error)
 	return Result{Keys: p.keys, Settings: p.settings}, err
 }
 
-// Run makes the store equal to want, which has the keys that Restores accepts. It returns nil once it
-// has read the store at a revision at which that was so. The result also counts beside an error. The
-// error wraps recipes.ErrUnknownOutcome if a transaction may still take effect.
+// Run makes the store equal to want, which has the keys that Restores accepts. It returns nil once it has
+// read a revision at which the store was equal to want. The result is valid even with an error. The error
+// wraps recipes.ErrUnknownOutcome if a transaction may still take effect.
 func (s Store) Run(ctx context.Context, want map[string]string) (did Result, err error) {
 	for try := range allTries {
 		now, err := s.read(ctx, 0)
@@ -80,7 +81,7 @@ func (s Store) Run(ctx context.Context, want map[string]string) (did Result, err
 		}
 		p, err := s.plan(want, now, how)
 		if errors.Is(err, ErrLarge) && try >= quietTries {
-			p, err = s.plan(want, now, planChanges) // a large store has only this way
+			p, err = s.plan(want, now, planChanges) // the store is too large for planAll
 		}
 		if err != nil || p.keys+p.settings == 0 {
 			return did, err
@@ -95,7 +96,7 @@ func (s Store) Run(ctx context.Context, want map[string]string) (did Result, err
 		if did.Revision == 0 {
 			did = Result{Keys: p.keys, Settings: p.settings, Revision: at}
 		}
-		// No condition notices a key that was deleted meanwhile, so look again.
+		// The conditions do not detect a key that was deleted meanwhile, so read the store again.
 		then, err := s.read(ctx, at)
 		if errors.Is(err, rpctypes.ErrCompacted) {
 			continue
@@ -178,7 +179,8 @@ func (s Store) commit(ctx context.Context, p plan) (int64, error) {
 			}
 			return 0, nil
 		case <-time.After(outcomeFor):
-			// Raft drops a proposal when its leader changes. Either that or this write comes first.
+			// Raft may drop a proposal when its leader changes. This write decides the outcome: either
+			// the proposal was applied before it, or the proposal can no longer succeed.
 			_, err := s.Client.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(markKey), "=", before)).Then(clientv3.OpPut(markKey, "")).Commit()
 			if errors.Is(err, rpctypes.ErrNoSpace) {
 				return 0, errors.Join(recipes.ErrUnknownOutcome, err)

@@ -1,5 +1,5 @@
-// Package testhook is how nodetest reaches into a node: what a test needs beside
-// Config, without a field for it there. Programs cannot import it.
+// Package testhook lets nodetest reach into a node. It carries the options that only tests need, so
+// that Config needs no fields for them. Programs cannot import it.
 package testhook
 
 import (
@@ -16,25 +16,26 @@ type Hook struct {
 	// Gate is what the node's gossip and cluster RPC pass through.
 	Gate *bootstrap.Gate
 
-	// Raft is called before the member first starts, with the address at which
-	// the others reach its raft, and the two sides of its TLS. It listens there
-	// itself from then on, and returns where the member is to listen.
+	// Raft is called before the member first starts. It gets the raft address that the other
+	// members use, and the server and client TLS configurations. The hook listens on that address
+	// itself from then on, and returns the address on which the member must listen instead.
 	Raft func(public netip.AddrPort, server, client *tls.Config) (inner netip.AddrPort, err error)
 
 	// Resolve takes the place of DNS for the names in Config.Join.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 
-	// PairedListen and PairedPort are Config.Listen and Config.BasePort of a paired node, which
-	// has no such fields. With PairedListen set, the node broadcasts nothing: it calls PairedCall.
+	// PairedListen and PairedPort are Config.Listen and Config.BasePort of a paired node, which has
+	// no such fields. With PairedListen set, the node does not broadcast to find an inviter. It
+	// asks only the addresses that PairedCall returns.
 	PairedListen string
 	PairedPort   int
 	PairedCall   func() []netip.AddrPort
 
-	// CloseMost is what Close has beyond CloseTimeout, if not the usual bound.
+	// CloseMost, if set, replaces the usual time that Close may take beyond CloseTimeout.
 	CloseMost time.Duration
 
-	// Kill is set by Start: it ends the node as a killed process ends, as far as
-	// one can inside a process. The Gate must be shut before.
+	// Kill is set by Start. It ends the node like a killed process, as far as that is possible
+	// inside a process. Shut the Gate before calling it.
 	Kill func()
 }
 

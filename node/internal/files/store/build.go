@@ -16,14 +16,14 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// fewSyncs is up to how many files and directories are synced one by one. Syncing the whole disk also
-// waits for what other programs have written.
+// fewSyncs is the most files and directories that are synced one by one. With more, the whole disk is
+// synced, which also waits for what other programs have written.
 const fewSyncs = 128
 
 // A builder makes one version in a hidden directory.
 //
-// It uses plain paths. That is safe because each path has been checked, lies in directories that the
-// builder has made itself, and links are made last.
+// It uses plain paths. That is safe because each path has been checked, and lies in directories that the
+// builder has made itself. Symbolic links are made last.
 type builder struct {
 	s     *Store
 	name  string
@@ -31,7 +31,7 @@ type builder struct {
 	top   *os.File // dir, open since before the first write
 	room  *claim
 	known map[identity]known // files of the whole versions
-	wary  bool               // one of those is damaged, so their files are read before they are linked
+	wary  bool               // a whole version is damaged, so files are verified before they are linked
 	kept  bool               // what was written stays on the disk
 
 	mu      sync.Mutex
@@ -45,7 +45,8 @@ type known struct {
 
 func (k known) path() string { return filepath.Join(k.t.dir, k.e.Path) }
 
-// build begins a version of name in the directory hidden. close must follow. sum is "" if not known yet.
+// build begins a version of name in the directory named hidden. The caller must close the builder. sum
+// is "" if it is not known yet.
 func (s *Store) build(name, sum, hidden string) (*builder, error) {
 	b := &builder{s: s, name: name, dir: s.path(name, hidden), known: map[identity]known{}}
 	var whole []*tree
@@ -83,7 +84,7 @@ func (b *builder) close() {
 
 func (b *builder) path(e *entry) string { return filepath.Join(b.dir, e.Path) }
 
-// makeDir makes a directory that all may read who get this far, whatever the umask.
+// makeDir makes a directory with mode 0755, whatever the umask. The parent directories restrict the access.
 func makeDir(dir string, mayExist bool) error {
 	err := os.Mkdir(dir, 0o755)
 	if errors.Is(err, fs.ErrExist) && mayExist {
@@ -97,7 +98,7 @@ func makeDir(dir string, mayExist bool) error {
 	return os.Chmod(dir, 0o755)
 }
 
-// linkable returns a file of a whole version that is equal to e, if nobody has written to it.
+// linkable returns an existing file of a whole version that is equal to e, unless that file was modified.
 func (b *builder) linkable(e *entry) (known, bool) {
 	k, ok := b.known[e.identity()]
 	if !ok {
@@ -132,8 +133,9 @@ func verifyFile(path string, e *entry) error {
 	return nil
 }
 
-// layOut makes the directories of the list, and links the files that other versions have. It returns the
-// other files, and has room for them. resumed says that an earlier try may have left any of this.
+// layOut makes the directories of the list, and hard-links the files that other versions already have.
+// It returns the indexes of the remaining files, and reserves disk space for them. resumed says that an
+// earlier try may have left some of these directories and files.
 func (b *builder) layOut(l List, resumed bool) (rest []int, err error) {
 	if err := b.room.add(0, 0, int64(len(l))); err != nil {
 		return nil, err
@@ -169,7 +171,7 @@ func (b *builder) create(e *entry) (*os.File, error) {
 	return os.OpenFile(b.path(e), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 }
 
-// seal makes a file that has all its parts read-only, and gives it its time.
+// seal makes a completely written file read-only, and sets its modification time.
 func (b *builder) seal(e *entry) error {
 	mode := fs.FileMode(0o444)
 	if e.Exec {
@@ -184,13 +186,13 @@ func (b *builder) seal(e *entry) error {
 	return os.Chtimes(b.path(e), time.Time{}, time.Unix(e.Time, 0))
 }
 
-// finish makes the links, waits until the disk has everything, and then gives the version its name. The
+// finish makes the symbolic links, syncs everything to disk, and then renames the directory to sum. The
 // caller has pinned sum.
 func (b *builder) finish(sum string, l List, text []byte) error {
 	s := b.s
 	for i := range l {
 		if e := &l[i]; e.Link != "" {
-			if to, _ := os.Readlink(b.path(e)); to == e.Link { // by an earlier try
+			if to, _ := os.Readlink(b.path(e)); to == e.Link { // an earlier try made it
 				continue
 			}
 			if err := os.Symlink(e.Link, b.path(e)); err != nil {
@@ -209,7 +211,7 @@ func (b *builder) finish(sum string, l List, text []byte) error {
 	s.finishing.Lock()
 	defer s.finishing.Unlock()
 	if s.Whole(b.name, sum) {
-		return nil // a put and a fetch have made the same
+		return nil // a concurrent put or fetch has made the same version
 	}
 	if err := durable.WriteFile(t.dir+listSuffix, text, 0o444); err != nil {
 		return err
@@ -232,8 +234,8 @@ func (b *builder) finish(sum string, l List, text []byte) error {
 	return nil
 }
 
-// mend moves the new files over those of a damaged version, each by one rename. The directory stays the
-// same, and so do the locks of its readers.
+// mend moves the new files over those of a damaged version, each by one rename. The directory itself is
+// not replaced, so the locks that readers hold on it stay valid.
 func (b *builder) mend(t *tree) error {
 	for i := range t.list {
 		e := &t.list[i]
@@ -256,7 +258,7 @@ func (b *builder) mend(t *tree) error {
 	return b.sync(t.dir, t.list, nil)
 }
 
-// sync waits until the disk has these files, and the directories of the list below dir.
+// sync syncs these files to disk, together with dir and the list's directories below it.
 func (b *builder) sync(dir string, l List, files []string) error {
 	paths := append(files, dir)
 	for i := range l {
@@ -294,7 +296,7 @@ func (s *Store) explain(err error) error {
 	return err
 }
 
-// allocated is what a file takes on the disk; 0 if there is none.
+// allocated returns the bytes that a file occupies on disk; 0 if the file does not exist.
 func allocated(path string) int64 {
 	fi, err := os.Lstat(path)
 	if err != nil {

@@ -21,12 +21,12 @@ const (
 	putPrefix   = ".put-"
 	gonePrefix  = ".gone-"
 
-	// leftoverLife is how long a version stays that never counted: the next try may use its parts.
+	// leftoverLife is how long a version is kept that never became current. A retry may reuse its parts.
 	leftoverLife = time.Hour
 )
 
-// A note is the file SUM.now. It is written before the link names SUM, so a node that starts without a
-// majority knows what it has.
+// A note is the content of the file SUM.now. It is written before the link points to SUM, so a node that
+// starts without a majority knows which version it has.
 type note struct {
 	V       int             `json:"v"`
 	Version filekeys.Record `json:"version"`
@@ -87,7 +87,7 @@ func (s *Store) Switch(name string, r filekeys.Record) error {
 	return durable.SyncDir(s.path(name))
 }
 
-// Unlink removes the link. Then no version of name is kept for having counted.
+// Unlink removes the link. After that, Plan no longer keeps the current and the former version of name.
 func (s *Store) Unlink(name string) error {
 	sh := s.lock(name, false)
 	s.mu.Unlock()
@@ -100,7 +100,7 @@ func (s *Store) Unlink(name string) error {
 	return nil
 }
 
-// Verify notices that somebody has removed the link or the directory of the current version.
+// Verify checks whether somebody has removed the link or the directory of the current version, and records that.
 func (s *Store) Verify(name string) {
 	sh := s.lock(name, false)
 	t := sh.whole[sh.current.Version.Sum]
@@ -126,9 +126,9 @@ func (sh *shelf) touch(sum string) {
 	}
 }
 
-// Plan divides the versions of name into the whole ones that stay, and those that may go. named are the
-// sums in the keys. Beside them stay the current version, the former one, and the newest one that has
-// never counted: for an hour, or until the link changes.
+// Plan returns the whole versions of name that stay, and the versions that may be removed. named has the
+// sums that the cluster's keys name; those versions stay. The current and the former version stay too.
+// The newest of the other versions stays for an hour, or until the link changes.
 func (s *Store) Plan(name string, named []string, now time.Time) (whole, drop []string) {
 	sh := s.lock(name, false)
 	defer s.mu.Unlock()
@@ -153,8 +153,8 @@ func (s *Store) Plan(name string, named []string, now time.Time) (whole, drop []
 	return whole, drop
 }
 
-// Remove takes a version away, unless a reader has locked it, or it is being put or fetched. It only
-// renames. erase does the slow rest, and is nil if nothing was taken away.
+// Remove removes a version, unless a reader has locked it, or it is being put or fetched. Remove only renames
+// the directory. The returned erase deletes the files, which is slow. erase is nil if nothing was removed.
 func (s *Store) Remove(name, sum string) (erase func()) {
 	s.finishing.Lock()
 	defer s.finishing.Unlock()
@@ -183,7 +183,8 @@ func (s *Store) Remove(name, sum string) (erase func()) {
 	}
 }
 
-// takeAway renames dir while it has its lock, so no reader has it, and a later one sees that it is gone.
+// takeAway renames dir while it holds an exclusive lock on it. So no reader is using dir, and a later
+// reader sees that it is gone.
 func takeAway(dir, to string) bool {
 	d, err := os.Open(dir)
 	if err == nil {

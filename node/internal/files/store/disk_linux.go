@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writeOut hands a range of f to the disk, and may wait until the disk has it. Errors show in the sync
-// that follows.
+// writeOut starts to write a range of f to disk. If wait is set, it waits until that is done. A later
+// sync reports any error.
 func writeOut(f *os.File, off int64, n int, wait bool) {
 	flags := unix.SYNC_FILE_RANGE_WRITE
 	if wait {

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	silence  = 10 * time.Second       // after which a request is given up
-	stalled  = time.Minute            // without a part, after which a fetch is
-	hedge    = 100 * time.Millisecond // after which one more peer is asked for a list
+	silence  = 10 * time.Second       // a request fails if the peer sends nothing for this long
+	stalled  = time.Minute            // a fetch fails if no part arrives for this long
+	hedge    = 100 * time.Millisecond // after this delay, one more peer is asked for a list
 	lookPace = 20 * time.Millisecond
 )
 
-// ErrNoSource says that no machine sent what was missing. What has come stays for the next try.
+// ErrNoSource says that no machine sent the missing parts. The received parts stay for the next try.
 var ErrNoSource = errors.New("no machine that has it can be reached")
 
 // Others are the machines from which a version can be fetched.
@@ -32,7 +32,7 @@ type Others struct {
 	Self  string // this machine's ID
 	Try   uint64 // counts the tries; each may choose other peers
 	Web   http.RoundTripper
-	Peers func() []Peer // is asked again and again
+	Peers func() []Peer // called repeatedly, since the peers may change
 }
 
 func (o Others) chosen() []Peer { return choose(o.Self, o.Try, o.Peers()) }
@@ -52,7 +52,7 @@ func (s *Store) List(ctx context.Context, name, sum string, o Others) (List, err
 	return readList(text)
 }
 
-// getList asks one peer after another. It does not wait for one that is silent: that may be dead.
+// getList asks one peer after another for a list. It does not wait for a silent peer, which may be dead.
 func (s *Store) getList(ctx context.Context, name, sum string, o Others) ([]byte, error) {
 	if text := s.listText(name, sum); text != nil {
 		return text, nil
@@ -67,7 +67,7 @@ func (s *Store) getList(ctx context.Context, name, sum string, o Others) ([]byte
 	}
 	peers := o.chosen()
 	answers, why := make(chan answer, len(peers)), ErrNoSource
-	var flowing link // data come from some peer: a long list is not fetched several times
+	var flowing link // when any peer last sent data, so that a long list is not fetched several times
 	clock := shares{began: time.Now().Add(-2 * lag)}
 	for open := 0; len(peers) > 0 || open > 0; {
 		if len(peers) > 0 && (open == 0 || clock.late(&flowing)) {
@@ -112,8 +112,8 @@ func (n notifying) Read(p []byte) (int, error) {
 	return got, err
 }
 
-// request asks a peer, and gives up when that is silent. read calls rest before it does other work than
-// to read: that time does not count.
+// request sends a request to a peer, and gives up if the peer is silent for too long. The callback read
+// must call rest before it does anything other than reading. That stops the timeout until its next read.
 func request(ctx context.Context, web http.RoundTripper, method, url string, body []byte, read func(body io.Reader, rest func()) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -134,7 +134,7 @@ func request(ctx context.Context, web http.RoundTripper, method, url string, bod
 	return read(watched{resp.Body, silent}, func() { silent.Stop() })
 }
 
-// watched sets the timer before each read.
+// watched resets the silence timer before each read.
 type watched struct {
 	io.Reader
 	silent *time.Timer
@@ -154,13 +154,13 @@ type fetch struct {
 
 	mu      sync.Mutex // guards what follows
 	shares  shares
-	missing int   // parts that are not written
-	left    []int // likewise, of each entry
+	missing int   // the number of parts that are not written yet
+	left    []int // the same number for each entry
 	last    time.Time
-	silent  error // why a peer last sent nothing
+	silent  error // the last error of a request to a peer
 }
 
-// Fetch gets a version from other machines, as far as this one does not have its parts.
+// Fetch gets a version. It asks other machines only for the parts that this machine does not have.
 func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
 	defer s.pin(name, sum)()
 	text, err := s.getList(ctx, name, sum, o)
@@ -191,7 +191,7 @@ func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
 		b.kept = true
 		return err
 	}
-	// Half a copy must not take the room that is lacking.
+	// Remove the partial copy: it must not use disk space, which may be short.
 	s.mu.Lock()
 	delete(sh.partial, sum)
 	s.mu.Unlock()
@@ -227,8 +227,8 @@ func (f *fetch) run(ctx context.Context, text []byte, resumed bool, o Others) er
 	return f.finish(f.t.sum, f.t.list, text)
 }
 
-// prepare makes file i with the parts that this machine has, and notes the others as wanted. What an
-// earlier try has left is used as far as its hashes are right.
+// prepare creates file i from the parts that this machine has, and records the other parts as wanted. It
+// reuses the parts from an earlier try whose hashes are right.
 func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[hash]*wanted, buf []byte) error {
 	e := &f.t.list[i]
 	if resumed {
@@ -276,8 +276,8 @@ func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[has
 	return nil
 }
 
-// reopen makes the file of an earlier try writable. If that is not safe it removes it, and returns false:
-// a file with a second name belongs to a whole version too.
+// reopen makes the file of an earlier try writable. If that is not safe, it removes the file and returns
+// false. For example, a file with a second hard link also belongs to a whole version.
 func reopen(path string, e *entry) bool {
 	fi, err := os.Lstat(path)
 	if err == nil && fi.Mode().IsRegular() && fi.Size() <= e.Size && names(fi) == 1 && os.Chmod(path, 0o600) == nil {
@@ -343,11 +343,11 @@ func (f *fetch) askAll(ctx context.Context, o Others) error {
 	}
 }
 
-// askOn asks one peer for as long as it has something to send.
+// askOn keeps requesting parts from one peer while that peer has some to send.
 func (f *fetch) askOn(ctx context.Context, l *link, batch []*wanted, fail func(error)) {
 	for batch != nil {
 		f.mu.Lock()
-		if l.Whole { // it had nothing to send, so it is not late
+		if l.Whole { // the peer was not asked until now, so its silence must not count as late
 			f.shares.hear(l)
 		}
 		f.mu.Unlock()
@@ -360,7 +360,7 @@ func (f *fetch) askOn(ctx context.Context, l *link, batch []*wanted, fail func(e
 			l.heard.Store(-int64(lag))
 		case got > 0:
 			batch = f.shares.next(l)
-		case l.Whole || !f.shares.source: // the others get their turn
+		case l.Whole || !f.shares.source: // pause this peer, so that the other peers are asked
 			l.after = time.Now().Add(patience)
 		}
 		f.mu.Unlock()
@@ -404,7 +404,7 @@ func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(err
 			f.shares.hear(l)
 			got++
 		}
-		_, err := in.Peek(1) // at the end of the answer the connection can be used again
+		_, err := in.Peek(1) // read to the end, so that the connection can be reused
 		if err == io.EOF {
 			return nil
 		}

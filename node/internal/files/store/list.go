@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	partSize   = 1 << 20 // so much of a file has one hash
+	partSize   = 1 << 20 // files are split into parts of this size, each with its own hash
 	maxEntries = 1_000_000
 	maxList    = 256 << 20 // bytes
 	maxPath    = 2048
@@ -46,7 +46,7 @@ func (e *entry) parts() int        { return len(e.Parts) / sha256.Size }
 func (e *entry) part(i int) hash   { return hash(e.Parts[i*sha256.Size:]) }
 func (e *entry) partLen(i int) int { return int(min(partSize, e.Size-int64(i)*partSize)) }
 
-// An identity is equal for files that can be one file on the disk.
+// An identity is equal for two files if they can be hard links to the same file.
 type identity struct {
 	parts string
 	exec  bool
@@ -55,7 +55,8 @@ type identity struct {
 
 func (e *entry) identity() identity { return identity{string(e.Parts), e.Exec, e.Time} }
 
-// A List says what is in a version, sorted by path. The hash of its text, the sum, stands for all of it.
+// A List says what is in a version, sorted by path. The hash of its text is called the sum, and
+// identifies the version.
 type List []entry
 
 func (l List) sort() {
@@ -120,7 +121,8 @@ func readList(text []byte) (List, error) {
 	return l, l.check()
 }
 
-// check refuses a list that would lead out of its directory, or that not all machines can have.
+// check refuses a list with a path or link that leads out of its directory, or that some machines could
+// not store.
 func (l List) check() error {
 	switch {
 	case len(l) == 0:
@@ -168,8 +170,9 @@ func checkPath(p string) error {
 	return nil
 }
 
-// staysInside reports whether the link at that path stays in the version, whatever other links there
-// are. So ".." may stand only at its beginning: a name before it could be a link to higher up.
+// staysInside reports whether a link at the path at, with the target to, stays inside the version,
+// whatever other links there are. For that, ".." is allowed only at the beginning of the target: a name
+// before ".." could be a link to a higher directory.
 func staysInside(at, to string) bool {
 	if path.IsAbs(to) || len(to) > maxPath || strings.Contains(to, "\x00") || !utf8.ValidString(to) {
 		return false
@@ -191,7 +194,7 @@ func staysInside(at, to string) bool {
 // clampTime keeps a time within 1970 and 2106, which the usual disks can store.
 func clampTime(t int64) int64 { return min(max(t, 0), 1<<32-1) }
 
-// times gives the files of a new version their times, by the list of the version that counts.
+// times chooses the modification times of a new version's files, from the list of the cluster's current version.
 type times struct {
 	base      List
 	byContent map[string]int64
@@ -207,8 +210,9 @@ func timesOf(base List) times {
 	return t
 }
 
-// settle changes the time that e has at its source. A file keeps its time while its content stays, also
-// under a new name. Another content gets a later time, since web servers tell by it what has changed.
+// settle adjusts the modification time that e has from its source. A file keeps its time while its
+// content is the same, even under a new name. Changed content gets a later time, since web servers use
+// the time to detect changes.
 func (t times) settle(e *entry) {
 	old := t.base.find(e.Path)
 	switch moved, known := t.byContent[string(e.Parts)]; {

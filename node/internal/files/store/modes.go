@@ -9,10 +9,10 @@ import (
 	"github.com/quorate/quorate/internal/filekeys"
 )
 
-// Whoever may list the directory of a store may read all its files. If others may only pass through it,
-// the directories of the names keep them out.
+// A user who may list the store's directory may read all its files. If other users may only traverse that
+// directory, the mode of each name's subdirectory keeps them out.
 
-// LetPass lets everybody pass through the directory of a store, to a directory of their own in it.
+// LetPass lets all users traverse the store's directory, so that they can reach a subdirectory of their own.
 func LetPass(dir string) error {
 	top, err := os.Stat(dir)
 	if err != nil {
@@ -32,7 +32,8 @@ func LetPass(dir string) error {
 	return os.Chmod(dir, top.Mode()|0o001)
 }
 
-// closeToOthers gives the directory of a name to the group of the store, as far as that may read the store.
+// closeToOthers closes the directory of a name to other users. The store's group keeps its access, if that
+// group may read the store's directory.
 func closeToOthers(dir string, top fs.FileInfo) error {
 	mode := fs.FileMode(0o700)
 	if top.Mode()&0o040 != 0 && os.Chown(dir, -1, int(top.Sys().(*syscall.Stat_t).Gid)) == nil {
@@ -41,7 +42,7 @@ func closeToOthers(dir string, top fs.FileInfo) error {
 	return os.Chmod(dir, mode)
 }
 
-// makeShelf makes the directory of a name, and that of the store if it is missing.
+// makeShelf makes the directory of a name, and the store's directory if that is missing.
 func (s *Store) makeShelf(name string) error {
 	if err := os.MkdirAll(s.path(name), 0o700); err != nil {
 		return err

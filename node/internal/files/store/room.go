@@ -14,33 +14,35 @@ import (
 )
 
 const (
-	// Raft's log may be on the same disk, and a member ends if it cannot write it.
+	// This much must stay free. Raft's log may be on the same disk, and a member stops if it cannot
+	// write its log.
 	freeBytes  = 1 << 30
 	freeInodes = 1024
 
-	block = 4096      // what the smallest file takes
-	slice = 128 << 10 // what the disk gets at a time while others need it
+	block = 4096      // the disk space of the smallest file
+	slice = 128 << 10 // the size of one write while others need the disk
 )
 
-// room is what all builders have been promised, and have not written yet.
+// room is the disk space that all builders have reserved, and have not written yet.
 type room struct {
 	mu     sync.Mutex
 	bytes  int64
 	claims map[*claim]bool
 }
 
-// A claim is one builder's part of the room.
+// A claim is the disk space that one builder has reserved.
 type claim struct {
 	s       *Store
 	used    int64 // by whole versions and leftovers when the builder began; only with Config.Space
-	total   int64 // promised so far
-	coming  int64 // of that, not written yet
-	written int64 // since the last look at the disk
+	total   int64 // reserved so far
+	coming  int64 // the part of total that is not written yet
+	written int64 // since the last check of the free space
 }
 
 func blocks(size int64) int64 { return (size + block - 1) / block * block }
 
-// claim begins to count for a builder. The partial version of that sum is the builder's own.
+// claim starts an empty reservation for a builder. The partial version with this name and sum does not
+// count as used space, since the builder continues it and reserves its space again.
 func (s *Store) claim(name, sum string) *claim {
 	c := &claim{s: s}
 	if s.cfg.Space > 0 {
@@ -55,7 +57,8 @@ func (s *Store) claim(name, sum string) *claim {
 	return c
 }
 
-// used is what the versions take that nobody builds. Equal files of a name count once.
+// used returns the bytes of all versions that are not being built, without the partial version butSum
+// of butName. Equal files of one name count once.
 func (s *Store) used(butName, butSum string) (bytes int64) {
 	lists := map[string][]List{}
 	s.lock("", false)
@@ -84,7 +87,8 @@ func (s *Store) used(butName, butSum string) (bytes int64) {
 	return bytes
 }
 
-// add promises the builder room for more, or refuses. there is how much of it is on the disk already.
+// add reserves more bytes and inodes for the builder, or returns an error if they do not fit. there
+// says how many of these bytes are on the disk already.
 func (c *claim) add(bytes, there, inodes int64) error {
 	r := c.s.room
 	r.mu.Lock()
@@ -108,7 +112,7 @@ func (c *claim) add(bytes, there, inodes int64) error {
 	return nil
 }
 
-// look refuses if too little would stay free. The caller holds room.mu.
+// look returns an error if too little disk space or too few inodes would stay free. The caller holds room.mu.
 func (c *claim) look(bytes, inodes int64) error {
 	dir := c.s.cfg.Dir
 	free, err := c.s.cfg.Look(dir)
@@ -125,8 +129,8 @@ func (c *claim) look(bytes, inodes int64) error {
 	return nil
 }
 
-// spend counts bytes that are written now. After each MiB it looks at the disk again: other programs
-// write to it too.
+// spend counts bytes that are about to be written. After each MiB it checks the free space again, since
+// other programs write to the disk too.
 func (c *claim) spend(bytes int64) error {
 	r := c.s.room
 	r.mu.Lock()
@@ -142,7 +146,8 @@ func (c *claim) spend(bytes int64) error {
 	return nil
 }
 
-// end gives back what was not written. Builders that go on count what the store has gained.
+// end releases the reserved space that was not written. If the files are kept, the other builders of
+// this store count them as used from now on.
 func (c *claim) end(kept bool) {
 	r := c.s.room
 	r.mu.Lock()
@@ -166,8 +171,8 @@ type pace struct {
 	due time.Time
 }
 
-// write writes a part. While others need the disk it keeps to Config.Rate, and waits until the disk has
-// each slice: a write to raft's log then queues behind one slice at most.
+// write writes a part. While others need the disk, write limits itself to Config.Rate, and waits until
+// each slice is on disk. So a write to raft's log queues behind one slice at most.
 func (c *claim) write(ctx context.Context, f *os.File, b []byte, off int64) error {
 	if err := c.spend(blocks(int64(len(b)))); err != nil {
 		return err
@@ -194,7 +199,7 @@ func (c *claim) write(ctx context.Context, f *os.File, b []byte, off int64) erro
 	return nil
 }
 
-// next books a write that takes d at the rate, and returns how long to wait before it.
+// next schedules a write that takes the time d at the configured rate, and returns how long to wait before it.
 func (p *pace) next(d time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()

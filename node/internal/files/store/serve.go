@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-// Between machines:
+// The routes between machines:
 //
 //	GET  /list/NAME/SUM   the list
-//	POST /parts/NAME      takes up to 512 hashes. For each, the answer has 4 bytes of length and the
-//	                      part, or the length absent.
+//	POST /parts/NAME      takes up to 512 hashes. For each, the answer has a length of 4 bytes and then
+//	                      the part. For a missing part, the length is the constant absent.
 const (
 	maxBatch = 512
 	absent   = 1<<32 - 1
 
 	// patience is how long an answer waits for parts that may be on their way to this machine.
 	patience = 300 * time.Millisecond
-	// slowest is how long another machine may need to take one part.
+	// slowest is the timeout for sending one part to another machine.
 	slowest = 2 * time.Minute
 )
 
@@ -91,7 +91,7 @@ func (s *Store) awaitPart(ctx context.Context, name string, h hash, buf []byte, 
 		if part, ok := s.findPart(name, h, buf, true); ok || time.Now().After(until) {
 			return part, ok
 		}
-		rc.Flush() // the end of the part before
+		rc.Flush() // send the rest of the previous part before waiting
 		select {
 		case <-came:
 		case <-time.After(time.Until(until)):

@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	maxPeers  = 30 // that a machine fetches from
-	mostWhole = 10 // of them with the whole version, if there are enough others
+	maxPeers  = 30 // the most peers that a machine fetches from
+	mostWhole = 10 // the most of those peers that have the whole version, if there are enough others
 	batchSize = 8 * partSize
 
-	// lag is how long a machine may send nothing before its parts are taken elsewhere.
+	// lag is how long a peer may send nothing before its parts are requested from another peer.
 	lag = time.Second
 )
 
@@ -30,8 +30,8 @@ func hashOf(id string) uint64 {
 	return h.Sum64()
 }
 
-// weight says how well two hashes suit each other. Machines of different versions agree on shares by it,
-// so it must stay as it is.
+// weight is the score of a pair of hashes, for rendezvous hashing. Machines that run different releases
+// must compute the same shares from it, so it must never change.
 func weight(a, b uint64) uint64 {
 	x := a ^ b
 	x = (x ^ x>>33) * 0xff51afd7ed558ccd
@@ -39,8 +39,8 @@ func weight(a, b uint64) uint64 {
 	return x ^ x>>33
 }
 
-// choose returns the peers that self fetches from, the whole ones first. Each machine chooses others, so
-// that none is asked by all. salt changes the choice, for a try after one that failed.
+// choose returns the peers that self fetches from, those with the whole version first. Each machine
+// chooses a different set, so that no peer is asked by all. salt changes the choice, for a retry.
 func choose(self string, salt uint64, all []Peer) []Peer {
 	own := hashOf(self) + salt
 	all = slices.Clone(all)
@@ -63,28 +63,29 @@ type wanted struct {
 	size   int
 	places []place
 	asked  *link // the last peer that was asked, until it has answered
-	done   bool  // it has come, though it may not be written yet
+	done   bool  // the part has arrived, though it may not be written yet
 }
 
 // A link is what a fetch knows of one peer.
 type link struct {
 	Peer
-	busy  bool         // a goroutine asks it
-	after time.Time    // it is not asked before
+	busy  bool         // a goroutine is requesting parts from the peer
+	after time.Time    // the peer is not asked before this time
 	heard atomic.Int64 // when data last came from it, as time since the fetch began
 }
 
-// shares decides which peer is asked for which part. Of the machines that fetch, each brings one share
-// from a whole one, and the others take it there. So the source sends each part about once. The share
-// follows from hashes, and nobody plans it.
+// shares decides which peer is asked for which part. The parts are divided into shares, one for each
+// fetching machine. Each machine fetches its share from a peer with the whole version, and the other
+// machines fetch that share from it. So the source sends each part about once. Each machine computes the
+// shares from hashes, without a coordinator.
 type shares struct {
 	self   string
 	began  time.Time
 	all    []*wanted
 	links  map[string]*link     // the chosen peers
-	owners []string             // those of them that fetch too
+	owners []string             // the chosen peers that are fetching too, and so own a share
 	queues map[string][]*wanted // by owner, "" for this machine; in the order of the list
-	source bool                 // a chosen peer is whole
+	source bool                 // a chosen peer has the whole version
 }
 
 func (s *shares) late(l *link) bool {
@@ -93,7 +94,7 @@ func (s *shares) late(l *link) bool {
 
 func (s *shares) hear(l *link) { l.heard.Store(int64(time.Since(s.began))) }
 
-// update takes the peers that are chosen now.
+// update replaces the set of chosen peers.
 func (s *shares) update(peers []Peer) {
 	links := map[string]*link{}
 	var owners []string
@@ -110,7 +111,7 @@ func (s *shares) update(peers []Peer) {
 		}
 	}
 	if slices.Sort(owners); !s.source {
-		owners = nil // nobody can bring a share, but each may have what another lacks
+		owners = nil // without a source there are no shares, but any peer may have a missing part
 	}
 	if s.links = links; s.queues == nil || !slices.Equal(owners, s.owners) {
 		s.owners = owners
@@ -137,7 +138,7 @@ func (s *shares) divide() {
 	}
 }
 
-// next returns what to ask l for, and notes that it is asked.
+// next returns the parts to request from l, and marks them as requested.
 func (s *shares) next(l *link) (batch []*wanted) {
 	if s.links[l.ID] != l {
 		return nil
@@ -171,8 +172,8 @@ func (s *shares) next(l *link) (batch []*wanted) {
 	return batch
 }
 
-// answered frees the parts that l has not sent. Without a source they go to the end of the queue, since
-// this peer may have later ones.
+// answered frees the parts that l has not sent, so they can be requested again. If no peer has the whole
+// version, they move to the end of the queue, since l may have later parts.
 func (s *shares) answered(l *link, batch []*wanted) {
 	for _, w := range batch {
 		if w.asked == l {

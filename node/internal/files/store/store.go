@@ -4,13 +4,13 @@
 //	NAME/current    a link to the version that programs read
 //	NAME/SUM/       a whole version; it never changes
 //	NAME/SUM.list   its list
-//	NAME/SUM.now    what it counted as, and which version was current before
+//	NAME/SUM.now    its record from the cluster, and which version was current before
 //	NAME/.SUM/      a version that is being fetched, with .SUM.list
 //	NAME/.put-…/    a version that is being put
 //	NAME/.gone-…/   a version that is being removed
 //
-// A directory gets the name SUM only when all of it is on the disk. Nothing else in the store's
-// directory is ever removed.
+// A directory gets the name SUM only when all its files are on disk. The store never removes anything from
+// its directory except the entries above.
 package store
 
 import (
@@ -33,7 +33,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// Config says where a Store is, and how much it may take.
+// Config says where a Store is, and how much disk space and bandwidth it may use.
 type Config struct {
 	Dir   string
 	Space int64 // bytes that all versions together may take; 0 for no limit
@@ -43,10 +43,10 @@ type Config struct {
 	Busy func() bool
 	// Damaged is called when a whole version turns out to be damaged. It must not block, and may be nil.
 	Damaged func()
-	// Look reads the room on the disk; if nil, disk.Look.
+	// Look reads the free space of the disk; if nil, disk.Look.
 	Look func(dir string) (disk.Free, error)
 	Log  *slog.Logger
-	// Beside is another store on the same disk, or nil. The two share the free room and the rate.
+	// Beside is another store on the same disk, or nil. The two share the free space and the rate limit.
 	Beside *Store
 }
 
@@ -54,18 +54,18 @@ type Config struct {
 type Store struct {
 	cfg       Config
 	load      func()
-	finishing sync.Mutex // held while a version gets its name
+	finishing sync.Mutex // held while a version's directory is renamed to its sum, or removed
 	room      *room
 	pace      *pace
 	scanned   scanned
 
 	mu     sync.Mutex
 	names  map[string]*shelf
-	came   wait.News // of parts
+	came   wait.News // signals that parts have arrived
 	counts Counts
 }
 
-// Counts are the bytes that have travelled since the start.
+// Counts are the bytes that were sent and received since the start.
 type Counts struct{ Sent, Received int64 }
 
 // A shelf is all that the store has of one name.
@@ -84,9 +84,9 @@ type tree struct {
 	whole     bool
 	dir       string
 
-	parts   map[hash]place // those that are written, or may be
+	parts   map[hash]place // the parts that are written, or may be
 	damaged bool
-	coming  bool      // a fetch of it runs, which has compared each of these parts with its hash
+	coming  bool      // a fetch is running, and has verified the hash of each entry of parts
 	wanted  time.Time // when it was last put, fetched or named by a key
 }
 
@@ -153,7 +153,7 @@ func (s *Store) loadAll() {
 // loadShelf reads what an earlier process has left, and removes what it was putting or removing.
 func (s *Store) loadShelf(name string) *shelf {
 	sh := newShelf()
-	all, _ := os.ReadDir(s.path(name)) // what cannot be read is fetched again, and that reports the error
+	all, _ := os.ReadDir(s.path(name)) // unreadable versions are fetched again, and the fetch reports the error
 	for _, d := range all {
 		at := s.path(name, d.Name())
 		sum, partial := strings.CutPrefix(d.Name(), ".")
@@ -195,7 +195,7 @@ const listSuffix = ".list"
 
 var errDiffers = errors.New("it differs from its hash")
 
-// text reads the list of the tree as it was made.
+// text reads the tree's list file, and checks it against the sum.
 func (t *tree) text() ([]byte, error) {
 	text, err := os.ReadFile(t.dir + listSuffix)
 	if err == nil && sumOf(text) != t.sum {
@@ -243,8 +243,8 @@ func compare(dir string, l List) error {
 	return err
 }
 
-// matches reports whether nobody has written to the file. Its time is a whole second, and a write
-// leaves one with nanoseconds.
+// matches reports whether the file is unmodified. The store sets a modification time in whole seconds, and
+// any write leaves a time with nanoseconds.
 func (e *entry) matches(fi fs.FileInfo) bool {
 	return fi.Mode().IsRegular() && fi.Size() == e.Size && fi.ModTime().Equal(time.Unix(e.Time, 0))
 }
@@ -259,7 +259,7 @@ func (sh *shelf) trees() (all []*tree) {
 	return all
 }
 
-// Names returns the names of which there is something on the disk.
+// Names returns the names that have something on disk.
 func (s *Store) Names() (names []string) {
 	s.lock("", false)
 	defer s.mu.Unlock()
@@ -279,7 +279,7 @@ func (s *Store) Whole(name, sum string) bool {
 	return sh.whole[sum] != nil && !sh.whole[sum].damaged
 }
 
-// Counts returns how much has travelled.
+// Counts returns how many bytes were sent and received.
 func (s *Store) Counts() Counts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -306,8 +306,9 @@ func (s *Store) readPart(name string, h hash, buf []byte) ([]byte, bool) {
 	return s.findPart(name, h, buf, false)
 }
 
-// findPart is readPart. With passOn, a part of a version that is still coming is not hashed again. That is
-// safe because the receiver compares it, and such a version is nobody's copy yet.
+// findPart is like readPart. But with passOn, it skips the hash check for a part of a version that is
+// still being fetched. That is safe because the receiver checks the hash, and no put relies on an
+// incomplete version as a copy.
 func (s *Store) findPart(name string, h hash, buf []byte, passOn bool) ([]byte, bool) {
 	type candidate struct {
 		t *tree
@@ -360,7 +361,8 @@ func (e *entry) readUnchecked(f io.ReaderAt, i int, buf []byte) ([]byte, error) 
 	return b, err
 }
 
-// damage notes that a whole version is none any more. A lack of file descriptors says nothing about it.
+// damage marks a whole version as damaged. It ignores a lack of file descriptors, which says nothing about
+// the files.
 func (s *Store) damage(t *tree, why error) {
 	if errors.Is(why, syscall.EMFILE) || errors.Is(why, syscall.ENFILE) {
 		return

@@ -40,8 +40,8 @@ func stampOf(fi fs.FileInfo) stamp {
 	return stamp{uint64(st.Dev), st.Ino, fi.Size(), fi.ModTime().UnixNano(), changeTime(fi)}
 }
 
-// settled reports whether a write after now would give the file another stamp. The clock of a disk moves
-// in ticks, or on some disks in seconds.
+// settled reports whether any write after the time now would give the file a different stamp. That is not
+// certain right after a change, since file times advance in ticks, or on some file systems in seconds.
 func (s stamp) settled(now time.Time) bool {
 	tick := 50 * time.Millisecond
 	if s.changed.Nanosecond() == 0 {
@@ -68,7 +68,7 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 	if dir == "" {
 		return nil, refuse("the name of the directory is empty", "an unset variable, perhaps", "name a directory")
 	}
-	resolved, err := filepath.EvalSymlinks(dir) // once, since it may be a link such as current
+	resolved, err := filepath.EvalSymlinks(dir) // resolve it only once: a link such as current may change
 	if err != nil {
 		return nil, unreadable(err)
 	}
@@ -130,14 +130,14 @@ func (src *Source) read(e *entry, use func(f *os.File) error) error {
 		return unreadable(serr)
 	}
 	now, was := stampOf(fi), src.stamps[e.Path]
-	now.changed = was.changed // a new link to the file changes that too, and this store may be making one
+	now.changed = was.changed // ignore ctime: a new hard link changes it too, and this store may be making one
 	if now != was || err == io.EOF {
 		return refuse(filepath.Join(src.dir, e.Path)+" was changed while it was put", "a version is of one moment", "put the directory when nobody writes to it")
 	}
 	return err
 }
 
-// each calls do for 0 to n-1, on all cores. It returns the first error.
+// each calls do for 0 to n-1, on up to eight cores. It returns the first error.
 func each(ctx context.Context, n int, do func(i int, buf []byte) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -204,7 +204,7 @@ func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
 	return nil
 }
 
-// TakeDir makes a version of a directory. base is the list of the version that counts, or nil.
+// TakeDir makes a version from a directory. base is the list of the cluster's current version, or nil.
 func (s *Store) TakeDir(ctx context.Context, name string, src *Source, base List) (Taken, error) {
 	if err := s.hashAll(ctx, name, src); err != nil {
 		return Taken{}, err
@@ -237,7 +237,7 @@ func (s *Store) TakeDir(ctx context.Context, name string, src *Source, base List
 	})
 }
 
-// take pins the version of that list, and has it made unless it is here already.
+// take pins the version with the list l. It calls finish to make that version, unless it is here already.
 func (s *Store) take(name string, l List, finish func(sum string, text []byte) error) (Taken, error) {
 	text, err := l.encode()
 	if err != nil {
@@ -249,7 +249,7 @@ func (s *Store) take(name string, l List, finish func(sum string, text []byte) e
 	sh := s.lock(name, false)
 	same := sh.whole[t.Sum]
 	s.mu.Unlock()
-	if same != nil { // a person puts the same again to mend it, perhaps
+	if same != nil { // a user may put the same files again to repair them, so check for damage
 		if err := compare(same.dir, l); err != nil {
 			s.damage(same, err)
 		}

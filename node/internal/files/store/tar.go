@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/filekeys"
 )
 
-// Pack writes the source as a tar stream. After an error the stream lacks its end, so nobody takes it for
-// whole.
+// Pack writes the source as a tar stream. After an error the stream has no end marker, so no reader takes it
+// for complete.
 func (src *Source) Pack(w io.Writer) error {
 	return pack(w, src.list, func(to io.Writer, e *entry, buf []byte) error {
 		return src.read(e, func(f *os.File) error {
@@ -80,16 +80,16 @@ func pack(w io.Writer, l List, content func(to io.Writer, e *entry, buf []byte) 
 	return out.Flush()
 }
 
-// An unpacker makes a version of a tar stream.
+// An unpacker makes a version from a tar stream.
 type unpacker struct {
 	*builder
 	times times
 	list  List
-	at    map[string]int // in list, by path
+	at    map[string]int // the index in list, by path
 	buf   []byte
 }
 
-// TakeTar makes a version of a tar stream. base is the list of the version that counts, or nil.
+// TakeTar makes a version from a tar stream. base is the list of the cluster's current version, or nil.
 func (s *Store) TakeTar(ctx context.Context, name string, in io.Reader, base List) (Taken, error) {
 	b, err := s.build(name, "", putPrefix+rand.Text())
 	if err != nil {
@@ -132,11 +132,13 @@ func (u *unpacker) unpack(ctx context.Context, in io.Reader) error {
 		before := counted.n
 		h, err := t.Next()
 		if err == io.EOF {
-			// archive/tar accepts a stream that breaks off between two files. A whole one ends in two blocks.
+			// archive/tar accepts a stream that is cut off between two files. A complete stream ends with two
+			// empty blocks.
 			if counted.n-before < 2*512 {
 				return notTar(io.ErrUnexpectedEOF)
 			}
-			// tar pads its output. An HTTP server notices that its caller has gone only after the whole body.
+			// Read tar's padding too: an HTTP server notices that its caller has gone only once the whole
+			// body is read.
 			if _, err := io.CopyN(io.Discard, counted, 16<<20); err != io.EOF {
 				return notTar(cmp.Or(err, errors.New("it goes on after its end")))
 			}
@@ -234,8 +236,8 @@ func (u *unpacker) hardLink(ctx context.Context, e *entry, h *tar.Header) error 
 	return u.file(ctx, e, f)
 }
 
-// file reads the content of e, and fills in its hashes and time. It writes nothing while the content is
-// that of the same file in the version that counts.
+// file reads the content of e, and fills in its hashes and time. It writes nothing as long as the content
+// matches the file with the same path in the cluster's current version.
 func (u *unpacker) file(ctx context.Context, e *entry, content io.Reader) error {
 	old, oldFile := u.former(e)
 	defer oldFile.Close()
@@ -278,7 +280,7 @@ func (u *unpacker) file(ctx context.Context, e *entry, content io.Reader) error 
 	return u.seal(e)
 }
 
-// former opens the file that e replaces, if it has the same size and is as it was written.
+// former opens the file that e replaces, if that file has the same size and is unmodified.
 func (u *unpacker) former(e *entry) (known, *os.File) {
 	was := u.times.base.find(e.Path)
 	if was == nil || was.Size != e.Size || e.Size == 0 {
@@ -292,7 +294,7 @@ func (u *unpacker) former(e *entry) (known, *os.File) {
 	return k, f
 }
 
-// begin creates the file of e, with its first parts from the former file.
+// begin creates the file of e, and copies the given number of leading parts from the former file.
 func (u *unpacker) begin(ctx context.Context, e *entry, old known, oldFile *os.File, parts int) (*os.File, error) {
 	if err := u.room.add(blocks(min(e.Size, 1<<62)), 0, 1); err != nil {
 		return nil, err
