@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// BasePort is the gossip port where none is set; the cluster RPC, raft and, if
-// it is enabled, the client port follow it.
+// BasePort is the default gossip port. The next three ports are for the cluster RPC, raft and, if
+// enabled, clients.
 const BasePort = 4780
 
 var (
@@ -32,7 +32,7 @@ type JoinList struct {
 	Pools []Name           // the "dns:" entries: each of their addresses may be a machine
 }
 
-// Machines is how many machines the list names. Without any it is an open list.
+// Machines is how many machines the list names. A list that names no machine is called open.
 func (l JoinList) Machines() int { return len(l.Addrs) + len(l.Names) }
 
 // Texts is the canonical form of the list, for [Own]. It has only the machines. Entries that merely
@@ -52,12 +52,12 @@ func (l JoinList) Texts() []string {
 }
 
 // ParseJoin reads a join list. An entry is a machine that may form the cluster, as "n1.acme.lan",
-// "10.0.0.1" or "fd00::1", or it is "dns:NAME". A gossip port may follow, as in "[fd00::1]:4780";
-// port is used where none does. "localhost" is 127.0.0.1.
+// "10.0.0.1" or "fd00::1", or it is "dns:NAME". A gossip port may follow, as in "[fd00::1]:4780".
+// The parameter port is the default. "localhost" is 127.0.0.1.
 //
 // Each entry must be one machine, or two clusters could form. ParseJoin refuses unspecified,
-// multicast and link-local addresses, zones, and a machine named twice. It also refuses
-// loopback addresses beside other machines, since each machine has its own loopback. The error
+// multicast and link-local addresses, zones, and a machine named twice. It also refuses a list that
+// mixes loopback addresses with other machines, since each machine has its own loopback. The error
 // wraps [ErrJoin] and names the remedy.
 func ParseJoin(list []string, port int) (JoinList, error) {
 	var l JoinList

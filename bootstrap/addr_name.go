@@ -11,7 +11,7 @@ import (
 // A Name is a host name of a join list.
 type Name struct {
 	Host   string // in lower case, without a final dot
-	Port   uint16 // of gossip
+	Port   uint16 // the gossip port
 	rooted bool   // it had a final dot, so no search domain is tried
 }
 
@@ -28,9 +28,9 @@ func (n Name) question() string {
 	return n.Host
 }
 
-// Is returns the list's host name for a node with this gossip port, in canonical form, or "".
-// called holds the node's names, the most important first. A first label is enough if only one
-// entry has it.
+// Is returns the list's host name that matches a node with this gossip port, in canonical form, or
+// "". called holds the node's names, the most important first. A match of the first DNS label is
+// enough if only one entry has that label.
 func (l JoinList) Is(port int, called ...string) string {
 	for _, c := range called {
 		c = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(c)), ".")

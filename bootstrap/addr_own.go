@@ -14,17 +14,17 @@ import (
 
 // An OwnAddr says how a node finds the address under which others reach it.
 type OwnAddr struct {
-	Explicit string           // an IP address; it is taken if it is not empty
-	Listen   netip.Addr       // the listen address; it is taken unless it is unspecified
+	Explicit string           // an IP address; used if it is not empty
+	Listen   netip.Addr       // the listen address; used unless it is unspecified
 	Seeds    []netip.AddrPort // of [ParseJoin]
 	Port     int              // this node's gossip port, used to find this node among the seeds
 
-	// Unlisted says that the join list has more than addresses. Near then holds the other machines
-	// that are known: see [Locate].
+	// Unlisted says that the join list has host names or "dns:" entries, or that Discover is set. Near
+	// then holds the addresses of other known machines: see [OwnAddr.Locate].
 	Unlisted bool
 	Near     []netip.AddrPort
 
-	host hostNet // this machine; tests have others
+	host hostNet // this machine's network; tests replace it
 }
 
 // hostNet is what a machine knows of its network.
@@ -34,12 +34,12 @@ type hostNet struct {
 }
 
 // Find returns the address to advertise and the seed that is this node itself, or the zero AddrPort if
-// none is. It tries the explicit address first, then the listen address. Next comes the seed that is
-// an address of this machine, because a seed counts only if its node advertises it. Next comes the
-// source address of packets to the first seed; this reads the routing table and sends nothing. With
-// Unlisted it also tries the source address for Near, that of the default route, and the machine's
-// only address. Errors wrap [ErrAdvertise] and say what to set. The network may not be up yet, so the
-// caller may try again, unless the error also wraps [ErrJoin].
+// none is. It tries the explicit address first, then the listen address. Next comes the seed that is an
+// address of this machine, because a seed counts only if its node advertises it. Next comes the source
+// address of packets to the first seed; this reads the routing table and sends nothing. With Unlisted it
+// also tries the source address of packets to Near, the source address of the default route, and the
+// machine's only address. Errors wrap [ErrAdvertise] and say what to set. The network may not be up yet,
+// so the caller may try again, unless the error also wraps [ErrJoin].
 func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 	if o.host.addrs == nil {
 		o.host = hostNet{interfaceAddrs, routeTo}
@@ -81,9 +81,8 @@ func (o OwnAddr) fits(own netip.Addr) error {
 	return nil
 }
 
-// mine returns the seeds that are this machine with our port. Two such seeds
-// are an error: one node cannot be two voters, so the cluster would wait for
-// ever.
+// mine returns the seeds that have an address of this machine and this node's port. Two such seeds are
+// an error: one node cannot be two voters, so the cluster would wait for ever.
 func (o OwnAddr) mine() ([]netip.AddrPort, error) {
 	addrs, err := o.host.addrs()
 	if err != nil {
@@ -160,8 +159,8 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "check that the network is up (ip -brief address), or set advertise to the address under which the other machines reach this one")
 }
 
-// beyond are addresses that are reserved for documentation, so only a default route leads to them.
-// No packet is sent there.
+// beyond holds addresses that are reserved for documentation, so only a default route leads to them. No
+// packet is sent there.
 var beyond = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:9"), netip.MustParseAddrPort("[2001:db8::1]:9")}
 
 // guess is the source address of the default route, else the machine's only address, else the zero Addr.
@@ -184,10 +183,10 @@ func (o OwnAddr) only() netip.Addr {
 	return addrs[0]
 }
 
-// Locate returns o with other machines in Near, so that [OwnAddr.Find] chooses the network that
-// leads to them. If the node knows other machines, it uses them and does not wait. Otherwise
-// DNS gets two seconds, unless there is nothing to choose. The parameter is holds the node's
-// own name on the list.
+// Locate returns o with other machines in Near, so that [OwnAddr.Find] chooses the network that leads to
+// them. If the node already knows other machines, Locate uses them and does not wait. Otherwise it waits
+// up to two seconds for DNS, unless there is no choice of address to make. The parameter "is" holds this
+// node's host name on the join list.
 func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownNode) OwnAddr {
 	if o.host.addrs == nil {
 		o.host = hostNet{interfaceAddrs, routeTo}

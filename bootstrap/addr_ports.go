@@ -22,14 +22,14 @@ const (
 	freeTries = 64
 )
 
-// PortsFrom is the ports that follow from a base: gossip on it, then the cluster
-// RPC, raft and the client port.
+// PortsFrom returns four consecutive ports, starting at base: for gossip, the cluster
+// RPC, raft and clients.
 func PortsFrom(base int) Ports {
 	return Ports{Gossip: base, RPC: base + 1, Raft: base + 2, Client: base + 3}
 }
 
-// Sockets is what a node listens on before any member exists. They are bound
-// exclusively.
+// Sockets holds the sockets on which a node listens before any member exists. They are
+// bound exclusively.
 type Sockets struct {
 	Ports Ports // the real ports; Raft was free a moment ago, Client is as requested
 	TCP   net.Listener
@@ -100,7 +100,7 @@ func Bind(listen netip.Addr, want, kept Ports) (_ *Sockets, err error) {
 	s.Ports.Raft, err = choosePort("raft", want.Raft, func(port int) error {
 		l, err := tcp(port)
 		if err == nil {
-			l.Close() // the member opens it; here it is only tried
+			l.Close() // the member opens this port later; this only checks that it is free
 		}
 		return err
 	})

@@ -17,9 +17,9 @@ import (
 const (
 	clientPace  = 10 * time.Second       // between two requests to the leader's node
 	clientFirst = 50 * time.Millisecond  // between two rounds without a leader, at first
-	clientMost  = 2 * time.Second        // the same, at most
-	clientWait  = 2 * time.Second        // for an answer
-	clientMore  = 100 * time.Millisecond // for the other answers, once the leader's has come
+	clientMost  = 2 * time.Second        // the longest pause between such rounds
+	clientWait  = 2 * time.Second        // timeout of a request
+	clientMore  = 100 * time.Millisecond // extra wait for other answers after the leader has answered
 )
 
 // ClientConfig is what [StartClient] needs.
@@ -27,13 +27,13 @@ type ClientConfig struct {
 	State   State
 	Cluster string
 
-	// Seeds returns where the machines of the join list answer the cluster RPC. It is called for each
+	// Seeds returns the cluster RPC addresses of the machines of the join list. It is called for each
 	// round in which no leader is known.
 	Seeds func(context.Context) []netip.AddrPort
 	Ask   func(context.Context, netip.AddrPort, Caller) (Answer, error)
-	// Local reports whether an address is one of this machine.
+	// Local reports whether an address belongs to this machine.
 	Local func(netip.Addr) bool
-	// Save keeps the members' addresses for the next start, and for a guard.
+	// Save keeps the members' addresses for the next start, and for the node's guard process.
 	Save   func(State) error
 	Logger *slog.Logger
 }
@@ -60,7 +60,7 @@ type Client struct {
 // heard is the result of a request.
 type heard struct {
 	answer *Answer // the last one; nil if none ever came
-	err    error   // why the last question got none
+	err    error   // why the last request failed
 }
 
 func (h heard) member(home Hash) bool {
@@ -110,7 +110,7 @@ func (c *Client) run(ctx context.Context) {
 	for pause, all := clientFirst, true; ; {
 		asked := time.Now()
 		at, led := c.leader()
-		if led && !all { // a thousand clients cost the cluster a hundred questions a second
+		if led && !all { // ask only the leader: a thousand clients then send a hundred requests a second
 			c.ask(ctx, []netip.AddrPort{at})
 			_, led = c.leader()
 		}
@@ -141,8 +141,8 @@ func (c *Client) run(ctx context.Context) {
 	}
 }
 
-// askAll asks the machines of the join list and all members that are known, and then the members
-// that these have named. The join list may contain only one of today's members.
+// askAll asks the machines of the join list and all known members. Then it asks the further members
+// that their answers name. This matters because the join list may contain only one current member.
 func (c *Client) askAll(ctx context.Context, seeds []netip.AddrPort) {
 	addrs := slices.Concat(seeds, c.members())
 	for _, p := range c.cfg.State.Peers {
@@ -155,8 +155,8 @@ func (c *Client) askAll(ctx context.Context, seeds []netip.AddrPort) {
 	c.ask(ctx, slices.DeleteFunc(c.members(), func(a netip.AddrPort) bool { return slices.Contains(addrs, a) }))
 }
 
-// ask asks these addresses at the same time. A machine that is switched off does not hold it up once
-// a leader has answered.
+// ask sends a request to all these addresses at the same time. Once a leader has answered, ask waits
+// only briefly for the rest, so a machine that is switched off does not delay it.
 func (c *Client) ask(ctx context.Context, addrs []netip.AddrPort) {
 	ctx, cancel := context.WithTimeout(ctx, clientWait)
 	defer cancel()
@@ -196,8 +196,9 @@ func (c *Client) learn() {
 	}
 }
 
-// chooseHome returns the cluster that serves a client. Where two of one name exist, the client must
-// not read in one and write in the other: it stays with home while any member of that answers.
+// chooseHome returns the cluster that serves a client. If two clusters with the same name exist, the
+// client must not read from one and write to the other. So it stays with the cluster home while any
+// member of home answers.
 func chooseHome(home Hash, answers map[netip.AddrPort]heard) Hash {
 	count := map[Hash]int{}
 	for _, h := range answers {
@@ -226,8 +227,9 @@ func (c *Client) leader() (at netip.AddrPort, ok bool) {
 	return at, ok
 }
 
-// members returns the addresses of the members. Only the leader's list has them for the cluster RPC.
-// Where a follower names a member by raft's address alone, the default ports are tried.
+// members returns the cluster RPC addresses of the members. Only the leader's list has these
+// addresses. A follower's list has only raft addresses, so the RPC ports are then guessed from the
+// default port layout.
 func (c *Client) members() (addrs []netip.AddrPort) {
 	for _, e := range c.list {
 		if e.RPC.IsValid() {

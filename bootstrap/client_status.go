@@ -47,8 +47,8 @@ func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
 	c.changed.Tell()
 }
 
-// nodeStatus describes a member. While a leader is known, its list counts: the client asks no other
-// node.
+// nodeStatus describes a member. While a leader is known, the status comes from the leader's list,
+// because the client then asks no other node.
 func (c *Client) nodeStatus(e ListEntry, led bool) NodeStatus {
 	n := NodeStatus{ID: e.Node, RPCAddr: e.RPC, Founder: Founder{ID: e.Node, RPC: e.RPC, PeerURL: e.URL}}
 	for _, h := range c.answers {
@@ -124,7 +124,7 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 }
 
 // listed returns an entry of the join list that is this machine, if no node answers on this machine.
-// Loopback is left out: there all entries are this machine.
+// It skips loopback entries, because in a loopback list every entry is this machine.
 func (c *Client) listed(seeds []netip.AddrPort) (at netip.AddrPort, ok bool) {
 	for _, s := range seeds {
 		if s.Addr().IsLoopback() || !c.cfg.Local(s.Addr()) {

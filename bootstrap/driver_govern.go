@@ -14,23 +14,24 @@ import (
 
 const (
 	changeWait  = 5 * time.Second // for one step of Govern, including the read of the member list
-	restLearner = time.Hour       // for a node that held up the cluster as a learner
+	restLearner = time.Hour       // how long a node may not rejoin after it held up the cluster as a learner
 	lonelyAfter = 120             // rounds without a cluster that has a leader
-	idBits      = 44              // random bits between two raft IDs of one node: 2²⁰ IDs for a node's life
+	idBits      = 44              // size of the random step between a node's raft IDs: room for 2²⁰ IDs
 )
 
 // leadership is what the Driver knows of each member during one term as raft leader.
 // A new leader counts from zero.
 type leadership struct {
 	term      uint64
-	committed uint64 // when the last round began
+	committed uint64 // the commit index in the previous round
 	counted   time.Time
 	members   map[RaftID]*standing
 	why       []rules.Reason // why Govern cannot do more
 	busy      bool           // a node is joining, or is about to
 }
 
-// standing counts a member's rounds during one leadership.
+// standing counts, for one member and one term, the consecutive rounds in which it was
+// up to date, silent or late.
 type standing struct{ near, silent, late int }
 
 // leads returns the member's raft state, and whether the member leads now.
@@ -42,8 +43,8 @@ func (d *Driver) leads() (Raft, bool) {
 	return r, r.ID != 0 && r.Leader == r.ID
 }
 
-// govern makes one step of [Govern], if the own member leads raft. heard holds
-// the answers of the last round.
+// govern carries out one step of [rules.Govern] if the local member is the raft leader.
+// heard holds the answers of the last round.
 func (d *Driver) govern(heard []rules.Seen) {
 	r, leads := d.leads()
 	if !leads {
@@ -59,7 +60,7 @@ func (d *Driver) govern(heard []rules.Seen) {
 	ctx, cancel := context.WithTimeout(d.ctx, changeWait)
 	defer cancel()
 	l, err := d.changing.Lead(ctx)
-	if err != nil { // it leads no more, or has no quorum
+	if err != nil { // the member is no longer the leader, or has no quorum
 		d.log.Debug("read the member list", "err", err)
 		return
 	}
@@ -81,7 +82,7 @@ func (d *Driver) govern(heard []rules.Seen) {
 	d.show()
 }
 
-// rpcOf is where a node answers the cluster RPC, as it last said.
+// rpcOf returns the cluster RPC address that a node last advertised.
 func (d *Driver) rpcOf(node string) netip.AddrPort {
 	if node == d.state.ID {
 		return d.cfg.Own.Advertise.RPC
@@ -145,8 +146,8 @@ func (r *leadership) count(s State, v rules.View, raft Raft, l *Leading) {
 	}
 }
 
-// settling tells whether a member was near in only one round so far. After two such
-// rounds the list can show which members are safe to switch off.
+// settling reports whether some member has been up to date for exactly one round. It
+// takes two such rounds before the list can show which members are safe to switch off.
 func (r *leadership) settling() bool {
 	for _, m := range r.members {
 		if m.near == 1 {
@@ -156,8 +157,8 @@ func (r *leadership) settling() bool {
 	return false
 }
 
-// change makes one step. Whether or not it succeeds, the next round reads the list
-// again.
+// change carries out one membership change. Whether or not it succeeds, the next round
+// reads the member list again.
 func (d *Driver) change(ctx context.Context, s Step) {
 	who := rules.NodeRef{ID: s.Node, Name: d.nameOf(s.Node)}.String()
 	if s.Kind == StepAdmit {
@@ -225,7 +226,8 @@ func (d *Driver) resters() []string {
 	return l
 }
 
-// enter begins a member under the plan's ID, or runs one that was let in before.
+// enter starts a new member under the plan's raft ID, or restarts a member that was
+// admitted before.
 func (d *Driver) enter(p rules.Plan) error {
 	if d.running {
 		return nil

@@ -8,16 +8,17 @@ import (
 	"strings"
 )
 
-// A guest is a node for which its cluster has no place: the members of other nodes serve
-// it. If all nodes asked each other, a thousand guests would ask a million questions in
-// each round. So members and machines of the join list ask only each other and a few
-// guests. One of these guests can then take a free place. A guest asks only the node whose
-// member leads.
+// A guest is a node that has no member, because its cluster needs no more. The members of other nodes
+// serve it. If all nodes asked each other, a thousand guests would send a million requests in each round.
+// So members and machines of the join list ask only each other and a few guests. One of these guests can
+// then become a member when the cluster needs one. A guest asks only the leader's node.
 
-// guestsAsked is how many guests are asked. It is enough to fill each free place soon.
+// guestsAsked is how many guests a node asks in each round. That is enough to replace any lost member
+// soon.
 const guestsAsked = 6
 
-// circle returns what gossip shows of the nodes that this one asks, and the IDs of all others.
+// circle splits the peers in gossip into those that this node asks, and the IDs of the guests that it
+// does not ask.
 func (d *Driver) circle() (asked []Peer, others map[string]bool) {
 	var spare []Peer
 	others = map[string]bool{}
@@ -30,13 +31,13 @@ func (d *Driver) circle() (asked []Peer, others map[string]bool) {
 			asked = append(asked, p)
 		}
 	}
-	// All nodes choose the same ones.
+	// Sort, so that all nodes choose the same guests.
 	slices.SortFunc(spare, func(a, b Peer) int {
 		return cmp.Or(cmp.Compare(d.unfit(a), d.unfit(b)), strings.Compare(a.ID, b.ID))
 	})
 	few := min(len(spare), guestsAsked)
 	if !d.bound() && few == guestsAsked && spare[few-1].ID < d.state.ID {
-		few = 0 // this node is not among the few
+		few = 0 // this node is not one of the chosen guests
 	}
 	for _, p := range spare[few:] {
 		others[p.ID] = true
@@ -44,8 +45,9 @@ func (d *Driver) circle() (asked []Peer, others map[string]bool) {
 	return append(asked, spare[:few]...), others
 }
 
-// crowd returns the number of machines without a place, if this node is one of them and is not
-// among the few that are asked. Otherwise it returns 0. No decision of the cluster waits for such a node.
+// crowd returns the size of the crowd if this node belongs to it, and 0 otherwise. The crowd is the nodes
+// that are neither members nor on the join list, and are not among the few guests that are asked. No
+// decision of the cluster waits for such a node.
 func (d *Driver) crowd() int {
 	if d.bound() || d.state.Pledge != nil {
 		return 0
@@ -57,13 +59,13 @@ func (d *Driver) crowd() int {
 	return len(others) + 1
 }
 
-// spare tells whether the node has no place in the cluster or on the join list.
+// spare reports whether the node is not a member, not a founder, and not on the join list.
 func (d *Driver) spare(p Peer) bool {
 	return !p.Foreign && p.Member == "" && !slices.Contains(d.cfg.Seeds, p.Gossip) && !d.founder(p.ID) && !d.listedByName(p.ID)
 }
 
-// unfit ranks guests for a free place; lower is better. A guest that lost a place before may fail
-// again. A guest that has left or is blocked cannot join.
+// unfit ranks guests as candidates for membership; lower is better. A guest that was admitted before and
+// lost its member may fail again. A guest that has left or is blocked cannot join.
 func (d *Driver) unfit(p Peer) int {
 	n := d.nodes[p.ID]
 	switch {
@@ -83,7 +85,7 @@ func (d *Driver) founder(id string) bool {
 	return on
 }
 
-// listedByName tells whether the node said that it is a host name of the join list.
+// listedByName reports whether the node claims one of the host names on the join list.
 func (d *Driver) listedByName(id string) bool {
 	n := d.nodes[id]
 	return n != nil && n.answer != nil && n.answer.Is != ""
@@ -94,8 +96,8 @@ func (d *Driver) bound() bool {
 	return d.state.Member || d.state.Started || d.cfg.Own.Is != "" || slices.Contains(d.cfg.Seeds, d.cfg.Own.Advertise.Gossip)
 }
 
-// guest tells whether the cluster has no place for this node, according to the last answer
-// of the leader's node.
+// guest reports whether the cluster needs no member on this node, according to the last answer of the
+// leader's node.
 func (d *Driver) guest() bool {
 	return d.plan.Kind == Join && !d.state.Started && len(d.plan.Waiting) > 0 && d.plan.Waiting[0].Code == "copy-taken"
 }
@@ -107,8 +109,8 @@ func (d *Driver) phase() string {
 	return phaseOf(d.state, d.plan.Kind)
 }
 
-// host returns the address of the only node that a guest asks. If that node does not answer
-// or no longer leads, the guest asks like any other node.
+// host returns the address of a guest's host: the leader's node, which is the only node that the guest
+// asks. If that node does not answer or no longer leads, the guest asks like any other node.
 func (d *Driver) host() (netip.AddrPort, bool) {
 	if !d.guest() {
 		return netip.AddrPort{}, false
@@ -126,9 +128,9 @@ func (d *Driver) host() (netip.AddrPort, bool) {
 	return best.addr, m != nil && m.bad == 0
 }
 
-// from returns how this node identifies itself in requests. A guest stays anonymous if
-// gossip shows its host alive, and so does the crowd while it looks for the leader. Otherwise the
-// members would wake up and ask back for each of a thousand guests.
+// from returns how this node identifies itself in requests. A guest stays anonymous if gossip shows that
+// the leader's node is alive. A node of the crowd (see crowd) also stays anonymous while it looks for the
+// leader. Otherwise each of a thousand guests would wake the members and make them send a request back.
 func (d *Driver) from() Caller {
 	if a, ok := d.host(); ok && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.RPC == a }) {
 		return Caller{}
@@ -139,9 +141,9 @@ func (d *Driver) from() Caller {
 	return Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.news.Load()}
 }
 
-// gossiped returns what gossip says about the nodes that are asked. Only a change of this text
-// starts a round. On a guest the text is empty, or a thousand guests would ask at the same
-// moment.
+// gossiped returns a summary of what gossip says about the nodes that are asked. News from gossip starts
+// a round only if this summary changes. On a guest the summary is empty. Otherwise a thousand guests
+// would send requests at the same moment.
 func (d *Driver) gossiped() string {
 	if _, ok := d.host(); ok {
 		return ""

@@ -9,7 +9,7 @@ import (
 // orders holds an operator's requests to this node until they are on disk.
 type orders struct {
 	mu    sync.Mutex
-	given order // not yet taken in by the Driver's goroutine
+	given order // not yet picked up by the Driver's goroutine
 	taken order // owned by that goroutine: not yet saved
 }
 
@@ -18,33 +18,33 @@ type order struct {
 	left    bool            // true: leave the cluster; false: come back
 	returns bool            // it leaves only until its next start
 	home    Hash            // the cluster to join afresh, without the data
-	done    []chan struct{} // to be closed once that is on disk
+	done    []chan struct{} // closed once the order is on disk
 }
 
-// Leave takes this node out of its cluster: see [State.Left]. With atOnce the cluster
-// waits for no successor; this holds until the process ends. Leave returns nil once
-// the request is on disk. The node is still on the member list then.
+// Leave takes this node out of its cluster: see [State.Left]. With atOnce the cluster does not
+// wait for a replacement node; atOnce applies until this process ends. Leave returns nil once the
+// request is on disk. The node is still on the member list then.
 func (d *Driver) Leave(ctx context.Context, atOnce bool) error {
 	d.atOnce.Store(atOnce)
 	return d.order(ctx, order{left: true})
 }
 
-// Part takes this node out of its cluster until its next start, and waits for no successor. A node
-// that a person took out stays out. It returns nil once that is on disk.
+// Part takes this node out of its cluster until its next start. The cluster does not wait for a
+// replacement node. If an operator has already taken the node out, it stays out after that start
+// too. Part returns nil once the request is on disk.
 func (d *Driver) Part(ctx context.Context) error {
 	d.atOnce.Store(true)
 	return d.order(ctx, order{left: true, returns: !d.State().Left})
 }
 
-// Rejoin lets a node apply again after Leave. It returns nil once that is on disk.
+// Rejoin lets a node ask to join again after Leave. It returns nil once the request is on disk.
 func (d *Driver) Rejoin(ctx context.Context) error {
 	d.atOnce.Store(false)
 	return d.order(ctx, order{})
 }
 
-// GiveUp makes this node join the cluster home without its data, which is kept aside.
-// The caller must have checked that nobody needs that data. It returns nil once that is
-// on disk.
+// GiveUp makes this node set its data aside and join the cluster that home identifies. The caller
+// must have checked that nobody needs that data. GiveUp returns nil once the request is on disk.
 func (d *Driver) GiveUp(ctx context.Context, home Hash) error {
 	d.atOnce.Store(false)
 	return d.order(ctx, order{home: home})

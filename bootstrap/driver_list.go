@@ -6,9 +6,9 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// SafeToStop tells whether the cluster goes on without the member id: the other
-// voters that the leader reaches are a quorum. l is the list of [DriverStatus], as
-// the leader tells it.
+// SafeToStop reports whether the cluster keeps working without the member id. That is the case if
+// the other voters that the leader reaches are a quorum. l is the leader's member list, from
+// [DriverStatus].
 func SafeToStop(l []ListEntry, id RaftID) bool {
 	voters, well := 0, 0
 	for _, e := range l {
@@ -25,8 +25,8 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 	return voters > 0 && well >= rules.Quorum(voters)
 }
 
-// marked returns the list with the leader's counters of the last round. It keeps members that were
-// admitted since, or such a node would believe that it was removed.
+// marked returns a copy of list with the leader's counters from the last round. It keeps members
+// that were admitted after that round. Otherwise such a node would believe that it was removed.
 func marked(list, round []ListEntry) []ListEntry {
 	list = slices.Clone(list)
 	for i := range list {
@@ -64,7 +64,7 @@ func (d *Driver) members() ([]ListEntry, RaftID) {
 	return nil, 0
 }
 
-// redirect tells the own member where others are now.
+// redirect gives the local member the new addresses of members that have moved.
 func (d *Driver) redirect(heard []rules.Seen) {
 	if d.changing == nil || !d.running {
 		return

@@ -13,43 +13,44 @@ import (
 type ChangingMember interface {
 	Member
 
-	// Enter runs the member of a node that was let in under the ID id. With a list,
-	// the member begins with an empty directory and joins the listed members as a
-	// learner. The old content of the directory was never part of a cluster and is
+	// Enter runs the member of a node that was admitted under the raft ID id. If list
+	// is given, the member starts with an empty directory and joins the listed members
+	// as a learner. The old content of the directory was never part of a cluster and is
 	// moved aside first.
 	//
-	// Enter must use no other ID: a member that starts empty under an ID that has
-	// voted can split the cluster. If the cluster lists this node under another ID,
-	// or not at all, the error wraps [ErrNotListed]. The member has sent no message
-	// then.
+	// Enter must use no other ID: a member that starts empty under an ID that has voted
+	// can split the cluster. If the cluster lists this node under another ID, or not at
+	// all, the error wraps [ErrNotListed]. In that case the member has sent no message.
 	//
-	// Without a list the member runs on from its directory, as Start does for a
+	// Without a list the member restarts from its directory, as Start does for a
 	// founder. It uses the node's current advertised address in this case too.
 	//
-	// Ready is closed once the member has answered a linearizable read of its own.
-	// It then has all writes that were acknowledged before. In a running cluster,
-	// etcd's own ready signal comes seconds later and proves less. After Ready,
-	// directories that Expel kept of the same etcd cluster may be deleted.
+	// Ready is closed once the member has completed a linearizable read. The member
+	// then has all writes that were acknowledged before. In a running cluster, etcd's
+	// ready signal comes seconds later and proves less. After Ready, the directories
+	// that Expel set aside for the same etcd cluster may be deleted.
 	Enter(ctx context.Context, list []ListEntry, id RaftID) error
 
 	// Expel stops the member if it runs, and renames its directory and log to
-	// kept-<etcd's cluster ID>-<UTC time>. The member was removed from its cluster, or
-	// may have been part of one. Nothing is deleted. After a crash in the middle Expel
-	// is called again, so it must move the files that [Member.Look] checks last.
+	// kept-<etcd's cluster ID>-<UTC time>. Expel is for a member that was removed from
+	// its cluster, or that may have been part of one. Nothing is deleted. If the
+	// process crashes during Expel, Expel is called again. So the files that
+	// [Member.Look] checks must be moved last.
 	Expel(ctx context.Context) error
 
-	// Raft is what the member knows now. It is cheap, does not block, and may be
-	// called from any goroutine; it is part of every answer to other nodes.
+	// Raft returns the member's current raft state. It is cheap, does not block, and
+	// may be called from any goroutine. The result is part of every answer to other
+	// nodes.
 	Raft() Raft
 
-	// Lead reads the input of [Govern] through a quorum. It is only called while
-	// Raft says that this member leads. ctx bounds it.
+	// Lead reads the input of [rules.Govern] with a quorum read. It is only called
+	// while Raft says that this member leads. ctx bounds it.
 	Lead(ctx context.Context) (Leading, error)
 
-	// Change makes one step of [Govern]. It returns nil once it is committed. After
-	// an error the step may or may not take effect; the Driver then goes on from
-	// what Lead reads. Only etcd's basic validation guards the step: etcd's strict
-	// check is off.
+	// Change carries out one step of [rules.Govern]. It returns nil once the step is
+	// committed. After an error the step may or may not take effect; the Driver then
+	// continues from what Lead reads next. Only etcd's basic validation guards the
+	// step: etcd's strict check is off.
 	Change(ctx context.Context, s Step) error
 
 	// Redirect makes the running member reach member id at url, whatever the list
@@ -57,6 +58,6 @@ type ChangingMember interface {
 	Redirect(id RaftID, url string) error
 }
 
-// ErrNotListed is returned by Enter where the cluster does not list this node
-// under the ID with which it was to enter.
+// ErrNotListed is returned by Enter if the cluster does not list this node under the
+// raft ID that was passed to Enter.
 var ErrNotListed = errors.New("bootstrap: not on the member list under that ID")

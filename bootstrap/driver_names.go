@@ -11,31 +11,32 @@ import (
 )
 
 const (
-	// askLate is how long a node waits before it asks DNS for its own name and the names after it. DNS
-	// may cache "no such name" for a long time. When all machines start at once, the delay keeps the
-	// last name out of that cache, so all nodes find that machine.
+	// askLate is how long a node waits before it looks up its own name, and the names that follow it in
+	// the sorted join list. DNS may cache "no such name" for a long time. When all machines start at
+	// once, the delay keeps the last name on the list out of that cache, so all nodes find that
+	// machine.
 	askLate = 3 * time.Second
 
 	lookSoon  = time.Second      // between lookups while a machine is missing
 	lookEager = 30 * time.Second // how long lookSoon applies
 	lookSlow  = 5 * time.Second  // between later lookups in DNS
 	lookCalm  = 30 * time.Second // between later calls of Discover, which may cost money
-	lookRare  = 5 * time.Minute  // between lookups of a pool while no machine is missing, to find other clusters
+	lookRare  = 5 * time.Minute  // between "dns:" or Discover lookups while no machine is missing; finds other clusters
 )
 
-// A source is one thing that leads to machines: a host name, a "dns:" entry, or Discover. In a
-// Driver, its goroutine owns it.
+// A source is one way to find machines: a host name, a "dns:" entry, or Discover. Only the Driver's
+// goroutine may touch the Driver's sources.
 type source struct {
 	name    Name // the zero Name for Discover
 	machine bool // name is one machine of the list
 
 	found             // the result of the last lookup
-	looked  bool      // a look has ended
-	worked  bool      // a look has found an address, or ended without an error
-	busy    bool      // a look is under way
-	first   time.Time // when the first one began
-	next    time.Time // when the next one may begin
-	missing time.Time // since when a machine is missing that it may lead to; zero if none is
+	looked  bool      // a lookup has ended
+	worked  bool      // a lookup has found an address, or ended without an error
+	busy    bool      // a lookup is in progress
+	first   time.Time // when the first lookup began
+	next    time.Time // when the next lookup may begin
+	missing time.Time // since when a machine that this source may find has been missing; zero if none is
 
 	as    string    // its last state, for Seed.For
 	since time.Time // when that state began
@@ -66,7 +67,7 @@ func (s Search) sources() (l []*source) {
 	return l
 }
 
-// newSources makes the sources of a Driver that begins.
+// newSources creates the sources when the Driver starts.
 func (d *Driver) newSources() {
 	d.sources = d.cfg.Search.sources()
 	names, is := d.cfg.Search.Names, d.cfg.Own.Is
@@ -81,8 +82,8 @@ func (d *Driver) newSources() {
 // forming tells whether this node may still become a founder.
 func (d *Driver) forming() bool { return !d.state.Started && d.state.Home == (Hash{}) }
 
-// miss records, after a round, which sources should lead to a missing machine. For a guest none is
-// missing: it asks only one node.
+// miss records, after a round, which sources may find a machine that is missing. A guest misses no
+// machine, because it asks only one node.
 func (d *Driver) miss(now time.Time) {
 	_, hosted := d.host()
 	heard, members := false, 0
@@ -120,7 +121,7 @@ func (d *Driver) miss(now time.Time) {
 	}
 }
 
-// due returns when the source is to be looked up again, and whether at all.
+// due returns when the source's next lookup is due, and whether a lookup is needed at all.
 func (d *Driver) due(s *source) (time.Time, bool) {
 	_, hosted := d.host()
 	switch {
@@ -156,7 +157,8 @@ func (d *Driver) lookUp() <-chan time.Time {
 	return time.After(soonest.Sub(now))
 }
 
-// lookAt runs on a goroutine of its own. It tells gossip itself: the Driver may be starting its member.
+// lookAt does one lookup, on a separate goroutine. It passes the addresses to gossip directly, because
+// the Driver's goroutine may be busy starting the member.
 func (d *Driver) lookAt(n Name) found {
 	own := d.cfg.Own.Advertise.Gossip
 	f := d.cfg.Search.look(d.ctx, n, int(own.Port()), own.Addr().IsLoopback())
@@ -166,8 +168,9 @@ func (d *Driver) lookAt(n Name) found {
 	return f
 }
 
-// take stores the result of a lookup, and reports whether it changed. A failure also clears the
-// last addresses. Otherwise their veto would hold for as long as DNS is down.
+// take stores the result of a lookup, and reports whether it changed. A failure also clears the last
+// addresses. Otherwise these stale addresses would keep a node at a new address from counting as that
+// name for as long as DNS is down.
 func (s *source) take(l found) (news bool) {
 	now := time.Now()
 	news = !s.looked || !slices.Equal(s.at, l.at) || (s.err == nil) != (l.err == nil)
@@ -184,8 +187,8 @@ func (s *source) take(l found) (news bool) {
 	return news
 }
 
-// takeLooks stores the results of finished lookups. It runs only between rounds, so that a round
-// is judged by the addresses that it asked.
+// takeLooks stores the results of finished lookups. It runs only between rounds, so that the decision
+// after a round sees the same addresses that the round asked.
 func (d *Driver) takeLooks() {
 	for len(d.looks) > 0 {
 		l := <-d.looks
@@ -193,7 +196,8 @@ func (d *Driver) takeLooks() {
 	}
 }
 
-// foundAddrs are the gossip addresses that the sources lead to, as far as they matter now.
+// foundAddrs returns the gossip addresses that the sources have found. Once this node can no longer
+// become a founder, it skips the sources that have no missing machine.
 func (d *Driver) foundAddrs() []netip.AddrPort {
 	var l []netip.AddrPort
 	for _, s := range d.sources {
@@ -215,7 +219,7 @@ func (d *Driver) seeSources(now time.Time) {
 	d.miss(now)
 }
 
-// named is a host name of the join list as the decision sees it.
+// named converts a host name of the join list into a Seed for the view.
 func (d *Driver) named(src *source, now time.Time) rules.Seed {
 	s := rules.Seed{Name: src.name.String(), Pending: src.pending(), At: src.at, Loopback: src.loopback, Fault: FaultSilent}
 	switch {
@@ -256,7 +260,7 @@ func (d *Driver) searchProblems() (ps []problem.Problem) {
 	return ps
 }
 
-// problem tells why the source fails, if it does while a machine is missing.
+// problem returns why the source fails. It reports a failure only while a machine is missing.
 func (s *source) problem() (problem.Problem, bool) {
 	if !s.looked || s.missing.IsZero() || s.err == nil && len(s.at) > 0 {
 		return problem.Problem{}, false

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// udpSilence is how long a live peer of a small cluster may give no answer by
-// UDP. Peers are probed in turn, one a second.
+// udpSilence is how long a live peer of a small cluster may fail to answer by UDP
+// before a problem is reported. Peers are probed in turn, one a second.
 const udpSilence = 15 * time.Second
 
 // conflictFor is how long a conflict in gossip is shown after it was seen.
@@ -27,15 +27,15 @@ type DriverStatus struct {
 	Phase    string // "waiting", "pledged", "started", "member", "joining", [Served], "left", "blocked"
 	Plan     rules.Kind
 	Running  bool              // the member was started
-	Guest    bool              // the cluster has no place for this node: other nodes' members may serve it
+	Guest    bool              // the cluster needs no member here: other nodes' members may serve this node
 	Problems []problem.Problem // what the node waits for, then what should be fixed
-	Nodes    []NodeStatus      // others, by ID
+	Nodes    []NodeStatus      // the other nodes, sorted by ID
 	Seeds    []rules.Seed      // the machines of the join list that have an address
-	Asked    time.Time         // when the round behind the plan began
+	Asked    time.Time         // start of the round whose answers led to Plan
 
-	// List is the member list from the leader's answer. Without that answer, the entry
-	// of Leader is not Near. The list then comes from the local member and does not
-	// show which members run.
+	// List is the member list from the leader's answer. If the leader has not answered,
+	// the list comes from the local member and does not show which members run. Callers
+	// can detect that case: Near is then false in the leader's entry.
 	List   []ListEntry
 	Leader RaftID // 0 if none is known
 
@@ -45,10 +45,10 @@ type DriverStatus struct {
 // NodeStatus is another node as gossip and the cluster RPC show it.
 type NodeStatus struct {
 	ID, Name, Version, Boot, Phase string
-	Founder                        Founder // its addresses, as it last attested or gossip says
+	Founder                        Founder // its addresses, from its last answer or from gossip
 	Starts                         uint64
-	Member                         Hash // its cluster, as it last attested
-	Voters                         int  // as it is configured
+	Member                         Hash // its cluster, from its last answer
+	Voters                         int  // its voters setting
 
 	Gossip      bool      // alive in gossip
 	GossipSince time.Time // when Gossip last changed; zero if gossip never saw it
@@ -56,15 +56,15 @@ type NodeStatus struct {
 	Foreign     bool
 
 	RPC      bool // answered in the last round
-	Unasked  bool // this node does not ask it: only gossip tells how it is
+	Unasked  bool // this node does not ask it, so its status comes only from gossip
 	RPCAddr  netip.AddrPort
-	RPCFault rules.Fault // why not
+	RPCFault rules.Fault // why it did not answer
 	RPCText  string
 	RPCFor   time.Duration // how long it has not answered
 	Stable   bool
 
-	Leaderless bool // as it last attested
-	Yields     bool // likewise: it has stopped its member after a take-over
+	Leaderless bool // from its last answer
+	Yields     bool // from its last answer: it has stopped its member after a take-over
 }
 
 // Status is the newest status. It does not block.
@@ -77,7 +77,7 @@ func (d *Driver) Changed() <-chan struct{} {
 	return d.changed.Next()
 }
 
-// show publishes the status, here and by gossip.
+// show publishes the status for Status, and the phase by gossip.
 func (d *Driver) show() {
 	if d.cfg.Gossip != nil {
 		member := ""
@@ -168,9 +168,9 @@ func attestedPhase(a *Answer) string {
 	return "waiting"
 }
 
-// faultProblem reports a known node that answers but is not understood. It
-// applies once this node is pledged to a roster. Before that, the plan reports
-// the same faults for the join list.
+// faultProblem reports a known node that is reachable but gives no usable answer, for
+// example because it has another secret. It applies once this node is pledged to a
+// roster. Before that, the plan reports the same faults for the join list.
 func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
 	if !bound || n.RPC || n.RPCFault == rules.FaultNone || n.RPCFault == FaultSilent {
 		return problem.Problem{}, false
@@ -182,8 +182,8 @@ func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
 	return rules.Reason{Code: "seed-" + string(n.RPCFault), Addr: at, Theirs: n.RPCText, For: n.RPCFor}.Problem(), true
 }
 
-// gossipProblem reports a node about which gossip and the cluster RPC have
-// disagreed for longer than silence.
+// gossipProblem reports a node about which gossip and the cluster RPC have disagreed
+// for longer than the duration silence.
 func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (problem.Problem, bool) {
 	who := rules.NodeRef{ID: n.ID, Name: n.Name, Addr: n.Founder.Gossip}.String()
 	switch {

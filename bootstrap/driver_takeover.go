@@ -10,25 +10,26 @@ import (
 // How long a node that [rules.AsksFirst] waits for the other members.
 const (
 	askFirstFor  = 500 * time.Millisecond
-	askAliveFor  = 5 * time.Second  // while gossip shows a node that has yet to answer
+	askAliveFor  = 5 * time.Second  // while gossip shows a live member that has not answered yet
 	askBootedFor = 30 * time.Second // after a power cut the other machines and the switch boot too
 )
 
-// A YieldingMember is a [Member] of a node that others may take over from. All calls come from the
-// Driver's goroutine.
+// A YieldingMember is a [Member] that supports take-overs, in which another node continues without this
+// one. All calls come from the Driver's goroutine.
 type YieldingMember interface {
 	Member
 
 	// JustBooted reports whether this is the member's first start after a boot of the machine.
 	JustBooted() bool
 
-	// EndHolds with true ends the locks and all else that this process holds, and lets it take
-	// none until the call with false. It must not block.
+	// EndHolds(true) ends all locks and everything else that this process holds. The process can acquire
+	// nothing new until EndHolds(false) is called. EndHolds must not block.
 	EndHolds(end bool)
 }
 
-// askFirst asks the other members before the own one starts, if they may have taken over. The view
-// then has their answers for the first decision. It returns false if the Driver was closed meanwhile.
+// askFirst checks whether another node took over while this node was down. If that is possible, it requests
+// the other members' state before the local member starts. The first decision then sees their answers.
+// askFirst returns false if the Driver was closed meanwhile.
 func (d *Driver) askFirst() bool {
 	if !rules.AsksFirst(d.state, d.cfg.Own, d.data.List, d.data.End) {
 		return true
@@ -49,7 +50,7 @@ func (d *Driver) askFirst() bool {
 			return d.ctx.Err() == nil
 		}
 		pause := roundGap
-		if waited >= askFirstFor { // people see why, and the node's Start returns
+		if waited >= askFirstFor { // publish the reason for the wait; this also lets the node's Start return
 			d.plan = rules.Plan{Kind: rules.Wait, Waiting: []rules.Reason{{Code: "asking-first", Nodes: missing}}}
 			d.show()
 			pause = roundFast
@@ -59,8 +60,9 @@ func (d *Driver) askFirst() bool {
 	}
 }
 
-// slowPeer reports whether gossip shows a member alive that has not answered in this round. It may be
-// the node that took over, on a busy machine. A node with another secret is not slow: it will never answer.
+// slowPeer reports whether a member is alive in gossip but has not answered in this round. That member may
+// be the node that took over, on a busy machine. A node with another secret does not count as slow: it will
+// never answer.
 func (d *Driver) slowPeer() bool {
 	return slices.ContainsFunc(d.peers(), func(p Peer) bool {
 		n := d.nodes[p.ID]
@@ -69,8 +71,7 @@ func (d *Driver) slowPeer() bool {
 	})
 }
 
-// takeLate notes the results of earlier rounds that have come meanwhile, so that the next round
-// asks those addresses again.
+// takeLate records the late results of earlier rounds, so that the next round asks those addresses again.
 func (d *Driver) takeLate() {
 	for {
 		select {
@@ -82,7 +83,7 @@ func (d *Driver) takeLate() {
 	}
 }
 
-// seeLog adds to the view where the member's log ends.
+// seeLog adds the position of the member's last log entry to the view.
 func (d *Driver) seeLog() {
 	d.view.End, d.view.Runs, d.view.Leads = d.data.End, d.running, false
 	if !d.running || d.changing == nil {
@@ -93,7 +94,8 @@ func (d *Driver) seeLog() {
 	d.view.Leads = r.ID != 0 && r.Leader == r.ID
 }
 
-// endHolds tells the member when its process must begin or may cease to hold nothing.
+// endHolds calls [YieldingMember.EndHolds] when the wanted value changes. With true the process loses its
+// locks and other holds; with false it may acquire them again.
 func (d *Driver) endHolds(end bool) {
 	end = end || d.holdsEnd && d.state.Left // a node that has left holds nothing until it joins again
 	if m, ok := d.cfg.Member.(YieldingMember); ok && end != d.holdsEnd {
@@ -102,7 +104,7 @@ func (d *Driver) endHolds(end bool) {
 	}
 }
 
-// lastRound is what [rules.MayTakeOver] needs of the Driver.
+// lastRound holds the Driver's input for [rules.MayTakeOver].
 type lastRound struct {
 	view   rules.View
 	list   []ListEntry
@@ -119,7 +121,8 @@ func (d *Driver) lastRound() lastRound {
 	return r
 }
 
-// MayTakeOver is [rules.MayTakeOver] by the answers of the last round. Of w it uses Lost, After and Open.
+// MayTakeOver calls [rules.MayTakeOver] with the answers of the last round. It uses only the fields Lost,
+// After and Open of w.
 func (s DriverStatus) MayTakeOver(w rules.Word) rules.Verdict {
 	w.List, w.Leader, w.Gossip = s.round.list, s.round.leader, nil
 	for _, n := range s.Nodes {

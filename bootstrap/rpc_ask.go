@@ -29,19 +29,19 @@ var (
 	// does not accept ours. The cause is another secret or another cluster name:
 	// the authority is derived from both.
 	ErrOtherSecret = errors.New("bootstrap: other secret or cluster name")
-	// ErrCertDates says that a certificate is expired or not yet valid, by the
-	// clock of one of the two.
+	// ErrCertDates says that a certificate is expired or not yet valid, according to the
+	// clock of this node or of the peer.
 	ErrCertDates = errors.New("bootstrap: certificate outside its dates")
-	// ErrStranger says that the peer is of another cluster, or is no node.
+	// ErrStranger says that the peer belongs to another cluster, or is not a Quorate node.
 	ErrStranger = errors.New("bootstrap: not a node of this cluster")
-	// ErrVersion says that one of the two does not understand the other's
-	// version of the cluster RPC.
+	// ErrVersion says that this node or the peer does not understand the other's version of
+	// the cluster RPC.
 	ErrVersion = errors.New("bootstrap: incompatible version")
 )
 
 // AskConfig is what [NewAsker] needs.
 type AskConfig struct {
-	TLS     *tls.Config // the client's side: own leaf, authority, server name
+	TLS     *tls.Config // client configuration: this node's certificate, the CA, the server name
 	Cluster string
 	Gate    *Gate // for tests
 }
@@ -57,7 +57,7 @@ type Asker struct {
 	done  bool
 }
 
-// NewAsker makes an Asker. It obeys no proxy: peers are spoken to directly.
+// NewAsker makes an Asker. It ignores proxy settings and connects to peers directly.
 func NewAsker(cfg AskConfig) *Asker {
 	a := &Asker{cfg: cfg, conns: map[*askConn]struct{}{}}
 	c := cfg.TLS.Clone()
@@ -71,7 +71,7 @@ func NewAsker(cfg AskConfig) *Asker {
 	return a
 }
 
-// Close ends every connection, and with it every question under way.
+// Close closes every connection, which ends every request in progress.
 func (a *Asker) Close() {
 	a.mu.Lock()
 	a.done = true
@@ -84,10 +84,10 @@ func (a *Asker) Close() {
 	a.t.CloseIdleConnections()
 }
 
-// Ask asks the node at addr what it attests, and identifies the caller as from. The answer
-// was made after the question was sent, for it carries the question's nonce. ctx bounds it;
-// the errors are [ErrUnreachable], [ErrOtherSecret], [ErrCertDates], [ErrStranger] and
-// [ErrVersion], wrapped with details.
+// Ask requests the [Answer] of the node at addr, and identifies the caller as from. The
+// response carries the request's nonce, which proves that it was made after the request was
+// sent. ctx bounds the call. The errors are [ErrUnreachable], [ErrOtherSecret],
+// [ErrCertDates], [ErrStranger] and [ErrVersion], wrapped with details.
 func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) {
 	nonce := rand.Text()
 	body, err := json.Marshal(request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from})
@@ -143,9 +143,9 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	return ans, nil
 }
 
-// classify tells a peer that does not trust us from an unreachable peer.
-// crypto/tls has no type for an alert that came over TCP, only its operation
-// and text.
+// classify distinguishes a peer that does not trust us from an unreachable peer. crypto/tls
+// has no error type for an alert received over TCP, so classify checks the error's
+// operation and text.
 func classify(err error) error {
 	var (
 		verify  *tls.CertificateVerificationError
@@ -156,7 +156,9 @@ func classify(err error) error {
 	switch {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Errorf("%w: its certificate: %w", ErrCertDates, err)
-	case errors.As(err, new(x509.UnknownAuthorityError)): // its own text is about signatures, since the two CAs have one name
+	// Leave out the text of x509's error: it speaks of signatures, because both CAs have
+	// the same name.
+	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return fmt.Errorf("%w: its certificate is not one of ours: it is of another secret or CA", ErrOtherSecret)
 	case errors.As(err, &verify):
 		return fmt.Errorf("%w: its certificate is not one of ours: %w", ErrOtherSecret, err)

@@ -12,19 +12,20 @@ import (
 )
 
 const (
-	// placeWait is how long a new connection waits for a place. When a member dies, hundreds of its
-	// guests come at once, and behind NAT all come from one address. A refused guest would retry
-	// with ever longer pauses.
+	// placeWait is how long a new connection waits for a place (see capListener). When a member
+	// dies, hundreds of its guests connect at once, and behind NAT all come from one address. A
+	// refused guest would retry with ever longer pauses.
 	placeWait = time.Second
-	// lobbyMost is how many connections wait at most. One address gets half of that.
+	// lobbyMost is the maximum number of waiting connections. One address may use half of that.
 	lobbyMost = 2048
 )
 
 var errNoPlace = errors.New("too many callers have not shown a certificate yet")
 
 // capListener limits the connections whose callers have not shown a certificate yet, in total and
-// for each address. Further connections wait in the order in which they came, and cost no
-// processor time meanwhile. If too many wait, a new one is closed at once.
+// for each address. Each such connection needs a place, like a token of a semaphore. Further
+// connections wait in order of arrival, and cost no processor time meanwhile. If too many wait, a
+// new one is closed at once.
 type capListener struct {
 	net.Listener
 	gate  *Gate
@@ -44,7 +45,7 @@ type hostPlaces struct {
 func newCapListener(l net.Listener, gate *Gate) *capListener {
 	waiting := lobbyMost
 	var files syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) == nil { // strangers must not take the files that the member needs
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) == nil { // leave enough file descriptors for the member
 		waiting = int(min(files.Cur/8, lobbyMost))
 	}
 	return &capListener{
@@ -83,7 +84,7 @@ func (l *capListener) take(host netip.Addr, cancel <-chan struct{}) (free func()
 		}
 		return false
 	}
-	if enter(h.taken) { // first, so that one address never waits for more than its share of all
+	if enter(h.taken) { // the address's limit first, so that one address cannot fill the queue for l.all
 		if enter(l.all) {
 			return func() { <-l.all; <-h.taken; l.count(host, -1) }, true
 		}
@@ -93,7 +94,8 @@ func (l *capListener) take(host netip.Addr, cancel <-chan struct{}) (free func()
 	return nil, false
 }
 
-// count adds n to the users of an address's places, which it returns.
+// count adds n to the number of connections that hold or wait for a place of this address. It
+// returns the address's places.
 func (l *capListener) count(host netip.Addr, n int) *hostPlaces {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -115,7 +117,7 @@ type capConn struct {
 	leaveLobby func()
 
 	placed  sync.Once
-	free    func() // of its place; nil if it got none
+	free    func() // frees its place; nil if it got none
 	leaving sync.Once
 	left    chan struct{}
 	records records

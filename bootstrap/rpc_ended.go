@@ -13,11 +13,12 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// endedPath is where a node is told that the process of another has ended. Older
+// endedPath is where a node is told that another node's process has ended. Older
 // versions answer 404; the dead node's leases then end by their TTL.
 const endedPath = "/v1/ended"
 
-// Ended says that the process of a node has ended, with all that it had started.
+// Ended says that a node's process has ended, and so have all processes that it
+// started.
 type Ended struct {
 	Node   string  `json:"node"`   // its ID
 	Leases []int64 `json:"leases"` // its leases. If empty, the caller only opens a connection

@@ -14,21 +14,21 @@ import (
 	"time"
 )
 
-// etcdWait is how long a member may take to speak on a new connection. A caller in a hurry
-// tries another member meanwhile.
+// etcdWait is how long a member may take to send its first bytes on a new connection. A caller that
+// cannot wait tries another member meanwhile.
 const etcdWait = 5 * time.Second
 
-// ErrFull says that a member has as many guests as it takes.
+// ErrFull says that a member already serves its maximum number of guests.
 var ErrFull = errors.New("bootstrap: the member takes no more nodes")
 
 // An EtcdConn is a connection to the member of another node, for etcd's protocol.
 type EtcdConn struct {
 	net.Conn
 	To      netip.AddrPort
-	Cluster uint64 // etcd's ID of the member's cluster; 0 if it has not said it
+	Cluster uint64 // etcd's ID of the member's cluster; 0 if the member did not send it
 }
 
-// etcdStream is the TLS connection behind the greeting.
+// etcdStream is the TLS connection, with the member's greeting already read.
 type etcdStream struct {
 	net.Conn
 	r   *bufio.Reader
@@ -41,15 +41,15 @@ func (c *etcdStream) Read(p []byte) (int, error) { return c.r.Read(p) }
 func (c *etcdStream) Close() error { return c.raw.Close() }
 
 // The greeting is a SETTINGS frame of HTTP/2 with three settings from the experimental range. A gRPC
-// client that knows nothing of it ignores them, so what follows ALPN is still plain gRPC.
+// client that does not know these settings ignores them, so the connection still carries plain gRPC.
 const (
 	greetingHead = "\x00\x00\x12\x04\x00\x00\x00\x00\x00" + "\xf0\xc1" // up to the first value
 	greetingSize = 27
 )
 
-// Greet sends a member's first message on a connection of [RPCConfig.Etcd]. It names the
-// member's cluster by etcd's ID. With full it refuses the caller, and the connection is to be
-// closed.
+// Greet sends a member's first message on a connection of [RPCConfig.Etcd]. It names the member's
+// cluster by etcd's ID. If full is set, the message refuses the other node, and the caller of Greet
+// must close the connection.
 func Greet(c net.Conn, cluster uint64, full bool) error {
 	b := binary.BigEndian.AppendUint32([]byte(greetingHead), uint32(cluster>>32))
 	b = binary.BigEndian.AppendUint32(append(b, 0xf0, 0xc2), uint32(cluster))
@@ -61,7 +61,8 @@ func Greet(c net.Conn, cluster uint64, full bool) error {
 	return err
 }
 
-// readGreeting waits until the member speaks, and takes its greeting out of r if it sent one.
+// readGreeting waits for the member's first bytes. If they are a greeting, it consumes the greeting
+// from r.
 func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 	for n := 1; n <= len(greetingHead); n++ { // stop at the first mismatch: more bytes may never come
 		if b, err := r.Peek(n); err != nil || b[n-1] != greetingHead[n-1] {
@@ -78,11 +79,11 @@ func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 	return uint64(binary.BigEndian.Uint32(b[11:]))<<32 | uint64(binary.BigEndian.Uint32(b[17:])), nil
 }
 
-// Etcd connects to the member of the node whose cluster RPC is at addr. A member speaks first, and
-// only while it knows a leader. So the connection proves that this member serves. Etcd fails for a
-// member that is starting, cut off, stopped or of an older version. The error for a member with
-// too many guests wraps [ErrFull]. Etcd calls accepted, unless that is nil, when the machine has taken
-// the TCP connection.
+// Etcd connects to the member of the node whose cluster RPC is at addr. The member sends the first
+// bytes, and does so only while it knows a leader. So a successful connection proves that the member
+// serves. Etcd fails for a member that is starting, cut off, stopped or of an older version. The error
+// for a member with too many guests wraps [ErrFull]. If accepted is not nil, Etcd calls it as soon as
+// the TCP connection is established.
 func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*EtcdConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, etcdWait)
 	defer cancel()

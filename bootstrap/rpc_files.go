@@ -11,12 +11,12 @@ import (
 	"sync"
 )
 
-// FilesProto is what a node asks for by ALPN at the port of the cluster RPC, to fetch files. What follows
-// is HTTP/1.1. An older build refuses it.
+// FilesProto is the ALPN protocol that a node requests at the cluster RPC port to fetch files. The
+// connection then carries HTTP/1.1. An older build refuses this protocol.
 const FilesProto = "quorate-files/1"
 
-// offerFiles hands connections for FilesProto to RPCConfig.Files. They give up their places, so that the
-// cluster's own questions find some.
+// offerFiles hands connections for FilesProto to RPCConfig.Files. These connections no longer count against
+// the limits of capListener, so they cannot block cluster RPC requests.
 func (r *RPC) offerFiles(c *tls.Config) {
 	if r.cfg.Files == nil {
 		return
@@ -67,8 +67,8 @@ func (c filesConn) Write(p []byte) (n int, err error) {
 	return n, cmp.Or(err, served.records.flush())
 }
 
-// crypto/tls makes a system call for each record, and the kernel a packet of each. With files these cost
-// more than the encryption, so several records are written and read at a time.
+// crypto/tls makes one system call for each record, and the kernel sends each record as a separate packet.
+// For files, that costs more than the encryption. So several records are written and read at a time.
 const (
 	tlsRecord   = 16 << 10
 	filesBuffer = 256 << 10
@@ -76,7 +76,8 @@ const (
 
 var recordBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, filesBuffer) }}
 
-// records gathers what TLS writes between gather and flush. TLS also writes while it reads, hence the lock.
+// records buffers what TLS writes between the calls of gather and flush. It needs a lock, because TLS also
+// writes during a Read.
 type records struct {
 	mu  sync.Mutex
 	buf *bufio.Writer

@@ -7,8 +7,9 @@ import (
 	"net"
 )
 
-// pairByte begins a connection for pairing. TLS begins with byte 22, so such a connection never reaches
-// the cluster's TLS, which stays as strict as it is.
+// pairByte is the first byte of a connection for pairing. TLS begins with byte 22, so a pairing
+// connection never reaches the cluster's TLS server. Pairing therefore needs no weaker TLS settings
+// there.
 const pairByte = 'q'
 
 var errPaired = errors.New("the connection was for pairing")
@@ -27,8 +28,9 @@ func (l pairListener) Accept() (net.Conn, error) {
 	return &pairConn{Conn: c, pair: l.pair}, nil
 }
 
-// A pairConn looks at the first byte in the first Read. That runs on the goroutine which the server has
-// for the connection, so pairing has the limits of any stranger, and Close waits for it.
+// A pairConn checks the first byte during the first Read. That Read runs on the server's goroutine for
+// this connection. So pairing has the same limits as any unauthenticated caller, and RPC.Close waits
+// for it.
 type pairConn struct {
 	net.Conn
 	pair func(net.Conn) // nil once the first byte was read
@@ -51,7 +53,7 @@ func (c *pairConn) Read(p []byte) (int, error) {
 	return 0, errPaired
 }
 
-// A begunConn gives the bytes again that were read already.
+// A begunConn first replays the bytes that were already read from the connection.
 type begunConn struct {
 	net.Conn
 	r io.Reader

@@ -15,20 +15,21 @@ import (
 // secretPath is where a node is asked about its secrets, and told to change them. Older versions answer 404.
 const secretPath = "/v1/secret"
 
-// A SecretRequest is one step of a change of the cluster's secret. It may hold a secret: never log it.
+// A SecretRequest is one step of changing the cluster's secret. It may hold a secret: never log it.
 type SecretRequest struct {
 	Step   string `json:"step"`             // "look", "trust", "use" or "drop"
-	Ticket string `json:"ticket,omitempty"` // of the node's last answer to "look"; all other steps need it
+	Ticket string `json:"ticket,omitempty"` // from the node's last answer to "look"; all other steps need it
 	Secret string `json:"secret,omitempty"` // the new secret, for "trust"
 }
 
-// A SecretAnswer tells how far a node is. It names secrets only by their fingerprints.
+// A SecretAnswer reports a node's progress in changing the secret. It names secrets only by their
+// fingerprints.
 type SecretAnswer struct {
 	ID     string `json:"id"`
 	Paired bool   `json:"paired"` // its secrets are in paired.json, so it can change them
 	Shows  string `json:"shows"`
 	Also   string `json:"also_trusts,omitempty"`
-	Ready  bool   `json:"ready"`            // it takes no step now, and a majority answers it
+	Ready  bool   `json:"ready"`            // no step is in progress, and a majority answers the node
 	Ticket string `json:"ticket,omitempty"` // allows one step, until the next "look"
 	Failed string `json:"failed,omitempty"` // why its last step failed or was refused
 }
@@ -60,8 +61,8 @@ func (r *RPC) routeSecret(mux *http.ServeMux) {
 	})
 }
 
-// Secret sends a step of a change of the secret to the node at addr. The node may take the step although
-// the answer is lost. The errors are those of [Asker.Ask].
+// Secret sends one step of changing the secret to the node at addr. The node may carry out the step even if
+// its answer is lost. The errors are those of [Asker.Ask].
 func (a *Asker) Secret(ctx context.Context, addr netip.AddrPort, s SecretRequest) (SecretAnswer, error) {
 	fail := func(err error) (SecretAnswer, error) { return SecretAnswer{}, fmt.Errorf("ask %s: %w", addr, err) }
 	body, err := json.Marshal(secretRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, SecretRequest: s})

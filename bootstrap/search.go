@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	dnsWait      = 2 * time.Second  // how long anything waits for DNS
-	resolveWait  = 10 * time.Second // for one question to DNS, with its search domains and second server
+	dnsWait      = 2 * time.Second  // the longest that a start or a decision waits for DNS
+	resolveWait  = 10 * time.Second // timeout of one DNS lookup, including search domains and a second server
 	discoverWait = 30 * time.Second
 	foundMax     = 64 // addresses of one name, or of one call of Discover
 )
@@ -26,23 +26,24 @@ const (
 type Search struct {
 	Names, Pools []Name // of [ParseJoin]
 
-	// Discover returns names or addresses of machines. They are used even if it also returns an error. It
-	// may be nil.
+	// Discover returns names or addresses of machines. The results are used even if it also returns an
+	// error. Discover may be nil.
 	Discover func(ctx context.Context) ([]string, error)
 
-	// Resolve asks DNS. If nil, the resolver of the system does.
+	// Resolve looks up a host name. If it is nil, the system's resolver is used.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
 // found is the result of one lookup.
 type found struct {
 	at       []netip.AddrPort // gossip addresses, IPv4 first
-	loopback netip.Addr       // an address that was dropped
+	loopback netip.Addr       // a loopback address that was dropped
 	err      error
 }
 
-// add keeps the addresses that can be those of other machines. Debian has 127.0.1.1 for a machine's
-// own name, so loopback counts only if local is set: the node itself is on loopback.
+// add keeps the addresses that may belong to other machines. Debian resolves a machine's own name to
+// 127.0.1.1. So add keeps loopback addresses only if local is set, which means that this node itself is
+// on loopback.
 func (f *found) add(local bool, addrs ...netip.AddrPort) {
 	for _, a := range addrs {
 		switch {
@@ -83,7 +84,8 @@ func (s Search) resolve(ctx context.Context, n Name, local bool) found {
 	return f
 }
 
-// discover calls Discover, and asks DNS for the names that it returns. port is for entries without one.
+// discover calls Discover, and asks DNS for the names that it returns. port is the default for entries
+// without a port.
 func (s Search) discover(ctx context.Context, port int, local bool) found {
 	ctx, cancel := context.WithTimeout(ctx, discoverWait)
 	defer cancel()
@@ -113,8 +115,8 @@ func (s Search) discover(ctx context.Context, port int, local bool) found {
 	return f
 }
 
-// anybody returns the addresses of the first other machine that is found within dnsWait. It asks for
-// the last name only if the others bring nothing soon: see askLate.
+// anybody returns the addresses of the first other machine that is found within dnsWait. It looks up the
+// last host name only if the other lookups find nothing soon: see askLate.
 func (s Search) anybody(ctx context.Context, is string, port int) []netip.AddrPort {
 	ctx, cancel := context.WithTimeout(ctx, dnsWait)
 	var wg sync.WaitGroup

@@ -10,8 +10,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A SearchingClient is a [Client] that also tries the machines which a [Search] finds. It looks only
-// while it knows no leader, and never waits for DNS: the members that it knew may still be there.
+// A SearchingClient is a [Client] that also tries the machines which a [Search] finds. It does
+// lookups only while it knows no leader. It never waits for DNS, because the members that it already
+// knows may still be running.
 type SearchingClient struct {
 	*Client
 	search Search
@@ -22,13 +23,14 @@ type SearchingClient struct {
 	sources []*source
 }
 
-// StartSearchingClient is [StartClient] with the machines of s beside cfg.Seeds. port is the gossip
-// port for entries without one. rpc maps gossip addresses to cluster RPC addresses.
+// StartSearchingClient is like [StartClient], but also tries the machines that s finds, in addition
+// to cfg.Seeds. port is the gossip port for entries without one. rpc maps gossip addresses to
+// cluster RPC addresses.
 func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip.AddrPort) []netip.AddrPort) *SearchingClient {
 	c := &SearchingClient{search: s, port: port, sources: s.sources()}
 	listed := cfg.Seeds
 	cfg.Seeds = func(ctx context.Context) []netip.AddrPort { return slices.Concat(listed(ctx), rpc(c.lookUp(ctx))) }
-	c.mu.Lock() // no look begins before there is a Client to tell
+	c.mu.Lock() // no lookup may begin before c.Client is set
 	defer c.mu.Unlock()
 	c.Client = StartClient(cfg)
 	return c
@@ -49,7 +51,7 @@ func (c *SearchingClient) lookUp(ctx context.Context) (at []netip.AddrPort) {
 		}
 		s.busy = true
 		c.wg.Go(func() {
-			f := c.search.look(ctx, s.name, c.port, true) // a client tells nobody an address, so loopback does no harm
+			f := c.search.look(ctx, s.name, c.port, true) // a client advertises no address, so loopback does no harm
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if s.take(f) {
@@ -60,7 +62,8 @@ func (c *SearchingClient) lookUp(ctx context.Context) (at []netip.AddrPort) {
 	return at
 }
 
-// Status is the newest status, with the names that lead nowhere while no member serves this node.
+// Status returns the newest status. While no member serves this node, it adds a problem for each
+// lookup that fails.
 func (c *SearchingClient) Status() DriverStatus {
 	status := c.Client.Status()
 	if status.Guest {

@@ -12,17 +12,17 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A member that has data and sees no majority of the join list may have been given
-// another address, and the others too. So it broadcasts its address on its own
-// network, with each try to reach the others. This call is sealed with the gossip
-// key. A receiver tries that address by gossip, as it tries a seed. A replayed call
-// has no other effect.
+// If a member has data and sees no majority of the join list, all nodes may have been given
+// new addresses. So each time that it retries the other nodes, it also broadcasts its
+// address on its local network. This broadcast packet is a "call". It is encrypted and
+// authenticated with the gossip key. A receiver tries that address by gossip, as it tries a
+// seed. A replayed call has no other effect.
 
-// callMagic begins each call. No packet of memberlist's begins so: with a label their first
-// byte is 244.
+// callMagic is the prefix of each call. No memberlist packet has this prefix: with a label
+// set, its first byte is 244.
 var callMagic = []byte("quorate call 1\n")
 
-// sealCall is the packet that says where this node is.
+// sealCall returns a call: the encrypted packet that announces this node's address.
 func sealCall(key []byte, cluster string, at netip.AddrPort) []byte {
 	nonce := make([]byte, 12)
 	rand.Read(nonce)
@@ -47,11 +47,11 @@ func openCall(key []byte, cluster string, packet []byte) (netip.AddrPort, bool) 
 func callCipher(key []byte) cipher.AEAD {
 	block, err := aes.NewCipher(key)
 	if err != nil {
-		panic(err) // Config.check has seen its length
+		panic(err) // Config.check has checked the key's length
 	}
 	aead, err := cipher.NewGCM(block)
 	if err != nil {
-		panic(err) // not with AES
+		panic(err) // cannot happen with AES
 	}
 	return aead
 }

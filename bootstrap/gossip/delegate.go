@@ -27,7 +27,7 @@ var (
 // NodeMeta is what this node tells about itself.
 func (d delegate) NodeMeta(limit int) []byte {
 	b := *d.g.meta.Load()
-	if len(b) > limit { // memberlist would panic; its limit is a constant we keep
+	if len(b) > limit { // memberlist would panic; not expected, since encodeMeta stays within the limit
 		return nil
 	}
 	return b
@@ -97,9 +97,9 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// NotifyMerge refuses a whole list at a join if a stranger is on it. A member of
-// another cluster on it is left to NotifyAlive, since a newcomer may in good
-// faith know both.
+// NotifyMerge refuses the whole member list at a join if a stranger is on it. It leaves
+// members of another cluster with our name and secret to NotifyAlive, because a new
+// node may legitimately know both clusters.
 func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	for _, n := range nodes {
 		if n.State != memberlist.StateAlive {
@@ -125,7 +125,7 @@ func (d delegate) heard(n *memberlist.Node, alive bool) {
 	d.g.note(p, alive)
 }
 
-// NotifyConflict is told when one node ID is alive at two addresses.
+// NotifyConflict is called when one node ID is alive at two addresses.
 func (d delegate) NotifyConflict(have, other *memberlist.Node) {
 	d.g.conflict(Conflict{ID: rules.Tidy(have.Name, NameMax), Have: nodeAddr(have), Other: nodeAddr(other), Seen: time.Now()})
 }

@@ -16,7 +16,7 @@ type Gate struct {
 	conns map[net.Conn]struct{}
 }
 
-// Shut cuts the node off. It closes what is connected.
+// Shut cuts the node off. It closes all open connections.
 func (g *Gate) Shut() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -34,7 +34,7 @@ func (g *Gate) ShutUDP() {
 	g.noUDP = true
 }
 
-// Open lets the node back.
+// Open reconnects the node.
 func (g *Gate) Open() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -21,43 +21,44 @@ import (
 const (
 	peersMax     = 512 // remembered at a time, dead ones included
 	conflictsMax = 16
-	leaveWait    = 500 * time.Millisecond // for the goodbye to go out
-	announceWait = time.Second            // for a change of our meta to go out, before the next may
+	leaveWait    = 500 * time.Millisecond // how long Close waits for the leave message to be sent
+	announceWait = time.Second            // how long to wait for one meta update to be sent before the next
 )
 
-// Unheard says what it means that a port of the node accepts no connection.
+// Unheard is the log text that explains the consequence when a port of this node cannot accept
+// connections.
 const Unheard = "no other node can connect to this one for the moment"
 
-// Config is what [Start] needs. All fields but Secrets, Seeds, Named, Logger and Gate
-// are required.
+// Config is what [Start] needs. All fields but Secrets, Seeds, Named, Logger, Gate and Other are
+// required.
 type Config struct {
 	Cluster string
 	Key     []byte // 32 bytes: AES-256
 	Self    Peer   // ID, Name, Boot, Phase, Version and the addresses of this node
 	Secrets Secrets
 	TCP     net.Listener
-	UDP     *net.UDPConn // of [Bind]; both are closed with the Gossip, also when it does not start
+	UDP     *net.UDPConn // from bootstrap.Bind; TCP and UDP are closed with the Gossip, or when Start fails
 	Seeds   []netip.AddrPort
-	Named   []uint16     // the gossip ports of the machines that are expected beside Seeds, one for each
+	Named   []uint16     // one gossip port for each expected machine that is not in Seeds
 	Logger  *slog.Logger // discards if nil
 	Gate    *Gate        // for tests
 
-	// Other sees each packet before gossip does, and reports whether it has taken it. It must not block,
-	// nor keep the packet. It may be nil.
+	// Other sees each packet before gossip does, and reports whether it has handled the packet. It must
+	// not block, nor keep the packet. It may be nil.
 	Other func(packet []byte, from netip.AddrPort) bool
 
 	tune   func(*memberlist.Config) // lets tests shorten the timeouts
-	period time.Duration            // of re-joining; joinPeriod if it is 0
+	period time.Duration            // pause between re-join attempts; joinPeriod if it is 0
 }
 
 // Secrets describes the cluster secrets of this node. It has two while the secret changes.
 type Secrets struct {
 	Shows      string // the fingerprint of the secret behind Config.Key
 	AlsoTrusts string // the fingerprint of the secret behind AlsoKey
-	AlsoKey    []byte // a second key for what arrives; nothing is encrypted with it. May be nil
+	AlsoKey    []byte // a second key, used only to decrypt incoming messages. May be nil
 }
 
-// keys returns the keys that open what arrives, the own one first.
+// keys returns the keys that decrypt incoming messages, Config.Key first.
 func (c *Config) keys() [][]byte {
 	if c.Secrets.AlsoKey == nil {
 		return [][]byte{c.Key}
@@ -99,8 +100,8 @@ type Gossip struct {
 	changed   wait.News
 }
 
-// Start starts to gossip on the sockets it is handed, and to join the
-// seeds; it waits for nobody.
+// Start starts gossip on the sockets in cfg, and begins to join the seeds. It does not wait for any
+// other node.
 func Start(cfg Config) (_ *Gossip, err error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -154,25 +155,25 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = g.cfg.Self.ID
 	c.Label = g.cfg.Cluster // authenticated with each packet and stream
-	// NewKeyring fails only for the length of a key, which check has seen.
+	// NewKeyring fails only if a key has the wrong length, and check has ruled that out.
 	c.Keyring, _ = memberlist.NewKeyring(g.cfg.keys(), g.cfg.Key)
 	c.SecretKey = g.cfg.Key
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = true, true // plaintext is neither heard nor spoken
 	c.Transport = g.transport
-	c.BindPort = int(g.cfg.Self.Gossip.Port()) // only the default port of joins, which always name one
+	c.BindPort = int(g.cfg.Self.Gossip.Port()) // only the default port for joins; our joins always name a port
 	c.Logger = newGossipLog(g.log)
 	c.Delegate, c.Events, c.Alive, c.Merge, c.Conflict, c.Ping = d, d, d, d, d, d
 	c.TCPTimeout = 5 * time.Second            // dead addresses swallow packets; a join waits that long for each
-	c.GossipInterval = 100 * time.Millisecond // cheap with few nodes, and a goodbye goes out four times within leaveWait
-	c.SuspicionMult = 3                       // of three nodes one can confirm: 3 s when the third agrees, 18 s when it is alone
+	c.GossipInterval = 100 * time.Millisecond // cheap with few nodes, and a leave is sent four times within leaveWait
+	c.SuspicionMult = 3                       // with three nodes: dead after 3 s if the third confirms, else 18 s
 	c.PushPullInterval = 15 * time.Second     // repairs lost updates soon; three lists are small
-	c.GossipToTheDeadTime = 30 * time.Second  // the chance to refute
+	c.GossipToTheDeadTime = 30 * time.Second  // gives a node that was declared dead time to refute that
 	c.DeadNodeReclaimTime = 10 * time.Second  // a node may return at another address (DHCP); the default forbids that
 	c.UDPBufferSize = 1200                    // fits through tunnels and IPv6's least MTU
 	c.EnableCompression = false               // no gain, and less code that reads untrusted input
 	c.DisableTcpPings = false                 // UDP may be blocked while all else works
 	c.AwarenessMaxMultiplier = 4              // bounds the last probe after Shutdown, see the leak test
-	c.DelegateProtocolMin = 0                 // formats are told in the meta
+	c.DelegateProtocolMin = 0                 // the meta carries our format version
 	c.DelegateProtocolMax, c.DelegateProtocolVersion = 0, 0
 	if g.cfg.tune != nil {
 		g.cfg.tune(c)
@@ -249,9 +250,9 @@ func (g *Gossip) announce() {
 	}
 }
 
-// Close tells the other nodes that this one leaves, and stops. It joins every
-// goroutine of its own; memberlist's end soon after, at the latest with the
-// probe that is under way. It may be called again.
+// Close tells the other nodes that this node leaves, and stops gossip. It waits for all goroutines of
+// this package. memberlist's goroutines end soon after, at the latest when the current probe ends. Close
+// may be called again.
 func (g *Gossip) Close() error { return g.close() }
 
 func (g *Gossip) shutdown() error {
@@ -264,7 +265,7 @@ func (g *Gossip) shutdown() error {
 		g.log.Debug("say goodbye by gossip", "err", err)
 	}
 	err := g.list.Shutdown()
-	g.joiner.wg.Wait() // the transport has ended their connections
+	g.joiner.wg.Wait() // the transport has closed the connections of pending joins
 	if err != nil {
 		return fmt.Errorf("stop gossip: %w", err)
 	}

@@ -13,7 +13,7 @@ import (
 const (
 	joinFirst  = 100 * time.Millisecond // between the first tries, while a cluster comes up
 	joinSlow   = 2 * time.Second        // the pause grows to this
-	joinEarly  = time.Minute            // for so long after the start, or after new targets
+	joinEarly  = time.Minute            // the short pauses apply for this long after the start, or after new targets
 	joinPeriod = 15 * time.Second       // later pauses are 1 to 2 times this; memberlist itself never retries dead nodes
 	targetsMax = 64
 )
@@ -36,9 +36,9 @@ type joiner struct {
 	wg      sync.WaitGroup
 }
 
-// AddTargets adds gossip addresses of known peers: the cached ones, and those
-// of etcd's members. They are tried like seeds while no live peer has them. If
-// there are too many, the newest are kept.
+// AddTargets adds gossip addresses of known peers: the cached ones, and those of etcd's
+// members. They are tried like seeds while no live peer has that address. If there are
+// too many, the newest are kept.
 func (g *Gossip) AddTargets(addrs ...netip.AddrPort) {
 	j := &g.joiner
 	j.mu.Lock()
@@ -84,8 +84,9 @@ func (g *Gossip) Tries() []JoinTry {
 	return tries
 }
 
-// join is the loop. Healed partitions need it: memberlist probes and exchanges
-// lists with the living only, and forgets the dead.
+// join is the re-join loop. Without it, nodes would not reconnect after a partition
+// heals: memberlist probes and exchanges lists only with live nodes, and forgets dead
+// ones.
 func (g *Gossip) join() {
 	j := &g.joiner
 	j.mu.Lock()
@@ -167,8 +168,8 @@ func (g *Gossip) try(a netip.AddrPort) {
 	})
 }
 
-// stop refuses further tries. Those under way are ended by the transport, and
-// waited for after it.
+// stop prevents further join attempts. The transport's Shutdown ends the attempts in
+// progress, and shutdown then waits for them.
 func (j *joiner) stop() {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -15,9 +15,9 @@ const (
 	kindsMax    = 64
 )
 
-// gossipLog turns memberlist's lines into records: "[WARN] memberlist: text".
-// Strangers can cause warnings at will, for example by a port scan. So each kind
-// is a warning once a minute, and a debug record otherwise.
+// gossipLog turns memberlist's lines into records: "[WARN] memberlist: text". Strangers
+// can cause warnings at will, for example by a port scan. So each kind of line is
+// logged as a warning at most once a minute, and otherwise at debug level.
 type gossipLog struct {
 	log *slog.Logger
 
@@ -56,8 +56,8 @@ func (g *gossipLog) first(text string) bool {
 	return true
 }
 
-// parseGossipLine splits a line of memberlist's into level and text. Its errors
-// are warnings here: gossip is a hint, and it tries again.
+// parseGossipLine splits a memberlist log line into level and text. memberlist's errors
+// become warnings, because gossip is only a hint and retries by itself.
 func parseGossipLine(line string) (slog.Level, string) {
 	line = strings.TrimSpace(line)
 	level := slog.LevelWarn
@@ -79,8 +79,9 @@ func parseGossipLine(line string) (slog.Level, string) {
 	return level, line
 }
 
-// everyday reports lines that every clean restart causes. The others still spread
-// that the node has left, or a packet was under way when the port was closed.
+// everyday reports whether the line is one that every clean restart causes. Either
+// other nodes still gossip that this node has left, or a packet was in flight when the
+// port was closed.
 func everyday(text string) bool {
 	return strings.HasPrefix(text, "Refuting a dead message") || strings.HasSuffix(text, net.ErrClosed.Error())
 }

@@ -24,21 +24,21 @@ const MetaFormat = 1
 type Peer struct {
 	ID      string // node ID
 	Name    string // for people; at most 64 bytes arrive
-	Boot    string // the process: another one after each start
-	Phase   string // where it stands: "waiting", "pledged", "started", "member", "blocked"
+	Boot    string // boot ID of its process; changes with each start
+	Phase   string // such as "waiting", "pledged", "started", "member" or "blocked"
 	Member  string // the first 16 digits of its roster's hash once it is a member, else empty
 	Version string // of the program
 	Gossip  netip.AddrPort
 	RPC     netip.AddrPort
 	Raft    netip.AddrPort
 
-	// The fingerprints of its secrets; see [Secrets]. An older build tells none.
+	// The fingerprints of its secrets; see [Secrets]. An older build sends none.
 	Shows, AlsoTrusts string
 
 	Alive   bool      // gossip reaches it, by UDP or TCP
 	Foreign bool      // a member of another cluster with our name and secret; gossip keeps it out
 	Since   time.Time // when Alive last changed
-	UDP     time.Time // its last direct answer by UDP; zero if none. Alive without it for 15 s means that UDP is blocked
+	UDP     time.Time // its last direct answer by UDP; zero if none. If a live peer sends none for 15 s, UDP is blocked
 }
 
 var (
@@ -70,7 +70,7 @@ const (
 	HashLen  = 16 // hexadecimal digits of a shortened hash
 )
 
-// clusterHash tells clusters apart in gossip without telling their names.
+// clusterHash identifies a cluster in gossip without revealing its name.
 func clusterHash(cluster string) string {
 	h := sha256.Sum256([]byte("quorate/v1/gossip\x00" + cluster))
 	return hex.EncodeToString(h[:8])
@@ -91,7 +91,7 @@ func encodeMeta(cluster string, p Peer) []byte {
 		drop()
 	}
 	b, err := json.Marshal(m)
-	if err != nil { // an AddrPort with a zone that cannot be text; there is none
+	if err != nil { // only if an AddrPort cannot be encoded as text, which never happens
 		return nil
 	}
 	return b

@@ -44,7 +44,8 @@ func (g *Gossip) dropOldest() bool {
 	return oldest != ""
 }
 
-// ping notes an answer by UDP. It wakes nobody: it happens every second.
+// ping records an answer by UDP. It does not signal Changed, because such answers
+// arrive every second.
 func (g *Gossip) ping(id string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	streamsMax = 64      // incoming gossip streams at a time; a stranger can hold them for a time-out each
+	streamsMax = 64      // incoming gossip streams at a time; a stranger can hold each one until it times out
 	streamSize = 4 << 20 // bytes read from one stream: memberlist reads up to 20 MiB before it checks the key
 	packetSize = 64 << 10
 )
@@ -31,7 +31,7 @@ type transport struct {
 	udp       *net.UDPConn
 	advertise netip.AddrPort
 	gate      *Gate
-	called    func(packet []byte, from netip.AddrPort) bool // takes what is a call of another node, see call.go
+	called    func(packet []byte, from netip.AddrPort) bool // reports whether it handled the packet; see call.go
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
@@ -82,7 +82,7 @@ func (t *transport) receive() {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			continue // such as a refusal of an earlier packet
+			continue // for example an ICMP error for an earlier packet
 		}
 		if n == 0 || t.gate.drops() || t.called(buf[:n], from) {
 			continue

@@ -51,9 +51,10 @@ func Reachable(a netip.AddrPort) bool {
 	return a.IsValid() && a.Port() != 0 && why == ""
 }
 
-// Respell returns another text for the address of a peer URL: an IPv4 address as IPv6 writes it, an
-// IPv6 address with all its zeros. etcd refuses a text that its list has for another member, so
-// without this, two members that exchanged their addresses could never publish them.
+// Respell returns a peer URL with the same address in another notation: an IPv4 address in
+// IPv4-mapped form, an IPv6 address with all its zeros. etcd refuses a URL string that its member
+// list already has for another member. Without Respell, two members that swapped their addresses
+// could never publish them.
 func Respell(url string) string {
 	scheme, at, ok := splitURL(url)
 	if !ok {

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// AnswerFormat is the version of what a node attests of itself. A build reads
-// all versions and ignores fields that it does not know. A change that an older
-// build would misread needs a new format that leaves out the old fields.
+// AnswerFormat is the format version of an [Answer]. A build reads all versions and
+// ignores fields that it does not know. A change that an older build would misread
+// needs a new format that leaves out the old fields.
 const AnswerFormat = 1
 
 // MaxAnswer is the largest answer that is read, in bytes.
@@ -18,12 +18,12 @@ const MaxAnswer = 64 << 10
 // MaxKnown bounds the lists of other nodes in answers and in the state file.
 const MaxKnown = 64
 
-// maxAborted bounds the aborted rosters in an answer that is read. A node of
-// ours attests far fewer.
+// maxAborted bounds the number of aborted rosters in a received answer. A correct node
+// sends far fewer.
 const maxAborted = 512
 
-// The longest name and version in an answer that is read, in bytes. A node cuts its
-// own, which are for people.
+// The maximum lengths of texts in a received answer, in bytes. A node truncates its
+// name and version before it sends them; they are only for display.
 const (
 	maxName    = 255
 	maxVersion = 64
@@ -37,22 +37,22 @@ var ErrAnswer = errors.New("bootstrap: not an answer")
 // node with evidence does not form another cluster.
 type Evidence struct {
 	Roster Hash   `json:"roster"` // the first roster of that cluster
-	By     string `json:"by"`     // ID of the node that attested it
+	By     string `json:"by"`     // ID of the node that reported the cluster
 }
 
-// A Counter is the start counter of a node as others know it: the highest that
-// they saw, and every boot ID that they saw since. More than one boot ID, or a
-// higher counter than the node's own, means that it runs twice or on an old copy
-// of its disk.
+// A Counter is a node's start counter as other nodes know it: the highest value that
+// they saw, and every boot ID that they saw since. More than one boot ID, or a value
+// above the node's current counter, means that the node runs twice or on an old copy of
+// its disk.
 type Counter struct {
 	ID     string   `json:"id"`
 	Starts uint64   `json:"starts"`
 	Boots  []string `json:"boots"`
 }
 
-// An Answer is what a node attests of itself over the cluster RPC, at the moment
-// when it was asked. All of it was on the node's disk first, except Leaderless,
-// AtOnce and the member's raft state.
+// An Answer is what a node attests (reports about itself) over the cluster RPC, at the
+// moment when it is asked. The node saves all of it to disk before it answers, except
+// Leaderless, AtOnce and the member's raft state.
 type Answer struct {
 	Format    int       `json:"format"`
 	ID        string    `json:"id"`
@@ -62,32 +62,32 @@ type Answer struct {
 	Version   string    `json:"version"`        // of the program
 	Cluster   string    `json:"cluster"`        // name
 	Voters    int       `json:"voters"`         // as configured
-	Seeds     Hash      `json:"seeds"`          // of the configured join list
+	Seeds     Hash      `json:"seeds"`          // hash of the configured join list
 	Join      []string  `json:"join,omitempty"` // the join list itself, for people
 	Advertise Founder   `json:"advertise"`      // its own addresses
 	JoinOnly  bool      `json:"join_only,omitempty"`
 	Is        string    `json:"is,omitempty"`      // the host name of the join list that is this machine, with its port
-	Attempt   int       `json:"attempt"`           // the highest that it has pledged itself to or aborted
+	Attempt   int       `json:"attempt"`           // the highest attempt of any roster that it pledged or aborted
 	Pledge    *Roster   `json:"pledge,omitempty"`  // durable, at most one
-	Started   bool      `json:"started,omitempty"` // it has started a member on Pledge; no proof that a cluster exists
-	Member    Hash      `json:"member,omitzero"`   // the roster of the cluster of which it is a member: a quorum has started
+	Started   bool      `json:"started,omitempty"` // it has started a member for Pledge; no proof that a cluster exists
+	Member    Hash      `json:"member,omitzero"`   // its cluster's first roster; set once it was part of a quorum
 	Aborted   []Hash    `json:"aborted,omitempty"` // rosters that it will never start by itself
 	Floor     int       `json:"floor,omitempty"`   // it also never starts rosters up to this attempt, except its pledge
 	Evidence  *Evidence `json:"evidence,omitempty"`
-	Known     []Counter `json:"known,omitempty"` // what it knows of others
+	Known     []Counter `json:"known,omitempty"` // the start counters that it has seen of other nodes
 
 	// For membership changes; older builds leave these out.
-	Changes bool   `json:"changes,omitempty"` // this build lets others in and removes them
+	Changes bool   `json:"changes,omitempty"` // this build can admit and remove members
 	Home    Hash   `json:"home,omitzero"`     // the cluster that it wants to join, or has joined
 	Applies bool   `json:"applies,omitempty"` // it wants to join, and never reuses an old raft ID
 	New     bool   `json:"new,omitempty"`     // it never had another address
 	RaftID  RaftID `json:"raft_id,omitempty"` // the highest raft ID under which it was admitted
 	Leaving bool   `json:"leaving,omitempty"` // a person is removing it
-	AtOnce  bool   `json:"at_once,omitempty"` // and wants no successor for it
+	AtOnce  bool   `json:"at_once,omitempty"` // the removal does not wait for a replacement node
 
 	// For take-overs; older builds leave these out.
-	TookOver []TookOver `json:"took_over,omitempty"` // the clusters from which its own took over, oldest first
-	Yields   Hash       `json:"yields,omitzero"`     // the cluster for which it has stopped its member
+	TookOver []TookOver `json:"took_over,omitempty"` // the clusters that its cluster took over from, oldest first
+	Yields   Hash       `json:"yields,omitzero"`     // it has stopped its member in favour of this cluster
 	End      uint64     `json:"end,omitempty"`       // the last entry of its log, also while no member runs
 
 	// What its member knows now; see [Raft].
@@ -98,11 +98,12 @@ type Answer struct {
 	List    []ListEntry `json:"list,omitempty"`
 
 	// Leaderless says that its member has known no raft leader for longer than an
-	// election takes. It is for people: nothing is decided by it.
+	// election takes. It is meant for display. Decisions use it only for older builds,
+	// which do not send Leader.
 	Leaderless bool `json:"leaderless,omitempty"`
 }
 
-// Own is what a node knows of itself without its state: its configuration and
+// Own is what a node knows about itself apart from its [State]: its configuration and
 // addresses.
 type Own struct {
 	Cluster   string   // name
@@ -130,7 +131,7 @@ func Attest(s State, o Own) Answer {
 	// Only a founder attests Started, since other founders may start because of it.
 	// A node that joined later did not start the roster.
 	a.Started = s.Started && (s.RaftID == 0 || s.Member)
-	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member { // also older builds must learn that there is a cluster
+	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member { // older builds must also learn that a cluster exists
 		a.Evidence = &Evidence{Roster: s.Home, By: s.ID}
 	}
 	for _, p := range s.Peers {
@@ -141,7 +142,7 @@ func Attest(s State, o Own) Answer {
 	return a
 }
 
-// Tell adds what the member knows now.
+// Tell adds the member's current raft state to the answer.
 func (a *Answer) Tell(r Raft) {
 	a.Changes, a.Runs, a.Leader, a.Term, a.Applied, a.List = true, r.ID, r.Leader, r.Term, r.Applied, r.List
 }
@@ -151,7 +152,7 @@ func (a *Answer) Led() bool {
 	return a.Member != (Hash{}) && (a.Leader != 0 || !a.Changes && !a.Leaderless)
 }
 
-// entry is the node's own entry on the list that this answer has.
+// entry returns the given node's entry on this answer's member list.
 func (a *Answer) entry(node string) (ListEntry, bool) { return onList(a.List, node) }
 
 func onList(l []ListEntry, node string) (ListEntry, bool) {
@@ -201,8 +202,9 @@ func (a Answer) check() error {
 	return a.Advertise.check()
 }
 
-// renounces tells whether the node will never start that roster by itself: it
-// has aborted it, or is bound elsewhere for good. A node never takes that back.
+// renounces reports whether the node will never start the roster r by itself. It has
+// aborted r, or is permanently bound to another roster or cluster. A node never
+// reverses this.
 func (a *Answer) renounces(r *Roster, h Hash) bool {
 	if slices.Contains(a.Aborted, h) {
 		return true
@@ -213,7 +215,7 @@ func (a *Answer) renounces(r *Roster, h Hash) bool {
 	return a.Member != Hash{} || a.Evidence != nil || r.Attempt <= a.Floor
 }
 
-// holds tells whether the node is bound to that roster.
+// holds reports whether the node is pledged to the roster r and has not aborted it.
 func (a *Answer) holds(r *Roster, h Hash) bool {
 	return a.Pledge != nil && a.Pledge.Equal(*r) && !slices.Contains(a.Aborted, h)
 }

@@ -5,14 +5,14 @@ import "slices"
 // keepAborted is how many aborted rosters are remembered one by one.
 const keepAborted = 128
 
-// Apply returns the state that must be on disk before p is carried out, or
-// before anybody is told of it. It changes nothing that s shares. A plan that
-// changes nothing returns a state that is equal to s.
+// Apply returns the state that must be on disk before p is carried out, and before any
+// other node hears of p. Apply does not modify the slices or pointers of s. If the plan
+// changes nothing, the result equals s.
 //
-// The start counter grows with every change of the node's commitments. So a node that
-// saw the change also notices when the disk is set back to before it. The counter of
-// an old disk does not grow: it must not reach the number by which the disk was found
-// to be old.
+// The start counter grows with every change of the node's commitments. So another node
+// that saw the change notices if the disk is later restored to an earlier state. Once a
+// disk is known to be an old copy, its counter stops growing. Otherwise the counter
+// could reach State.Doubt, and the disk would look current again.
 func Apply(s State, p Plan) State {
 	t := s.apply(p)
 	if t.Doubt > t.Starts {
@@ -33,7 +33,7 @@ func (s State) apply(p Plan) State {
 	if p.yields != nil || p.released || p.Kind == Expel {
 		s.Yields = p.yields
 	}
-	if p.Kind == Expel && p.Home != (Hash{}) && p.Home != s.Home { // the list was that of its old cluster
+	if p.Kind == Expel && p.Home != (Hash{}) && p.Home != s.Home { // TookOver belonged to the node's old cluster
 		s.TookOver = nil
 	}
 	if p.took != nil {
@@ -57,7 +57,7 @@ func (s State) apply(p Plan) State {
 			s = s.abort(p.Roster.Hash())
 		}
 	case Release:
-		if p.Roster == nil { // only the directory was left
+		if p.Roster == nil { // the pledge is already released; only the directory remains
 			break
 		}
 		s = s.abort(s.Pledged())
@@ -83,16 +83,16 @@ func (s State) apply(p Plan) State {
 		if s.Home == (Hash{}) {
 			s.Home = s.Pledged()
 		}
-		// The pledge stays. A late founder would take an abort to mean that the roster
-		// never became a cluster.
+		// Keep the pledge and do not abort it. A founder that starts late would
+		// conclude from an abort that the roster never became a cluster.
 		s.Started, s.Member, s.Discard, s.EtcdCluster, s.EtcdMember = false, false, true, 0, 0
 	}
 	return s
 }
 
-// abort remembers a roster. When the list is full, Floor replaces the oldest
-// entry. The node never again pledges itself to a roster up to its highest
-// attempt, and that covers the dropped entry.
+// abort adds a roster to Aborted. When the list is full, abort drops the oldest entry
+// and raises Floor to the node's highest attempt. The node never again pledges itself
+// to a roster up to Floor, so the dropped roster stays excluded.
 func (s State) abort(h Hash) State {
 	if slices.Contains(s.Aborted, h) {
 		return s

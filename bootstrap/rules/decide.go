@@ -2,9 +2,9 @@ package rules
 
 import "slices"
 
-// Decide says what a node in state s that sees v does next. It is pure: no
-// clock, no I/O, nothing kept. It is called after every round of questions, also
-// while the member runs. DESIGN.md has the rules and why they are safe.
+// Decide returns what a node does next, given its state s and its view v. It is pure:
+// it uses no clock and no I/O, and keeps no state. It is called after every round of
+// requests, even while the member runs. DESIGN.md has the rules and why they are safe.
 func Decide(s State, v View) Plan {
 	d := decision{s: &s, v: &v}
 	d.look()
@@ -18,11 +18,11 @@ func Decide(s State, v View) Plan {
 type decision struct {
 	s    *State
 	v    *View
-	h    Hash // of the own pledge
-	join Hash // of the own join list; see seeds
+	h    Hash // hash of this node's pledge
+	join Hash // hash of this node's join list; see seeds
 	plan Plan
 
-	attempt int // the highest of any roster seen
+	attempt int // the highest attempt of any roster seen
 }
 
 // seeds returns the hash of this node's join list.
@@ -56,7 +56,8 @@ func (d *decision) look() {
 	d.notice()
 }
 
-// answer is the last answer of a node of our cluster's name, or nil.
+// answer returns the last answer of node i of the view. It returns nil if there is
+// none, or if the node has our ID or another cluster name.
 func (d *decision) answer(i int) *Answer {
 	n := &d.v.Nodes[i]
 	if n.Answer == nil || n.ID == d.s.ID || n.Answer.Cluster != d.v.Cluster {
@@ -73,8 +74,9 @@ func (d *decision) fresh(i int) *Answer {
 	return d.answer(i)
 }
 
-// evidence returns what an answer proves about a cluster other than that of our
-// pledge. Started proves nothing: a started roster may never reach a quorum.
+// evidence returns the answer's proof, if any, that a cluster exists other than the one
+// that we pledged to found. Answer.Started proves nothing: a started roster may never
+// reach a quorum.
 func (d *decision) evidence(a *Answer) *Evidence {
 	if a.Member != (Hash{}) && a.Member != d.h {
 		return &Evidence{Roster: a.Member, By: a.ID}
@@ -161,7 +163,7 @@ func (d *decision) started() (Kind, []Reason) {
 // not heard of another cluster.
 func (d *decision) pledged() (Kind, []Reason) {
 	if d.member() != "" {
-		return Start, nil // also after our own abort: see DESIGN.md, "all pledge"
+		return Start, nil // even if this node has aborted the roster: see DESIGN.md, "all pledge"
 	}
 	aborted := d.s.HasAborted(d.h)
 	if aborted {
@@ -191,9 +193,9 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 	return Abort, why
 }
 
-// member returns a founder that attests to be a member of our roster's cluster. Then
-// all founders had pledged themselves, and a quorum has started: starting is safe,
-// and no founder can leave any more.
+// member returns a founder that reports that it is a member of our roster's cluster, or
+// "". If there is one, all founders had pledged themselves and a quorum has started. So
+// starting is safe, and no founder can leave any more.
 func (d *decision) member() string {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {
@@ -224,10 +226,10 @@ func (d *decision) holders() []string {
 	return ids
 }
 
-// refusal returns a roster that this node should abort. The roster lists this
-// node, and another node is pledged to it. But this node is pledged to another
-// roster, or the other node has aborted it. Our abort lets the other node leave
-// it. Otherwise it would wait for ever.
+// refusal returns a roster that this node should abort, or nil. Such a roster lists
+// this node, and another node is pledged to it. It cannot succeed, because this node is
+// pledged to a different roster, or because the other node has aborted it. Our abort
+// lets the other node leave the roster. Otherwise that node would wait for ever.
 func (d *decision) refusal() *Roster {
 	for i := range d.v.Nodes {
 		a := d.fresh(i)
@@ -249,9 +251,10 @@ func (d *decision) renounced(r *Roster) bool {
 	return r.Attempt <= d.s.Floor || len(d.s.Aborted) > 0 && d.s.HasAborted(r.Hash())
 }
 
-// begun tells whether a founder has started our roster. Then all founders had agreed
-// to it at one time, this node too. A node that has not aborted since may start now as
-// well as then. It may be the last that can, if the others have lost their disks.
+// begun reports whether a founder has started our roster. If so, all founders,
+// including this node, were pledged to it at some time. A node that has not aborted
+// since can start now as safely as it could then. If the other founders have lost their
+// disks, this node may be the last one that can start.
 func (d *decision) begun() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Started && a.holds(d.s.Pledge, d.h) {
@@ -274,8 +277,8 @@ func (d *decision) outdated() []Reason {
 	return nil
 }
 
-// hopeless returns why not all founders will agree to our roster, or why this
-// node must stop waiting for it.
+// hopeless returns why some founder will never agree to our roster, or why this node
+// must stop waiting for it.
 func (d *decision) hopeless(holders []string) []Reason {
 	if r := d.outdated(); r != nil {
 		return r

@@ -41,10 +41,10 @@ func (d *decision) blocked() []Reason {
 	return r
 }
 
-// contradicts tells whether another node's record of our start counter shows that our
+// contradicts reports whether another node's record of our start counter shows that our
 // disk is an old copy, or that two copies run. The counter grows on disk before
-// anything is started. So if another process was seen with our number, or a higher
-// one, this process is not the only one that came from this disk.
+// anything is started. So if another process was seen with our number, or a higher one,
+// that process was started from another copy of this disk.
 func (s State) contradicts(k *Counter) (Reason, bool) {
 	if k.ID != s.ID || k.Starts < s.Starts {
 		return Reason{}, false

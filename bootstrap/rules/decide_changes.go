@@ -2,9 +2,9 @@ package rules
 
 import "slices"
 
-// changes decides for a node whose cluster exists: the node was let in, wants to be,
-// or was taken off the member list. For all others it returns no kind, and the rules
-// for forming a cluster apply.
+// changes decides for a node whose cluster exists: the node was admitted, wants to be admitted,
+// or was removed from the member list. For any other node it returns an empty Kind, and the
+// rules for forming a cluster apply.
 func (d *decision) changes() (Kind, []Reason) {
 	s, v := d.s, d.v
 	switch {
@@ -30,7 +30,7 @@ func (d *decision) home() Hash {
 	return d.h
 }
 
-// homeward decides for a node that a cluster has let in, or is to let in.
+// homeward decides for a node that a cluster has admitted, or that waits to be admitted.
 func (d *decision) homeward() (Kind, []Reason) {
 	s, v := d.s, d.v
 	d.plan.Home, d.plan.Evidence = s.Home, s.Evidence
@@ -48,7 +48,7 @@ func (d *decision) homeward() (Kind, []Reason) {
 		return Expel, []Reason{{Code: "id-spent", Roster: s.Home}}
 	}
 	least := s.RaftID + 1
-	if s.Started { // etcd's first start failed before it sent anything: the same ID serves
+	if s.Started { // etcd's first start failed before it sent anything: the same ID can be used again
 		least = s.RaftID
 	}
 	if a := d.listed(least); a != nil {
@@ -62,10 +62,10 @@ func (d *decision) homeward() (Kind, []Reason) {
 	return Join, d.joining()
 }
 
-// listed returns the answer with the member list by which this node enters. That list
-// must have this node as a learner, with the ID least or above. Under a lower ID the
-// node may have voted. Any such list is safe. For speed, listed prefers the member with
-// the longest log.
+// listed returns the answer whose member list this node uses to join, or nil. That list must
+// have this node as a learner, with a raft ID that is not below least. The node may have voted
+// under a lower ID. Any such list is safe. For speed, listed prefers the member with the
+// longest log.
 func (d *decision) listed(least RaftID) *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -84,7 +84,7 @@ func (d *decision) listed(least RaftID) *Answer {
 	return best
 }
 
-// leader is the answer of the node whose member leads the cluster's raft, or nil.
+// leader returns the answer of the node whose member is the cluster's raft leader, or nil.
 func (d *decision) leader() *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -96,17 +96,17 @@ func (d *decision) leader() *Answer {
 	return best
 }
 
-// unlisted reports whether the cluster has removed this founder before it was part of a
-// quorum. A member list begins with all founders, so one that is missing on a member's
-// list was removed, and that is final.
+// unlisted reports whether the cluster has removed this founder before it was part of a quorum.
+// The first member list has all founders. So a founder that is missing from a member's list was
+// removed, and that is final.
 func (d *decision) unlisted() bool {
 	return !d.s.Member && d.s.RaftID == 0 && d.s.Home == (Hash{}) && d.s.Pledge != nil && d.removed()
 }
 
 // dropped reports whether the cluster has removed this node before it had the data. raft never
 // reports that: the log is still empty, so the member knows no other member, and the leader no
-// longer calls it. So dropped uses the list of the leader's node. That list can be outdated, so
-// the node counts as removed only if no other node lists it either.
+// longer contacts it. So dropped uses the list of the leader's node. That list can be outdated,
+// so the node counts as removed only if no other node lists it either.
 func (d *decision) dropped() bool {
 	if d.s.RaftID == 0 || d.s.Member || d.v.Ready || d.v.Data == DataNone {
 		return false
@@ -124,7 +124,7 @@ func (d *decision) dropped() bool {
 	return lead != nil && len(lead.List) > 0
 }
 
-// removed tells whether a member of our pledge's cluster lists us no more.
+// removed reports whether a member of our pledge's cluster no longer lists this node.
 func (d *decision) removed() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h && len(a.List) > 0 {
@@ -136,9 +136,9 @@ func (d *decision) removed() bool {
 	return false
 }
 
-// late decides for a node that never started and hears of a cluster. It may be
-// another cluster than the pledged one, or the pledged one, which may have gone on
-// without this node.
+// late decides for a node that never started a member and hears of an existing cluster. That
+// may be the cluster that the node pledged to found, which may have continued without it. It
+// may also be a different cluster.
 func (d *decision) late() (Kind, []Reason) {
 	switch {
 	case d.plan.Evidence != nil:
@@ -162,8 +162,9 @@ func (d *decision) late() (Kind, []Reason) {
 	return Join, d.joining()
 }
 
-// clusters returns one node of each cluster that answers, except the pledge's, and the
-// first of these clusters. Nodes that have yielded do not count.
+// clusters finds the clusters that answer, except the cluster of our pledge. It returns the
+// first of them in home, and one node of each in by. Nodes that have yielded (stopped after a
+// take-over) do not count.
 func (d *decision) clusters() (home Hash, by []NodeRef) {
 	var seen []Hash
 	for i := range d.v.Nodes {
@@ -219,13 +220,14 @@ func (d *decision) joining() []Reason {
 		return []Reason{{Code: "leader-missing", Roster: home, Nodes: members}}
 	case lead == nil && old != nil:
 		return []Reason{{Code: "leader-old", Roster: home, Nodes: old}}
-	case lead == nil: // for a moment, or it cannot be reached from here
+	case lead == nil: // the leader is briefly silent, or this node cannot reach it
 		return []Reason{{Code: "leader-silent", Roster: home, Nodes: members}}
 	}
 	return []Reason{d.place(lead)}
 }
 
-// place says where this node stands in the queue of the leader's node.
+// place returns why the leader has not admitted this node yet, judging by the leader's member
+// list.
 func (d *decision) place(lead *Answer) Reason {
 	r := Reason{Code: "applies", Roster: d.plan.Home, Nodes: []NodeRef{d.ref(lead.ID)}}
 	for _, e := range lead.List {
@@ -246,8 +248,8 @@ func (d *decision) place(lead *Answer) Reason {
 	return r
 }
 
-// gone is the reason for a cluster that has had no leader for long. It names the nodes
-// that remember the cluster: while one of them answers, no other cluster forms.
+// gone returns the Reason to report when the cluster has had no leader for a long time. It
+// names the nodes that remember the cluster: while one of them answers, no other cluster forms.
 func (d *decision) gone(home Hash) Reason {
 	r := Reason{Code: "cluster-lost", Roster: home}
 	for i := range d.v.Nodes {

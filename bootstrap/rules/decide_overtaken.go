@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// overtaken decides for a node that meets another cluster after a take-over. The side that has
-// written less since then yields. A node with nothing to lose joins the other side by itself. Any
-// other node stops until a person chooses. overtaken returns no kind if the node goes on as before.
+// overtaken decides for a node that meets another cluster after a take-over. One of the two clusters
+// must yield, usually the one that has written less since the take-over (see contest). A node of that
+// cluster joins the other cluster automatically if it has no data to lose. Otherwise it stops until
+// an operator chooses. overtaken returns an empty Kind if the node continues as before.
 func (d *decision) overtaken() (Kind, []Reason) {
 	s := d.s
 	if !s.Started && s.Home == (Hash{}) { // it has no cluster yet; see late
@@ -31,7 +32,8 @@ func (d *decision) overtaken() (Kind, []Reason) {
 
 func (d *decision) yield(y *Yield) (Kind, []Reason) {
 	d.plan.yields, d.plan.Overtaken = y, true
-	d.plan.Notices = slices.DeleteFunc(d.plan.Notices, func(r Reason) bool { return r.Code == "foreign-cluster" }) // its advice is another
+	// Drop the notice foreign-cluster: its advice differs from that of taken-over.
+	d.plan.Notices = slices.DeleteFunc(d.plan.Notices, func(r Reason) bool { return r.Code == "foreign-cluster" })
 	by := d.ref(y.By)
 	by.Name = cmp.Or(by.Name, y.Name)
 	return Blocked, []Reason{{Code: "taken-over", Nodes: []NodeRef{by}, Roster: y.Home}}
@@ -40,11 +42,11 @@ func (d *decision) yield(y *Yield) (Kind, []Reason) {
 // goesOn reports whether the node is a member that has not yielded.
 func (a *Answer) goesOn() bool { return a.Member != (Hash{}) && a.Yields == (Hash{}) }
 
-// end is the last entry of the node's log. An older build tells only what it has applied.
+// end returns the index of the node's last log entry. An older build reports only its applied index.
 func (a *Answer) end() uint64 { return max(a.End, a.Applied) }
 
-// side returns a cluster with the longest log of its members that answered. So a member that lags
-// decides like the others.
+// side describes the cluster home for contest. It uses the longest log among the members that
+// answered, so a lagging member decides like the others.
 func (d *decision) side(home Hash) side {
 	x := side{home: home}
 	if home == d.home() {
@@ -64,7 +66,8 @@ func (d *decision) side(home Hash) side {
 	return x
 }
 
-// rival reports whether a take-over relates the node's cluster to this node's, and which one stays.
+// rival reports whether a take-over links the cluster of the answer a with this node's cluster. If
+// so, weStay says whether this node's cluster wins.
 func (d *decision) rival(a *Answer) (related, weStay bool) {
 	if a.Member == (Hash{}) || a.Member == d.home() || len(a.TookOver) == 0 && len(d.s.TookOver) == 0 {
 		return false, false
@@ -93,10 +96,12 @@ func (d *decision) winner() *Answer {
 	return best
 }
 
-// follows reports whether a node without a full copy moves to the cluster of a. Otherwise it would
-// wait for ever for a cluster that is gone. While a member of its own cluster goes on, the contest
-// decides. Without one it follows a take-over at once. It goes to any other related cluster only
-// once its own has yielded or is long silent, since a restart must not bring old data back.
+// follows reports whether a node without a full copy of the data moves to the cluster of the answer
+// a. If such a node never moved, it could wait for ever for a cluster that is gone. While a member of
+// the node's current cluster answers and has not yielded, the result of contest (weStay) decides.
+// Without such a member, the node moves at once to a cluster that took over from its cluster. It
+// moves to any other related cluster only after its current cluster has yielded or has long been
+// silent, because a restart must not bring old data back.
 func (d *decision) follows(a *Answer, weStay bool) bool {
 	yielded, silent := false, true
 	for i := range d.v.Nodes {
@@ -113,9 +118,10 @@ func (d *decision) follows(a *Answer, weStay bool) bool {
 	return yielded || silent || d.side(a.Member).record(d.home()) >= 0
 }
 
-// covered reports whether this node may join the cluster of a without a person: that cluster took
-// over from this one, and lacks at most the last moments, which a person has given up. A cluster
-// that still has a leader has run on, so a person must hear of it.
+// covered reports whether this node may join the cluster of the answer a without an operator's
+// decision. That cluster must have taken over from this node's cluster. It may lack only the last few
+// entries of this node's log, which the operator gave up with the take-over. If this node's cluster
+// still has a leader, it has kept running, so an operator must decide.
 func (d *decision) covered(a *Answer) bool {
 	x := d.side(a.Member)
 	at := x.record(d.home())
@@ -134,9 +140,9 @@ func (d *decision) released() bool {
 	return false
 }
 
-// inherit returns the take-overs of the cluster that this node is in after the plan, if the node
-// does not have that list yet. Each node needs it: a box that was off for two take-overs may meet
-// any of them.
+// inherit returns the list of take-overs of the cluster that this node is in after the plan, or nil
+// if no answer has it. Every node must store that list: a machine that was off during two take-overs
+// may meet any node of the cluster.
 func (d *decision) inherit() []TookOver {
 	home := d.plan.Home
 	if home == (Hash{}) {
@@ -153,22 +159,25 @@ func (d *decision) inherit() []TookOver {
 	return nil
 }
 
-// AsksFirst reports whether a node with data must hear the other members before its own starts.
-// They may have taken over while it was off, and it would serve old data until it met them. That
-// concerns a node with the only vote. With JoinOnly it concerns every node, since a take-over is then
-// allowed although the lost voters are a majority. list and end come from the node's data.
+// AsksFirst reports whether a node with data must ask the other members before it starts its local
+// member. Another node may have taken over while this node was off. This node would then serve stale
+// data until it heard of the take-over. That can happen to a node that is the only voter. With
+// JoinOnly it can happen to every node, because a take-over is then allowed even if the lost voters
+// are a majority. list and end come from the node's data.
 func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {
 	switch {
 	case !s.Member || s.Yields != nil:
 		return false
-	case len(list) < 2: // a lost box may have overruled this one, unless the take-over was a moment ago
+	// This node is alone. If it took over, a lost machine may have overruled it since, unless the
+	// take-over has only just happened.
+	case len(list) < 2:
 		return len(s.TookOver) > 0 && end.Index > 1
 	}
 	return o.JoinOnly || !slices.ContainsFunc(list, func(e ListEntry) bool { return !e.Learner && e.Node != s.ID })
 }
 
-// Unheard returns the members of list for which a node that [AsksFirst] still waits. It returns none
-// once a cluster answers that a take-over relates to the node's own.
+// Unheard returns the members of list for which a node that [AsksFirst] still waits. It returns nil
+// as soon as a cluster answers that a take-over links with this node's cluster.
 func Unheard(s State, v View, list []ListEntry) []NodeRef {
 	g := governing{decision: decision{s: &s, v: &v}}
 	for i := range v.Nodes {
@@ -187,7 +196,7 @@ func Unheard(s State, v View, list []ListEntry) []NodeRef {
 	return missing
 }
 
-// known names a node by its last answer, or else by the state file.
+// known returns a NodeRef with the node's name from its last answer, or else from the state file.
 func (g *governing) known(id string) NodeRef {
 	r := g.ref(id)
 	r.Name = cmp.Or(g.name(id), r.Name)

@@ -55,9 +55,8 @@ type candidate struct {
 	seed   bool // it counts as a machine of the join list
 }
 
-// candidates returns this node and all that answered in this round and may form a
-// cluster with it, in the order in which they are picked. Some may be pledged to a
-// roster already.
+// candidates returns this node and all nodes that answered in this round and may form a cluster
+// with it, in the order in which they are picked. Some may be pledged to a roster already.
 func (d *decision) candidates() []candidate {
 	c := []candidate{{Founder: d.v.Advertise, seed: d.listedAs(d.v.Advertise, d.v.Is)}}
 	for i := range d.v.Nodes {
@@ -97,12 +96,14 @@ func (d *decision) isSeed(f Founder) bool {
 	return false
 }
 
-// founders is how many nodes form the cluster: as many as are to vote, and a majority of the join
-// list at least. If fewer are to vote, Govern takes the others' votes as soon as the cluster runs.
+// founders returns how many nodes form the cluster: the configured number of voters, but at least
+// a majority of the join list. If that gives too many voters, Govern removes the extra ones as
+// soon as the cluster runs.
 func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 
-// enoughSeeds tells whether that many are a majority of the join list. Any two
-// rosters then share an entry of it, and so a node. An open list has no entries: see crowded.
+// enoughSeeds reports whether n machines are a majority of the join list. Any two rosters with
+// such a majority share an entry of the list, and so a node. An open list has no entries: see
+// crowded.
 func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true
@@ -110,8 +111,8 @@ func (d *decision) enoughSeeds(n int) bool {
 	return n > len(d.v.Seeds)/2 || len(d.v.Seeds) == 0 && d.v.Voters == 1
 }
 
-// adopt returns the best roster to which a candidate has pledged itself and this node
-// may pledge itself too. This node checks every founder itself.
+// adopt returns the best roster that a candidate is pledged to and that this node may also pledge
+// itself to. This node does not rely on the candidate: it checks every founder of the roster.
 func (d *decision) adopt(c []candidate) *Roster {
 	var best *Roster
 	for _, x := range c {
@@ -127,7 +128,7 @@ func (d *decision) adopt(c []candidate) *Roster {
 	return best
 }
 
-// better orders rosters so that all choose the same one.
+// better orders rosters so that all nodes choose the same one.
 func better(a, b *Roster) bool {
 	if a.Attempt != b.Attempt {
 		return a.Attempt > b.Attempt

@@ -1,12 +1,12 @@
 package rules
 
-// SafeToGoOn reports whether the next machine may be replaced after the machine of member id. The
-// member must have its vote, if it is to get one. The cluster must survive the loss of any other
-// machine with its disk.
+// SafeToGoOn reports whether, after replacing the machine of member id, it is safe to replace the
+// next machine. If the member is meant to become a voter, it must already be one. The cluster must
+// also be able to survive the loss of any other machine with its disk.
 //
-// l is the list of [DriverStatus], as the leader tells it, and want is how many voters the cluster
-// is to have; 0 if no number is written. With one or two voters no waiting makes it safe to lose
-// a voter. Then it is enough that all of them are there.
+// l is the leader's member list, from bootstrap.DriverStatus. want is the wanted number of voters,
+// or 0 if none is stored. A cluster of one or two voters can never survive the loss of a voter.
+// For such a cluster it is enough that all voters are up.
 func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	voters, well := 0, 0
 	on, learner := false, false
@@ -27,8 +27,9 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	return well == voters || well > Quorum(voters)
 }
 
-// grows tells whether a cluster of so many voters gives a learner a vote. An even number survives
-// no more failures, so it stays odd unless another node waits, or the even number is wanted.
+// grows reports whether a cluster with this many voters promotes a learner. An even number of
+// voters survives no more failures than one voter fewer. So the number stays odd, unless another
+// node waits to join or the even number is wanted.
 func grows(voters, want int, waiting bool) bool {
 	return voters < want && ((voters+1)%2 == 1 || voters+1 == want || waiting)
 }

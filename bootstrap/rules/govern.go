@@ -14,18 +14,17 @@ const CountEvery = 5 * time.Second
 const (
 	goneVoter    = 120 // 10 minutes: longer than an upgrade that goes well
 	goneLearner  = 60
-	goneStranger = 24      // a new node is at its address, under another name
+	goneStranger = 24      // if a new node with another name is at the member's address
 	lateLearner  = 120     // and one more for each lateBytes of the database
 	lateBytes    = 5 << 20 //
 )
 
-// Govern returns the next change of the member list, and the reasons why others have to
-// wait. The node whose member leads raft calls it. It is pure, like [Decide]: s and v are
-// this node's state and view, and l is what its member read, with what the Driver knows
-// of each member. A new leader goes on from the same list.
+// Govern returns the next change of the member list, and the reasons why other changes must wait. The leader's
+// node calls it. It is pure, like [Decide]. s and v are this node's state and view. l is what the leader has
+// read from etcd, plus the Driver's counters for each member. A new leader continues from the same member list.
 //
-// One node beyond the voters has a copy of the data, as etcd's only learner. When it
-// replaces a voter, it gets its vote before that voter is removed.
+// Besides the voters, one node has a copy of the data: etcd's only learner. When the learner replaces a voter,
+// it is promoted before that voter is removed.
 func Govern(s State, v View, l Leading) (Step, []Reason) {
 	g := governing{decision: decision{s: &s, v: &v}, l: &l, home: s.MemberOf()}
 	for _, e := range l.List {
@@ -47,7 +46,7 @@ type governing struct {
 	home             Hash
 	voters, learners []ListEntry
 	waiting          []*Answer // the applicants, in the order of admission
-	want             int       // voters
+	want             int       // the wanted number of voters
 	why              []Reason
 }
 
@@ -95,8 +94,8 @@ func (g *governing) choose() Step {
 	return Step{}
 }
 
-// count decides how many voters are wanted: as many as the cluster was formed with, or as
-// the key says. The number changes once all live nodes that stay are configured with the
+// count decides how many voters are wanted: the number in the key /quorate/v1/members/voters, or else the
+// number of founders. The number changes once all live members that are not leaving are configured with the
 // same new number.
 func (g *governing) count() Step {
 	g.want = g.l.Voters
@@ -121,14 +120,14 @@ func (g *governing) count() Step {
 	switch {
 	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0: // write the key before a node without a roster can lead
 		return Step{Kind: StepVoters, Voters: cmp.Or(say, g.want), Why: "configured"}
-	case g.want == 0: // no roster, no key, and files that differ
+	case g.want == 0: // no roster, no key, and the members' configurations differ
 		g.want = len(g.voters)
 	}
 	return Step{}
 }
 
-// remove returns the removal of a voter, if the others are a quorum of the rest. If the
-// voter leads, it returns the step that lets another one lead first.
+// remove returns the step that removes a voter, but only if a quorum of the remaining voters is alive and up to
+// date. If the voter is the leader, remove returns a step that transfers leadership first.
 func (g *governing) remove(e ListEntry, why string) Step {
 	var well []ListEntry
 	for _, o := range g.voters {
@@ -170,7 +169,7 @@ func (g *governing) out() (out ListEntry, goes bool) {
 	return out, rank > 0
 }
 
-// useless returns why a learner must go, or "". needed says that other nodes want its place.
+// useless returns why a learner must be removed, or "". needed says that other nodes want its place.
 func (g *governing) useless(e ListEntry, needed bool) string {
 	a := g.of(e.Node)
 	switch {
@@ -203,11 +202,10 @@ func (g *governing) dead(e ListEntry) bool {
 	return g.silent(e) >= goneVoter || slices.Contains(g.l.Gone, e.Node) || g.displaced(e)
 }
 
-// displaced reports whether this member is silent and a new node waits at its address. A node with
-// the same name counts at once, any other after goneStranger rounds. The delay matters: the
-// member's machine may be only switched off, and its address reassigned. A node that is the same
-// host name of the join list displaces the member at any address: that machine has another disk
-// now.
+// displaced reports whether this member is silent and a new node waits at its address. A node with the same
+// name counts at once, any other after goneStranger rounds. The delay matters: the member's machine may be only
+// switched off, and its address reassigned. A node that claims the member's host name on the join list
+// displaces the member at any address: that machine has another disk now.
 func (g *governing) displaced(e ListEntry) bool {
 	if g.of(e.Node) != nil {
 		return false
@@ -230,7 +228,7 @@ func (g *governing) leaves(e ListEntry) bool {
 	return e.Node == g.s.ID && g.s.Left || a != nil && a.Leaving || e.Learner && slices.Contains(g.l.Gone, e.Node) && !e.Near && !g.alive(e)
 }
 
-// atOnce reports that a person wants this voter to go without a successor.
+// atOnce reports whether an operator wants this voter removed without waiting for a replacement.
 func (g *governing) atOnce(e ListEntry) bool {
 	a := g.of(e.Node)
 	return a != nil && a.Leaving && a.AtOnce || e.Node == g.s.ID && g.s.Left && g.v.AtOnce || slices.Contains(g.l.Gone, e.Node) && g.dead(e)
@@ -246,7 +244,7 @@ func (g *governing) alive(e ListEntry) bool {
 	return a.Member == g.home && !a.Leaderless
 }
 
-// of is what that node answered in this round, or nil.
+// of returns the node's answer from this round, or nil.
 func (g *governing) of(node string) *Answer {
 	for i := range g.v.Nodes {
 		if g.v.Nodes[i].ID == node {
@@ -269,7 +267,8 @@ func (g *governing) name(node string) string {
 	return ""
 }
 
-// full reports that the leader's database file is too large to grow for another copy.
+// full reports whether the leader's database file is too close to its quota to send a snapshot. Sending one
+// makes the file grow.
 func (g *governing) full() bool { return g.l.Quota > 0 && g.l.Used > g.l.Quota/8*7 }
 
 // stands reports whether the member has the answering node's ID or address.
@@ -277,25 +276,24 @@ func (a *Answer) stands(e ListEntry) bool {
 	return a.ID == e.Node || SameURL(a.Advertise.PeerURL, e.URL)
 }
 
-// succeeds tells whether the node can come in only once that member is gone.
+// succeeds reports whether the answering node can be admitted only after the member e is removed.
 func (g *governing) succeeds(a *Answer, e ListEntry) bool { return a.stands(e) || g.sameMachine(a, e) }
 
-// sameMachine tells whether the node and that member are one host name of the join list. A machine
-// must have only one vote. With its old vote still listed, losing its new disk would cost the
-// cluster two.
+// sameMachine reports whether the answering node and the member e claim the same host name on the join list. A
+// machine must have only one vote. If its old member stayed listed, losing its new disk would cost the cluster
+// two votes.
 func (g *governing) sameMachine(a *Answer, e ListEntry) bool {
 	return a.Is != "" && a.ID != e.Node && a.Is == g.is(e.Node)
 }
 
-// unnamed tells whether the join list has host names, and that member is none of its machines.
+// unnamed reports whether the join list has host names, and the member e is not a machine of that list.
 func (g *governing) unnamed(e ListEntry) bool {
 	at := g.advertised(e.Node)
 	return g.named() && g.is(e.Node) == "" && !slices.ContainsFunc(g.v.Seeds, func(s Seed) bool { return s.Name == "" && addrText(s.Addr) == at })
 }
 
-// applicants returns the nodes that want to join, in the order in which they are let in.
-// Nodes that never had a raft ID come first, so that a node that keeps failing holds up
-// no other.
+// applicants returns the nodes that want to join, in the order in which they are let in. Nodes that never had a
+// raft ID come first, so that a node that keeps failing does not block the others.
 func (g *governing) applicants() []*Answer {
 	var l []*Answer
 	for i := range g.v.Nodes {

@@ -9,10 +9,10 @@ import (
 // twice.
 const keepBoots = 4
 
-// Learn returns the state after a round of questions: where other nodes answer,
-// and their start counters. Every question of the round must have been sent
-// after the state was learned, or a node that restarts would seem to run twice.
-// The caller saves the result if it differs, and the node attests it.
+// Learn returns the state updated with a round's answers: the addresses and start counters of
+// other nodes. Every request of the round must have been sent after the previous Learn produced
+// s. Otherwise a node that restarts would seem to run twice. The caller saves the result if it
+// differs from s, and the node then reports it in its answers.
 func Learn(s State, nodes []Seen) State {
 	before := s.Peers
 	s.Peers = slices.Clone(s.Peers)
@@ -36,11 +36,11 @@ func Learn(s State, nodes []Seen) State {
 	return s
 }
 
-// forgetOne makes room for the node that answered a. It forgets the earlier node at that
-// address, which has lost its disk, or a silent node, which may have. If the new node has or
-// had a member, forgetOne may also forget a node that never had one. An old copy of such a disk
-// does no harm. It never forgets founders of our roster. A copy of a forgotten node's disk is
-// no longer noticed.
+// forgetOne makes room in Peers for the node that sent the answer a. It forgets the earlier
+// node at the same address, which has lost its disk, or a silent node, which may have lost it.
+// If the new node has or had a member, forgetOne may also forget a node that never had one: an
+// old copy of that node's disk does no harm. forgetOne never forgets founders of our roster.
+// Once a node is forgotten, this node can no longer detect a copy of its disk.
 func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 	at := slices.IndexFunc(s.Peers, func(k KnownNode) bool {
 		if s.Pledge != nil {
@@ -49,7 +49,7 @@ func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 			}
 		}
 		i := slices.IndexFunc(nodes, func(n Seen) bool { return n.ID == k.ID })
-		if i < 0 { // a node that is not even asked any more: see circle
+		if i < 0 { // a node that is no longer asked: see Driver.circle in package bootstrap
 			return k.RPC == a.Advertise.RPC || a.hadMember()
 		}
 		n := &nodes[i]
@@ -65,13 +65,13 @@ func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 // hadMember tells whether the node has or had a member, whose disk holds a vote or a copy.
 func (a *Answer) hadMember() bool { return a.Member != (Hash{}) || a.Started || a.RaftID != 0 }
 
-// Find returns the place of the node id in l, which is sorted by ID, and whether it is there.
+// Find returns the index of the node id in l, which is sorted by ID, and whether it is there.
 func Find(l []KnownNode, id string) (int, bool) {
 	return slices.BinarySearchFunc(l, id, func(k KnownNode, id string) int { return cmp.Compare(k.ID, id) })
 }
 
 func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
-	var old uint64 // the counter when the question was sent
+	var old uint64 // the counter that we knew when the request was sent
 	if at, ok := Find(before, k.ID); ok {
 		old = before[at].Starts
 	}
@@ -81,7 +81,7 @@ func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
 	case a.Starts < k.Starts && a.Starts >= old: // it restarted during the round
 		return k
 	case !slices.Contains(k.Boots, a.Boot) && len(k.Boots) < keepBoots:
-		// The same counter in another process, or a lower one after a higher.
+		// Another process has the same counter, or the counter has gone backwards.
 		k.Boots = append(slices.Clip(k.Boots), a.Boot)
 	}
 	if a.Applied > 0 {

@@ -2,9 +2,9 @@ package rules
 
 import "net/netip"
 
-// A RaftID is the ID under which raft knows a member. A machine gets another one
-// each time that it is let in, and starts it with an empty directory once at most.
-// As text it is hexadecimal, as in etcd's own tools.
+// A RaftID is the ID under which raft knows a member. A machine gets a new ID each time
+// that it is admitted. It starts with an empty directory at most once under each ID. As
+// text it is hexadecimal, as in etcd's own tools.
 type RaftID uint64
 
 // MarshalText returns the ID in hexadecimal digits.
@@ -22,7 +22,10 @@ type ListEntry struct {
 
 	// Only the leader's node reports Near and Silent. Other nodes leave them out,
 	// and a [Member] never fills them in.
-	Near   bool `json:"near,omitempty"`   // for two rounds in a row it ran, followed this leader, and had the commits of the round before
+	//
+	// Near says that the member is up to date. For two rounds in a row it ran, followed
+	// this leader, and had applied the commits of the round before.
+	Near   bool `json:"near,omitempty"`
 	Silent int  `json:"silent,omitempty"` // rounds of 5 s in a row without a sign that it runs, counted while most voters answer
 	Late   int  `json:"late,omitempty"`   // rounds in a row in which it was not Near, counted likewise
 
@@ -36,23 +39,23 @@ type Raft struct {
 	Leader    RaftID      // 0 if it knows none
 	Term      uint64      //
 	Applied   uint64      // index of the last log entry that it applied
-	Committed uint64      // of the last that it knows to be committed
-	List      []ListEntry // by ascending ID; nobody changes it later
+	Committed uint64      // index of the last entry that it knows to be committed
+	List      []ListEntry // by ascending ID; never modified afterwards
 
-	// Removed says that the member which ran last in this process ended because its
-	// cluster had taken it off the list. The node goes on, and calls [Driver.Hurry].
+	// Removed says that the last member that ran in this process stopped because its
+	// cluster removed it. The node keeps running, and calls the Driver's Hurry.
 	Removed bool
 }
 
-// Leading is what the leader's member reads before it changes anything.
+// Leading is what the leader reads from etcd before it changes the member list.
 type Leading struct {
 	List    []ListEntry // as of now
-	Voters  int         // how many are wanted, by /quorate/v1/members/voters; 0 if that key is not there
+	Voters  int         // the wanted number, from /quorate/v1/members/voters; 0 if that key does not exist
 	Paused  bool        // /quorate/v1/members/pause exists: no member is removed for silence
 	Gone    []string    // node IDs below /quorate/v1/members/gone/: an operator says that they will not return
 	Corrupt []RaftID    // the members that an etcd alarm names as corrupt
 	Used    int64       // bytes of the database file
-	Quota   int64       // bytes that it may have; 0 if there is no limit
+	Quota   int64       // the file's size limit in bytes; 0 if there is no limit
 	Resting []string    // filled in by the Driver: node IDs that must wait, since as learners they held up the cluster
 }
 
@@ -68,20 +71,21 @@ const (
 	StepPromote StepKind = "promote"
 	// StepRemove takes a member off the list, and lifts an alarm that names it.
 	StepRemove StepKind = "remove"
-	// StepHandOn makes the voter of the step lead raft, since this one is to go.
+	// StepHandOn transfers raft leadership to the step's voter, because the current
+	// leader is to be removed.
 	StepHandOn StepKind = "hand-on"
 	// StepVoters writes how many voters are wanted: Voters, in decimal digits, to
 	// /quorate/v1/members/voters.
 	StepVoters StepKind = "voters"
 	// StepReturned deletes the key below /quorate/v1/members/gone/ of a node that has
-	// returned. Otherwise its next restart would cost it its place.
+	// returned. Otherwise its member could be removed at its next restart.
 	StepReturned StepKind = "returned"
 )
 
-// A Step is one change of who is a member.
+// A Step is one membership change.
 type Step struct {
 	Kind   StepKind
-	ID     RaftID // the member. For a new one [Govern] gives the node's highest old ID, and the [Driver] draws a higher one
+	ID     RaftID // the member. For StepAdmit, Govern sets the node's highest old ID, and the Driver picks a higher one
 	Node   string // its node ID, which must be the member's name from the beginning
 	URL    string // where its raft is reached
 	Voters int    // of StepVoters

@@ -40,8 +40,9 @@ func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []L
 	return moved
 }
 
-// attested is where the member e says that it is; empty if it does not answer, or if two
-// answer for it, as with a copied disk.
+// attested returns the peer URL that the member e advertises. It returns "" if the member
+// does not answer, or if two processes answer for it with different URLs, as with a copied
+// disk.
 func attested(home Hash, e ListEntry, nodes []Seen) string {
 	url := ""
 	for _, n := range nodes {
@@ -57,7 +58,8 @@ func attested(home Hash, e ListEntry, nodes []Seen) string {
 	return url
 }
 
-// within tells whether the node runs a member of that cluster, or began to.
+// within tells whether the node runs a member of that cluster, or has begun to start or join
+// that cluster.
 func (a *Answer) within(home Hash) bool {
 	return a.Member == home || a.Home == home || a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home
 }

@@ -5,11 +5,12 @@ import (
 	"strings"
 )
 
-// A host name on the join list stands for one machine, and that machine says so itself: Answer.Is.
-// DNS only leads there, and has a veto. So a cluster forms without DNS, and a wrong DNS cannot make
-// two clusters.
+// A host name on the join list stands for one machine. That machine claims the name in Answer.Is. DNS only
+// helps to find the machine, and can veto a claim by pointing elsewhere. So a cluster can form without DNS,
+// and wrong DNS records cannot create two clusters.
 
-// OpenList is the whole canonical join list if that names no machine: DNS or a function finds them.
+// OpenList is the only entry of the canonical join list if the list names no machine. DNS or a Discover
+// function then finds the machines.
 const OpenList = "*"
 
 // Open tells whether the join list names no machine.
@@ -47,8 +48,8 @@ func (s *Seed) allows(f Founder) bool {
 	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
 }
 
-// listedAs tells whether the node counts as a machine of the join list, by its address or by the host name in
-// is.
+// listedAs reports whether the node counts as a machine of the join list, by its address or by the host name
+// that it claims (the parameter "is").
 func (d *decision) listedAs(f Founder, is string) bool {
 	for i := range d.v.Seeds {
 		if s := &d.v.Seeds[i]; is != "" && s.Name == is && d.holder(s) == f.ID {
@@ -63,7 +64,7 @@ func (d *decision) named() bool {
 	return slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Name != "" })
 }
 
-// is returns the host name of the join list that the node last said to be, or "".
+// is returns the host name on the join list that the node last claimed, or "".
 func (d *decision) is(node string) string {
 	if node == d.s.ID {
 		return d.v.Is
@@ -79,8 +80,9 @@ func (d *decision) is(node string) string {
 	return ""
 }
 
-// misnamed tells whether all founders of our roster answer, and are no majority of the join list any
-// more: a name was corrected. The founders that are not pledged yet would never agree.
+// misnamed reports whether all founders of our roster answer, but are no longer a majority of the join list.
+// This happens after a name was corrected. The founders that are not pledged yet would never agree to the
+// roster.
 func (d *decision) misnamed() bool {
 	if !d.named() || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Pending }) {
 		return false
@@ -107,9 +109,9 @@ func (d *decision) answers(node string) bool {
 	return false
 }
 
-// crowded returns why an open list must not form a cluster. Two rosters share a node only while
-// fewer than twice their size take part. A node that has fallen silent counts too: it may be
-// pledged.
+// crowded returns why nodes with an open join list must not form a cluster now. Any two rosters share a node
+// only if the number of nodes is below twice the roster size. A node that has fallen silent counts too: it
+// may be pledged.
 func (d *decision) crowded() []Reason {
 	if !d.v.Open() {
 		return nil
@@ -123,16 +125,17 @@ func (d *decision) crowded() []Reason {
 	switch {
 	case heard >= 2*d.v.Voters:
 		return []Reason{{Code: "nodes-many", Have: heard, Want: d.v.Voters}}
-	case heard == 1 && d.v.Blind: // with one voter it could form a second cluster beside one that it cannot find
+	// With one voter, this node could form a second cluster beside one that it cannot find.
+	case heard == 1 && d.v.Blind:
 		return []Reason{{Code: "nodes-unknown"}}
 	}
 	return nil
 }
 
-// nameMissing is why no node counts as that host name.
+// nameMissing returns why no node counts as that host name.
 func (d *decision) nameMissing(s *Seed) Reason {
 	r := Reason{Name: s.Name, Addr: s.Addr, Theirs: s.Text, For: s.For}
-	var claim, allowed []NodeRef // the nodes that say that they are that name
+	var claim, allowed []NodeRef // the nodes that claim the name, and those of them that DNS allows
 	note := func(f Founder) {
 		if claim = append(claim, d.ref(f.ID)); s.allows(f) {
 			allowed = append(allowed, d.ref(f.ID))

@@ -34,8 +34,7 @@ func (r Reason) Problem() problem.Problem {
 	return problem.Problem{Code: r.Code, What: r.Code, Do: "peer status"}
 }
 
-// String is the node as people know it: its name if it has told one, and where
-// it is.
+// String is the node as people know it: its name, or its ID if no name is known, and its address.
 func (n NodeRef) String() string {
 	s := n.Name
 	if s == "" {
@@ -102,8 +101,7 @@ func (r Reason) logEnd() string {
 
 const startThem = "start the missing ones, or see why they cannot be reached: peer status there"
 
-// texts has every reason that Decide gives. The test of problems.go demands one
-// for each code in the source.
+// texts has every reason that Decide gives. A test requires an entry for each code in the source.
 var texts = map[string]func(Reason) problem.Problem{
 	// Waiting for others.
 	"voters-missing": func(r Reason) problem.Problem {
@@ -221,7 +219,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"voters-even": func(r Reason) problem.Problem {
 		do := fmt.Sprintf("set voters to %d or %d on all nodes", r.Have-1, r.Have+1)
-		switch few := r.Have-1 < r.Want; { // fewer are no majority of the join list
+		switch few := r.Have-1 < r.Want; { // fewer voters would not be a majority of the join list
 		case few && r.Roster != (Hash{}):
 			do = fmt.Sprintf("start another machine with the same file, then set voters to %d on all nodes and restart them one by one", r.Have+1)
 		case few:

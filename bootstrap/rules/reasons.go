@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// ref names a node by what it answered last.
+// ref returns a NodeRef for a node, with the name from its last answer.
 func (d *decision) ref(id string) NodeRef {
 	for i := range d.v.Nodes {
 		if n := &d.v.Nodes[i]; n.ID == id {
@@ -42,8 +42,9 @@ func (d *decision) pledgesMissing(holders []string) []Reason {
 	return []Reason{{Code: "pledges-missing", Roster: d.h, Have: len(holders), Want: d.s.Pledge.Voters, Nodes: d.without(holders)}}
 }
 
-// abortsMissing returns the reasons of a node that has aborted its roster. The
-// node waits for enough other aborts to leave the roster, or for a member.
+// abortsMissing returns the reasons of a node that has aborted its roster. The node
+// waits until enough founders have aborted for it to leave the roster, or until a
+// founder reports that it is a member.
 func (d *decision) abortsMissing() []Reason {
 	aborts := d.aborts()
 	r := []Reason{{Code: "aborts-missing", Roster: d.h, Have: len(aborts), Want: AbortQuorum(d.s.Pledge.Voters), Nodes: d.without(aborts)}}
@@ -78,7 +79,7 @@ func (d *decision) quorumMissing() []Reason {
 	return r
 }
 
-// candidatesMissing is why no roster can be made of these candidates.
+// candidatesMissing returns why no roster can be made of these candidates.
 func (d *decision) candidatesMissing(c []candidate) []Reason {
 	var free, bound []NodeRef
 	var picked []NodeRef
@@ -123,7 +124,8 @@ func (d *decision) candidatesMissing(c []candidate) []Reason {
 	return append(r, d.seedsMissing()...)
 }
 
-// seedsMissing is why machines of the join list do not count.
+// seedsMissing returns, for each machine of the join list that does not count towards
+// its majority, the reason.
 func (d *decision) seedsMissing() []Reason {
 	var r []Reason
 	for i := range d.v.Seeds {
@@ -155,7 +157,7 @@ func (d *decision) seedsMissing() []Reason {
 	return r
 }
 
-// advertised is what the node calls its gossip address.
+// advertised returns the gossip address that the node advertises, or "".
 func (d *decision) advertised(id string) string {
 	if id == d.s.ID {
 		return addrText(d.v.Advertise.Gossip)

@@ -66,13 +66,13 @@ type Founder struct {
 	PeerURL string         `json:"peer_url"` // where its member will speak raft
 }
 
-// A Roster is a proposal of the voters with which one cluster is to begin. It is
-// a value: nothing changes one after it was hashed.
+// A Roster is a proposal of the voters with which one cluster is to begin. A roster is
+// never modified after it was hashed.
 type Roster struct {
 	Cluster  string    // the cluster's name
 	Voters   int       // how many founders there are, 1 to MaxVoters
-	Seeds    Hash      // of the join list, see HashSeeds
-	Attempt  int       // from 1; higher than all that its proposer had seen
+	Seeds    Hash      // hash of the join list, see HashSeeds
+	Attempt  int       // from 1; higher than any attempt that its proposer had seen
 	Founders []Founder // by ascending ID
 }
 
@@ -90,9 +90,9 @@ func Quorum(n int) int { return n/2 + 1 }
 // leave it. The remaining founders are then too few for a quorum.
 func AbortQuorum(n int) int { return n - Quorum(n) + 1 }
 
-// Hash identifies the roster: a SHA-256 over all of its fields, each with its
-// length before it. The encoding never changes; another one gets another first
-// line.
+// Hash identifies the roster: a SHA-256 over all of its fields, each with a length
+// prefix. This encoding must never change. A new encoding would need a new version
+// string at its start.
 func (r Roster) Hash() Hash {
 	e := make(encoder, 0, 1024).text("quorate roster v1").text(r.Cluster).number(uint64(r.Voters)).text(string(r.Seeds[:])).
 		number(uint64(r.Attempt)).number(uint64(len(r.Founders)))
@@ -104,8 +104,8 @@ func (r Roster) Hash() Hash {
 }
 
 // Token is etcd's initial cluster token. It contains the roster's hash, and etcd
-// derives its member and cluster IDs from it, so that two formations can never
-// talk to each other.
+// derives its member and cluster IDs from it, so that clusters formed from different
+// rosters can never talk to each other.
 func (r Roster) Token() string { return "quorate/v1/" + r.Cluster + "/" + r.Hash().String() }
 
 // InitialCluster is etcd's initial cluster: the peer URL of each member by its
@@ -176,9 +176,8 @@ func (f Founder) check() error {
 	return nil
 }
 
-// HashSeeds identifies a join list, whatever its order: nodes form a cluster
-// only with those that have the same one. The texts are the canonical ones of
-// [Own].Join.
+// HashSeeds identifies a join list, whatever its order: nodes form a cluster only if
+// they have the same list. seeds holds the entries in canonical form, as in [Own].Join.
 func HashSeeds(seeds []string) Hash {
 	l := slices.Compact(slices.Sorted(slices.Values(seeds)))
 	return sha256.Sum256(make(encoder, 0, 256).text("quorate seeds v1").text(strings.Join(l, "\n")))
@@ -192,8 +191,8 @@ func addrText(a netip.AddrPort) string {
 	return a.String()
 }
 
-// encoder writes fields one after the other, so that no two lists of them give
-// the same bytes.
+// encoder writes fields one after the other, so that no two different lists of fields
+// give the same bytes.
 type encoder []byte
 
 func (e encoder) number(n uint64) encoder { return binary.BigEndian.AppendUint64(e, n) }

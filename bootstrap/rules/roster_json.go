@@ -21,9 +21,8 @@ func (r Roster) MarshalJSON() ([]byte, error) {
 	return json.Marshal(rosterJSON{r.Cluster, r.Voters, r.Seeds, r.Attempt, r.Founders, r.Hash()})
 }
 
-// UnmarshalJSON reads what MarshalJSON wrote. It returns an error that wraps
-// [ErrRoster] for one that cannot be a roster or does not have the hash that is
-// written in it.
+// UnmarshalJSON reads what MarshalJSON wrote. The error wraps [ErrRoster] if the roster
+// is invalid or does not match its stored hash.
 func (r *Roster) UnmarshalJSON(b []byte) error {
 	var j rosterJSON
 	if err := json.Unmarshal(b, &j); err != nil {

@@ -17,7 +17,7 @@ import (
 const StateFormat = 4
 
 // joinedFormat is the version for nodes that joined later or left. Only a node that has yielded
-// needs a newer one: an older build would start its member.
+// (stopped after a take-over) needs a newer version: an older build would start its member.
 const joinedFormat = 3
 
 // formedFormat is the version for nodes that have formed a cluster, or will.
@@ -46,62 +46,64 @@ type Ports struct {
 type KnownNode struct {
 	ID     string         `json:"id"`
 	Name   string         `json:"name,omitempty"` // for people
-	Is     string         `json:"is,omitempty"`   // the host name of the join list that it said to be
+	Is     string         `json:"is,omitempty"`   // the host name on the join list that it claimed
 	Gossip netip.AddrPort `json:"gossip"`
 	RPC    netip.AddrPort `json:"rpc"`
 	Starts uint64         `json:"starts,omitempty"`
 	Boots  []string       `json:"boots,omitempty"`
-	Old    bool           `json:"old,omitempty"` // its build knows no take-over
+	Old    bool           `json:"old,omitempty"` // its build does not support take-overs
 }
 
 // State is what a node must remember across restarts, kept in one small file in
 // its data directory. [Decide] reads it, [Apply] and [Begin] change it, and
 // [SaveState] stores a change before the node acts on it or publishes it.
 //
-// The file is a promise: JSON with a format number; a build reads its
-// predecessors' files and writes back fields that it does not know.
+// The file format is a compatibility promise. It is JSON with a format number. A build reads
+// the files of older builds, and preserves fields that it does not know.
 type State struct {
 	// ID is the node ID: 16 lower-case hexadecimal digits, random, chosen once.
 	// It is also the etcd member's name. It is never an address or host name,
 	// so a re-addressed machine is the same node and a wiped one is another.
 	ID string
 
-	Starts uint64 // start counter: how often a process began on this directory
-	Boot   string // boot ID of the last of them
-	Doubt  uint64 // the highest start count that others saw; above Starts: an old disk, blocked until an operator raises Starts
+	Starts uint64 // start counter: grows with each process start, and with each commitment (see Apply)
+	Boot   string // boot ID of the last process that started on this directory
+	// Doubt is the highest start counter of this node that other nodes saw. If it is above
+	// Starts, the disk is an old copy, and the node is blocked until an operator raises Starts.
+	Doubt uint64
 
 	// Ports are the ports that the node chose itself because none were configured.
 	Ports Ports
 
 	Attempt  int       // the highest attempt of any roster that this node pledged itself to or aborted
 	Pledge   *Roster   // the one roster to which this node has pledged itself
-	Started  bool      // it was allowed to start a member on Pledge, and perhaps has
+	Started  bool      // it was allowed to start a member for Pledge, and may have done so
 	Member   bool      // its member has taken part in a quorum: the cluster exists
 	Aborted  []Hash    // rosters that it never starts by itself; never undone
 	Floor    int       // it also never starts rosters up to this attempt, except Pledge; Aborted keeps only the last 128
-	Evidence *Evidence // of a cluster other than that of Pledge; never undone
-	Discard  bool      // the member directory is of a roster that was released
+	Evidence *Evidence // proof of a cluster other than the pledged one; never undone
+	Discard  bool      // the member directory is left from a released roster or a removed member; move it aside
 
 	EtcdCluster uint64 // etcd's cluster ID once it is a member, else 0
 	EtcdMember  uint64 // etcd's member ID, likewise
 
-	WALDir string // the log's directory, if not in the data directory; repair commands read no configuration
+	WALDir string // the log's directory, if outside the data directory; for repair commands, which read no config
 
 	// These fields are for nodes that joined after their cluster formed, or were
 	// removed from it. Home, RaftID or Left makes the file format 3.
 
 	Home    Hash   // the first roster of the cluster that it joins or has joined. With a Home it never forms another cluster
-	RaftID  RaftID // the highest ID under which it was admitted. An empty learner starts only under a higher ID
+	RaftID  RaftID // the highest ID under which it was admitted. A new, empty member needs a higher ID
 	Left    bool   // a person took it out: it leaves its cluster, and does not apply again until a person says so
-	Returns bool   // it left only because its process ended: Left holds until the next start
+	Returns bool   // it left only because its process stopped: Left holds until the next start
 	Born    string // its first peer URL; empty if that has changed or is unknown
 
-	TookOver []TookOver // the clusters from which its own took over, oldest first
+	TookOver []TookOver // the clusters that its cluster took over from, oldest first
 	Yields   *Yield     // its member stays stopped until a person chooses between two clusters; makes the file format 4
 
 	Peers []KnownNode // other nodes by ID, at most 64
 
-	format  int // of the file it was read from; 0 for a new one
+	format  int // format of the file that it was read from; 0 for a new state
 	pledged struct {
 		of   *Roster // the roster that was hashed; if it is not Pledge, hash is out of date
 		hash Hash
@@ -112,7 +114,7 @@ type State struct {
 // NewState returns the state of a node that has never run, with a fresh ID.
 func NewState() State { return State{ID: randomID()} }
 
-// NewBoot returns a boot ID for a process that begins.
+// NewBoot returns a boot ID for a new process.
 func NewBoot() string { return randomID() }
 
 func randomID() string {
@@ -123,9 +125,9 @@ func randomID() string {
 
 var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
-// Begin returns the state for a new process: it raises the start counter and
-// sets the boot ID. The result must be saved before anything is started or
-// told. d is what the member directory holds.
+// Begin returns the state for a new process: it raises the start counter and sets the boot ID.
+// The result must be saved before the node starts a member or answers a request. d is what the
+// member directory holds.
 //
 // Format 1 did not record membership. All its nodes were single voters, so a
 // node with data is a member.
@@ -144,8 +146,8 @@ func Begin(s State, boot string, d Data) State {
 	return s
 }
 
-// applies tells whether the node wants to be let in. It never starts again under
-// an ID that it had: Decide enters only under a higher one.
+// applies reports whether the node asks to be admitted. Such a node never starts again under a
+// raft ID that it had before: Decide enters only under a higher ID.
 func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
 
 // writes is the format in which the state is written.
@@ -175,8 +177,8 @@ func (s State) MemberOf() Hash {
 	}
 }
 
-// Grow returns the state of a single node that may now get peers: its own cluster becomes its
-// Home for good. Any other state stays as it is.
+// Grow prepares the state of a single node for getting peers: the node's cluster becomes its
+// Home permanently. Any other state is returned unchanged.
 func Grow(s State) State {
 	if s.Member && s.Pledge == nil && s.Home == (Hash{}) {
 		s.Home = s.MemberOf()

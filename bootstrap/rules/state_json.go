@@ -36,7 +36,8 @@ type stateJSON struct {
 	Peers       []KnownNode `json:"peers,omitempty"`
 }
 
-// hexID is an ID of etcd as etcd's own tools show it. JSON numbers lose digits.
+// hexID is an etcd ID, encoded in hexadecimal as in etcd's own tools. A JSON number could lose
+// digits.
 type hexID uint64
 
 func (h hexID) MarshalText() ([]byte, error) { return strconv.AppendUint(nil, uint64(h), 16), nil }
@@ -50,8 +51,8 @@ func (h *hexID) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// stateKeys are the fields of all formats up to this one; all others are kept as
-// they are.
+// stateKeys are the fields of all formats up to the current one. Any other field in the file is
+// preserved unchanged.
 var stateKeys = []string{"format", "id", "starts", "boot", "doubt", "ports", "raft_port", "attempt", "pledge", "started", "member", "aborted", "floor",
 	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "took_over", "yields", "peers"}
 

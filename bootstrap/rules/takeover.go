@@ -12,10 +12,10 @@ const LostAfter = 10 * time.Second
 
 // A Word is a person's request for a take-over, with the facts that a [View] lacks.
 type Word struct {
-	Lost  []string      // names or IDs of the nodes that are lost; none asks what would happen
+	Lost  []string      // names or IDs of the lost nodes; if empty, the request only asks what would happen
 	After time.Duration // for how long they must be silent: [LostAfter]
 
-	List   []ListEntry // the member list of this node's member, or of its data
+	List   []ListEntry // the member list from the local member, or from its data directory
 	Leader RaftID      // the leader that this node's member knows; 0 if none
 	Gossip []string    // IDs of the nodes that gossip shows alive
 	Open   []string    // IDs of the nodes at whose ports something listens
@@ -27,26 +27,26 @@ type Verdict struct {
 	Soon    bool    // the refusal may end within seconds
 
 	Lost      []LostNode // the nodes that the person must name
-	Overruled []Hash     // the clusters that lose, if this node has yielded; for [TakenOver]
+	Overruled []Hash     // for [TakenOver]: the clusters that must yield instead, if this node has yielded
 }
 
 // A LostNode is a node that a take-over gives up.
 type LostNode struct {
 	NodeRef
-	Word   string        // how a person names it: by its name, or by its ID if that is unclear
-	Silent time.Duration // for how long at least; 0 if it answers: it is overruled, or its member has stopped for good
-	Old    bool          // it had a build that starts on its old data without asking
+	Word   string        // what an operator calls it: its name, or its ID if the name is missing or ambiguous
+	Silent time.Duration // minimum time of silence; 0 if it answers (overruled, or its member stopped for good)
+	Old    bool          // it ran an older build, which starts on its old data without checking for a take-over
 }
 
-// MayTakeOver says whether this node may go on alone with its data. It is pure, and v must have the
-// answers of a round that began after the person's word.
+// MayTakeOver says whether this node may continue alone with its data. It is pure. v must have the
+// answers of a round that began after the operator's request.
 //
 // No check can prove that a silent node is off: only the person can. So the checks refuse whenever
 // there is a sign that the person is wrong, or that there is a better way.
 func MayTakeOver(s State, v View, w Word) Verdict {
 	t := taking{governing: governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}, w: &w}
 	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
-	if s.Yields != nil { // the node overrules a cluster that runs, so nobody need be silent
+	if s.Yields != nil { // the node overrules a running cluster, so no node has to be silent
 		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}
 	}
 	for _, check := range checks {
@@ -77,7 +77,7 @@ func (t *taking) seen(id string) Seen {
 	if at := slices.IndexFunc(t.v.Nodes, func(n Seen) bool { return n.ID == id }); at >= 0 {
 		return t.v.Nodes[at]
 	}
-	return Seen{For: t.w.After} // no address of it is known, so it is never asked
+	return Seen{For: t.w.After} // the node has no known address, so it is never asked
 }
 
 func (t *taking) lose(id string) {
@@ -119,7 +119,8 @@ func (t *taking) called(word string) []string {
 	return ids
 }
 
-// hasCopy refuses a node that never had all the data, or whose disk is in doubt.
+// hasCopy refuses if this node never had all the data, or is blocked, for example because its disk may
+// be an old copy.
 func (t *taking) hasCopy() *Reason {
 	switch {
 	case !t.s.Member || t.v.Data != DataWhole:
@@ -151,7 +152,8 @@ func (t *taking) noLeaderAnswers() *Reason {
 	return nil
 }
 
-// majorityGone refuses while the voters that run are a majority. It notes the others as lost.
+// majorityGone refuses while the voters that run are a majority. Otherwise it records the voters that do
+// not run as lost.
 func (t *taking) majorityGone() *Reason {
 	var here []string
 	voters := 0
@@ -217,7 +219,7 @@ func (t *taking) namesKnown() *Reason {
 	return nil
 }
 
-// words is what a person must give as lost.
+// words returns the names of the lost nodes, as an operator must pass them to --lost.
 func (t *taking) words() string {
 	var l []string
 	for _, n := range t.Lost {
@@ -233,7 +235,7 @@ func (t *taking) lostIDs() (ids []string) {
 	return ids
 }
 
-// resigned reports whether the node attests that its member of this cluster has stopped for good.
+// resigned reports whether the node says that its member of this cluster has stopped for good.
 func (t *taking) resigned(id string) bool {
 	a := t.of(id)
 	return a != nil && (a.Applies || a.Yields != (Hash{}) || a.Home != (Hash{}) && a.Home != t.home)
@@ -260,7 +262,8 @@ func (t *taking) allSilent() *Reason {
 	return nil
 }
 
-// succeeded reports whether another node answers at the address of this one: its machine has a new disk.
+// succeeded reports whether a different node answers at the address of the node id. That means that the
+// machine has a new disk.
 func (t *taking) succeeded(id string) bool {
 	for i := range t.v.Nodes {
 		if a := t.fresh(i); a != nil && a.ID != id && a.Advertise.RPC == t.seen(id).Addr {
@@ -277,8 +280,8 @@ func (t *taking) longestLog() *Reason {
 	return nil
 }
 
-// returnIsSafe refuses if several lost voters could serve their old data when they return together.
-// Only with JoinOnly do they ask first; see [AsksFirst].
+// returnIsSafe refuses if several lost voters could serve their old data when they return together. They
+// check for a take-over before they start only if JoinOnly is set; see [AsksFirst].
 func (t *taking) returnIsSafe() *Reason {
 	if n := len(slices.DeleteFunc(t.lostIDs(), t.resigned)); n > 1 && !t.v.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}
@@ -286,8 +289,8 @@ func (t *taking) returnIsSafe() *Reason {
 	return nil
 }
 
-// leaderGone refuses while a voter knows a leader, which may be out of this node's reach only. A
-// learner is not asked: it never forgets a leader that fell silent.
+// leaderGone refuses while any voter knows a leader: perhaps only this node cannot reach that leader.
+// Learners are ignored, because a learner never forgets a leader that fell silent.
 func (t *taking) leaderGone() *Reason {
 	for _, e := range t.w.List {
 		a := t.of(e.Node)
@@ -299,7 +302,8 @@ func (t *taking) leaderGone() *Reason {
 	return nil
 }
 
-// allNamed demands that the person has thought of each lost node.
+// allNamed refuses unless the operator has named every lost node. A request that names no node passes:
+// it only asks what would happen.
 func (t *taking) allNamed() *Reason {
 	for _, n := range t.Lost {
 		if len(t.w.Lost) > 0 && !slices.Contains(t.named, n.ID) {

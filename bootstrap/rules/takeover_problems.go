@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// names is the machines that the reason is about, as their owner calls them.
+// names returns the names of the machines that the reason is about.
 func (r Reason) names() string {
 	var l []string
 	for _, n := range r.Nodes {

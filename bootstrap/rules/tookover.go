@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// lastMoments is how many entries a lost voter may have had that never reached the copy.
+	// lastMoments is how many final log entries a lost voter may have had that never reached the node
+	// that took over.
 	lastMoments = 100
 	// maxTookOver bounds the list of take-overs. The oldest are forgotten.
 	maxTookOver = 32
@@ -15,17 +16,17 @@ const (
 // A Position names an entry of a raft log.
 type Position struct{ Index, Term uint64 }
 
-// TookOver records that a node went on alone with the data of a cluster, because a person said
-// that its voters were lost. All nodes of the new cluster keep the list of these records. It never
-// changes, so an old answer proves it as well as a new one.
+// TookOver records that a node went on alone with the data of a cluster, because a person said that
+// its voters were lost. All nodes of the new cluster keep the list of these records. The list never
+// changes, so an old answer is as reliable as a new one.
 type TookOver struct {
 	Home  Hash   `json:"home"`            // the cluster that was taken over
-	Etcd  RaftID `json:"etcd,omitempty"`  // etcd's ID of it. Entries of logs with different IDs cannot be compared
-	Index uint64 `json:"index,omitempty"` // of the last entry that the node had
-	Term  uint64 `json:"term,omitempty"`  // of that entry
+	Etcd  RaftID `json:"etcd,omitempty"`  // its etcd cluster ID. Logs with different IDs cannot be compared
+	Index uint64 `json:"index,omitempty"` // index of the last log entry that the node had
+	Term  uint64 `json:"term,omitempty"`  // term of that entry
 
-	// Overruled says that the node did not have that cluster's data. The node had yielded to it, and a
-	// person chose the node's data instead. That cluster always yields.
+	// Overruled says that the node did not have the data of the cluster Home. The node had yielded to
+	// Home, and an operator then chose the node's data instead. An overruled cluster always yields.
 	Overruled bool `json:"overruled,omitempty"`
 }
 
@@ -36,12 +37,13 @@ type Yield struct {
 	Name string `json:"name,omitempty"` // of that node, for people
 }
 
-// covers reports whether the take-over had all of that log, or all but its last moments.
+// covers reports whether the node that took over had the whole log that ends at end, or all but its
+// last lastMoments entries.
 func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	switch {
 	case t.Overruled || uint64(t.Etcd) != etcd:
 		return false
-	case runs && end.Index <= t.Index: // its term is raft's, which a failed election raises
+	case runs && end.Index <= t.Index: // ignore end.Term: it is raft's current term, which a failed election raises
 		return true
 	}
 	return end.Term < t.Term || end.Term == t.Term && end.Index <= t.Index+lastMoments
@@ -54,8 +56,8 @@ type side struct {
 	end  uint64 // the last entry of its longest log
 }
 
-// record returns the last place of a cluster in the side's list, or -1. A cluster is there twice if
-// it was taken over and later overruled.
+// record returns the last index of a cluster in the side's list of take-overs, or -1. A cluster is
+// there twice if it was taken over and later overruled.
 func (s side) record(home Hash) int {
 	for at, t := range slices.Backward(s.took) {
 		if t.Home == home {
@@ -65,8 +67,8 @@ func (s side) record(home Hash) int {
 	return -1
 }
 
-// since counts the entries that the side has written after the take-over at that place of its list.
-// Each take-over begins a new log, so the logs in between count too.
+// since counts the entries that the side has written after the take-over s.took[at]. Each take-over
+// begins a new log, so the logs in between count too.
 func (s side) since(at int) uint64 {
 	n := s.end
 	for _, t := range s.took[at+1:] {
@@ -75,14 +77,16 @@ func (s side) since(at int) uint64 {
 	return n
 }
 
-// outweighs reports whether an old cluster stays although another one took over. It must have
-// written far more. Otherwise a lost box that ran for a minute would stop good ones.
+// outweighs reports whether an old cluster stays although another cluster took over from it. The old
+// cluster must have written far more since the take-over. Otherwise a lost machine that came back and
+// ran for a minute would stop the healthy machines.
 func outweighs(old, taker uint64) bool { return old > 2*taker+lastMoments }
 
-// contest decides between two clusters of which one took over from the other, or both from a third.
-// Both compute the same result from the same numbers. related is false for all other clusters.
+// contest decides which of two clusters stays, if one took over from the other, or both took over from
+// a third. Both clusters compute the same result from the same numbers. For any other pair of
+// clusters, related is false.
 func contest(a, b side) (aStays, related bool) {
-	// Of two that took over from the same cluster, the one with the lower hash counts as the old one.
+	// If both took over from the same cluster, the one with the lower hash counts as the old cluster.
 	if b.record(a.home) < 0 && (a.record(b.home) >= 0 || bytes.Compare(a.home[:], b.home[:]) > 0) {
 		bStays, related := oldStays(b, a)
 		return !bStays, related
@@ -106,9 +110,9 @@ func oldStays(old, taker side) (stays, related bool) {
 // TakenOver returns the state of a node that goes on alone with its data. end is the last entry of
 // its log, and overruled comes from the [Verdict].
 //
-// The node gets the new ID id, and with it a cluster of its own. With its old ID, two take-overs by
-// one node would make two clusters with one name, and a lost voter would take the node for its old
-// member.
+// The node gets the new node ID id, and with it a new cluster identity. If it kept its old ID, two
+// take-overs by one node would create two clusters with the same identity. Also, a lost voter that
+// returned would mistake the node for its old member.
 func TakenOver(s State, id string, end Position, overruled []Hash) State {
 	took := append(slices.Clone(s.TookOver), TookOver{Home: s.Cluster(), Etcd: RaftID(s.EtcdCluster), Index: end.Index, Term: end.Term})
 	for _, home := range overruled {

@@ -14,8 +14,8 @@ const (
 	// DataEmpty: a WAL with metadata and nothing else, left by a process that
 	// died inside etcd's first start. No such member has ever sent a message.
 	DataEmpty
-	// DataWhole: a WAL with entries or a hard state; also all the while a member
-	// runs in this process, whatever is on its disk.
+	// DataWhole: a WAL with entries or a hard state; also used whenever a member runs in this
+	// process, whatever is on its disk.
 	DataWhole
 )
 
@@ -33,15 +33,16 @@ type View struct {
 
 	End   Position // the last entry of its log. While the member runs: the last committed one, and raft's term
 	Runs  bool     // the member runs in this process
-	Leads bool     // and leads raft
+	Leads bool     // the member runs and is the raft leader
 
-	Removed bool // its cluster has removed the member, or does not list it under the ID with which it was to enter
-	Refused bool // entering failed in this process, so that the member never ran
-	AtOnce  bool // a person takes this node out and wants no successor for it
+	Removed bool // the cluster removed the member, or does not list it under the raft ID that it tried to join with
+	Refused bool // the plan Enter failed in this process, so the member never ran
+	AtOnce  bool // an operator removes this node without waiting for a replacement
 	GiveUp  Hash // the cluster to join after an operator gave up this node's data. The caller has checked that no other node needs the data
 	Lonely  bool // for 10 minutes no member with a leader has answered
 
-	// Blind says that the list is open, and neither DNS nor Discover has answered yet.
+	// Blind says that the join list names no machine, and neither DNS nor Discover has answered
+	// yet.
 	Blind bool
 
 	Seeds []Seed // the machines of the join list, each once
@@ -53,15 +54,15 @@ type View struct {
 type Seed struct {
 	Addr  netip.AddrPort // the configured gossip address; for a name, the entry of At that By or Fault describes
 	By    string         // ID of the node that answered a direct call there in this round, "" if none
-	Fault Fault          // why none did
+	Fault Fault          // why no node answered
 	Text  string         // the error of the call, for people
-	For   time.Duration  // how long it has been so; for people, never for a decision
+	For   time.Duration  // how long By and Fault have been unchanged; for display, never for a decision
 
 	Name     string           // the host name with its port; empty for an address
 	Pending  bool             // DNS has not answered for the name yet
-	At       []netip.AddrPort // where DNS leads this node now; if nowhere, Text says why
+	At       []netip.AddrPort // the name's addresses as this node resolves them now; if none, Text says why
 	All      []string         // IDs of all nodes that answered at one of At in this round
-	Loopback netip.Addr       // an answer of DNS that was dropped, for people
+	Loopback netip.Addr       // a loopback address from DNS that was dropped; for display
 }
 
 // Fault is why a direct call brought no answer.
@@ -79,40 +80,39 @@ const (
 // SilentFor is how long a node must not answer until it counts as silent.
 const SilentFor = 60 * time.Second
 
-// Seen is what is known of a node: its last answer, and how good it is.
+// Seen is what is known of a node: its last answer, and how recent that answer is.
 type Seen struct {
 	ID     string         // node ID
 	Addr   netip.AddrPort // where it was asked: the address of its cluster RPC
 	Answer *Answer        // the last one, nil if it never answered
 
-	// Fresh: the answer belongs to a question of this round, which its nonce proves.
-	// Only evidence and aborts may come from older answers, since they are never
-	// undone.
+	// Fresh: the answer belongs to a request of this round, which its nonce proves. Only evidence
+	// and aborts may come from older answers, since they are never undone.
 	Fresh bool
 	// Stable: it has had the same boot ID for at least 500 ms.
 	Stable bool
-	// Silent: no answer for 60 s, and at least three questions failed.
+	// Silent: no answer for 60 s, and at least three requests failed.
 	Silent bool
 
 	Fault Fault         // why there is no fresh answer
 	Text  string        // the error of the call, for people
-	For   time.Duration // how long it has been silent; for people
+	For   time.Duration // how long it has been silent; for display and for MayTakeOver
 }
 
 // Kind is what a [Plan] says to do.
 type Kind string
 
 const (
-	// Wait: nothing to do; Waiting says for what.
+	// Wait: nothing to do; Plan.Waiting says what the node waits for.
 	Wait Kind = "wait"
 	// Pledge: bind this node to Roster, and to no other until it is released.
 	Pledge Kind = "pledge"
-	// Start: begin a member on Roster, in an empty member directory: whatever is
-	// in it was never part of a quorum and is moved aside.
+	// Start: start a member for Roster with an empty member directory. Any old content was never
+	// part of a quorum and is moved aside.
 	Start Kind = "start"
-	// Settle: note that the member is part of a quorum.
+	// Settle: record that the member is part of a quorum.
 	Settle Kind = "settle"
-	// Abort: note that this node never starts Roster by itself.
+	// Abort: record that this node never starts Roster by itself.
 	Abort Kind = "abort"
 	// Release: leave Roster. Its member was provably never part of a quorum: stop it
 	// if there is one, and move its directory aside.
@@ -120,14 +120,13 @@ const (
 	// Join: there is a cluster without this node: ask to be let in. From then on this
 	// node never forms another cluster.
 	Join Kind = "join"
-	// Enter: begin a member under ID, with an empty directory: the cluster has let
-	// this node in.
+	// Enter: the cluster has admitted this node. Start a member under Plan.ID with an empty
+	// directory.
 	Enter Kind = "enter"
-	// Expel: the cluster has removed this node, or its ID is spent: stop the member
-	// if it runs and keep its directory under another name. The node may apply again.
+	// Expel: the cluster has removed this node, or its raft ID must not be used again. Stop the
+	// member if it runs and keep its directory under another name. The node may apply again.
 	Expel Kind = "expel"
-	// Restart: run the member from its directory, or let it run on. No other node
-	// need be asked.
+	// Restart: run the member from its directory, or keep it running. No other node need be asked.
 	Restart Kind = "restart"
 	// Blocked: stop the member if it runs and do nothing; a person must act.
 	Blocked Kind = "blocked"
@@ -141,24 +140,24 @@ var Kinds = []Kind{Wait, Pledge, Start, Settle, Abort, Release, Join, Enter, Exp
 type Plan struct {
 	Kind     Kind
 	Roster   *Roster   // Pledge, Start, Abort, Release: which one. Abort may name one to which the node never pledged itself
-	Evidence *Evidence // of a cluster other than that of the pledge, to be noted with whatever Kind says
+	Evidence *Evidence // proof of a cluster other than the pledged one; saved whatever Kind is
 	Waiting  []Reason  // what the node waits for, or why it is Blocked
 	Notices  []Reason  // warnings that block nothing
 
-	Home Hash        // Join, Expel: the cluster into which the node wants
+	Home Hash        // Join, Expel: the cluster that the node wants to join
 	ID   RaftID      // Enter: the raft ID to use
 	List []ListEntry // Enter: the cluster's members
 
-	// Overtaken says that Expel or Blocked follow from a take-over. Others may hold this process's
-	// locks already, so its holders must hear of that at once.
+	// Overtaken says that Expel or Blocked follows from a take-over. Other processes may already
+	// hold the locks that this process holds, so the local holders must be told at once.
 	Overtaken bool
 
-	took     []TookOver // of the node's cluster after this plan; nil if no answer has them
+	took     []TookOver // the take-overs of the node's cluster after this plan; nil if no answer has them
 	yields   *Yield     // Blocked
-	released bool       // the node yields no more
+	released bool       // the node no longer yields to another cluster
 
 	etcdCluster, etcdMember uint64 // Settle
-	doubt                   uint64 // the highest start counter of this node that others saw, if it is above its own
+	doubt                   uint64 // this node's highest start counter that others saw, if above State.Starts
 }
 
 // A Reason explains a plan, as data. [Reason.Problem] turns it into text.
@@ -172,7 +171,7 @@ type Reason struct {
 	Ours   string         // this node's value
 	Theirs string         // the other node's value
 	Roster Hash
-	For    time.Duration // how long it has been so, if known
+	For    time.Duration // how long the condition has lasted, if known
 }
 
 // A NodeRef names a node to people.
