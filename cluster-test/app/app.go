@@ -94,39 +94,6 @@ type app struct {
 	resource *resource.Client
 }
 
-// A use is how the application uses one recipe.
-type use interface {
-	// work uses the recipe until ctx ends, and ends what it began.
-	work(ctx context.Context)
-	// afterFaults does what must succeed within patience when no fault is left; an
-	// error is a broken promise.
-	afterFaults(ctx context.Context) error
-}
-
-var uses = map[string]func(*app) use{
-	"lock":      newLocks,
-	"election":  newElections,
-	"proof":     newProofs,
-	"semaphore": newSemaphores,
-	"registry":  newRegistry,
-	"assigned":  newAssignments,
-	"queue":     newQueues,
-	"topic":     newTopics,
-	"kv":        newKV,
-	"keys":      newTree,
-	"setting":   newSettings,
-	"schedule":  newSchedules,
-	"members":   newMembers,
-	"snapshot":  newSnapshots,
-	"files":     newFiles,
-	"steady":    newSteady,
-	"command":   newCommands,
-	"fleet":     newFleet,
-
-	"http-lock":  newHTTPLocks,
-	"http-queue": newHTTPQueues,
-}
-
 func run(in io.Reader, out io.Writer) (err error) {
 	lines := bufio.NewScanner(in)
 	if !lines.Scan() {
@@ -181,10 +148,11 @@ func (a *app) serve(lines *bufio.Scanner, out io.Writer) error {
 	defer rest()
 	var used []use
 	for _, name := range a.Recipes {
-		if uses[name] == nil {
+		w, ok := workload(name)
+		if !ok {
 			return fmt.Errorf("there is no recipe %q", name)
 		}
-		u := uses[name](&app{a.Config, a.node, a.rec.For(name), a.resource})
+		u := w.start(&app{a.Config, a.node, a.rec.For(name), a.resource})
 		used = append(used, u)
 		working.Go(func() { u.work(ctx) })
 	}

@@ -30,8 +30,8 @@ const (
 func semName(i int) string { return fmt.Sprint("sem/", i) }
 func rwName(i int) string  { return fmt.Sprint("rw/", i) }
 
-// Limit is the initial limit of the semaphores.
-func Limit(name string) int64 {
+// initialLimit is the limit with which a semaphore begins.
+func initialLimit(name string) int64 {
 	if strings.HasPrefix(name, "rw/") {
 		return rwLimit
 	}

@@ -19,10 +19,10 @@ var fleetFaults = []string{"kill", "kill leader", "pause past TTL", "pause leade
 
 // fleetLoads is one cluster of many machines under the light load. Each part of that has the judge
 // of its recipe, which may miss what only its own load does.
-func fleetLoads(_ []recipe, lasts time.Duration) []load {
+func fleetLoads(_ []app.Workload, lasts time.Duration) []load {
 	l := load{name: fleetName, least: lasts, most: max(10*time.Minute, lasts), enough: 10, fleet: true}
-	for _, r := range recipes {
-		if slices.Contains([]string{"lock", "setting", "registry", "assigned", "queue"}, r.name) {
+	for _, r := range app.Workloads {
+		if slices.Contains([]string{"lock", "setting", "registry", "assigned", "queue"}, r.Name) {
 			l.recipes = append(l.recipes, r)
 		}
 	}
@@ -64,9 +64,9 @@ var servedFaults = []string{
 
 // servedLoads are clusters of six machines, of which two have no member. Each has a few of the
 // recipes: six processes with all of them are too much for two cores.
-func servedLoads(chosen []recipe, lasts time.Duration) (all []load) {
+func servedLoads(chosen []app.Workload, lasts time.Duration) (all []load) {
 	for some := range slices.Chunk(chosen, 3) {
-		all = append(all, load{name: "served " + some[0].name, recipes: some, faults: servedFaults, machines: rig.Voters + 3, most: lasts / 2, enough: 500})
+		all = append(all, load{name: "served " + some[0].Name, recipes: some, faults: servedFaults, machines: rig.Voters + 3, most: lasts / 2, enough: 500})
 	}
 	return all
 }

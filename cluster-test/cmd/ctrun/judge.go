@@ -6,8 +6,10 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
+	"github.com/quorate/quorate/cluster-test/app"
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/report"
 )
@@ -53,8 +55,8 @@ func judged(dir string) (runs []report.Run, err error) {
 		if len(h) > 0 {
 			run.Took = time.Duration(h[len(h)-1].Call - h[0].Call)
 		}
-		for _, p := range append(recipes, members) {
-			if used(h, p.name) {
+		for _, p := range append(slices.Clone(app.Workloads), app.Members) {
+			if used(h, p.Name) {
 				run.Parts = append(run.Parts, load{lenient: true}.judge(p, h, nil, 0))
 			}
 		}

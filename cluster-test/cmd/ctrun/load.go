@@ -18,40 +18,11 @@ import (
 	"github.com/quorate/quorate/cluster-test/rig"
 )
 
-// A recipe is a workload of the application, and its judge.
-type recipe struct {
-	name  string
-	judge func([]history.Op) judge.Verdict
-	rare  bool // of a hundred operations of the others it has one
-}
-
-var recipes = []recipe{
-	{name: "lock", judge: judge.Locks},
-	{name: "election", judge: judge.Elections},
-	{name: "semaphore", judge: func(h []history.Op) judge.Verdict { return judge.Semaphore(h, app.Limit) }},
-	{name: "queue", judge: judge.Queue},
-	{name: "topic", judge: judge.Topics},
-	{name: "registry", judge: func(h []history.Op) judge.Verdict { return judge.Registry(h, app.TTL) }},
-	{name: "assigned", judge: judge.Assigned, rare: true},
-	{name: "kv", judge: judge.KV},
-	{name: "keys", judge: judge.Keys},
-	{name: "setting", judge: judge.Settings},
-	{name: "schedule", judge: judge.Schedules, rare: true},
-	{name: "files", judge: judge.Files, rare: true},
-	{name: "snapshot", judge: judge.Snapshots, rare: true},
-	{name: "command", judge: judge.Commands, rare: true},
-	{name: "http-lock", judge: judge.Locks},
-	{name: "http-queue", judge: judge.Queue},
-}
-
-// members are looked at in every cluster.
-var members = recipe{name: "members", judge: judge.Members}
-
 // A load is one cluster that uses some recipes while faults hit it, one after the other, each kind
 // once before any comes again.
 type load struct {
 	name     string
-	recipes  []recipe
+	recipes  []app.Workload
 	faults   []string // as --faults says them; none = all there are
 	seed     uint64
 	machines int           // that run from the start; 0 = three
@@ -71,11 +42,11 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 		fmt.Printf("%-9s %5.1f s  %s\n", l.name, time.Since(began).Seconds(), fmt.Sprintf(format, args...))
 	}
 	var names []string
-	for _, r := range append(l.recipes, members) {
-		names = append(names, r.name)
+	for _, r := range append(l.recipes, app.Members) {
+		names = append(names, r.Name)
 	}
 	if l.fleet {
-		names, site.Guarded = []string{fleetName, members.name}, false // a guard is one more process for each
+		names, site.Guarded = []string{fleetName, app.Members.Name}, false // a guard is one more process for each
 	}
 	c, err := site.Form(ctx, rig.Plan{Seed: l.seed, Recipes: names, Machines: l.machines, SharedDisk: l.fleet})
 	if err != nil {
@@ -116,7 +87,7 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 		for _, p := range l.recipes {
 			r.Parts = append(r.Parts, l.judge(p, h, kinds, l.enough))
 		}
-		r.Parts = append(r.Parts, l.judge(members, h, nil, 0))
+		r.Parts = append(r.Parts, l.judge(app.Members, h, nil, 0))
 		if l.fleet {
 			r.Parts = append(r.Parts, report.Part{Recipe: fleetName, Verdict: everyMachine(h, len(c.Nodes))})
 		}
@@ -170,19 +141,19 @@ func withDeaths(faults []rig.Fault) []rig.Fault {
 	return faults
 }
 
-func (l load) judge(r recipe, h []history.Op, kinds []string, enough int) report.Part {
-	h = history.Of(h, r.name)
+func (l load) judge(r app.Workload, h []history.Op, kinds []string, enough int) report.Part {
+	h = history.Of(h, r.Name)
 	if l.lenient { // what nodes say of a fault has to be said in time
 		h = slices.DeleteFunc(h, func(o history.Op) bool { return o.Kind == judge.Shown })
 	}
-	v := r.judge(h)
-	if r.rare {
+	v := r.Judge(h)
+	if r.Rare {
 		enough /= 100
 	}
 	if l.fleet {
 		v.Missing = nil
 	}
-	if l.machines > rig.Voters+1 && r.name != "snapshot" { // which takes a member
+	if l.machines > rig.Voters+1 && r.Name != "snapshot" { // which takes a member
 		const served = "records of machines without a member"
 		if v.Counts[served] = judge.Served(h); v.Counts[served] == 0 {
 			v.Missing = append(v.Missing, "no machine without a member took part")
@@ -191,7 +162,7 @@ func (l load) judge(r recipe, h []history.Op, kinds []string, enough int) report
 	if l.lenient {
 		v.Missing, kinds = nil, nil
 	}
-	return report.Part{Recipe: r.name, Verdict: v, Void: judge.Void(h, v, kinds, enough)}
+	return report.Part{Recipe: r.Name, Verdict: v, Void: judge.Void(h, v, kinds, enough)}
 }
 
 // finish lets the nodes end their work with all faults over.

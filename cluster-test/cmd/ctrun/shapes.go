@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/cluster-test/app"
 	"github.com/quorate/quorate/cluster-test/report"
 	"github.com/quorate/quorate/cluster-test/rig"
 )
@@ -20,20 +21,20 @@ type shape struct {
 	name     string
 	lasts    time.Duration // as long as nobody says otherwise
 	machines int           // likewise; 0 = three, and then the clusters of servedLoads
-	loads    func(chosen []recipe, lasts time.Duration) []load
+	loads    func(chosen []app.Workload, lasts time.Duration) []load
 }
 
 var shapes = []shape{
 	// The slowest machine has time for some of the faults, and is not void.
-	{"smoke", 50 * time.Second, rig.Voters, func(chosen []recipe, lasts time.Duration) []load {
+	{"smoke", 50 * time.Second, rig.Voters, func(chosen []app.Workload, lasts time.Duration) []load {
 		return []load{{name: "smoke", recipes: chosen, most: lasts, enough: 10, lenient: true}}
 	}},
-	{"soak", 10 * time.Minute, 0, func(chosen []recipe, lasts time.Duration) []load {
+	{"soak", 10 * time.Minute, 0, func(chosen []app.Workload, lasts time.Duration) []load {
 		return []load{{name: "soak", recipes: chosen, least: lasts, most: lasts, enough: 5000, deaths: true}}
 	}},
-	{"full", 45 * time.Second, rig.Voters, func(chosen []recipe, lasts time.Duration) (all []load) {
+	{"full", 45 * time.Second, rig.Voters, func(chosen []app.Workload, lasts time.Duration) (all []load) {
 		for _, r := range chosen {
-			all = append(all, load{name: r.name, recipes: []recipe{r}, least: lasts, most: 4 * lasts, enough: 20_000})
+			all = append(all, load{name: r.Name, recipes: []app.Workload{r}, least: lasts, most: 4 * lasts, enough: 20_000})
 		}
 		return all
 	}},
@@ -141,16 +142,16 @@ func save(r *report.Report, runs []report.Run, site *rig.Site, dir string, all b
 	return errors.Join(err, r.Write(dir, runs))
 }
 
-func choose(only string) (chosen []recipe, err error) {
+func choose(only string) (chosen []app.Workload, err error) {
 	if only == "" {
-		return recipes, nil
+		return app.Workloads, nil
 	}
 	for name := range strings.SplitSeq(only, ",") {
-		i := slices.IndexFunc(recipes, func(r recipe) bool { return r.name == name })
+		i := slices.IndexFunc(app.Workloads, func(r app.Workload) bool { return r.Name == name })
 		if i < 0 {
 			return nil, fmt.Errorf("there is no recipe %q", name)
 		}
-		chosen = append(chosen, recipes[i])
+		chosen = append(chosen, app.Workloads[i])
 	}
 	return chosen, nil
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/cluster-test/app"
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/cluster-test/upgrade"
@@ -312,7 +313,7 @@ func (u *upgrading) programs(ctx context.Context) (string, error) {
 		return "skipped: " + u.old.Name + " is a program, not a commit", nil
 	}
 	used := []string{"lock", "election", "semaphore", "registry", "queue", "kv"} // that the first version had
-	c, err := u.site.Form(ctx, rig.Plan{Seed: 1, Recipes: append(used, members.name), Program: u.old.App, SharedNetwork: true, SharedDisk: true})
+	c, err := u.site.Form(ctx, rig.Plan{Seed: 1, Recipes: append(used, app.Members.Name), Program: u.old.App, SharedNetwork: true, SharedDisk: true})
 	if err != nil {
 		return "", err
 	}
@@ -342,16 +343,16 @@ func (u *upgrading) programs(ctx context.Context) (string, error) {
 		return "", err
 	}
 	operations := 0
-	for _, r := range append(slices.Clone(recipes), members) {
-		if !slices.Contains(append(used, members.name), r.name) {
+	for _, r := range append(slices.Clone(app.Workloads), app.Members) {
+		if !slices.Contains(append(used, app.Members.Name), r.Name) {
 			continue
 		}
 		v := load{lenient: true}.judge(r, h, nil, 0).Verdict
 		if v.Operations == 0 {
-			err = errors.Join(err, fmt.Errorf("%s: nothing happened", r.name))
+			err = errors.Join(err, fmt.Errorf("%s: nothing happened", r.Name))
 		}
 		for _, broken := range v.Violations {
-			err = errors.Join(err, fmt.Errorf("%s: %v", r.name, broken))
+			err = errors.Join(err, fmt.Errorf("%s: %v", r.Name, broken))
 		}
 		operations += v.Operations
 	}

@@ -1,0 +1,66 @@
+package app
+
+import (
+	"context"
+	"slices"
+
+	"github.com/quorate/quorate/cluster-test/history"
+	"github.com/quorate/quorate/cluster-test/judge"
+)
+
+// A Workload is one way in which the application uses a recipe, and the judge of its history.
+type Workload struct {
+	Name  string
+	Judge func([]history.Op) judge.Verdict
+	Rare  bool // it makes about a hundredth of the operations that the others make
+	start func(*app) use
+}
+
+// Workloads are those that smoke, soak and full run. Each kind of recipe has one, named like its command.
+var Workloads = []Workload{
+	{Name: "lock", start: newLocks, Judge: judge.Locks},
+	{Name: "election", start: newElections, Judge: judge.Elections},
+	{Name: "semaphore", start: newSemaphores, Judge: func(h []history.Op) judge.Verdict { return judge.Semaphore(h, initialLimit) }},
+	{Name: "queue", start: newQueues, Judge: judge.Queue},
+	{Name: "topic", start: newTopics, Judge: judge.Topics},
+	{Name: "registry", start: newRegistry, Judge: func(h []history.Op) judge.Verdict { return judge.Registry(h, TTL) }},
+	{Name: "assigned", start: newAssignments, Judge: judge.Assigned, Rare: true},
+	{Name: "kv", start: newKV, Judge: judge.KV},
+	{Name: "keys", start: newTree, Judge: judge.Keys},
+	{Name: "setting", start: newSettings, Judge: judge.Settings},
+	{Name: "schedule", start: newSchedules, Judge: judge.Schedules, Rare: true},
+	{Name: "files", start: newFiles, Judge: judge.Files, Rare: true},
+	{Name: "snapshot", start: newSnapshots, Judge: judge.Snapshots, Rare: true},
+	{Name: "command", start: newCommands, Judge: judge.Commands, Rare: true},
+	{Name: "http-lock", start: newHTTPLocks, Judge: judge.Locks},
+	{Name: "http-queue", start: newHTTPQueues, Judge: judge.Queue},
+}
+
+// Members watches the members of the cluster. It runs beside the other workloads.
+var Members = Workload{Name: "members", start: newMembers, Judge: judge.Members}
+
+// special are the workloads that a single command of ctrun runs and judges.
+var special = []Workload{
+	{Name: "proof", start: newProofs},
+	{Name: "steady", start: newSteady},
+	{Name: "fleet", start: newFleet},
+}
+
+// workload returns the workload of that name.
+func workload(name string) (Workload, bool) {
+	for _, w := range slices.Concat(Workloads, special, []Workload{Members}) {
+		if w.Name == name {
+			return w, true
+		}
+	}
+	return Workload{}, false
+}
+
+// A use is a workload at work in one process.
+type use interface {
+	// work uses the recipe until ctx ends, and ends what it began.
+	work(ctx context.Context)
+	// afterFaults does what must succeed within patience when no fault is left; an
+	// error is a broken promise.
+	afterFaults(ctx context.Context) error
+}
