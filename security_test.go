@@ -40,7 +40,7 @@ func TestSecurityRows(t *testing.T) {
 		}
 		rows++
 		found := named.FindAllStringSubmatch(cells[5], -1)
-		if len(found) == 0 && strings.TrimSpace(cells[3]) != "everything, and read traffic to come" {
+		if len(found) == 0 && strings.TrimSpace(cells[3]) != "everything, including reading future traffic" {
 			t.Errorf("row%sis shown by no test", cells[1])
 		}
 		for _, m := range found {

@@ -208,7 +208,7 @@ func stepEvent(s Step, who string) DriverEvent {
 	case StepRemove:
 		return DriverEvent{Type: "member_removed", Text: who + " was removed: " + stepWhy[s.Why]}
 	case StepHandOn:
-		return DriverEvent{Type: "leader_moved", Text: who + " leads raft from now on, since this node is to go"}
+		return DriverEvent{Type: "leader_moved", Text: who + " leads raft from now on, because this node is being removed"}
 	}
 	return DriverEvent{Type: "voters_changed", Text: fmt.Sprintf("the cluster is to have %d voters", s.Voters)}
 }

@@ -61,9 +61,9 @@ func (d *Driver) order(ctx context.Context, o order) error {
 	case <-saved:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("note it: %w", context.Cause(ctx))
+		return fmt.Errorf("save the request: %w", context.Cause(ctx))
 	case <-d.ctx.Done():
-		return fmt.Errorf("note it: the node ends: %w", context.Cause(d.ctx))
+		return fmt.Errorf("save the request: the node is stopping: %w", context.Cause(d.ctx))
 	}
 }
 

@@ -130,7 +130,7 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	case status == http.StatusUpgradeRequired:
 		return Answer{}, fmt.Errorf("%w: it speaks version %d and does not understand version %d", ErrVersion, r.Format, RPCFormat)
 	case r.Cluster != cluster:
-		return Answer{}, fmt.Errorf("%w: it is of cluster %q", ErrStranger, rules.Tidy(r.Cluster, gossip.NameMax))
+		return Answer{}, fmt.Errorf("%w: it belongs to cluster %q", ErrStranger, rules.Tidy(r.Cluster, gossip.NameMax))
 	case status != http.StatusOK:
 		return Answer{}, fmt.Errorf("%w: it answers with status %d", ErrStranger, status)
 	case r.Nonce != nonce:
@@ -159,7 +159,7 @@ func classify(err error) error {
 	// Leave out the text of x509's error: it speaks of signatures, because both CAs have
 	// the same name.
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return fmt.Errorf("%w: its certificate is not one of ours: it is of another secret or CA", ErrOtherSecret)
+		return fmt.Errorf("%w: its certificate is not one of ours: it comes from another secret or CA", ErrOtherSecret)
 	case errors.As(err, &verify):
 		return fmt.Errorf("%w: its certificate is not one of ours: %w", ErrOtherSecret, err)
 	case errors.As(err, &record):

@@ -90,7 +90,7 @@ func (a *Asker) TellEnded(ctx context.Context, addr netip.AddrPort, e Ended) err
 	case http.StatusOK:
 		return nil
 	case http.StatusNotFound:
-		return fmt.Errorf("tell %s: %w: its version cannot", addr, ErrVersion)
+		return fmt.Errorf("tell %s: %w: its version cannot revoke the leases of a dead node", addr, ErrVersion)
 	default:
 		return fmt.Errorf("tell %s: %w: %s", addr, ErrNotEnded, rules.Tidy(string(bytes.TrimSpace(why)), 200))
 	}

@@ -162,7 +162,7 @@ func TestAskErrors(t *testing.T) {
 		{"it refuses our authority", serve(t, "acme", ours.server, attest(), nil).addr, blind, nil, bootstrap.ErrOtherSecret, "it refuses our certificate"},
 		{"it refuses our role", serve(t, "acme", ours.server, attest(), nil).addr, clientLeaf, nil, bootstrap.ErrOtherSecret, "it refuses our certificate"},
 		{"we have none", serve(t, "acme", ours.server, attest(), nil).addr, naked, nil, bootstrap.ErrOtherSecret, "it refuses our certificate"},
-		{"other cluster, same authority", serve(t, "other", ours.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrStranger, `it is of cluster "other"`},
+		{"other cluster, same authority", serve(t, "other", ours.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrStranger, `it belongs to cluster "other"`},
 		{"its certificate is expired", serve(t, "acme", expired.server, attest(), nil).addr, ours.client, nil, bootstrap.ErrCertDates, "its certificate"},
 		{"ours is", serve(t, "acme", ours.server, attest(), nil).addr, expired.client, nil, bootstrap.ErrCertDates, "it refuses our certificate"},
 		{"nobody", netip.AddrPortFrom(loopback, 1), ours.client, nil, bootstrap.ErrUnreachable, "refused"},

@@ -78,9 +78,9 @@ type Config struct {
 	Meanwhile *clientslot.Slot
 
 	// Tick is the interval of raft's clock and heartbeats. Election is the time without
-	// a heartbeat after which an election starts. If zero, 100 ms and 1 s. Election is
-	// at least five Ticks and at most 50 s; both are whole milliseconds, and equal on
-	// all members.
+	// a heartbeat after which an election starts. If zero, Tick is 100 ms, and Election
+	// is 1 s or five Ticks, whichever is longer. Election is at least five Ticks and at
+	// most 50 s; both are whole milliseconds, and equal on all members.
 	Tick, Election time.Duration
 
 	// QuotaBytes bounds the database; past it etcd refuses writes until an

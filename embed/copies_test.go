@@ -80,7 +80,7 @@ func TestRewriteWhileSnapshotIsRead(t *testing.T) {
 		case <-time.After(patience):
 			t.Fatalf("%s: a reader that takes nothing holds the file for ever", who)
 		}
-		if _, err := io.Copy(io.Discard, r); err == nil || !strings.Contains(err.Error(), "nothing of it was taken") {
+		if _, err := io.Copy(io.Discard, r); err == nil || !strings.Contains(err.Error(), "its reader stalled") {
 			t.Errorf("%s: the reader that was cut off hears %v", who, err)
 		}
 		r.Close()

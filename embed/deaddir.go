@@ -58,7 +58,7 @@ func checkDead(dir string) error {
 		return nil
 	}
 	return problem.Refuse(ErrRestartProcess, "restart-process", "a member died on this directory, and this process cannot start it again",
-		fmt.Sprintf("parts of it still hold %s (%v)", dir, g.cause), "restart the process")
+		fmt.Sprintf("goroutines of the dead member still use %s (%v)", dir, g.cause), "restart the process")
 }
 
 func inodeOf(dir string) (inode, bool) {

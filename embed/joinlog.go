@@ -70,7 +70,10 @@ func askCluster(ctx context.Context, c Config) (types.ID, error) {
 			answers <- answer{id, err}
 		}()
 	}
-	errs := []error{errors.New("InitialCluster names no other member")}
+	var errs []error
+	if asked == 0 {
+		errs = append(errs, errors.New("InitialCluster names no other member"))
+	}
 	for i := range asked {
 		a := <-answers
 		if a.err == nil {
@@ -80,7 +83,7 @@ func askCluster(ctx context.Context, c Config) (types.ID, error) {
 			}
 			return a.id, nil
 		}
-		errs = append(errs[min(i, 1):], a.err)
+		errs = append(errs, a.err)
 	}
 	if err := context.Cause(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		return 0, fmt.Errorf("ask the cluster for its ID: %w", err)

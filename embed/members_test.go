@@ -163,10 +163,16 @@ func silentURL(t *testing.T) string {
 func TestEnterWithoutAnswer(t *testing.T) {
 	t.Parallel()
 	c := fast(t)
-	c.RaftID, c.InitialCluster = 7, map[string]string{"gone": freeURL(t)}
+	c.RaftID, c.InitialCluster = 7, map[string]string{"gone": freeURL(t), "lost": freeURL(t), "off": freeURL(t)}
 	for range 2 {
-		if _, err := embed.Start(t.Context(), c); !errors.Is(err, embed.ErrNoAnswer) {
+		_, err := embed.Start(t.Context(), c)
+		if !errors.Is(err, embed.ErrNoAnswer) {
 			t.Fatalf("Start returned %v, want ErrNoAnswer", err)
+		}
+		for name, url := range c.InitialCluster {
+			if !strings.Contains(err.Error(), url) {
+				t.Errorf("the error does not say why %s did not answer: %v", name, err)
+			}
 		}
 	}
 	if d, err := embed.Look(c); err != nil || d.Log {

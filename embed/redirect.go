@@ -35,4 +35,4 @@ func (m *Member) Redirect(id uint64, url string) error {
 // linked with.
 func (m *Member) CanRedirect() bool { return m.private.transport != nil }
 
-var errNoTransport = errors.New("embed: this version of etcd does not let its transport be told of another address")
+var errNoTransport = errors.New("embed: this version of etcd cannot redirect a member to another address")

@@ -86,7 +86,7 @@ func (n *Node) mayMove(ctx context.Context, o AcceptOptions) error {
 	}
 	if !o.GiveUpData && s.member && n.hasKeys(ctx) {
 		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own", "it would get the other machine's data in their place; its own would be kept aside",
-			"if the other machine's data are to count, accept with --give-up-data; if these are, invite here and accept there")
+			"to use the other machine's data, accept with --give-up-data; to use this machine's data, invite here and accept there")
 	}
 	return nil
 }
@@ -167,7 +167,7 @@ func notAccepted(ctx context.Context, err error, link netip.AddrPort) error {
 	case ctx.Err() != nil:
 		return fmt.Errorf("accept the code: %w", context.Cause(ctx))
 	case errors.Is(err, pairing.ErrNobody) && link.IsValid():
-		return problem.Refuse(ErrPairing, "code-unanswered", "no machine invites at "+link.String(), err.Error(), "see that the other machine is on, and that this one reaches its ports 4780 to 4782")
+		return problem.Refuse(ErrPairing, "code-unanswered", "no machine at "+link.String()+" has an open invitation", err.Error(), "see that the other machine is on, and that this one reaches its ports 4780 to 4782")
 	case errors.Is(err, pairing.ErrNobody):
 		return problem.Refuse(ErrPairing, "code-unanswered", "no machine on this network invites with that code", "it has made a newer code or was restarted, it is on another network, or the network passes no broadcasts",
 			"see that the other machine still shows this code; if it does, use its link instead, which has its address")

@@ -12,7 +12,7 @@ import (
 )
 
 // nodeOnly are the routes of the control socket that concern the whole node or cluster.
-var nodeOnly = []string{"/v1/events", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/metrics"}
+var nodeOnly = []string{"/v1/events", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/v1/pairing", "/v1/secret", "/metrics"}
 
 // routes returns the routes of the control socket, restricted to the application. remote says that the
 // callers connect over a network.

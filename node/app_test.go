@@ -79,7 +79,7 @@ func TestAppsAreApart(t *testing.T) {
 
 	socket := web.Unix(n.AppSocket("shop"))
 	for _, route := range []string{"GET /v1/events", "GET /v1/members", "POST /v1/members/leave", "GET /v1/snapshot", "POST /v1/snapshots", "POST /v1/restore",
-		"GET /metrics", "GET /v1/apps", "POST /v1/apps/certificate"} {
+		"GET /metrics", "GET /v1/apps", "POST /v1/apps/certificate", "POST /v1/pairing/invite", "POST /v1/secret"} {
 		method, path, _ := strings.Cut(route, " ")
 		if got := sure(appAsk(ctx, socket, method, "http://node"+path, "")); !strings.HasPrefix(got, "403 ") {
 			t.Errorf("%s: %s", route, got)

@@ -71,7 +71,7 @@ func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 	if !s.Started && !s.Member && (s.Pledge == nil || s.Left) && !dir.HasMember() {
 		return nil
 	}
-	return datadir.Refuse("the data directory "+dir.Path+" is of a member", "Client is set, and a client has no data and no vote",
+	return datadir.Refuse("the data directory "+dir.Path+" belongs to a member", "Client is set, and a client has no data and no vote",
 		"give the client another DataDir, or none; to make this machine a client for good, run it without Client once more, and there: peer leave", nil)
 }
 

@@ -22,11 +22,13 @@ import (
 // Types:
 //   - of the node: started, ready, leader_changed, quorum_lost, quorum_restored, problem,
 //     problem_solved, snapshot_taken, restoring, restored, cert_renewed, address_changed,
-//     secret_changed, socket_reopened, stopping, stopped
+//     secret_changed, socket_reopened, files_changed, renewing, stopping, stopped
 //   - of what it holds: lock_acquired, lock_released, lock_lost, the same of a semaphore and of a
 //     leadership, and session_lost; check_failed and check_passed of the instances that it registered
 //   - on the way into a cluster, and out of it: pledged, member_started, member, aborted, released,
-//     joining, entered, expelled, removed, blocked, unblocked
+//     joining, entered, expelled, removed, blocked, unblocked, served
+//   - of pairing and of a take-over: invited, invitation_used, invitation_refused, paired,
+//     taking_over, took_over
 //   - of the cluster, at the node whose member leads raft: member_admitted, member_promoted,
 //     member_removed, leader_moved, voters_changed
 //   - reset, the first event for a reader whose position is no longer known. Read from Status what

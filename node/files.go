@@ -151,7 +151,7 @@ func filesProblems(lags []files.Lag, dir, app string) (all []Problem) {
 		if l.Gone {
 			all = append(all, Problem{Code: "files-gone", What: fmt.Sprintf("no machine has version %d of the files %s", l.Number, what),
 				Why: "those that had it are down or have lost it, or the store was restored; each machine keeps what it has",
-				Do:  "start a machine that has it; or on one that has another version, let that count: peer files put " + l.Name + " " + problem.Word(filepath.Join(dir, l.Name, "current")) + flag})
+				Do:  "start a machine that has it; or, on a machine that has another version, publish that one: peer files put " + l.Name + " " + problem.Word(filepath.Join(dir, l.Name, "current")) + flag})
 			continue
 		}
 		p := Problem{Code: "files-behind", What: fmt.Sprintf("this machine cannot get version %d of the files %s", l.Number, what), Why: l.Why,

@@ -64,7 +64,7 @@ func (f facts) guestProblems() []Problem {
 		return []Problem{{Code: "unserved", What: "no member serves this node, so its locks and all other calls wait", Why: g.why,
 			Do: "run peer status on a voter; if that is in order, open the cluster RPC port (4781 by default) of all members for this machine"}}
 	case g.leader.by.IsValid():
-		return []Problem{{Code: "reads-only", What: "this node reads, and cannot write", Why: fmt.Sprintf("the member that leads, at %s, is of a version that serves no other nodes", g.leader.by),
+		return []Problem{{Code: "reads-only", What: "this node reads, and cannot write", Why: fmt.Sprintf("the member that leads, at %s, runs a version that serves no other nodes", g.leader.by),
 			Do: "update the machine of that member; until then locks and all writes wait"}}
 	}
 	return nil

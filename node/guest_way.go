@@ -72,7 +72,7 @@ const (
 	otherAfter = 3 * time.Second
 )
 
-var errOtherCluster = errors.New("its member is of another cluster than the one that served this node")
+var errOtherCluster = errors.New("its member belongs to another cluster than the one that served this node")
 
 // link is a connection to a member. Closing it also clears it from the way that uses it.
 type link struct {

@@ -82,7 +82,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 			c := formed(t)
 			c.Cluster = "other"
 			return c
-		}, want: node.ErrDataDir, say: "is of cluster test", do: "set Cluster to test"},
+		}, want: node.ErrDataDir, say: "belongs to cluster test", do: "set Cluster to test"},
 		{name: "data of a cluster without Join", cfg: func(t *testing.T, _ string) node.Config {
 			return node.Config{DataDir: formed(t).DataDir}
 		}, want: node.ErrDataDir, say: "of a node of cluster test", do: "as they were"},

@@ -270,7 +270,7 @@ var errOlder = errors.New("node: of an older version")
 func (r Remote) unknown(ctx context.Context, path string) error {
 	if path != statusPath {
 		if _, err := r.Status(ctx); err == nil {
-			return &Error{Err: errOlder, Problem: Problem{Code: "socket", What: "the node on " + r.Socket + " is of an older version than this program",
+			return &Error{Err: errOlder, Problem: Problem{Code: "socket", What: "the node on " + r.Socket + " runs an older version than this program",
 				Why: "it does not know " + path, Do: "restart it, if this version is installed there (systemctl restart peer); until then use the program that it was started with"}}
 		}
 	}

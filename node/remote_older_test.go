@@ -27,7 +27,7 @@ func TestRemoteOfOlderNode(t *testing.T) {
 		socket     bool
 		what, does string
 	}{
-		{"a node of an older version", older, false, "is of an older version", "restart it"},
+		{"a node of an older version", older, false, "runs an older version", "restart it"},
 		{"a node that ends", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), true, "ended before it answered", "peer wait-ready"},
 		{"etcd", http.NotFoundHandler(), true, "is not a control socket", "name the node's peer.sock"},
 	} {

@@ -1,8 +1,8 @@
 package node
 
 import (
-	"fmt"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -22,8 +22,11 @@ func Reset(cfg Config) (kept string, err error) {
 		return "", refuse("DataDir is empty", "a node without a data directory stores nothing", "name the directory")
 	}
 	fi, err := os.Stat(cfg.DataDir)
-	if err != nil || !fi.IsDir() {
-		return "", datadir.Refuse("there is no data directory "+cfg.DataDir, fmt.Sprint(err), "name the directory of the node, as its configuration has it", err)
+	if err == nil && !fi.IsDir() {
+		err = syscall.ENOTDIR
+	}
+	if err != nil {
+		return "", datadir.Refuse("there is no data directory "+cfg.DataDir, err.Error(), "name the directory of the node, as its configuration has it", err)
 	}
 	dir := cfg.dataDir()
 	lock, err := dir.Lock()

@@ -107,7 +107,7 @@ func (r *restoring) check(quota int64) error {
 		return refuse("restore-space", "there is no room to restore", fmt.Sprintf("%d MiB are free, and it needs %d MiB, twice the size of the data", free.Bytes>>20, in.Size>>19), disk.Room(r.dir.Path, nil))
 	}
 	if path := r.dir.MountPoint(); path != "" {
-		return refuse("restore-mount", path+" cannot be exchanged", "it is a mount point, and those cannot be renamed", "mount that disk one level higher, at "+problem.Word(filepath.Dir(path)))
+		return refuse("restore-mount", path+" cannot be replaced", "it is a mount point, and those cannot be renamed", "mount that disk one level higher, at "+problem.Word(filepath.Dir(path)))
 	}
 	return nil
 }

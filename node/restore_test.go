@@ -386,3 +386,14 @@ func altered(t *testing.T, path string, b []byte, bucket, key, value string) {
 		t.Fatal(err)
 	}
 }
+
+func TestResetOfAFile(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "data")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := node.Reset(node.Config{DataDir: file}); !errors.Is(err, node.ErrDataDir) || !strings.Contains(err.Error(), "not a directory") {
+		t.Errorf("Reset returned %v, want ErrDataDir and the cause", err)
+	}
+}

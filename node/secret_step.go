@@ -70,7 +70,7 @@ func (n *Node) admitSecretStep(q bootstrap.SecretRequest) (renewal, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ticket == "" || q.Ticket != s.ticket {
-		return renewal{}, errors.New("another caller has looked at this machine since")
+		return renewal{}, errors.New("the step is stale: another caller has read this machine's state meanwhile")
 	}
 	s.ticket, s.busy, s.failed = "", true, ""
 	seen := s.seen

@@ -89,7 +89,7 @@ func (f facts) otherSecret(ps []Problem) []Problem {
 	}
 	p := Problem{Code: "other-secret", What: "this node has another secret than " + strings.Join(names, ", "),
 		Why: "they run, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
-		Do:  "give the machine that is behind the cluster's secret, and restart it; a paired one needs a code: peer invite on another, peer accept there. Its data stay"}
+		Do:  "give the cluster's secret to the machine that lacks it, and restart it; a paired machine needs a code instead: peer invite on another machine, then peer accept on it. It keeps its data"}
 	if f.keys != nil {
 		p.Why += "; this node shows secret " + f.keys.SecretFingerprint()
 	}

@@ -54,13 +54,13 @@ func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 	letIn := s.Home != (bootstrap.Hash{}) // a running cluster let this node in, perhaps without any roster
 	switch {
 	case letIn && len(cfg.Join) == 0:
-		return false, datadir.Refuse("the data directory "+dir.Path+" is of a node of a cluster", "without Join this would be a single node",
+		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
 			"set Cluster, Join and Secret as they were, or give the node an empty data directory", nil)
 	case s.Pledge != nil && len(cfg.Join) == 0:
-		return false, datadir.Refuse("the data directory "+dir.Path+" is of a node of cluster "+s.Pledge.Cluster, "without Join this would be a single node",
+		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of cluster "+s.Pledge.Cluster, "without Join this would be a single node",
 			"set Cluster, Join and Secret as they were, or give the node an empty data directory", nil)
 	case s.Started && s.Pledge != nil && s.Pledge.Cluster != cfg.Cluster:
-		return false, datadir.Refuse("the data directory "+dir.Path+" is of cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
+		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
 			"set Cluster to "+s.Pledge.Cluster+", or give the node an empty data directory: it then comes as a new node", nil)
 	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
 		if dir.MemberEmpty() {
@@ -76,7 +76,7 @@ func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 		switch {
 		case !single.Member:
 		case !cfg.StartAlone:
-			return false, datadir.Refuse("the data directory "+dir.Path+" is of a single node", "Join is set, but each former single node would form a separate cluster",
+			return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a single node", "Join is set, but each former single node would form a separate cluster",
 				"to make this node's data that of the cluster, set StartAlone on all nodes; to join without them, "+resetCommand(dir)+"; to run it as it was, drop Cluster, Join and Secret", nil)
 		default:
 			s.Started, s.Member = true, true // state files of format 1 lack these flags

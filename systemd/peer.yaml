@@ -60,7 +60,7 @@ join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 # Answer DNS questions for NAME.service.peer and NAME.leader.peer there, by UDP and TCP; if not set, none.
 #dns: 127.0.0.1:8600
 
-# Other applications that use the cluster through this node, each with keys of its own; an application may have port, listen, group and quota.
+# Other applications that use the cluster through this node, each with keys of its own; an application may have port, listen, group, quota and files.
 #apps: {patroni: {port: 2379, group: postgres}}
 
 # How long locks outlive a dead process, at least 2s and 1.5 timing.election.
@@ -76,7 +76,7 @@ join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 #files:
 #  dir: /var/lib/peer-files             # the directory for peer files, which other users may read; if not set, files in data_dir
 #  space: 20GiB                         # how much all versions of files may take, or none to take no files; 1 GiB of the disk always stays free
-#  rate: 40MiB                          # how much of files a member writes a second while others write to the store, or none for no limit
+#  rate: 40MiB                          # the most file data that a member writes per second while clients write to the store, or none for no limit
 
 # The lifetime of derived certificates, if you must limit it.
 #cert_lifetime: 2160h

@@ -188,11 +188,11 @@ func (a Answer) check() error {
 	case a.Boot == "" || len(a.Boot) > 64 || len(a.Name) > maxName || len(a.Version) > maxVersion || len(a.Is) > maxEntry || len(a.Cluster) > 63:
 		return errors.New("a text in it is empty or too long")
 	case a.Advertise.ID != a.ID:
-		return fmt.Errorf("it is of %s and advertises %.32q", a.ID, a.Advertise.ID)
+		return fmt.Errorf("it comes from %s and advertises %.32q", a.ID, a.Advertise.ID)
 	case len(a.Aborted) > maxAborted || len(a.Known) > MaxKnown || len(a.Join) > MaxKnown || len(a.List) > MaxKnown || len(a.TookOver) > MaxKnown:
 		return errors.New("a list in it is too long")
 	case a.Started && a.Pledge == nil && a.Member == (Hash{}): // a member may be of a cluster that began as a single node, without a roster
-		return errors.New("it has started on no roster")
+		return errors.New("it is marked as started but has no roster")
 	}
 	if a.Pledge != nil {
 		if _, ok := a.Pledge.Founder(a.ID); !ok {

@@ -212,7 +212,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"voters-few": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("even the maximum of %d voters is not a majority of the join list", r.Have),
-			Why: fmt.Sprintf("%d nodes would have to form the cluster, or two could form of one list", r.Want), Do: "shorten the join list on all nodes; machines that are not on it find the others by those that are"}
+			Why: fmt.Sprintf("%d nodes would have to form the cluster, or else two clusters could form from one list", r.Want), Do: "shorten the join list on all nodes; machines that are not on it find the others by those that are"}
 	},
 	"voters-range": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("voters is %d", r.Have), Why: fmt.Sprintf("1 to %d are possible", r.Want), Do: "set voters to 3 or 5; all other nodes are served by these"}
@@ -322,7 +322,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	// Two clusters.
 	"foreign-cluster": func(r Reason) problem.Problem {
-		return problem.Problem{What: "another cluster with this name and secret exists: " + r.Roster.Short() + " at " + r.who(), Why: "this node is of " + nothingIf(r.Ours) + "; clusters never merge",
+		return problem.Problem{What: "another cluster with this name and secret exists: " + r.Roster.Short() + " at " + r.who(), Why: "this node belongs to " + nothingIf(r.Ours) + "; clusters never merge",
 			Do: "decide which one stays; then, on each node of the other: peer join --give-up-data"}
 	},
 	"two-clusters": func(r Reason) problem.Problem {
@@ -339,7 +339,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: r.keepLast()}
 	},
 	"disk-old": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this node's disk is an old copy", Why: fmt.Sprintf("%s has seen its start %d, the disk says %d: a snapshot or backup was restored, or a copy runs elsewhere", r.who(), r.Want, r.Have),
+		return problem.Problem{What: "this node's disk is an old copy", Why: fmt.Sprintf("%s saw this node's start counter at %d, but the disk has %d: a snapshot or backup was restored, or a copy runs elsewhere", r.who(), r.Want, r.Have),
 			// The advice about a copy comes first: the disk that ran last may have the shorter log.
 			Do: fmt.Sprintf("if a copy of this disk ran elsewhere, stop both and keep the one whose log ends last, by term, then by entry%s; if that is this one, set \"starts\" to %d in its state.json. If none did, put back the data directory that this node ran on last; if that is lost, empty the data directory: "+problem.AsNew,
 				r.logEnd(), r.Want)}
@@ -352,7 +352,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "the member's directory is not this node's", Why: "there is data, but state.json knows of no member", Do: "restore state.json that belongs to it, or empty the data directory, and wal_dir too if it is set"}
 	},
 	"data-other": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the member's directory is of another node or cluster", Why: "its IDs are not those in state.json", Do: "restore the directory that belongs to this node; if it is lost: peer join --give-up-data, which keeps this one aside"}
+		return problem.Problem{What: "the member's directory belongs to another node or cluster", Why: "its IDs are not those in state.json", Do: "restore the directory that belongs to this node; if it is lost: peer join --give-up-data, which keeps this one aside"}
 	},
 }
 

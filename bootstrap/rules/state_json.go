@@ -151,9 +151,9 @@ func (s State) check() error {
 	}
 	switch {
 	case s.Started && s.Pledge == nil && s.Home == (Hash{}) && !s.Member:
-		return fmt.Errorf("it has started on no roster")
+		return fmt.Errorf("it is marked as started but has no roster")
 	case s.RaftID != 0 && s.Home == (Hash{}):
-		return fmt.Errorf("it was let into no cluster")
+		return fmt.Errorf("it has a raft ID but names no cluster")
 	case s.Member && !s.Started:
 		return fmt.Errorf("it is a member that never started")
 	case s.Yields != nil && (!s.Member || s.Yields.Home == (Hash{})):

@@ -80,7 +80,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: r.names() + " has newer data than this machine", Why: "if this machine went on alone, those changes would be lost", Do: "do this on " + r.names() + "; this machine then joins it"}
 	},
 	"take-over-start-alone": func(r Reason) problem.Problem {
-		return problem.Problem{What: fmt.Sprintf("this machine is not set up to go on without %d others", r.Have), Why: "if they came back together, they would work with their old data at once",
+		return problem.Problem{What: fmt.Sprintf("this machine is not set up to go on without %d others", r.Have), Why: "if the lost machines restarted together, they would serve their old data at once",
 			Do: "set start_alone: true in the configuration of this machine, and of each lost one before it starts again; restart this one, and try again"}
 	},
 }

@@ -89,7 +89,7 @@ func (at Dir) CheckID(id uint64) error {
 		return nil
 	}
 	return problem.Refuse(failure.ErrOtherMember, "other-raft-id", fmt.Sprintf("the directory %s belongs to another member", at.Data),
-		fmt.Sprintf("it is of the one with raft ID %s, this is %x", log.member, id), "give this member its own directory")
+		fmt.Sprintf("it holds the data of raft ID %s, but this member has ID %x", log.member, id), "give this member its own directory")
 }
 
 // ForgetRepairs removes old copies of log segments. etcd makes a 64 MB copy each time

@@ -76,7 +76,7 @@ func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
 	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
 		return nil
 	}
-	return failure.DamagedSo(fmt.Sprintf("the log in %s is of member %s, and the database at %s names only %s: they do not belong together", at.WAL(), id, at.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
+	return failure.DamagedSo(fmt.Sprintf("the log in %s belongs to member %s, and the database at %s names only %s: they do not belong together", at.WAL(), id, at.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
 		"put back both as they were at one time, if only one of them was copied or moved")
 }
 

@@ -51,7 +51,7 @@ func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
 	db := &dbFacts{names: map[string]string{}}
 	err = viewDB(path, func(tx *bolt.Tx) error {
 		if tx.Bucket(schema.Key.Name()) == nil || tx.Bucket(schema.Meta.Name()) == nil {
-			return errors.New("it has no keys of etcd's")
+			return errors.New("it is not an etcd database")
 		}
 		var err error
 		if facts.content, err = readContent(tx, func(_, _, _ []byte) error { return p.rest() }); err != nil {

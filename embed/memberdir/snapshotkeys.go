@@ -25,7 +25,7 @@ func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[stri
 	err := viewDB(path, func(tx *bolt.Tx) error {
 		all, meta := tx.Bucket(schema.Key.Name()), tx.Bucket(schema.Meta.Name())
 		if all == nil || meta == nil {
-			return errors.New("it has no keys of etcd's")
+			return errors.New("it is not an etcd database")
 		}
 		newest = knownRevision(tx)
 		if rev := meta.Get(schema.ScheduledCompactKeyName); len(rev) >= 8 {

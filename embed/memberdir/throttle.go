@@ -24,7 +24,7 @@ type throttle struct {
 const (
 	shortStint = 100 * time.Microsecond // no pause follows a shorter burst of work
 	restFactor = 16
-	longRest   = 100 * time.Millisecond // the longest pause; on a slow disk, 512 MiB pause for a minute in all
+	longRest   = 100 * time.Millisecond // the longest pause, which bounds the delay on a slow disk
 	quietAfter = time.Second
 )
 

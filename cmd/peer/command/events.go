@@ -31,7 +31,11 @@ func runEvents(c *call) error {
 	opts := node.EventOptions{After: last, Backlog: !c.flags.Bool("follow")}
 	for e, err := range c.remote().Events(c.ctx, opts) {
 		if errors.Is(err, io.EOF) {
-			return failure(codeError, "the node ended the stream", "the node has stopped, or is closing", "when it runs again: "+c.self("events")+" -f --after "+last)
+			resume := c.self("events") + " -f"
+			if last != "" {
+				resume += " --after " + last
+			}
+			return failure(codeError, "the node ended the stream", "the node has stopped, or is closing", "when it runs again: "+resume)
 		}
 		if err != nil {
 			return err

@@ -139,7 +139,7 @@ func membersTable(w io.Writer, all []node.MemberStatus) {
 		switch {
 		case m.SafeToStop:
 		case m.State == "": // a node of this version always sets State
-			safe = "not known: the node that was asked is of an older version"
+			safe = "not known: the node that was asked runs an older version"
 		default:
 			safe = "no"
 			if m.Needed != "" {

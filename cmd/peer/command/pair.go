@@ -18,7 +18,7 @@ func inviteCommand(o Options) *cli.Command {
 		Name: "invite", Usage: "print a code with which another machine joins this one",
 		Description: "For nodes without join in their configuration. The code works once, for ten minutes, and\n" +
 			"not after five wrong ones. Whoever has it can get all data. The first invitation opens\n" +
-			"the ports 4780 to 4782. Two machines have one vote and a copy, three have three votes.",
+			"the ports 4780 to 4782. Of two machines, one votes and the other keeps a copy; of three, all vote.",
 		Flags: []cli.Flag{outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 	}, runInvite)
 }
@@ -27,8 +27,8 @@ func acceptCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "accept", Usage: "join the machine on which invite has printed a code", ArgsUsage: "CODE [PART] [PART]",
 		Description: "CODE finds the other machine on the same network; from another one, use the link that\n" +
-			"invite prints. Case and dashes do not matter, and blanks may part its three groups.\n" +
-			"This node gets the other's data, and its programs lose their locks. A node that is of that\n" +
+			"invite prints. Case and dashes do not matter, and spaces may separate its three groups.\n" +
+			"This node gets the other's data, and its programs lose their locks. A node that belongs to that\n" +
 			"cluster already gets only the secret. To wait until it serves, use wait-ready --quorum.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "give-up-data", Usage: "accept although this node has data; they are kept aside", DisableDefaultText: true},
@@ -47,7 +47,7 @@ func unpairCommand(o Options) *cli.Command {
 		if err := c.pair("unpair", c.remote().Unpair); err != nil {
 			return err
 		}
-		c.note("this node is a single one")
+		c.note("this node now runs alone")
 		return nil
 	})
 }
@@ -91,7 +91,7 @@ func runAccept(c *call) error {
 	if p.Kept == was.Kept {
 		c.note("paired with %s; this node keeps its data", plain(p.With))
 	} else {
-		c.note("paired with %s; the data of before are in %s", plain(p.With), plain(p.Kept))
+		c.note("paired with %s; its previous data is in %s", plain(p.With), plain(p.Kept))
 	}
 	return nil
 }

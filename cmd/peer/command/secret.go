@@ -28,7 +28,7 @@ func secretCommand(o Options) *cli.Command {
 	}), command(&cli.Command{
 		Name:  "change",
 		Usage: "give all paired machines a new secret, while the cluster serves",
-		Description: "Each machine begins again three times, one after the other. Locks stay. If the command\n" +
+		Description: "Each node restarts three times, one after the other. Locks stay. If the command\n" +
 			"is interrupted, the machines go on working together: run it again, on any of them.\n" +
 			"A machine that is left out keeps its data, and a code lets it in again. For machines\n" +
 			"with a secret file, see the key also_trust.",

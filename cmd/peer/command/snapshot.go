@@ -54,6 +54,9 @@ func snapshotCommand(o Options) *cli.Command {
 func runSnapshotSave(c *call) error {
 	switch file := c.arg(0); file {
 	case "":
+		if len(c.line.Operands) > 0 { // a backup script would get no file, and exit 0
+			return c.usage("FILE is empty", "an unset variable, perhaps")
+		}
 		in, err := c.remote().SaveSnapshot(c.ctx)
 		if err != nil {
 			return err

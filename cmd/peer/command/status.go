@@ -201,7 +201,7 @@ func silence(m node.MemberStatus, now time.Time) string {
 	text := "never seen by gossip since this node started"
 	switch m.Gossip {
 	case "alive":
-		text = "it has just stopped answering, and gossip has yet to miss it"
+		text = "it has just stopped answering, and gossip has not noticed yet"
 	case "dead":
 		text = "dead in gossip"
 		if m.Since != nil {

@@ -20,7 +20,7 @@ func takeOverCommand(o Options) *cli.Command {
 			"runs, there are two clusters with different data.\n\n" +
 			"The node goes on with its data, which may lack the last writes. If a lock was held, it\n" +
 			"serves nothing for that lock's TTL. A lost machine that returns joins by itself.\n\n" +
-			"On a node that shows the problem taken-over, it makes this node's data stay, and stops\n" +
+			"On a node that shows the problem taken-over, it keeps this node's data, and stops\n" +
 			"the other side.",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "lost", Usage: "the machine `NAME` is lost, and switched off; separate several names or IDs by commas"},

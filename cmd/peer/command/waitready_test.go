@@ -55,7 +55,7 @@ func hanging(t *testing.T, phase node.Phase, live int) string {
 	})
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(live)
-		io.WriteString(w, "the state loop has not turned for 20s")
+		io.WriteString(w, "the state loop has been stuck for 20s")
 	})
 	return served(t, mux)
 }
@@ -78,7 +78,7 @@ func TestWaitReadyNoticesAHang(t *testing.T) {
 	} {
 		app, _, errs := acme()
 		code := command.Run(t.Context(), app, strings.Fields("acme cluster wait-ready --timeout 300ms --socket "+hanging(t, tt.phase, tt.live)+" "+tt.args))
-		if code != tt.code || tt.live == 503 && !strings.Contains(errs.String(), "the state loop has not turned") {
+		if code != tt.code || tt.live == 503 && !strings.Contains(errs.String(), "the state loop has been stuck") {
 			t.Errorf("wait-ready %s of a node that is %s, and answers /livez with %d: code %d, want %d; %s", tt.args, tt.phase, tt.live, code, tt.code, errs)
 		}
 	}

@@ -46,7 +46,7 @@ func Deadly(s *etcdserver.EtcdServer, req any) error {
 // database, and panics at such a value.
 func isValue(e protoreflect.Enum) error {
 	if d := e.Descriptor(); d.Values().ByNumber(e.Number()) == nil {
-		return status.Errorf(codes.InvalidArgument, "%d is no %s", e.Number(), d.Name())
+		return status.Errorf(codes.InvalidArgument, "%d is not a valid %s", e.Number(), d.Name())
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ type FileCopy struct {
 
 var (
 	errFileRead = errors.New("the database's file cannot be rewritten: it is still being copied, by a snapshot or for a member that was away; try again when that has ended")
-	ErrCutOff   = fmt.Errorf("this copy of the database was ended: nothing of it was taken for %v, and its file is to be rewritten", copyStill)
+	ErrCutOff   = fmt.Errorf("the copy of the database was aborted: its reader stalled for %v while a defragmentation was waiting", copyStill)
 )
 
 // Begin waits until no copy is running, and blocks new copies until end is called. It gives up

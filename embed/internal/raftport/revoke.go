@@ -99,7 +99,7 @@ func KeepLeases(h http.Handler, isAsked func(lease int64) bool, sent func(messag
 				return
 			}
 			if leases := revokes(body); len(leases) > 0 {
-				log.Warn("leases are kept that a member wanted to end which does not lead", "leases", leases)
+				log.Warn("dropped lease revocations from a member that is not the leader", "leases", leases)
 				w.WriteHeader(http.StatusNoContent)
 				return
 			}
@@ -152,7 +152,7 @@ func (w *outgoing) Write(b []byte) (int, error) {
 func (w *outgoing) lets(message []byte) bool {
 	for _, l := range revokes(message) {
 		if !w.isAsked(l) {
-			w.log.Warn("a lease is kept that this member found overdue: it does not lead any more", "lease", l)
+			w.log.Warn("did not revoke an expired lease: this member is no longer the leader", "lease", l)
 			return false
 		}
 	}

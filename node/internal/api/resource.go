@@ -55,7 +55,7 @@ func (res resource) route(a API, mux Mux) {
 
 func (res resource) serveList(a API, w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("as") {
-		refuse(w, requestError("?as= is for one of them", "the list has one form", "ask for /v1/"+res.Plural+"/NAME"))
+		refuse(w, requestError("?as= does not apply to a list", "a list has only one format", "ask for /v1/"+res.Plural+"/NAME"))
 		return
 	}
 	if wantsStream(r) {

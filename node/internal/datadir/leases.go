@@ -52,7 +52,7 @@ func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases
 	l.life = life
 	c, err := d.ReadLeases()
 	if err != nil {
-		log.Warn("ignore the list of leases: they end by themselves within their TTL", "file", l.path, "err", err)
+		log.Warn("the list of leases cannot be read, and is ignored: the leases expire within their TTL", "file", l.path, "err", err)
 	}
 	if !errors.Is(lifeErr, ErrOtherLives) {
 		l.old = c.Leases
@@ -147,7 +147,7 @@ func (l *Leases) write() error {
 	if err == nil {
 		return nil
 	}
-	l.log.Warn("keep the list of leases: a restart will wait for their TTL", "err", err)
+	l.log.Warn("the list of leases cannot be written: a restart will wait for their TTL", "err", err)
 	if gone := os.Remove(l.path); gone != nil && !errors.Is(gone, fs.ErrNotExist) {
 		return errors.Join(err, gone)
 	}

@@ -109,7 +109,7 @@ func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, err
 		case !stands:
 			return nil, nil
 		case t.whole == 0 && !here && (p.back == 0 || time.Since(p.record.At) > patience):
-			return nil, problem.Refuse(filekeys.ErrRefused, "files-gone", "the files "+p.name+" stay as they are", "no machine has the version that was to count, or it is damaged",
+			return nil, problem.Refuse(filekeys.ErrRefused, "files-gone", "the files "+p.name+" stay as they are", "no machine has an undamaged copy of the new version",
 				"put the directory again: peer files put "+p.name+" DIR")
 		case v != waits && t.whole < max(p.terms.Copies, 2) && p.census.taken.IsZero():
 			p.takeCensus(ctx)
@@ -118,7 +118,7 @@ func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, err
 			return copies, nil
 		case v == fails:
 			return nil, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "the files "+p.name+" stay as they are", "no second machine can take the new version; "+some(lacking),
-				"mend that on one of them, and put it again")
+				"fix the problem on one of those machines, and put the files again")
 		}
 		select {
 		case <-news:

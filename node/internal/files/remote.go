@@ -143,7 +143,7 @@ func (r Remote) ask(ctx context.Context, method, path string, body io.ReadCloser
 	var p problem.Problem
 	if json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&p) != nil || p.Code == "" {
 		if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed {
-			return problem.Refuse(recipes.ErrNoNode, "no-node", "the node does not know files", "it is of an older version than this program", "update it, and restart it")
+			return problem.Refuse(recipes.ErrNoNode, "no-node", "the node does not know files", "it runs an older version than this program", "update it, and restart it")
 		}
 		return fmt.Errorf("it answers %s", resp.Status)
 	}

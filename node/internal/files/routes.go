@@ -131,10 +131,13 @@ func (rs Routes) terms(r *http.Request) (t filekeys.Terms, err error) {
 	case q.Has("guard"):
 		var c etcdserverpb.Compare
 		if err := protojson.Unmarshal([]byte(q.Get("guard")), &c); err != nil || len(c.Key) == 0 {
-			return t, badRequest("?guard= is no condition", "it is a Compare of etcd with a key, as JSON", "give one, or use ?hold=")
+			return t, badRequest("?guard= is not a valid condition", "it is a Compare of etcd with a key, as JSON", "give one, or use ?hold=")
 		}
 		guard = clientv3.FromCompare(&c)
-	case q.Has("hold") && rs.Holds != nil:
+	case q.Has("hold"):
+		if rs.Holds == nil { // ignoring it would let the change run unguarded
+			return t, badRequest("?hold= is not known here", "only the node that has the hold knows it", "give ?guard=")
+		}
 		if guard, err = rs.Holds.Guard(q.Get("hold")); err != nil {
 			return t, err
 		}

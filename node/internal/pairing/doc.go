@@ -24,6 +24,6 @@ var (
 	ErrWrong    = errors.New("the code is wrong")
 	ErrOver     = errors.New("the invitation is over")
 	ErrDenied   = errors.New("the inviter said no")
-	ErrOther    = errors.New("the inviter is of another cluster") // see Request.Only
-	ErrVersion  = errors.New("the inviter is of a newer version")
+	ErrOther    = errors.New("the inviter belongs to another cluster") // see Request.Only
+	ErrVersion  = errors.New("the inviter runs a newer version")
 )

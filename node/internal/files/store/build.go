@@ -288,7 +288,7 @@ func (s *Store) explain(err error) error {
 	case disk.IsFull(err):
 		return noRoom(err.Error(), disk.Room(s.cfg.Dir, err))
 	case errors.Is(err, fs.ErrExist):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk takes two names for one", "they differ only in case: "+err.Error(),
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the file system cannot tell two file names apart", "they differ only in case: "+err.Error(),
 			"rename one of them, or set files.dir to another disk")
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written", err.Error(), problem.Writable(s.cfg.Dir, err))

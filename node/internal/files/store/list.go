@@ -150,7 +150,7 @@ func (l List) check() error {
 			return refuseEntry(e.Path, fmt.Sprintf("it is a link to %q; a link must stay inside, and have .. only at its beginning", e.Link))
 		case !e.isFile() && (e.Size != 0 || len(e.Parts) != 0),
 			e.Size < 0 || len(e.Parts)%sha256.Size != 0 || int64(e.parts()) != e.Size/partSize+min(e.Size%partSize, 1):
-			return refuseEntry(e.Path, "it has not one hash for each part")
+			return refuseEntry(e.Path, "its number of hashes does not match its size")
 		case e.Time != clampTime(e.Time):
 			return refuseEntry(e.Path, "not all disks can keep its time")
 		}

@@ -101,7 +101,7 @@ func (c *claim) add(bytes, there, inodes int64) error {
 			}
 		}
 		if bytes > 0 && bytes > limit-used {
-			return noRoom(fmt.Sprintf("%s are to come, %s are in use, and the limit is %s", filekeys.Bytes(bytes), filekeys.Bytes(used), filekeys.Bytes(limit)),
+			return noRoom(fmt.Sprintf("%s are needed, %s are in use, and the limit is %s", filekeys.Bytes(bytes), filekeys.Bytes(used), filekeys.Bytes(limit)),
 				"raise files.space, or files of the application; or remove a name: peer files rm NAME")
 		}
 	}
@@ -120,10 +120,10 @@ func (c *claim) look(bytes, inodes int64) error {
 		return err
 	}
 	if bytes > free.Bytes-c.s.room.bytes-freeBytes {
-		return noRoom(fmt.Sprintf("%s are to come, %s are free, and 1 GiB must stay free", filekeys.Bytes(max(bytes, bytes+c.s.room.bytes)), filekeys.Bytes(free.Bytes)), disk.Room(dir, nil))
+		return noRoom(fmt.Sprintf("%s are needed, %s are free, and 1 GiB must stay free", filekeys.Bytes(max(bytes, bytes+c.s.room.bytes)), filekeys.Bytes(free.Bytes)), disk.Room(dir, nil))
 	}
 	if free.Files-inodes < freeInodes {
-		return noRoom(fmt.Sprintf("%d files are to come, the disk has inodes for %d, and %d must stay free", inodes, free.Files, freeInodes),
+		return noRoom(fmt.Sprintf("%d files are needed, the disk has inodes for %d, and %d must stay free", inodes, free.Files, freeInodes),
 			"remove files on that disk, however small (see: df -i "+problem.Word(dir)+")")
 	}
 	return nil
