@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // A guest is a node that has no member, because its cluster needs no more. The members of other nodes
@@ -154,4 +156,27 @@ func (d *Driver) gossiped() string {
 		fmt.Fprintln(&b, p.ID, p.Boot, p.RPC, p.Alive, p.Phase, p.Member)
 	}
 	return b.String()
+}
+
+// Served is the phase of a node that has no member because the cluster needs no more. The
+// members of other nodes serve it.
+const Served = "served"
+
+// phaseOf returns the name of a node's phase, for gossip and for operators.
+func phaseOf(s State, k rules.Kind) string {
+	switch {
+	case k == Blocked:
+		return "blocked"
+	case s.Member:
+		return "member"
+	case s.Left && !s.Started:
+		return "left"
+	case k == Join, s.Home != (Hash{}):
+		return "joining"
+	case s.Started:
+		return "started"
+	case s.Pledge != nil:
+		return "pledged"
+	}
+	return "waiting"
 }

@@ -3,6 +3,8 @@ package bootstrap
 import (
 	"context"
 	"errors"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // A ChangingMember is a [Member] that can join a running cluster and change the
@@ -61,3 +63,42 @@ type ChangingMember interface {
 // ErrNotListed is returned by Enter if the cluster does not list this node under the
 // raft ID that was passed to Enter.
 var ErrNotListed = errors.New("bootstrap: not on the member list under that ID")
+
+// A Member is the etcd member of this node, as the caller runs it. The Driver
+// calls it from one goroutine, one call at a time.
+type Member interface {
+	// Look reports what the member directory holds. Even if it fails, it returns what it found.
+	// It is not called while the member runs.
+	Look() (MemberData, error)
+
+	// Start runs the member and does not wait for other members. If fresh is set, the member
+	// starts with the roster r and an empty directory. Any old content was never part of a
+	// quorum and is moved aside first. Otherwise the member runs from its directory. r is then
+	// its first roster, or nil for a single voter from an old version. After an error the Driver
+	// calls Look and retries.
+	Start(ctx context.Context, r *Roster, fresh bool) error
+
+	// Ready is closed once the started member has published its name through
+	// raft, which proves that a quorum runs. It is called after Start.
+	Ready() <-chan struct{}
+
+	// IDs are etcd's cluster and member ID of the started member.
+	IDs() (cluster, member uint64)
+
+	// Stop stops the member of a blocked node and keeps its directory.
+	Stop(ctx context.Context) error
+
+	// Discard stops the member if it runs and moves its directory aside. The member was never
+	// part of a quorum.
+	Discard(ctx context.Context) error
+}
+
+// MemberData is what [Member.Look] finds.
+type MemberData struct {
+	Data                    rules.Data
+	EtcdCluster, EtcdMember uint64 // 0 if not known
+	LogEnd                  string // its last log entry, as text for operators
+
+	End  rules.Position // the position of that entry
+	List []ListEntry    // the member list in its database
+}

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"net/url"
 	"slices"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/quorate/quorate/bootstrap"
@@ -161,4 +162,26 @@ func spelled(m *embed.Member, url string) string {
 		return rules.Respell(url)
 	}
 	return url
+}
+
+const loopback = "127.0.0.1"
+
+func peerURL(port int) string {
+	return "https://" + net.JoinHostPort(loopback, strconv.Itoa(port))
+}
+
+// listenAddr returns the address to listen on: the configured one; else loopback, if the whole
+// cluster is on loopback; else all addresses.
+func listenAddr(configured string, seeds []netip.AddrPort) netip.Addr {
+	if a, err := netip.ParseAddr(configured); err == nil {
+		return a.Unmap()
+	}
+	if len(seeds) > 0 && seeds[0].Addr().IsLoopback() {
+		return seeds[0].Addr()
+	}
+	if l, err := net.Listen("tcp6", "[::]:0"); err == nil {
+		l.Close()
+		return netip.IPv6Unspecified()
+	}
+	return netip.IPv4Unspecified() // a machine without IPv6
 }

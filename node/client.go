@@ -13,15 +13,6 @@ import (
 // A client is a guest that never gets a member: see [Config].Client. It runs neither gossip nor a
 // cluster RPC server, so no other node knows it.
 
-// A driver tracks the state of the other nodes. It is a [bootstrap.Driver], or a [bootstrap.Client]
-// if Config.Client is set.
-type driver interface {
-	Status() bootstrap.DriverStatus
-	Changed() <-chan struct{}
-	Hurry()
-	Close()
-}
-
 // startClient begins to look for the members.
 func (n *Node) startClient() error {
 	list, err := n.cfg.joinList()
@@ -73,9 +64,4 @@ func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 	}
 	return datadir.Refuse("the data directory "+dir.Path+" belongs to a member", "Client is set, and a client has no data and no vote",
 		"give the client another DataDir, or none; to make this machine a client for good, run it without Client once more, and there: peer leave", nil)
-}
-
-// notMember is the error for a change that a client cannot make.
-func notMember(why string) error {
-	return refused("node-client", "this node is a client", why, "run the command on the machine that you mean, or drop Client from the configuration of this one")
 }

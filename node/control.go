@@ -3,34 +3,14 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"time"
 
-	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/listen"
-	"github.com/quorate/quorate/internal/web"
-	"github.com/quorate/quorate/node/internal/api"
-	"github.com/quorate/quorate/node/internal/files"
 )
 
-// The control socket speaks HTTP/1. It opens as soon as Start has locked the data
-// directory, before etcd runs, so that a blocked node can report why:
-//
-//	GET /v1/status            Status as JSON
-//	GET /v1/events            server-sent events; Last-Event-ID or ?after=ID
-//	                          resumes, ?follow=false ends after the backlog
-//	GET /livez                200 while Node.Healthy returns nil
-//	GET /readyz               200 if a linearizable read succeeds within 2 s;
-//	                          ?settled=true: if Node.Settled returns nil by then
-//	GET /v1/elections, …      see package api
-//	POST /v1/locks/NAME, …    see api.Holds
-//	POST /v1/events           what a client on the etcd socket holds; see reports.go
-//	POST /v1/members/…        see control_members.go
-//
-// and what routeSnapshots and routeRestore add.
 const (
 	maxHeaderBytes  = 16 << 10
 	readTimeout     = 5 * time.Second
@@ -40,7 +20,9 @@ const (
 	maxHolds        = 512 // likewise, counted separately from streams
 )
 
-// control serves the control socket. It owns its goroutines: stop joins them.
+// control serves the control socket in HTTP/1. The socket opens as soon as Start has locked the data
+// directory, before etcd runs, so that a blocked node can report why. control owns its goroutines:
+// stop joins them.
 type control struct {
 	socket *listen.Socket
 	server *http.Server
@@ -48,29 +30,12 @@ type control struct {
 	done   chan struct{}
 }
 
-func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
+func serveControl(l net.Listener, routes http.Handler, log *slog.Logger) *control {
 	ctx, cancel := context.WithCancel(context.Background())
 	socket := listen.NewSocket(l)
 	c := &control{socket: socket, cancel: cancel, done: make(chan struct{})}
-	mux := http.NewServeMux()
-	n.routeReads(mux, kinds.All())
-	n.routePage(mux, kinds.All())
-	n.api(nil).RouteWrites(mux)
-	n.routeOwn(mux)
-	mux.HandleFunc("POST "+reportsPath, n.serveReport)
-	mux.HandleFunc("POST /v1/members/remove", n.serveMembers(func(ctx context.Context, r memberRequest) error { return n.Remove(ctx, r.Name) }))
-	mux.HandleFunc("POST /v1/members/give-up-data", n.serveMembers(func(ctx context.Context, _ memberRequest) error { return n.GiveUpData(ctx) }))
-	mux.HandleFunc("POST /v1/members/leave", n.serveMembers(func(ctx context.Context, r memberRequest) error { return n.Leave(ctx, LeaveOptions{Force: r.Force}) }))
-	mux.HandleFunc("POST /v1/members/pause", n.serveMembers(func(ctx context.Context, r memberRequest) error { return n.Pause(ctx, r.For) }))
-	mux.HandleFunc("POST /v1/members/join", n.serveMembers(func(ctx context.Context, _ memberRequest) error { return n.Join(ctx) }))
-	mux.HandleFunc("POST "+takeOverPath, n.serveTakeOver)
-	n.routeSnapshots(mux)
-	n.routeRestore(mux)
-	n.routeApps(mux)
-	n.routePairing(mux)
-	n.routeSecret(mux)
 	c.server = &http.Server{
-		Handler:           api.Exact(mux),
+		Handler:           routes,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ReadHeaderTimeout: readTimeout,
 		ReadTimeout:       readTimeout, // requests have small bodies
@@ -88,16 +53,6 @@ func serveControl(l net.Listener, n *Node, log *slog.Logger) *control {
 	return c
 }
 
-// routeOwn adds the routes through which callers use the recipes. Of these routes, [Node.Handler] offers
-// only those for holds.
-func (n *Node) routeOwn(mux api.Mux) {
-	n.api(api.AtMost(maxStreams)).RouteKeys(mux)
-	n.api(nil).RouteRemovals(mux)
-	holds := n.holds()
-	holds.Route(mux)
-	files.Routes{Keeper: n.files.Keeper, Holds: holds, Streams: api.AtMost(maxStreams)}.Route(mux)
-}
-
 // stop ends all requests, and returns when none is left.
 func (c *control) stop() {
 	c.cancel() // this ends the open streams
@@ -107,54 +62,4 @@ func (c *control) stop() {
 		c.server.Close()
 	}
 	<-c.done
-}
-
-func (n *Node) serveStatus(w http.ResponseWriter, r *http.Request) {
-	n.askAnew(r.Context())
-	web.Answer(w, http.StatusOK, n.Status())
-}
-
-func (n *Node) serveEvents(w http.ResponseWriter, r *http.Request) {
-	opts := EventOptions{After: r.Header.Get("Last-Event-ID"), Backlog: r.URL.Query().Get("follow") == "false"}
-	if after := r.URL.Query().Get("after"); after != "" {
-		opts.After = after
-	}
-	s, err := api.NewStream(w, r)
-	if err != nil {
-		return
-	}
-	defer s.Close()
-	for e, err := range n.events.stream(r.Context(), opts) {
-		if err != nil || s.Event(e.ID, e.Type, e) != nil {
-			return
-		}
-	}
-}
-
-func (n *Node) serveLive(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)
-	defer cancel()
-	if n.phase.Load() == Starting {
-		fmt.Fprintln(w, "ok: starting")
-		return
-	}
-	if err := n.Healthy(ctx); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	fmt.Fprintln(w, "ok")
-}
-
-func (n *Node) serveReady(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), readyTimeout)
-	defer cancel()
-	ready := n.Ready
-	if r.URL.Query().Get("settled") == "true" {
-		ready = n.Settled
-	}
-	if err := ready(ctx); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	fmt.Fprintln(w, "ok")
 }

@@ -35,7 +35,7 @@ func TestControlAfterFailedAccept(t *testing.T) {
 	}
 	n := &Node{}
 	n.phase.Store(Starting)
-	c := serveControl(&failsOnce{Listener: l}, n, slog.New(slog.DiscardHandler))
+	c := serveControl(&failsOnce{Listener: l}, n.controlRoutes(), slog.New(slog.DiscardHandler))
 	defer c.stop()
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", path) }}}
 	r, err := client.Get("http://node/livez")

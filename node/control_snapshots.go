@@ -1,12 +1,8 @@
 package node
 
 import (
-	"errors"
 	"net/http"
 	"time"
-
-	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/web"
 )
 
 // routeSnapshots adds the snapshot routes to the control socket. A refusal is a Problem as JSON.
@@ -61,21 +57,3 @@ func (b *begunWriter) Write(p []byte) (int, error) {
 func (b *begunWriter) SetWriteDeadline(t time.Time) error {
 	return http.NewResponseController(b.w).SetWriteDeadline(t)
 }
-
-// answer responds with v, or with the reason for the refusal.
-func answer(w http.ResponseWriter, v any, err error) {
-	if err == nil {
-		web.Answer(w, http.StatusOK, v)
-		return
-	}
-	p := Problem{Code: "failed", What: err.Error()}
-	var e *Error
-	if errors.As(err, &e) {
-		p = e.Problem
-	}
-	web.Answer(w, http.StatusConflict, p)
-}
-
-// refusals maps problem codes to the sentinels that a Remote's errors wrap. All other codes wrap
-// ErrSnapshot.
-var refusals = map[string]error{"snapshot-space": embed.ErrNoSpace, "data-newer": embed.ErrVersion}

@@ -3,7 +3,6 @@ package node
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
@@ -34,15 +33,6 @@ func (w *way) facts() guestFacts {
 	g := guestFacts{is: true, full: w.full(), leader: w.refusedByLeader()}
 	g.by, g.since, g.why = w.served()
 	return g
-}
-
-// nameAt returns the name of the node at addr, or else the address.
-func (f facts) nameAt(addr netip.AddrPort) string {
-	at := slices.IndexFunc(f.driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.Founder.RPC == addr && n.Name != "" })
-	if at < 0 {
-		return addr.String()
-	}
-	return f.driver.Nodes[at].Name
 }
 
 // guestProblems returns the problems of a node that depends on the members of other nodes.

@@ -159,3 +159,11 @@ func leaderOf(s Status) string {
 	}
 	return ""
 }
+
+// called returns the name by which people know a member.
+func called(m MemberStatus) string {
+	if m.Name != "" {
+		return m.Name
+	}
+	return m.ID
+}

@@ -25,23 +25,12 @@
 package command
 
 import (
-	"context"
 	"os"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
-
-// DefaultSocket is where peer looks for a node by default.
-const DefaultSocket = "/run/peer/peer.sock"
-
-// Options adapts the commands to a product.
-type Options struct {
-	// Socket is the control socket to use if neither --socket nor PEER_SOCKET
-	// names one. If empty, DefaultSocket.
-	Socket string
-}
 
 // Commands returns the commands. Each call creates new values. They must be run by [Run]. A command
 // refuses to run under urfave/cli alone, because that library loses flags after arguments and
@@ -119,59 +108,4 @@ func App() *cli.App {
 func peerCommands() []*cli.Command {
 	all := withClientFlag(withAppFlag(Commands()))
 	return append([]*cli.Command{all[0], runCommand(), configCommand(), inspectCommand()}, all[1:]...)
-}
-
-// A call is one running command. It holds the command's flags, and the parts of the command line
-// that urfave/cli does not see.
-type call struct {
-	flags   *cli.Context
-	ctx     context.Context
-	app     *cli.App
-	line    line
-	signals *relay
-	lost    bool // a lock was lost or the cluster is silent; see lostTimeout
-}
-
-// arg returns the argument of that index, or "".
-func (c *call) arg(i int) string {
-	if i < len(c.line.Operands) {
-		return c.line.Operands[i]
-	}
-	return ""
-}
-
-type callKey struct{}
-
-// command sets run as the action of c, and marks c as ours, so that package cmdline parses its
-// command line.
-func command(c *cli.Command, run func(*call) error) *cli.Command {
-	c.HideHelpCommand = true
-	c.Flags = append(timeFlags(c.Flags), cmdline.Mark{})
-	c.OnUsageError = libraryUsage
-	c.Action = func(lib *cli.Context) error {
-		in, ok := lib.Context.Value(callKey{}).(*call)
-		if !ok {
-			return failure(1, lib.App.Name+" runs this command without command.Run",
-				"the library alone loses flags behind arguments and takes some names for commands",
-				"in its main, call command.Run(ctx, app, os.Args) in place of app.Run")
-		}
-		return run(&call{flags: lib, ctx: lib.Context, app: lib.App, line: in.line, signals: in.signals})
-	}
-	return c
-}
-
-// acting is like command, for a command that has both an action and subcommands.
-func acting(c *cli.Command, run func(*call) error, commands ...*cli.Command) *cli.Command {
-	c = command(c, run)
-	c.Flags[len(c.Flags)-1] = cmdline.Mark{Acts: true}
-	c.Subcommands = commands
-	return c
-}
-
-// group is like command, for a command that has subcommands but no action.
-func group(c *cli.Command, commands ...*cli.Command) *cli.Command {
-	c.HideHelpCommand = true
-	c.Flags = append(c.Flags, cmdline.Mark{})
-	c.Subcommands = commands
-	return c
 }

@@ -21,24 +21,6 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// envPrefix is the prefix of the environment variables that configure a daemon.
-const envPrefix = "PEER_"
-
-// Commands such as peer lock set these variables for the command that they run, which may itself be
-// peer run.
-const (
-	envSocket  = "PEER_SOCKET"
-	envKey     = "PEER_LOCK_KEY"
-	envFence   = "PEER_FENCE"
-	envItem    = "PEER_ITEM"
-	envSlot    = "PEER_SLOT"
-	envVersion = "PEER_SETTING_VERSION"
-
-	envMessage       = "PEER_MESSAGE"
-	envMessagePath   = "PEER_MESSAGE_PATH"
-	envMessageMissed = "PEER_MESSAGE_MISSED"
-)
-
 // fromCredential is the origin of a secret that systemd handed over.
 const fromCredential = "LoadCredential"
 

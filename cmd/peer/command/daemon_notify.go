@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"strings"
 	"sync"
@@ -110,3 +111,6 @@ func (j *journal) Write(text []byte) (int, error) {
 	}
 	return len(text), nil
 }
+
+// supervisor reports the node's state to systemd. Without systemd the reports go nowhere.
+type supervisor struct{ log *slog.Logger }

@@ -173,3 +173,7 @@ func say(w io.Writer, program, format string, args ...any) {
 }
 
 func quote(s string) string { return strconv.Quote(s) }
+
+// errDeaf ends a command whose reader has gone, as with "| head". The command prints no message,
+// and exits with the code of SIGPIPE.
+var errDeaf = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("the reader of the output has gone")}

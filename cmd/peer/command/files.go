@@ -218,7 +218,7 @@ var filesNoun = noun[recipes.FilesInfo]{
 				missing = append(missing, plain(m.Name)+": "+plain(machineLacks(m)))
 			}
 		}
-		return []string{f.Name, strconv.FormatInt(f.Number, 10), filekeys.Bytes(f.Size), dash(fewOf(on, 8, " ")), dash(fewOf(missing, 3, "; "))}
+		return []string{f.Name, strconv.FormatInt(f.Number, 10), filekeys.Bytes(f.Size), orDash(fewOf(on, 8, " ")), orDash(fewOf(missing, 3, "; "))}
 	},
 	text:  filesText,
 	list:  kinds.Files.List,
@@ -268,14 +268,14 @@ func filesText(f recipes.FilesInfo, now time.Time) string {
 			fmt.Fprintf(t, "%s\t%d\t%s\n", plain(m.Name), m.Number, lacks)
 		}
 		t.Flush()
-		fmt.Fprintf(&b, "%s, on %d of %d machines\n\nput %s ago by %s\n", versionText(f.Name, f.FilesVersion), on, len(f.Machines), since(f.At, now), dash(plain(f.By)))
+		fmt.Fprintf(&b, "%s, on %d of %d machines\n\nput %s ago by %s\n", versionText(f.Name, f.FilesVersion), on, len(f.Machines), since(f.At, now), orDash(plain(f.By)))
 		if f.Dir != "" {
 			fmt.Fprintf(&b, "here in %s\n", plain(f.Dir))
 		}
 		b.WriteString("\n" + strings.TrimSuffix(rows.String(), "\n"))
 	}
 	if f.Next != nil {
-		fmt.Fprintf(&b, "\n\na version of %s is on its way from %s", filekeys.Bytes(f.Next.Size), dash(plain(f.Next.By)))
+		fmt.Fprintf(&b, "\n\na version of %s is on its way from %s", filekeys.Bytes(f.Next.Size), orDash(plain(f.Next.By)))
 	}
 	return b.String()
 }

@@ -20,15 +20,6 @@ func (c *call) withEtcd(what string, do func(clientv3.KV, etcdCall) error) error
 	return c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(client.Etcd(), ctx) })
 }
 
-// reach explains an error from dialling the node.
-func (c *call) reach(ctx context.Context, what string, err error) error {
-	if ctx.Err() != nil && c.ctx.Err() == nil {
-		return failure(codeFalse, what+": no answer within "+c.flags.Duration("timeout").String(), "the node on "+c.socket()+" accepts connections but does not answer",
-			"try a longer --timeout, or restart the node")
-	}
-	return err
-}
-
 // pages reads all keys with the prefix, one page at a time. All pages are read at the same revision.
 func pages(ctx context.Context, kv clientv3.KV, prefix string, keysOnly bool) iter.Seq2[[]*mvccpb.KeyValue, error] {
 	return func(yield func([]*mvccpb.KeyValue, error) bool) {

@@ -76,24 +76,6 @@ func contenderTable(b *strings.Builder, holders, waiters []recipes.Contender, no
 	t.Flush()
 }
 
-// owner returns the name of c's owner. A claim that another program made has no owner name, and is
-// shown as "(foreign)".
-func owner(c recipes.Contender) string {
-	if c.Owner == "" {
-		return "(foreign)"
-	}
-	return plain(c.Owner)
-}
-
-// since formats how long ago t was, or returns "-" if t is zero. t may come from another machine's
-// clock, so a time in the future is shown as 0s.
-func since(t, now time.Time) string {
-	if t.IsZero() {
-		return "-"
-	}
-	return age(t, now)
-}
-
 // breakCommand returns the subcommand break for locks or semaphores. It calls do to evict the
 // holder that has a given fence. all returns the holders and waiters.
 func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, do func(ctx context.Context, c *recipes.Client, name string, fence int64) error) *cli.Command {

@@ -6,16 +6,11 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/node"
 )
-
-// changeTimeout bounds the commands that change the members: they may have to wait for a copy of
-// the data.
-const changeTimeout = time.Minute
 
 func memberCommand(o Options) *cli.Command {
 	return group(&cli.Command{

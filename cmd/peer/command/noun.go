@@ -2,7 +2,6 @@ package command
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -10,10 +9,7 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
-	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -113,81 +109,4 @@ func (n noun[T]) runWatch(c *call) error {
 		}
 	}
 	return nil
-}
-
-// printNext prints the next element of a stream: a line of JSON, a YAML
-// document, or the time and the first line of text.
-func (c *call) printNext(v any, text func(now time.Time) string) error {
-	switch c.format() {
-	case "json":
-		return c.jsonLine(v)
-	case "yaml":
-		if err := c.printf("---\n"); err != nil {
-			return err
-		}
-		return c.yaml(v)
-	}
-	now := time.Now()
-	first, _, _ := strings.Cut(text(now), "\n")
-	return c.printf("%s  %s\n", now.Format(time.StampMilli), first)
-}
-
-// print prints v in the format that -o selects. Unless that is JSON or YAML, print calls table.
-func (c *call) print(v any, table func(io.Writer)) error {
-	switch c.format() {
-	case "json":
-		return c.json(v)
-	case "yaml":
-		return c.yaml(v)
-	}
-	var b strings.Builder
-	table(&b)
-	return c.printf("%s", b.String())
-}
-
-// name returns the first argument, NAME. An empty NAME is a usage error.
-func (c *call) name() (string, error) {
-	if c.arg(0) == "" {
-		return "", c.usage("NAME is empty", "an unset variable, perhaps")
-	}
-	return c.arg(0), nil
-}
-
-// askFlags appends --timeout and --socket to flags. It is for commands that make one request and exit.
-func askFlags(o Options, flags ...cli.Flag) []cli.Flag {
-	return append(flags, timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o))
-}
-
-// withClient runs do with a client of the node, bounded by --timeout. what names the operation in
-// errors. Most errors that already carry a problem are returned unchanged.
-func (c *call) withClient(what string, do func(context.Context, *recipes.Client) error) error {
-	ctx, cancel, err := c.withTimeout()
-	if err != nil {
-		return err
-	}
-	defer cancel()
-	client, done, err := c.dial(ctx)
-	if err != nil {
-		return c.reach(ctx, what, err)
-	}
-	defer done()
-	err = do(ctx, client)
-	var (
-		own *coded
-		bad *cmdline.UsageError
-		p   *problem.Error
-	)
-	switch {
-	case err == nil || errors.As(err, &own) || errors.As(err, &bad):
-		return err
-	case errors.Is(err, recipes.ErrName):
-		if errors.As(err, &p) {
-			return c.usage(p.What, p.Why)
-		}
-	case errors.Is(err, rpctypes.ErrNoSpace), errors.Is(err, rpctypes.ErrCorrupt):
-		return failure(codeError, what+": the cluster refuses", err.Error(), c.self("status")+" says what to do")
-	case ctx.Err() == nil && errors.As(err, &p):
-		return err
-	}
-	return c.explain(ctx, what, err)
 }

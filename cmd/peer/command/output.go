@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
@@ -47,10 +48,6 @@ func (c *call) printf(format string, args ...any) error {
 	}
 	return nil
 }
-
-// errDeaf ends a command whose reader has gone, as with "| head". The command prints no message,
-// and exits with the code of SIGPIPE.
-var errDeaf = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("the reader of the output has gone")}
 
 func printError(err error) error {
 	if errors.Is(err, syscall.EPIPE) {
@@ -174,4 +171,34 @@ func plain(s string) string {
 		}
 	}
 	return s
+}
+
+// print prints v in the format that -o selects. Unless that is JSON or YAML, print calls table.
+func (c *call) print(v any, table func(io.Writer)) error {
+	switch c.format() {
+	case "json":
+		return c.json(v)
+	case "yaml":
+		return c.yaml(v)
+	}
+	var b strings.Builder
+	table(&b)
+	return c.printf("%s", b.String())
+}
+
+// printNext prints the next element of a stream: a line of JSON, a YAML
+// document, or the time and the first line of text.
+func (c *call) printNext(v any, text func(now time.Time) string) error {
+	switch c.format() {
+	case "json":
+		return c.jsonLine(v)
+	case "yaml":
+		if err := c.printf("---\n"); err != nil {
+			return err
+		}
+		return c.yaml(v)
+	}
+	now := time.Now()
+	first, _, _ := strings.Cut(text(now), "\n")
+	return c.printf("%s  %s\n", now.Format(time.StampMilli), first)
 }

@@ -184,7 +184,7 @@ func scheduleTable(w io.Writer, all []schedule.Info) {
 	t := newTable(w)
 	fmt.Fprintln(t, "NAME\tNEXT\tLAST\tON\tRESULT")
 	for _, s := range all {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", plain(s.Name), slotText(s.Next), slotText(s.Slot), dash(plain(s.By)), resultText(s))
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", plain(s.Name), slotText(s.Next), slotText(s.Slot), orDash(plain(s.By)), resultText(s))
 	}
 	t.Flush()
 }
@@ -194,13 +194,6 @@ func slotText(t time.Time) string {
 		return "-"
 	}
 	return t.UTC().Format("2006-01-02 15:04:05Z")
-}
-
-func dash(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return text
 }
 
 func resultText(s schedule.Info) string {

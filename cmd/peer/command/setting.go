@@ -123,7 +123,7 @@ func runSettingHistory(c *call) error {
 			t, now := newTable(w), time.Now()
 			fmt.Fprintln(t, "VERSION\tSET\tBY\tVALUE")
 			for _, v := range all {
-				fmt.Fprintf(t, "%d\t%s\t%s\t%s\n", v.Number, since(v.At, now), dash(plain(v.By)), valueCell(v))
+				fmt.Fprintf(t, "%d\t%s\t%s\t%s\n", v.Number, since(v.At, now), orDash(plain(v.By)), valueCell(v))
 			}
 			t.Flush()
 		})

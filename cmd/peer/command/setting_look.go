@@ -23,7 +23,7 @@ var settingNoun = noun[setting.Info]{
 	about: "settings",
 	heads: []string{"NAME", "VERSION", "SET", "BY", "VALUE"},
 	cells: func(s setting.Info, now time.Time) []string {
-		return []string{plain(s.Name), strconv.FormatInt(s.Number, 10), since(s.At, now), dash(plain(s.By)), valueCell(s.Version)}
+		return []string{plain(s.Name), strconv.FormatInt(s.Number, 10), since(s.At, now), orDash(plain(s.By)), valueCell(s.Version)}
 	},
 	text: settingText,
 	list: kinds.Settings.List,
@@ -58,7 +58,7 @@ func settingText(s setting.Info, now time.Time) string {
 		return fmt.Sprintf("%s was deleted by version %d, %s ago", plain(s.Name), s.Number, since(s.At, now))
 	}
 	text := fmt.Sprintf("%s is at version %d: %s", plain(s.Name), s.Number, valueCell(s.Version))
-	text += fmt.Sprintf("\n\nset %s ago by %s\n\n%s", since(s.At, now), dash(plain(s.By)), valueText(s.Value))
+	text += fmt.Sprintf("\n\nset %s ago by %s\n\n%s", since(s.At, now), orDash(plain(s.By)), valueText(s.Value))
 	return strings.TrimSuffix(text, "\n")
 }
 

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -138,3 +139,58 @@ func whyNoQuorum(s node.Status, known string) string {
 
 // self returns the command line for another of our commands, such as "acme cluster status" for "status".
 func (c *call) self(words string) string { return c.line.Beside(words) }
+
+// defaultTimeout is the default of --timeout for commands that make one short request.
+const defaultTimeout = 10 * time.Second
+
+// changeTimeout bounds the commands that change the members: they may have to wait for a copy of
+// the data.
+const changeTimeout = time.Minute
+
+// askFlags appends --timeout and --socket to flags. It is for commands that make one request and exit.
+func askFlags(o Options, flags ...cli.Flag) []cli.Flag {
+	return append(flags, timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o))
+}
+
+// withClient runs do with a client of the node, bounded by --timeout. what names the operation in
+// errors. Most errors that already carry a problem are returned unchanged.
+func (c *call) withClient(what string, do func(context.Context, *recipes.Client) error) error {
+	ctx, cancel, err := c.withTimeout()
+	if err != nil {
+		return err
+	}
+	defer cancel()
+	client, done, err := c.dial(ctx)
+	if err != nil {
+		return c.reach(ctx, what, err)
+	}
+	defer done()
+	err = do(ctx, client)
+	var (
+		own *coded
+		bad *cmdline.UsageError
+		p   *problem.Error
+	)
+	switch {
+	case err == nil || errors.As(err, &own) || errors.As(err, &bad):
+		return err
+	case errors.Is(err, recipes.ErrName):
+		if errors.As(err, &p) {
+			return c.usage(p.What, p.Why)
+		}
+	case errors.Is(err, rpctypes.ErrNoSpace), errors.Is(err, rpctypes.ErrCorrupt):
+		return failure(codeError, what+": the cluster refuses", err.Error(), c.self("status")+" says what to do")
+	case ctx.Err() == nil && errors.As(err, &p):
+		return err
+	}
+	return c.explain(ctx, what, err)
+}
+
+// reach explains an error from dialling the node.
+func (c *call) reach(ctx context.Context, what string, err error) error {
+	if ctx.Err() != nil && c.ctx.Err() == nil {
+		return failure(codeFalse, what+": no answer within "+c.flags.Duration("timeout").String(), "the node on "+c.socket()+" accepts connections but does not answer",
+			"try a longer --timeout, or restart the node")
+	}
+	return err
+}

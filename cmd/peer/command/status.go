@@ -168,18 +168,6 @@ func verdict(s node.Status, now time.Time) string {
 	return strings.Join(parts, ", ")
 }
 
-// there returns a text such as "2 of 3 members", which says how many members answer. Nodes without
-// a member are not counted.
-func there(s node.Status, h node.Health) string {
-	n := 0
-	for _, m := range s.Members {
-		if m.Role != "" {
-			n++
-		}
-	}
-	return fmt.Sprintf("%d of %d members", n-len(h.Missing), n)
-}
-
 // untold returns the missing members that no problem mentions yet. A node of an older version
 // reports a missing member only after ten seconds.
 func untold(s node.Status) []node.MemberStatus {
@@ -230,24 +218,3 @@ func ending(end *time.Time, now time.Time) string {
 	}
 	return "end in " + age(now, *end) + ", on " + end.UTC().Format(time.DateOnly)
 }
-
-// age formats the interval between two times, in seconds, minutes or days, depending on its length.
-func age(from, to time.Time) string {
-	switch d := to.Sub(from); {
-	case d >= 48*time.Hour:
-		return fmt.Sprintf("%d days", int(d/(24*time.Hour)))
-	case d >= time.Hour:
-		return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
-	default:
-		return max(d, 0).Round(time.Second).String()
-	}
-}
-
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
-
-func mib(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }

@@ -1,10 +1,14 @@
 package command
 
 import (
+	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
+
+	"github.com/quorate/quorate/recipes"
 )
 
 // A table aligns the text that is written to it. Tabs separate cells, and line
@@ -74,3 +78,42 @@ func usual(lengths []int) int {
 	}
 	return longest
 }
+
+func orDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
+
+// owner returns the name of c's owner. A claim that another program made has no owner name, and is
+// shown as "(foreign)".
+func owner(c recipes.Contender) string {
+	if c.Owner == "" {
+		return "(foreign)"
+	}
+	return plain(c.Owner)
+}
+
+// since formats how long ago t was, or returns "-" if t is zero. t may come from another machine's
+// clock, so a time in the future is shown as 0s.
+func since(t, now time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return age(t, now)
+}
+
+// age formats the interval between two times, in seconds, minutes or days, depending on its length.
+func age(from, to time.Time) string {
+	switch d := to.Sub(from); {
+	case d >= 48*time.Hour:
+		return fmt.Sprintf("%d days", int(d/(24*time.Hour)))
+	case d >= time.Hour:
+		return strings.TrimSuffix(d.Round(time.Minute).String(), "0s")
+	default:
+		return max(d, 0).Round(time.Second).String()
+	}
+}
+
+func mib(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }

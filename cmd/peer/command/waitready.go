@@ -13,9 +13,6 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// defaultTimeout is the default of --timeout for commands that make one short request.
-const defaultTimeout = 10 * time.Second
-
 func waitReadyCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "wait-ready",
