@@ -66,7 +66,7 @@ var rules = []rule{
 		why: "a program that links a node must not get a command-line library with it"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: ours("cmd/..."),
 		why: "library first: whatever peer does is an exported call below it"},
-	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/leaktest", "internal/owndisk"}, forbid: []string{module + "/internal/extent", module + "/internal/owndisk", module + "/internal/parallel", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
+	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/extent", "internal/leaktest", "internal/owndisk"}, forbid: []string{module + "/internal/extent", module + "/internal/owndisk", module + "/internal/parallel", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
 		why: "what serves tests stays out of programs"},
 }
 

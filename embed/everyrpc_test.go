@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // everyRPC sends all that a stock client of etcd can send, with empty, huge and odd fields. What of
@@ -160,6 +161,7 @@ func quickHash(c *embed.EtcdConfig) { c.BcryptCost = 4 }
 // No request of a stock client ends the process or the member, and none leaves an entry in the log
 // of which a later start dies.
 func TestEveryRPC(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	cfg := fast(t)
 	cfg.Socket = filepath.Join(shortDir(t), "s")

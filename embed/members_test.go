@@ -20,6 +20,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // nobody refuses what an etcd client wants removed.
@@ -49,6 +50,7 @@ func urls(t *testing.T, m *embed.Member) map[string]string {
 // A machine that lost its disk takes its own place again, at the same address, though
 // its old member is dead; and the data comes with it.
 func TestEnter(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 3, governed, forgetful)
 	l := leader(t, ms)

@@ -23,6 +23,7 @@ import (
 // What is refused for want of space is not there, also where the quota is reached
 // while it is under way.
 func TestQuotaRefuses(t *testing.T) {
+	extent.Long(t)
 	t.Run("in process", func(t *testing.T) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
@@ -50,6 +51,7 @@ func TestQuotaRefuses(t *testing.T) {
 // A member whose file was full when it was cut off gets a copy of the leader's, which is
 // not, and goes by that.
 func TestQuotaAfterCopy(t *testing.T) {
+	extent.Long(t)
 	if raceDetector {
 		t.Skip("etcd exchanges its list of alarms without a lock when it gets a copy, and reads it as we do")
 	}

@@ -8,12 +8,15 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // When the network between members swallows all packets, their connections end
 // within seconds, and when it is back they have a quorum at once. Left to TCP
 // they would hang as long again as they were cut.
 func TestEndSilent(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 2)
 	ports := map[int]bool{}

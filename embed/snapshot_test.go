@@ -12,9 +12,11 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/extent"
 )
 
 func TestSnapshot(t *testing.T) {
+	extent.Long(t)
 	leaks(t)
 	m := startReady(t, fast(t))
 	ctx, c := t.Context(), m.Client()

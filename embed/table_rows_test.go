@@ -267,7 +267,7 @@ var rows = map[string]row{
 			return refused(config(dir))
 		},
 		is: embed.ErrRestartProcess, exit: 1,
-		what: []string{"died on this directory"}, why: []string{"still hold"}, do: []string{"restart the process"},
+		what: []string{"died on this directory"}, why: []string{"still use"}, do: []string{"restart the process"},
 	},
 	"second start after a death in the start": {
 		play: func(dir string) error {
@@ -279,7 +279,7 @@ var rows = map[string]row{
 			return refused(config(dir))
 		},
 		is: embed.ErrRestartProcess, exit: 1,
-		what: []string{"died on this directory"}, why: []string{"still hold", "disk is full"}, do: []string{"restart the process"},
+		what: []string{"died on this directory"}, why: []string{"still use", "disk is full"}, do: []string{"restart the process"},
 	},
 	"start again after a refusal": {play: func(dir string) error {
 		stopped(dir)

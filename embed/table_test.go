@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -83,6 +84,7 @@ type report struct {
 }
 
 func TestTable(t *testing.T) {
+	extent.Long(t)
 	for _, name := range required {
 		if _, ok := rows[name]; !ok {
 			t.Errorf("no row %q", name)

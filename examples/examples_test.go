@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/examples/internal/site"
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/parallel"
 )
 
@@ -42,6 +43,7 @@ const brief = 2
 func TestMain(m *testing.M) { os.Exit(parallel.Tests{M: m}.Run()) }
 
 func TestUseCases(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	var packages []string
 	for _, u := range useCases {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/node"
 )
 
@@ -75,6 +76,7 @@ func TestThreeNodesFormOneCluster(t *testing.T) {
 // A machine that comes back under another address is the same member: it tells
 // the cluster, and the others reach it there.
 func TestAddressChanges(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	cfgs := machines(t, 3)
 	ctx := within(t, 60*time.Second)

@@ -10,11 +10,13 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/node"
 )
 
 // What Start refuses of a node that is to be one of several.
 func TestStartRefusesInACluster(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	whole := func(t *testing.T) node.Config { return machines(t, 3)[0] }
 	but := func(change func(c *node.Config)) func(*testing.T, string) node.Config {
@@ -85,7 +87,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 		}, want: node.ErrDataDir, say: "belongs to cluster test", do: "set Cluster to test"},
 		{name: "data of a cluster without Join", cfg: func(t *testing.T, _ string) node.Config {
 			return node.Config{DataDir: formed(t).DataDir}
-		}, want: node.ErrDataDir, say: "of a node of cluster test", do: "as they were"},
+		}, want: node.ErrDataDir, say: "belongs to a node of cluster test", do: "as they were"},
 		{name: "data of a single node with Join", cfg: func(t *testing.T, _ string) node.Config {
 			c := whole(t)
 			n := start(t, node.Config{DataDir: c.DataDir})
@@ -93,7 +95,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 				t.Fatal(err)
 			}
 			return c
-		}, want: node.ErrDataDir, say: "of a single node", do: "set StartAlone on all nodes"},
+		}, want: node.ErrDataDir, say: "belongs to a single node", do: "set StartAlone on all nodes"},
 	} {
 		t.Run(tt.name, tt.run)
 	}

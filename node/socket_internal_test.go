@@ -7,10 +7,13 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // Nodes that start at the same moment find the same socket of one that was killed.
 func TestOneTakesStaleSocket(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	s := sockets{control: filepath.Join(dir, "peer.sock"), mode: 0o600, dirMode: 0o700, gid: -1}

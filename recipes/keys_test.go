@@ -122,6 +122,7 @@ func TestKeysThroughFaults(t *testing.T) {
 // A reader that was busy is told the difference, in one turn: a few keys of many, or more
 // than a copy remembers.
 func TestKeysSlowReader(t *testing.T) {
+	extent.Long(t)
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		sum, turn := newSum(t), 0

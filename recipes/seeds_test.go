@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -49,6 +50,7 @@ var seeds = flag.Uint64("seeds", 15, "how many seeds TestSeeds runs")
 
 // Three processes, two workers each, and every fault there is, at random times.
 func TestSeeds(t *testing.T) {
+	extent.Long(t)
 	turns := 0
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -223,6 +224,7 @@ func TestTopicLateWrite(t *testing.T) {
 
 // With a bound that is passed within a second, and many lost answers, no message comes twice.
 func TestTopicTwice(t *testing.T) {
+	extent.Long(t)
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
 		l, until := newLedger(), time.Now().Add(8*time.Second)
 		sub := listen(v.Process("sub"), "s", nil)

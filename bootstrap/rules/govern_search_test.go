@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // formed is a world of n machines, the first of which formed the cluster. The
@@ -115,6 +117,7 @@ var changingWorlds = []struct {
 // not exactly the wanted voters vote. QUORATE_SEARCH bounds the states of each world;
 // "all" has no bound.
 func TestSearchMembers(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	limit := bound(t, 4000)
 	for _, w := range changingWorlds {

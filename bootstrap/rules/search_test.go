@@ -73,6 +73,7 @@ func bound(t *testing.T, normal int) int {
 // TestSearch tries every order of events in named worlds, with the real Decide
 // and Apply: no two clusters, and no state from which a node cannot get on.
 func TestSearch(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	var sum tally
 	for _, w := range worlds {

@@ -50,6 +50,7 @@ var required = []string{
 }
 
 func TestBadInput(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	rows := badRows()
 	for _, name := range required {

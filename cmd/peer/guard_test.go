@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cmd/peer/command"
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/freeport"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -172,6 +173,7 @@ func (p *guarded) dies(t *testing.T, pid int, next *guarded, lock string) (since
 // With guard the next holder need not wait for the TTL of a program that is killed, and
 // nothing that the program had started is left when it begins.
 func TestGuard(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	all := startGuarded(t)
 	all[0].wants("the lock")
@@ -195,6 +197,7 @@ func TestGuard(t *testing.T) {
 // A program may upgrade itself: it starts its successor, and ends. Guard lets that one live,
 // and looks after it.
 func TestGuardOfASuccessor(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	all := startGuarded(t)
 	all[0].wants("upgrade")

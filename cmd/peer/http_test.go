@@ -9,10 +9,13 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // Every command of docs/http.md prints what stands below it, where … is anything.
 func TestHTTPPage(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/http.md")
 	if err != nil {

@@ -36,11 +36,14 @@ func TestScripts(t *testing.T) {
 func params(p testscript.Params) testscript.Params {
 	os.Unsetenv("PEER_SOCKET") // a script says which node it means
 	p.RequireExplicitExec = true
-	p.Condition = func(cond string) (bool, error) { // [all] begins a line of a table that a quick run leaves out
-		if cond != "all" {
-			return false, fmt.Errorf("there is no condition %s", cond)
+	p.Condition = func(cond string) (bool, error) {
+		switch cond {
+		case "all": // begins a line of a table that only a run of all cases has
+			return extent.All(), nil
+		case "quick": // "[quick] skip" begins a long script
+			return extent.Quick(), nil
 		}
-		return extent.All(), nil
+		return false, fmt.Errorf("there is no condition %s", cond)
 	}
 	p.Setup = func(e *testscript.Env) error {
 		// $Q is a short directory: a socket's path has at most 107 bytes.

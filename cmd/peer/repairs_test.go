@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/freeport"
 	"github.com/quorate/quorate/node"
 )
@@ -21,6 +22,7 @@ import (
 // TestRepairs types the blocks of docs/operations.md that repair the data of stopped nodes, as root
 // does: the nodes belong to systemd, and run as a user of their own. Without root all is one user.
 func TestRepairs(t *testing.T) {
+	extent.Long(t)
 	page, err := os.ReadFile("../../docs/operations.md")
 	if err != nil {
 		t.Fatal(err)

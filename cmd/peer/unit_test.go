@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // analyze is systemd-analyze. It comes with Debian's package systemd; in CI it
@@ -128,6 +130,7 @@ func TestUnitPromises(t *testing.T) {
 // The nightly unit of systemd/README.md runs its command on one machine, though the machines do not
 // start it, nor end a run, at the same time.
 func TestUnitRunsOnce(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	line := regexp.MustCompile(`(?m)^ExecStart=/usr/bin/(.*) -- /bin/true$`).FindStringSubmatch(block(t, "backup.service"))
 	if line == nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/node/nodetest"
 )
 
@@ -54,6 +55,7 @@ func (m machine) Down() error {
 // machine fails, which leaves the program running there, and when it is stopped;
 // it is never in two places.
 func TestVIP(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	net := &network{t: t, holder: -1, up: make(chan int, 16)}

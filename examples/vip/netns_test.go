@@ -39,6 +39,7 @@ func TestMain(m *testing.M) {
 // joined by a switch. Whatever befalls the one that has the address, the next has
 // it soon, neighbours know that, and it is never on two interfaces.
 func TestNeverOnTwoInterfaces(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	faults := []struct {
 		name       string

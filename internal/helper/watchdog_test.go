@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // Whatever is ordered: KILL comes by its time, TERM once and not before its own, and nothing else.
@@ -166,6 +168,7 @@ func TestWatchdogIsReplaced(t *testing.T) {
 
 // A watchdog that was stopped, as by a signal to all processes of a user, keeps no lock for ever.
 func TestWatchdogThatWasStopped(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	run, _ := NewRun(nil)
 	w, err := Watch(run)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/pki"
 )
 
@@ -125,6 +126,7 @@ func TestRenewalKeepsKeys(t *testing.T) {
 // TestRenewalDuringHandshakes renews while connections are made: etcd reads
 // certificate and key one after the other, and must never get a torn pair.
 func TestRenewalDuringHandshakes(t *testing.T) {
+	extent.Long(t)
 	dir := filepath.Join(t.TempDir(), "tls")
 	k := derive(t, counting, "acme")
 	f, err := k.WriteFiles(dir, time.Hour, now)

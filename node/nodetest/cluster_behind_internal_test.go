@@ -7,11 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/node"
 )
 
 // Only raft is cut, so the other members serve the process, and its own member stays behind.
 func TestClusterSnapshotOfMemberBehind(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	c := Cluster(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

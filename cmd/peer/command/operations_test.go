@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -20,6 +21,7 @@ import (
 // TestOperations runs the commands of docs/operations.md, from top to bottom. What systemd does is
 // done by nodetest. The sections about a machine that was alone have a cluster of their own.
 func TestOperations(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	page, err := os.ReadFile(filepath.Join(docs, "operations.md"))
 	if err != nil {

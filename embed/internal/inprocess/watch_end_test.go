@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // heldStream is a stream of a store that is busy, or whose lock a dead goroutine
@@ -89,6 +91,7 @@ func TestWatchEndsWithLife(t *testing.T) {
 // What came after the created revision is seen, whoever writes meanwhile; a
 // snapshot at that revision and the watch make up a whole.
 func TestWatchCreatedRevision(t *testing.T) {
+	extent.Long(t)
 	leavesNothing(t)
 	m := startWatchMember(t)
 	stop, stopped := make(chan struct{}), make(chan struct{})

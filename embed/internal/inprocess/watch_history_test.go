@@ -21,6 +21,7 @@ import (
 // bookmarkable), held against the history of random commands: many watches with
 // random ranges, options, first revisions and pauses, cancelled and resumed.
 func TestWatchAgainstHistory(t *testing.T) {
+	extent.Long(t)
 	leavesNothing(t)
 	for seed := range int64(max(extent.Of(historySeeds), 2)) { // the odd ones compact
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/extent"
 )
 
 // Consumers that never read cost a bounded amount of memory and disturb neither
@@ -16,6 +18,7 @@ import (
 // what else the machine does, so a member without such consumers is measured in
 // turn with theirs.
 func TestWatchStuckConsumers(t *testing.T) {
+	extent.Long(t)
 	const stuck, puts, size = 20, 1500, 1 << 10
 	leavesNothing(t)
 	ctx, cancel := context.WithCancel(context.Background())

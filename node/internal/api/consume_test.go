@@ -118,6 +118,7 @@ func TestItemsAfterLoss(t *testing.T) {
 
 // An item that kills the programs which get it ends as a dead letter.
 func TestDeadlyItem(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	nodetest.Virtual(t, 5, func(t *testing.T, v *nodetest.VirtualNode) {
 		h := serve(t, v.Recipes, 10)
@@ -143,6 +144,7 @@ func TestDeadlyItem(t *testing.T) {
 // Whatever happens to callers, nodes and answers: each item comes, and none after its done was
 // answered.
 func TestItemsThroughFaults(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	nodetest.Virtual(t, extent.Of(40), func(t *testing.T, v *nodetest.VirtualNode) {
 		const items = 40

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/filekeys"
 )
 
@@ -106,6 +107,7 @@ func TestFilesGarbled(t *testing.T) {
 
 // Whatever links a list has that is accepted, none leads outside.
 func TestFilesLinks(t *testing.T) {
+	extent.Long(t)
 	t.Parallel()
 	words := []string{"..", "..", ".", "a", "b", "l0", "l1", "l2"}
 	r := rand.New(rand.NewPCG(1, 1))
