@@ -191,7 +191,7 @@ func (w *way) Other(ctx context.Context) (net.Conn, error) {
 	defer cancel()
 	c, err := w.race(own, others, false)
 	if l != nil && errors.Is(err, errOtherCluster) {
-		// The serving member may be the last of its cluster. Then it knows no leader, and sends no
+		// The serving member may be the only member that still runs. Then it knows no leader, and sends no
 		// greeting.
 		own, cancel := context.WithTimeout(ctx, leaderWait)
 		defer cancel()

@@ -21,7 +21,7 @@ var usual = map[string]string{
 	"stopping insecure grpc server due to error":                                           "said at every stop, since the listener is closed first",
 	"stopped insecure grpc server due to error":                                            "likewise",
 	"failed to publish local member to cluster through raft":                               "no quorum, which Status says, or a stop",
-	"stopped publish because server is stopping":                                           "it is, and was asked to",
+	"stopped publish because server is stopping":                                           "the node has asked the server to stop",
 	"closed TCP streaming connection with remote peer":                                     "said four times of each peer that stops; that it is inactive is said too",
 	"lost TCP streaming connection with remote peer":                                       "likewise",
 	"failed hash kv request":                                                               "a member that is behind, away, or without a key; hashes are compared again in a minute",
