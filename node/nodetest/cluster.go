@@ -18,9 +18,10 @@ import (
 	"github.com/quorate/quorate/node/internal/testhook"
 )
 
-// Machines are the nodes of one cluster in this process, each as if on a machine
-// of its own that can lose its process or its network. They are numbered from 0.
-// The methods are called from the test's goroutine; any error fails the test.
+// Machines are the nodes of one cluster in this process. Each node behaves as if
+// it ran on a separate machine, whose process can be killed and whose network
+// can be cut. They are numbered from 0. The methods must be called from the
+// test's goroutine; any error fails the test.
 type Machines struct {
 	t    testing.TB
 	wire *wire
@@ -54,23 +55,23 @@ func (x *machine) runs() bool {
 
 // Cluster returns n real nodes that have formed one cluster over loopback and are
 // Ready: gossip, cluster RPC, mutual TLS and raft are the same as in production.
-// They are closed when the test ends; an error of Close, or a node that ended by
-// itself, fails the test.
+// The nodes are closed when the test ends. The test fails if Close returns an
+// error, or if a node has ended unexpectedly.
 //
 // Give no Config, one for all nodes, or one for each. With one Config for all, each node gets its
 // own directory inside DataDir. Join and Ports are always set by Cluster. By default the nodes are
 // named n1, n2, … and form the cluster "test" with a new secret. They use free ports and temporary
 // directories, a raft tick of 50 ms, an election timeout of 1 s, and no fsync. The test's log gets
-// the nodes' warnings and errors, but only errors of etcd and memberlist.
+// the nodes' warnings and errors, except for the warnings of etcd and memberlist.
 //
 // The members speak raft through a relay that can cut them off, so do not measure
-// speed here. Cluster is not for testing/synctest bubbles.
+// speed here. Cluster cannot run in a testing/synctest bubble.
 func Cluster(t testing.TB, n int, cfg ...node.Config) *Machines {
 	t.Helper()
 	return cluster(t, n, nil, cfg)
 }
 
-// cluster is Cluster; with dns its machines have host names.
+// cluster implements Cluster. If dns is not nil, the machines have host names.
 func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 	t.Helper()
 	if n < 1 || n > bootstrap.MaxVoters || len(cfg) > 1 && len(cfg) != n {
@@ -102,7 +103,7 @@ func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 		}
 		m.add(c, blocks[i])
 	}
-	if len(cfg) > 0 { // what all nodes of a cluster have in common
+	if len(cfg) > 0 { // later nodes inherit the settings that all nodes share
 		c := m.all[0].cfg
 		m.like.Cluster, m.like.Secret, m.like.Timing, m.like.Voters, m.like.StartAlone, m.like.Logger = c.Cluster, c.Secret, c.Timing, c.Voters, c.StartAlone, c.Logger
 	}
@@ -228,8 +229,8 @@ func (m *Machines) Configure(i int, change func(*node.Config)) {
 	x.cfg.Join, x.cfg.Ports = join, ports
 }
 
-// Leader waits until every node that runs and is not isolated sees one leader
-// among them, and returns its number.
+// Leader waits until all running nodes that are not isolated agree on one of
+// them as the leader. It returns the leader's number.
 func (m *Machines) Leader() int {
 	m.t.Helper()
 	deadline := time.Now().Add(readyTimeout)

@@ -7,15 +7,15 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// Add starts a further node, as if on a machine that is added later, and returns its
-// number. The node has the configuration of the others, except for what cfg sets; Join
-// and Ports cannot be set. The join list does not name the new node. Add does not wait
-// until the cluster has let it in: see [node.Node.Ready].
+// Add starts an additional node, as if on a machine that is added later, and returns
+// its number. The node has the configuration of the others, except for what cfg sets;
+// Join and Ports cannot be set. The join list does not name the new node. Add does not
+// wait until the cluster has admitted the node: see [node.Node.Ready].
 func (m *Machines) Add(cfg ...node.Config) int {
 	m.t.Helper()
 	var c node.Config
 	if len(cfg) > 1 {
-		m.t.Fatalf("one node was to be added with %d configurations", len(cfg))
+		m.t.Fatalf("Add takes at most one configuration, but got %d", len(cfg))
 	}
 	if len(cfg) == 1 {
 		c = cfg[0]
@@ -26,8 +26,8 @@ func (m *Machines) Add(cfg ...node.Config) int {
 }
 
 // Wipe empties the disks of node i, as if its machine was replaced by a new one with the
-// same name and address. A node that runs is killed first. [Machines.Restart] starts
-// the new one.
+// same name and address. A node that runs is killed first. [Machines.Restart] starts the
+// new node.
 func (m *Machines) Wipe(i int) {
 	m.t.Helper()
 	x := m.at(i)

@@ -8,9 +8,10 @@ import (
 )
 
 // Readdress gives these machines other addresses, as a move to another network does; over
-// loopback, that means other ports. Running ones are killed first, all at the same moment. From
-// then on the join list has the new addresses. In a [ClusterByName] the list stays, and
-// the names lead to the new addresses. Start the nodes by [Machines.Restart].
+// loopback, that means other ports. Running nodes are killed first, all at the same moment.
+// From then on the join list has the new addresses. In a [ClusterByName] the list stays the
+// same, and the names resolve to the new addresses. Start the nodes with
+// [Machines.Restart].
 func (m *Machines) Readdress(which ...int) {
 	m.t.Helper()
 	var running []int

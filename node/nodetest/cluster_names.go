@@ -61,7 +61,7 @@ func (r *resolver) begin(n, block int) (join []string) {
 	return join
 }
 
-// place gives the machine a new address, and returns that.
+// place gives the machine a new address, and returns the address.
 func (r *resolver) place(name string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

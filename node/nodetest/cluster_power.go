@@ -20,11 +20,11 @@ func (m *Machines) Stop(i int) {
 }
 
 // Kill ends these nodes at the same moment, as kill -9 would. From then on nothing
-// that they send reaches another node. They give no lock back, so what they hold
-// stays until its lease ends or they come back. They do not hand over leadership,
-// and write nothing more to their lists of leases. The other nodes see closed
-// connections, as after the death of a process. For a machine that falls silent,
-// call [Machines.Isolate] first.
+// that they send reaches another node. They release no locks, so each lock stays
+// held until its lease ends or its node restarts. They do not hand over
+// leadership, and write nothing more to their lists of leases. The other nodes see
+// closed connections, as after the death of a process. For a machine that falls
+// silent, call [Machines.Isolate] first.
 //
 // Unlike after kill -9, the test's own goroutines go on: their contexts end, and their calls
 // return errors. The sockets and the lock file are cleaned up as in a normal shutdown.
@@ -62,9 +62,10 @@ func (m *Machines) Restart(i int) *node.Node {
 }
 
 // Isolate cuts node i off: raft, gossip and cluster RPC, in both directions. The
-// node stays cut off over Stop, Kill and Restart, until [Machines.Heal]. Packets of
-// gossip are lost. Connections are closed, and new ones fail at once; with a pulled
-// cable they would hang. The unix sockets and calls in this process still work.
+// node stays cut off across Stop, Kill and Restart, until [Machines.Heal]. Gossip
+// packets are lost. Connections are closed, and new ones fail at once; with a
+// pulled cable they would hang. The unix sockets and calls in this process still
+// work.
 func (m *Machines) Isolate(i int) {
 	m.t.Helper()
 	m.at(i).isolated = true

@@ -55,14 +55,14 @@ func (w *wire) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.Config) 
 		}
 		l, err := net.Listen("tcp", public.String())
 		if err != nil {
-			return netip.AddrPort{}, fmt.Errorf("listen before raft: %w", err)
+			return netip.AddrPort{}, fmt.Errorf("listen on the raft address: %w", err)
 		}
 		t := &tap{l: l}
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if other, known := w.keys[key]; known && other != i {
 			l.Close()
-			return netip.AddrPort{}, errors.New("two nodes have one client certificate, so that nobody can tell who calls: leave Config.TLS empty or give each its own")
+			return netip.AddrPort{}, errors.New("two nodes have the same client certificate, so their calls cannot be told apart: leave Config.TLS empty or give each node its own certificate")
 		}
 		w.keys[key], w.taps[i] = i, t
 		at := netip.AddrPortFrom(public.Addr(), uint16(inner))

@@ -13,68 +13,68 @@ type Fault string
 
 const (
 	// Delay: a request, an answer, a renewal or a watch's response takes up to
-	// Faults.MaxDelay. It stands for a slow network, a lost packet that is sent
-	// again, or a process on either side that collects garbage or gets no CPU.
+	// Faults.MaxDelay. This fault simulates a slow network, a lost packet that is
+	// sent again, or a process on either side that collects garbage or gets no CPU.
 	Delay Fault = "delay"
 
-	// Error: a call is refused and has not been executed. It stands for a
-	// connection that cannot be made (status Unavailable) and a server that has
-	// too much to do (rpctypes.ErrTooManyRequests).
+	// Error: a call is refused and has not been executed. This fault simulates a
+	// connection that cannot be made (status Unavailable) and a server that has too
+	// much to do (rpctypes.ErrTooManyRequests).
 	Error Fault = "error"
 
 	// Unknown: a write or a renewal is executed, now or up to MaxDelay later, and
-	// its caller gets an error. It stands for four cases. The connection breaks
-	// before the answer (status Unavailable). The caller's deadline ends first
-	// (context.DeadlineExceeded, or rpctypes.ErrTimeout without a deadline). The
-	// request is still queued in the network or at a deposed leader when its caller
-	// gives up. Or a leader dies after it has replicated the entry
+	// its caller gets an error. This fault simulates four cases. The connection
+	// breaks before the answer (status Unavailable). The caller's deadline ends
+	// first (context.DeadlineExceeded, or rpctypes.ErrTimeout without a deadline).
+	// The request is still queued in the network or at a deposed leader when its
+	// caller gives up. Or a leader dies after it has replicated the entry
 	// (rpctypes.ErrTimeoutDueToLeaderFail).
 	Unknown Fault = "unknown"
 
 	// LostWatch: a watch delivers no events for up to MaxDelay, and then ends. Its
 	// channel closes, sometimes after a response whose Err is rpctypes.ErrStopped.
-	// The events that it was about to deliver are lost. It stands for a member that
-	// stops, and for a half-open connection.
+	// The events that it was about to deliver are lost. This fault simulates a
+	// member that stops, and a half-open connection.
 	LostWatch Fault = "lost-watch"
 
 	// Compaction: the server compacts its history, and a watch that is behind ends
 	// with rpctypes.ErrCompacted. The events that it was about to deliver are lost.
-	// It stands for a reader that is too slow, and for a compactor that ran while a
-	// connection was down. The compaction is real: reads of older revisions fail
-	// from then on.
+	// This fault simulates a reader that is too slow, and a compactor that ran
+	// while a connection was down. The compaction is real: reads of older revisions
+	// fail from then on.
 	Compaction Fault = "compaction"
 
-	// NoLeader: for up to Faults.MaxNoLeader the process reaches no raft leader. It
-	// stands for an election, and for a process on the wrong side of a partition.
-	// Writes fail with rpctypes.ErrNoLeader and are not executed. The client
-	// retries reads and renewals until their context ends or the leader is back.
-	// Serializable reads are answered. Watches get no events. Watches opened with
-	// clientv3.WithRequireLeader end with ErrNoLeader after three election timeouts
-	// (3 s), and new ones are refused. The server keeps running, so its leases
-	// expire, whereas a real cluster without a leader expires none.
+	// NoLeader: for up to Faults.MaxNoLeader the process reaches no raft leader.
+	// This fault simulates an election, and a process on the wrong side of a
+	// partition. Writes fail with rpctypes.ErrNoLeader and are not executed. The
+	// client retries reads and renewals until their context ends or the leader is
+	// back. Serializable reads are answered. Watches get no events. Watches opened
+	// with clientv3.WithRequireLeader end with ErrNoLeader after three election
+	// timeouts (3 s), and new ones are refused. The server keeps running, so its
+	// leases expire, whereas a real cluster without a leader expires none.
 	NoLeader Fault = "no-leader"
 
 	// NoSpace: puts and lease grants are refused with rpctypes.ErrNoSpace and not
-	// executed. It stands for a disk that is nearly full, and for a database at its
-	// quota. Only VirtualNode.NoSpace causes it.
+	// executed. This fault simulates a disk that is nearly full, and a database at
+	// its quota. Only VirtualNode.NoSpace causes it.
 	NoSpace Fault = "no-space"
 )
 
-// Faults says how often things go wrong. Each rate is a probability between
-// 0 and 1. It is drawn for each call, each response of a watch, and each watch
-// that is opened. The sum should be at most 1.
+// Faults says how often things go wrong. Each rate is a probability between 0
+// and 1. A random decision is made for each call, each response of a watch, and
+// each watch that is opened. The sum of the rates should be at most 1.
 type Faults struct {
-	Delay      float64 // of a call or a response of a watch
-	Error      float64 // of a call
-	Unknown    float64 // of a write or renewal
-	LostWatch  float64 // of a response of a watch, and of a watch that is opened
-	Compaction float64 // of a response of a watch
-	NoLeader   float64 // of a call: the start of a time without a leader
+	Delay      float64 // per call, and per response of a watch
+	Error      float64 // per call
+	Unknown    float64 // per write or renewal
+	LostWatch  float64 // per response of a watch, and per watch that is opened
+	Compaction float64 // per response of a watch
+	NoLeader   float64 // per call; starts a period without a leader
 
-	// MaxDelay bounds delays; most are far shorter. If zero, 3 s.
+	// MaxDelay bounds delays; most delays are far shorter. Zero means 3 s.
 	MaxDelay time.Duration
 
-	// MaxNoLeader bounds a time without a leader. If zero, 5 s.
+	// MaxNoLeader bounds a period without a leader. Zero means 5 s.
 	MaxNoLeader time.Duration
 }
 

@@ -14,7 +14,7 @@ import (
 // if the process is dead.
 type link struct {
 	v    *VirtualNode
-	name string // of the process and its incarnation
+	name string // names the process and its incarnation
 	dice *dice
 
 	mu         sync.Mutex
@@ -60,8 +60,8 @@ func (l *link) setLeaderless(until time.Time) {
 	l.v.leaderMoved()
 }
 
-// leaderlessUntil returns when the time without a leader ends. That is in the past if
-// there is a leader.
+// leaderlessUntil returns when the period without a leader ends. The result is in the
+// past if there is a leader.
 func (l *link) leaderlessUntil() time.Time {
 	l.mu.Lock()
 	own := l.leaderless

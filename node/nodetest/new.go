@@ -15,12 +15,13 @@ import (
 )
 
 // readyTimeout bounds how long New and Cluster wait for the first linearizable
-// read. A single node needs milliseconds, a cluster two seconds. On a machine
-// that is overloaded tenfold, a cluster needs a minute.
+// read. A single node needs milliseconds, and a cluster needs two seconds. On a
+// machine that is overloaded tenfold, a cluster needs a minute.
 const readyTimeout = 3 * time.Minute
 
-// New returns a running node that is closed when the test ends; an error of
-// Close, or a node that ended by itself, fails the test. The node is Ready.
+// New returns a running node that is closed when the test ends. The test fails
+// if Close returns an error, or if the node has ended unexpectedly. The node is
+// Ready.
 //
 // Without a Config, or where its fields are empty, New uses these defaults: a
 // single node in a temporary directory with a short path, a raft tick of 20 ms, an
@@ -86,8 +87,9 @@ func New(t testing.TB, cfg ...node.Config) *node.Node {
 	return n
 }
 
-// testLog is a logger into the test's log. After stop, which runs when the node
-// is closed, nothing is written: a test must not log after it has ended.
+// testLog returns a logger that writes to the test's log. After stop, which
+// runs when the node is closed, nothing is written: a test must not log after
+// it has ended.
 func testLog(t testing.TB, from slog.Level) (_ *slog.Logger, stop func()) {
 	w := &testWriter{to: t.Output()}
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: from})), w.stop

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A Process stands for another process on the same server: it has an etcd
+// A Process simulates another process on the same server: it has an etcd
 // client, a recipes.Client with sessions of its own, and faults of its own. It
 // is a recipes.Source.
 type Process struct {
@@ -65,7 +65,7 @@ func (p *Process) Context() context.Context { return p.ctx }
 // replace any earlier ones. Without an argument they are DefaultFaults.
 func (p *Process) Faults(f ...Faults) { p.link.setFaults(chosen(f)) }
 
-// Heal ends the process's faults, a pause, and a time without a leader.
+// Heal ends the process's faults, any pause, and any period without a leader.
 func (p *Process) Heal() {
 	p.link.setFaults(nil)
 	p.link.setLeaderless(time.Time{})
@@ -75,7 +75,8 @@ func (p *Process) Heal() {
 // Crash ends the process as kill -9 does: nothing reaches the server any more,
 // nothing is released, and its leases expire after their TTL. Requests in flight
 // may still arrive. The process sees at once that it has lost what it held. Its
-// Context ends, and its clients refuse all calls. A further Crash has no effect.
+// Context ends, and its clients refuse all calls. Calling Crash again has no
+// effect.
 //
 // [VirtualNode.Process] with the same name starts it again.
 func (p *Process) Crash() {
@@ -96,16 +97,16 @@ func (p *Process) Crash() {
 // Crashed reports whether Crash was called.
 func (p *Process) Crashed() bool { return p.link.dead() }
 
-// Pause stops all traffic of the process, as SIGSTOP would: its calls, even
-// those whose context ends, do not return, and its watches hear nothing, until
-// Resume. Unlike under SIGSTOP its goroutines and timers go on.
+// Pause stops all traffic of the process, as SIGSTOP would. Until Resume, its
+// watches get no events, and its calls do not return, even if their context
+// ends. Unlike under SIGSTOP, its goroutines and timers keep running.
 func (p *Process) Pause() {
 	p.v.note("%s pauses", p.link.name)
 	p.link.pause()
 }
 
-// Resume ends a Pause. Calls whose context has ended meanwhile fail, the others
-// go on.
+// Resume ends a Pause. Calls whose context has ended meanwhile fail. The other
+// calls continue.
 func (p *Process) Resume() { p.link.resume() }
 
 // LoseLeader cuts the process off from any raft leader for the time d; see

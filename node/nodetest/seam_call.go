@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// requestTimeout is etcd's own bound on a write whose caller sets none: 5 s
-	// and two election timeouts.
+	// requestTimeout is etcd's timeout for a write whose caller sets no deadline: 5
+	// s plus two election timeouts.
 	requestTimeout = 7 * time.Second
 
 	// refusalTime is how long an error takes to come back. It is never zero: a
@@ -80,7 +80,7 @@ func (l *link) refuse(ctx context.Context, err error) error {
 	return err
 }
 
-// refusal is an error of a call that was not executed.
+// refusal returns the error for a call that was not executed.
 func refusal(d verdict) error {
 	if d.variant%2 == 0 {
 		return rpctypes.ErrGRPCRequestTooManyRequests

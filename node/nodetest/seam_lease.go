@@ -69,7 +69,7 @@ type faultyRenewals struct {
 	cancel context.CancelCauseFunc
 
 	mu  sync.Mutex
-	due []verdict // of renewals sent and not answered
+	due []verdict // the decisions for renewals that were sent and are not answered yet
 }
 
 // broken is why a stream ended.
@@ -155,7 +155,7 @@ func (s *faultyRenewals) answered() verdict {
 	return d
 }
 
-// renewOnce renews over a stream of its own.
+// renewOnce renews a lease once, over a new stream.
 func renewOnce(ctx context.Context, c pb.LeaseClient, in *pb.LeaseKeepAliveRequest) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

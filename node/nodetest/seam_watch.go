@@ -145,7 +145,7 @@ func (f *faultyWatch) run() {
 	}
 }
 
-// carry takes one response to the consumer and says whether the watch goes on.
+// carry delivers one response to the consumer, and reports whether the watch continues.
 func (f *faultyWatch) carry(r clientv3.WatchResponse) bool {
 	if !f.leaderIsThere() || f.l.pass() != nil {
 		return false
@@ -212,7 +212,7 @@ func (f *faultyWatch) overtaken() {
 	}
 }
 
-// wait lets d pass, unless the consumer has gone or the process ends.
+// wait sleeps for d. It returns false early if the consumer has gone or the process ends.
 func (f *faultyWatch) wait(d time.Duration) bool { return f.l.sleep(f.ctx, d) == nil }
 
 // deliver hands r to the consumer, which hears nothing while the process is paused.

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Injected counts what was done to the processes so far, by Faults, LoseLeader
+// Injected counts the faults that were injected so far by Faults, LoseLeader
 // and Compact.
 func (v *VirtualNode) Injected() map[Fault]int {
 	v.mu.Lock()
@@ -17,8 +17,8 @@ func (v *VirtualNode) Injected() map[Fault]int {
 
 // Bitten counts the faults that reached a caller of an etcd client: an error it
 // got, an answer it had to wait for, a watch that ended while it was reading.
-// It is smaller than Injected, since clients repeat reads and renewals by
-// themselves.
+// The counts are lower than those of Injected, since clients retry reads and
+// renewals automatically.
 func (v *VirtualNode) Bitten() map[Fault]int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -55,14 +55,14 @@ func (v *VirtualNode) note(format string, args ...any) {
 	v.notes = append(v.notes, line)
 }
 
-// story is what was done to the processes, and when.
+// story returns a report of what was done to the processes, and when.
 func (v *VirtualNode) story() string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var b strings.Builder
 	fmt.Fprintf(&b, "injected %v, of which callers saw %v", v.injected, v.bitten)
 	if v.dropped > 0 {
-		fmt.Fprintf(&b, "\n%d earlier ones, then", v.dropped)
+		fmt.Fprintf(&b, "\n%d earlier notes are left out, then", v.dropped)
 	}
 	for _, n := range v.notes {
 		b.WriteString("\n" + n)

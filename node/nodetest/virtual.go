@@ -23,14 +23,14 @@ const enough = 3
 
 // Virtual runs fn once for each seed from 1 to seeds, as the subtests seed=1,
 // seed=2 and so on, each on a fresh etcd server in virtual time: fn runs inside
-// a testing/synctest bubble, and the rules of that package hold in it. In
+// a testing/synctest bubble, and must follow the rules of that package. In
 // particular, every goroutine that fn starts must end; those that use v are
 // told to end when fn returns, since v's processes end then (see
 // [Process.Context]). fn may leave locks held.
 //
-// Seeds run on all cores at the same time, so fn must not share state between
-// seeds without care. Virtual returns when all have ended. A seed that fails
-// prints how to repeat it:
+// Seeds run on all cores at the same time, so fn must synchronize any state
+// that it shares between seeds. Virtual returns when all seeds have ended. A
+// seed that fails prints how to repeat it:
 //
 //	QUORATE_SEED=17 go test -run '^TestFailover$' .
 //

@@ -109,8 +109,8 @@ func (v *VirtualNode) Etcd() *clientv3.Client { return v.self.Etcd() }
 // Self returns the first process, for example to crash or pause it.
 func (v *VirtualNode) Self() *Process { return v.self }
 
-// Server returns an etcd client that meets no faults, to look at what the
-// server really holds.
+// Server returns an etcd client without injected faults. Use it to check what
+// the server really holds.
 func (v *VirtualNode) Server() *clientv3.Client { return v.member.Client() }
 
 // Seed returns the seed of this run.
@@ -121,8 +121,9 @@ func (v *VirtualNode) Seed() int64 { return v.seed }
 func (v *VirtualNode) Rand() *rand.Rand { return v.rand }
 
 // Process returns the process of that name, and starts it if there is none or
-// if it has crashed. opts apply only to a start. Owner defaults to the name,
-// and CloseEtcd has no effect. A start that is refused fails the test.
+// if it has crashed. opts apply only if the process is started. Owner defaults
+// to the name, and CloseEtcd has no effect. A start that is refused fails the
+// test.
 func (v *VirtualNode) Process(name string, opts ...recipes.Options) *Process {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -143,16 +144,16 @@ func (v *VirtualNode) Process(name string, opts ...recipes.Options) *Process {
 	return p
 }
 
-// Faults begins seeded faults in all processes, including future ones. It
-// leaves out processes on which Process.Faults or Process.Heal was called.
-// Without an argument it uses DefaultFaults.
+// Faults starts to inject seeded faults into all processes, including future
+// ones. It leaves out processes on which Process.Faults or Process.Heal was
+// called. Without an argument it uses DefaultFaults.
 func (v *VirtualNode) Faults(f ...Faults) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.faults = chosen(f)
 }
 
-// Heal ends all faults, pauses and times without a leader, of all processes.
+// Heal ends all faults, pauses and periods without a leader, in all processes.
 // Requests that are on their way may still arrive.
 func (v *VirtualNode) Heal() {
 	v.mu.Lock()
@@ -220,8 +221,9 @@ func (v *VirtualNode) LeaseOf(key string) clientv3.LeaseID {
 }
 
 // ExpireLease ends a lease on the server now, without telling its owner, and
-// reports whether there was one. It stands for a lease whose time was up on the
-// server while its owner thought otherwise, and for etcdctl lease revoke.
+// reports whether the lease existed. This simulates a lease that expired on the
+// server while its owner still considered it valid. It also simulates etcdctl
+// lease revoke.
 func (v *VirtualNode) ExpireLease(id clientv3.LeaseID) bool {
 	v.note("lease %x expires", int64(id))
 	_, err := v.Server().Revoke(context.Background(), id)
@@ -282,7 +284,7 @@ func (v *VirtualNode) leaderlessUntil() time.Time {
 	return v.leaderless
 }
 
-// later runs f after d, unless the test ends before.
+// later runs f after d, unless the test ends first.
 func (v *VirtualNode) later(d time.Duration, f func(context.Context)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -34,7 +34,7 @@ func mark(ctx context.Context, f Fault) {
 	w.last = f
 }
 
-// attend sends a witness along with a call; report takes the call's error.
+// attend adds a witness to the context of a call. Pass the call's error to report afterwards.
 func (l *link) attend(ctx context.Context) (_ context.Context, report func(error)) {
 	w := &witness{}
 	return context.WithValue(ctx, witnessKey{}, w), func(err error) {

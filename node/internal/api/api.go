@@ -22,22 +22,22 @@ import (
 // answerTimeout bounds a request. It is the default --timeout of peer's commands.
 const answerTimeout = 10 * time.Second
 
-// An API answers for one node.
+// An API serves the HTTP requests of one node.
 type API struct {
 	// Client is nil while the node is still starting.
 	Client func() *recipes.Client
-	// ID and Name are the node's own. /me uses them to decide whether the leader is here.
+	// ID and Name identify this node. The route /me uses them to decide whether the leader belongs to this node.
 	ID   func() string // may be nil
 	Name string
 	// Others returns the names of all other nodes that are known, by their IDs. It may be nil.
 	Others func() map[string]string
-	// Members returns the members as the node knows them. If fresh, it asks the other nodes first.
+	// Members returns the members as the node knows them. If fresh is set, it asks the other nodes first.
 	Members func(ctx context.Context, fresh bool) any
 	// Ended is closed when the node has ended.
 	Ended <-chan struct{}
 	// Streams limits how many streams are served at a time. Other handlers may share this limit.
 	Streams Slots
-	// Kinds lists the kinds that are served; if nil, all.
+	// Kinds lists the kinds that are served. If it is nil, all kinds are served.
 	Kinds []kinds.Kind
 }
 
@@ -82,7 +82,7 @@ func (a API) Route(mux Mux) {
 }
 
 // shows reports whether the kind with that plural is served. A kind's additional routes are mounted
-// only if it is.
+// only if the kind is served.
 func (a API) shows(plural string) bool {
 	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
@@ -101,8 +101,8 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 	return do(ctx, c)
 }
 
-// Exact refuses a path with an empty segment, which an unset variable causes. A mux would redirect
-// such a path, and load balancers count a redirect as success.
+// Exact refuses a path with an empty segment, which usually comes from an unset variable in a
+// script. A mux would redirect such a path, and load balancers count a redirect as success.
 func Exact(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.URL.Path, "/") { // http.StripPrefix removed "/cluster/" instead of "/cluster"

@@ -21,13 +21,13 @@ import (
 )
 
 const (
-	mostItems = 100         // that one caller may hold at a time
+	mostItems = 100         // the most items that one caller may hold at a time
 	remembers = time.Minute // how long a caller may repeat a verdict whose answer was lost
 )
 
 // An item is what a caller works on: an item of a queue, a run of a schedule, or a message of a topic.
 // A verdict, such as done or failed, settles it. Only the first verdict counts. The caller sends the
-// verdict, or the end of its connection counts as one.
+// verdict. If its connection ends first, that counts as a failure.
 type item struct {
 	line     func(hold string) any // returns the line that delivers the item to the caller
 	fence    int64
@@ -60,7 +60,7 @@ var errSettled = &problem.Error{Problem: problem.Problem{Code: "settled", What: 
 // settle applies a verdict. Repeating the same verdict succeeds, and a different one is an error.
 func (it *item) settle(verdict string, result error) error {
 	if it.verdicts != nil && !slices.Contains(it.verdicts, verdict) {
-		return requestError("this item cannot be settled as "+verdict, "it is not from a queue", "send one of: "+strings.Join(it.verdicts, ", "))
+		return requestError("this item cannot be settled as "+verdict, "only the items of a queue can be settled that way", "send one of: "+strings.Join(it.verdicts, ", "))
 	}
 	it.turn <- struct{}{}
 	defer func() { <-it.turn }()
@@ -89,14 +89,14 @@ type consumer struct {
 
 	mu   sync.Mutex
 	gone bool           // the caller has left, and gets no more items
-	busy sync.WaitGroup // items that the caller has
+	busy sync.WaitGroup // counts the items that the caller holds
 }
 
 func (hs *Holds) serveConsumer(w http.ResponseWriter, r *http.Request) {
 	most := 1
 	err := parameters(r, "?max=5", map[string]func(string) error{"max": func(v string) (err error) {
 		if most, err = strconv.Atoi(v); err == nil && (most < 1 || most > mostItems) {
-			err = fmt.Errorf("a caller has 1 to %d items at a time", mostItems)
+			err = fmt.Errorf("a caller may hold from 1 to %d items at a time", mostItems)
 		}
 		return err
 	}})
@@ -110,8 +110,8 @@ func (hs *Holds) serveConsumer(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// consume begins an answer whose lines are items. The context of do ends once the caller has
-// disconnected and all its items are settled.
+// consume begins an answer whose lines are items. The context that is passed to do ends once
+// the caller has disconnected and all its items are settled.
 func (hs *Holds) consume(w http.ResponseWriter, r *http.Request, do func(context.Context, *recipes.Client, *consumer) error) {
 	hs.stream(w, r, firstWait, func(c *recipes.Client, l *lines, _ func()) error {
 		k := &consumer{hs: hs, caller: r.Context(), lines: l}
@@ -196,7 +196,7 @@ func (k *consumer) stop(id string, cause error) {
 		return
 	}
 	k.told.Do(func() {
-		k.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "settle your items, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and take more later", assured)}})
+		k.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "settle your items, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and ask for more items later", assured)}})
 	})
 }
 
@@ -227,7 +227,7 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	result := map[string]error{"failed": errors.New(cmp.Or(why, "its consumer said that it failed")), "rejected": recipes.Reject(why), "later": recipes.RetryAfter(delay)}[verdict]
+	result := map[string]error{"failed": errors.New(cmp.Or(why, "the consumer reported that the item failed")), "rejected": recipes.Reject(why), "later": recipes.RetryAfter(delay)}[verdict]
 	var err error
 	switch it := hs.find(r).(type) {
 	case *item:

@@ -20,7 +20,7 @@ var written []byte
 type object = map[string]any
 
 // description is the OpenAPI document. Each kind gets its two GET operations and its schema, unless
-// openapi.json has them.
+// openapi.json already defines them.
 var description = sync.OnceValues(func() (doc object, err error) {
 	if err := json.Unmarshal(written, &doc); err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func child(o object, key string) object {
 
 func ref(to string) object { return object{"$ref": "#/components/" + to} }
 
-// reading describes a GET that also answers as a stream.
+// reading describes a GET operation that can also answer with a stream.
 func reading(id, answer string, schema object) object {
 	return object{"operationId": id, "responses": object{
 		"200": object{"description": answer, "content": object{

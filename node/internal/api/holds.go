@@ -15,18 +15,18 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// assured is the least time for which one line of the answer stays valid. A caller that does not
-// read the clock must stop its work if no line arrives for that long.
+// assured is the minimum time for which each line of the answer guarantees the hold. A caller
+// that does not read the clock must stop its work if no line arrives for that long.
 const assured = 5 * time.Second
 
 // Holds serves HTTP callers that take locks, leaderships, items and so on. A caller keeps what it
 // takes while its connection is open. The node renews the lease.
 //
-// Three rules ensure that no two callers hold the same thing at a time. First, no caller is
-// promised a time at which the lease might have expired. Second, the lease is ended early only if
-// its caller has closed the connection, or the promised time is over. Third, neither a restart nor
-// the guard process revokes the lease. So Client must not be the client whose leases the node
-// records on disk.
+// Three rules ensure that no two callers hold the same thing at a time. First, the node never
+// promises a hold beyond the time at which its lease might expire. Second, the lease is ended
+// early only if its caller has closed the connection, or the promised time is over. Third, neither
+// a restart nor the guard process revokes the lease. So Client must not be the client whose leases
+// the node records on disk.
 type Holds struct {
 	// Client holds locks on behalf of the callers; nil while the node is still starting.
 	Client func() *recipes.Client
@@ -36,11 +36,12 @@ type Holds struct {
 	Room Slots
 	// API writes the settings. It also says which kinds are served, and when the node has ended.
 	API API
-	// Uptime is the clock of the callers; if nil, the time since the machine started.
+	// Uptime reads the clock that the callers use. If it is nil, that clock is the time since the
+	// machine started.
 	Uptime func() (time.Duration, bool)
 	// Remote says that callers come over a network, through a mounted handler. See remote.go.
 	Remote bool
-	// NoSettings refuses to set settings under a hold.
+	// NoSettings makes Holds refuse requests that change a setting under a hold.
 	NoSettings bool
 
 	byID    sync.Map // string → *hold, *item, past or *listed
@@ -82,7 +83,7 @@ func serveNoName(w http.ResponseWriter, r *http.Request) {
 		Why: "a name is one part of the path", Do: "write a / in a name as %2F"})
 }
 
-// A hold is what one connection has.
+// A hold is a lock, leadership or similar that a caller keeps while its connection is open.
 type hold struct {
 	id     string
 	held   *recipes.Held
@@ -101,7 +102,7 @@ type hold struct {
 	ends    bool      // the hold is ending: no later deadline is promised
 }
 
-// event is a line about what its caller waits for or holds.
+// event is a line of the answer. It describes what the caller waits for or holds.
 type event struct {
 	Event string `json:"event"`
 	Hold  string `json:"hold,omitempty"`
@@ -115,7 +116,7 @@ type event struct {
 // ending is the line that tells the caller to stop, or that it has lost a hold.
 type ending struct {
 	Event string `json:"event"`
-	Hold  string `json:"hold,omitempty"` // set if only this item is lost, and the others go on
+	Hold  string `json:"hold,omitempty"` // set if only this item is lost, and the caller keeps its other items
 	problem.Problem
 }
 
@@ -129,7 +130,7 @@ func (hs *Holds) add(caller context.Context, held *recipes.Held, l *lines) *hold
 	return h
 }
 
-// keep registers a caller's hold under an ID that nobody can guess. drop must follow.
+// keep registers a caller's hold under an ID that nobody can guess. Call drop when the hold ends.
 func (hs *Holds) keep(caller context.Context, what any) (id string) {
 	id = rand.Text()
 	hs.byID.Store(id, what)
@@ -140,7 +141,8 @@ func (hs *Holds) keep(caller context.Context, what any) (id string) {
 	return id
 }
 
-// drop forgets an ID. If the argument then is not nil, the ID first refers to that value for a minute.
+// drop forgets an ID. If its second argument is not nil, the ID refers to that value for a minute
+// before it is forgotten.
 func (hs *Holds) drop(id string, then any) {
 	if p, ok := hs.present.LoadAndDelete(id); ok {
 		p.(*presence).note(-1)
@@ -161,8 +163,8 @@ func (hs *Holds) remove(h *hold, err error) {
 }
 
 // serve keeps telling the caller that it holds h, until the caller or the node ends the hold. It
-// returns when nobody relies on h any more. The context caller ends with the connection, and the
-// context held ends with the hold.
+// returns when nobody relies on h any more. The first context ends with the connection, and the
+// second one ends with the hold.
 func (h *hold) serve(caller, held context.Context) {
 	if h.remote {
 		defer h.outlast()
@@ -172,8 +174,8 @@ func (h *hold) serve(caller, held context.Context) {
 	for {
 		gone := caller.Done()
 		// The server also cancels the request's context when writing a line times out. The caller
-		// may still be alive then, so the cancellation is ignored. For a remote caller that is not
-		// needed: outlast waits until the promised seconds are over.
+		// may still be alive then, so the cancellation is ignored. A remote caller does not need
+		// this protection: outlast waits until the promised seconds are over.
 		if h.lines.stuck.Load() && !h.remote {
 			gone = nil
 		}
@@ -233,7 +235,7 @@ func (h *hold) promise(least time.Duration, counts bool) (left time.Duration, ok
 	return left, true
 }
 
-// hundredths returns d in seconds, as /proc/uptime has them.
+// hundredths returns d in seconds with two decimals, as in /proc/uptime.
 func hundredths(d time.Duration) float64 { return float64(d/(10*time.Millisecond)) / 100 }
 
 // end tells the caller why it must stop. If h is not lost yet, end waits until the caller has closed the
@@ -241,7 +243,7 @@ func hundredths(d time.Duration) float64 { return float64(d/(10*time.Millisecond
 // other nodes may serve this node, and a release through them would free h too early.
 func (h *hold) end(gone <-chan struct{}, cause error) {
 	if errors.Is(cause, recipes.ErrLost) {
-		h.lines.say(ending{Event: "lost", Problem: problem.Problem{Code: "lost", What: "you do not hold it any more", Why: cause.Error(), Do: "stop the work, and take it again"}})
+		h.lines.say(ending{Event: "lost", Problem: problem.Problem{Code: "lost", What: "you do not hold it any more", Why: cause.Error(), Do: "stop the work, and acquire the hold again"}})
 		return
 	}
 	h.mu.Lock()
@@ -249,7 +251,7 @@ func (h *hold) end(gone <-chan struct{}, cause error) {
 	t := time.NewTimer(time.Until(h.until))
 	h.mu.Unlock()
 	defer t.Stop()
-	if h.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "end the work, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and take it again later", assured)}}) != nil && h.lines.stuck.Load() {
+	if h.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "end the work, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and acquire the hold again later", assured)}}) != nil && h.lines.stuck.Load() {
 		gone = nil
 	}
 	select {
@@ -260,9 +262,9 @@ func (h *hold) end(gone <-chan struct{}, cause error) {
 }
 
 var errNotHeld = &problem.Error{Problem: problem.Problem{Code: "lost", What: "you do not hold that", Why: "it was released or lost, or the node was restarted",
-	Do: "stop the work, and take it again"}, Err: recipes.ErrLost}
+	Do: "stop the work, and acquire the hold again"}, Err: recipes.ErrLost}
 
-// find returns the hold that the request's ID names. The request is a sign that the caller lives.
+// find returns the hold that the request's ID names. The request is a sign that the caller is alive.
 func (hs *Holds) find(r *http.Request) any {
 	if p, ok := hs.present.Load(r.PathValue("id")); ok {
 		p.(*presence).note(0)

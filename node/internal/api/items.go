@@ -16,7 +16,7 @@ func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 	if q := r.URL.Query(); q.Has("max") {
 		var err error
 		if most, err = strconv.Atoi(q.Get("max")); err != nil || most < 1 {
-			refuse(w, requestError("?max="+q.Get("max")+" is not a number of items", "it is a whole number from 1", "leave it out to get at most 20"))
+			refuse(w, requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1", "leave it out to get at most 20"))
 			return
 		}
 	}

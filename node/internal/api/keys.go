@@ -27,7 +27,7 @@ import (
 // be held twice.
 const ownKeys = "/quorate/"
 
-// maxKeyValue is etcd's limit for a request, less some room for the key.
+// maxKeyValue is etcd's limit for a request, minus some room for the key.
 const maxKeyValue = 3<<19 - 4<<10
 
 // RouteKeys adds the routes for plain keys, whose values are any bytes.
@@ -48,7 +48,7 @@ func (a API) RouteKeys(mux Mux) {
 	mux.HandleFunc("DELETE /v1/keys/{key...}", serve(a.deleteKey))
 	mux.HandleFunc("/v1/keys/{key...}", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", "GET, HEAD, PUT, DELETE")
-		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "method", What: r.Method + " is not served at " + r.URL.Path, Why: "a key is read, set or deleted", Do: "use GET, PUT or DELETE"})
+		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "method", What: r.Method + " is not served at " + r.URL.Path, Why: "a key can only be read, set or deleted", Do: "use GET, PUT or DELETE"})
 	})
 	mux.HandleFunc("/v1/keys", func(w http.ResponseWriter, r *http.Request) {
 		web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "there is nothing at /v1/keys", Why: "keys are not listed here", Do: "ask for /v1/keys/NAME; peer kv ls lists the names"})
@@ -56,8 +56,8 @@ func (a API) RouteKeys(mux Mux) {
 }
 
 var (
-	errNoKey    = &problem.Error{Problem: problem.Problem{Code: "not-found", What: "there is no such key", Why: "it was never set, was deleted, or its ttl is over", Do: "look for its name with peer kv ls"}, Err: errRequest}
-	errKeyLarge = &problem.Error{Problem: problem.Problem{Code: "too-large", What: "the value is too large", Why: fmt.Sprintf("a key's value may have %d bytes, and fewer if the key is long", maxKeyValue),
+	errNoKey    = &problem.Error{Problem: problem.Problem{Code: "not-found", What: "there is no such key", Why: "it was never set, was deleted, or its ttl has expired", Do: "look for its name with peer kv ls"}, Err: errRequest}
+	errKeyLarge = &problem.Error{Problem: problem.Problem{Code: "too-large", What: "the value is too large", Why: fmt.Sprintf("a key's value may have at most %d bytes, and fewer if the key is long", maxKeyValue),
 		Do: "store the data elsewhere, and send its location"}, Err: errRequest}
 	errOwnKeys  = &problem.Error{Problem: problem.Problem{Code: "own-keys", What: "keys below " + ownKeys + " are not served", Why: "locks, queues and settings are kept in them", Do: "use their own routes, such as /v1/locks"}, Err: errRequest}
 	errKeyMoved = &problem.Error{Problem: problem.Problem{Code: "changed", What: "the key has another version", Why: "it was changed by another caller, or by an earlier request of yours whose answer was lost",
@@ -75,7 +75,7 @@ func keyOf(r *http.Request) (string, error) {
 	return key, nil
 }
 
-// keyState is an event about a key. Without a version there is no such key.
+// keyState is an event about a key. If it has no version, the key does not exist.
 type keyState struct {
 	Key         string  `json:"key"`
 	Value       *string `json:"value,omitempty"`
@@ -132,7 +132,7 @@ func (a API) putKey(w http.ResponseWriter, r *http.Request, key string) error {
 	var ttl time.Duration
 	err := parameters(r, "?ttl=30s", map[string]func(string) error{"ttl": func(v string) (err error) {
 		if ttl, err = duration.Parse(v); err == nil && ttl < recipes.MinTTL {
-			err = fmt.Errorf("a ttl has at least %v", recipes.MinTTL)
+			err = fmt.Errorf("a ttl must be at least %v", recipes.MinTTL)
 		}
 		return err
 	}})
@@ -180,7 +180,7 @@ func (a API) deleteKey(w http.ResponseWriter, r *http.Request, key string) error
 }
 
 // writeKey executes one operation if the key has the version that the request names, and returns
-// the revision. The function make returns the operation, and the key's new lease or 0.
+// the revision. The callback make returns the operation, and the key's new lease or 0.
 func (a API) writeKey(w http.ResponseWriter, r *http.Request, key string, make func(context.Context, *recipes.Client) (clientv3.Op, clientv3.LeaseID, error)) (version int64, err error) {
 	o, err := condition(r.Header)
 	if err != nil {
@@ -202,7 +202,7 @@ func (a API) writeKey(w http.ResponseWriter, r *http.Request, key string, make f
 			}
 		}
 		if lease != 0 && err == nil && !done {
-			c.Etcd().Revoke(ctx, lease) // if this fails, the lease expires by itself
+			c.Etcd().Revoke(ctx, lease) // if this fails, the lease expires after its TTL
 		}
 		return err
 	})

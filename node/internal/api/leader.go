@@ -34,8 +34,8 @@ func (a API) serveLeader(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveMe answers 200 only if the leader is here, so that callers which ignore the body work too,
-// such as HAProxy's httpchk and keepalived's curl -f.
+// serveMe answers 200 only if the leader belongs to this node. So it also works for callers that
+// ignore the body, such as HAProxy's httpchk and keepalived's curl -f.
 func (a API) serveMe(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	value := q.Get("value")
@@ -56,8 +56,8 @@ func (a API) serveMe(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// leader reads the leader from a majority each time. A cached copy whose watch has ended unnoticed
-// would send traffic to a dead machine for ever.
+// leader reads the leader from a majority each time. With a cached copy, a watch that ended
+// unnoticed would make load balancers send traffic to a dead machine indefinitely.
 func (a API) leader(w http.ResponseWriter, r *http.Request) (*recipes.Candidate, error) {
 	var e recipes.ElectionInfo
 	err := a.ask(w, r, leaderTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
@@ -76,8 +76,9 @@ func nameOf(leader recipes.Candidate) string {
 // isMe reports whether the leader belongs to this node: its process uses the node, or its value is
 // the node's name. If value is given, only a leader of that name counts.
 //
-// Machines may share a host name, as newly installed boards often do. So a name is ignored while
-// another node has it too, and a node's ID always takes precedence over a machine's name.
+// Machines may share a host name, as newly installed single-board computers often do. So a name
+// is ignored while another node has it too, and a node's ID always takes precedence over a
+// machine's name.
 func (a API) isMe(leader recipes.Candidate, value string) bool {
 	asked := value != ""
 	switch {

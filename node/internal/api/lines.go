@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	beat      = 2 * time.Second        // between two lines of an answer
-	firstWait = 250 * time.Millisecond // a refusal within this time is an HTTP status, and not a line
+	beat      = 2 * time.Second        // the interval between two lines of an answer
+	firstWait = 250 * time.Millisecond // a refusal within this time is sent as an HTTP status, not as a line
 	lastWord  = time.Second            // the write timeout of a line, once hurry was called
 )
 
-// lines is a long-lived answer: one JSON object a line.
+// lines is a long-lived answer: one JSON object per line.
 type lines struct {
 	w    http.ResponseWriter
 	turn chan struct{} // a lock: holds a token during a write, which blocks if nobody reads
@@ -37,7 +37,7 @@ func newLines(w http.ResponseWriter) *lines {
 	l.rc.SetWriteDeadline(time.Time{})
 	h := w.Header()
 	h.Set("Cache-Control", "no-store, no-transform")
-	h.Set("X-Accel-Buffering", "no") // or nginx would buffer the lines
+	h.Set("X-Accel-Buffering", "no") // otherwise nginx would buffer the lines
 	return l
 }
 
@@ -48,7 +48,7 @@ func (l *lines) say(v any) error {
 	return l.write(v)
 }
 
-// write is say for a caller that holds turn.
+// write is like say, but its caller already holds the lock l.turn.
 func (l *lines) write(v any) error {
 	text, err := line(v)
 	if err != nil {
@@ -73,8 +73,8 @@ func (l *lines) write(v any) error {
 	return err
 }
 
-// repeat writes v after the time first, and then whenever no line was written for the time beat,
-// until stop is called.
+// repeat writes v until stop is called. The argument first is the delay before the first write.
+// After that, repeat writes v whenever no line was written for one beat.
 func (l *lines) repeat(first time.Duration, v any) (stop func()) {
 	var t *time.Timer
 	over := false // guarded by turn
@@ -100,8 +100,9 @@ func (l *lines) repeat(first time.Duration, v any) (stop func()) {
 	}
 }
 
-// hurry sets a write timeout, so that a line which nobody reads blocks nothing for long. Each later line
-// gets the same timeout anew. So a caller that has lost one item, but still reads, gets other items.
+// hurry sets a write timeout, so that a line which nobody reads cannot block the writer for long. The
+// timeout restarts for each later line. So a caller that has lost one item, but still reads, keeps
+// getting other items.
 func (l *lines) hurry() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

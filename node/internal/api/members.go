@@ -14,7 +14,8 @@ import (
 // stored in any key, so it cannot be watched.
 const memberRound = time.Second
 
-// serveMembers answers without a majority too: that is when people ask which members are missing.
+// serveMembers answers even if the cluster has no majority, since people then need to know which
+// members are missing.
 func (a API) serveMembers(w http.ResponseWriter, r *http.Request) {
 	if !wantsStream(r) {
 		web.Answer(w, http.StatusOK, a.Members(r.Context(), true))

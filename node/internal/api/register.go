@@ -58,7 +58,7 @@ func (hs *Holds) serveInstance(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// serveEnd removes the instance from the list, and answers when others can see that.
+// serveEnd removes the instance from the list, and answers once other callers can see the removal.
 func (in *listed) serveEnd(w http.ResponseWriter, r *http.Request) {
 	in.end()
 	ctx, cancel := context.WithTimeout(r.Context(), answerTimeout)
@@ -84,7 +84,7 @@ func readInstance(w http.ResponseWriter, r *http.Request, v any, example string)
 	return nil
 }
 
-// serveUpdate changes the fields that the caller sends. The rest stays.
+// serveUpdate changes the fields that the caller sends. The other fields keep their values.
 func (hs *Holds) serveUpdate(w http.ResponseWriter, r *http.Request) {
 	var change struct {
 		Addr       *string            `json:"addr"`

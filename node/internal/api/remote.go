@@ -13,15 +13,15 @@ import (
 )
 
 // Callers of a mounted handler are remote: a network is between them and the node. So an open
-// connection does not prove that the caller lives, and a closed one does not prove that it has stopped.
-// This file covers the first case, and hold.outlast the second.
+// connection does not prove that the caller is alive, and a closed one does not prove that the caller
+// has stopped. This file covers the first case, and hold.outlast covers the second.
 
 // forgotten is how long a remote caller keeps a hold without asking about it.
 const forgotten = 30 * time.Second
 
 var (
 	errForgotten = &problem.Error{Problem: problem.Problem{Code: "forgotten", What: "your hold was released", Why: fmt.Sprintf("nobody has asked about it for %v", forgotten),
-		Do: "take it again, and send GET /v1/holds/ID every few seconds"}}
+		Do: "acquire it again, and send GET /v1/holds/ID every few seconds"}}
 	errNoFlush = &problem.Error{Problem: problem.Problem{Code: "no-flush", What: "this server cannot send an answer line by line", Why: "the program wraps its http.ResponseWriter in one that cannot flush",
 		Do: "give that wrapper the method Unwrap, or mount the handler outside of it"}}
 )
@@ -49,7 +49,8 @@ func (p *presence) note(more int) {
 }
 
 // lasting wraps a handler with a long-lived answer. For a remote caller, the request's context also
-// ends when the node ends, or when the caller has not asked about its holds for the time forgotten.
+// ends when the node ends, or when the caller has not asked about its holds for too long (see
+// forgotten).
 func (hs *Holds) lasting(serve http.HandlerFunc) http.HandlerFunc {
 	if !hs.Remote {
 		return serve
@@ -109,7 +110,7 @@ func (h *hold) outlast() {
 	h.mu.Unlock()
 	defer t.Stop()
 	if errors.Is(h.held.Err(), recipes.ErrLost) {
-		return // there is nothing left to keep
+		return // the hold is lost already, so waiting protects nothing
 	}
 	select {
 	case <-h.unwanted:

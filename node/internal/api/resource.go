@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// A resource is a kind of named things, such as locks. Every resource has the same two routes, GET
-// /v1/<plural> and GET /v1/<plural>/{name}. Both can also answer as a stream.
+// A resource is one kind of recipe, such as locks, as the API serves it. Every resource has the
+// same two routes, GET /v1/<plural> and GET /v1/<plural>/{name}. Both can also answer as a stream.
 type resource struct {
 	kinds.Kind
 	extra
@@ -26,10 +26,10 @@ type extra struct {
 	as      map[string]func(any) any // other output formats of one thing, by the value of ?as=
 	etag    func(any) string
 	changes string // the requests that change things of this kind, for messages
-	held    bool   // callers can have one while their connection is open: see Holds
+	held    bool   // callers can hold such a thing while their connection is open: see Holds
 }
 
-// extras maps the plural of a kind to its extra features. A kind without any needs no entry.
+// extras maps the plural of a kind to its extra features. A kind without extra features needs no entry.
 var extras = map[string]extra{
 	"elections":  {held: true},
 	"locks":      {held: true},
@@ -42,7 +42,7 @@ var extras = map[string]extra{
 	"schedules":  {changes: "POST /v1/schedules/NAME/runs, and on the control socket by DELETE /v1/schedules/NAME"},
 }
 
-// asItIs is the usual form of an answer.
+// asItIs is the default output format: it returns v unchanged.
 func asItIs(v any) any { return v }
 
 func (res resource) route(a API, mux Mux) {
@@ -78,7 +78,7 @@ func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
 	form := asItIs
 	if q := r.URL.Query(); q.Has("as") {
 		if form = res.as[q.Get("as")]; form == nil {
-			refuse(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a form of "+res.Plural, "services have the form prometheus, and others none", "leave it out"))
+			refuse(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a form of "+res.Plural, "only services have another form, which is prometheus", "leave it out"))
 			return
 		}
 	}
@@ -120,11 +120,11 @@ func (res resource) serveElse(w http.ResponseWriter, r *http.Request) {
 	case res.changes != "":
 		w.Header().Set("Allow", "GET, HEAD")
 		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "method", What: r.Method + " is not served at " + r.URL.Path,
-			Why: res.Plural + " are changed by " + res.changes, Do: "use that, and write a / in a name as %2F"})
+			Why: res.Plural + " are changed by " + res.changes, Do: "send such a request, and write a / in a name as %2F"})
 	default:
 		do := "use GET"
 		if res.held {
-			do += "; to have one while your connection is open, send POST /v1/" + res.Plural + "/NAME to the control socket, or to a handler with HandlerOptions.Hold"
+			do += "; to hold one while your connection is open, send POST /v1/" + res.Plural + "/NAME to the control socket, or to a handler with HandlerOptions.Hold"
 		}
 		w.Header().Set("Allow", "GET, HEAD")
 		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "read-only", What: r.Method + " is not served here",

@@ -66,7 +66,7 @@ func scheduleOptions(r *http.Request) (when schedule.When, o schedule.Options, e
 		"every": func(v string) error {
 			d, err := duration.Parse(v)
 			if err == nil && d < time.Second {
-				err = errors.New("a schedule is due at most once a second")
+				err = errors.New("a schedule can be due at most once a second")
 			}
 			when, given = schedule.Every(d), given+1
 			return err
@@ -76,7 +76,7 @@ func scheduleOptions(r *http.Request) (when schedule.When, o schedule.Options, e
 		"late": func(v string) (err error) { o.Late, err = notNegative(v); return err },
 	})
 	if err == nil && given != 1 {
-		err = requestError("a schedule needs either ?every= or ?cron=", "they say when it is due", "write it as in ?every=1h, the same for all callers; for one run now, send POST /v1/schedules/NAME/runs")
+		err = requestError("a schedule needs either ?every= or ?cron=", "these parameters say when the schedule is due", "write it as in ?every=1h, with the same value for all callers; to start one run now, send POST /v1/schedules/NAME/runs")
 	}
 	return when, o, err
 }
@@ -91,7 +91,7 @@ type run struct {
 	told   error // the result that was sent; valid after once has run
 }
 
-// tell gives the job its result, unless it has one already.
+// tell gives the job its result, unless the job already has a result.
 func (r *run) tell(result error) {
 	r.once.Do(func() { r.told = result; r.result <- result })
 }

@@ -16,14 +16,14 @@ func (hs *Holds) serveSemaphore(w http.ResponseWriter, r *http.Request) {
 	number := func(n *int) func(string) error {
 		return func(v string) (err error) {
 			if *n, err = strconv.Atoi(v); err == nil && *n < 1 {
-				err = errors.New("it is at least 1")
+				err = errors.New("it must be at least 1")
 			}
 			return err
 		}
 	}
 	err := parameters(r, "?limit=3&weight=1&wait=30s", map[string]func(string) error{"limit": number(&limit), "weight": number(&weight), "wait": wait.parse})
 	if err == nil && limit == 0 {
-		err = requestError("?limit= is missing", "it is the number of units that the semaphore has", "write it as in ?limit=3, the same for all callers")
+		err = requestError("?limit= is missing", "it is the number of units that the semaphore has", "write it as in ?limit=3, with the same value for all callers")
 	}
 	if err != nil {
 		refuse(w, err)

@@ -31,7 +31,7 @@ func (s Slots) Serve(serve func()) error {
 		return nil
 	default:
 		return &problem.Error{Problem: problem.Problem{Code: "streams", What: "there is no room for another stream",
-			Why: fmt.Sprintf("%d others read the events already, and more are not served", cap(s)), Do: "end some of them, or ask now and then without Accept: text/event-stream"}}
+			Why: fmt.Sprintf("%d streams are open already, which is the limit", cap(s)), Do: "end some of them, or poll without Accept: text/event-stream"}}
 	}
 }
 
@@ -44,11 +44,11 @@ type Stream struct {
 	stop func()
 }
 
-// NewStream begins the answer. Close must follow.
+// NewStream begins the answer. The caller must call Close.
 func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("X-Accel-Buffering", "no") // or nginx would buffer the events
+	w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx would buffer the events
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	s := &Stream{w: w, rc: http.NewResponseController(w)}
 	// The server's timeouts would end the stream as soon as it is idle.
@@ -102,7 +102,7 @@ func (s *Stream) write(text string) error {
 	return s.rc.Flush()
 }
 
-// keepAlive writes a comment now and then, to notice a reader that went away without closing the
+// keepAlive writes a comment at intervals, to notice a reader that went away without closing the
 // connection.
 func (s *Stream) keepAlive(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)

@@ -20,7 +20,8 @@ import (
 // returns after the release.
 type acquire func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error
 
-// stream begins a long-lived answer, if there is room for it, and ends it with the error of do.
+// stream begins a long-lived answer, if a slot is free. It calls do, and ends the answer with the
+// error that do returns.
 func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Duration, do func(c *recipes.Client, l *lines, quiet func()) error) {
 	c := hs.Client()
 	if c == nil {
@@ -61,8 +62,9 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 	}
 }
 
-// hold lets the caller hold what do acquires, until the caller or the node ends the hold. A refusal
-// within the time first is sent as an HTTP status. A later one is sent as a line.
+// hold lets the caller hold what do acquires, until the caller or the node ends the hold. The
+// argument first is the delay before the first line. A refusal during that delay is sent as an HTTP
+// status. A later refusal is sent as a line.
 func (hs *Holds) hold(w http.ResponseWriter, r *http.Request, first time.Duration, do acquire) {
 	hs.stream(w, r, first, func(c *recipes.Client, l *lines, quiet func()) error {
 		// A closed connection cancels only the wait for the hold. Once the hold is acquired,
@@ -163,7 +165,7 @@ func (hs *Holds) serveCandidate(w http.ResponseWriter, r *http.Request) {
 // patience is how long a caller is willing to wait, as set by ?wait=.
 type patience struct {
 	never bool
-	most  time.Duration // 0 is for ever
+	most  time.Duration // 0 means no limit
 }
 
 func (p *patience) parse(v string) (err error) {
@@ -172,7 +174,7 @@ func (p *patience) parse(v string) (err error) {
 		return nil
 	}
 	if p.most, err = duration.Parse(v); err == nil && p.most <= 0 {
-		err = errors.New("a wait is longer than 0; wait=false does not wait")
+		err = errors.New("a wait must be longer than 0; use wait=false if you do not want to wait")
 	}
 	return err
 }
@@ -186,7 +188,7 @@ func (p patience) first() time.Duration {
 	return firstWait
 }
 
-// take calls the function take with the timeout that p allows.
+// take calls its callback with the timeout that p allows.
 func (p patience) take(ctx context.Context, take func(context.Context) (*recipes.Held, error)) (*recipes.Held, error) {
 	most := p.most
 	if p.never {
@@ -203,7 +205,7 @@ func (p patience) take(ctx context.Context, take func(context.Context) (*recipes
 	case err == nil:
 		return h, nil
 	case late && errors.Is(err, recipes.ErrNoQuorum):
-		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not say in time whether it is free", Why: whyOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
+		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not say in time whether the hold is available", Why: whyOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
 	case late, errors.Is(err, recipes.ErrLocked):
 		return nil, &problem.Error{Problem: problem.Problem{Code: "locked", What: "somebody else holds it", Why: whyOf(err), Do: "try again later, or leave out ?wait= to wait in line"}, Err: recipes.ErrLocked}
 	}
@@ -225,8 +227,9 @@ var (
 	errClosing = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is closing", Why: "it is being stopped or restarted", Do: "ask again in a moment"}, Err: recipes.ErrClosed}
 )
 
-// parameters parses the query parameters of a request, each with the function that read has under
-// its name. An unknown parameter is refused, since the caller expects it to have an effect.
+// parameters parses the query parameters of a request. The map read has a parser for each
+// parameter's name. An unknown parameter is refused, since the caller expects it to have an
+// effect.
 func parameters(r *http.Request, example string, read map[string]func(string) error) error {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -272,7 +275,7 @@ func noBody(w http.ResponseWriter, r *http.Request) error {
 	case err != nil:
 		return requestError("the body arrived incomplete", err.Error(), "send none")
 	case len(b) > 0 && string(b) != "{}" && string(b) != "null":
-		return requestError("there is a body", "this request takes all its options in the URL", "send none")
+		return requestError("the request has a body", "this request takes all its options in the URL", "send none")
 	}
 	return nil
 }

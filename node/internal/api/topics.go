@@ -44,7 +44,7 @@ func choosing(o *recipes.SubscribeOptions) map[string]func(string) error {
 			}
 			ago, err := notNegative(v)
 			if err != nil {
-				return fmt.Errorf("it is neither a time, such as 2026-01-31T12:00:00Z, nor how long ago: %w", err)
+				return fmt.Errorf("it is neither a time, such as 2026-01-31T12:00:00Z, nor an age, such as 10m: %w", err)
 			}
 			o.Since = time.Now().Add(-ago)
 			return nil
@@ -58,9 +58,9 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 	most, read := 20, choosing(&o)
 	read["max"] = func(v string) (err error) {
 		if most, err = strconv.Atoi(v); wantsStream(r) {
-			err = errors.New("a stream has no end")
+			err = errors.New("a stream has no end, so max does not apply")
 		} else if err == nil && (most < 1 || most > mostMessages) {
-			err = fmt.Errorf("an answer has 1 to %d messages", mostMessages)
+			err = fmt.Errorf("you can ask for 1 to %d messages", mostMessages)
 		}
 		return err
 	}
@@ -87,7 +87,7 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 // followMessages sends each message as an event with its ID. First it sends the ID after which the stream
 // starts. So a browser that reconnects misses nothing, even if it had not received a message yet.
 func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.SubscribeOptions) {
-	if id := strings.TrimSpace(r.Header.Get("Last-Event-ID")); id != "" { // a reconnect repeats the first URL
+	if id := strings.TrimSpace(r.Header.Get("Last-Event-ID")); id != "" { // overrides the URL, which a reconnect repeats unchanged
 		o.After, o.Since = id, time.Time{}
 	}
 	var t *recipes.Topic[json.RawMessage]
@@ -181,7 +181,7 @@ func (a API) serveForget(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// messageLine gives a message to a subscriber.
+// messageLine is the line that delivers a message to a subscriber.
 type messageLine struct {
 	event
 	*recipes.Message[json.RawMessage]
@@ -203,7 +203,7 @@ func (hs *Holds) serveSubscriber(w http.ResponseWriter, r *http.Request) {
 				return context.Cause(ctx) // the caller never got it
 			}
 			defer k.busy.Done()
-			var result error // guarded by the item's lock turn
+			var result error // guarded by the lock item.turn
 			valid := func() bool { return ctx.Err() == nil && time.Now().Before(m.Deadline()) }
 			err := k.offer(ctx, &item{
 				line:  func(hold string) any { return messageLine{event{Event: "message", Hold: hold, Fence: m.Fence()}, m} },

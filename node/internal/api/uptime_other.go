@@ -4,5 +4,5 @@ package api
 
 import "time"
 
-// uptime is unknown on this system: callers ask GET /v1/holds/ID.
+// uptime returns false, since this system has no such clock. Callers use GET /v1/holds/ID instead.
 func uptime() (time.Duration, bool) { return 0, false }

@@ -17,8 +17,8 @@ func wantsStream(r *http.Request) bool {
 	return strings.Contains(strings.Join(r.Header.Values("Accept"), ","), "text/event-stream")
 }
 
-// serveStream sends each state that states yields as a complete event. So a client that reconnects
-// needs no position to resume from.
+// serveStream sends an event for each value from the iterator states. Each event has the complete
+// state. So a client that reconnects needs no position to resume from.
 func serveStream[T any](a API, w http.ResponseWriter, r *http.Request, states func(context.Context, *recipes.Client) iter.Seq2[T, error], form func(T) any) {
 	c := a.Client()
 	if c == nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// maxBody is more than etcd takes in one request.
+// maxBody limits the size of a request's body. It is more than etcd accepts in one request.
 const maxBody = 2 << 20
 
 // RouteWrites adds the routes that change something.
@@ -76,7 +76,7 @@ func (a API) writeSetting(w http.ResponseWriter, r *http.Request, write func(con
 		return err
 	})
 	switch {
-	case done.Version > 0 && !errors.Is(err, setting.ErrChanged): // written; err only says that this node lags
+	case done.Version > 0 && !errors.Is(err, setting.ErrChanged): // the write succeeded; err only says that this node lags
 		w.Header().Set("ETag", etag(done.Version))
 		web.Answer(w, http.StatusOK, done)
 	case errors.Is(err, setting.ErrChanged) && o.IfVersion != 0:
@@ -98,14 +98,14 @@ func condition(h http.Header) (o setting.SetOptions, err error) {
 	case len(match) == 0 && len(none) == 1 && strings.TrimSpace(none[0]) == "*":
 		return setting.SetOptions{IfVersion: -1}, nil
 	case len(none) > 0 || len(match) > 1:
-		return o, requestError("these conditions cannot be met together, or not at all", "a change is meant for one version", `send If-Match: "VERSION" alone, or If-None-Match: * if it must not exist yet`)
+		return o, requestError("this use of If-Match or If-None-Match is not supported", "a change can require only one version", `send If-Match: "VERSION" alone, or If-None-Match: * if it must not exist yet`)
 	}
 	v, err := strconv.ParseInt(strings.Trim(strings.TrimPrefix(strings.TrimSpace(match[0]), "W/"), `"`), 10, 64)
 	switch {
 	case err != nil || v < 0:
-		return o, requestError(fmt.Sprintf("If-Match: %s is not a version", match[0]), "it is the ETag of the answer to GET, a number in quotes", "read the resource first, and send its ETag")
+		return o, requestError(fmt.Sprintf("If-Match: %s is not a version", match[0]), "a version is the ETag of the answer to GET: a number in quotes", "read the resource first, and send its ETag")
 	case v == 0:
-		v = -1 // it was never set
+		v = -1 // version 0 means that it must never have been set
 	}
 	return setting.SetOptions{IfVersion: v}, nil
 }
@@ -168,7 +168,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 			for id := range strings.SplitSeq(strings.Join(vs, ","), ",") {
 				o.After = append(o.After, strings.TrimSpace(id))
 			}
-			continue // after may be given several times; Enqueue refuses a value that names no item
+			continue // ?after= may be repeated; Enqueue refuses a value that names no item
 		default:
 			err = errors.New("items have priority, delay, key and after")
 		}
@@ -201,7 +201,7 @@ func idempotencyKey(r *http.Request) (id string, err error) {
 func (a API) serveTrigger(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
 	if len(r.Header.Values("Idempotency-Key")) > 0 {
-		refuse(w, requestError("runs have no Idempotency-Key", "each request makes one", "leave it out"))
+		refuse(w, requestError("runs have no Idempotency-Key", "each request starts a new run", "leave it out"))
 		return
 	}
 	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error { return schedule.Trigger(ctx, c, name) })

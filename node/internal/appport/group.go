@@ -25,7 +25,8 @@ type Group struct {
 	owner func(from, to netip.AddrPort) (uid int, err error) // replaces ownerOf in tests
 }
 
-// admits returns why the process at the other end may not connect, or nil.
+// admits returns nil if the process at the other end may connect. Otherwise it returns the reason
+// for the refusal.
 func (g *Group) admits(c net.Conn) error {
 	owner := ownerOf
 	if g.owner != nil {

@@ -20,10 +20,10 @@ import (
 
 const (
 	maxConns     = 1024            // admitted connections
-	maxArriving  = 1024            // connections not admitted yet; counted apart, so strangers cannot crowd out others
+	maxArriving  = 1024            // connections not admitted yet; a separate limit, so they cannot crowd out admitted ones
 	perHost      = 256             // connections not admitted yet, from one address
-	arriveWithin = 5 * time.Second // for the handshake
-	speakWithin  = time.Minute     // for the first bytes after the handshake
+	arriveWithin = 5 * time.Second // timeout of the handshake
+	speakWithin  = time.Minute     // timeout for the first bytes after the handshake
 )
 
 // Config says where a port listens, and who may connect. With neither Group nor TLS, everybody is admitted.
@@ -104,7 +104,7 @@ func (p *Port) Open() error {
 	return nil
 }
 
-// Close ends the port with all its connections.
+// Close closes the port and all its connections.
 func (p *Port) Close() {
 	p.end()
 	p.mu.Lock()

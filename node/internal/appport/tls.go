@@ -15,15 +15,15 @@ const (
 	revokedEvery   = 500 * time.Millisecond // how often open connections are checked for revoked certificates
 )
 
-// TLS says who may use a port over the network: callers with a certificate of this application that was
-// made after the last revocation.
+// TLS says who may use a port over the network: callers whose certificate was issued for this
+// application after the last revocation.
 type TLS struct {
 	// Certificate returns the port's server certificate.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
-	// CAs returns the authorities that sign the callers' certificates now, in PEM.
+	// CAs returns the current authorities for the callers' certificates, in PEM.
 	CAs func() []byte
-	// Revocations says how often the application's certificates were revoked. If local is set, it asks
-	// no other member.
+	// Revocations returns how many times the application's certificates were revoked. If local is set,
+	// it asks no other member.
 	Revocations func(ctx context.Context, local bool) (int64, error)
 }
 
@@ -43,7 +43,7 @@ func (p *Port) handshake(c *conn) error {
 				return fmt.Errorf("read whether the certificate was revoked: %w", err)
 			}
 			if has, want := s.PeerCertificates[0].Subject.CommonName, string(pki.AppRole(p.cfg.App, c.round)); has != want {
-				return fmt.Errorf("its certificate is for %q, and this port takes %q; peer app cert makes one", has, want)
+				return fmt.Errorf("its certificate is for %q, but this port requires %q; peer app cert makes such a certificate", has, want)
 			}
 			return nil
 		},

@@ -15,10 +15,10 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// A process locks the file "alive" in the data directory at its first start there. The lock is
-// freed only when the process ends: the kernel drops it when no thread can run any more. So a free
-// lock proves that the process has ended. The directory's lock does not prove that, since Close
-// frees it even while a callback still runs.
+// A process locks the file "alive" in the data directory when it first starts a node there. The
+// lock is freed only when the process ends: the kernel drops it when no thread can run any more.
+// So a free lock proves that the process has ended. The directory's lock does not prove that,
+// since Close frees it even while a callback still runs.
 
 // Alive is the content of the file alive: the facts that a guard needs and that no other file has.
 type Alive struct {
@@ -43,7 +43,7 @@ var alive = struct {
 const aliveWait = time.Second
 
 // ErrOtherLives says that another process holds the lock on the file "alive".
-var ErrOtherLives = errors.New("an earlier process on the directory has not ended")
+var ErrOtherLives = errors.New("an earlier process that used the directory has not ended")
 
 // stayAlive takes the lock, and returns this process's random ID. Without the lock, a guard
 // cannot prove that this process has ended, and its leases then last for their TTL.

@@ -85,7 +85,7 @@ func (d Dir) Socket() string { return d.join("peer.sock") }
 // LockFile is the file that Lock locks.
 func (d Dir) LockFile() string { return d.join("lock") }
 
-// HasState reports whether a node has run here.
+// HasState reports whether a node has run in this directory.
 func (d Dir) HasState() bool { return there(d.join(stateName)) }
 
 // HasMember reports whether the member's directory exists.

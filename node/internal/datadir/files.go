@@ -32,7 +32,7 @@ func LockFiles(dir string) (unlock func(), err error) {
 	if err := unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		d.Close()
 		return nil, problem.RefuseCause(ErrInUse, err, "in-use", "the directory for files "+dir+" is in use", "it cannot be locked, most likely since another node has it: "+err.Error(),
-			"give each node a directory for files alone")
+			"give each node its own directory for files, and use it for nothing else")
 	}
 	return func() {
 		unix.Flock(int(d.Fd()), unix.LOCK_UN) // a child between fork and exec has a copy of d

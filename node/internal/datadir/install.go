@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A restore replaces a node's data in three steps. A crash at any moment leaves the old or the new
-// data, whole:
+// A restore replaces a node's data in three steps. A crash at any moment leaves either the
+// complete old data or the complete new data:
 //
 //  1. The new data is written into etcd.next. A note that names its etcd
 //     cluster is written last.
@@ -125,7 +125,7 @@ func (d Dir) DiscardNext() error {
 	}
 	for _, path := range paths {
 		if err := os.RemoveAll(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("remove what a restore has begun: %w", err)
+			return fmt.Errorf("remove the files of an unfinished restore: %w", err)
 		}
 	}
 	return nil
@@ -142,7 +142,7 @@ func (d Dir) NextLog() string {
 	return filepath.Join(d.Next(), "member", logName)
 }
 
-// NextReady reports whether the new data of a restore are completely written.
+// NextReady reports whether the new data of a restore is completely written.
 func (d Dir) NextReady() bool { return there(filepath.Join(d.Next(), noteName)) }
 
 // Order commits a restore: it makes the new data the node's own. cluster and member are the new etcd
@@ -168,7 +168,7 @@ func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time
 	return kept, d.SaveState(*state)
 }
 
-// giveNext makes the node's user the owner of the new data, if root has written them.
+// giveNext makes the node's user the owner of the new data, if root has written it.
 func (d Dir) giveNext() error {
 	err := durable.GiveAll(d.Path, nextDir)
 	if err == nil && d.WAL != "" {

@@ -61,7 +61,7 @@ func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases
 }
 
 // Redirect writes the node's current cluster and certificates into the file "alive", where a guard
-// reads them. They may change when the node restarts within its process.
+// reads them. Both may change when the node restarts within its process.
 func (l *Leases) Redirect(d Dir, cluster string, tls pki.Files) {
 	if l.life == "" { // a guard does nothing for this process
 		return
@@ -147,7 +147,7 @@ func (l *Leases) write() error {
 	if err == nil {
 		return nil
 	}
-	l.log.Warn("the list of leases cannot be written: a restart will wait for their TTL", "err", err)
+	l.log.Warn("the list of leases cannot be written: after a restart, the leases will last for their TTL", "err", err)
 	if gone := os.Remove(l.path); gone != nil && !errors.Is(gone, fs.ErrNotExist) {
 		return errors.Join(err, gone)
 	}

@@ -13,10 +13,10 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// MakePrivate refuses a data directory that other users can enter, since it holds keys. If this
-// node made the directory and only its group has access, MakePrivate removes that access instead.
-// Kubernetes grants such access: at each start of a pod, it opens a volume and all its files to the
-// pod's fsGroup.
+// MakePrivate refuses a data directory that other users can enter, since the directory holds secret
+// keys. If this node made the directory and only its group has access, MakePrivate removes that
+// access instead. Kubernetes grants such access: at each start of a pod, it opens a volume and all
+// its files to the pod's fsGroup.
 func (d Dir) MakePrivate(log *slog.Logger) error {
 	fi, err := os.Stat(d.Path)
 	if err != nil {
@@ -47,7 +47,7 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	do := "chmod 0700 " + problem.Word(d.Path)
 	switch {
 	case owner != os.Geteuid() && !made: // perhaps a mount point, whose mode this user cannot change
-		do = "set DataDir to a directory in it, such as " + problem.Word(filepath.Join(d.Path, "peer")) + ": the node makes that for itself"
+		do = "set DataDir to a directory in it, such as " + problem.Word(filepath.Join(d.Path, "peer")) + ": the node creates that directory"
 	case owner != os.Geteuid():
 		do = problem.Writable(d.Path, nil)
 	case len(open) > 0:
@@ -115,8 +115,8 @@ func (d Dir) CheckOwner() error {
 	if err != nil {
 		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), "name the directory of a node", err)
 	}
-	if st, ok := fi.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() && os.Geteuid() != 0 { // root gives its files to the owner
-		return Refuse("the data directory "+d.Path+" belongs to another user", fmt.Sprintf("its owner is %d, this is %d, whose files the node could not read", st.Uid, os.Geteuid()),
+	if st, ok := fi.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() && os.Geteuid() != 0 { // root's files are handed over to the owner
+		return Refuse("the data directory "+d.Path+" belongs to another user", fmt.Sprintf("its owner is user %d, and the node could not read files that you (user %d) write", st.Uid, os.Geteuid()),
 			"run the same command as root", nil)
 	}
 	return nil

@@ -19,7 +19,7 @@ func (d Dir) MountPoint() string {
 	return ""
 }
 
-// isMount tells whether another disk, or another part of one, is mounted at path.
+// isMount reports whether path is a mount point. A bind mount counts too.
 func isMount(path string) bool {
 	one, err := os.Stat(path)
 	two, perr := os.Stat(filepath.Dir(path))
@@ -45,7 +45,7 @@ func isMount(path string) bool {
 
 func deviceOf(fi fs.FileInfo) uint64 {
 	if st, ok := fi.Sys().(*syscall.Stat_t); ok {
-		return uint64(st.Dev) // its type differs between systems
+		return uint64(st.Dev) // the type of Dev differs between systems
 	}
 	return 0
 }

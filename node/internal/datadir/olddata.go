@@ -14,11 +14,12 @@ import (
 	"github.com/quorate/quorate/internal/durable"
 )
 
-// keptPrefix begins the names of data that a node no longer uses: kept-<etcd's cluster ID>-<UTC time>.
-// The node deletes only the data of a removed member, once it has a full copy again; see ForgetKept.
+// keptPrefix is the prefix of directories with data that a node no longer uses: kept-<etcd's cluster
+// ID>-<UTC time>. The node deletes such data only if it belonged to a removed member, and only once
+// the node has a full copy again; see ForgetKept.
 const keptPrefix = "kept-"
 
-// keptTime is the time in such a name.
+// keptTime is the format of the time in such a name.
 const keptTime = "20060102T150405Z"
 
 func keptOf(cluster uint64) string { return fmt.Sprintf("%s%x-", keptPrefix, cluster) }
@@ -50,7 +51,7 @@ func named(dir, prefix string) (names []string) {
 	return names
 }
 
-// IsKept reports whether name has the form of kept data.
+// IsKept reports whether name is a valid name for a directory of kept data.
 func IsKept(name string) bool {
 	return strings.HasPrefix(name, keptPrefix) && filepath.Base(name) == name
 }
@@ -87,8 +88,8 @@ func moveTo(from, to string) error {
 	return durable.SyncDir(filepath.Dir(to))
 }
 
-// ForgetKept deletes the data that removed members of this cluster left on this machine. The
-// member that runs now has a copy of all that was ever acknowledged.
+// ForgetKept deletes the data that was kept on this machine when its member was removed from
+// this cluster. The member that runs now has a copy of all that was ever acknowledged.
 func (d Dir) ForgetKept(cluster uint64) error {
 	var errs []error
 	for _, dir := range []string{d.Path, d.WAL} {
@@ -105,8 +106,8 @@ func (d Dir) ForgetKept(cluster uint64) error {
 	return errors.Join(errs...)
 }
 
-// RemoveKept removes kept data, and their log if that is elsewhere. The error is fs.ErrNotExist if
-// there are none of that name.
+// RemoveKept removes kept data, and its log if that is elsewhere. The error is fs.ErrNotExist if
+// no kept data has that name.
 func (d Dir) RemoveKept(name string) error {
 	if _, err := os.Lstat(d.path(dataKept, name)); errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -119,9 +120,10 @@ func (d Dir) RemoveKept(name string) error {
 	return os.RemoveAll(d.path(dataKept, name))
 }
 
-// Discard adds .discarded to the name of the member's directory, and deletes the one that was
-// discarded before. The caller knows that neither was ever part of a quorum, so neither holds
-// anything that was acknowledged. The last one stays for diagnosis.
+// Discard adds .discarded to the name of the member's directory, and deletes the directory
+// that was discarded before. The caller knows that neither was ever part of a quorum, so
+// neither holds anything that was acknowledged. The newly discarded directory stays for
+// diagnosis.
 func (d Dir) Discard() error {
 	dirs := []string{d.Member()}
 	if d.WAL != "" {

@@ -13,9 +13,9 @@ import (
 // them. The state file goes last, since it says which node the other files belong to.
 var ownFiles = []string{memberName, memberName + discardedEnd, leaseName, tlsName, secretName, stateName}
 
-// Reset moves the node's identity and data into a directory kept-…, and returns its path; "" if there
-// was nothing. The caller holds the lock. After an interrupted Reset, the next one continues under
-// the same name.
+// Reset moves the node's identity and data into a directory kept-…, and returns its path, or "" if
+// there was nothing to move. The caller holds the lock. After an interrupted Reset, the next one
+// continues under the same name.
 func (d Dir) Reset(now time.Time) (kept string, err error) {
 	files := slices.DeleteFunc(slices.Clone(ownFiles), func(f string) bool { return missing(d.join(f)) })
 	hasLog := d.WAL != "" && there(d.Log())
@@ -28,7 +28,7 @@ func (d Dir) Reset(now time.Time) (kept string, err error) {
 	}
 	kept = d.path(dataKept, name)
 	if err := os.MkdirAll(kept, 0o700); err != nil {
-		return "", Refuse("nothing can be kept in "+d.Path, err.Error(), "make it writable for this user", err)
+		return "", Refuse("the old data cannot be kept in "+d.Path, err.Error(), "make it writable for this user", err)
 	}
 	if err := durable.GiveAll(d.Path, name); err != nil { // to the node's user, if root does this
 		return "", err
@@ -68,7 +68,7 @@ func (d Dir) clusterID() uint64 {
 	return data.ClusterID
 }
 
-// LastReset returns the directory that Reset made last, or "".
+// LastReset returns the directory that Reset made most recently, or "".
 func (d Dir) LastReset() (newest string) {
 	var at time.Time
 	for _, name := range named(d.Path, keptPrefix) {

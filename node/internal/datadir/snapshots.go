@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// When to take a snapshot and which ones to delete, as pure functions of the file names.
+// This file decides when to take a snapshot and which snapshots to delete. The decisions are pure
+// functions of the file names.
 
 // A Snapshot describes a file in the directory of snapshots. All its fields come from the file's name.
 type Snapshot struct {
@@ -36,7 +37,7 @@ func (f Snapshot) Name() string {
 	return fmt.Sprintf("%016x-%s%s%s", f.Revision, f.At.UTC().Format(snapshotTime), saved, snapshotEnd)
 }
 
-// ParseSnapshot reads the name of a file, and reports whether it is that of a snapshot.
+// ParseSnapshot reads the name of a file, and reports whether it is a snapshot's name.
 func ParseSnapshot(name string) (f Snapshot, ok bool) {
 	stem, ok := strings.CutSuffix(name, snapshotEnd)
 	if !ok {
@@ -57,9 +58,9 @@ func newestFirst(files []Snapshot) {
 	})
 }
 
-// Of the automatic snapshots, the node keeps the newest two. It also keeps the last one of each of
-// the latest four dates, and of each of the latest four weeks. These are at most eight, and reach
-// back two to three weeks.
+// Of the automatic snapshots, the node keeps the newest two. It also keeps the newest snapshot of
+// each of the latest four dates, and of each of the latest four weeks. Together these are at most
+// eight snapshots, which reach back two to three weeks.
 const (
 	keptNewest = 2
 	keptDates  = 4
@@ -92,8 +93,8 @@ func Surplus(files []Snapshot) (gone []Snapshot) {
 }
 
 // Spare returns the snapshots that may be deleted when space is short, in the order of deletion.
-// Two always stay: the newest, and the last one of an earlier date. The newest alone is not enough,
-// since it may already contain the mistake that a user wants to undo.
+// Two always stay: the newest snapshot, and the newest one from an earlier date. The newest alone
+// is not enough, since it may already contain the mistake that a user wants to undo.
 func Spare(files []Snapshot) (may []Snapshot) {
 	var newest, earlier *Snapshot
 	for i, f := range files {
@@ -122,7 +123,8 @@ func SnapshotEach(every time.Duration, size int64) time.Duration {
 }
 
 // SnapshotAge reports whether the data has changed since the newest snapshot. It also returns that
-// snapshot's age, divided by the interval each. A snapshot dated in the future counts as very old.
+// snapshot's age, as a multiple of the interval between snapshots (the argument each). A snapshot
+// dated in the future counts as very old.
 func SnapshotAge(files []Snapshot, revision int64, now time.Time, each time.Duration) (moved bool, age float64) {
 	const oldest = 1e9
 	if len(files) == 0 {

@@ -40,7 +40,7 @@ func (k *Keeper) App(name, dir string, space int64) *Keeper {
 	return app
 }
 
-// Apps returns the Keepers of the applications, by name. It may be called on nil.
+// Apps returns the Keepers of the applications, by name. It may be called on a nil Keeper.
 func (k *Keeper) Apps() map[string]*Keeper {
 	if k == nil {
 		return nil

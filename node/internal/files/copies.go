@@ -45,7 +45,7 @@ func (t tally) decide(copies int) verdict {
 		return counts
 	case t.coming > 0:
 		return waits
-	case t.whole >= 2, t.whole == 1 && t.failed == 0: // nobody else can get it; one copy suffices on a lone machine
+	case t.whole >= 2, t.whole == 1 && t.failed == 0: // no more copies will come; one suffices on a lone machine
 		return counts
 	}
 	return fails
@@ -58,8 +58,8 @@ type census struct {
 	awaited []string // their IDs
 }
 
-// count tallies the machines. It also returns transaction conditions that two of the copies still exist,
-// and for each machine without a copy the reason. The caller holds mu.
+// count tallies the machines. It also returns transaction conditions, which check that two of the copies
+// still exist. lacking has the reason for each machine that has no copy. The caller holds mu.
 func (p *put) count(running map[string]string) (t tally, copies []clientv3.Cmp, lacking []string) {
 	for node, m := range p.view.machines {
 		h := p.view.has[p.name][node]
@@ -193,7 +193,7 @@ func (k *Keeper) forward(ctx context.Context, change func(context.Context, Remot
 	if k.RPC() == "" && !k.cfg.Client || k.app != "" && !k.takes() {
 		return filekeys.Version{}, errTakesNone()
 	}
-	if _, err := ask(ctx, func(ctx context.Context) (any, error) { // after a read, the members are known
+	if _, err := ask(ctx, func(ctx context.Context) (any, error) { // once a read has succeeded, this node knows the members
 		return k.etcd.Get(ctx, filekeys.FilesPrefix, clientv3.WithCountOnly())
 	}); err != nil {
 		return filekeys.Version{}, err
@@ -214,5 +214,5 @@ func (k *Keeper) forward(ctx context.Context, change func(context.Context, Remot
 	if ctx.Err() != nil {
 		return filekeys.Version{}, context.Cause(ctx)
 	}
-	return filekeys.Version{}, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "no machine takes the files from this one", some(why), "update the nodes, and see that their files.space is not none")
+	return filekeys.Version{}, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "no other machine accepts the files from this machine", some(why), "update the nodes, and make sure that their files.space is not none")
 }

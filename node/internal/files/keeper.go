@@ -1,8 +1,9 @@
-// Package files gives a directory to all machines of a cluster. Each node has a Keeper, which compares
-// the keys (package filekeys) with the disk (package store), and fetches what is missing.
+// Package files replicates a directory to all machines of a cluster. Each node has a Keeper, which
+// compares the keys (package filekeys) with the disk (package store), and fetches what is missing.
 //
 // A version "counts" once it is the cluster's current version, which the key "now" names. The key "next"
-// names a version that is being put. Each machine lists the versions that it has in its key "has".
+// names a version that is being put. In its key "has", each machine lists the versions that are on its
+// disk.
 //
 // A version counts only when two machines have it. Two rules keep it available from then on:
 //   - The transaction that writes "now" requires that two machines still list the version.
@@ -32,7 +33,7 @@ import (
 )
 
 const (
-	tryTimeout = 5 * time.Second // of one request to the store
+	tryTimeout = 5 * time.Second // timeout of one request to the store
 	// idleRenew is how often an idle Keeper reopens its watch. An old watch would get no events if the
 	// cluster was set up again with lower revisions.
 	idleRenew = 5 * time.Minute
@@ -44,7 +45,7 @@ type Config struct {
 	Name   string
 	Dir    string
 	Space  int64 // bytes; 0 for no limit, negative if this machine takes no files
-	Rate   int64 // bytes a second written to disk while others write to the store; 0 for no limit
+	Rate   int64 // the most bytes per second written to disk while others write to the store; 0 for no limit
 	Client bool  // the node has no port
 	TTL    time.Duration
 	Log    *slog.Logger
@@ -98,7 +99,7 @@ type Keeper struct {
 	news     wait.News        // signals a change of these fields, or of a link
 }
 
-// New returns a Keeper that ends with life. It does nothing before Start.
+// New returns a Keeper that ends when the context life ends. It does nothing before Start.
 func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
 
 // newKeeper makes the node's own Keeper if own is nil. Otherwise it makes one that shares the disk with own.
@@ -159,7 +160,7 @@ func (k *Keeper) Start(c Cluster) {
 }
 
 // Close ends all transfers and waits for them. Unless ctx has ended, it then tells the others at once
-// that this machine is gone. It may be called again, and on nil.
+// that this machine is gone. Close may be called more than once, and on a nil Keeper.
 func (k *Keeper) Close(ctx context.Context) {
 	if k == nil {
 		return
@@ -307,7 +308,7 @@ func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Vers
 }
 
 func errTakesNone() error {
-	return problem.Refuse(filekeys.ErrNoRoom, "files-none", "this machine takes no files", "its files.space is none, or its apps give this application no files", "change that and restart the node, or use another machine")
+	return problem.Refuse(filekeys.ErrNoRoom, "files-none", "this machine takes no files", "its files.space is none, or its setting apps gives this application no space for files", "change that and restart the node, or use another machine")
 }
 
 func (k *Keeper) countFollower(name string, by int) {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	lookEvery   = 10 * time.Second // to notice released readers' locks, and files that somebody has removed
-	lookAgain   = time.Second      // after something has failed
+	lookEvery   = 10 * time.Second // interval of the check for locks that readers released, and for removed files
+	lookAgain   = time.Second      // delay of the next round after a failure
 	retryMost   = 30 * time.Second
 	mostFetches = 8 // at a time
 	longestWhy  = 300
@@ -30,9 +30,9 @@ type attempt struct {
 	tries  int
 	source bool // another machine had the whole version when the last fetch began
 
-	err       error // of the last try
+	err       error // the error of the last try
 	why       string
-	since     time.Time // of the first failure
+	since     time.Time // the time of the first failure
 	notBefore time.Time
 }
 
@@ -170,7 +170,7 @@ func (r *round) want(of version, put string, counts bool) bool {
 		}
 	}
 	switch {
-	case a.cancel != nil, running == mostFetches, !source && !counts: // for "next", wait until a source lists it
+	case a.cancel != nil, running == mostFetches, !source && !counts: // fetch "next" only once a source has it
 	case a.put == put && (a.source || !source) && time.Now().Before(a.notBefore):
 		r.again = true
 	default:
@@ -284,7 +284,7 @@ func (r *round) has(name string, whole []string, ks keys) filekeys.Has {
 	return h
 }
 
-// patience is how long a machine tries to reach others before it says that it cannot.
+// patience is how long a machine tries to reach others before it reports that the fetch has failed.
 const patience = 10 * time.Second
 
 func (a *attempt) failed() bool {

@@ -87,7 +87,7 @@ func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (f
 	}
 	return k.change(ctx, name, by, t, func(_ context.Context, p *put, now record) (func(), error) {
 		if now.Former == nil {
-			return nil, problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no former version", "they were put once at most, or were removed",
+			return nil, problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no former version", "they were never put, were put only once, or were removed",
 				"put the directory that you want: peer files put "+name+" DIR")
 		}
 		p.back = now.revision
@@ -207,11 +207,11 @@ func (p *put) read(ctx context.Context) (now, next record, err error) {
 		if now.Number < p.unsure {
 			p.unsure = 0 // the unanswered commit had the same guard, so it can no longer succeed
 		}
-		err = problem.Refuse(recipes.ErrLost, "lost", "the files "+p.name+" stay as they are", "the lock or leadership that guards the change is lost", "acquire it again, and decide anew")
+		err = problem.Refuse(recipes.ErrLost, "lost", "the files "+p.name+" stay as they are", "the lock or leadership that guards the change is lost", "acquire it again, and check whether the change is still needed")
 	case now.revision != 0 && now.V == 0:
-		err = problem.Refuse(filekeys.ErrRefused, "files-format", "the files "+p.name+" stay as they are", "their key has a format that this version does not know", "update this machine")
+		err = problem.Refuse(filekeys.ErrRefused, "files-format", "the files "+p.name+" stay as they are", "their key has a format that this release does not know", "update this machine")
 	case p.back != 0 && now.revision != p.back:
-		err = problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+p.name+" were not set back", "another version has come meanwhile", "look at it: peer files show "+p.name)
+		err = problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+p.name+" were not set back", "another version has become current meanwhile", "look at it: peer files show "+p.name)
 	}
 	return now, next, err
 }
@@ -227,7 +227,7 @@ func (p *put) roomForName(now record) error {
 		}
 	}
 	if now.Sum == "" && used >= filekeys.MaxNames {
-		return problem.Refuse(filekeys.ErrRefused, "files-names", "there is no room for the name "+p.name, fmt.Sprintf("a cluster has files under %d names at most", filekeys.MaxNames),
+		return problem.Refuse(filekeys.ErrRefused, "files-names", "there is no room for the name "+p.name, fmt.Sprintf("a cluster can have files under at most %d names", filekeys.MaxNames),
 			"remove one: peer files rm NAME")
 	}
 	return nil
@@ -255,8 +255,9 @@ func (p *put) publish(ctx context.Context) (filekeys.Record, error) {
 			return now.Record, nil
 		}
 		if next.Put != p.record.Put {
-			// The key "next" is not this put's, so no commit of this put can take effect any more. The key "now"
-			// shows only the last two versions. So an unanswered commit of an older number may have succeeded.
+			// The key "next" does not belong to this put, so no commit of this put can take effect any more. The
+			// key "now" shows only the last two versions. If the unanswered commit has an older version number
+			// than these, nobody can tell whether it succeeded.
 			if p.unsure != 0 && now.Number > p.unsure && (now.Former == nil || now.Former.Number != p.unsure) {
 				return filekeys.Record{}, recipes.ErrUnknownOutcome
 			}
@@ -285,7 +286,7 @@ func (p *put) takeTurn(ctx context.Context, now, next record) error {
 	defer cancel()
 	key := filekeys.Next(p.name)
 	if next.revision != 0 {
-		p.stage = "another version, by " + next.By + ", was on its way"
+		p.stage = "another version, by " + next.By + ", was being put"
 		p.await(tctx, func() bool {
 			return p.view.filesAt >= next.revision && p.view.names[p.name].next.revision != next.revision
 		})
@@ -338,12 +339,12 @@ func (p *put) commit(ctx context.Context, now, next record, copies []clientv3.Cm
 	case err == nil && r.Succeeded:
 		return counts, true, nil
 	}
-	wait.Pause(ctx, 1) // until the view shows what has changed
+	wait.Pause(ctx, 1) // wait for the view to show what has changed
 	return counts, false, nil
 }
 
-// awaitLink waits until this machine's link names the version, and returns its directory; "" if the
-// machine does not have it.
+// awaitLink waits until this machine's link names the version, and returns the version's directory.
+// It returns "" if the machine does not have the version.
 func (p *put) awaitLink(ctx context.Context, counts filekeys.Record) string {
 	if !p.store.Whole(p.name, counts.Sum) {
 		return ""
@@ -364,7 +365,7 @@ func (p *put) explain(ctx context.Context, err error) error {
 	}
 	if p.unsure != 0 {
 		return problem.RefuseCause(recipes.ErrUnknownOutcome, errors.Join(err, ctx.Err()), "unknown-outcome", "the new version of the files "+p.name+" may be current already, or may still become current",
-			"the cluster did not answer its last step", "look with peer files show "+p.name+", or put the same again")
+			"the cluster did not answer the last request of the put", "look with peer files show "+p.name+", or put the same directory again")
 	}
 	if ctx.Err() == nil || errors.Is(context.Cause(ctx), recipes.ErrClosed) && errors.Is(err, recipes.ErrClosed) {
 		return err

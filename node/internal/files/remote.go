@@ -53,8 +53,8 @@ func (r Remote) putSource(ctx context.Context, name string, src *store.Source, t
 			return v, perr
 		}
 		if errors.Is(err, recipes.ErrUnknownOutcome) { // the node did not receive all files, so nothing has changed
-			return v, problem.RefuseCause(errBroken, ctx.Err(), "files-late", "the files "+name+" stay as they are", "the connection to the node ended while they were sent",
-				"try again; peer status says how the node is")
+			return v, problem.RefuseCause(errBroken, ctx.Err(), "files-late", "the files "+name+" stay as they are", "the connection to the node ended while they were being sent",
+				"try again; peer status shows the node's state")
 		}
 	}
 	return v, err
@@ -94,7 +94,7 @@ func (r Remote) Current(ctx context.Context, name string) (v filekeys.Version, e
 	return v, err
 }
 
-// Watch implements filekeys.Node. It outlives a restart of the node.
+// Watch implements filekeys.Node. The watch continues after a restart of the node.
 func (r Remote) Watch(ctx context.Context, name string, tell func(filekeys.Version)) error {
 	for try := 1; ; try++ {
 		err := r.ask(ctx, http.MethodGet, name+"/current", nil, "text/event-stream", func(in io.Reader) error {
@@ -143,7 +143,7 @@ func (r Remote) ask(ctx context.Context, method, path string, body io.ReadCloser
 	var p problem.Problem
 	if json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&p) != nil || p.Code == "" {
 		if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed {
-			return problem.Refuse(recipes.ErrNoNode, "no-node", "the node does not know files", "it runs an older version than this program", "update it, and restart it")
+			return problem.Refuse(recipes.ErrNoNode, "no-node", "the node does not support files", "it runs an older version than this program", "update it, and restart it")
 		}
 		return fmt.Errorf("it answers %s", resp.Status)
 	}

@@ -116,7 +116,7 @@ func (rs Routes) terms(r *http.Request) (t filekeys.Terms, err error) {
 	}
 	for key := range q { // a misspelt guard must not be ignored
 		if key != "copies" && key != "guard" && key != "hold" && !(key == "by" && rs.forwarded) {
-			return t, badRequest("?"+strconv.Quote(key)+" is not known", "files take copies, guard and hold", "leave it out")
+			return t, badRequest("?"+strconv.Quote(key)+" is not known", "the only parameters are copies, guard and hold", "leave it out")
 		}
 	}
 	if q.Has("copies") {
@@ -127,11 +127,11 @@ func (rs Routes) terms(r *http.Request) (t filekeys.Terms, err error) {
 	var guard clientv3.Cmp
 	switch {
 	case q.Has("guard") && q.Has("hold"):
-		return t, badRequest("?guard= is given together with ?hold=", "a change has one guard", "leave one of them out")
+		return t, badRequest("?guard= is given together with ?hold=", "a change can have only one guard", "leave one of them out")
 	case q.Has("guard"):
 		var c etcdserverpb.Compare
 		if err := protojson.Unmarshal([]byte(q.Get("guard")), &c); err != nil || len(c.Key) == 0 {
-			return t, badRequest("?guard= is not a valid condition", "it is a Compare of etcd with a key, as JSON", "give one, or use ?hold=")
+			return t, badRequest("?guard= is not a valid condition", "it must be an etcd Compare that names a key, encoded as JSON", "give one, or use ?hold=")
 		}
 		guard = clientv3.FromCompare(&c)
 	case q.Has("hold"):
@@ -171,7 +171,7 @@ func (rs Routes) serveRemove(w http.ResponseWriter, r *http.Request, name string
 	return nil
 }
 
-// serveCurrent answers with the version of this machine. It needs no majority.
+// serveCurrent answers with the version that this machine has. It needs no majority.
 func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name string) error {
 	if !strings.Contains(strings.Join(r.Header.Values("Accept"), ","), "text/event-stream") {
 		v, _ := rs.Keeper.Current(r.Context(), name)
@@ -189,13 +189,13 @@ func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name strin
 	})
 }
 
-// serveTar sends the version of this machine, for programs that cannot see its disk.
+// serveTar sends the version that this machine has, for programs that cannot read the machine's disk.
 func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) error {
 	k := rs.Keeper
 	for try := 1; ; try++ {
 		current := k.store.Current(name)
 		if current.Number == 0 || !k.takes() || !k.store.Whole(name, current.Sum) {
-			return problem.Refuse(errAbsent, "not-found", "this machine has no whole version of the files "+name, "none was put, or it has not come yet", "look at /v1/files/"+name)
+			return problem.Refuse(errAbsent, "not-found", "this machine has no whole version of the files "+name, "no version was put, or this machine has not fetched it yet", "look at /v1/files/"+name)
 		}
 		release, err := store.Hold(k.store.Dir(name, current.Sum))
 		if errors.Is(err, filekeys.ErrGone) && try < 3 {
@@ -237,7 +237,7 @@ var kinds = []struct {
 }
 
 func refuse(w http.ResponseWriter, err error) {
-	p := problem.Problem{Code: "failed", What: "the request for files has failed", Why: err.Error(), Do: "try again; peer status says how the node is"}
+	p := problem.Problem{Code: "failed", What: "the request for files has failed", Why: err.Error(), Do: "try again; peer status shows the node's state"}
 	status := http.StatusServiceUnavailable
 	for _, k := range kinds {
 		if errors.Is(err, k.err) {

@@ -19,7 +19,8 @@ type Lag struct {
 	Do     string // what to do, unless Gone is set; may be empty
 }
 
-// Lags returns the names that may need an operator's attention. It does no I/O, and may be called on nil.
+// Lags returns the names that may need an operator's attention. It does no I/O, and may be called on a
+// nil Keeper.
 func (k *Keeper) Lags() (all []Lag) {
 	if k == nil {
 		return nil
@@ -54,7 +55,7 @@ func (k *Keeper) Lags() (all []Lag) {
 type State struct {
 	Name         string
 	Newest, Here int64 // the numbers of the cluster's current version, and of this machine's version
-	Size         int64 // of this machine's version, in bytes
+	Size         int64 // the size of this machine's version, in bytes
 }
 
 // States returns the names that are in use, and how many bytes were sent and received.

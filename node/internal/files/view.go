@@ -35,7 +35,7 @@ type has struct {
 	revision int64
 }
 
-// A version identifies one content of a name, by its sum.
+// A version identifies the files of a name at one point in time, by their sum.
 type version struct{ name, sum string }
 
 func newView() view {
@@ -142,7 +142,7 @@ func (k *Keeper) others(of version, try int) store.Others {
 
 const (
 	busyWindow = 500 * time.Millisecond
-	busyWrites = 5 // within busyWindow; even an idle cluster has a few writes
+	busyWrites = 5 // per busyWindow, to count as busy; even an idle cluster has a few writes
 )
 
 // busy detects whether others write to the store. If this machine has a member, those writes wait for
@@ -153,7 +153,7 @@ type busy struct {
 
 	mu    sync.Mutex
 	since time.Time
-	seen  int64 // the number of other writes up to the time since
+	seen  int64 // how many writes others had made at the time in the field since
 	until time.Time
 }
 

@@ -25,7 +25,7 @@ const (
 
 var (
 	lockWaiters = desc("lock_waiters", "Waiters of a lock. Only the locks with the most waiters are reported.", "lock")
-	lockWaiting = desc("lock_waiting_since_timestamp_seconds", "When the first waiter of a lock began to wait, by its own clock.", "lock")
+	lockWaiting = desc("lock_waiting_since_timestamp_seconds", "When the first waiter of a lock began to wait, by the waiter's clock.", "lock")
 	queueItems  = desc("queue_items", "Items of a queue that are ready, delayed, held back by a condition, taken, and dead letters.", "queue", "state")
 	queueOldest = desc("queue_oldest_timestamp_seconds", "When the longest-waiting ready item became ready.", "queue")
 	nextRun     = desc("schedule_next_timestamp_seconds", "When the schedule is due. A time in the past means that it is late.", "schedule")
@@ -35,7 +35,7 @@ var (
 	topicBytes    = desc("topic_bytes", "The size of the messages that a topic keeps.", "topic")
 	topicFilled   = desc("topic_filled_ratio", "How near a topic is to dropping messages: the highest used fraction of its limits on number, bytes and age.", "topic")
 	topicBehind   = desc("topic_behind", "Kept messages that a named subscriber has not handled yet.", "topic", "subscriber")
-	topicMissed   = desc("topic_missed_total", "Messages that were dropped before a named subscriber had them.", "topic", "subscriber")
+	topicMissed   = desc("topic_missed_total", "Messages that were dropped before a named subscriber received them.", "topic", "subscriber")
 	topicRejected = desc("topic_rejected_total", "Messages that a named subscriber has skipped.", "topic", "subscriber")
 )
 
@@ -50,7 +50,7 @@ func describeCluster(ch chan<- *prometheus.Desc) {
 type cluster struct {
 	mu    sync.Mutex
 	last  []prometheus.Metric
-	fresh time.Time // until when last is good
+	fresh time.Time // when the metrics in last become stale
 }
 
 func (c *cluster) metrics(client *recipes.Client) []prometheus.Metric {
@@ -97,7 +97,7 @@ func read(client *recipes.Client) (all []prometheus.Metric) {
 			gauge(lastFailed, one(s.Error != ""), name)
 		}
 	}
-	if topics, err := client.Topics(ctx); err == nil { // last, since topics are the most to read
+	if topics, err := client.Topics(ctx); err == nil { // topics come last, since they take longest to read
 		all = append(all, topicMetrics(topics)...)
 	}
 	return all

@@ -1,5 +1,5 @@
 // Package meter has the metrics of a node and its cluster for Prometheus. docs/alerts.md says
-// which of them to alarm on.
+// which of them to alert on.
 package meter
 
 import (
@@ -16,11 +16,11 @@ type State struct {
 	Quorum   bool
 	Leads    bool              // this member leads raft
 	Problems []string          // their codes
-	Events   map[string]uint64 // how many there were, by type
+	Events   map[string]uint64 // the number of events so far, by type
 
 	CertificateEnd time.Time // zero if there is none
 
-	// In bytes. A quota of 0 says that there is no member yet.
+	// These sizes are in bytes. A quota of 0 means that there is no member yet.
 	DatabaseSize, DatabaseInUse, DatabaseQuota, DiskFree int64
 }
 
@@ -41,11 +41,11 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	quorum      = desc("quorum", "1 if this member knows a raft leader, which steps down without a majority.")
+	quorum      = desc("quorum", "1 if this member knows a raft leader. A leader steps down when it has no majority.")
 	leads       = desc("leads", "1 if this member is the raft leader. Only the leader reports locks, queues, topics and schedules.")
 	trouble     = desc("problem", "1 for each problem that peer status shows, by its code.", "code")
 	events      = desc("events_total", "Events at this node since it started, by type.", "type")
-	certificate = desc("certificate_end_timestamp_seconds", "When this node's certificates expire. They are renewed long before.")
+	certificate = desc("certificate_end_timestamp_seconds", "When this node's certificates expire. They are renewed long before that time.")
 	dbSize      = desc("database_size_bytes", "The size of the database file on this node.")
 	dbInUse     = desc("database_in_use_bytes", "The part of the database file that is in use.")
 	dbQuota     = desc("database_quota_bytes", "The size at which the cluster refuses writes.")

@@ -70,7 +70,7 @@ func Parse(text string, port uint16) (c Code, at netip.AddrPort, err error) {
 	case len(b) != codeLen:
 		return "", at, fmt.Errorf("%w: it has %d characters, and a code has %d", ErrMistyped, len(b), codeLen)
 	case checkOf(string(b[:codeLen-1])) != b[codeLen-1]:
-		return "", at, fmt.Errorf("%w: a character is wrong, or two are exchanged", ErrMistyped)
+		return "", at, fmt.Errorf("%w: a character is wrong, or two characters are swapped", ErrMistyped)
 	case !isLink:
 		return Code(b), at, nil
 	}

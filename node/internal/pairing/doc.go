@@ -1,11 +1,11 @@
 // Package pairing lets one machine give its cluster's secret to another. A person copies a code of twelve
 // characters from the first machine to the second. The package depends on no node, and uses no file.
 //
-//	find    "quorate find 1\nK7"                   by UDP, to all neighbours; K7 begins the code
+//	find    "quorate find 1\nK7"                   by UDP, to all neighbours; the code begins with K7
 //	here    "quorate here 1\nK7 4781 ID"           the inviter's RPC port, and which invitation it is
 //	hello   "quorate pair 1\n" {"tag","name"}      by TCP, to that port; each message is a line of JSON
 //	offer   {"salt"} or {"refused"}                from here on the connection counts as a guess
-//	        TLS 1.3 with certificates on both sides, of a CA that comes from scrypt(code, salt)
+//	        TLS 1.3 with certificates on both sides, signed by a CA that is derived from scrypt(code, salt)
 //	request {"format","name","only"}
 //	reply   a [Grant], or {"refused"}
 //
@@ -17,7 +17,7 @@ package pairing
 
 import "errors"
 
-// Why an exchange fails.
+// These errors say why an exchange has failed.
 var (
 	ErrMistyped = errors.New("the code is mistyped")
 	ErrNobody   = errors.New("nobody answers")

@@ -32,8 +32,8 @@ func IsPacket(p []byte) bool {
 	return bytes.HasPrefix(p, []byte(findMagic)) || bytes.HasPrefix(p, []byte(hereMagic))
 }
 
-// Answer returns the answer to a packet, or nil. An invitation that is over answers too, so that the
-// other side can tell its user that it is over. Answer may be called on nil.
+// Answer returns the answer to a packet, or nil. An invitation answers even after it has ended, so
+// that the other machine can report the end to its user. Answer may be called on a nil Invitation.
 func (i *Invitation) Answer(packet []byte, rpcPort uint16) []byte {
 	if i == nil || string(packet) != findMagic+i.Code.tag() {
 		return nil
@@ -63,10 +63,10 @@ type Finder struct {
 	heard chan inviter
 }
 
-// NewFinder returns a Finder, which is good for one call of Find.
+// NewFinder returns a Finder, on which Find may be called only once.
 func NewFinder(code Code) *Finder { return &Finder{code: code, heard: make(chan inviter, 64)} }
 
-// Hear takes a packet that has arrived. It does not block, and may be called on nil.
+// Hear takes a packet that has arrived. It does not block, and may be called on a nil Finder.
 func (f *Finder) Hear(packet []byte, from netip.AddrPort) {
 	if f == nil {
 		return
@@ -127,7 +127,7 @@ func (f *Finder) call(udp *net.UDPConn, to []netip.AddrPort, round int) {
 
 // Neighbours returns the broadcast and multicast addresses of this machine's networks, with that port.
 func Neighbours(port uint16) (all []netip.AddrPort) {
-	interfaces, _ := net.Interfaces() // without any, nobody answers
+	interfaces, _ := net.Interfaces() // after an error the list is empty, and nobody is asked
 	for _, i := range interfaces {
 		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 {
 			continue
@@ -144,7 +144,8 @@ func Neighbours(port uint16) (all []netip.AddrPort) {
 	return all
 }
 
-// everybody returns the broadcast address of a network, or ff02::1. A point-to-point link has none.
+// everybody returns the broadcast address of a network, or ff02::1. A point-to-point link has no
+// such address.
 func everybody(n *net.IPNet, zone string) netip.Addr {
 	ip := n.IP.To4()
 	if ip == nil {

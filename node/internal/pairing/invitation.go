@@ -39,7 +39,7 @@ type Caller struct {
 
 // Terms say what an invitation gives, and to whom.
 type Terms struct {
-	// Grant is called anew for each exchange, since the secret may have changed.
+	// Grant is called again for each exchange, since the secret may have changed.
 	Grant func() (Grant, error)
 	// Allow, if set, decides about a caller that knows the code. ctx ends with the connection or the invitation.
 	Allow func(ctx context.Context, who Caller) bool
@@ -60,7 +60,7 @@ type Invitation struct {
 
 	mu      sync.Mutex
 	state   string
-	guesses int // connections that have not proven the code, whether they have ended or not
+	guesses int // connections, open or closed, that have not proven that they know the code
 	wrong   []Caller
 	by      Caller
 }
@@ -100,8 +100,8 @@ func (i *Invitation) move(from, to string, by Caller) bool {
 	return true
 }
 
-// Withdraw ends the invitation. Afterwards no exchange can use it, even one that has begun. It may be
-// called on nil.
+// Withdraw ends the invitation. Afterwards no exchange can use it, even one that has begun. Withdraw
+// may be called on a nil Invitation.
 func (i *Invitation) Withdraw() {
 	if i == nil {
 		return
@@ -126,7 +126,8 @@ func (i *Invitation) guess() bool {
 	return true
 }
 
-// judge notes the result of a guess, and returns the state. The right code costs no guess.
+// judge notes the result of a guess, and returns the state. A try with the right code does not
+// count towards the limit of guesses.
 func (i *Invitation) judge(who Caller, right bool) string {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -138,8 +139,8 @@ func (i *Invitation) judge(who Caller, right bool) string {
 	return i.now()
 }
 
-// Serve handles one connection from its first byte, and returns when it is done with it. The caller
-// closes c. On a nil Invitation it says that there is none.
+// Serve handles one connection from its first byte, and returns when the exchange has ended. The
+// caller closes c. On a nil Invitation, Serve tells the other machine that there is no invitation.
 func (i *Invitation) Serve(c net.Conn) {
 	c.SetDeadline(time.Now().Add(stepWait))
 	first := make([]byte, len(magic))

@@ -37,7 +37,7 @@ type offer struct {
 	Refused string `json:"refused,omitempty"`
 }
 
-// A Request is what the accepting side says once both have proven that they know the code.
+// A Request is what the accepting side says once both sides have proven that they know the code.
 type Request struct {
 	Format int    `json:"format"`
 	Name   string `json:"name"`
@@ -67,7 +67,7 @@ const (
 	refusedOther  = "other"
 )
 
-// refusal turns the word of a refusal into its error.
+// refusal returns the error for the value of the field "refused" in a message.
 func refusal(word string) error {
 	switch word {
 	case "":
@@ -101,7 +101,7 @@ func receive(r io.Reader, v any) error {
 			return err
 		}
 	}
-	if json.Unmarshal(line, v) != nil { // its error could quote a secret
+	if json.Unmarshal(line, v) != nil { // drop Unmarshal's error, which could quote a secret
 		return errors.New("a message cannot be read")
 	}
 	return nil

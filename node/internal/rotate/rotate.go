@@ -22,7 +22,7 @@ func (s Secrets) trusts(secret string) bool { return s.Shows == secret || s.Also
 // A Machine is what the caller has just found out about one machine.
 type Machine struct {
 	Secrets
-	Ready   bool // it answered, and serves
+	Ready   bool // the machine answered, and is ready to serve requests
 	Without bool // the operator has excluded this machine from the change
 }
 
@@ -44,8 +44,8 @@ type Step struct {
 	Machine int
 }
 
-// Next returns the next step towards the new secret, which is fresh. own is the secret that the caller's machine
-// shows. Of the machines that could take the step, Next chooses the first.
+// Next returns the next step towards the new secret. The argument fresh is that secret, and own is the secret
+// that the caller's machine shows. Of the machines that could take the step, Next chooses the first.
 func Next(all []Machine, own, fresh string) Step {
 	first := func(is func(Machine) bool) int {
 		return slices.IndexFunc(all, func(m Machine) bool { return !m.Without && is(m) })
@@ -64,7 +64,8 @@ func Next(all []Machine, own, fresh string) Step {
 	case distrusts < 0:
 		return Step{Use, showsOld}
 	}
-	// A machine has room for only two secrets. So all must show the same one before the second is replaced.
+	// A machine has room for only two secrets. So all machines must show the same secret before their
+	// second secret is replaced.
 	if i := first(func(m Machine) bool { return !m.trusts(own) }); i >= 0 {
 		return Step{Stuck, i}
 	}

@@ -2,7 +2,7 @@
 //
 //	plain keys           as in the snapshot
 //	settings             get a new version with the old value, since versions never go back
-//	all else in /quorate/ stays, so no item comes twice and no lock is lost
+//	all else in /quorate/ stays, so no item is delivered twice and no lock is lost
 //	keys on leases       stay, so nobody waits for a TTL
 package setback
 
@@ -69,7 +69,7 @@ func differences(want map[string]string, now view) (put, del []string) {
 }
 
 // planChanges writes only what differs. Its condition is that no plain key was written after the
-// revision of now.
+// revision of the view now.
 func planChanges(want map[string]string, now view) plan {
 	put, del := differences(want, now)
 	p := plan{keys: len(put) + len(del)}

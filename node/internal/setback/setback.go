@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Limits of the transaction. A larger entry can cost an election on a slow disk.
+// Limits of the transaction. On a slow disk, a larger raft entry can cause a new election.
 const (
 	MaxKeys  = 50_000
 	MaxBytes = 8 << 20
@@ -124,7 +124,7 @@ func (s Store) plan(want map[string]string, now view, how func(map[string]string
 	return p, nil
 }
 
-// read reads the store at a revision; 0 is the present one.
+// read reads the store at a revision; 0 means the current revision.
 func (s Store) read(ctx context.Context, at int64) (view, error) {
 	v := view{revision: at, keys: map[string]*mvccpb.KeyValue{}}
 	for _, in := range append([]span{settingSpan}, plainSpans...) {

@@ -24,9 +24,9 @@ type Hook struct {
 	// Resolve takes the place of DNS for the names in Config.Join.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 
-	// PairedListen and PairedPort are Config.Listen and Config.BasePort of a paired node, which has
-	// no such fields. With PairedListen set, the node does not broadcast to find an inviter. It
-	// asks only the addresses that PairedCall returns.
+	// PairedListen and PairedPort take the place of Config.Listen and Config.BasePort for a paired
+	// node, whose configuration has no such fields. With PairedListen set, the node does not
+	// broadcast to find an inviter. It asks only the addresses that PairedCall returns.
 	PairedListen string
 	PairedPort   int
 	PairedCall   func() []netip.AddrPort

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// fewSyncs is the most files and directories that are synced one by one. With more, the whole disk is
-// synced, which also waits for what other programs have written.
+// fewSyncs is the maximum number of files and directories that are synced one by one. With more, the
+// whole disk is synced, which also waits for what other programs have written.
 const fewSyncs = 128
 
 // A builder makes one version in a hidden directory.
@@ -45,8 +45,8 @@ type known struct {
 
 func (k known) path() string { return filepath.Join(k.t.dir, k.e.Path) }
 
-// build begins a version of name in the directory named hidden. The caller must close the builder. sum
-// is "" if it is not known yet.
+// build begins a version of name. hidden is the name of the directory in which it is built. The caller
+// must close the builder. sum is "" if it is not known yet.
 func (s *Store) build(name, sum, hidden string) (*builder, error) {
 	b := &builder{s: s, name: name, dir: s.path(name, hidden), known: map[identity]known{}}
 	var whole []*tree
@@ -98,7 +98,7 @@ func makeDir(dir string, mayExist bool) error {
 	return os.Chmod(dir, 0o755)
 }
 
-// linkable returns an existing file of a whole version that is equal to e, unless that file was modified.
+// linkable looks in the whole versions for an unmodified file that is equal to e.
 func (b *builder) linkable(e *entry) (known, bool) {
 	k, ok := b.known[e.identity()]
 	if !ok {
@@ -272,7 +272,7 @@ func (b *builder) sync(dir string, l List, files []string) error {
 		}
 	}
 	for _, path := range paths {
-		if err := durable.SyncDir(path); err != nil { // it syncs files as well
+		if err := durable.SyncDir(path); err != nil { // SyncDir also works on files
 			return err
 		}
 	}

@@ -21,7 +21,7 @@ const (
 	putPrefix   = ".put-"
 	gonePrefix  = ".gone-"
 
-	// leftoverLife is how long a version is kept that never became current. A retry may reuse its parts.
+	// leftoverLife is how long the store keeps a version that never became current. A retry may reuse its parts.
 	leftoverLife = time.Hour
 )
 
@@ -55,8 +55,8 @@ func (s *Store) Current(name string) filekeys.Record {
 	return sh.current.Version
 }
 
-// Switch makes a whole version the current one, by one rename. Calls of Switch, Unlink, Verify and
-// Remove must come one at a time.
+// Switch makes a whole version the current one, by one rename. Switch, Unlink, Verify and Remove
+// must not be called concurrently.
 func (s *Store) Switch(name string, r filekeys.Record) error {
 	sh := s.lock(name, true)
 	was := sh.current

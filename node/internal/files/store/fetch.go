@@ -25,12 +25,12 @@ const (
 )
 
 // ErrNoSource says that no machine sent the missing parts. The received parts stay for the next try.
-var ErrNoSource = errors.New("no machine that has it can be reached")
+var ErrNoSource = errors.New("no machine that has the version can be reached")
 
 // Others are the machines from which a version can be fetched.
 type Others struct {
 	Self  string // this machine's ID
-	Try   uint64 // counts the tries; each may choose other peers
+	Try   uint64 // counts the tries; each try may choose other peers
 	Web   http.RoundTripper
 	Peers func() []Peer // called repeatedly, since the peers may change
 }
@@ -113,7 +113,8 @@ func (n notifying) Read(p []byte) (int, error) {
 }
 
 // request sends a request to a peer, and gives up if the peer is silent for too long. The callback read
-// must call rest before it does anything other than reading. That stops the timeout until its next read.
+// must call rest before it does anything other than reading. Calling rest suspends the timeout until the
+// callback reads again.
 func request(ctx context.Context, web http.RoundTripper, method, url string, body []byte, read func(body io.Reader, rest func()) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -155,7 +156,7 @@ type fetch struct {
 	mu      sync.Mutex // guards what follows
 	shares  shares
 	missing int   // the number of parts that are not written yet
-	left    []int // the same number for each entry
+	left    []int // the number of such parts, per entry
 	last    time.Time
 	silent  error // the last error of a request to a peer
 }
@@ -265,7 +266,7 @@ func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[has
 			byHash[h], f.shares.all, f.missing = w, append(f.shares.all, w), f.missing+1
 		}
 		if w.size != e.partLen(p) {
-			return refuseEntry(e.Path, "a part of it has the hash of a part of another size")
+			return refuseEntry(e.Path, "one of its parts has the same hash as a part of a different size")
 		}
 		w.places = append(w.places, at)
 		f.left[i]++
@@ -347,7 +348,7 @@ func (f *fetch) askAll(ctx context.Context, o Others) error {
 func (f *fetch) askOn(ctx context.Context, l *link, batch []*wanted, fail func(error)) {
 	for batch != nil {
 		f.mu.Lock()
-		if l.Whole { // the peer was not asked until now, so its silence must not count as late
+		if l.Whole { // the peer was not asked until now, so its earlier silence must not count as a delay
 			f.shares.hear(l)
 		}
 		f.mu.Unlock()
@@ -387,7 +388,7 @@ func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(err
 				continue
 			}
 			if length != uint32(w.size) {
-				return fmt.Errorf("%s sends a part of another size", l.Addr)
+				return fmt.Errorf("%s sends a part of the wrong size", l.Addr)
 			}
 			part := buf[:w.size]
 			if _, err := io.ReadFull(data, part); err != nil {

@@ -46,7 +46,7 @@ func (e *entry) parts() int        { return len(e.Parts) / sha256.Size }
 func (e *entry) part(i int) hash   { return hash(e.Parts[i*sha256.Size:]) }
 func (e *entry) partLen(i int) int { return int(min(partSize, e.Size-int64(i)*partSize)) }
 
-// An identity is equal for two files if they can be hard links to the same file.
+// An identity is what two entries must have in common to be hard links to the same file.
 type identity struct {
 	parts string
 	exec  bool
@@ -82,7 +82,7 @@ func (l List) encode() ([]byte, error) {
 		}
 	}
 	if b.Len() > maxList {
-		return nil, refuse("the list of these files is too long", "it has more than "+filekeys.Bytes(maxList), "divide them among several names")
+		return nil, refuse("the list of these files is too long", "it has more than "+filekeys.Bytes(maxList), "divide the files among several names")
 	}
 	return b.Bytes(), nil
 }
@@ -106,7 +106,7 @@ func (l List) totals() (size int64, files int) {
 func readList(text []byte) (List, error) {
 	rest, ok := bytes.CutPrefix(text, []byte(listHead))
 	if !ok {
-		return nil, errors.New("its list has a format that this version does not know: update this machine")
+		return nil, errors.New("its list has a format that this release does not know: update this machine")
 	}
 	var l List
 	for dec := json.NewDecoder(bytes.NewReader(rest)); len(l) <= maxEntries; {
@@ -121,8 +121,8 @@ func readList(text []byte) (List, error) {
 	return l, l.check()
 }
 
-// check refuses a list with a path or link that leads out of its directory, or that some machines could
-// not store.
+// check refuses a list if a path or link in it leads out of the version's directory, or if some
+// machines could not store its files.
 func (l List) check() error {
 	switch {
 	case len(l) == 0:
@@ -132,7 +132,7 @@ func (l List) check() error {
 	}
 	for i := 1; i < len(l); i++ {
 		if l[i-1].Path >= l[i].Path {
-			return refuseEntry(l[i].Path, "it is there twice, or out of order")
+			return refuseEntry(l[i].Path, "it is listed twice, or out of order")
 		}
 	}
 	for i := range l {
@@ -147,12 +147,12 @@ func (l List) check() error {
 		}
 		switch {
 		case e.Link != "" && (e.Dir || !staysInside(e.Path, e.Link)):
-			return refuseEntry(e.Path, fmt.Sprintf("it is a link to %q; a link must stay inside, and have .. only at its beginning", e.Link))
+			return refuseEntry(e.Path, fmt.Sprintf("it is a link to %q; a link must stay inside the directory, and may have .. only at the beginning of its target", e.Link))
 		case !e.isFile() && (e.Size != 0 || len(e.Parts) != 0),
 			e.Size < 0 || len(e.Parts)%sha256.Size != 0 || int64(e.parts()) != e.Size/partSize+min(e.Size%partSize, 1):
 			return refuseEntry(e.Path, "its number of hashes does not match its size")
 		case e.Time != clampTime(e.Time):
-			return refuseEntry(e.Path, "not all disks can keep its time")
+			return refuseEntry(e.Path, "not all file systems can store its modification time")
 		}
 	}
 	return nil
@@ -191,7 +191,7 @@ func staysInside(at, to string) bool {
 	return up <= strings.Count(at, "/")
 }
 
-// clampTime keeps a time within 1970 and 2106, which the usual disks can store.
+// clampTime limits a time to the years 1970 to 2106, which common file systems can store.
 func clampTime(t int64) int64 { return min(max(t, 0), 1<<32-1) }
 
 // times chooses the modification times of a new version's files, from the list of the cluster's current version.
@@ -239,5 +239,5 @@ func errSpecial(path string) error {
 }
 
 func errTooMany() error {
-	return refuse("there are too many files", fmt.Sprintf("a version has at most %d files, directories and links", maxEntries), "divide them among several names")
+	return refuse("there are too many files", fmt.Sprintf("a version has at most %d files, directories and links", maxEntries), "divide the files among several names")
 }

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// This much must stay free. Raft's log may be on the same disk, and a member stops if it cannot
-	// write its log.
+	// This much disk space and this many inodes must stay free. Raft's log may be on the same disk,
+	// and a member stops if it cannot write its log.
 	freeBytes  = 1 << 30
 	freeInodes = 1024
 
@@ -33,10 +33,10 @@ type room struct {
 // A claim is the disk space that one builder has reserved.
 type claim struct {
 	s       *Store
-	used    int64 // by whole versions and leftovers when the builder began; only with Config.Space
+	used    int64 // bytes of whole versions and leftovers when the builder began; 0 without Config.Space
 	total   int64 // reserved so far
 	coming  int64 // the part of total that is not written yet
-	written int64 // since the last check of the free space
+	written int64 // bytes written since the last check of the free space
 }
 
 func blocks(size int64) int64 { return (size + block - 1) / block * block }
@@ -87,8 +87,8 @@ func (s *Store) used(butName, butSum string) (bytes int64) {
 	return bytes
 }
 
-// add reserves more bytes and inodes for the builder, or returns an error if they do not fit. there
-// says how many of these bytes are on the disk already.
+// add reserves more bytes and inodes for the builder, or returns an error if they do not fit. The
+// argument there says how many of these bytes are on the disk already.
 func (c *claim) add(bytes, there, inodes int64) error {
 	r := c.s.room
 	r.mu.Lock()
@@ -102,7 +102,7 @@ func (c *claim) add(bytes, there, inodes int64) error {
 		}
 		if bytes > 0 && bytes > limit-used {
 			return noRoom(fmt.Sprintf("%s are needed, %s are in use, and the limit is %s", filekeys.Bytes(bytes), filekeys.Bytes(used), filekeys.Bytes(limit)),
-				"raise files.space, or files of the application; or remove a name: peer files rm NAME")
+				"raise files.space, or the application's setting files; or remove a name: peer files rm NAME")
 		}
 	}
 	if err := c.look(bytes-there, inodes); err != nil {

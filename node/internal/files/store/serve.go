@@ -12,7 +12,7 @@ import (
 // The routes between machines:
 //
 //	GET  /list/NAME/SUM   the list
-//	POST /parts/NAME      takes up to 512 hashes. For each, the answer has a length of 4 bytes and then
+//	POST /parts/NAME      takes up to 512 hashes. For each, the answer has a 4-byte length, and then
 //	                      the part. For a missing part, the length is the constant absent.
 const (
 	maxBatch = 512
@@ -59,7 +59,7 @@ func (s *Store) listText(name, sum string) []byte {
 func (s *Store) serveParts(w http.ResponseWriter, r *http.Request) {
 	hashes, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBatch*sha256.Size))
 	if err != nil || len(hashes)%sha256.Size != 0 {
-		http.Error(w, "the request is no list of up to 512 hashes", http.StatusBadRequest)
+		http.Error(w, "the request is not a list of up to 512 hashes", http.StatusBadRequest)
 		return
 	}
 	buf, giveBack := buffer()

@@ -62,7 +62,7 @@ type wanted struct {
 	hash   hash
 	size   int
 	places []place
-	asked  *link // the last peer that was asked, until it has answered
+	asked  *link // the peer that was asked most recently; nil once it has answered
 	done   bool  // the part has arrived, though it may not be written yet
 }
 

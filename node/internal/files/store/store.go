@@ -37,20 +37,20 @@ import (
 type Config struct {
 	Dir   string
 	Space int64 // bytes that all versions together may take; 0 for no limit
-	Rate  int64 // bytes a second that are written while Busy
+	Rate  int64 // the most bytes per second that are written while Busy returns true
 
 	// Busy reports whether others need the disk. It is asked before each write, and may be nil.
 	Busy func() bool
 	// Damaged is called when a whole version turns out to be damaged. It must not block, and may be nil.
 	Damaged func()
-	// Look reads the free space of the disk; if nil, disk.Look.
+	// Look reads the free space of the disk. If it is nil, disk.Look is used.
 	Look func(dir string) (disk.Free, error)
 	Log  *slog.Logger
 	// Beside is another store on the same disk, or nil. The two share the free space and the rate limit.
 	Beside *Store
 }
 
-// A Store is safe for concurrent use. It touches the disk only once it is used.
+// A Store is safe for concurrent use. It does not touch the disk before its first use.
 type Store struct {
 	cfg       Config
 	load      func()
@@ -84,13 +84,13 @@ type tree struct {
 	whole     bool
 	dir       string
 
-	parts   map[hash]place // the parts that are written, or may be
+	parts   map[hash]place // the parts that are written, or may have been written
 	damaged bool
-	coming  bool      // a fetch is running, and has verified the hash of each entry of parts
+	coming  bool      // a fetch is running, and has verified the hash of every part in the map parts
 	wanted  time.Time // when it was last put, fetched or named by a key
 }
 
-// A place is where a part lies in a tree.
+// A place is the position of a part in a tree.
 type place struct{ entry, part int32 }
 
 // New returns the store in cfg.Dir.
@@ -113,11 +113,11 @@ func (s *Store) path(name string, more ...string) string {
 	return filepath.Join(append([]string{s.cfg.Dir, name}, more...)...)
 }
 
-// Dir is where a whole version lies.
+// Dir returns the directory of a whole version.
 func (s *Store) Dir(name, sum string) string { return s.path(name, sum) }
 
-// lock loads the store if need be, takes mu, and returns the shelf of name. Unless add is set, the
-// shelf of an unknown name is an empty one that is not kept.
+// lock loads the store if necessary, takes mu, and returns the shelf of name. Unless add is set,
+// the shelf of an unknown name is an empty one that is not kept.
 func (s *Store) lock(name string, add bool) *shelf {
 	s.load()
 	s.mu.Lock()
@@ -193,7 +193,7 @@ func loadTree(name, sum, dir string, whole bool) *tree {
 
 const listSuffix = ".list"
 
-var errDiffers = errors.New("it differs from its hash")
+var errDiffers = errors.New("its content does not match its hash")
 
 // text reads the tree's list file, and checks it against the sum.
 func (t *tree) text() ([]byte, error) {
@@ -238,7 +238,7 @@ func compare(dir string, l List) error {
 		return nil
 	})
 	if err == nil && found < len(l) {
-		err = fmt.Errorf("%d of its names are missing", len(l)-found)
+		err = fmt.Errorf("%d of its entries are missing", len(l)-found)
 	}
 	return err
 }

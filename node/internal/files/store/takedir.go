@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Taken is a version that was made here. It stays on the disk until Release.
+// Taken is a version that was made on this machine. It stays on the disk until Release.
 type Taken struct {
 	Sum     string
 	Size    int64
@@ -27,7 +27,7 @@ type Taken struct {
 	Release func()
 }
 
-// A stamp changes whenever a file is written. Size and mtime would not do: programs can set both.
+// A stamp changes whenever a file is written. Size and mtime are not enough: programs can set both.
 type stamp struct {
 	device, inode uint64
 	size          int64
@@ -78,7 +78,7 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 		case err != nil:
 			return unreadable(err)
 		case at == resolved && !d.IsDir():
-			return refuse(dir+" is no directory", "a version is a directory, even of one file", "put the directory that the file is in")
+			return refuse(dir+" is no directory", "a version must be a directory, even if it has only one file", "put the directory that the file is in")
 		case at == resolved:
 			return nil
 		case len(src.list) == maxEntries:
@@ -132,7 +132,7 @@ func (src *Source) read(e *entry, use func(f *os.File) error) error {
 	now, was := stampOf(fi), src.stamps[e.Path]
 	now.changed = was.changed // ignore ctime: a new hard link changes it too, and this store may be making one
 	if now != was || err == io.EOF {
-		return refuse(filepath.Join(src.dir, e.Path)+" was changed while it was put", "a version must be a consistent copy of the directory", "put the directory when nobody writes to it")
+		return refuse(filepath.Join(src.dir, e.Path)+" was changed while it was being put", "a version must be a consistent copy of the directory", "put the directory when nobody writes to it")
 	}
 	return err
 }
@@ -158,7 +158,7 @@ func each(ctx context.Context, n int, do func(i int, buf []byte) error) error {
 	return context.Cause(ctx)
 }
 
-// hashAll fills in the hashes of the source. It skips files that are as they were at the last put.
+// hashAll fills in the hashes of the source. It skips files that have not changed since the previous put.
 func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
 	s.scanned.mu.Lock()
 	before := s.scanned.parts[name]

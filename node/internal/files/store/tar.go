@@ -122,7 +122,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 }
 
 func notTar(err error) error {
-	return refuse("the files did not come as a whole tar stream", err.Error(), "send all that tar c -C DIR . writes, without compression")
+	return refuse("the files did not arrive as a complete tar stream", err.Error(), "send the whole output of tar c -C DIR ., without compression")
 }
 
 func (u *unpacker) unpack(ctx context.Context, in io.Reader) error {
@@ -140,7 +140,7 @@ func (u *unpacker) unpack(ctx context.Context, in io.Reader) error {
 			// Read tar's padding too: an HTTP server notices that its caller has gone only once the whole
 			// body is read.
 			if _, err := io.CopyN(io.Discard, counted, 16<<20); err != io.EOF {
-				return notTar(cmp.Or(err, errors.New("it goes on after its end")))
+				return notTar(cmp.Or(err, errors.New("more data follows the end of the archive")))
 			}
 			return nil
 		}
@@ -169,13 +169,13 @@ func (u *unpacker) add(ctx context.Context, h *tar.Header, content io.Reader) er
 		return err
 	}
 	if _, twice := u.at[e.Path]; twice {
-		return refuseEntry(e.Path, "it is there twice")
+		return refuseEntry(e.Path, "the archive contains it twice")
 	}
 	var err error
 	switch h.Typeflag {
 	case tar.TypeSymlink:
 		if e.Link = h.Linkname; e.Link == "" {
-			err = refuseEntry(e.Path, "it is a link to nothing")
+			err = refuseEntry(e.Path, "it is a link with an empty target")
 		}
 	case tar.TypeReg, tar.TypeGNUSparse:
 		e.Size, e.Exec, e.Time = h.Size, h.Mode&0o111 != 0, h.ModTime.Unix()
@@ -203,7 +203,7 @@ func (u *unpacker) note(e entry) error {
 // directory makes dir and its parents, which a stream need not name.
 func (u *unpacker) directory(dir string) error {
 	if i, ok := u.at[dir]; ok && !u.list[i].Dir {
-		return refuseEntry(dir, "a path leads through it, and it is a link or a file")
+		return refuseEntry(dir, "another path uses it as a directory, but it is a link or a file")
 	} else if ok || dir == "." {
 		return nil
 	}
@@ -224,7 +224,7 @@ func (u *unpacker) directory(dir string) error {
 func (u *unpacker) hardLink(ctx context.Context, e *entry, h *tar.Header) error {
 	i, ok := u.at[path.Clean(h.Linkname)]
 	if !ok || !u.list[i].isFile() {
-		return refuseEntry(e.Path, fmt.Sprintf("it is a hard link to %q, which is no file of the stream", h.Linkname))
+		return refuseEntry(e.Path, fmt.Sprintf("it is a hard link to %q, which is not an earlier file in the stream", h.Linkname))
 	}
 	first := &u.list[i]
 	f, err := os.Open(u.path(first))
