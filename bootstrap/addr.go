@@ -32,11 +32,11 @@ type JoinList struct {
 	Pools []Name           // the "dns:" entries: each of their addresses may be a machine
 }
 
-// Machines is how many machines the list names. A list that names no machine is called open.
+// Machines returns how many machines the list names. A list that names no machine is called open.
 func (l JoinList) Machines() int { return len(l.Addrs) + len(l.Names) }
 
-// Texts is the canonical form of the list, for [Own]. It has only the machines. Entries that merely
-// help to find machines may differ between nodes.
+// Texts returns the canonical form of the list, for [Own]. It leaves out the "dns:" entries: they
+// only help to find machines, and may differ between nodes.
 func (l JoinList) Texts() []string {
 	if l.Machines() == 0 {
 		return []string{rules.OpenList}
@@ -53,7 +53,7 @@ func (l JoinList) Texts() []string {
 
 // ParseJoin reads a join list. An entry is a machine that may form the cluster, as "n1.acme.lan",
 // "10.0.0.1" or "fd00::1", or it is "dns:NAME". A gossip port may follow, as in "[fd00::1]:4780".
-// The parameter port is the default. "localhost" is 127.0.0.1.
+// The parameter port is used for entries without a port. "localhost" is 127.0.0.1.
 //
 // Each entry must be one machine, or two clusters could form. ParseJoin refuses unspecified,
 // multicast and link-local addresses, zones, and a machine named twice. It also refuses a list that
@@ -87,15 +87,15 @@ func ParseJoin(list []string, port int) (JoinList, error) {
 	return l, nil
 }
 
-// CutKind returns what follows "kind:" in an entry, and whether the entry is of that kind.
-// "dns:4780" is not: that is a machine called dns.
+// CutKind returns what follows "kind:" in an entry, and whether the entry has that kind. "dns:4780"
+// has no kind: it names a machine called dns, with a port.
 func CutKind(entry, kind string) (rest string, ok bool) {
 	before, rest, ok := strings.Cut(entry, ":")
 	rest = strings.TrimSpace(rest)
 	return rest, ok && strings.EqualFold(before, kind) && !digits(rest)
 }
 
-// add reads one machine.
+// add parses an entry that names one machine, and adds it to the list.
 func (l *JoinList) add(text string, port int) error {
 	if host, rest, _ := strings.Cut(text, ":"); strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") {
 		text = strings.TrimSuffix("127.0.0.1:"+rest, ":")
@@ -114,12 +114,12 @@ func (l *JoinList) add(text string, port int) error {
 	return err
 }
 
-// check refuses entries that do not go together.
+// check refuses entries that conflict with each other.
 func (l JoinList) check() error {
 	texts := l.Texts() // the addresses come first
 	for i, s := range texts {
 		if i > 0 && s == texts[i-1] {
-			return joinError(fmt.Sprintf("the join list names %s twice", s), "each entry must be a different machine, or the voters would be counted wrong", "remove one of the two, or correct it to the machine that was meant")
+			return joinError(fmt.Sprintf("the join list names %s twice", s), "each entry must be a different machine, or the voters would be counted wrong", "remove one of the two, or change it to the machine that you meant")
 		}
 	}
 	local := slices.IndexFunc(l.Addrs, func(s netip.AddrPort) bool { return s.Addr().IsLoopback() })
@@ -128,7 +128,7 @@ func (l JoinList) check() error {
 		remote = len(l.Addrs)
 	}
 	if local >= 0 && remote >= 0 {
-		return joinError(fmt.Sprintf("the join list has the loopback address %s beside %s", texts[local], texts[remote]), "a loopback address means a different machine on each node", "write the host name of that machine, or the address under which the others reach it (ip -brief address)")
+		return joinError(fmt.Sprintf("the join list has the loopback address %s together with %s", texts[local], texts[remote]), "a loopback address means a different machine on each node", "write the host name of that machine, or the address at which the others reach it (ip -brief address)")
 	}
 	return nil
 }
@@ -152,8 +152,7 @@ func parseSeed(text string, port int) (netip.AddrPort, error) {
 	return netip.AddrPortFrom(a, uint16(p)), nil
 }
 
-// splitAddr reads an address with or without a port; the port is -1 if there is
-// none.
+// splitAddr reads an address with or without a port; the port is -1 if the text has no port.
 func splitAddr(text string) (netip.Addr, int, error) {
 	if text == "" {
 		return netip.Addr{}, 0, errors.New("it is empty")
@@ -182,7 +181,7 @@ func splitAddr(text string) (netip.Addr, int, error) {
 		host, port = h, p
 	case strings.HasSuffix(text, ":"+strconv.Itoa(BasePort)):
 		// fd00::1:4780 is a valid address without a port, but the user hardly ever means that.
-		return netip.Addr{}, 0, errors.New("it can be read with and without a port; an IPv6 address needs brackets before a port")
+		return netip.Addr{}, 0, errors.New("it is unclear whether its last part is a port; an IPv6 address needs brackets before a port")
 	}
 	a, err := netip.ParseAddr(host)
 	if err != nil {

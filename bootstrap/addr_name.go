@@ -29,8 +29,8 @@ func (n Name) question() string {
 }
 
 // Is returns the list's host name that matches a node with this gossip port, in canonical form, or
-// "". called holds the node's names, the most important first. A match of the first DNS label is
-// enough if only one entry has that label.
+// "". The parameter called holds the node's names, the most important first. A match of the first
+// DNS label is enough if only one entry has that label.
 func (l JoinList) Is(port int, called ...string) string {
 	for _, c := range called {
 		c = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(c)), ".")
@@ -59,7 +59,7 @@ func firstLabel(host string) string {
 func digits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
 
 // meansName reports whether text is a host name rather than an address. A mistyped address, such as
-// 10.0.0 or 10.0.0.1O, is no name: the node would look it up for ever.
+// 10.0.0 or 10.0.0.1O, does not count as a name: otherwise the node would look it up for ever.
 func meansName(text string) bool {
 	if strings.Contains(text, "://") {
 		return true
@@ -75,7 +75,7 @@ func meansName(text string) bool {
 // parseName reads a host name with or without a port.
 func parseName(text string, port int) (Name, error) {
 	if len(text) > 50 && strings.HasPrefix(strings.ToLower(text), "quorate1-") { // never send a secret to DNS
-		return Name{}, joinError("the join list holds a secret", "it takes the names or addresses of machines", writeEntry)
+		return Name{}, joinError("the join list holds a secret", "the list is only for the names or addresses of machines", writeEntry)
 	}
 	refuse := func(why error) (Name, error) {
 		return Name{}, joinError(fmt.Sprintf("the join address %q cannot be used", text), why.Error(), writeEntry)
@@ -107,17 +107,17 @@ func checkHost(host string) error {
 		case r == ' ' || r == ',' || r == ';':
 			return errors.New("it is several entries in one")
 		case r > '~':
-			return fmt.Errorf("it has the character %+q; DNS knows such a name in its xn-- form", r)
+			return fmt.Errorf("it has the character %+q; write such a name in its xn-- form", r)
 		default:
 			return fmt.Errorf("a host name cannot have the character %q", r)
 		}
 	}
 	if len(host) > 253 {
-		return errors.New("a host name has 253 characters at most")
+		return errors.New("a host name can have 253 characters at most")
 	}
 	for label := range strings.SplitSeq(host, ".") {
 		if label == "" || len(label) > 63 || label[0] == '-' || label[len(label)-1] == '-' {
-			return errors.New("each part of a host name has 1 to 63 characters, and no dash at its ends")
+			return errors.New("each part of a host name must have 1 to 63 characters, and must not begin or end with a dash")
 		}
 	}
 	return nil

@@ -12,10 +12,10 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// An OwnAddr says how a node finds the address under which others reach it.
+// An OwnAddr says how a node finds the address at which other nodes reach it.
 type OwnAddr struct {
 	Explicit string           // an IP address; used if it is not empty
-	Listen   netip.Addr       // the listen address; used unless it is unspecified
+	Listen   netip.Addr       // the listen address; used unless it is 0.0.0.0 or ::
 	Seeds    []netip.AddrPort // of [ParseJoin]
 	Port     int              // this node's gossip port, used to find this node among the seeds
 
@@ -33,13 +33,14 @@ type hostNet struct {
 	route func(to netip.AddrPort) (netip.Addr, error) // the source address of packets to that destination
 }
 
-// Find returns the address to advertise and the seed that is this node itself, or the zero AddrPort if
-// none is. It tries the explicit address first, then the listen address. Next comes the seed that is an
-// address of this machine, because a seed counts only if its node advertises it. Next comes the source
-// address of packets to the first seed; this reads the routing table and sends nothing. With Unlisted it
-// also tries the source address of packets to Near, the source address of the default route, and the
-// machine's only address. Errors wrap [ErrAdvertise] and say what to set. The network may not be up yet,
-// so the caller may try again, unless the error also wraps [ErrJoin].
+// Find returns the address to advertise and the seed (join list address) that is this node itself. self
+// is the zero AddrPort if there is no such seed. Find tries the explicit address first, then the listen
+// address. Next comes the seed that is an address of this machine, because a seed counts only if its
+// node advertises it. Next comes the source address of packets to the first seed; this reads the routing
+// table and sends nothing. With Unlisted it also tries the source address of packets to Near, the source
+// address of the default route, and the machine's only address. Errors wrap [ErrAdvertise] and say what
+// to set. The network may not be up yet, so the caller may try again, unless the error also wraps
+// [ErrJoin].
 func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 	if o.host.addrs == nil {
 		o.host = hostNet{interfaceAddrs, routeTo}
@@ -61,8 +62,8 @@ func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 	return own, self, nil
 }
 
-// Check returns the error that Find would return on any machine: a configured
-// address that others cannot reach.
+// Check returns an error if other nodes cannot reach the configured address. Find would return that
+// error on every machine.
 func (o OwnAddr) Check() error {
 	own, err := o.given()
 	if err != nil || !own.IsValid() {
@@ -75,7 +76,7 @@ func (o OwnAddr) Check() error {
 func (o OwnAddr) fits(own netip.Addr) error {
 	for _, s := range o.Seeds {
 		if own.IsLoopback() && !s.Addr().IsLoopback() {
-			return advertiseError(fmt.Sprintf("the own address %s cannot be used", own), fmt.Sprintf("the join list has %s, and another machine cannot reach this one's loopback", s), "set advertise to the address under which the other machines reach this one (ip -brief address)")
+			return advertiseError(fmt.Sprintf("the own address %s cannot be used", own), fmt.Sprintf("the join list has %s, and another machine cannot reach this one's loopback address", s), "set advertise to the address at which the other machines reach this one (ip -brief address)")
 		}
 	}
 	return nil
@@ -86,7 +87,7 @@ func (o OwnAddr) fits(own netip.Addr) error {
 func (o OwnAddr) mine() ([]netip.AddrPort, error) {
 	addrs, err := o.host.addrs()
 	if err != nil {
-		return nil, advertiseError("the addresses of this machine cannot be read", err.Error(), "set advertise to the address under which the other machines reach this one")
+		return nil, advertiseError("the addresses of this machine cannot be read", err.Error(), "set advertise to the address at which the other machines reach this one")
 	}
 	var mine []netip.AddrPort
 	for _, s := range o.Seeds {
@@ -101,12 +102,12 @@ func (o OwnAddr) mine() ([]netip.AddrPort, error) {
 	return mine, nil
 }
 
-// given is the address that was set, the zero Addr if none was.
+// given returns the configured address, or the zero Addr if no address is configured.
 func (o OwnAddr) given() (netip.Addr, error) {
 	if o.Explicit != "" {
 		a, port, err := splitAddr(o.Explicit)
 		if err == nil && port >= 0 {
-			err = fmt.Errorf("it has a port, which is set by base_port and ports")
+			err = fmt.Errorf("it has a port, but base_port and ports set the port numbers")
 		}
 		if err != nil {
 			return netip.Addr{}, advertiseError(fmt.Sprintf("the own address %q cannot be used", o.Explicit), err.Error(), "set advertise to an IP address of this machine (ip -brief address)")
@@ -133,7 +134,7 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 	if len(mine) == 1 {
 		return mine[0].Addr(), nil
 	}
-	why := "there is no join address to find it by"
+	why := "the join list has no address from which to derive it"
 	to := o.Seeds
 	if o.Unlisted {
 		why = "there is no default route, and no name of the join list has an address"
@@ -156,14 +157,15 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 			return a, nil
 		}
 	}
-	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "check that the network is up (ip -brief address), or set advertise to the address under which the other machines reach this one")
+	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "check that the network is up (ip -brief address), or set advertise to the address at which the other machines reach this one")
 }
 
 // beyond holds addresses that are reserved for documentation, so only a default route leads to them. No
 // packet is sent there.
 var beyond = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:9"), netip.MustParseAddrPort("[2001:db8::1]:9")}
 
-// guess is the source address of the default route, else the machine's only address, else the zero Addr.
+// guess returns the source address of the default route. Without such a route it returns the machine's
+// only address, or else the zero Addr.
 func (o OwnAddr) guess() netip.Addr {
 	for _, to := range beyond {
 		if a, err := o.host.route(to); err == nil && a.IsGlobalUnicast() {
@@ -173,7 +175,8 @@ func (o OwnAddr) guess() netip.Addr {
 	return o.only()
 }
 
-// only is the machine's address if it has just one that others could reach, else the zero Addr.
+// only returns the machine's address if exactly one of its addresses is reachable for other nodes.
+// Otherwise it returns the zero Addr.
 func (o OwnAddr) only() netip.Addr {
 	addrs, _ := o.host.addrs() // after an error the list is empty
 	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
@@ -185,8 +188,8 @@ func (o OwnAddr) only() netip.Addr {
 
 // Locate returns o with other machines in Near, so that [OwnAddr.Find] chooses the network that leads to
 // them. If the node already knows other machines, Locate uses them and does not wait. Otherwise it waits
-// up to two seconds for DNS, unless there is no choice of address to make. The parameter "is" holds this
-// node's host name on the join list.
+// up to two seconds for DNS, unless this node's address is already clear without DNS. The parameter "is"
+// holds this node's host name on the join list.
 func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownNode) OwnAddr {
 	if o.host.addrs == nil {
 		o.host = hostNet{interfaceAddrs, routeTo}
@@ -209,7 +212,7 @@ func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownN
 	return o
 }
 
-// interfaceAddrs is this machine's addresses.
+// interfaceAddrs returns this machine's addresses.
 func interfaceAddrs() ([]netip.Addr, error) {
 	all, err := net.InterfaceAddrs()
 	if err != nil {

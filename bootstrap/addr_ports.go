@@ -28,10 +28,10 @@ func PortsFrom(base int) Ports {
 	return Ports{Gossip: base, RPC: base + 1, Raft: base + 2, Client: base + 3}
 }
 
-// Sockets holds the sockets on which a node listens before any member exists. They are
-// bound exclusively.
+// Sockets holds the sockets on which a node listens before any member exists. No other
+// socket can share their ports.
 type Sockets struct {
-	Ports Ports // the real ports; Raft was free a moment ago, Client is as requested
+	Ports Ports // the actual ports; Raft is only checked to be free, Client is copied from the request
 	TCP   net.Listener
 	UDP   *net.UDPConn // gossip, on the same port as TCP
 	RPC   net.Listener
@@ -45,11 +45,10 @@ func (s *Sockets) Close() {
 	}
 }
 
-// Bind opens the ports of a node. For a port that is 0 in want, Bind uses the
-// port in kept, or a free port if that is 0 too. The caller stores kept in the
-// state file. listen is the address of one interface, or an unspecified one for
-// all. The errors are a [problem.Error] that wraps [ErrPort] and names the port
-// and what it is for.
+// Bind opens the ports of a node. For a port that is 0 in want, Bind uses the port in
+// kept, or a free port if that is 0 too. The caller stores kept in the state file.
+// listen is the address of one interface, or 0.0.0.0 or :: for all interfaces. Each
+// error is a [problem.Error] that wraps [ErrPort] and names the port and its purpose.
 func Bind(listen netip.Addr, want, kept Ports) (_ *Sockets, err error) {
 	for _, p := range []struct{ want, kept *int }{{&want.Gossip, &kept.Gossip}, {&want.RPC, &kept.RPC}, {&want.Raft, &kept.Raft}} {
 		if *p.want == 0 {
@@ -110,7 +109,7 @@ func Bind(listen netip.Addr, want, kept Ports) (_ *Sockets, err error) {
 	return s, nil
 }
 
-// choosePort opens port, or a free one if it is 0.
+// choosePort opens the given port, or a free port if port is 0.
 func choosePort(what string, port int, open func(port int) error) (int, error) {
 	if port != 0 {
 		if err := listen.Retry(func() error { return open(port) }); err != nil {
@@ -140,12 +139,12 @@ func portProblem(what string, port int, err error) error {
 	case errors.Is(err, syscall.EADDRINUSE):
 		p.Code = "port-in-use"
 		p.What = fmt.Sprintf("the %s port %d is in use", what, port)
-		p.Do = "see who has it (ss -lntup 'sport = :" + strconv.Itoa(port) + "') and stop it, or change base_port or ports; each node on one machine needs three of its own"
+		p.Do = "find the process that uses it (ss -lntup 'sport = :" + strconv.Itoa(port) + "') and stop it, or change base_port or ports; each node on a machine needs three ports of its own"
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		p.Code = "listen"
-		p.Do = "set listen to an address of this machine (ip -brief address), or leave it empty for all"
+		p.Do = "set listen to an address of this machine (ip -brief address), or leave it empty for all addresses"
 	case errors.Is(err, syscall.EACCES):
-		p.Do = "use ports from 1024 on, or give this user the right to open lower ones"
+		p.Do = "use ports of 1024 or higher, or give this user the right to open lower ones"
 	}
 	return &problem.Error{Problem: p, Err: errors.Join(ErrPort, err)}
 }

@@ -16,7 +16,7 @@ import (
 
 const (
 	clientPace  = 10 * time.Second       // between two requests to the leader's node
-	clientFirst = 50 * time.Millisecond  // between two rounds without a leader, at first
+	clientFirst = 50 * time.Millisecond  // the first pause between rounds while no leader is known
 	clientMost  = 2 * time.Second        // the longest pause between such rounds
 	clientWait  = 2 * time.Second        // timeout of a request
 	clientMore  = 100 * time.Millisecond // extra wait for other answers after the leader has answered
@@ -59,7 +59,7 @@ type Client struct {
 
 // heard is the result of a request.
 type heard struct {
-	answer *Answer // the last one; nil if none ever came
+	answer *Answer // the last answer; nil if there was never one
 	err    error   // why the last request failed
 }
 
@@ -80,17 +80,17 @@ func StartClient(cfg ClientConfig) *Client {
 	return c
 }
 
-// Status is the newest status. It does not block.
+// Status returns the newest status. It does not block.
 func (c *Client) Status() DriverStatus { return *c.shown.Load() }
 
-// Changed is closed after the next round.
+// Changed returns a channel that is closed after the next round.
 func (c *Client) Changed() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.changed.Next()
 }
 
-// Hurry asks all members now.
+// Hurry starts a round at once, in which all members are asked.
 func (c *Client) Hurry() {
 	select {
 	case c.hurry <- struct{}{}:
@@ -197,8 +197,8 @@ func (c *Client) learn() {
 }
 
 // chooseHome returns the cluster that serves a client. If two clusters with the same name exist, the
-// client must not read from one and write to the other. So it stays with the cluster home while any
-// member of home answers.
+// client must not read from one and write to the other. So the client keeps its current cluster,
+// home, while any member of that cluster answers.
 func chooseHome(home Hash, answers map[netip.AddrPort]heard) Hash {
 	count := map[Hash]int{}
 	for _, h := range answers {
@@ -210,7 +210,7 @@ func chooseHome(home Hash, answers map[netip.AddrPort]heard) Hash {
 		return home
 	}
 	for cluster, n := range count {
-		if n > count[home] || n == count[home] && cluster.String() < home.String() { // all clients choose the same
+		if n > count[home] || n == count[home] && cluster.String() < home.String() { // break ties so that all clients choose the same cluster
 			home = cluster
 		}
 	}

@@ -87,8 +87,8 @@ func (c *Client) remember(members []NodeStatus) {
 // wrongly on the join list.
 func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	if at, ok := c.listed(seeds); ok {
-		ps = append(ps, problem.Problem{Code: "client-listed", What: "this machine is on the join list, and only a client runs here, which cannot vote",
-			Why: "no node answers at " + at.String(), Do: "start the node of this machine; or drop Client here; or remove this machine from Join on all nodes"})
+		ps = append(ps, problem.Problem{Code: "client-listed", What: "this machine is on the join list, but only a client runs here, and a client cannot vote",
+			Why: "no node answers at " + at.String(), Do: "start the node of this machine; or drop Client from this configuration; or remove this machine from Join on all nodes"})
 	}
 	if _, led := c.leader(); led {
 		return ps
@@ -102,7 +102,7 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 			waiting = append(waiting, h.answer.Name)
 		case errors.Is(h.err, ErrOtherSecret):
 			return append(ps, problem.Problem{Code: "client-refused", What: at.String() + " has another cluster secret or cluster name", Why: h.err.Error(),
-				Do: "compare the secret files (sha256sum) and cluster in the configuration of both, or tls.ca_file with certificates of your own"})
+				Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file if you use your own certificates"})
 		default:
 			cause := h.err.Error()
 			whys = append(whys, at.String()+": "+cause[strings.LastIndex(cause, ": ")+2:])
@@ -117,14 +117,15 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 		return append(ps, problem.Problem{Code: "client-early", What: "cluster " + c.cfg.Cluster + " has not formed yet",
 			Why: fmt.Sprintf("no member is among the nodes that answer: %s", strings.Join(waiting, ", ")), Do: "see on " + waiting[0] + " what it waits for: peer status"})
 	case len(whys) == 0:
-		why = "no name in it leads to an address"
+		why = "no name in the list resolves to an address"
 	}
 	return append(ps, problem.Problem{Code: "client-alone", What: "no machine of the join list answers", Why: why,
 		Do: "start them, or open their cluster RPC port (4781 by default) for this machine"})
 }
 
-// listed returns an entry of the join list that is this machine, if no node answers on this machine.
-// It skips loopback entries, because in a loopback list every entry is this machine.
+// listed returns a join list entry that has an address of this machine, but only if no node answers
+// on this machine. It skips loopback entries, because in a loopback list every entry is this
+// machine.
 func (c *Client) listed(seeds []netip.AddrPort) (at netip.AddrPort, ok bool) {
 	for _, s := range seeds {
 		if s.Addr().IsLoopback() || !c.cfg.Local(s.Addr()) {

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	changeWait  = 5 * time.Second // for one step of Govern, including the read of the member list
-	restLearner = time.Hour       // how long a node may not rejoin after it held up the cluster as a learner
-	lonelyAfter = 120             // rounds without a cluster that has a leader
+	changeWait  = 5 * time.Second // timeout of one step of Govern, including the read of the member list
+	restLearner = time.Hour       // how long a node must wait to rejoin after its learner obstructed the cluster
+	lonelyAfter = 120             // rounds without a known leader, after which View.Lonely is set
 	idBits      = 44              // size of the random step between a node's raft IDs: room for 2²⁰ IDs
 )
 
-// leadership is what the Driver knows of each member during one term as raft leader.
-// A new leader counts from zero.
+// leadership is what the Driver knows of each member during one term as raft leader. A
+// new leader starts all counters at zero.
 type leadership struct {
 	term      uint64
 	committed uint64 // the commit index in the previous round
@@ -30,8 +30,9 @@ type leadership struct {
 	busy      bool           // a node is joining, or is about to
 }
 
-// standing counts, for one member and one term, the consecutive rounds in which it was
-// up to date, silent or late.
+// standing counts, for one member and one term, the consecutive rounds in which the
+// member was up to date (near), showed no sign of running (silent), or was not up to
+// date (late).
 type standing struct{ near, silent, late int }
 
 // leads returns the member's raft state, and whether the member leads now.
@@ -177,7 +178,7 @@ func (d *Driver) change(ctx context.Context, s Step) {
 	if s.Kind != StepReturned {
 		d.cfg.Notify(stepEvent(s, who))
 	}
-	d.news.Add(1) // so that the affected node asks at once
+	d.news.Add(1) // so that the affected node asks this node again at once
 	d.stir()
 	d.wake()
 }
@@ -192,17 +193,17 @@ func (d *Driver) nameOf(node string) string {
 	return ""
 }
 
-// stepWhy tells people why a member is removed.
+// stepWhy has the text for operators about each reason to remove a member.
 var stepWhy = map[string]string{
-	"surplus": "there is one voter more than is wanted", "makes-room": "it is gone, and another node takes its place", "leaves": "a person is removing it",
-	"corrupt": "its copy of the data is damaged", "copy-too-big": "copying the data to it would stop all writes", "late": "it does not catch up, and others wait",
-	"silent": "it is silent", "id-spent": "its first start was cut off; it is let in again",
+	"surplus": "the cluster has more voters than it should have", "makes-room": "it is gone, and another node takes its place", "leaves": "a person is removing it",
+	"corrupt": "its copy of the data is damaged", "copy-too-big": "copying the data to it would stop all writes", "late": "it does not catch up, and other nodes are waiting to join",
+	"silent": "it is silent", "id-spent": "its first start was interrupted; it will be admitted again",
 }
 
 func stepEvent(s Step, who string) DriverEvent {
 	switch s.Kind {
 	case StepAdmit:
-		return DriverEvent{Type: "member_admitted", Text: who + " is let in and gets a copy of the data"}
+		return DriverEvent{Type: "member_admitted", Text: who + " was admitted and gets a copy of the data"}
 	case StepPromote:
 		return DriverEvent{Type: "member_promoted", Text: who + " has all data and votes from now on"}
 	case StepRemove:
@@ -210,7 +211,7 @@ func stepEvent(s Step, who string) DriverEvent {
 	case StepHandOn:
 		return DriverEvent{Type: "leader_moved", Text: who + " leads raft from now on, because this node is being removed"}
 	}
-	return DriverEvent{Type: "voters_changed", Text: fmt.Sprintf("the cluster is to have %d voters", s.Voters)}
+	return DriverEvent{Type: "voters_changed", Text: fmt.Sprintf("the wanted number of voters is now %d", s.Voters)}
 }
 
 // resters returns the nodes that must wait before they may join again.
@@ -245,7 +246,7 @@ func (d *Driver) enter(p rules.Plan) error {
 	return nil
 }
 
-// expel keeps the member's directory under another name.
+// expel stops the member and renames its directory, which keeps the data.
 func (d *Driver) expel() error {
 	if err := d.changing.Expel(d.ctx); err != nil {
 		return fmt.Errorf("keep the directory of the removed member: %w", err)

@@ -10,10 +10,10 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A guest is a node that has no member, because its cluster needs no more. The members of other nodes
-// serve it. If all nodes asked each other, a thousand guests would send a million requests in each round.
-// So members and machines of the join list ask only each other and a few guests. One of these guests can
-// then become a member when the cluster needs one. A guest asks only the leader's node.
+// A guest is a node that has no member, because its cluster needs no more members. The members of other
+// nodes serve the guest. If all nodes asked each other, a thousand guests would send a million requests
+// in each round. So members and machines of the join list ask only each other and a few guests. One of
+// these guests can then become a member when the cluster needs one. A guest asks only the leader's node.
 
 // guestsAsked is how many guests a node asks in each round. That is enough to replace any lost member
 // soon.
@@ -144,8 +144,8 @@ func (d *Driver) from() Caller {
 }
 
 // gossiped returns a summary of what gossip says about the nodes that are asked. News from gossip starts
-// a round only if this summary changes. On a guest the summary is empty. Otherwise a thousand guests
-// would send requests at the same moment.
+// a round only if this summary changes. On a guest the summary is empty, so that news does not make a
+// thousand guests send requests at the same moment.
 func (d *Driver) gossiped() string {
 	if _, ok := d.host(); ok {
 		return ""
@@ -158,8 +158,8 @@ func (d *Driver) gossiped() string {
 	return b.String()
 }
 
-// Served is the phase of a node that has no member because the cluster needs no more. The
-// members of other nodes serve it.
+// Served is the phase of a node that has no member because the cluster needs no more members. The members
+// of other nodes serve such a node.
 const Served = "served"
 
 // phaseOf returns the name of a node's phase, for gossip and for operators.

@@ -16,14 +16,14 @@ type orders struct {
 type order struct {
 	some    bool
 	left    bool            // true: leave the cluster; false: come back
-	returns bool            // it leaves only until its next start
-	home    Hash            // the cluster to join afresh, without the data
+	returns bool            // the node leaves only until its next start
+	home    Hash            // the cluster to join after giving up the local data
 	done    []chan struct{} // closed once the order is on disk
 }
 
 // Leave takes this node out of its cluster: see [State.Left]. With atOnce the cluster does not
 // wait for a replacement node; atOnce applies until this process ends. Leave returns nil once the
-// request is on disk. The node is still on the member list then.
+// request is on disk. At that point the node is still on the member list.
 func (d *Driver) Leave(ctx context.Context, atOnce bool) error {
 	d.atOnce.Store(atOnce)
 	return d.order(ctx, order{left: true})

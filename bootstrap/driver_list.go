@@ -25,8 +25,9 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 	return voters > 0 && well >= rules.Quorum(voters)
 }
 
-// marked returns a copy of list with the leader's counters from the last round. It keeps members
-// that were admitted after that round. Otherwise such a node would believe that it was removed.
+// marked returns a copy of list with the leader's counters from the last round. The copy includes
+// members that were admitted after that round. Otherwise their nodes would conclude that they
+// were removed.
 func marked(list, round []ListEntry) []ListEntry {
 	list = slices.Clone(list)
 	for i := range list {

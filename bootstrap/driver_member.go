@@ -45,8 +45,8 @@ type ChangingMember interface {
 	// nodes.
 	Raft() Raft
 
-	// Lead reads the input of [rules.Govern] with a quorum read. It is only called
-	// while Raft says that this member leads. ctx bounds it.
+	// Lead reads the input of [rules.Govern] with a quorum read. Lead is called only while Raft
+	// says that this member is the leader. ctx limits how long the call may take.
 	Lead(ctx context.Context) (Leading, error)
 
 	// Change carries out one step of [rules.Govern]. It returns nil once the step is
@@ -74,22 +74,22 @@ type Member interface {
 	// Start runs the member and does not wait for other members. If fresh is set, the member
 	// starts with the roster r and an empty directory. Any old content was never part of a
 	// quorum and is moved aside first. Otherwise the member runs from its directory. r is then
-	// its first roster, or nil for a single voter from an old version. After an error the Driver
-	// calls Look and retries.
+	// the roster with which its cluster was formed, or nil for a single voter that an old
+	// version created. After an error the Driver calls Look and retries.
 	Start(ctx context.Context, r *Roster, fresh bool) error
 
-	// Ready is closed once the started member has published its name through
-	// raft, which proves that a quorum runs. It is called after Start.
+	// Ready is closed once the started member has published its name through raft, which proves
+	// that a quorum runs. Ready is called only after Start.
 	Ready() <-chan struct{}
 
-	// IDs are etcd's cluster and member ID of the started member.
+	// IDs returns etcd's cluster ID and member ID of the started member.
 	IDs() (cluster, member uint64)
 
 	// Stop stops the member of a blocked node and keeps its directory.
 	Stop(ctx context.Context) error
 
-	// Discard stops the member if it runs and moves its directory aside. The member was never
-	// part of a quorum.
+	// Discard stops the member if it runs and moves its directory aside. Discard is called only
+	// for a member that was never part of a quorum.
 	Discard(ctx context.Context) error
 }
 

@@ -13,8 +13,8 @@ import (
 const (
 	// askLate is how long a node waits before it looks up its own name, and the names that follow it in
 	// the sorted join list. DNS may cache "no such name" for a long time. When all machines start at
-	// once, the delay keeps the last name on the list out of that cache, so all nodes find that
-	// machine.
+	// once, the delay gives the last name on the list time to appear in DNS before any node looks it up.
+	// So all nodes find that machine.
 	askLate = 3 * time.Second
 
 	lookSoon  = time.Second      // between lookups while a machine is missing
@@ -28,7 +28,7 @@ const (
 // goroutine may touch the Driver's sources.
 type source struct {
 	name    Name // the zero Name for Discover
-	machine bool // name is one machine of the list
+	machine bool // name stands for one machine of the join list
 
 	found             // the result of the last lookup
 	looked  bool      // a lookup has ended
@@ -36,7 +36,7 @@ type source struct {
 	busy    bool      // a lookup is in progress
 	first   time.Time // when the first lookup began
 	next    time.Time // when the next lookup may begin
-	missing time.Time // since when a machine that this source may find has been missing; zero if none is
+	missing time.Time // when a machine that this source may find went missing; zero if none is missing
 
 	as    string    // its last state, for Seed.For
 	since time.Time // when that state began
@@ -82,8 +82,8 @@ func (d *Driver) newSources() {
 // forming tells whether this node may still become a founder.
 func (d *Driver) forming() bool { return !d.state.Started && d.state.Home == (Hash{}) }
 
-// miss records, after a round, which sources may find a machine that is missing. A guest misses no
-// machine, because it asks only one node.
+// miss records, after a round, which sources may find a machine that is missing. On a guest no machine
+// counts as missing, because a guest asks only one node.
 func (d *Driver) miss(now time.Time) {
 	_, hosted := d.host()
 	heard, members := false, 0
@@ -169,8 +169,8 @@ func (d *Driver) lookAt(n Name) found {
 }
 
 // take stores the result of a lookup, and reports whether it changed. A failure also clears the last
-// addresses. Otherwise these stale addresses would keep a node at a new address from counting as that
-// name for as long as DNS is down.
+// addresses. Otherwise a node that has moved could not claim its host name while DNS is down, because
+// the stale addresses would contradict the claim.
 func (s *source) take(l found) (news bool) {
 	now := time.Now()
 	news = !s.looked || !slices.Equal(s.at, l.at) || (s.err == nil) != (l.err == nil)
@@ -197,7 +197,7 @@ func (d *Driver) takeLooks() {
 }
 
 // foundAddrs returns the gossip addresses that the sources have found. Once this node can no longer
-// become a founder, it skips the sources that have no missing machine.
+// become a founder, foundAddrs skips the sources for which no machine is missing.
 func (d *Driver) foundAddrs() []netip.AddrPort {
 	var l []netip.AddrPort
 	for _, s := range d.sources {
@@ -280,5 +280,5 @@ func (s *source) problem() (problem.Problem, bool) {
 			Do: "run the command after exec: as this node's user, or fix Config.Discover: each line must begin with a name or an address"}, true
 	}
 	return problem.Problem{Code: "discover", What: "dns:" + s.name.Host + " leads to no machine", Why: why,
-		Do: "correct the name in join; in Kubernetes its Service must be headless and publish addresses that are not ready; to try the name: getent hosts " + s.name.Host}, true
+		Do: "correct the name in join; in Kubernetes its Service must be headless and must also publish the addresses of pods that are not ready; to try the name: getent hosts " + s.name.Host}, true
 }

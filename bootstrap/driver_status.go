@@ -20,8 +20,8 @@ const udpSilence = 15 * time.Second
 // conflictFor is how long a conflict in gossip is shown after it was seen.
 const conflictFor = 30 * time.Second
 
-// DriverStatus describes this node for operators. It is a snapshot: the Driver
-// never changes it, and readers must not.
+// DriverStatus describes this node for operators. It is a snapshot: the Driver never
+// changes it, and readers must not change it either.
 type DriverStatus struct {
 	State    State  // on disk
 	Phase    string // "waiting", "pledged", "started", "member", "joining", [Served], "left", "blocked"
@@ -67,10 +67,11 @@ type NodeStatus struct {
 	Yields     bool // from its last answer: it has stopped its member after a take-over
 }
 
-// Status is the newest status. It does not block.
+// Status returns the newest status. It does not block.
 func (d *Driver) Status() DriverStatus { return *d.shown.Load() }
 
-// Changed is closed at the next change of Status, which is after each round.
+// Changed returns a channel that is closed at the next change of Status. Status changes
+// after each round.
 func (d *Driver) Changed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -190,11 +191,11 @@ func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (proble
 	case n.Foreign || n.GossipSince.IsZero() || now.Sub(n.GossipSince) < silence || !n.RPC:
 		return problem.Problem{}, false
 	case !n.Gossip:
-		return problem.Problem{Code: "gossip-dead", What: who + " is dead in gossip but answers the cluster RPC", Why: "gossip does not get through, though TCP to another port does",
-			Do: fmt.Sprintf("open port %d for UDP and TCP between the two", n.Founder.Gossip.Port())}, true
+		return problem.Problem{Code: "gossip-dead", What: who + " is dead in gossip but answers the cluster RPC", Why: "gossip traffic does not arrive, although TCP to another port works",
+			Do: fmt.Sprintf("open port %d for UDP and TCP between the two nodes", n.Founder.Gossip.Port())}, true
 	case now.Sub(n.UDP) > silence:
-		return problem.Problem{Code: "gossip-udp", What: who + " answers gossip by TCP only", Why: "UDP does not get through in one direction or both",
-			Do: fmt.Sprintf("open port %d for UDP between the two", n.Founder.Gossip.Port())}, true
+		return problem.Problem{Code: "gossip-udp", What: who + " answers gossip by TCP only", Why: "UDP is blocked in one or both directions",
+			Do: fmt.Sprintf("open port %d for UDP between the two nodes", n.Founder.Gossip.Port())}, true
 	}
 	return problem.Problem{}, false
 }
@@ -203,23 +204,23 @@ func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (proble
 func (d *Driver) refusals() []problem.Problem {
 	var ps []problem.Problem
 	if err := d.failed.save; err != nil {
-		ps = append(ps, problem.Problem{Code: "state-write", What: "the state file cannot be written", Why: err.Error(), Do: "free space, or make the data directory writable for this user; it is tried again by itself"})
+		ps = append(ps, problem.Problem{Code: "state-write", What: "the state file cannot be written", Why: err.Error(), Do: "free space, or make the data directory writable for this user; the node retries automatically"})
 	}
 	if err := d.failed.look; err != nil {
-		ps = append(ps, problem.Problem{Code: "member-dir", What: "the member directory cannot be read", Why: err.Error(), Do: "make it readable for this user; it is tried again by itself"})
+		ps = append(ps, problem.Problem{Code: "member-dir", What: "the member directory cannot be read", Why: err.Error(), Do: "make it readable for this user; the node retries automatically"})
 	}
 	if err := d.failed.act; err != nil {
-		p := problem.Problem{Code: "member-start", What: "the member cannot be started or stopped", Why: err.Error(), Do: "fix the cause; it is tried again by itself"}
+		p := problem.Problem{Code: "member-start", What: "the member cannot be started or stopped", Why: err.Error(), Do: "fix the cause; the node retries automatically"}
 		if e := (*problem.Error)(nil); errors.As(err, &e) {
-			p = e.Problem // the error has a more exact problem
+			p = e.Problem // the error carries a more specific problem
 		}
 		ps = append(ps, p)
 	}
 	return append(ps, d.conflicts()...)
 }
 
-// conflicts reports node IDs that gossip recently saw alive at two addresses.
-// If this lasts, a disk was copied. A node that moved looks the same until
+// conflicts reports node IDs that gossip recently saw alive at two addresses. If such a
+// conflict lasts, a disk was copied. A node that moved causes a conflict too, until
 // gossip declares its old address dead.
 func (d *Driver) conflicts() []problem.Problem {
 	if d.cfg.Gossip == nil {
@@ -229,7 +230,7 @@ func (d *Driver) conflicts() []problem.Problem {
 	for _, c := range d.cfg.Gossip.Conflicts() {
 		if time.Since(c.Seen) < conflictFor {
 			ps = append(ps, problem.Problem{Code: "gossip-conflict", What: fmt.Sprintf("node %s is at two addresses, %s and %s", c.ID, c.Have, c.Other), Why: "its data directory was copied, or its address has just changed",
-				Do: "if this stays for a minute, see peer status on both: it tells which data directory to keep"})
+				Do: "if this lasts for a minute, run peer status on both machines: it shows which data directory to keep"})
 		}
 	}
 	return ps

@@ -7,11 +7,11 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// How long a node that [rules.AsksFirst] waits for the other members.
+// How long a node waits for the other members if [rules.AsksFirst] is true.
 const (
 	askFirstFor  = 500 * time.Millisecond
 	askAliveFor  = 5 * time.Second  // while gossip shows a live member that has not answered yet
-	askBootedFor = 30 * time.Second // after a power cut the other machines and the switch boot too
+	askBootedFor = 30 * time.Second // after a boot: the other machines and the network switch may still be booting too
 )
 
 // A YieldingMember is a [Member] that supports take-overs, in which another node continues without this
@@ -27,9 +27,9 @@ type YieldingMember interface {
 	EndHolds(end bool)
 }
 
-// askFirst checks whether another node took over while this node was down. If that is possible, it requests
-// the other members' state before the local member starts. The first decision then sees their answers.
-// askFirst returns false if the Driver was closed meanwhile.
+// askFirst checks whether another node took over while this node was down. If a take-over is possible,
+// askFirst requests the other members' state before the local member starts. The first decision then sees
+// their answers. askFirst returns false if the Driver was closed meanwhile.
 func (d *Driver) askFirst() bool {
 	if !rules.AsksFirst(d.state, d.cfg.Own, d.data.List, d.data.End) {
 		return true

@@ -22,8 +22,8 @@ import (
 )
 
 var (
-	// ErrUnreachable says that a request got no answer. It never proves that no
-	// node is there.
+	// ErrUnreachable says that a request got no answer. It never proves that no node runs at
+	// that address.
 	ErrUnreachable = errors.New("bootstrap: not reachable")
 	// ErrOtherSecret says that the peer has a certificate of another authority, or
 	// does not accept ours. The cause is another secret or another cluster name:
@@ -66,7 +66,7 @@ func NewAsker(cfg AskConfig) *Asker {
 	a.t = &http.Transport{
 		Proxy: nil, DialContext: a.dial, TLSClientConfig: c, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
 		TLSHandshakeTimeout: rpcWait, ResponseHeaderTimeout: rpcWait, MaxResponseHeaderBytes: rpcHeader,
-		MaxIdleConnsPerHost: 2, MaxConnsPerHost: 4, IdleConnTimeout: rpcIdle / 2, // shorter than the server's
+		MaxIdleConnsPerHost: 2, MaxConnsPerHost: 4, IdleConnTimeout: rpcIdle / 2, // shorter than the server's idle timeout
 	}
 	return a
 }
@@ -86,8 +86,8 @@ func (a *Asker) Close() {
 
 // Ask requests the [Answer] of the node at addr, and identifies the caller as from. The
 // response carries the request's nonce, which proves that it was made after the request was
-// sent. ctx bounds the call. The errors are [ErrUnreachable], [ErrOtherSecret],
-// [ErrCertDates], [ErrStranger] and [ErrVersion], wrapped with details.
+// sent. ctx limits how long the call may take. The errors are [ErrUnreachable],
+// [ErrOtherSecret], [ErrCertDates], [ErrStranger] and [ErrVersion], wrapped with details.
 func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) {
 	nonce := rand.Text()
 	body, err := json.Marshal(request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from})
@@ -126,7 +126,7 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	}
 	switch {
 	case r.Since > RPCFormat:
-		return Answer{}, fmt.Errorf("%w: it speaks version %d, which readers of version %d understand; this program has %d", ErrVersion, r.Format, r.Since, RPCFormat)
+		return Answer{}, fmt.Errorf("%w: it speaks version %d, which needs version %d or later; this program has version %d", ErrVersion, r.Format, r.Since, RPCFormat)
 	case status == http.StatusUpgradeRequired:
 		return Answer{}, fmt.Errorf("%w: it speaks version %d and does not understand version %d", ErrVersion, r.Format, RPCFormat)
 	case r.Cluster != cluster:
@@ -156,8 +156,8 @@ func classify(err error) error {
 	switch {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Errorf("%w: its certificate: %w", ErrCertDates, err)
-	// Leave out the text of x509's error: it speaks of signatures, because both CAs have
-	// the same name.
+	// Leave out the text of x509's error: it misleadingly reports a bad signature, because
+	// both CAs have the same name.
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return fmt.Errorf("%w: its certificate is not one of ours: it comes from another secret or CA", ErrOtherSecret)
 	case errors.As(err, &verify):
@@ -171,7 +171,7 @@ func classify(err error) error {
 		case strings.Contains(text, "certificate"), strings.Contains(text, "access denied"):
 			return fmt.Errorf("%w: it refuses our certificate: %w", ErrOtherSecret, err)
 		}
-		return fmt.Errorf("%w: it ends TLS: %w", ErrStranger, err)
+		return fmt.Errorf("%w: it aborts the TLS connection: %w", ErrStranger, err)
 	}
 	return fmt.Errorf("%w: %w", ErrUnreachable, err)
 }

@@ -13,8 +13,8 @@ import (
 
 const (
 	// placeWait is how long a new connection waits for a place (see capListener). When a member
-	// dies, hundreds of its guests connect at once, and behind NAT all come from one address. A
-	// refused guest would retry with ever longer pauses.
+	// dies, hundreds of its guests connect to other members at once, and behind NAT they all come
+	// from one address. A refused guest would retry with ever longer pauses.
 	placeWait = time.Second
 	// lobbyMost is the maximum number of waiting connections. One address may use half of that.
 	lobbyMost = 2048
@@ -39,7 +39,7 @@ type capListener struct {
 // hostPlaces are the places of one address.
 type hostPlaces struct {
 	taken chan struct{}
-	users int // connections that wait for one or have one
+	users int // connections that wait for a place or have one
 }
 
 func newCapListener(l net.Listener, gate *Gate) *capListener {

@@ -37,13 +37,13 @@ type etcdStream struct {
 
 func (c *etcdStream) Read(p []byte) (int, error) { return c.r.Read(p) }
 
-// Close sends no TLS close alert: a member that hangs would block it.
+// Close sends no TLS close alert: sending one would block if the member hangs.
 func (c *etcdStream) Close() error { return c.raw.Close() }
 
 // The greeting is a SETTINGS frame of HTTP/2 with three settings from the experimental range. A gRPC
 // client that does not know these settings ignores them, so the connection still carries plain gRPC.
 const (
-	greetingHead = "\x00\x00\x12\x04\x00\x00\x00\x00\x00" + "\xf0\xc1" // up to the first value
+	greetingHead = "\x00\x00\x12\x04\x00\x00\x00\x00\x00" + "\xf0\xc1" // the bytes before the first setting's value
 	greetingSize = 27
 )
 
@@ -108,7 +108,7 @@ func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) 
 		if errors.Is(err, ErrFull) {
 			return nil, fmt.Errorf("connect to the member at %s: %w", addr, err)
 		}
-		if strings.Contains(err.Error(), "no application protocol") { // crypto/tls has no type for it
+		if strings.Contains(err.Error(), "no application protocol") { // crypto/tls has no error type for this alert
 			return nil, fmt.Errorf("connect to the member at %s: %w: it serves no other nodes", addr, ErrVersion)
 		}
 		return nil, fmt.Errorf("connect to the member at %s: %w", addr, classify(err))

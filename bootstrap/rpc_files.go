@@ -49,7 +49,7 @@ func (a *Asker) Files(ctx context.Context, addr string) (net.Conn, error) {
 	return filesConn{t, raw}, nil
 }
 
-// A filesConn closes without a TLS close alert, which a peer that hangs would block.
+// A filesConn closes without a TLS close alert, because sending one would block if the peer hangs.
 type filesConn struct {
 	net.Conn
 	raw net.Conn

@@ -87,7 +87,7 @@ func (a *Asker) Secret(ctx context.Context, addr netip.AddrPort, s SecretRequest
 	case resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusUpgradeRequired:
 		return fail(fmt.Errorf("%w: it cannot change its secret", ErrVersion))
 	case resp.StatusCode != http.StatusOK || json.Unmarshal(b, &ans) != nil || !rules.ValidID(ans.ID):
-		return fail(fmt.Errorf("%w: it answers with status %d and no format of ours", ErrStranger, resp.StatusCode))
+		return fail(fmt.Errorf("%w: it answers with status %d and an unknown format", ErrStranger, resp.StatusCode))
 	}
 	ans.Failed = rules.Tidy(ans.Failed, 500)
 	return ans, nil

@@ -18,7 +18,7 @@ const (
 	dnsWait      = 2 * time.Second  // the longest that a start or a decision waits for DNS
 	resolveWait  = 10 * time.Second // timeout of one DNS lookup, including search domains and a second server
 	discoverWait = 30 * time.Second
-	foundMax     = 64 // addresses of one name, or of one call of Discover
+	foundMax     = 64 // the most addresses kept from one name, or from one call of Discover
 )
 
 // A Search holds the entries of a join list that are not addresses, and resolves them. The zero

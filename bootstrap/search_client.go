@@ -36,7 +36,7 @@ func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip
 	return c
 }
 
-// lookUp starts the lookups that are due, and returns the addresses from the last ones.
+// lookUp starts the lookups that are due, and returns the addresses that the previous lookups found.
 func (c *SearchingClient) lookUp(ctx context.Context) (at []netip.AddrPort) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,13 +13,13 @@ import (
 )
 
 // If a member has data and sees no majority of the join list, all nodes may have been given
-// new addresses. So each time that it retries the other nodes, it also broadcasts its
-// address on its local network. This broadcast packet is a "call". It is encrypted and
-// authenticated with the gossip key. A receiver tries that address by gossip, as it tries a
-// seed. A replayed call has no other effect.
+// new addresses. So whenever the member's node retries the other nodes, it also broadcasts
+// its address on its local network. This broadcast packet is a "call". It is encrypted and
+// authenticated with the gossip key. A receiver tries to join that address by gossip, as it
+// does with a seed. Replaying a call only causes another such attempt.
 
-// callMagic is the prefix of each call. No memberlist packet has this prefix: with a label
-// set, its first byte is 244.
+// callMagic is the prefix of each call. No memberlist packet has this prefix: memberlist's
+// packets begin with the byte 244 when a label is set.
 var callMagic = []byte("quorate call 1\n")
 
 // sealCall returns a call: the encrypted packet that announces this node's address.
@@ -30,7 +30,7 @@ func sealCall(key []byte, cluster string, at netip.AddrPort) []byte {
 	return callCipher(key).Seal(packet, nonce, []byte(at.String()), append(bytes.Clone(callMagic), cluster...))
 }
 
-// openCall reads a call of this cluster.
+// openCall decrypts a call that a node of this cluster sent.
 func openCall(key []byte, cluster string, packet []byte) (netip.AddrPort, bool) {
 	b, ok := bytes.CutPrefix(packet, callMagic)
 	if !ok || len(b) < 12 {
@@ -59,7 +59,7 @@ func callCipher(key []byte) cipher.AEAD {
 // IsCall reports whether a packet has the form of a call.
 func IsCall(packet []byte) bool { return bytes.HasPrefix(packet, callMagic) }
 
-// called handles the packet if it is a call, and reports whether it is.
+// called reports whether the packet is a call, and if so handles it.
 func (g *Gossip) called(packet []byte) bool {
 	if !IsCall(packet) {
 		return false

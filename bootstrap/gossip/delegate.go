@@ -24,7 +24,7 @@ var (
 	_ memberlist.PingDelegate     = delegate{}
 )
 
-// NodeMeta is what this node tells about itself.
+// NodeMeta returns the metadata that this node publishes about itself.
 func (d delegate) NodeMeta(limit int) []byte {
 	b := *d.g.meta.Load()
 	if len(b) > limit { // memberlist would panic; not expected, since encodeMeta stays within the limit
@@ -49,9 +49,9 @@ func (d delegate) LocalState(bool) []byte {
 	return b
 }
 
-// MergeRemoteState is called after the other side's member list was merged. It
-// is too late to refuse; NotifyAlive did that for each node. So it only logs and
-// counts strangers.
+// MergeRemoteState is called after the other side's member list was merged. It is too
+// late to refuse a node here; NotifyAlive has already checked each node. So
+// MergeRemoteState only logs and counts strangers (nodes of other clusters).
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	if err := checkExchange(d.g.cfg.Cluster, b); err != nil {
 		d.g.log.Debug("gossip with a stranger", "err", err)
@@ -76,10 +76,10 @@ func checkExchange(cluster string, b []byte) error {
 	return nil
 }
 
-// NotifyAlive refuses, by its error, a node that is not of this cluster. It
-// also refuses a member of another cluster with our name and secret: the two
-// clusters must never merge. Such a member is recorded, so that it can be asked
-// and reported.
+// NotifyAlive returns an error to refuse a node that does not belong to this cluster.
+// It also refuses a member of another cluster with our name and secret: the two
+// clusters must never merge. Such a member is recorded, so that it can be asked and
+// reported.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	p, err := d.read(n)
 	if err != nil {
@@ -132,8 +132,8 @@ func (d delegate) NotifyConflict(have, other *memberlist.Node) {
 
 func (delegate) AckPayload() []byte { return nil }
 
-// NotifyPingComplete is called only for answers by UDP. If a live node has
-// none, UDP is blocked.
+// NotifyPingComplete is called only for answers by UDP. If it is never called for a
+// live node, UDP is blocked.
 func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
 	d.g.ping(n.Name)
 }
@@ -143,6 +143,6 @@ func (d delegate) read(n *memberlist.Node) (Peer, error) {
 }
 
 func nodeAddr(n *memberlist.Node) netip.AddrPort {
-	a, _ := netip.AddrFromSlice(n.Addr) // the zero Addr if it is none, which decodeMeta refuses
+	a, _ := netip.AddrFromSlice(n.Addr) // an invalid address gives the zero Addr, which decodeMeta refuses
 	return netip.AddrPortFrom(a.Unmap(), n.Port)
 }

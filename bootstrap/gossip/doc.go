@@ -1,5 +1,5 @@
-// Package gossip shows which other nodes are there, and at which addresses. It is a hint and
-// decides nothing. It is the only importer of memberlist.
+// Package gossip shows which other nodes exist, and at which addresses. Its information is
+// only a hint and decides nothing. No other package imports memberlist.
 //
 // The package is importable, with no promise of compatibility.
 package gossip

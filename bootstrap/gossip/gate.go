@@ -5,10 +5,10 @@ import (
 	"sync"
 )
 
-// A Gate lets tests cut a node off from the network and reconnect it, like a
-// pulled cable. While it is shut, packets vanish in both directions, connections
-// made through it are closed, and new ones fail. The zero Gate is open; a nil
-// *Gate always is.
+// A Gate lets tests cut a node off from the network and reconnect it, like a pulled
+// cable. While it is shut, packets vanish in both directions, connections made through
+// it are closed, and new ones fail. The zero Gate is open, and a nil *Gate is always
+// open.
 type Gate struct {
 	mu    sync.Mutex
 	shut  bool

@@ -19,14 +19,14 @@ import (
 )
 
 const (
-	peersMax     = 512 // remembered at a time, dead ones included
+	peersMax     = 512 // the most peers that are remembered, including dead ones
 	conflictsMax = 16
 	leaveWait    = 500 * time.Millisecond // how long Close waits for the leave message to be sent
 	announceWait = time.Second            // how long to wait for one meta update to be sent before the next
 )
 
-// Unheard is the log text that explains the consequence when a port of this node cannot accept
-// connections.
+// Unheard is the text that is logged when a port of this node cannot accept connections. It explains the
+// consequence.
 const Unheard = "no other node can connect to this one for the moment"
 
 // Config is what [Start] needs. All fields but Secrets, Seeds, Named, Logger, Gate and Other are
@@ -51,10 +51,11 @@ type Config struct {
 	period time.Duration            // pause between re-join attempts; joinPeriod if it is 0
 }
 
-// Secrets describes the cluster secrets of this node. It has two while the secret changes.
+// Secrets describes the cluster secrets of this node. A node has two secrets while the secret is being
+// changed.
 type Secrets struct {
-	Shows      string // the fingerprint of the secret behind Config.Key
-	AlsoTrusts string // the fingerprint of the secret behind AlsoKey
+	Shows      string // the fingerprint of the secret that Config.Key is derived from
+	AlsoTrusts string // the fingerprint of the secret that AlsoKey is derived from
 	AlsoKey    []byte // a second key, used only to decrypt incoming messages. May be nil
 }
 
@@ -163,16 +164,16 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c.BindPort = int(g.cfg.Self.Gossip.Port()) // only the default port for joins; our joins always name a port
 	c.Logger = newGossipLog(g.log)
 	c.Delegate, c.Events, c.Alive, c.Merge, c.Conflict, c.Ping = d, d, d, d, d, d
-	c.TCPTimeout = 5 * time.Second            // dead addresses swallow packets; a join waits that long for each
-	c.GossipInterval = 100 * time.Millisecond // cheap with few nodes, and a leave is sent four times within leaveWait
-	c.SuspicionMult = 3                       // with three nodes: dead after 3 s if the third confirms, else 18 s
-	c.PushPullInterval = 15 * time.Second     // repairs lost updates soon; three lists are small
+	c.TCPTimeout = 5 * time.Second            // a join waits this long for each dead address that drops packets
+	c.GossipInterval = 100 * time.Millisecond // cheap with few nodes, and a leave message is sent four times within leaveWait
+	c.SuspicionMult = 3                       // with three nodes, a silent node is dead after 3 s if the third confirms that, else after 18 s
+	c.PushPullInterval = 15 * time.Second     // repairs lost updates soon; cheap, since the lists of three nodes are small
 	c.GossipToTheDeadTime = 30 * time.Second  // gives a node that was declared dead time to refute that
 	c.DeadNodeReclaimTime = 10 * time.Second  // a node may return at another address (DHCP); the default forbids that
-	c.UDPBufferSize = 1200                    // fits through tunnels and IPv6's least MTU
-	c.EnableCompression = false               // no gain, and less code that reads untrusted input
+	c.UDPBufferSize = 1200                    // fits through tunnels and into IPv6's minimum MTU
+	c.EnableCompression = false               // compression gains nothing, and would run more code on untrusted input
 	c.DisableTcpPings = false                 // UDP may be blocked while all else works
-	c.AwarenessMaxMultiplier = 4              // bounds the last probe after Shutdown, see the leak test
+	c.AwarenessMaxMultiplier = 4              // limits how long the last probe runs after Shutdown; see the leak test
 	c.DelegateProtocolMin = 0                 // the meta carries our format version
 	c.DelegateProtocolMax, c.DelegateProtocolVersion = 0, 0
 	if g.cfg.tune != nil {
@@ -181,7 +182,7 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	return c
 }
 
-// Peers is every other node that was seen, the dead included, sorted by ID.
+// Peers returns all other nodes that were seen, including dead ones, sorted by ID.
 func (g *Gossip) Peers() []Peer {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -193,27 +194,26 @@ func (g *Gossip) Peers() []Peer {
 	})
 }
 
-// Conflicts is the node IDs that were seen alive at two addresses, each once
-// with its newest sighting.
+// Conflicts returns the node IDs that were seen alive at two addresses. Each ID appears once, with its
+// newest conflict.
 func (g *Gossip) Conflicts() []Conflict {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Clone(g.conflicts)
 }
 
-// Strangers counts refused messages that had the key but were not of this
-// cluster.
+// Strangers counts refused messages that were encrypted with our key but came from outside this cluster.
 func (g *Gossip) Strangers() int64 { return g.strangers.Load() }
 
-// Changed is closed at the next change of Peers or Conflicts.
+// Changed returns a channel that is closed at the next change of Peers or Conflicts.
 func (g *Gossip) Changed() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.changed.Next()
 }
 
-// SetPhase changes what this node tells about itself: the phase, and the hash of
-// its roster once it is a member.
+// SetPhase changes what this node publishes about itself: the phase, and the hash of its roster once it
+// is a member.
 func (g *Gossip) SetPhase(phase, member string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -243,7 +243,7 @@ func (g *Gossip) announce() {
 			return
 		case <-g.dirty:
 		}
-		// An error is a time-out. Nodes that missed the change get it in a full exchange.
+		// An error here means a timeout. Nodes that missed the change get it in a full exchange.
 		if err := g.list.UpdateNode(announceWait); err != nil {
 			g.log.Debug("announce a change by gossip", "err", err)
 		}
@@ -259,8 +259,8 @@ func (g *Gossip) shutdown() error {
 	g.cancel()
 	g.joiner.stop()
 	g.wg.Wait()
-	// Leave comes first and once: memberlist panics on a Leave after Shutdown. If
-	// no peer is alive or reachable, Leave returns by itself or at its time-out.
+	// Call Leave only once, and before Shutdown: memberlist panics on a Leave after Shutdown. Even if no
+	// peer is alive or reachable, Leave returns, at the latest after its timeout.
 	if err := g.list.Leave(leaveWait); err != nil {
 		g.log.Debug("say goodbye by gossip", "err", err)
 	}

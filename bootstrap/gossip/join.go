@@ -14,14 +14,14 @@ const (
 	joinFirst  = 100 * time.Millisecond // between the first tries, while a cluster comes up
 	joinSlow   = 2 * time.Second        // the pause grows to this
 	joinEarly  = time.Minute            // the short pauses apply for this long after the start, or after new targets
-	joinPeriod = 15 * time.Second       // later pauses are 1 to 2 times this; memberlist itself never retries dead nodes
+	joinPeriod = 15 * time.Second       // later pauses last from joinPeriod to twice that; memberlist itself never retries dead nodes
 	targetsMax = 64
 )
 
 // A JoinTry is the result of the tries to reach one address by gossip.
 type JoinTry struct {
 	Addr  netip.AddrPort
-	Err   error     // of the last try; nil if it succeeded
+	Err   error     // the error of the last try; nil if it succeeded
 	Since time.Time // when the tries began to fail, or to succeed
 }
 
@@ -63,7 +63,8 @@ func (g *Gossip) AddTargets(addrs ...netip.AddrPort) {
 	}
 }
 
-// wakeup makes the channel at the first use; the lock is held.
+// wakeup returns the channel j.more, and creates it on first use. The caller must hold
+// the lock.
 func (j *joiner) wakeup() chan struct{} {
 	if j.more == nil {
 		j.more = make(chan struct{}, 1)
@@ -158,7 +159,7 @@ func (g *Gossip) try(a netip.AddrPort) {
 		defer j.mu.Unlock()
 		delete(j.busy, a)
 		if len(j.tries) >= peersMax {
-			clear(j.tries) // what still matters is tried again
+			clear(j.tries) // addresses that are still targets will be tried again
 		}
 		if old, ok := j.tries[a]; !ok || (old.Err == nil) != (err == nil) {
 			j.tries[a] = JoinTry{Addr: a, Err: err, Since: time.Now()}

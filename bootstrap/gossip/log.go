@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	repeatAfter = time.Minute // how soon one kind of warning is shown again
+	repeatAfter = time.Minute // the minimum time between two warnings of the same kind
 	kindsMax    = 64
 )
 
@@ -25,7 +25,7 @@ type gossipLog struct {
 	shown map[string]time.Time
 }
 
-// newGossipLog is the logger to hand to memberlist.
+// newGossipLog returns the logger to hand to memberlist.
 func newGossipLog(l *slog.Logger) *log.Logger {
 	return log.New(&gossipLog{log: l.With("logger", "memberlist"), shown: map[string]time.Time{}}, "", 0)
 }
@@ -57,7 +57,7 @@ func (g *gossipLog) first(text string) bool {
 }
 
 // parseGossipLine splits a memberlist log line into level and text. memberlist's errors
-// become warnings, because gossip is only a hint and retries by itself.
+// become warnings, because gossip is only a hint and retries automatically.
 func parseGossipLine(line string) (slog.Level, string) {
 	line = strings.TrimSpace(line)
 	level := slog.LevelWarn

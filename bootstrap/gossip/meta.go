@@ -15,15 +15,16 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// MetaFormat is the version of what a node tells about itself by gossip.
+// MetaFormat is the format version of the meta: the metadata that a node publishes
+// about itself by gossip.
 const MetaFormat = 1
 
-// A Peer is a node as gossip shows it. Gossip is a hint: it says where to ask,
-// never what to decide. Any holder of the gossip key can claim anything, and a
+// A Peer is a node as gossip shows it. Gossip is a hint: it supplies addresses to ask,
+// and no decision relies on it. Any holder of the gossip key can claim anything, and a
 // restarted node's old data stays for a while.
 type Peer struct {
 	ID      string // node ID
-	Name    string // for people; at most 64 bytes arrive
+	Name    string // for display; cut to 64 bytes
 	Boot    string // boot ID of its process; changes with each start
 	Phase   string // such as "waiting", "pledged", "started", "member" or "blocked"
 	Member  string // the first 16 digits of its roster's hash once it is a member, else empty
@@ -42,13 +43,13 @@ type Peer struct {
 }
 
 var (
-	errMeta     = errors.New("not a gossip meta of ours")
+	errMeta     = errors.New("not a gossip meta in our format")
 	errStranger = errors.New("of another cluster")
 )
 
-// meta is the JSON of a node's gossip meta. The names are short, since
-// memberlist panics above 512 bytes. A build ignores unknown fields and accepts
-// a higher format, so later builds can add fields.
+// meta is the JSON of a node's gossip meta. The names are short, since memberlist
+// panics if a meta exceeds 512 bytes. A build ignores unknown fields and accepts a
+// higher format, so later builds can add fields.
 type meta struct {
 	Format  int            `json:"f"`
 	Cluster string         `json:"c"`
@@ -76,8 +77,8 @@ func clusterHash(cluster string) string {
 	return hex.EncodeToString(h[:8])
 }
 
-// encodeMeta never exceeds memberlist's limit. Fields that are only for people
-// are cut or left out.
+// encodeMeta never exceeds memberlist's limit. Fields that are only for display are cut
+// or left out.
 func encodeMeta(cluster string, p Peer) []byte {
 	m := meta{
 		Format: MetaFormat, Cluster: clusterHash(cluster), Name: rules.Tidy(p.Name, NameMax), Boot: rules.Tidy(p.Boot, shortMax), Phase: rules.Tidy(p.Phase, shortMax),

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	streamsMax = 64      // incoming gossip streams at a time; a stranger can hold each one until it times out
-	streamSize = 4 << 20 // bytes read from one stream: memberlist reads up to 20 MiB before it checks the key
+	streamsMax = 64      // the most incoming gossip streams at a time; a stranger can hold each one until it times out
+	streamSize = 4 << 20 // the most bytes read from one stream: memberlist reads up to 20 MiB before it checks the key
 	packetSize = 64 << 10
 )
 

@@ -20,20 +20,20 @@ func (p Ports) Check() error {
 		port int
 	}{{"gossip", p.Gossip}, {"cluster RPC", p.RPC}, {"raft", p.Raft}, {"client", p.Client}} {
 		if e.port < 0 || e.port > 65535 {
-			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port cannot be %d", e.what, e.port), Why: "ports are 1 to 65535; 0 is a free one, chosen once", Do: "correct base_port or ports"}, Err: ErrPort}
+			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port cannot be %d", e.what, e.port), Why: "a port must be from 1 to 65535, or 0 to let the node choose a free port and keep it", Do: "correct base_port or ports"}, Err: ErrPort}
 		}
 		if other, ok := seen[e.port]; ok && e.port != 0 {
-			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port and the %s port are both %d", other, e.what, e.port), Why: "each needs one of its own", Do: "correct base_port or ports"}, Err: ErrPort}
+			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port and the %s port are both %d", other, e.what, e.port), Why: "each of the two needs one of its own", Do: "correct base_port or ports"}, Err: ErrPort}
 		}
 		seen[e.port] = e.what
 	}
 	return nil
 }
 
-// Unusable says why others cannot reach a machine by that address, and what to
-// do; why is empty if they can.
+// Unusable returns why other nodes cannot reach a machine at that address, and what to do. why is
+// empty if the address is usable.
 func Unusable(a netip.Addr) (why, do string) {
-	const look = "write the address under which the other machines reach this one (ip -brief address)"
+	const look = "write the address at which the other machines reach this one (ip -brief address)"
 	switch {
 	case a.Zone() != "" || a.IsLinkLocalUnicast():
 		return "a link-local address is valid on one link only, and its zone has no meaning on another host", "give the machine a static, DHCP or unique local (fd00::/8) address and write that"
@@ -54,7 +54,7 @@ func Reachable(a netip.AddrPort) bool {
 // Respell returns a peer URL with the same address in another notation: an IPv4 address in
 // IPv4-mapped form, an IPv6 address with all its zeros. etcd refuses a URL string that its member
 // list already has for another member. Without Respell, two members that swapped their addresses
-// could never publish them.
+// could never publish their new addresses.
 func Respell(url string) string {
 	scheme, at, ok := splitURL(url)
 	if !ok {

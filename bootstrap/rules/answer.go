@@ -63,16 +63,16 @@ type Answer struct {
 	Cluster   string    `json:"cluster"`        // name
 	Voters    int       `json:"voters"`         // as configured
 	Seeds     Hash      `json:"seeds"`          // hash of the configured join list
-	Join      []string  `json:"join,omitempty"` // the join list itself, for people
+	Join      []string  `json:"join,omitempty"` // the join list itself, for display
 	Advertise Founder   `json:"advertise"`      // its own addresses
 	JoinOnly  bool      `json:"join_only,omitempty"`
-	Is        string    `json:"is,omitempty"`      // the host name of the join list that is this machine, with its port
+	Is        string    `json:"is,omitempty"`      // the host name on the join list that stands for this machine, with its port
 	Attempt   int       `json:"attempt"`           // the highest attempt of any roster that it pledged or aborted
-	Pledge    *Roster   `json:"pledge,omitempty"`  // durable, at most one
+	Pledge    *Roster   `json:"pledge,omitempty"`  // the one roster that it is pledged to; saved on disk
 	Started   bool      `json:"started,omitempty"` // it has started a member for Pledge; no proof that a cluster exists
-	Member    Hash      `json:"member,omitzero"`   // its cluster's first roster; set once it was part of a quorum
-	Aborted   []Hash    `json:"aborted,omitempty"` // rosters that it will never start by itself
-	Floor     int       `json:"floor,omitempty"`   // it also never starts rosters up to this attempt, except its pledge
+	Member    Hash      `json:"member,omitzero"`   // the roster that formed its cluster; set once the node has been part of a quorum
+	Aborted   []Hash    `json:"aborted,omitempty"` // rosters that it will not start, unless another founder is already a member
+	Floor     int       `json:"floor,omitempty"`   // rosters up to this attempt count as aborted too, except its pledge
 	Evidence  *Evidence `json:"evidence,omitempty"`
 	Known     []Counter `json:"known,omitempty"` // the start counters that it has seen of other nodes
 
@@ -88,7 +88,7 @@ type Answer struct {
 	// For take-overs; older builds leave these out.
 	TookOver []TookOver `json:"took_over,omitempty"` // the clusters that its cluster took over from, oldest first
 	Yields   Hash       `json:"yields,omitzero"`     // it has stopped its member in favour of this cluster
-	End      uint64     `json:"end,omitempty"`       // the last entry of its log, also while no member runs
+	End      uint64     `json:"end,omitempty"`       // index of its last log entry; set even while no member runs
 
 	// What its member knows now; see [Raft].
 	Runs    RaftID      `json:"runs,omitempty"`
@@ -109,14 +109,15 @@ type Own struct {
 	Cluster   string   // name
 	Voters    int      // 1 to MaxVoters
 	Join      []string // the machines of the join list in canonical form, or [OpenList] alone; empty for a single node
-	Is        string   // the host name in Join that is this machine; empty if none is
-	JoinOnly  bool     // never form, only join
+	Is        string   // the host name in Join that stands for this machine; empty if there is none
+	JoinOnly  bool     // the node never forms a cluster, it only joins one
 	Name      string   // for people
 	Version   string   // of the program
-	Advertise Founder  // its addresses now; ID is the node's
+	Advertise Founder  // its current addresses, and its node ID
 }
 
-// Attest returns what the node says of itself. s must be what is on disk.
+// Attest returns the answer that the node gives about itself. s must be the state that
+// is on disk.
 func Attest(s State, o Own) Answer {
 	a := Answer{
 		Format: AnswerFormat, ID: s.ID, Boot: s.Boot, Starts: s.Starts, Name: Tidy(o.Name, maxName), Version: Tidy(o.Version, maxVersion),
@@ -168,7 +169,7 @@ func onList(l []ListEntry, node string) (ListEntry, bool) {
 func ParseAnswer(b []byte) (Answer, error) {
 	var a Answer
 	if len(b) > MaxAnswer {
-		return Answer{}, fmt.Errorf("%w: it has %d bytes, %d are read", ErrAnswer, len(b), MaxAnswer)
+		return Answer{}, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrAnswer, len(b), MaxAnswer)
 	}
 	if err := json.Unmarshal(b, &a); err != nil {
 		return Answer{}, fmt.Errorf("%w: %w", ErrAnswer, err)
@@ -191,20 +192,20 @@ func (a Answer) check() error {
 		return fmt.Errorf("it comes from %s and advertises %.32q", a.ID, a.Advertise.ID)
 	case len(a.Aborted) > maxAborted || len(a.Known) > MaxKnown || len(a.Join) > MaxKnown || len(a.List) > MaxKnown || len(a.TookOver) > MaxKnown:
 		return errors.New("a list in it is too long")
-	case a.Started && a.Pledge == nil && a.Member == (Hash{}): // a member may be of a cluster that began as a single node, without a roster
+	case a.Started && a.Pledge == nil && a.Member == (Hash{}): // a member has no roster if its cluster began as a single node
 		return errors.New("it is marked as started but has no roster")
 	}
 	if a.Pledge != nil {
 		if _, ok := a.Pledge.Founder(a.ID); !ok {
-			return errors.New("it pledges a roster on which it is not")
+			return errors.New("it is pledged to a roster that does not list it")
 		}
 	}
 	return a.Advertise.check()
 }
 
-// renounces reports whether the node will never start the roster r by itself. It has
-// aborted r, or is permanently bound to another roster or cluster. A node never
-// reverses this.
+// renounces reports whether the node will never help the roster r to reach its first
+// quorum. The node has aborted r, or is permanently bound to another roster or cluster.
+// A node never reverses this.
 func (a *Answer) renounces(r *Roster, h Hash) bool {
 	if slices.Contains(a.Aborted, h) {
 		return true

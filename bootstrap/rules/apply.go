@@ -2,7 +2,7 @@ package rules
 
 import "slices"
 
-// keepAborted is how many aborted rosters are remembered one by one.
+// keepAborted is how many aborted rosters are remembered individually.
 const keepAborted = 128
 
 // Apply returns the state that must be on disk before p is carried out, and before any
@@ -67,7 +67,7 @@ func (s State) apply(p Plan) State {
 		if s.Home != (Hash{}) || p.Home == (Hash{}) {
 			break
 		}
-		s.Home = p.Home // from here on it forms no cluster, whatever it hears
+		s.Home = p.Home // from now on the node never forms a cluster, whatever other nodes answer
 		if s.Pledge != nil {
 			s = s.abort(s.Pledged())
 		}

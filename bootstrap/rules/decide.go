@@ -33,8 +33,8 @@ func (d *decision) seeds() Hash {
 	return d.join
 }
 
-// look records the highest attempt and any evidence of a cluster, whatever the
-// decision is. Neither is ever undone, so old answers are as good as new ones.
+// look records the highest attempt and any evidence of a cluster, whatever the decision
+// is. These two facts never become false, so old answers are as good as new ones.
 func (d *decision) look() {
 	d.h = d.s.Pledged()
 	d.attempt = d.s.Attempt
@@ -154,7 +154,7 @@ func (d *decision) started() (Kind, []Reason) {
 		return Restart, d.quorumMissing()
 	case d.plan.Evidence != nil:
 		return Wait, []Reason{d.foreign(d.plan.Evidence)}
-	default: // it died inside etcd's first start, before the member sent anything
+	default: // the process died during etcd's first start, before the member sent anything
 		return Start, nil
 	}
 }
@@ -246,15 +246,16 @@ func (d *decision) refusal() *Roster {
 	return nil
 }
 
-// renounced tells whether this node may not pledge itself to that roster.
+// renounced tells whether this node must not pledge itself to that roster.
 func (d *decision) renounced(r *Roster) bool {
 	return r.Attempt <= d.s.Floor || len(d.s.Aborted) > 0 && d.s.HasAborted(r.Hash())
 }
 
 // begun reports whether a founder has started our roster. If so, all founders,
-// including this node, were pledged to it at some time. A node that has not aborted
-// since can start now as safely as it could then. If the other founders have lost their
-// disks, this node may be the last one that can start.
+// including this node, were pledged to it at some time. So if this node has not aborted
+// the roster in the meantime, starting now is as safe as starting at that time. If the
+// other founders have lost their disks, this node may be the only founder left that can
+// start.
 func (d *decision) begun() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Started && a.holds(d.s.Pledge, d.h) {
@@ -264,7 +265,7 @@ func (d *decision) begun() bool {
 	return false
 }
 
-// outdated tells why this node must not start its roster any more.
+// outdated returns why this node must not start its roster any more.
 func (d *decision) outdated() []Reason {
 	r := d.s.Pledge
 	self, _ := r.Founder(d.s.ID)

@@ -1,6 +1,6 @@
 package rules
 
-// blocked tells why this node must not act at all: its disk is not the one that its
+// blocked returns why this node must not act at all: its disk is not the one that its
 // state describes, or another process has the same node ID.
 func (d *decision) blocked() []Reason {
 	s, v := d.s, d.v
@@ -43,8 +43,8 @@ func (d *decision) blocked() []Reason {
 
 // contradicts reports whether another node's record of our start counter shows that our
 // disk is an old copy, or that two copies run. The counter grows on disk before
-// anything is started. So if another process was seen with our number, or a higher one,
-// that process was started from another copy of this disk.
+// anything is started. So if another process was seen with our counter value, or a
+// higher one, that process was started from another copy of this disk.
 func (s State) contradicts(k *Counter) (Reason, bool) {
 	if k.ID != s.ID || k.Starts < s.Starts {
 		return Reason{}, false

@@ -35,7 +35,7 @@ func (d *decision) homeward() (Kind, []Reason) {
 	s, v := d.s, d.v
 	d.plan.Home, d.plan.Evidence = s.Home, s.Evidence
 	switch {
-	case s.Member: // its data is there: without it the node would be blocked
+	case s.Member: // the data exists: a member without data was blocked earlier
 		return Restart, nil
 	case s.Started && v.Data == DataWhole && v.Ready:
 		d.plan.etcdCluster, d.plan.etcdMember = v.EtcdCluster, v.EtcdMember
@@ -63,9 +63,9 @@ func (d *decision) homeward() (Kind, []Reason) {
 }
 
 // listed returns the answer whose member list this node uses to join, or nil. That list must
-// have this node as a learner, with a raft ID that is not below least. The node may have voted
-// under a lower ID. Any such list is safe. For speed, listed prefers the member with the
-// longest log.
+// have this node as a learner, with a raft ID that is not below least. A lower ID is unsafe,
+// because the node may have voted under it. Any list that meets these conditions is safe. For
+// speed, listed prefers the member with the longest log.
 func (d *decision) listed(least RaftID) *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -96,17 +96,18 @@ func (d *decision) leader() *Answer {
 	return best
 }
 
-// unlisted reports whether the cluster has removed this founder before it was part of a quorum.
-// The first member list has all founders. So a founder that is missing from a member's list was
-// removed, and that is final.
+// unlisted reports whether the cluster removed this founder before the founder was part of a
+// quorum. The first member list has all founders. So a founder that is missing from a member's
+// list was removed, and that is final.
 func (d *decision) unlisted() bool {
 	return !d.s.Member && d.s.RaftID == 0 && d.s.Home == (Hash{}) && d.s.Pledge != nil && d.removed()
 }
 
-// dropped reports whether the cluster has removed this node before it had the data. raft never
-// reports that: the log is still empty, so the member knows no other member, and the leader no
-// longer contacts it. So dropped uses the list of the leader's node. That list can be outdated,
-// so the node counts as removed only if no other node lists it either.
+// dropped reports whether the cluster removed this node before the node had received the data.
+// raft never reports such a removal: the log is still empty, so the member knows no other
+// member, and the leader no longer contacts it. So dropped uses the list of the leader's node.
+// That list can be outdated, so the node counts as removed only if no other node lists it
+// either.
 func (d *decision) dropped() bool {
 	if d.s.RaftID == 0 || d.s.Member || d.v.Ready || d.v.Data == DataNone {
 		return false
@@ -178,8 +179,8 @@ func (d *decision) clusters() (home Hash, by []NodeRef) {
 	return home, by
 }
 
-// votes reports whether a member of our pledge's cluster still lists this node as a
-// voter, although it never started.
+// votes reports whether a member of our pledge's cluster still lists this node as a voter,
+// although this node never started its member.
 func (d *decision) votes() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {

@@ -32,7 +32,7 @@ func (d *decision) overtaken() (Kind, []Reason) {
 
 func (d *decision) yield(y *Yield) (Kind, []Reason) {
 	d.plan.yields, d.plan.Overtaken = y, true
-	// Drop the notice foreign-cluster: its advice differs from that of taken-over.
+	// Drop the notice "foreign-cluster": its advice differs from the advice of "taken-over".
 	d.plan.Notices = slices.DeleteFunc(d.plan.Notices, func(r Reason) bool { return r.Code == "foreign-cluster" })
 	by := d.ref(y.By)
 	by.Name = cmp.Or(by.Name, y.Name)
@@ -45,8 +45,8 @@ func (a *Answer) goesOn() bool { return a.Member != (Hash{}) && a.Yields == (Has
 // end returns the index of the node's last log entry. An older build reports only its applied index.
 func (a *Answer) end() uint64 { return max(a.End, a.Applied) }
 
-// side describes the cluster home for contest. It uses the longest log among the members that
-// answered, so a lagging member decides like the others.
+// side describes the cluster that home identifies, as input for contest. It uses the longest log
+// among the members that answered, so a lagging member decides like the others.
 func (d *decision) side(home Hash) side {
 	x := side{home: home}
 	if home == d.home() {
@@ -76,8 +76,8 @@ func (d *decision) rival(a *Answer) (related, weStay bool) {
 	return related, weStay
 }
 
-// winner returns a member of a cluster that this node must give way to, or nil. It never returns
-// a node that has yielded itself: then both sides would be stopped.
+// winner returns a member of a cluster that this node must give way to, or nil. It never returns a
+// node that has itself yielded, because then both sides would be stopped.
 func (d *decision) winner() *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -101,7 +101,8 @@ func (d *decision) winner() *Answer {
 // the node's current cluster answers and has not yielded, the result of contest (weStay) decides.
 // Without such a member, the node moves at once to a cluster that took over from its cluster. It
 // moves to any other related cluster only after its current cluster has yielded or has long been
-// silent, because a restart must not bring old data back.
+// silent, because a mere restart of the current cluster must not send the node to a cluster with old
+// data.
 func (d *decision) follows(a *Answer, weStay bool) bool {
 	yielded, silent := false, true
 	for i := range d.v.Nodes {
@@ -119,9 +120,9 @@ func (d *decision) follows(a *Answer, weStay bool) bool {
 }
 
 // covered reports whether this node may join the cluster of the answer a without an operator's
-// decision. That cluster must have taken over from this node's cluster. It may lack only the last few
-// entries of this node's log, which the operator gave up with the take-over. If this node's cluster
-// still has a leader, it has kept running, so an operator must decide.
+// decision. That cluster must have taken over from this node's cluster. That cluster may lack only
+// the last few entries of this node's log, which the operator gave up with the take-over. If this
+// node's cluster still has a leader, it has kept running, so an operator must decide.
 func (d *decision) covered(a *Answer) bool {
 	x := d.side(a.Member)
 	at := x.record(d.home())
@@ -129,7 +130,7 @@ func (d *decision) covered(a *Answer) bool {
 }
 
 // released reports whether this node yielded to a node that has since given way to this node's
-// cluster. If both yielded at the same moment, the contest releases only one of them.
+// cluster. If both nodes yielded at the same moment, the contest releases only one of them.
 func (d *decision) released() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == d.s.Yields.By {
@@ -176,8 +177,9 @@ func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {
 	return o.JoinOnly || !slices.ContainsFunc(list, func(e ListEntry) bool { return !e.Learner && e.Node != s.ID })
 }
 
-// Unheard returns the members of list for which a node that [AsksFirst] still waits. It returns nil
-// as soon as a cluster answers that a take-over links with this node's cluster.
+// Unheard returns the members of list that have not answered yet; the node waits for them if
+// [AsksFirst] is true. Unheard returns nil as soon as a member of a related cluster answers. Two
+// clusters are related if a take-over links them.
 func Unheard(s State, v View, list []ListEntry) []NodeRef {
 	g := governing{decision: decision{s: &s, v: &v}}
 	for i := range v.Nodes {

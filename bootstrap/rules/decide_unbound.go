@@ -66,7 +66,7 @@ func (d *decision) candidates() []candidate {
 		}
 		c = append(c, candidate{a.Advertise, a, d.listedAs(a.Advertise, a.Is)})
 	}
-	c = slices.DeleteFunc(c, func(x candidate) bool { // two processes with one ID count as none
+	c = slices.DeleteFunc(c, func(x candidate) bool { // if two candidates share an ID or address, neither counts
 		return slices.ContainsFunc(c, func(y candidate) bool {
 			same := x.ID == y.ID || x.PeerURL == y.PeerURL || x.Gossip == y.Gossip || x.RPC == y.RPC
 			return x.answer != y.answer && same
@@ -102,8 +102,8 @@ func (d *decision) isSeed(f Founder) bool {
 func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 
 // enoughSeeds reports whether n machines are a majority of the join list. Any two rosters with
-// such a majority share an entry of the list, and so a node. An open list has no entries: see
-// crowded.
+// such a majority share an entry of the list, and so they share a node. An open list has no
+// entries: see crowded.
 func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true
@@ -169,8 +169,8 @@ func (d *decision) agrees(r *Roster, c []candidate) bool {
 	return d.enoughSeeds(seeds)
 }
 
-// propose returns a roster of the first candidates without a pledge, if this node is
-// one of them.
+// propose makes a roster from the first candidates in c that have no pledge. It returns the
+// roster only if this node is among those candidates.
 func (d *decision) propose(c []candidate) *Roster {
 	var founders []Founder
 	seeds, self := 0, false

@@ -1,8 +1,8 @@
 package rules
 
 // SafeToGoOn reports whether, after replacing the machine of member id, it is safe to replace the
-// next machine. If the member is meant to become a voter, it must already be one. The cluster must
-// also be able to survive the loss of any other machine with its disk.
+// next machine. If the member is meant to become a voter, it must already be a voter. The cluster
+// must also be able to survive the loss of any other machine with its disk.
 //
 // l is the leader's member list, from bootstrap.DriverStatus. want is the wanted number of voters,
 // or 0 if none is stored. A cluster of one or two voters can never survive the loss of a voter.
@@ -28,8 +28,8 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 }
 
 // grows reports whether a cluster with this many voters promotes a learner. An even number of
-// voters survives no more failures than one voter fewer. So the number stays odd, unless another
-// node waits to join or the even number is wanted.
+// voters survives no more failures than one voter fewer. So the number of voters stays odd, unless
+// another node waits to join or an even number is configured.
 func grows(voters, want int, waiting bool) bool {
 	return voters < want && ((voters+1)%2 == 1 || voters+1 == want || waiting)
 }

@@ -7,15 +7,16 @@ import (
 	"time"
 )
 
-// CountEvery is the length of a round of [ListEntry.Silent] and Late: rounds closer to each other count as one.
+// CountEvery is the minimum time between two increments of [ListEntry.Silent] and Late. Rounds that follow each
+// other more quickly count as one round.
 const CountEvery = 5 * time.Second
 
 // Limits for [ListEntry.Silent] and Late, in rounds of 5 s.
 const (
-	goneVoter    = 120 // 10 minutes: longer than an upgrade that goes well
+	goneVoter    = 120 // 10 minutes: longer than a successful upgrade takes
 	goneLearner  = 60
 	goneStranger = 24      // if a new node with another name is at the member's address
-	lateLearner  = 120     // and one more for each lateBytes of the database
+	lateLearner  = 120     // plus one round for each lateBytes of the database
 	lateBytes    = 5 << 20 //
 )
 
@@ -64,7 +65,7 @@ func (g *governing) choose() Step {
 	if goes && n > g.want {
 		return g.remove(out, "surplus")
 	}
-	if len(g.learners) > 0 { // etcd has one at most
+	if len(g.learners) > 0 { // etcd allows at most one learner
 		e := g.learners[0]
 		if why := g.useless(e, len(g.waiting) > 0 || goes); why != "" {
 			return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
@@ -191,7 +192,7 @@ func (g *governing) useless(e ListEntry, needed bool) string {
 	return ""
 }
 
-// dead reports that this voter will not come back, as far as can be known.
+// dead reports whether this voter is permanently gone, as far as the leader can know.
 func (g *governing) dead(e ListEntry) bool {
 	if e.Node == g.s.ID || e.Near || g.alive(e) {
 		return false
@@ -202,10 +203,11 @@ func (g *governing) dead(e ListEntry) bool {
 	return g.silent(e) >= goneVoter || slices.Contains(g.l.Gone, e.Node) || g.displaced(e)
 }
 
-// displaced reports whether this member is silent and a new node waits at its address. A node with the same
-// name counts at once, any other after goneStranger rounds. The delay matters: the member's machine may be only
-// switched off, and its address reassigned. A node that claims the member's host name on the join list
-// displaces the member at any address: that machine has another disk now.
+// displaced reports whether this member is silent and a new node waits at its address. A new node with the
+// member's name displaces the member at once. A node with another name does so after goneStranger rounds. The
+// delay matters: the member's machine may be only switched off, and its address reassigned. A node that claims
+// the member's host name on the join list displaces the member at any address: that machine has another disk
+// now.
 func (g *governing) displaced(e ListEntry) bool {
 	if g.of(e.Node) != nil {
 		return false
@@ -234,8 +236,8 @@ func (g *governing) atOnce(e ListEntry) bool {
 	return a != nil && a.Leaving && a.AtOnce || e.Node == g.s.ID && g.s.Left && g.v.AtOnce || slices.Contains(g.l.Gone, e.Node) && g.dead(e)
 }
 
-// alive reports that the member's node says that it runs. A node that only answers may be
-// blocked, or have no disk. Older builds do not say which member runs.
+// alive reports whether the member's node says that the member runs. An answer alone is not enough: the node
+// may be blocked, or have no disk. Older builds do not say which member runs.
 func (g *governing) alive(e ListEntry) bool {
 	a := g.of(e.Node)
 	if a == nil || a.Changes {

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// keepBoots is how many boot IDs of a node are remembered; two prove that it runs
-// twice.
+// keepBoots is how many boot IDs of a node are remembered; two boot IDs for one start counter
+// prove that the node runs twice.
 const keepBoots = 4
 
 // Learn returns the state updated with a round's answers: the addresses and start counters of
@@ -37,10 +37,10 @@ func Learn(s State, nodes []Seen) State {
 }
 
 // forgetOne makes room in Peers for the node that sent the answer a. It forgets the earlier
-// node at the same address, which has lost its disk, or a silent node, which may have lost it.
-// If the new node has or had a member, forgetOne may also forget a node that never had one: an
-// old copy of that node's disk does no harm. forgetOne never forgets founders of our roster.
-// Once a node is forgotten, this node can no longer detect a copy of its disk.
+// node at the same address, which has lost its disk, or a silent node, which may have lost its
+// disk. If the new node has or had a member, forgetOne may also forget a node that never had
+// one: an old copy of that node's disk does no harm. forgetOne never forgets founders of our
+// roster. Once a node is forgotten, this node can no longer detect a copy of its disk.
 func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 	at := slices.IndexFunc(s.Peers, func(k KnownNode) bool {
 		if s.Pledge != nil {
@@ -65,7 +65,8 @@ func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 // hadMember tells whether the node has or had a member, whose disk holds a vote or a copy.
 func (a *Answer) hadMember() bool { return a.Member != (Hash{}) || a.Started || a.RaftID != 0 }
 
-// Find returns the index of the node id in l, which is sorted by ID, and whether it is there.
+// Find returns the index of the node id in l, which is sorted by ID, and whether l contains
+// that node.
 func Find(l []KnownNode, id string) (int, bool) {
 	return slices.BinarySearchFunc(l, id, func(k KnownNode, id string) int { return cmp.Compare(k.ID, id) })
 }

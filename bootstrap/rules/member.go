@@ -3,8 +3,8 @@ package rules
 import "net/netip"
 
 // A RaftID is the ID under which raft knows a member. A machine gets a new ID each time
-// that it is admitted. It starts with an empty directory at most once under each ID. As
-// text it is hexadecimal, as in etcd's own tools.
+// that it is admitted. A member starts with an empty directory at most once under each
+// ID. As text, a RaftID is hexadecimal, as in etcd's own tools.
 type RaftID uint64
 
 // MarshalText returns the ID in hexadecimal digits.
@@ -17,14 +17,15 @@ func (r *RaftID) UnmarshalText(b []byte) error { return (*hexID)(r).UnmarshalTex
 type ListEntry struct {
 	ID      RaftID `json:"id"`
 	Node    string `json:"node"` // node ID, which is the member's name
-	URL     string `json:"url"`  // where its raft is reached
+	URL     string `json:"url"`  // its raft peer URL
 	Learner bool   `json:"learner,omitempty"`
 
 	// Only the leader's node reports Near and Silent. Other nodes leave them out,
 	// and a [Member] never fills them in.
 	//
-	// Near says that the member is up to date. For two rounds in a row it ran, followed
-	// this leader, and had applied the commits of the round before.
+	// Near says that the member is up to date. That means: in each of the last two rounds
+	// the member ran, followed this leader, and had applied everything that was committed
+	// by the previous round.
 	Near   bool `json:"near,omitempty"`
 	Silent int  `json:"silent,omitempty"` // rounds of 5 s in a row without a sign that it runs, counted while most voters answer
 	Late   int  `json:"late,omitempty"`   // rounds in a row in which it was not Near, counted likewise
@@ -35,15 +36,15 @@ type ListEntry struct {
 // Raft is what a running member knows of its cluster from its own log. It may lag
 // behind.
 type Raft struct {
-	ID        RaftID      // of this member; 0 if none runs
-	Leader    RaftID      // 0 if it knows none
+	ID        RaftID      // this member's raft ID; 0 if no member runs
+	Leader    RaftID      // 0 if the member knows no leader
 	Term      uint64      //
 	Applied   uint64      // index of the last log entry that it applied
 	Committed uint64      // index of the last entry that it knows to be committed
 	List      []ListEntry // by ascending ID; never modified afterwards
 
-	// Removed says that the last member that ran in this process stopped because its
-	// cluster removed it. The node keeps running, and calls the Driver's Hurry.
+	// Removed says that the member that most recently ran in this process stopped because
+	// its cluster removed it. The node keeps running, and calls the Driver's Hurry.
 	Removed bool
 }
 
@@ -56,7 +57,7 @@ type Leading struct {
 	Corrupt []RaftID    // the members that an etcd alarm names as corrupt
 	Used    int64       // bytes of the database file
 	Quota   int64       // the file's size limit in bytes; 0 if there is no limit
-	Resting []string    // filled in by the Driver: node IDs that must wait, since as learners they held up the cluster
+	Resting []string    // filled in by the Driver: node IDs that must wait, because their learners obstructed the cluster
 }
 
 // StepKind is what a [Step] does.
@@ -86,8 +87,8 @@ const (
 type Step struct {
 	Kind   StepKind
 	ID     RaftID // the member. For StepAdmit, Govern sets the node's highest old ID, and the Driver picks a higher one
-	Node   string // its node ID, which must be the member's name from the beginning
-	URL    string // where its raft is reached
+	Node   string // its node ID, which must be the member's name as soon as it is admitted
+	URL    string // its raft peer URL
 	Voters int    // of StepVoters
 	Why    string // a code, kebab-case
 }

@@ -65,8 +65,8 @@ func (a *Answer) within(home Hash) bool {
 }
 
 // OffList reports a problem if this voter's address is not on the join list and a listed
-// address does not answer. That address must be this node's old one, or have been silent
-// for a minute.
+// address does not answer. The listed address must be this node's former address, or must
+// have been silent for a minute.
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
 	e, on := onList(list, s.ID)
@@ -81,7 +81,7 @@ func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	for _, x := range v.Seeds {
 		if x.Name == "" && x.By == "" && (x.Addr == was || x.For >= SilentFor) {
 			return problem.Problem{Code: "join-outdated", What: "this node's address " + own.String() + " is not on the join list",
-				Why: "nobody answers at " + x.Addr.String() + ", which is on it: nodes on other networks, and new ones, may not find this one",
+				Why: "nobody answers at " + x.Addr.String() + ", which is on the list: new nodes, and nodes on other networks, may not find this node",
 				Do:  "if that machine has another address now, correct join on all nodes and restart them one by one"}, true
 		}
 	}

@@ -22,8 +22,8 @@ func Holder(s State, v View, seed Seed) string {
 	return d.holder(&seed)
 }
 
-// holder returns the node that claims that host name, unless DNS contradicts it. Two such nodes count
-// as none, or one entry could count twice towards a majority.
+// holder returns the node that claims that host name, unless DNS contradicts it. If two nodes claim the
+// name, neither counts. Otherwise one entry could count twice towards a majority.
 func (d *decision) holder(s *Seed) string {
 	if s.Pending {
 		return ""
@@ -43,7 +43,8 @@ func (d *decision) holder(s *Seed) string {
 	return id
 }
 
-// allows is the veto of DNS: if the name has addresses, the node must be at one of them, or answer there.
+// allows reports whether DNS lets the node claim the name. If the name has addresses, the node must
+// advertise one of them, or answer at one of them.
 func (s *Seed) allows(f Founder) bool {
 	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
 }
@@ -109,9 +110,9 @@ func (d *decision) answers(node string) bool {
 	return false
 }
 
-// crowded returns why nodes with an open join list must not form a cluster now. Any two rosters share a node
-// only if the number of nodes is below twice the roster size. A node that has fallen silent counts too: it
-// may be pledged.
+// crowded returns why nodes with an open join list must not form a cluster now. Two rosters are sure to
+// share a node only if the number of nodes is below twice the roster size. A node that has fallen silent
+// counts too: it may be pledged.
 func (d *decision) crowded() []Reason {
 	if !d.v.Open() {
 		return nil
@@ -125,7 +126,7 @@ func (d *decision) crowded() []Reason {
 	switch {
 	case heard >= 2*d.v.Voters:
 		return []Reason{{Code: "nodes-many", Have: heard, Want: d.v.Voters}}
-	// With one voter, this node could form a second cluster beside one that it cannot find.
+	// With one voter, this node could form a second cluster although one exists that it cannot find.
 	case heard == 1 && d.v.Blind:
 		return []Reason{{Code: "nodes-unknown"}}
 	}
@@ -178,8 +179,8 @@ func (d *decision) nameMissing(s *Seed) Reason {
 	return r
 }
 
-// namesUnclaimed reports host names that no node has ever claimed. A majority of the list forms the
-// cluster, so a typo in another name would otherwise go unnoticed.
+// namesUnclaimed reports host names that no node has ever claimed. A majority of the list is enough to form
+// the cluster, so a typo in one of the remaining names would otherwise go unnoticed.
 func (d *decision) namesUnclaimed() []Reason {
 	var r []Reason
 	for i := range d.v.Seeds {

@@ -20,7 +20,7 @@ func (p Plan) Problems() []problem.Problem {
 	return out
 }
 
-// Problem describes the reason for an operator. The code stays the same.
+// Problem describes the reason for an operator. The problem has the same code as the reason.
 func (r Reason) Problem() problem.Problem {
 	tell, ok := texts[r.Code]
 	if !ok {
@@ -34,7 +34,8 @@ func (r Reason) Problem() problem.Problem {
 	return problem.Problem{Code: r.Code, What: r.Code, Do: "peer status"}
 }
 
-// String is the node as people know it: its name, or its ID if no name is known, and its address.
+// String returns the node's name and address, for display. If no name is known, it uses the
+// node's ID.
 func (n NodeRef) String() string {
 	s := n.Name
 	if s == "" {
@@ -57,13 +58,13 @@ func (r Reason) who() string {
 	return strings.Join(l, ", ")
 }
 
-// host is the host name that the reason is about, without its port.
+// host returns the host name that the reason is about, without its port.
 func (r Reason) host() string {
 	host, _, _ := strings.Cut(r.Name, ":")
 	return host
 }
 
-// where is the machine of the join list that the reason is about.
+// where returns the machine of the join list that the reason is about.
 func (r Reason) where() string {
 	if r.Name == "" {
 		return r.Addr.String()
@@ -85,11 +86,11 @@ func (r Reason) because() string {
 	return ": " + r.Theirs
 }
 
-// keepLast is the advice for two disks of one node. One disk may hold
-// acknowledged writes that the other lacks. Both logs are prefixes of the same
-// log, so the longer one has everything.
+// keepLast returns the advice for the case that two disks belong to the same node. One disk may
+// hold acknowledged writes that the other lacks. Both logs are prefixes of the same log, so the
+// longer one has everything.
 func (r Reason) keepLast() string {
-	return "stop both; keep the data directory whose log ends last, by term, then by entry" + r.logEnd() + ": only that one surely has all that was acknowledged; empty the other, and start the node on the one you kept"
+	return "stop both; keep the data directory whose log ends last, comparing terms first and then entry numbers" + r.logEnd() + ": only that one is sure to have all acknowledged writes; empty the other, and start the node on the one you kept"
 }
 
 func (r Reason) logEnd() string {
@@ -106,11 +107,11 @@ var texts = map[string]func(Reason) problem.Problem{
 	// Waiting for others.
 	"voters-missing": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("waiting for %d of %d nodes", r.Want-r.Have, r.Want),
-			Why: "a cluster is formed once all are there; here are " + r.who(), Do: startThem}
+			Why: "a cluster forms once all its nodes are present; present so far: " + r.who(), Do: startThem}
 	},
 	"seeds-few": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("only %d nodes answer at the join addresses, %d are needed", r.Have, r.Want),
-			Why: "nodes that are not in the join list are there (" + r.who() + "), but only a majority of the list makes sure that no second cluster forms",
+			Why: "nodes that are not in the join list are present (" + r.who() + "), but only a majority of the list makes sure that no second cluster forms",
 			Do:  "start the nodes of the join list"}
 	},
 	"spare": func(r Reason) problem.Problem {
@@ -118,74 +119,74 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "nothing: it waits for the cluster"}
 	},
 	"bound-elsewhere": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " agreed on a roster without this node", Why: "they cannot agree on another while that one may still become a cluster",
+		return problem.Problem{What: r.who() + " agreed on a roster without this node", Why: "they cannot agree on another roster while their current one may still become a cluster",
 			Do: "nothing: they start the cluster, or leave the roster once enough of its nodes have aborted it"}
 	},
 	"settling": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " has just started", Why: "it is accepted once it has been seen twice", Do: "nothing; if this stays, find out on that machine why the process restarts: journalctl -u peer"}
+		return problem.Problem{What: r.who() + " has just started", Why: "a node counts only after the same process has answered twice", Do: "nothing; if this lasts, find out on that machine why the process restarts: journalctl -u peer"}
 	},
 	"node-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "two nodes call " + r.Addr.String() + " their own, or have one ID", Why: "one is " + r.who(),
-			Do: "give each its own address: advertise in its configuration"}
+			Do: "give each node its own address: set advertise in its configuration"}
 	},
 	"pledges-missing": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("agreed on roster %s, waiting for %s to agree too", r.Roster.Short(), r.who()),
-			Why: fmt.Sprintf("%d of %d have", r.Have, r.Want), Do: "nothing; if this stays, find out on that machine what it waits for: peer status"}
+			Why: fmt.Sprintf("%d of %d have agreed", r.Have, r.Want), Do: "nothing; if this lasts, find out on that machine what it waits for: peer status"}
 	},
 	"aborts-missing": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("roster %s failed, waiting until enough of its nodes have aborted it", r.Roster.Short()),
-			Why: fmt.Sprintf("%d nodes of it must say that they do not start it, %d did; not yet: %s", r.Want, r.Have, r.who()),
-			Do:  "start those nodes; if their disks are lost for good, no cluster came of this roster: empty the data directory of this node"}
+			Why: fmt.Sprintf("%d of its nodes must confirm that they will not start it, and %d have done so; still missing: %s", r.Want, r.Have, r.who()),
+			Do:  "start those nodes; if their disks are permanently lost, this roster never became a cluster: empty the data directory of this node"}
 	},
 	"quorum-missing": func(r Reason) problem.Problem {
 		if r.Have >= r.Want {
 			return problem.Problem{What: "started, the members are finding each other",
-				Why: fmt.Sprintf("%d started, a quorum is %d, and they have not elected a leader yet", r.Have, r.Want), Do: "wait; if it lasts, see that the nodes reach each other's raft port"}
+				Why: fmt.Sprintf("%d have started and a quorum is %d, but they have not elected a leader yet", r.Have, r.Want), Do: "wait; if it lasts, check that the nodes can reach each other's raft port"}
 		}
 		return problem.Problem{What: fmt.Sprintf("started, waiting for a quorum: %d of %d", r.Have, r.Want),
 			Why: "not running: " + r.who(), Do: startThem}
 	},
 	"no-cluster": func(r Reason) problem.Problem {
-		return problem.Problem{What: "no cluster answers yet", Why: "with start_alone a node without data never forms one: it joins the one that has data", Do: "start the node that has the data, or the cluster; if there is none yet, drop start_alone from the configuration of all nodes and restart them"}
+		return problem.Problem{What: "no cluster answers yet", Why: "with start_alone a node without data never forms a cluster: it joins the node that has data", Do: "start the node that has the data, or the cluster; if no cluster exists yet, drop start_alone from the configuration of all nodes and restart them"}
 	},
 	// The cluster exists, and this node is not a member.
 	"applies": func(r Reason) problem.Problem {
-		return problem.Problem{What: "waiting to be let into cluster " + r.Roster.Short(), Why: "nodes are let in one after the other, by " + r.who(), Do: "nothing: it takes seconds, or as long as the data needs"}
+		return problem.Problem{What: "waiting to be let into cluster " + r.Roster.Short(), Why: "nodes are admitted one at a time by the leader, " + r.who(), Do: "nothing: it takes seconds, or as long as the data takes to copy"}
 	},
 	"copy-taken": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this node has no member: the cluster needs no more",
-			Why: fmt.Sprintf("%d nodes vote, and %s keeps a copy to take the place of one", r.Have, r.who()),
+		return problem.Problem{What: "this node has no member: the cluster needs no more members",
+			Why: fmt.Sprintf("%d nodes vote, and %s keeps a copy of the data so that it can replace a voter", r.Have, r.who()),
 			Do:  "nothing: the members of other nodes serve it"}
 	},
 	"place-taken": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the cluster still has a member at " + r.Addr.Addr().String() + ", " + r.who(), Why: "this node takes its place once the others are a quorum without it, and are sure that it is gone",
-			Do: "nothing, if this machine was wiped or replaced; else give it an address of its own"}
+		return problem.Problem{What: "the cluster still has a member at " + r.Addr.Addr().String() + ", " + r.who(), Why: "this node replaces that member once the other voters have a quorum without it, and are sure that it is gone",
+			Do: "nothing, if this machine was wiped or replaced; otherwise give this machine an address of its own"}
 	},
 	"copying": func(r Reason) problem.Problem {
-		return problem.Problem{What: "let into cluster " + r.Roster.Short() + ", the data is being copied", Why: "a node serves once it has all that was acknowledged", Do: "nothing"}
+		return problem.Problem{What: "let into cluster " + r.Roster.Short() + ", the data is being copied", Why: "a node starts serving once it has all acknowledged writes", Do: "nothing"}
 	},
 	"members-silent": func(r Reason) problem.Problem {
 		return problem.Problem{What: "waiting for a member of cluster " + r.Roster.Short(), Why: "this node wants to join that cluster, and none of its members answers", Do: startThem}
 	},
 	"leader-missing": func(r Reason) problem.Problem {
-		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no leader, so it lets nobody in", Why: "too few of its voters run or reach each other; here are " + r.who(), Do: startThem}
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no leader, so it lets nobody in", Why: "too few of its voters run or reach each other; these members answer: " + r.who(), Do: startThem}
 	},
 	"leader-old": func(r Reason) problem.Problem {
-		return problem.Problem{What: "cluster " + r.Roster.Short() + " lets nobody in while an older version leads it", Why: "it runs on " + r.who(), Do: "update that node, or restart it, so that another one leads"}
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " lets nobody in while an older version leads it", Why: "the older version runs on " + r.who(), Do: "update that node, or restart it, so that another one leads"}
 	},
 	"leader-silent": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the leader of cluster " + r.Roster.Short() + " does not answer this node", Why: "only a leader lets nodes in; here are " + r.who(),
-			Do: "wait a moment; if it stays, open the gossip, cluster RPC and raft ports between this node and all others"}
+		return problem.Problem{What: "the leader of cluster " + r.Roster.Short() + " does not answer this node", Why: "only a leader admits nodes; these members answer: " + r.who(),
+			Do: "wait a moment; if this lasts, open the gossip, cluster RPC and raft ports between this node and all others"}
 	},
 	"cluster-lost": func(r Reason) problem.Problem {
-		do := "start its voters; if the disks of most are lost for good, begin anew: peer reset here"
+		do := "start its voters; if most of their disks are permanently lost, start over: peer reset here"
 		if r.Nodes != nil {
-			do = "start its voters; if the disks of most are lost for good, begin anew: peer reset on " + r.who() + ", then here"
+			do = "start its voters; if most of their disks are permanently lost, start over: peer reset on " + r.who() + ", then here"
 		}
-		return problem.Problem{What: "cluster " + r.Roster.Short() + " has had no leader for 10 minutes", Why: "this node wants to join it, and forms no other cluster while any node remembers it", Do: do}
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " has had no leader for 10 minutes", Why: "this node wants to join it, and forms no other cluster while any node remembers that one", Do: do}
 	},
 	"removed": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this node was removed from cluster " + r.Roster.Short(), Why: "it was silent for long, another one took its place, or a person removed it",
+		return problem.Problem{What: "this node was removed from cluster " + r.Roster.Short(), Why: "it did not answer for a long time, another node replaced it, or a person removed it",
 			Do: "nothing: it keeps its old data aside and asks to be let in again"}
 	},
 	"id-spent": func(r Reason) problem.Problem {
@@ -194,9 +195,9 @@ var texts = map[string]func(Reason) problem.Problem{
 	"left": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node has left its cluster", Why: "a person took it out: peer leave", Do: "to bring it back: peer join"}
 	},
-	// The node that leads.
+	// Reported by the leader's node.
 	"removal-waits": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " is to be removed and stays for now", Why: fmt.Sprintf("without it %d voters run and are up to date, and %d are needed", r.Have, r.Want), Do: startThem}
+		return problem.Problem{What: r.who() + " will be removed, but must stay for now", Why: fmt.Sprintf("without it %d voters run and are up to date, and %d are needed", r.Have, r.Want), Do: startThem}
 	},
 	"copy-too-big": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " is not let in", Why: "the database is near its limit, and copying it makes the file grow: all writes would stop", Do: "delete keys that nobody needs, or raise the limit"}
@@ -212,10 +213,10 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"voters-few": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("even the maximum of %d voters is not a majority of the join list", r.Have),
-			Why: fmt.Sprintf("%d nodes would have to form the cluster, or else two clusters could form from one list", r.Want), Do: "shorten the join list on all nodes; machines that are not on it find the others by those that are"}
+			Why: fmt.Sprintf("%d nodes would have to form the cluster, or else two clusters could form from one list", r.Want), Do: "shorten the join list on all nodes; machines that are not on it find the cluster through the listed machines"}
 	},
 	"voters-range": func(r Reason) problem.Problem {
-		return problem.Problem{What: fmt.Sprintf("voters is %d", r.Have), Why: fmt.Sprintf("1 to %d are possible", r.Want), Do: "set voters to 3 or 5; all other nodes are served by these"}
+		return problem.Problem{What: fmt.Sprintf("voters is %d", r.Have), Why: fmt.Sprintf("the number must be from 1 to %d", r.Want), Do: "set voters to 3 or 5; the voters serve all other nodes"}
 	},
 	"voters-even": func(r Reason) problem.Problem {
 		do := fmt.Sprintf("set voters to %d or %d on all nodes", r.Have-1, r.Have+1)
@@ -230,25 +231,25 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: fmt.Sprintf("%d voters survive no more failures than %d", r.Have, r.Have-1), Why: "an even number of voters needs one more vote for a majority", Do: do}
 	},
 	"name-twice": func(r Reason) problem.Problem {
-		return problem.Problem{What: "two nodes have the name " + r.Ours, Why: "the other one is " + r.who(), Do: "give one of them another name: name in its configuration"}
+		return problem.Problem{What: "two nodes have the name " + r.Ours, Why: "the other one is " + r.who(), Do: "give one of them another name: set name in its configuration"}
 	},
 	// The join list.
 	"seed-silent": func(r Reason) problem.Problem {
-		return problem.Problem{What: "no answer from " + r.where() + r.since(), Why: "the machine is off, its node is not running, or a firewall is between" + r.because(),
-			Do: fmt.Sprintf("start it, or open its gossip, cluster RPC and raft ports (%d to %d, if they follow each other)", r.Addr.Port(), r.Addr.Port()+2)}
+		return problem.Problem{What: "no answer from " + r.where() + r.since(), Why: "the machine is off, its node is not running, or a firewall blocks the connection" + r.because(),
+			Do: fmt.Sprintf("start it, or open its gossip, cluster RPC and raft ports (%d to %d, if the ports are consecutive)", r.Addr.Port(), r.Addr.Port()+2)}
 	},
 	"seed-other-secret": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.where() + " has another cluster secret or cluster name", Why: "its certificate is not from our secret" + r.because(),
-			Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file with certificates of your own"}
+			Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file if you use your own certificates"}
 	},
 	"seed-stranger": func(r Reason) problem.Problem {
-		return problem.Problem{What: "something that is not a node answers at " + r.where(), Why: "another program has that port" + r.because(), Do: "see what listens there: ss -ltnp"}
+		return problem.Problem{What: "something that is not a node answers at " + r.where(), Why: "another program uses that port" + r.because(), Do: "see what listens there: ss -ltnp"}
 	},
 	"seed-version": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.where() + " runs a version that this one does not understand", Why: strings.TrimPrefix(r.because(), ": "), Do: "run the same version on all nodes"}
 	},
 	"seed-dates": func(r Reason) problem.Problem {
-		return problem.Problem{What: "a certificate is expired or not valid yet between this node and " + r.where(), Why: "a clock is wrong, or the certificate ran out" + r.because(), Do: "compare the clocks: date; then see peer status on both for the certificates"}
+		return problem.Problem{What: "a certificate is expired or not valid yet between this node and " + r.where(), Why: "a clock is wrong, or the certificate has expired" + r.because(), Do: "compare the clocks: date; then check the certificates with peer status on both nodes"}
 	},
 	"seed-not-own": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " answers at " + r.Addr.String() + " but calls " + r.Theirs + " its own address", Why: "a virtual address, a balancer or a NAT is not one node, so it is not counted",
@@ -256,22 +257,22 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	// Host names on the join list.
 	"name-pending": func(r Reason) problem.Problem {
-		return problem.Problem{What: "looking for " + r.host(), Why: "DNS has not answered yet, or is asked in a moment", Do: "nothing: it takes five seconds at most"}
+		return problem.Problem{What: "looking for " + r.host(), Why: "DNS has not answered yet, or will be asked in a moment", Do: "nothing: it takes five seconds at most"}
 	},
 	"name-unknown": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the name " + r.host() + " leads nowhere" + r.since(), Why: "no node says that it is that machine, and DNS has no address for it" + r.because(),
 			Do: "start that machine, correct the name in join on all nodes, or add it to DNS or /etc/hosts; to try the name: getent hosts " + r.host()}
 	},
 	"name-loopback": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the name " + r.host() + " leads to " + r.Theirs + ", a loopback address", Why: "that is this machine, not the one of that name",
+		return problem.Problem{What: "the name " + r.host() + " leads to " + r.Theirs + ", a loopback address", Why: "that address means this machine, not the machine with that name",
 			Do: "write the address at which this machine reaches " + r.host() + " into /etc/hosts or DNS; if all nodes run on this machine, set listen to a loopback address"}
 	},
 	"name-unclaimed": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the name " + r.host() + " leads to a machine that is called " + r.who(), Why: "a machine counts as an entry of join only if its name or its host name says so",
+		return problem.Problem{What: "the name " + r.host() + " leads to a machine that is called " + r.who(), Why: "a machine counts as an entry of join only if its name or its host name matches that entry",
 			Do: "on that machine set name to " + r.host() + " and restart its node; if " + r.host() + " is another machine, correct DNS or /etc/hosts"}
 	},
 	"name-elsewhere": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the name " + r.host() + " leads to another machine, " + r.who(), Why: "each entry of join must lead to the machine of that name, or nowhere",
+		return problem.Problem{What: "the name " + r.host() + " leads to another machine, " + r.who(), Why: "each entry of join must resolve to the machine with that name, or to no address",
 			Do: "correct " + r.host() + " in DNS or /etc/hosts, or write that machine's own name into join on all nodes"}
 	},
 	"name-balancer": func(r Reason) problem.Problem {
@@ -279,7 +280,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "write the machines' own host names into join on all nodes; if they have none, write dns:" + r.host() + " and set voters"}
 	},
 	"name-outdated": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the name " + r.host() + " leads to " + r.Addr.Addr().String() + ", and the node of that name is " + r.who(), Why: "no node answers there, and a machine counts only if DNS agrees with it",
+		return problem.Problem{What: "the name " + r.host() + " leads to " + r.Addr.Addr().String() + ", but the node with that name is " + r.who(), Why: "no node answers at the address from DNS, and a machine counts only if DNS has its address",
 			Do: "nothing, if DNS still has an old answer; else correct " + r.host() + " in DNS or /etc/hosts, or give that node another name"}
 	},
 	"name-shared": func(r Reason) problem.Problem {
@@ -288,15 +289,15 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	// A join list without machines.
 	"nodes-unknown": func(r Reason) problem.Problem {
-		return problem.Problem{What: "looking for the other machines", Why: "join names no machine, and none has been found yet", Do: "nothing; if this stays, see the problem discover"}
+		return problem.Problem{What: "looking for the other machines", Why: "join names no machine, and none has been found yet", Do: "nothing; if this lasts, see the problem discover"}
 	},
 	"nodes-many": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("%d nodes were heard, too many to form a cluster of %d voters", r.Have, r.Want), Why: "join names no machine, so two groups of them could each form a cluster",
 			Do: fmt.Sprintf("stop all nodes, start %d of them, and start the others once the cluster has formed; or write the names of %d machines into join", r.Want, r.Want)}
 	},
-	// The roster fell apart.
+	// The roster cannot become a cluster.
 	"founder-renamed": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the nodes of roster " + r.Roster.Short() + " are no majority of the join list any more", Why: "a name was corrected, or DNS leads elsewhere now", Do: "nothing: the nodes agree on a new roster"}
+		return problem.Problem{What: "the nodes of roster " + r.Roster.Short() + " are no longer a majority of the join list", Why: "a name was corrected, or DNS leads elsewhere now", Do: "nothing: the nodes agree on a new roster"}
 	},
 	"pledge-outdated": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the configuration changed since roster " + r.Roster.Short() + " was agreed on", Why: "cluster, voters or join has changed", Do: "nothing, if it has changed on all nodes"}
@@ -306,16 +307,16 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"founder-replaced": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " of roster " + r.Roster.Short() + " is gone: another node answers at " + r.Addr.String(), Why: "its disk was replaced or wiped (the new one is " + r.Theirs + ")",
-			Do: "nothing: the next roster has the new node; if none comes within minutes, and no node of this one is a member, empty the data directories of all its nodes"}
+			Do: "nothing: the next roster will include the new node; if there is no new roster within minutes, and no node of the old roster is a member, empty the data directories of all its nodes"}
 	},
 	"founder-silent": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " agreed on a roster and does not answer" + r.since(), Why: "a cluster starts only when all its nodes are there", Do: "start it; the others agree on a new roster, with or without it"}
+		return problem.Problem{What: r.who() + " agreed on a roster and does not answer" + r.since(), Why: "a cluster starts only when all its nodes are present", Do: "start it; the others agree on a new roster, with or without it"}
 	},
 	"founder-aborted": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " gave up roster " + r.Roster.Short(), Why: "it missed a node, or found another roster first", Do: "nothing: the nodes agree on a new roster"}
+		return problem.Problem{What: r.who() + " gave up roster " + r.Roster.Short(), Why: "it could not reach a node, or found another roster first", Do: "nothing: the nodes agree on a new roster"}
 	},
 	"founder-elsewhere": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " agreed on another roster than " + r.Roster.Short(), Why: "nodes that start together may not see the same ones at first", Do: "nothing: the nodes agree on a new roster"}
+		return problem.Problem{What: r.who() + " agreed on another roster than " + r.Roster.Short(), Why: "nodes that start together may not all see the same nodes at first", Do: "nothing: the nodes agree on a new roster"}
 	},
 	"founder-changed": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " is not what roster " + r.Roster.Short() + " says", Why: "its address or configuration changed: " + r.Ours + ", now " + r.Theirs, Do: "nothing: the nodes agree on a new roster"}
@@ -323,36 +324,36 @@ var texts = map[string]func(Reason) problem.Problem{
 	// Two clusters.
 	"foreign-cluster": func(r Reason) problem.Problem {
 		return problem.Problem{What: "another cluster with this name and secret exists: " + r.Roster.Short() + " at " + r.who(), Why: "this node belongs to " + nothingIf(r.Ours) + "; clusters never merge",
-			Do: "decide which one stays; then, on each node of the other: peer join --give-up-data"}
+			Do: "decide which one stays; then, on each node of the other cluster: peer join --give-up-data"}
 	},
 	"two-clusters": func(r Reason) problem.Problem {
-		return problem.Problem{What: "two clusters with this name and secret exist, at " + r.who(), Why: "this node has no data, and cannot know which of them is to stay",
-			Do: "decide which one stays; then, on each node of the other: peer join --give-up-data"}
+		return problem.Problem{What: "two clusters with this name and secret exist, at " + r.who(), Why: "this node has no data, and cannot know which cluster you want to keep",
+			Do: "decide which one stays; then, on each node of the other cluster: peer join --give-up-data"}
 	},
 	// Blocked.
 	"id-twice": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this node runs a second time at " + r.Addr.String(), Why: "that process has our node ID: its data directory is a copy of ours, or ours of it",
+		return problem.Problem{What: "this node runs a second time at " + r.Addr.String(), Why: "that process has our node ID: its data directory is a copy of ours, or the other way round",
 			Do: r.keepLast()}
 	},
 	"disk-copied": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this node runs twice", Why: r.who() + " has seen another process with our node ID and start " + fmt.Sprint(r.Have) + ": its data directory is a copy of ours, or ours of it",
+		return problem.Problem{What: "this node runs twice", Why: r.who() + " has seen another process with our node ID and start counter " + fmt.Sprint(r.Have) + ": its data directory is a copy of ours, or the other way round",
 			Do: r.keepLast()}
 	},
 	"disk-old": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node's disk is an old copy", Why: fmt.Sprintf("%s saw this node's start counter at %d, but the disk has %d: a snapshot or backup was restored, or a copy runs elsewhere", r.who(), r.Want, r.Have),
 			// The advice about a copy comes first: the disk that ran last may have the shorter log.
-			Do: fmt.Sprintf("if a copy of this disk ran elsewhere, stop both and keep the one whose log ends last, by term, then by entry%s; if that is this one, set \"starts\" to %d in its state.json. If none did, put back the data directory that this node ran on last; if that is lost, empty the data directory: "+problem.AsNew,
+			Do: fmt.Sprintf("if a copy of this disk ran elsewhere, stop both and keep the one whose log ends last, comparing terms first and then entry numbers%s; if that is this one, set \"starts\" to %d in its state.json. If no copy ran, put back the data directory that this node ran on last; if that is lost, empty the data directory: "+problem.AsNew,
 				r.logEnd(), r.Want)}
 	},
 	"data-lost": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the member's directory is gone", Why: "state.json says that this node is a member; with an empty directory it would forget what it promised the others",
-			Do: "mount the directory, and that of wal_dir if its log has one; set wal_dir as it was; or restore what is gone. If it is lost for good: peer join --give-up-data; the node gets a copy of the data"}
+			Do: "mount the directory, and also wal_dir if the log is kept there; set wal_dir as it was; or restore what is gone. If it is permanently lost: peer join --give-up-data; the node gets a copy of the data"}
 	},
 	"data-unknown": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the member's directory is not this node's", Why: "there is data, but state.json knows of no member", Do: "restore state.json that belongs to it, or empty the data directory, and wal_dir too if it is set"}
+		return problem.Problem{What: "the member's directory is not this node's", Why: "there is data, but state.json knows of no member", Do: "restore the state.json that belongs to this data, or empty the data directory, and wal_dir too if it is set"}
 	},
 	"data-other": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the member's directory belongs to another node or cluster", Why: "its IDs are not those in state.json", Do: "restore the directory that belongs to this node; if it is lost: peer join --give-up-data, which keeps this one aside"}
+		return problem.Problem{What: "the member's directory belongs to another node or cluster", Why: "its IDs are not those in state.json", Do: "restore the directory that belongs to this node; if it is lost: peer join --give-up-data, which moves the current directory aside"}
 	},
 }
 

@@ -42,7 +42,7 @@ func (d *decision) pledgesMissing(holders []string) []Reason {
 	return []Reason{{Code: "pledges-missing", Roster: d.h, Have: len(holders), Want: d.s.Pledge.Voters, Nodes: d.without(holders)}}
 }
 
-// abortsMissing returns the reasons of a node that has aborted its roster. The node
+// abortsMissing returns why a node that has aborted its roster still waits. The node
 // waits until enough founders have aborted for it to leave the roster, or until a
 // founder reports that it is a member.
 func (d *decision) abortsMissing() []Reason {
@@ -57,7 +57,8 @@ func (d *decision) abortsMissing() []Reason {
 	return r
 }
 
-// quorumMissing returns the reasons of a member that has not been part of a quorum yet.
+// quorumMissing returns what a member waits for if it has not been part of a quorum
+// yet.
 func (d *decision) quorumMissing() []Reason {
 	have := []string{d.s.ID}
 	for i := range d.v.Nodes {
@@ -124,8 +125,8 @@ func (d *decision) candidatesMissing(c []candidate) []Reason {
 	return append(r, d.seedsMissing()...)
 }
 
-// seedsMissing returns, for each machine of the join list that does not count towards
-// its majority, the reason.
+// seedsMissing returns one reason for each machine of the join list that does not count
+// towards the list's majority.
 func (d *decision) seedsMissing() []Reason {
 	var r []Reason
 	for i := range d.v.Seeds {

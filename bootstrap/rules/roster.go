@@ -19,11 +19,10 @@ const MaxVoters = 7
 // ErrRoster is wrapped by the errors about an invalid roster.
 var ErrRoster = errors.New("bootstrap: not a roster")
 
-// A Hash is a SHA-256; the zero value says that there is none, and its text is
-// empty.
+// A Hash is a SHA-256 hash. The zero value means "no hash", and its text form is empty.
 type Hash [sha256.Size]byte
 
-// String is the hash in 64 hexadecimal digits, or nothing.
+// String returns the hash as 64 hexadecimal digits, or "" for the zero Hash.
 func (h Hash) String() string {
 	if h == (Hash{}) {
 		return ""
@@ -31,7 +30,7 @@ func (h Hash) String() string {
 	return hex.EncodeToString(h[:])
 }
 
-// Short is the first 8 digits, for people.
+// Short returns the first 8 digits, for display.
 func (h Hash) Short() string {
 	if h == (Hash{}) {
 		return ""
@@ -57,22 +56,22 @@ func (h *Hash) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// A Founder is a node on a roster, before any member exists: who it is and where
-// it is reached.
+// A Founder is a node on a roster, before any member exists. It holds the node's
+// identity and addresses.
 type Founder struct {
 	ID      string         `json:"id"` // node ID
 	Gossip  netip.AddrPort `json:"gossip"`
 	RPC     netip.AddrPort `json:"rpc"`
-	PeerURL string         `json:"peer_url"` // where its member will speak raft
+	PeerURL string         `json:"peer_url"` // the raft peer URL of its future member
 }
 
-// A Roster is a proposal of the voters with which one cluster is to begin. A roster is
-// never modified after it was hashed.
+// A Roster is a proposed list of the first voters of a cluster. A roster is never
+// modified after it was hashed.
 type Roster struct {
 	Cluster  string    // the cluster's name
 	Voters   int       // how many founders there are, 1 to MaxVoters
 	Seeds    Hash      // hash of the join list, see HashSeeds
-	Attempt  int       // from 1; higher than any attempt that its proposer had seen
+	Attempt  int       // starts at 1; higher than any attempt that its proposer had seen
 	Founders []Founder // by ascending ID
 }
 
@@ -83,7 +82,7 @@ func NewRoster(cluster string, seeds Hash, attempt int, founders ...Founder) Ros
 	return Roster{Cluster: cluster, Voters: len(f), Seeds: seeds, Attempt: attempt, Founders: f}
 }
 
-// Quorum is how many voters of n are a majority.
+// Quorum returns the size of the smallest majority of n voters.
 func Quorum(n int) int { return n/2 + 1 }
 
 // AbortQuorum is how many of n founders must abort a roster before any node may
@@ -183,7 +182,7 @@ func HashSeeds(seeds []string) Hash {
 	return sha256.Sum256(make(encoder, 0, 256).text("quorate seeds v1").text(strings.Join(l, "\n")))
 }
 
-// addrText is empty for no address.
+// addrText returns the address as text, or "" if the address is not valid.
 func addrText(a netip.AddrPort) string {
 	if !a.IsValid() {
 		return ""

@@ -33,7 +33,7 @@ func (r *Roster) UnmarshalJSON(b []byte) error {
 		return fmt.Errorf("read roster: %w", err)
 	}
 	if h := got.Hash(); h != j.Hash {
-		return fmt.Errorf("read roster: %w: its hash is %s, it says %s", ErrRoster, h.Short(), j.Hash.Short())
+		return fmt.Errorf("read roster: %w: its hash is %s, but the stored hash is %s", ErrRoster, h.Short(), j.Hash.Short())
 	}
 	*r = got
 	return nil

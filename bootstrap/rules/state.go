@@ -11,16 +11,17 @@ import (
 	"slices"
 )
 
-// StateFormat is the newest version of the state file. A build reads every
-// version from 1 to this one. It writes the oldest version that can hold the
-// state, so that a cluster which never changed can go back to an older build.
+// StateFormat is the newest version of the state file. A build reads every version from 1 to
+// this one. It writes the oldest version that can hold the state. So a cluster whose members
+// never changed can be downgraded to an older build.
 const StateFormat = 4
 
 // joinedFormat is the version for nodes that joined later or left. Only a node that has yielded
-// (stopped after a take-over) needs a newer version: an older build would start its member.
+// (stopped after a take-over) needs a newer version: an older build would wrongly start that
+// node's member.
 const joinedFormat = 3
 
-// formedFormat is the version for nodes that have formed a cluster, or will.
+// formedFormat is the version for nodes that have formed a cluster, or will form one.
 const formedFormat = 2
 
 var (
@@ -32,8 +33,8 @@ var (
 	ErrStateNewer = errors.New("bootstrap: state file written by a newer version")
 )
 
-// Ports are the ports of a node. In [State] they are those that were chosen for
-// it, 0 where none was chosen yet.
+// Ports are the ports of a node. In a [State] they are the ports that the node chose
+// automatically; 0 means that the port was not chosen yet.
 type Ports struct {
 	Gossip int `json:"gossip,omitempty"` // TCP and UDP
 	RPC    int `json:"rpc,omitempty"`    // cluster RPC
@@ -61,9 +62,9 @@ type KnownNode struct {
 // The file format is a compatibility promise. It is JSON with a format number. A build reads
 // the files of older builds, and preserves fields that it does not know.
 type State struct {
-	// ID is the node ID: 16 lower-case hexadecimal digits, random, chosen once.
-	// It is also the etcd member's name. It is never an address or host name,
-	// so a re-addressed machine is the same node and a wiped one is another.
+	// ID is the node ID: 16 lower-case hexadecimal digits, random, chosen once. It is also the
+	// etcd member's name. It is never an address or host name, so a machine with a new address is
+	// still the same node, and a machine with a wiped disk is a new node.
 	ID string
 
 	Starts uint64 // start counter: grows with each process start, and with each commitment (see Apply)
@@ -79,29 +80,29 @@ type State struct {
 	Pledge   *Roster   // the one roster to which this node has pledged itself
 	Started  bool      // it was allowed to start a member for Pledge, and may have done so
 	Member   bool      // its member has taken part in a quorum: the cluster exists
-	Aborted  []Hash    // rosters that it never starts by itself; never undone
-	Floor    int       // it also never starts rosters up to this attempt, except Pledge; Aborted keeps only the last 128
+	Aborted  []Hash    // rosters that it will not start, unless another founder is already a member; never undone
+	Floor    int       // rosters up to this attempt count as aborted too, except Pledge; Aborted keeps only the last 128
 	Evidence *Evidence // proof of a cluster other than the pledged one; never undone
-	Discard  bool      // the member directory is left from a released roster or a removed member; move it aside
+	Discard  bool      // the member directory is left over from a released roster or a removed member; move it aside
 
 	EtcdCluster uint64 // etcd's cluster ID once it is a member, else 0
 	EtcdMember  uint64 // etcd's member ID, likewise
 
 	WALDir string // the log's directory, if outside the data directory; for repair commands, which read no config
 
-	// These fields are for nodes that joined after their cluster formed, or were
-	// removed from it. Home, RaftID or Left makes the file format 3.
+	// These fields are for nodes that joined after their cluster formed, or were removed from it.
+	// If Home, RaftID or Left is set, the file is written in format 3.
 
 	Home    Hash   // the first roster of the cluster that it joins or has joined. With a Home it never forms another cluster
 	RaftID  RaftID // the highest ID under which it was admitted. A new, empty member needs a higher ID
 	Left    bool   // a person took it out: it leaves its cluster, and does not apply again until a person says so
-	Returns bool   // it left only because its process stopped: Left holds until the next start
+	Returns bool   // it left only because its process stopped: the next start clears Left
 	Born    string // its first peer URL; empty if that has changed or is unknown
 
 	TookOver []TookOver // the clusters that its cluster took over from, oldest first
-	Yields   *Yield     // its member stays stopped until a person chooses between two clusters; makes the file format 4
+	Yields   *Yield     // its member stays stopped until a person chooses between two clusters; needs file format 4
 
-	Peers []KnownNode // other nodes by ID, at most 64
+	Peers []KnownNode // other nodes, sorted by ID; at most 64
 
 	format  int // format of the file that it was read from; 0 for a new state
 	pledged struct {
@@ -147,10 +148,10 @@ func Begin(s State, boot string, d Data) State {
 }
 
 // applies reports whether the node asks to be admitted. Such a node never starts again under a
-// raft ID that it had before: Decide enters only under a higher ID.
+// raft ID that it had before: Decide returns Enter only with a higher ID.
 func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
 
-// writes is the format in which the state is written.
+// writes returns the format in which the state is written.
 func (s State) writes() int {
 	switch {
 	case s.Yields != nil:
@@ -161,9 +162,9 @@ func (s State) writes() int {
 	return formedFormat
 }
 
-// MemberOf returns the hash of the first roster of the node's cluster, or the
-// zero hash if the node is no member. A single voter of format 1 had no roster;
-// it gets a unique hash.
+// MemberOf returns the hash of the first roster of the node's cluster, or the zero hash if the
+// node is not a member. A single voter from a state file of format 1 had no roster, so it gets
+// a unique hash instead.
 func (s State) MemberOf() Hash {
 	switch {
 	case !s.Member:
@@ -177,8 +178,8 @@ func (s State) MemberOf() Hash {
 	}
 }
 
-// Grow prepares the state of a single node for getting peers: the node's cluster becomes its
-// Home permanently. Any other state is returned unchanged.
+// Grow prepares the state of a single node so that other nodes can join it: the node's cluster
+// becomes its Home permanently. Any other state is returned unchanged.
 func Grow(s State) State {
 	if s.Member && s.Pledge == nil && s.Home == (Hash{}) {
 		s.Home = s.MemberOf()
@@ -194,7 +195,7 @@ func (s State) Cluster() Hash {
 	return s.MemberOf()
 }
 
-// Pledged is the hash of the roster to which the node is pledged, or zero.
+// Pledged returns the hash of the roster to which the node is pledged, or zero.
 func (s State) Pledged() Hash {
 	if s.Pledge == nil {
 		return Hash{}

@@ -95,7 +95,7 @@ func ParseState(b []byte) (State, error) {
 	}
 	switch {
 	case head.Format > StateFormat:
-		return State{}, fmt.Errorf("%w: its format is %d, this build knows up to %d", ErrStateNewer, head.Format, StateFormat)
+		return State{}, fmt.Errorf("%w: its format is %d, but this build reads only formats up to %d", ErrStateNewer, head.Format, StateFormat)
 	case head.Format < 1:
 		return State{}, fmt.Errorf("%w: it has no format number", ErrStateDamaged)
 	}
@@ -157,7 +157,7 @@ func (s State) check() error {
 	case s.Member && !s.Started:
 		return fmt.Errorf("it is a member that never started")
 	case s.Yields != nil && (!s.Member || s.Yields.Home == (Hash{})):
-		return fmt.Errorf("it has yielded without data, or to no cluster")
+		return fmt.Errorf("it has yielded, but has no data or names no cluster to yield to")
 	case s.Attempt < 0 || s.Floor < 0:
 		return fmt.Errorf("its attempt is %d, its floor %d", s.Attempt, s.Floor)
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// LostAfter is how long a node must be silent before a person can call it lost.
+// LostAfter is how long a node must be silent before an operator can declare it lost.
 const LostAfter = 10 * time.Second
 
 // A Word is a person's request for a take-over, with the facts that a [View] lacks.
@@ -34,15 +34,15 @@ type Verdict struct {
 type LostNode struct {
 	NodeRef
 	Word   string        // what an operator calls it: its name, or its ID if the name is missing or ambiguous
-	Silent time.Duration // minimum time of silence; 0 if it answers (overruled, or its member stopped for good)
+	Silent time.Duration // minimum time of silence; 0 if it answers (overruled, or its member stopped permanently)
 	Old    bool          // it ran an older build, which starts on its old data without checking for a take-over
 }
 
 // MayTakeOver says whether this node may continue alone with its data. It is pure. v must have the
 // answers of a round that began after the operator's request.
 //
-// No check can prove that a silent node is off: only the person can. So the checks refuse whenever
-// there is a sign that the person is wrong, or that there is a better way.
+// No check can prove that a silent node is switched off: only the operator can know that. So the checks
+// refuse whenever there is a sign that the operator is wrong, or that there is a better way.
 func MayTakeOver(s State, v View, w Word) Verdict {
 	t := taking{governing: governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}, w: &w}
 	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
@@ -62,7 +62,7 @@ type taking struct {
 	governing
 	Verdict
 	w     *Word
-	named []string // the IDs of w.Lost
+	named []string // the node IDs for the entries of w.Lost
 }
 
 func (t *taking) about(code string, ids ...string) *Reason {
@@ -203,7 +203,7 @@ func (t *taking) overrule() *Reason {
 	return nil
 }
 
-// namesKnown refuses a name that stands for no other member, or for several.
+// namesKnown refuses a name that matches no other member, or matches several members.
 func (t *taking) namesKnown() *Reason {
 	for _, word := range t.w.Lost {
 		ids := t.called(word)
@@ -235,13 +235,13 @@ func (t *taking) lostIDs() (ids []string) {
 	return ids
 }
 
-// resigned reports whether the node says that its member of this cluster has stopped for good.
+// resigned reports whether the node says that its member of this cluster has stopped permanently.
 func (t *taking) resigned(id string) bool {
 	a := t.of(id)
 	return a != nil && (a.Applies || a.Yields != (Hash{}) || a.Home != (Hash{}) && a.Home != t.home)
 }
 
-// allSilent refuses if a lost or named node shows any sign of life, or did a moment ago.
+// allSilent refuses if a lost or named node shows any sign of life, or showed one a moment ago.
 func (t *taking) allSilent() *Reason {
 	ids := slices.DeleteFunc(append(t.lostIDs(), t.named...), t.resigned)
 	for _, id := range ids {
@@ -254,7 +254,7 @@ func (t *taking) allSilent() *Reason {
 		case silent < t.w.After:
 			t.Soon = true
 			return t.about("take-over-soon", id)
-		case slices.Contains(t.w.Gossip, id): // other nodes still reach it, or gossip has yet to notice
+		case slices.Contains(t.w.Gossip, id): // other nodes still reach it, or gossip has not noticed yet that it is gone
 			t.Soon = true
 			return t.about("take-over-answers", id)
 		}

@@ -23,17 +23,17 @@ func (r Reason) names() string {
 	return strings.Join(l, " and ")
 }
 
-// takeOverTexts has the reasons around a take-over. Their readers may be customers who have never heard of
-// voters and quorums, so these texts speak of machines and data.
+// takeOverTexts has the texts for the reasons that concern a take-over. Their readers may be customers who
+// have never heard of voters and quorums, so these texts speak of machines and data.
 var takeOverTexts = map[string]func(Reason) problem.Problem{
 	// After a take-over.
 	"taken-over": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because " + r.names() + " works with different data",
-			Why: "one machine was told to go on alone while the other one still ran, so each may have changes that the other lacks; they cannot be put together",
-			Do:  "choose whose data to use; what was entered on the other machine since then is no longer used, and only a technician can get it back. To use the data of " + r.names() + ", which is in use now: peer join --give-up-data; to use this machine's instead: peer take-over"}
+			Why: "one machine was told to go on alone while the other one still ran, so each may have changes that the other lacks; the changes cannot be merged",
+			Do:  "choose whose data to use; what was entered since then on the machine that you do not choose will no longer be used, and only a technician can get it back. To use the data of " + r.names() + ", which is in use now: peer join --give-up-data; to use this machine's instead: peer take-over"}
 	},
 	"other-stopped": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.names() + " has different data, and has stopped", Why: "one machine was told to go on alone while the other one still ran; this machine works",
+		return problem.Problem{What: r.names() + " has different data, and has stopped", Why: "one machine was told to go on alone while the other one still ran; this machine keeps working",
 			Do: "go to " + r.names() + " and choose there whose data to use: peer status there"}
 	},
 	"replaced": func(r Reason) problem.Problem {
@@ -47,25 +47,25 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 	// Refusals.
 	"take-over-needless": func(r Reason) problem.Problem {
 		return problem.Problem{What: "there is no need to go on alone", Why: "enough machines are running: " + r.names(),
-			Do: "nothing, if all works; else switch on the missing machines and check their network cables: peer status"}
+			Do: "nothing, if everything works; otherwise switch on the missing machines and check their network cables: peer status"}
 	},
 	"take-over-answers": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.names() + " is not lost: it is switched on and answers on the network", Why: "if this machine went on alone now, both could work at once with different data",
-			Do: "look what is wrong on " + r.names() + ": peer status there; if it cannot be repaired, pull the power plug of " + r.names() + " and try again"}
+			Do: "find out what is wrong on " + r.names() + ": peer status there; if it cannot be repaired, pull the power plug of " + r.names() + " and try again"}
 	},
 	"take-over-soon": func(r Reason) problem.Problem {
-		return problem.Problem{What: "it is too early to call " + r.names() + " lost", Why: "this machine has missed it for less than ten seconds; it may just be restarting", Do: "wait a minute, and try again if it is not back"}
+		return problem.Problem{What: "it is too early to call " + r.names() + " lost", Why: "it has been unreachable for less than ten seconds; it may just be restarting", Do: "wait a minute, and try again if it is not back"}
 	},
 	"take-over-unnamed": func(r Reason) problem.Problem {
-		return problem.Problem{What: "you have not said that " + r.names() + " is lost too", Why: "this machine would go on without it, so you must have checked it as well",
-			Do: "check it, and name all of them: peer take-over --lost " + problem.Word(r.Ours)}
+		return problem.Problem{What: "you have not said that " + r.names() + " is lost too", Why: "this machine would go on without it, so you must check it as well",
+			Do: "check it, and name all lost machines: peer take-over --lost " + problem.Word(r.Ours)}
 	},
 	"take-over-unknown": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("it is not clear which machine %.64q is", r.Theirs), Why: "no machine that works with this one has that name, or several have it",
 			Do: "check the name; this machine would go on without these: peer take-over --lost " + problem.Word(r.Ours)}
 	},
 	"take-over-self": func(r Reason) problem.Problem {
-		return problem.Problem{What: "you are on " + r.Ours + ", the machine that you call lost", Why: "a machine cannot go on without itself", Do: "do this on the machine that is to go on, and name the other one"}
+		return problem.Problem{What: "you are on " + r.Ours + ", the machine that you call lost", Why: "a machine cannot go on without itself", Do: "do this on the machine that should go on, and name the lost one"}
 	},
 	"take-over-no-copy": func(r Reason) problem.Problem {
 		if r.Nodes != nil {
@@ -74,7 +74,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "this machine cannot go on alone", Why: "it has no full copy of the data", Do: "switch on a machine that has the data; if all are lost, restore a backup, as docs/operations.md says"}
 	},
 	"take-over-blocked": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this machine cannot go on alone", Why: "its disk may be an old copy, or that of another machine", Do: "mend that first: peer status"}
+		return problem.Problem{What: "this machine cannot go on alone", Why: "its disk may be an old copy, or that of another machine", Do: "fix that first: peer status"}
 	},
 	"take-over-behind": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.names() + " has newer data than this machine", Why: "if this machine went on alone, those changes would be lost", Do: "do this on " + r.names() + "; this machine then joins it"}

@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// Tidy keeps at most n bytes of s, whole runes, and only what can be printed.
+// Tidy returns at most n bytes of s. The result has only whole, printable runes.
 func Tidy(s string, n int) string {
 	if len(s) > 4*n {
 		s = s[:4*n]

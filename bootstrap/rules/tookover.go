@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// lastMoments is how many final log entries a lost voter may have had that never reached the node
-	// that took over.
+	// lastMoments is how many entries at the end of a lost voter's log may be missing on the node that
+	// took over.
 	lastMoments = 100
 	// maxTookOver bounds the list of take-overs. The oldest are forgotten.
 	maxTookOver = 32
@@ -17,8 +17,8 @@ const (
 type Position struct{ Index, Term uint64 }
 
 // TookOver records that a node went on alone with the data of a cluster, because a person said that
-// its voters were lost. All nodes of the new cluster keep the list of these records. The list never
-// changes, so an old answer is as reliable as a new one.
+// its voters were lost. All nodes of the new cluster keep the list of these records. A cluster's list
+// never changes, so an old answer is as reliable as a new one.
 type TookOver struct {
 	Home  Hash   `json:"home"`            // the cluster that was taken over
 	Etcd  RaftID `json:"etcd,omitempty"`  // its etcd cluster ID. Logs with different IDs cannot be compared
@@ -34,7 +34,7 @@ type TookOver struct {
 type Yield struct {
 	Home Hash   `json:"home"`           // that cluster
 	By   string `json:"by"`             // the ID of its node with the longest log
-	Name string `json:"name,omitempty"` // of that node, for people
+	Name string `json:"name,omitempty"` // the name of that node, for display
 }
 
 // covers reports whether the node that took over had the whole log that ends at end, or all but its
@@ -53,11 +53,11 @@ func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 type side struct {
 	home Hash
 	took []TookOver
-	end  uint64 // the last entry of its longest log
+	end  uint64 // index of the last entry in the longest log among its members
 }
 
-// record returns the last index of a cluster in the side's list of take-overs, or -1. A cluster is
-// there twice if it was taken over and later overruled.
+// record returns the index of the last entry for the cluster home in the side's list of take-overs, or
+// -1. A cluster appears twice if it was taken over and later overruled.
 func (s side) record(home Hash) int {
 	for at, t := range slices.Backward(s.took) {
 		if t.Home == home {
@@ -77,14 +77,14 @@ func (s side) since(at int) uint64 {
 	return n
 }
 
-// outweighs reports whether an old cluster stays although another cluster took over from it. The old
-// cluster must have written far more since the take-over. Otherwise a lost machine that came back and
-// ran for a minute would stop the healthy machines.
+// outweighs reports whether an old cluster keeps running although another cluster took over from it.
+// The old cluster must have written far more since the take-over. Otherwise a lost machine that came
+// back and ran for a minute would stop the healthy machines.
 func outweighs(old, taker uint64) bool { return old > 2*taker+lastMoments }
 
-// contest decides which of two clusters stays, if one took over from the other, or both took over from
-// a third. Both clusters compute the same result from the same numbers. For any other pair of
-// clusters, related is false.
+// contest decides which of two clusters keeps running, if one took over from the other, or both took
+// over from a third. Both clusters compute the same result from the same numbers. For any other pair
+// of clusters, related is false.
 func contest(a, b side) (aStays, related bool) {
 	// If both took over from the same cluster, the one with the lower hash counts as the old cluster.
 	if b.record(a.home) < 0 && (a.record(b.home) >= 0 || bytes.Compare(a.home[:], b.home[:]) > 0) {

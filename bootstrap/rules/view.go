@@ -19,9 +19,9 @@ const (
 	DataWhole
 )
 
-// A View is the input of a decision besides the node's [State]: the node's own
-// facts, and the answers of others. Each round asks every address once. Its
-// answers serve one decision, and are no longer Fresh afterwards.
+// A View is the input of a decision besides the node's [State]: local facts about the node, and
+// the answers of other nodes. Each round asks every address once. A round's answers are used
+// for one decision, and are no longer Fresh afterwards.
 type View struct {
 	Own
 	Data  Data
@@ -29,7 +29,7 @@ type View struct {
 
 	EtcdCluster uint64 // etcd's IDs in the member directory, 0 if not known
 	EtcdMember  uint64
-	LogEnd      string // the last entry of the member's log, for people; "" while it runs
+	LogEnd      string // the last entry of the member's log, for display; "" while it runs
 
 	End   Position // the last entry of its log. While the member runs: the last committed one, and raft's term
 	Runs  bool     // the member runs in this process
@@ -53,9 +53,9 @@ type View struct {
 // answered there.
 type Seed struct {
 	Addr  netip.AddrPort // the configured gossip address; for a name, the entry of At that By or Fault describes
-	By    string         // ID of the node that answered a direct call there in this round, "" if none
+	By    string         // ID of the node that answered a direct request there in this round, "" if none
 	Fault Fault          // why no node answered
-	Text  string         // the error of the call, for people
+	Text  string         // the error of the request, for display
 	For   time.Duration  // how long By and Fault have been unchanged; for display, never for a decision
 
 	Name     string           // the host name with its port; empty for an address
@@ -65,37 +65,37 @@ type Seed struct {
 	Loopback netip.Addr       // a loopback address from DNS that was dropped; for display
 }
 
-// Fault is why a direct call brought no answer.
+// Fault is why a direct request got no answer.
 type Fault string
 
 const (
 	FaultNone     Fault = ""
-	FaultSilent   Fault = "silent"       // no connection, no answer in time
+	FaultSilent   Fault = "silent"       // no connection, or no answer in time
 	FaultSecret   Fault = "other-secret" // TLS says that it has another secret or cluster name
-	FaultStranger Fault = "stranger"     // something answers that is no node of ours
+	FaultStranger Fault = "stranger"     // something answers, but it is not a node of this cluster
 	FaultVersion  Fault = "version"      // a node whose answer this build does not understand
 	FaultDates    Fault = "dates"        // its certificate, or ours, is expired or not valid yet
 )
 
-// SilentFor is how long a node must not answer until it counts as silent.
+// SilentFor is how long a node must fail to answer before it counts as silent.
 const SilentFor = 60 * time.Second
 
 // Seen is what is known of a node: its last answer, and how recent that answer is.
 type Seen struct {
 	ID     string         // node ID
 	Addr   netip.AddrPort // where it was asked: the address of its cluster RPC
-	Answer *Answer        // the last one, nil if it never answered
+	Answer *Answer        // its last answer; nil if it never answered
 
 	// Fresh: the answer belongs to a request of this round, which its nonce proves. Only evidence
-	// and aborts may come from older answers, since they are never undone.
+	// and aborts may be taken from older answers, since they are never undone.
 	Fresh bool
-	// Stable: it has had the same boot ID for at least 500 ms.
+	// Stable: the node has had the same boot ID for at least 500 ms.
 	Stable bool
 	// Silent: no answer for 60 s, and at least three requests failed.
 	Silent bool
 
 	Fault Fault         // why there is no fresh answer
-	Text  string        // the error of the call, for people
+	Text  string        // the error of the request, for display
 	For   time.Duration // how long it has been silent; for display and for MayTakeOver
 }
 
@@ -112,13 +112,14 @@ const (
 	Start Kind = "start"
 	// Settle: record that the member is part of a quorum.
 	Settle Kind = "settle"
-	// Abort: record that this node never starts Roster by itself.
+	// Abort: record that this node will not start Roster, unless another founder is already a
+	// member.
 	Abort Kind = "abort"
 	// Release: leave Roster. Its member was provably never part of a quorum: stop it
 	// if there is one, and move its directory aside.
 	Release Kind = "release"
-	// Join: there is a cluster without this node: ask to be let in. From then on this
-	// node never forms another cluster.
+	// Join: ask to be admitted to an existing cluster. From then on this node never forms another
+	// cluster.
 	Join Kind = "join"
 	// Enter: the cluster has admitted this node. Start a member under Plan.ID with an empty
 	// directory.
@@ -135,11 +136,11 @@ const (
 // Kinds are all kinds of plan.
 var Kinds = []Kind{Wait, Pledge, Start, Settle, Abort, Release, Join, Enter, Expel, Restart, Blocked}
 
-// A Plan is what a node does next. It is carried out in this order: [Apply] it
-// to the state, save that if it changed anything, then act.
+// A Plan is what a node does next. It is carried out in this order: [Apply] it to the state,
+// save the state if it has changed, then act.
 type Plan struct {
 	Kind     Kind
-	Roster   *Roster   // Pledge, Start, Abort, Release: which one. Abort may name one to which the node never pledged itself
+	Roster   *Roster   // Pledge, Start, Abort, Release: the roster concerned. Abort may name a roster to which the node never pledged itself
 	Evidence *Evidence // proof of a cluster other than the pledged one; saved whatever Kind is
 	Waiting  []Reason  // what the node waits for, or why it is Blocked
 	Notices  []Reason  // warnings that block nothing
@@ -174,7 +175,7 @@ type Reason struct {
 	For    time.Duration // how long the condition has lasted, if known
 }
 
-// A NodeRef names a node to people.
+// A NodeRef identifies a node in messages for operators.
 type NodeRef struct {
 	ID   string
 	Name string         // "" if it never answered
