@@ -14,13 +14,13 @@ import (
 
 // Before its first quorum, for example after a power cut, a member answers some requests on its socket
 // from its own disk. These are serializable reads (clientv3.WithSerializable, or --consistency=s in
-// etcdctl), its status, and a snapshot. All other requests wait for the quorum, as calls in process
+// etcdctl), its status, and a snapshot. All other requests wait for the quorum, as in-process calls
 // do.
 
 // errAlone has a gRPC code that clients do not retry automatically, and do not treat as a permanent
 // refusal.
 var errAlone = status.Error(codes.Aborted, rpctypes.ErrNoLeader.Error()+
-	": this member has found no majority since its start, and has done nothing; it answers reads of its own copy (etcdctl get --consistency=s)")
+	": this member has found no majority since its start, so the request had no effect; the member still answers reads of its own copy (etcdctl get --consistency=s)")
 
 // awaitQuorum waits until the member can answer a request on the socket. It gives up before the
 // caller's deadline, so that the caller learns the reason.
@@ -60,7 +60,8 @@ func (s awaiting) RecvMsg(req any) error {
 }
 
 // hadQuorum reports whether the member has had a quorum. It also returns true
-// before gates.Quota.Srv is set: etcd's own listeners serve only after a quorum.
+// before gates.Quota.Srv is set: only etcd's own listeners can deliver a request
+// that early, and they serve only after a quorum.
 func (m *Member) hadQuorum() bool {
 	s := m.gates.Quota.Srv.Load()
 	return s == nil || isClosed(s.ReadyNotify())

@@ -40,8 +40,8 @@ func (p *pulse) take(read func() error) *beat {
 }
 
 // Answers returns nil if the member answers a read from its own disk within ctx. It
-// also returns nil while the database file is rewritten, which can take a minute on
-// a slow disk. It asks no other member.
+// also returns nil while the database file is being rewritten, which can take a
+// minute on a slow disk. Answers asks no other member.
 func (m *Member) Answers(ctx context.Context) error {
 	ended := m.gates.Rewrites.Count()
 	b := m.pulse.take(func() error {

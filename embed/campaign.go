@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// campaign makes a member that founds its cluster alone stand for election at once.
+// campaign starts an election at once on a member that founds its cluster alone.
 // Otherwise raft would wait for a random election timeout, up to 1.5 s with the
 // usual timing. campaign sends MsgTimeoutNow, the message with which a leader
 // transfers leadership. raft ignores that message until the member is a voter, so

@@ -13,7 +13,7 @@ import (
 )
 
 // classify turns etcd's fatal log message into our error. dir is the directory
-// in which etcd writes most.
+// in which etcd writes the most data.
 func classify(msg string, cause error, dir string) error {
 	why := msg
 	if cause != nil {
@@ -27,8 +27,8 @@ func classify(msg string, cause error, dir string) error {
 		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process may open no more files", why,
 			failure.MoreFiles+", then restart the process")
 	case errors.Is(cause, syscall.ENOMEM):
-		return problem.RefuseCause(ErrFatal, cause, "no-memory", "the member died because its process gets no more memory", why,
-			"raise its limit (MemoryMax= of the unit, that of the container, or ulimit -v), then restart the process")
+		return problem.RefuseCause(ErrFatal, cause, "no-memory", "the member died because its process is out of memory", why,
+			"raise the memory limit (MemoryMax= of the unit, the container's limit, or ulimit -v), then restart the process")
 	case strings.Contains(msg, "WAL") && !errors.Is(cause, syscall.EACCES),
 		strings.Contains(msg, "failed to open database"),
 		strings.Contains(msg, "recover v3 backend from snapshot"),
@@ -39,7 +39,7 @@ func classify(msg string, cause error, dir string) error {
 		return failure.NewerVersion(why, cause)
 	}
 	return problem.RefuseCause(ErrFatal, cause, "member-died", "the member died", why,
-		"restart the process; if it happens again, keep the data directory and the log and report it")
+		"restart the process; if it happens again, keep the data directory and the log, and report the failure")
 }
 
 // classifyStart turns an error from etcd's start into our error.
@@ -49,9 +49,9 @@ func classifyStart(err error, c Config) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return problem.RefuseCause(ErrPortInUse, err, "port-in-use", fmt.Sprintf("the address of %s is in use", c.PeerURL), msg,
-			"stop what listens there (see: ss -lptn), or choose another port")
+			"stop the program that listens there (see: ss -lptn), or choose another port")
 	case errors.As(err, &listen) && listen.Op == "listen" && !failure.IsNoFiles(err):
-		return problem.RefuseCause(ErrConfig, err, "listen-refused", fmt.Sprintf("the address of %s cannot be listened on", c.PeerURL), msg,
+		return problem.RefuseCause(ErrConfig, err, "listen-refused", fmt.Sprintf("the member cannot listen on the address of %s", c.PeerURL), msg,
 			"use an address of this machine (see: ip addr) and a port above 1023")
 	case disk.IsFull(err):
 		return problem.RefuseCause(ErrNoSpace, err, "disk-full", "the member cannot start because the disk is full", msg,

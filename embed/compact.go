@@ -9,13 +9,13 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// etcd keeps every revision until it is compacted. etcd's own compactor runs every
-// five minutes at best, and a busy queue fills the default quota in two minutes. This
-// compactor runs every ten seconds and keeps at least thirty seconds of history, for
-// watches that resume. While history takes more than an eighth of the quota that the
-// live data leave free, the compactor runs every second and keeps at least five
-// seconds. If the live data alone take most of the quota, it runs every five seconds
-// and keeps five seconds.
+// etcd keeps every revision until it is compacted. etcd's own compactor runs at most
+// once every five minutes, and a busy queue fills the default quota in two minutes.
+// This compactor runs every ten seconds and keeps at least thirty seconds of history,
+// for watches that resume. Subtract the live data from the quota: while history takes
+// more than an eighth of the rest, the compactor runs every second and keeps at least
+// five seconds of history. If the live data alone take most of the quota, the
+// compactor runs every five seconds and keeps five seconds of history.
 //
 // Each compaction reads the whole database, a thousand keys at a time, and blocks all
 // writes meanwhile. That takes seconds if values are large and must be read from disk.
@@ -27,15 +27,15 @@ const (
 	keepHistory    = 30 * time.Second
 	pressedEvery   = time.Second
 	pressedHistory = 5 * time.Second
-	readPerSecond  = 4 << 20 // bytes that compactions read at most, on average
+	readPerSecond  = 4 << 20 // limit on the average read rate of compactions, in bytes
 )
 
 // compactor decides what to compact. It reads no clock and has no side effects.
-// Every member feeds its compactor samples, so that a new leader already knows when
-// each revision was reached.
+// Every member passes samples to its compactor, so that a new leader already knows
+// when each revision was reached.
 type compactor struct {
 	seen  []revisionAt // oldest first; only the first may be older than keepHistory
-	last  time.Time    // when it last decided to compact
+	last  time.Time    // the time of the last decision to compact
 	asked int64        // the revision of that compaction
 	live  int64        // the live data: the fewest bytes in use since then; 0 before the first compaction
 }
@@ -55,8 +55,9 @@ type look struct {
 
 // decide returns the revision to compact at, or 0.
 //
-// The history that is promised for the time before l.at is never compacted: the
-// store had already reached the target revision when that period began.
+// Some seconds of history before l.at are promised to watches. decide never
+// compacts that history: it returns a revision that the store had already
+// reached when those seconds began.
 func (c *compactor) decide(l look) int64 {
 	c.note(l)
 	c.live = min(c.live, l.inUse)

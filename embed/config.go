@@ -25,26 +25,26 @@ type EtcdConfig = etcdembed.Config
 // [StartVirtual] requires Name and Dir, and uses only the fields that its comment
 // lists.
 type Config struct {
-	// Name is the member's name in the cluster, unique and never reused. It is
-	// how a data directory is recognised: a directory that holds a member of
-	// another name is refused.
+	// Name is the member's name in the cluster, unique and never reused. The name
+	// identifies the owner of a data directory: a directory that holds a member
+	// with a different name is refused.
 	Name string
 
-	// Dir holds the database and, without WALDir, the log. It is made with mode
-	// 0700, locked while the member runs, and never shared.
+	// Dir holds the database, and also the log if WALDir is empty. It is made with
+	// mode 0700, locked while the member runs, and never shared.
 	Dir string
 
-	// WALDir is a directory for the log, best on a disk of its own, locked like
-	// Dir and never shared. If empty, the log is kept in Dir.
+	// WALDir is a directory for the log, preferably on a separate disk. Like Dir,
+	// it is locked and never shared. If empty, the log is kept in Dir.
 	WALDir string
 
-	// PeerURL is the address that other members use, "https://10.0.0.1:4782". It may change
-	// between two starts. A founder that has no data yet uses its entry in InitialCluster
-	// instead.
+	// PeerURL is the address that other members use, such as "https://10.0.0.1:4782". It
+	// may change between two starts. A founder that has no data yet uses its entry in
+	// InitialCluster instead.
 	PeerURL string
 
 	// ListenURL is the address that the member listens on, such as
-	// "https://0.0.0.0:4782". If empty, PeerURL.
+	// "https://0.0.0.0:4782". If empty, PeerURL is used.
 	ListenURL string
 
 	// InitialCluster maps the names of the founders to their peer URLs. If nil, this
@@ -60,8 +60,8 @@ type Config struct {
 	// empty, "quorate". It is ignored when Dir holds a member.
 	Token string
 
-	// PeerTLS are the certificates between members. It is required for an https
-	// PeerURL.
+	// PeerTLS holds the certificates for connections between members. It is
+	// required for an https PeerURL.
 	PeerTLS PeerTLS
 
 	// Socket is the path of a unix socket for etcd's own protocol (etcdctl, and
@@ -73,8 +73,8 @@ type Config struct {
 	SocketMode fs.FileMode
 
 	// Meanwhile is a slot that serves the requests on Socket until the member has had its first
-	// quorum. It does so only while a [clientslot.Uplink] is in the slot. Otherwise, or if
-	// Meanwhile is nil, requests wait for the quorum.
+	// quorum. The slot serves them only while a [clientslot.Uplink] is in the slot. Otherwise,
+	// or if Meanwhile is nil, requests wait for the quorum.
 	Meanwhile *clientslot.Slot
 
 	// Tick is the interval of raft's clock and heartbeats. Election is the time without
@@ -83,25 +83,26 @@ type Config struct {
 	// most 50 s; both are whole milliseconds, and equal on all members.
 	Tick, Election time.Duration
 
-	// QuotaBytes bounds the database; past it etcd refuses writes until an
-	// alarm is lifted. If zero, 512 MiB. It should be equal on all members.
+	// QuotaBytes limits the size of the database. Above that size, etcd raises an
+	// alarm and refuses writes until the alarm is cleared. If zero, 512 MiB. It
+	// should be equal on all members.
 	QuotaBytes int64
 
 	// MinFreeBytes is the free space that must remain on the disks of Dir and WALDir.
 	// Below it, writes that need space are refused, because a full disk kills the
-	// member. They are also refused when few inodes are left. If zero, 128 MiB; if
-	// negative, there is no guard.
+	// member. Such writes are also refused when few inodes are left. If zero,
+	// 128 MiB; if negative, free space is not checked.
 	MinFreeBytes int64
 
-	// Governed, if set, means that only the program changes the members, by
+	// Governed, if set, means that only the program changes the member list, by
 	// [Member.Admit], Promote and Remove. etcd's own check of such changes is off,
 	// since it forbids some safe changes. If an etcd client, in process or on Socket,
 	// asks to remove a member, Governed is called. All other changes by clients are
-	// refused with [ErrGoverned]. If Governed is nil, etcd's clients change the
-	// members under etcd's check.
+	// refused with [ErrGoverned]. If Governed is nil, etcd's clients may change the
+	// member list, and etcd's check applies.
 	Governed func(ctx context.Context, remove uint64) error
-	// NoFsync never waits for the disk. A crash of the machine then loses
-	// acknowledged writes; it is for tests.
+	// NoFsync makes the member never wait for the disk. A crash of the machine
+	// then loses acknowledged writes, so use NoFsync only in tests.
 	NoFsync bool
 
 	// Logger receives the log of this package and of etcd. If nil, nothing is
@@ -123,7 +124,7 @@ type Config struct {
 // at once; the CA is read once.
 type PeerTLS struct {
 	CertFile, KeyFile             string   // this member's server certificate
-	ClientCertFile, ClientKeyFile string   // its client certificate; if empty, CertFile and KeyFile
+	ClientCertFile, ClientKeyFile string   // this member's client certificate; if empty, CertFile and KeyFile
 	CAFile                        string   // the authority that signs both
 	ServerName                    string   // the name every member's certificate carries; if empty, the host of the URL
 	AllowedCNs                    []string // the common names of members; if empty, any that CAFile signed
@@ -135,7 +136,7 @@ const (
 	defaultQuota    = 512 << 20
 	defaultMinFree  = 128 << 20
 	maxElection     = 50 * time.Second
-	maxSocketPath   = 107 // sun_path is 108 bytes with its closing zero
+	maxSocketPath   = 107 // sun_path is 108 bytes including its terminating zero
 )
 
 // withDefaults returns c with defaults in the unset fields. It has no side effects.
@@ -176,7 +177,7 @@ func (c Config) check(virtual bool) error {
 	case c.Dir == "":
 		return bad("the member has no data directory", "Config.Dir is empty", "set a directory that only this member uses")
 	case c.Tick < time.Millisecond || c.Tick%time.Millisecond != 0 || c.Election%time.Millisecond != 0:
-		return bad(fmt.Sprintf("tick %v and election %v are refused", c.Tick, c.Election), "both are counted in whole milliseconds", "set them to 100ms and 1s, for example")
+		return bad(fmt.Sprintf("tick %v and election %v are refused", c.Tick, c.Election), "both must be whole numbers of milliseconds", "set them to 100ms and 1s, for example")
 	case c.Election < 5*c.Tick || c.Election > maxElection:
 		return bad(fmt.Sprintf("election %v is refused", c.Election), fmt.Sprintf("it must be between five ticks (%v) and %v", 5*c.Tick, maxElection), "set it to ten ticks, for example")
 	case c.QuotaBytes < 0:
@@ -187,10 +188,10 @@ func (c Config) check(virtual bool) error {
 	}
 	u, err := url.Parse(c.PeerURL)
 	if err != nil || u.Host == "" || (u.Scheme != "https" && u.Scheme != "http") {
-		return bad(fmt.Sprintf("the peer URL %q is refused", c.PeerURL), "it is not of the form https://host:port", "set, say, https://127.0.0.1:2380")
+		return bad(fmt.Sprintf("the peer URL %q is refused", c.PeerURL), "it is not of the form https://host:port", "set a URL such as https://127.0.0.1:2380")
 	}
 	if u.Scheme == "https" && (c.PeerTLS.CertFile == "" || c.PeerTLS.KeyFile == "" || c.PeerTLS.CAFile == "") {
-		return bad("the peer URL is https without certificates", "PeerTLS needs CertFile, KeyFile and CAFile", "set them, or use http on loopback")
+		return bad("the peer URL uses https, but certificates are missing", "PeerTLS needs CertFile, KeyFile and CAFile", "set them, or use http on loopback")
 	}
 	if c.InitialCluster != nil && c.InitialCluster[c.Name] == "" && c.RaftID == 0 {
 		return bad("this member is not among the founders", fmt.Sprintf("InitialCluster does not name %q", c.Name), "add it with its peer URL")

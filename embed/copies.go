@@ -41,7 +41,7 @@ type copyStream struct {
 
 func (s *copyStream) SendMsg(m any) error {
 	sent := make(chan error, 1)
-	go func() { sent <- s.boundStream.SendMsg(m) }() // ends at the latest when the stream does
+	go func() { sent <- s.boundStream.SendMsg(m) }() // ends at the latest when the stream ends
 	select {
 	case err := <-sent:
 		s.of.GoesOn()
@@ -70,12 +70,12 @@ func (m *Member) watchCopies() {
 
 type sending struct{}
 
-// RoundTrip is called by etcd's own client, which sends the request as it is if this returns
-// ErrSkipAltProtocol.
+// RoundTrip is called by etcd's own client, which sends the request unchanged if RoundTrip
+// returns ErrSkipAltProtocol.
 //
-// By now the copy is already reading the database file. A rewrite that has just begun would wait for
-// the copy while holding all of etcd's locks. So during a rewrite the copy is aborted, and raft asks
-// for a new one.
+// When RoundTrip is called, the copy is already reading the database file. A rewrite that has just
+// begun would wait for the copy while holding all of etcd's locks. So during a rewrite the copy is
+// aborted, and raft asks for a new one.
 func (c *memberCopies) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Path != rafthttp.RaftSnapshotPrefix || req.Context().Value(sending{}) != nil {
 		return nil, http.ErrSkipAltProtocol
@@ -99,7 +99,7 @@ func (c *memberCopies) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-var errRewriting = errors.New("the database's file is being rewritten: the copy is sent again after that")
+var errRewriting = errors.New("the database's file is being rewritten: the copy will be sent again afterwards")
 
 type takenBody struct {
 	io.ReadCloser

@@ -12,9 +12,9 @@ import (
 // dead holds the directories of members that died in this process. Such a member still
 // has its files open and locked, and its goroutines may be about to write. Those
 // goroutines end only with the process. Directories are identified by device and inode.
-// So a restored copy at the same path counts as a new directory, and a second path to
-// the same directory does not. The directories are kept open, so that the inode of a
-// removed directory cannot be reused.
+// So a restored copy at the same path counts as a new directory, but a second path to
+// the same directory does not count as new. The directories are kept open, so that the
+// inode of a removed directory cannot be reused.
 var dead struct {
 	mu   sync.Mutex
 	dirs map[inode]deadDir
@@ -27,7 +27,7 @@ type deadDir struct {
 
 type inode struct{ dev, ino uint64 }
 
-// markDead blocks the member's directory for the rest of this process, and cuts the
+// markDead blocks the member's directory until this process ends, and cuts the
 // member off from the others. The directory's lock is never released.
 func (m *Member) markDead(cause error) {
 	if m.port != nil {
@@ -57,7 +57,7 @@ func checkDead(dir string) error {
 	if !ok {
 		return nil
 	}
-	return problem.Refuse(ErrRestartProcess, "restart-process", "a member died on this directory, and this process cannot start it again",
+	return problem.Refuse(ErrRestartProcess, "restart-process", "a member died on this directory, and this process cannot start the member again",
 		fmt.Sprintf("goroutines of the dead member still use %s (%v)", dir, g.cause), "restart the process")
 }
 

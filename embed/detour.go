@@ -63,7 +63,8 @@ func (d *detours) add(srv *etcdserver.EtcdServer, id types.ID, to url.URL) {
 	d.members[id] = detour{listed: x.PeerURLs, to: to}
 }
 
-// find returns the ID and the current host of the member that the member list has at host.
+// find looks up the member whose address in the member list is host. It returns that member's ID and
+// current host.
 func (d *detours) find(host string) (id types.ID, now string, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -87,8 +88,8 @@ type (
 	bounded  struct{}
 )
 
-// RoundTrip is called by etcd's own transport, which sends the request as it is if this returns
-// ErrSkipAltProtocol.
+// RoundTrip is called by etcd's own transport, which sends the request unchanged if RoundTrip
+// returns ErrSkipAltProtocol.
 func (d *detours) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Context().Value(detoured{}) != nil { // redirect only once: the new address may be another member's old one
 		return nil, http.ErrSkipAltProtocol

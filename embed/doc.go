@@ -1,6 +1,6 @@
 // Package embed runs one etcd member inside this process.
 //
-// The nouns:
+// The main concepts are:
 //
 //   - [Member] is the running member; [Start] makes one, Stop ends it.
 //   - [Config] configures a member; the comment of each field gives its default.
@@ -13,8 +13,8 @@
 // Package memberdir reads and writes the files of a stopped member. Package clientslot
 // provides a client that outlives a member.
 //
-// Only these packages import etcd's server. They may be imported, and promise no
-// compatibility; most programs want package node.
+// Only these packages import etcd's server. Programs may import these packages,
+// but their API is not stable; most programs should use package node.
 //
 // # What ends a member
 //
@@ -42,7 +42,7 @@
 //
 // Writes are sent once. A write that is refused for lack of space was not sent. Reads
 // are retried while the cluster has no leader, until their context ends. History is
-// kept for thirty seconds, or for five seconds while it takes more than an eighth of
-// the quota that the live data leave free. A watch that resumes from further back is
-// told that it was compacted.
+// kept for thirty seconds. It is kept for only five seconds while it takes more than
+// an eighth of the remaining quota (the quota minus the live data). A watch that
+// resumes from an older revision gets a compaction error.
 package embed

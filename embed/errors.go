@@ -11,25 +11,25 @@ var (
 	ErrConfig         = failure.ErrConfig         // configuration is refused
 	ErrStopped        = failure.ErrStopped        // the member is stopped
 	ErrRestartProcess = failure.ErrRestartProcess // member died in this process
-	ErrDirInUse       = failure.ErrDirInUse       // another process has the directory
+	ErrDirInUse       = failure.ErrDirInUse       // another process uses the directory
 	ErrDir            = failure.ErrDir            // data directory cannot be used
 	ErrDamaged        = failure.ErrDamaged        // data is damaged
 	ErrOtherMember    = failure.ErrOtherMember    // data belongs to another member
-	ErrVersion        = failure.ErrVersion        // data is of a newer version
+	ErrVersion        = failure.ErrVersion        // data was written by a newer version
 	ErrPortInUse      = failure.ErrPortInUse      // address is in use
 	ErrSocket         = failure.ErrSocket         // socket path cannot be used
 	ErrAuthRefused    = failure.ErrAuthRefused    // etcd's own users and roles are not supported
 	ErrRemoved        = failure.ErrRemoved        // member was removed from the cluster
 	ErrFatal          = failure.ErrFatal          // member died
 	ErrNoAnswer       = failure.ErrNoAnswer       // no member of the cluster answers
-	ErrGoverned       = failure.ErrGoverned       // etcd clients do not change who is a member
+	ErrGoverned       = failure.ErrGoverned       // etcd clients may not change the member list
 	ErrSnapshot       = failure.ErrSnapshot       // snapshot cannot be used
 
 	// ErrNoSpace means that a disk is full or nearly so. It wraps etcd's own error for
 	// a full database, so code that handles etcd's error also handles this one.
 	ErrNoSpace = failure.ErrNoSpace
 
-	// ErrNoMember means that the context of a call ended while the call waited for a member to take
-	// the [clientslot.Slot].
+	// ErrNoMember means that the context of a call ended while the call waited for a member to
+	// occupy the [clientslot.Slot].
 	ErrNoMember = clientslot.ErrNoMember
 )

@@ -48,18 +48,19 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	e.TickMs = uint(c.Tick / time.Millisecond)
 	e.ElectionMs = uint(c.Election / time.Millisecond)
 	e.PreVote = true                          // a member that was cut off does not depose a working leader on its return
-	e.StrictReconfigCheck = c.Governed == nil // refuses membership changes that would lose quorum, and a learner beside a dead voter
+	e.StrictReconfigCheck = c.Governed == nil // refuses changes that would lose quorum, and new learners while a voter is dead
 	e.QuotaBackendBytes = c.QuotaBytes
-	e.AutoCompactionRetention = "0" // off: etcd compacts every five minutes at best; see compact.go
+	e.AutoCompactionRetention = "0" // off: etcd compacts at most every five minutes; see compact.go
 	e.UnsafeNoFsync = c.NoFsync     // only when asked for
 	e.EnableGRPCGateway = false     // no JSON API is needed here
 	e.EnablePprof = false           // no debug handlers
 	e.Logger = "zap"
-	e.ZapLoggerBuilder = etcdembed.NewZapLoggerBuilder(lg) // never etcd's own, whose Fatal ends the process
+	e.ZapLoggerBuilder = etcdembed.NewZapLoggerBuilder(lg) // never etcd's own logger, whose Fatal ends the process
 	e.GRPCAdditionalServerOptions = opts                   // guards the socket like the in-process client
 
-	// No client port: this package serves Socket itself, see etcdSocket. A client URL is still
-	// advertised: etcd needs it to detect that a member is founded a second time.
+	// There is no client port: this package serves Socket itself; see etcdSocket. A client URL
+	// is still advertised: etcd needs it to detect that a member tries to found its cluster a
+	// second time.
 	e.ListenClientUrls, e.AdvertiseClientUrls = nil, nil
 	if c.Socket != "" {
 		e.AdvertiseClientUrls = []url.URL{{Scheme: "unix", Path: c.Socket}}
@@ -82,7 +83,7 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	return e, nil
 }
 
-// socketOptions are those that etcd gives its own gRPC servers.
+// socketOptions returns the options that etcd gives its own gRPC servers.
 func socketOptions(e *etcdembed.Config) []grpc.ServerOption {
 	return append([]grpc.ServerOption{
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: e.GRPCKeepAliveMinTime}),
@@ -179,7 +180,7 @@ func virtualConfig(c Config, lg *zap.Logger) (config.ServerConfig, error) {
 		DowngradeCheckTime:         etcdembed.DefaultDowngradeCheckTime,
 		WarningApplyDuration:       etcdembed.DefaultWarningApplyDuration,
 		AuthToken:                  "simple",
-		BackendBatchInterval:       time.Second, // commits matter only after a crash; a virtual member has none
+		BackendBatchInterval:       time.Second, // commits matter only after a crash; a virtual member never crashes
 		BackendBatchLimit:          10000,
 		UnsafeNoFsync:              true,
 		Logger:                     lg,

@@ -65,15 +65,16 @@ func (d *etcdSocket) hangUp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.calls != nil {
-		t := time.AfterFunc(inprocess.DeadPatience, d.calls.Stop) // for a process that does not read its answer
+		t := time.AfterFunc(inprocess.DeadPatience, d.calls.Stop) // in case a client never reads its answer
 		defer t.Stop()
 		d.calls.GracefulStop()
 	}
 }
 
 // KeepSocket creates Config.Socket again if its file is gone, and reports whether it
-// did. It returns ErrSocket if it cannot, say because the directory is gone too or
-// another process has the path. A program with a Socket should call it now and then.
+// did. It returns ErrSocket if it cannot create the socket, for example because the
+// directory is gone too or another process uses the path. A program with a Socket
+// should call it now and then.
 func (m *Member) KeepSocket() (again bool, err error) {
 	d := &m.socket
 	d.mu.Lock()
@@ -93,7 +94,7 @@ func (m *Member) KeepSocket() (again bool, err error) {
 	return true, nil
 }
 
-// serveSocket answers on the socket from now on, also without a quorum: see awaitQuorum.
+// serveSocket answers on the socket from now on, even without a quorum: see awaitQuorum.
 func (m *Member) serveSocket() {
 	m.socket.mu.Lock()
 	defer m.socket.mu.Unlock()
@@ -130,6 +131,6 @@ func (m *Member) answer(l net.Listener) {
 	})
 }
 
-// reservedFiles is how many file descriptors are kept back from callers on the socket,
-// as in etcd.
+// reservedFiles is how many file descriptors are reserved for the member, as in etcd.
+// Connections on the socket cannot use them.
 const reservedFiles = 150

@@ -26,19 +26,20 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// When a process dies and its machine lives on, the kernel at once closes its connections
-// and refuses new ones. A member that sees both happen to its raft leader does not wait
-// for an election timeout. It forgets the leader, and asks for votes when its turn comes
-// (failoverRule). It asks for pre-votes first. Members that still hear from the leader
-// refuse pre-votes, so a member that wrongly suspects the leader cannot depose it.
+// When a process dies and its machine lives on, the kernel immediately closes the
+// connections of that process and refuses new ones. A member that sees both happen to its
+// raft leader does not wait for an election timeout. It forgets the leader, and asks for
+// votes when its turn comes (failoverRule). It asks for pre-votes first. Members that
+// still hear from the leader refuse pre-votes, so a member that wrongly suspects the
+// leader cannot depose it.
 type failover struct {
 	off  bool
 	kept uint64 // how many applied log entries stay in memory
 
 	mu      sync.Mutex
-	streams map[uint64]int // by member: its open message streams to this member; 0: all have ended
-	ended   chan struct{}  // the last stream of some member has ended
-	refused chan struct{}  // this member refused a pre-vote
+	streams map[uint64]int // number of open message streams from each member; 0 if all have ended
+	ended   chan struct{}  // signals that all streams of some member have ended
+	refused chan struct{}  // signals that this member refused a pre-vote
 }
 
 func newFailover() *failover {
@@ -91,7 +92,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// lost says whether a member had streams and has none any more.
+// lost reports whether a member had open streams and all of them have ended.
 func (h *failover) lost(id uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -115,8 +116,8 @@ func (m *Member) succeed() {
 	}
 }
 
-// isGone says whether a member's machine refuses connections to its raft port. Silence
-// and every other error say nothing about the process.
+// isGone reports whether a member's machine refuses connections to its raft port.
+// Silence and every other error say nothing about the process.
 func (m *Member) isGone(id uint64) bool {
 	members := m.Members()
 	i := slices.IndexFunc(members, func(x MemberInfo) bool { return x.ID == id })
@@ -154,7 +155,7 @@ func proof(answers []error) (gone, unsure bool) {
 	return gone, unsure
 }
 
-var errName = errors.New("a name: who answers for it is not known")
+var errName = errors.New("the address is a host name, so it is unknown which machine answers")
 
 func (m *Member) knock(peerURL string) error {
 	u, err := url.Parse(peerURL)
@@ -183,7 +184,7 @@ func (m *Member) inherit(dead uint64) {
 	default:
 	}
 	for began := time.Now(); ; {
-		term, committed := m.srv.Term(), m.srv.CommittedIndex() // must be read before the leader
+		term, committed := m.srv.Term(), m.srv.CommittedIndex() // read these before reading the leader's ID
 		leader := uint64(m.srv.Leader())
 		if leader == 0 {
 			settled = handed

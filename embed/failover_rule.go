@@ -11,7 +11,7 @@ import (
 // in the same term again and again.
 type failoverRule struct {
 	dead     uint64
-	turn     int // place in the order of asking for votes: 0 is first, negative is never
+	turn     int // place in the order of asking for votes: 0 is first; negative means never ask
 	election time.Duration
 
 	forgotten bool
@@ -21,8 +21,8 @@ type failoverRule struct {
 // A move is what to do now.
 type move struct {
 	over bool          // nothing is left to do
-	ask  bool          // ask for votes; else only forget the leader
-	wait time.Duration // until the next move
+	ask  bool          // if true, ask for votes; if false, only forget the leader
+	wait time.Duration // the time until the next move
 }
 
 // next returns the move to make now. at is the time since the leader's process was
@@ -36,7 +36,7 @@ func (s *failoverRule) next(at time.Duration, leader uint64, luck float64) move 
 	case leader != s.dead:
 		return move{over: true}
 	case s.forgotten && at > s.election/25:
-		return move{over: true} // the leader is alive; before this time, its message could be a delayed one
+		return move{over: true} // the leader is alive; earlier, a delayed message could have made it seem so
 	}
 	first := s.election/400 + time.Duration(s.turn)*s.election/8
 	if s.turn < 0 || at < first {
@@ -58,11 +58,11 @@ func (s *failoverRule) unable() (wait time.Duration) {
 }
 
 // prefer is called when this member has refused a pre-vote. This member's log is then
-// more up to date than the candidate's, so it need not wait for its turn.
+// more up to date than the candidate's, so this member need not wait for its turn.
 func (s *failoverRule) prefer() { s.turn = min(s.turn, 0) }
 
-// turnOf returns a member's place in the order of asking for votes. All voters but the
-// dead one ask, ordered by ID.
+// turnOf returns a member's place in the order of asking for votes. All voters except
+// the dead leader ask, in the order of their IDs.
 func turnOf(self, dead uint64, members []MemberInfo) int {
 	var ids []uint64
 	for _, m := range members {

@@ -60,7 +60,7 @@ func (w *lastWord) say(err error) {
 	})
 }
 
-// saySoon runs f and returns when it does, or after a second.
+// saySoon runs f, and waits at most a second for f to return.
 func saySoon(f func()) {
 	done := make(chan struct{})
 	go func() {

@@ -23,13 +23,13 @@ func (g governed) MemberRemove(ctx context.Context, in *pb.MemberRemoveRequest, 
 	return g.m.askRemoval(ctx, in)
 }
 
-// askRemoval has the program remove a member, and answers as etcd would.
+// askRemoval asks the program to remove a member, and answers as etcd would.
 func (m *Member) askRemoval(ctx context.Context, in *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	return inprocess.Once(ctx, m.caller(), func(ctx context.Context) (*pb.MemberRemoveResponse, error) {
 		if err := m.cfg.Governed(ctx, in.GetID()); err != nil {
 			return nil, err
 		}
-		srv := m.gates.Quota.Srv.Load() // not m.srv: the socket serves a moment before that is set
+		srv := m.gates.Quota.Srv.Load() // not m.srv: the socket starts serving shortly before m.srv is set
 		if srv == nil {
 			return nil, rpctypes.ErrGRPCNoLeader
 		}
@@ -61,11 +61,11 @@ func errGoverned(req any) error {
 	}
 	switch req.(type) {
 	case *pb.MemberAddRequest:
-		return refused("no member is added by hand", "start the new machine with the configuration of the others: it joins by itself")
+		return refused("members cannot be added by hand", "start the new machine with the configuration of the others: it joins automatically")
 	case *pb.MemberPromoteRequest:
-		return refused("no member is given its vote by hand", "wait: a learner votes as soon as there is room; peer member ls shows it")
+		return refused("a learner cannot be promoted by hand", "wait: a learner becomes a voter as soon as the cluster has room for one; peer member ls shows the roles")
 	case *pb.MemberUpdateRequest:
-		return refused("no member's address is changed by hand", "restart the node on the machine whose address changed: it announces its new address")
+		return refused("a member's address cannot be changed by hand", "restart the node on the machine whose address changed: it announces its new address")
 	}
 	return nil
 }

@@ -137,7 +137,7 @@ func (m *Member) guestStream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	return m.learnerStream(srv, ss, info, next)
 }
 
-// whileLeading is a stream that ends at the first request which comes while another member leads.
+// whileLeading is a stream that ends at the first request which arrives while another member leads.
 type whileLeading struct {
 	grpc.ServerStream
 	m *Member

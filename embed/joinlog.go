@@ -21,7 +21,7 @@ const joinWait = 5 * time.Second
 
 // joinLog creates the log of a member that was admitted to a running cluster, if the
 // member has no log yet. The log's header holds the member ID and the cluster ID. The
-// leader sends the rest.
+// leader sends the rest of the log.
 //
 // etcd would ask the other members for this member's ID, and take the first answer. A
 // lagging member may still list this address with an old raft ID that has voted.
@@ -90,7 +90,7 @@ func askCluster(ctx context.Context, c Config) (types.ID, error) {
 	}
 	cause := errors.Join(errs...)
 	return 0, problem.RefuseCause(ErrNoAnswer, cause, "no-member-answers", "no member of the cluster answers on its raft port", cause.Error(),
-		"open the raft port (4782 by default) for TCP between the nodes; it is tried again")
+		"open the raft port (4782 by default) for TCP between the nodes; the node will try again")
 }
 
 func clusterOf(ctx context.Context, rt http.RoundTripper, url string) (types.ID, error) {

@@ -14,10 +14,10 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// In etcd, a learner refuses everything on its socket but local reads. Here a learner serves
-// the processes of its machine like any other member, and forwards to the raft leader in the
-// same way. learnerUnary and learnerStream run before the interceptor in which etcd refuses,
-// and bypass it.
+// In etcd, a learner refuses everything on its socket except local reads. Here a learner
+// serves the processes of its machine like any other member, and forwards to the raft leader
+// in the same way. learnerUnary and learnerStream run before the interceptor in which etcd
+// refuses, and bypass it.
 
 func (m *Member) learnerUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if !m.learns() {
@@ -57,17 +57,17 @@ func (m *Member) learnerStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 	return next(srv, ss)
 }
 
-// served are the services on the socket.
+// served lists the services on the socket.
 var served = []*grpc.ServiceDesc{
 	&pb.KV_ServiceDesc, &pb.Watch_ServiceDesc, &pb.Lease_ServiceDesc, &pb.Cluster_ServiceDesc, &pb.Maintenance_ServiceDesc, &pb.Auth_ServiceDesc,
 	&v3lockpb.Lock_ServiceDesc, &v3electionpb.Election_ServiceDesc,
 }
 
-// learns tells whether this member is a learner.
+// learns reports whether this member is a learner.
 func (m *Member) learns() bool {
 	select {
 	case <-m.runs:
-		// In this order: IsLearner panics while the member is not in its own list.
+		// The order matters: IsLearner panics while the member is not in its own list.
 		return m.srv.IsMemberExist(m.srv.MemberID()) && m.srv.IsLearner()
 	default:
 		return false

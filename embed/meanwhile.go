@@ -9,11 +9,11 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// A node that other nodes' members have served may get a member of its own. The new member has to
-// copy the data first, which may take minutes. Until then, calls on the socket are still relayed
-// to the other members. Otherwise the socket's clients would lose their locks.
+// A guest (a node that the members of other nodes serve) may later get its own member. The new
+// member has to copy the data first, which may take minutes. Until then, calls on the socket are
+// still relayed to the other members. Otherwise the socket's clients would lose their locks.
 
-// meanwhile returns the slot that answers on the socket, nil if this member does.
+// meanwhile returns the slot that answers on the socket, or nil if this member answers.
 func (m *Member) meanwhile() *clientslot.Slot {
 	s := m.cfg.Meanwhile
 	if s == nil || m.hadQuorum() {

@@ -60,7 +60,7 @@ func (m *Member) Promote(ctx context.Context, id uint64) error {
 	}, func(l []MemberInfo) bool { x := entry(l, id); return x != nil && !x.Learner })
 }
 
-// Remove takes a member off the list for good: its ID is never let in again.
+// Remove takes a member off the list permanently: its ID is never admitted again.
 func (m *Member) Remove(ctx context.Context, id uint64) error {
 	return m.change(ctx, "remove a member", func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.RemoveMember(ctx, id)

@@ -14,8 +14,8 @@ import (
 var metricPrefixes = []string{"etcd_", "grpc_server_", "os_fd_"}
 
 // Gatherer is the default Prometheus registry narrowed to etcd's families, for
-// a host that wants to serve them apart from its own. etcd's metrics are global
-// to the process: members in one process share them.
+// a host that wants to serve them separately from its own metrics. etcd's
+// metrics are global to the process: members in one process share them.
 //
 // Importing etcd registers them. Starting a member makes etcd add the two
 // promhttp_metric_handler_ families that any use of promhttp.Handler adds; this
@@ -24,7 +24,8 @@ func Gatherer() prometheus.Gatherer {
 	return prometheus.GathererFunc(only(etcdFamily, prometheus.DefaultGatherer.Gather))
 }
 
-// only wraps gather so that it returns only the families whose names keep accepts.
+// only wraps gather, and drops each family for whose name the function keep
+// returns false.
 func only[F interface{ GetName() string }](keep func(string) bool, gather func() ([]F, error)) func() ([]F, error) {
 	return func() ([]F, error) {
 		all, err := gather()

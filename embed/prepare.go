@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// freshBytes is what a new member writes at once: a log segment of 64 MB is
-// allocated whole, and a second one is prepared.
+// freshBytes is how many bytes a new member writes as soon as it starts: a log
+// segment of 64 MB is allocated whole, and a second one is prepared.
 const freshBytes = 160 << 20
 
 // freshFiles is how many files and directories a new member creates.
@@ -109,17 +109,18 @@ func checkFresh(c Config) error {
 	case err != nil:
 		return nil
 	case free.Files < freshFiles:
-		return failure.FullFor(dir, fmt.Sprintf("only %d more files can be made there, a new member makes %d at once", free.Files, freshFiles), nil)
+		return failure.FullFor(dir, fmt.Sprintf("only %d more files can be made there, but a new member creates %d as soon as it starts", free.Files, freshFiles), nil)
 	case free.Bytes < freshBytes:
-		return failure.FullFor(dir, fmt.Sprintf("%d MiB are free, a new member writes %d MiB at once", free.Bytes>>20, freshBytes>>20), nil)
+		return failure.FullFor(dir, fmt.Sprintf("%d MiB are free, but a new member writes %d MiB as soon as it starts", free.Bytes>>20, freshBytes>>20), nil)
 	}
 	return nil
 }
 
 // checkData reads the data before etcd does. A refusal here leaves the directory
 // untouched, so the start can be retried. etcd would panic on many of these faults,
-// partly on its own goroutines, where no recover is possible. etcd would also start
-// on another member's data under our name, and write that name into the data.
+// in some cases on its own goroutines, where no recover is possible. etcd would
+// also start on another member's data under our name, and write that name into the
+// data.
 func checkData(c Config) error {
 	switch found, err := memberdir.Inspect(c.dir(), c.owner()); {
 	case err != nil:

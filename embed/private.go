@@ -20,7 +20,7 @@ type private struct {
 	log       *raft.MemoryStorage  // for boundLog
 	copies    *atomic.Int64        // counts database copies being sent to members; for boundLog
 	transport rafthttp.Transporter // to the other members; for Redirect
-	pipeline  *http.Transport      // sends the copies; for rewrites, which must know of them
+	pipeline  *http.Transport      // sends the copies; for Rewrites, which must track them
 	requests  *http.Transport      // sends renewals of leases to the leader; for detours
 }
 
@@ -51,7 +51,8 @@ func privateOf(srv *etcdserver.EtcdServer) (p private, missing []string) {
 	return p, missing
 }
 
-// fieldOf points to a field of a struct. It is nil if there is none of that name and type.
+// fieldOf returns a pointer to a field of a struct, or nil if no field has that name and
+// type.
 func fieldOf[T any](of reflect.Value, name string) *T {
 	if of.Kind() != reflect.Struct {
 		return nil
@@ -63,7 +64,7 @@ func fieldOf[T any](of reflect.Value, name string) *T {
 	return (*T)(unsafe.Pointer(f.UnsafeAddr()))
 }
 
-// valueOf is the value of such a field, or the zero value.
+// valueOf returns the value of the field that fieldOf finds, or the zero value.
 func valueOf[T any](of reflect.Value, name string) (v T) {
 	if p := fieldOf[T](of, name); p != nil {
 		return *p

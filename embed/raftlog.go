@@ -8,9 +8,9 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// logMost is how many bytes of raft's log stay in memory after they were applied, for members
-// that lag behind. etcd keeps 5,000 entries there, however large they are: a value of 1 MiB that
-// changes each minute would take 5 GiB after some days.
+// logMost is how many bytes of raft's log stay in memory after the entries were applied, for
+// members that lag behind. etcd keeps 5,000 entries there, however large they are: a value of 1
+// MiB that changes each minute would take 5 GiB after some days.
 const logMost = 64 << 20
 
 // boundLog drops old log entries from memory once they take more bytes than the given limit. A
@@ -19,7 +19,7 @@ const logMost = 64 << 20
 func (m *Member) boundLog(most int) {
 	log, copies := m.private.log, m.private.copies
 	if log == nil || copies == nil {
-		return // this etcd lacks the private fields: only its own bound applies
+		return // this etcd lacks the private fields: only etcd's own bound applies
 	}
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
@@ -54,7 +54,7 @@ func beyond(log *raft.MemoryStorage, most int) uint64 {
 		return 0
 	}
 	entries, err := log.Entries(first, last+1, math.MaxUint64)
-	if err != nil { // a copy of the database has replaced them
+	if err != nil { // a copy of the database has replaced the entries
 		return 0
 	}
 	size := 0

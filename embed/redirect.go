@@ -31,8 +31,8 @@ func (m *Member) Redirect(id uint64, url string) error {
 	return nil
 }
 
-// CanRedirect tells whether [Member.Redirect] works with the etcd that this program is
-// linked with.
+// CanRedirect reports whether [Member.Redirect] works with the etcd that this program
+// is linked with.
 func (m *Member) CanRedirect() bool { return m.private.transport != nil }
 
 var errNoTransport = errors.New("embed: this version of etcd cannot redirect a member to another address")

@@ -9,10 +9,11 @@ import (
 )
 
 // When one member's database file reaches the quota, etcd refuses writes in the
-// whole cluster. Deleting keys does not end that: the file does not shrink, and
-// the alarm stays. An operator would have to compact the history, rewrite each
-// member's file, and lift the alarm, in that order. Here deleting is enough: the
-// compactor drops the history, and this file does the rest.
+// whole cluster. Deleting keys does not end the refusals: the file does not
+// shrink, and the alarm stays. An operator would have to compact the history,
+// rewrite each member's file, and lift the alarm, in that order. Here deleting
+// is enough: the compactor drops the history, and the code in this file does
+// the rest.
 
 // QuotaResume returns a size in bytes. After the quota was reached, writes resume
 // when no more than that size is in use.
@@ -88,7 +89,7 @@ func (m *Member) relieve() error {
 }
 
 // liftQuota clears the NOSPACE alarms, so that writes are accepted again. A member
-// whose own file is still too large raises the alarm anew.
+// whose own file is still too large raises the alarm again.
 func (m *Member) liftQuota() {
 	ctx, cancel := context.WithTimeout(m.life, lookEvery)
 	defer cancel()
@@ -97,8 +98,8 @@ func (m *Member) liftQuota() {
 			continue
 		}
 		if _, err := m.srv.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
-			return // the next look tries again
+			return // the next check tries again
 		}
-		m.log.Info("the database has room again, writes go on", "member", m.cfg.Name)
+		m.log.Info("the database has room again, so writes are accepted again", "member", m.cfg.Name)
 	}
 }

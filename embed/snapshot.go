@@ -23,7 +23,7 @@ import (
 //
 // SaveSnapshot fails with [ErrNoSpace] if the file would leave less than twice
 // [Config.MinFreeBytes] free. It stops when ctx or the member ends. It pauses while clients
-// write: under constant writes, 500 MiB take a minute or two.
+// write: under constant writes, a snapshot of 500 MiB takes a minute or two.
 func (m *Member) SaveSnapshot(ctx context.Context, path string) (memberdir.SnapshotFacts, error) {
 	return m.newSnapshot(ctx, path, m.srv.AppliedIndex)
 }
@@ -69,8 +69,8 @@ func (m *Member) saveSnapshot(ctx context.Context, path string, writes func() ui
 }
 
 // grown reports whether the database has grown so much during a copy that the copy should end soon.
-// Freed pages are not reused until the copy ends. was is the number of bytes in use when the copy
-// began.
+// Freed pages are not reused until the copy ends. The parameter was is the number of bytes in use
+// when the copy began.
 func grown(was, now, quota int64) bool {
 	room := quota - was
 	if quota < 0 {
@@ -135,8 +135,8 @@ type reader struct {
 	db backend.Backend
 }
 
-// reading opens a read transaction that blocks no other call. do must end with ctx, which must
-// end with the member. For cut, see Rewrites.Copying.
+// reading opens a read transaction that blocks no other call. The function do must return when
+// ctx ends, and ctx must end when the member ends. For cut, see Rewrites.Copying.
 func (m *Member) reading(ctx context.Context, cut func(), do func(reader) error) error {
 	c, err := m.gates.Rewrites.Copying(ctx, cut)
 	if err != nil {

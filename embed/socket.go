@@ -12,13 +12,13 @@ import (
 )
 
 // prepareSocket frees the path of a unix socket and reserves it for this member until
-// unlock. It removes a socket that a killed process left, and refuses a socket that is in
-// use. etcd itself would remove the socket in both cases. When etcd stops, it would also
-// remove any file at that path.
+// unlock is called. It removes a socket that a killed process left, and refuses a socket
+// that is in use. etcd itself would remove the socket in both cases. When etcd stops, it
+// would also remove any file at that path.
 func prepareSocket(path string) (unlock func(), err error) {
 	if len(path) > maxSocketPath {
 		return nil, problem.Refuse(ErrSocket, "socket-path-long", fmt.Sprintf("the socket path %s is too long", path),
-			fmt.Sprintf("it has %d bytes, and the kernel binds at most %d", len(path), maxSocketPath),
+			fmt.Sprintf("it has %d bytes, and the kernel allows at most %d", len(path), maxSocketPath),
 			"choose a shorter path, for example under /run")
 	}
 	if err := checkSocketDir(path); err != nil {
@@ -26,7 +26,7 @@ func prepareSocket(path string) (unlock func(), err error) {
 	}
 	unlock, err = dirlock.Place(path)
 	if errors.Is(err, dirlock.ErrInUse) {
-		return nil, socketInUse(path, "another member has it")
+		return nil, socketInUse(path, "another member uses it")
 	}
 	if err != nil {
 		return nil, socketError(path, err)
@@ -67,5 +67,5 @@ func socketInUse(path, why string) error {
 
 func socketError(path string, err error) error {
 	return problem.RefuseCause(ErrSocket, err, "socket-path", fmt.Sprintf("the socket %s cannot be made", path), err.Error(),
-		"choose a path in a directory that this user may write")
+		"choose a path in a directory that this user may write to")
 }

@@ -14,7 +14,7 @@ type spaceGuard struct {
 	min     int64 // bytes; negative: no guard
 	dirs    []string
 	free    atomic.Int64 // free bytes on the fullest disk, at the last check
-	files   atomic.Int64 // the same for free inodes
+	files   atomic.Int64 // the fewest free inodes on any disk, at the last check
 	noFiles atomic.Bool  // inodes are nearly used up
 	low     atomic.Bool  // space or inodes are low
 }
@@ -64,7 +64,8 @@ func spaceLow(was bool, free, min int64) bool {
 	return free < min
 }
 
-// refusal is nil, or the error for a write that needs space.
+// refusal returns the error for a write that needs space, or nil if there is enough
+// space.
 func (g *spaceGuard) refusal() error {
 	if !g.low.Load() {
 		return nil
@@ -77,10 +78,10 @@ func (g *spaceGuard) tooLittle() error {
 	if len(g.dirs) > 0 {
 		dir = g.dirs[0]
 	}
-	why := fmt.Sprintf("%d MiB are free under %s, the guard asks for %d MiB", g.free.Load()>>20, dir, g.min>>20)
+	why := fmt.Sprintf("%d MiB are free under %s, but the required minimum is %d MiB", g.free.Load()>>20, dir, g.min>>20)
 	if g.noFiles.Load() {
-		why = fmt.Sprintf("only %d more files can be made there: its inodes are nearly used up", g.files.Load())
+		why = fmt.Sprintf("only %d more files can be made on the disk: its inodes are nearly used up", g.files.Load())
 	}
 	return problem.Refuse(ErrNoSpace, "space-low", "writes are refused because the disk is nearly full", why,
-		disk.Room(dir, nil)+"; deletes are still accepted, writes resume by themselves")
+		disk.Room(dir, nil)+"; deletes are still accepted, and writes resume automatically")
 }

@@ -18,27 +18,27 @@ import (
 )
 
 // Status describes a member. Sizes are in bytes. Sizes, alarms and members are
-// behind locks of etcd's, so they come from a sample that is at most about a
+// guarded by etcd's locks, so they come from a sample that is at most about a
 // second old.
 type Status struct {
 	ID, ClusterID uint64
-	Leader        uint64 // 0: none is known
+	Leader        uint64 // 0 if no leader is known
 	Term          uint64
 	Applied       uint64 // index of the last log entry that took effect here
 	Committed     uint64
-	DBSize        int64 // of the file; it does not shrink by itself
+	DBSize        int64 // the size of the file, which deleting keys does not reduce
 	DBInUse       int64
 	Quota         int64 // 0: Config.EtcdConfig disabled the quota
 	FreeBytes     int64 // on the fullest of the member's disks; -1: not measured
 	FreeFiles     int64 // how many more files can be made there: free inodes; -1: not measured
 	SpaceLow      bool  // writes are refused for lack of FreeBytes or FreeFiles
 	Learner       bool
-	Alarms        []string // "NOSPACE" (past Quota), "CORRUPT"; of any member
+	Alarms        []string // the alarms of all members: "NOSPACE" (Quota is exceeded) or "CORRUPT"
 	Version       string   // of etcd
 }
 
-// MemberInfo is a member of the cluster as this one knows it. Name is empty
-// until the member has started.
+// MemberInfo is a member of the cluster as the local member knows it. Name is
+// empty until the member has started.
 type MemberInfo struct {
 	ID       uint64
 	Name     string
@@ -46,7 +46,7 @@ type MemberInfo struct {
 	Learner  bool
 }
 
-// Status never blocks.
+// Status returns the member's current state. It never blocks.
 func (m *Member) Status() Status {
 	s := Status{
 		ID: uint64(m.srv.MemberID()), ClusterID: uint64(m.srv.Cluster().ID()),
@@ -79,15 +79,15 @@ func (m *Member) Members() []MemberInfo {
 func (m *Member) LeaderChanged() <-chan struct{} { return m.srv.LeaderChangedNotify() }
 
 // PeerLost gets a value when a connection to another member broke: that member's process
-// ended, or the network failed. It is the earliest sign of either. Only one goroutine may
-// read the channel.
+// ended, or the network failed. This is the earliest sign of either fault. Only one
+// goroutine may read the channel.
 func (m *Member) PeerLost() <-chan struct{} { return m.lost }
 
 // CheckCorruption compares this member's data with the others'. It needs a quorum.
 // The error wraps ErrDamaged if this member differs. If the member ends before the
 // answer, CheckCorruption returns ErrStopped or the error from Err. Start does not
-// run this check: each member that does not answer delays it by seconds, and also
-// delays a concurrent Stop.
+// run this check: each member that does not answer delays the check by seconds,
+// and also delays a concurrent Stop.
 func (m *Member) CheckCorruption() error {
 	result := make(chan error, 1)
 	// GoAttach keeps the server from closing its store while the check reads it, which
@@ -155,12 +155,13 @@ func (p *sampler) look() {
 		at.alarms = p.alarms()
 	default:
 		// A new member is sent all the data before it is ready, and etcd then replaces its
-		// alarm store without a lock. No alarm changes before that.
+		// alarm store without a lock. So the alarms are not read until the member is
+		// ready; no alarm changes before then.
 	}
 	at.members = infos(p.s.Cluster().Members())
 	if self := entry(at.members, uint64(p.s.MemberID())); self != nil {
-		// Not Server.IsLearner: that panics while the member is not yet in its own
-		// list, which lasts until the log is replayed.
+		// Do not call Server.IsLearner: it panics while the member is not yet in its
+		// own list, which lasts until the log is replayed.
 		at.learner = self.Learner
 	}
 	p.last.Store(at)

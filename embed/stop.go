@@ -59,15 +59,15 @@ func (m *Member) stoppedItself() {
 		m.die(m.last.err)
 		return
 	}
-	err := problem.Refuse(ErrFatal, "member-died", "the member stopped by itself", "etcd's server ended", "restart the process; etcd's log has the reason")
+	err := problem.Refuse(ErrFatal, "member-died", "the member stopped unexpectedly", "etcd's server ended", "restart the process; etcd's log has the reason")
 	if m.removed.Load() || m.srv.IsIDRemoved(uint64(m.srv.MemberID())) {
 		err = problem.Refuse(ErrRemoved, "member-removed", "this member was removed from the cluster",
-			"another node or person removed it", "let it in again under a new raft ID, with an empty directory")
+			"another node or person removed it", "add the member again under a new raft ID, with an empty directory")
 	}
 	m.fail(err)
 }
 
-// fail ends a member whose server can still be closed in good order.
+// fail ends a member whose server can still be closed cleanly.
 func (m *Member) fail(err error) {
 	m.finish(err)
 	m.closeEtcd()
@@ -83,19 +83,19 @@ func (m *Member) fail(err error) {
 func (m *Member) die(err error) {
 	m.markDead(err)
 	m.finish(err)
-	// Stop its raft messages: a leader whose apply loop is held would otherwise go on
-	// sending heartbeats but serve no request.
+	// Stop the member's raft messages: a leader whose apply loop is held would
+	// otherwise go on sending heartbeats but serve no request.
 	go m.srv.PauseSending()
 	m.closeEtcd()
 	m.tellFatal(err)
 }
 
-// finish makes the end known: Done closes, calls in flight return err.
+// finish announces the member's end: Done is closed, and calls in flight return err.
 func (m *Member) finish(err error) {
 	m.doneOne.Do(func() {
 		m.err = err
 		level := slog.LevelError
-		if m.cfg.Governed != nil && errors.Is(err, ErrRemoved) { // the program wanted that
+		if m.cfg.Governed != nil && errors.Is(err, ErrRemoved) { // only the program removes members, so this is no fault
 			level = slog.LevelInfo
 		}
 		m.log.Log(context.Background(), level, "member ended", "member", m.cfg.Name, "error", err)
@@ -148,7 +148,7 @@ func (m *Member) stopServer() {
 			return
 		}
 		if err := m.srv.TryTransferLeadershipOnShutdown(); err != nil {
-			m.log.Info("leadership was not handed on", "error", err)
+			m.log.Info("leadership was not transferred", "error", err)
 		}
 	}()
 	t := time.NewTimer(m.cfg.Election)
@@ -163,11 +163,12 @@ func (m *Member) stopServer() {
 
 // Stop stops the member and keeps its membership and data. It ends calls in
 // flight with ErrStopped, hands leadership to another member if there is one,
-// and returns when everything has ended, or when ctx does. Further calls wait
-// for the same end.
+// and returns when everything has ended, or when ctx ends. Further calls of
+// Stop wait for the same shutdown.
 //
-// It returns nil, or what Err returns if the member had died, or an error that
-// wraps the cause of ctx. A member that died leaves goroutines behind.
+// Stop normally returns nil. If the member had died, Stop returns the same
+// error as Err. If ctx ends first, the error wraps the cause of ctx. A member
+// that died leaves goroutines behind.
 func (m *Member) Stop(ctx context.Context) error {
 	m.stopOne.Do(func() { close(m.stopping) })
 	m.end(ErrStopped)
@@ -192,8 +193,8 @@ func (m *Member) Stop(ctx context.Context) error {
 	}
 }
 
-// Abandon is Stop without handing leadership on: the others find out by
-// themselves, as they do when a process is killed. It is for tests.
+// Abandon is like Stop, but does not transfer leadership: the other members
+// must detect the loss, as they do when a process is killed. It is for tests.
 func (m *Member) Abandon(ctx context.Context) error {
 	m.abrupt.Store(true)
 	return m.Stop(ctx)

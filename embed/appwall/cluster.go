@@ -73,8 +73,8 @@ func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	}, nil
 }
 
-// Alarm reports the application's own lack of space. That alarm ends by itself, so it cannot be set
-// or cleared.
+// Alarm reports the application's own lack of space. That alarm ends automatically, so clients
+// cannot set or clear it.
 func (s maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.Action != pb.AlarmRequest_GET {
 		return nil, refusal(pb.Maintenance_Alarm_FullMethodName)
@@ -90,7 +90,8 @@ func (s maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 	return a, nil
 }
 
-// authService answers as an etcd without users does. Clients that have a password then go on without it.
+// authService answers like an etcd server that has no users. Clients that have a password then continue
+// without authentication.
 type authService struct {
 	pb.UnimplementedAuthServer
 	*World

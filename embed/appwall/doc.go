@@ -5,13 +5,14 @@
 //
 //  1. A request reaches the store only through a method that this package implements. All other methods
 //     are refused, including any that a later etcd adds.
-//  2. Each key in a request gets the prefix. Each end of a range gets it too, or becomes the first key
-//     after the application's range. Application names have no slash, so no prefix is the beginning of
-//     another.
+//  2. Each key in a request gets the prefix. The end of a range gets the prefix too; an open end
+//     becomes the first key after the application's range. Application names have no slash, so no
+//     prefix is the beginning of another.
 //  3. Fields that this build does not know are dropped. A newer member might read keys from such a
 //     field, and those keys would lack the prefix.
-//  4. The IDs of leases can be guessed, so each lease of an application has a mark: a key on that lease,
-//     outside the prefix. A lease without the mark does not exist for the application.
+//  4. The IDs of leases can be guessed, so each lease of an application has a mark: a key that is
+//     attached to the lease and lies outside the prefix. A lease without the mark does not exist for the
+//     application.
 //
 // These keys are a stored format:
 //

@@ -18,8 +18,8 @@ import (
 // maxJSON limits the body of a request. It is enough for the largest value, encoded in base64.
 const maxJSON = 4 << 20
 
-// RouteJSON adds etcd's JSON API to mux: /v3/ and /version. It is etcd's own gateway, and calls the
-// world's gRPC server.
+// RouteJSON adds etcd's JSON API to mux: /v3/ and /version. The handler is etcd's own gateway,
+// which calls the world's gRPC server.
 func (w *World) RouteJSON(mux *http.ServeMux) error {
 	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
 		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},

@@ -15,14 +15,14 @@ import (
 )
 
 // noSuchLease stands in for a lease that is not the application's. etcd gives out positive IDs only, so
-// it answers for this ID exactly as for a lease that has ended.
+// it treats this ID exactly like a lease that has ended.
 const noSuchLease = math.MinInt64 + 1
 
 // mostKnown bounds how many leases are remembered.
 const mostKnown = 10_000
 
 // leases knows which leases are the application's. etcd never uses an ID again, so a lease that was
-// seen with its mark stays the application's.
+// once seen with its mark always belongs to the application.
 type leases struct {
 	part Part
 
@@ -50,7 +50,7 @@ func (l *leases) own(ctx context.Context, id int64) (int64, error) {
 	if known {
 		return id, nil
 	}
-	for _, local := range []bool{true, false} { // only a majority can say that there is no mark
+	for _, local := range []bool{true, false} { // only a linearizable read proves that there is no mark
 		a, err := l.part.kv.Range(ctx, &pb.RangeRequest{Key: l.part.mark(id), CountOnly: true, Serializable: local})
 		if err != nil {
 			return noSuchLease, err
@@ -70,7 +70,7 @@ type leaseService struct {
 
 func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if r.ID != 0 {
-		return nil, status.Error(codes.InvalidArgument, "an application cannot choose the ID of a lease, since all share the IDs: leave it 0")
+		return nil, status.Error(codes.InvalidArgument, "an application cannot choose the ID of a lease, since all applications share one set of IDs: leave it 0")
 	}
 	if err := s.quota.take(ctx, leaseCost); err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func (s leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest)
 	return s.lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
 }
 
-// LeaseKeepAlive answers one renewal after the other, as etcd does.
+// LeaseKeepAlive answers renewals one at a time, as etcd does.
 func (s leaseService) LeaseKeepAlive(out pb.Lease_LeaseKeepAliveServer) error {
 	ctx, cancel := context.WithCancel(passed(out.Context()))
 	defer cancel()
@@ -151,7 +151,7 @@ func (s leaseService) renew(ctx context.Context, in pb.Lease_LeaseKeepAliveClien
 	if err != nil {
 		return nil, err
 	}
-	if err := in.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv says why
+	if err := in.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv returns the error
 		return nil, err
 	}
 	a, err := in.Recv()
@@ -173,7 +173,7 @@ func (s leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 	}
 	var keys [][]byte
 	for _, key := range a.Keys {
-		if key, ok := bytes.CutPrefix(key, s.wall.prefix); ok { // which leaves out the mark
+		if key, ok := bytes.CutPrefix(key, s.wall.prefix); ok { // the mark lacks the prefix, so it is left out
 			keys = append(keys, key)
 		}
 	}

@@ -21,7 +21,7 @@ type Part struct {
 	lease pb.LeaseClient
 }
 
-// PartOf returns the part of the application of that name, which has no slash.
+// PartOf returns the part of the named application. The name must not contain a slash.
 func PartOf(store grpc.ClientConnInterface, name string) Part {
 	return Part{name, pb.NewKVClient(store), pb.NewLeaseClient(store)}
 }
@@ -60,7 +60,7 @@ func Names(ctx context.Context, store grpc.ClientConnInterface) ([]string, error
 // Usage is what an application stores, without history.
 type Usage struct {
 	Keys, Leases int64
-	Bytes        int64 // as the quota counts them
+	Bytes        int64 // counted in the same way as for the quota
 }
 
 // Usage adds up the application's keys and leases, from the local copy of the serving member.
@@ -109,7 +109,7 @@ func (p Part) revoke(ctx context.Context, id int64) error {
 
 // Remove deletes the application's keys, and reports whether it did. While the application has leases,
 // a client may hold a lock, so Remove does nothing. With force it revokes the leases too. The count of
-// certificate revocations stays, or revoked certificates would become valid again.
+// certificate revocations is kept; otherwise revoked certificates would become valid again.
 func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 	w, marks := newWall(p.name, nil), p.note("lease/")
 	remove := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: w.prefix, RangeEnd: w.end}}}}}
@@ -130,8 +130,8 @@ func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 	return a.GetSucceeded(), err
 }
 
-// Revocations says how often the application's certificates were revoked. If local is set, the read is
-// serializable and needs no majority.
+// Revocations returns how many times the application's certificates were revoked. If local is set, the
+// read is serializable and needs no majority.
 func (p Part) Revocations(ctx context.Context, local bool) (int64, error) {
 	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: p.note("certs"), Serializable: local})
 	if err != nil || len(a.Kvs) == 0 {
@@ -140,7 +140,7 @@ func (p Part) Revocations(ctx context.Context, local bool) (int64, error) {
 	return a.Kvs[0].Version, nil
 }
 
-// RevokeCertificates counts one more revocation.
+// RevokeCertificates adds one to the count of certificate revocations.
 func (p Part) RevokeCertificates(ctx context.Context) error {
 	_, err := p.kv.Put(ctx, &pb.PutRequest{Key: p.note("certs")})
 	return err
@@ -150,7 +150,7 @@ func (p Part) RevokeCertificates(ctx context.Context) error {
 // time than that.
 const portTTL = time.Minute
 
-// Announce tells the other nodes this node's network port, from now until the world is closed.
+// Announce publishes this node's network port to the other nodes, until the world is closed.
 func (w *World) Announce() {
 	w.work.Go(func() {
 		var lease int64
@@ -169,8 +169,8 @@ func (w *World) Announce() {
 	})
 }
 
-// announce renews the lease or gets a new one. It writes the port's URL under that lease, unless it
-// has already done so.
+// announce renews the lease or gets a new one. It writes the port's URL under that lease, unless
+// that URL is already written.
 func (w *World) announce(lease *int64, told *string) error {
 	ctx, cancel := context.WithTimeout(w.life, answerTimeout)
 	defer cancel()

@@ -32,8 +32,8 @@ const (
 // the writes of this node.
 type quota struct {
 	most  int64
-	count func(context.Context) (int64, error)                 // what the application has now, without history
-	fill  func(context.Context) (inUse, most int64, err error) // of the whole database; most is 0 without a bound
+	count func(context.Context) (int64, error)                 // returns the application's current bytes, without history
+	fill  func(context.Context) (inUse, most int64, err error) // measures the database; most is 0 if it has no quota
 	now   func() time.Time
 
 	mu       sync.Mutex
@@ -45,14 +45,14 @@ type quota struct {
 
 	filling bool
 	filled  time.Time
-	room    int64 // what applications may still add to the database
+	room    int64 // bytes that applications may still add to the database
 	bounded bool  // the database has a quota
 
-	short   Shortage // of the last write that was refused
+	short   Shortage // the reason for the last refusal of a write
 	shortAt time.Time
 }
 
-// take counts a write, or refuses it with etcd's own error.
+// take charges a write to the quota, or refuses it with etcd's own error.
 func (q *quota) take(ctx context.Context, cost int64) error {
 	if cost == 0 {
 		return nil
@@ -75,7 +75,7 @@ func (q *quota) take(ctx context.Context, cost int64) error {
 	return rpctypes.ErrGRPCNoSpace
 }
 
-// refund takes back the cost of a write that did not happen.
+// refund returns the cost of a write to the quota if the write did not happen.
 func (q *quota) refund(cost int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -98,7 +98,7 @@ func (q *quota) refresh(ctx context.Context) error {
 		}
 		if q.counted.Equal(last) {
 			q.past = 0
-			if now.Sub(last) < 2*history { // otherwise the last write is older than the history
+			if now.Sub(last) < 2*history { // otherwise the history of the last write is already gone
 				q.past = max(0, q.size+before-size)
 			}
 			q.size, q.written, q.counted = size, max(0, q.written-before), now
@@ -117,7 +117,7 @@ func (q *quota) refresh(ctx context.Context) error {
 	return nil
 }
 
-// used is what counts against the quota now.
+// used returns the bytes that currently count against the quota.
 func (q *quota) used(ctx context.Context) (int64, error) {
 	if err := q.refresh(ctx); err != nil {
 		return 0, err

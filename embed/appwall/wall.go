@@ -13,13 +13,13 @@ const (
 	keysRoot  = "/quorate/app/"    // prefix of the keys that applications store
 	notesRoot = "/quorate/v1/app/" // prefix of the keys that nodes store about applications
 
-	maxOps = 128 // in one part of a transaction, as in a stock etcd
+	maxOps = 128 // operations in one part of a transaction, as in a standard etcd
 )
 
 // A wall translates between the keys that an application names and those of the store.
 type wall struct {
 	prefix []byte
-	end    []byte // the first key after all that begin with prefix
+	end    []byte // the first key after all keys that begin with prefix
 	log    *slog.Logger
 }
 
@@ -28,7 +28,8 @@ func newWall(name string, log *slog.Logger) wall {
 	return wall{prefix: prefix, end: after(prefix), log: log}
 }
 
-// after returns the first key after all that begin with prefix, whose last byte is not 0xff.
+// after returns the first key after all keys that begin with prefix. The last byte of prefix must not
+// be 0xff.
 func after(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	end[len(end)-1]++
@@ -49,7 +50,7 @@ func (w wall) key(key *[]byte) error {
 func (w wall) span(key, end *[]byte) error {
 	switch {
 	case len(*end) == 0: // one key
-	case string(*end) == "\x00": // all keys from key on
+	case string(*end) == "\x00": // key and all later keys
 		*end = w.end
 	default:
 		*end = w.inside(*end)
@@ -61,7 +62,7 @@ func (w wall) inside(key []byte) []byte {
 	return append(append(make([]byte, 0, len(w.prefix)+len(key)), w.prefix...), key...)
 }
 
-// txn translates a transaction in place, and adds its puts to puts.
+// txn translates a transaction in place, and appends its put requests to the slice puts.
 func (w wall) txn(r *pb.TxnRequest, puts *[]*pb.PutRequest) error {
 	if max(len(r.Compare), len(r.Success), len(r.Failure)) > maxOps {
 		return rpctypes.ErrGRPCTooManyOps
@@ -93,7 +94,7 @@ func (w wall) op(op *pb.RequestOp, puts *[]*pb.PutRequest) error {
 	case *pb.RequestOp_RequestTxn:
 		return w.txn(op.RequestTxn, puts)
 	}
-	return rpctypes.ErrGRPCKeyNotFound // what etcd says to an operation that it does not know
+	return rpctypes.ErrGRPCKeyNotFound // etcd's own error for an unknown operation
 }
 
 // watch translates the range of a watch in place. In a watch, an empty key means the smallest key.
@@ -105,7 +106,7 @@ func (w wall) watch(r *pb.WatchCreateRequest) error {
 }
 
 // strip cuts the prefix off the keys of an answer. A key without the prefix is a bug in this package;
-// strip empties it.
+// strip then clears that key and its value.
 func (w wall) strip(kvs ...*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		if kv == nil {
@@ -113,7 +114,7 @@ func (w wall) strip(kvs ...*mvccpb.KeyValue) {
 		}
 		key, ok := bytes.CutPrefix(kv.Key, w.prefix)
 		if !ok {
-			w.log.Error("an answer had a key of somebody else, which was withheld: please report this", "prefix", string(w.prefix))
+			w.log.Error("an answer contained a key that does not belong to this application; the key was withheld: please report this bug", "prefix", string(w.prefix))
 			kv.Reset()
 			continue
 		}

@@ -28,7 +28,7 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 	if err != nil {
 		return err
 	}
-	s.work.Go(func() { // it ends when this handler has returned, at the latest
+	s.work.Go(func() { // this goroutine ends at the latest when the handler returns
 		if err := s.ask(out, in); !errors.Is(err, io.EOF) { // JSON clients send once, then only read
 			cancel(err)
 		}
@@ -54,7 +54,7 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 	}
 }
 
-// ask passes the caller's requests on.
+// ask forwards the caller's requests to the store.
 func (s *watchService) ask(from pb.Watch_WatchServer, to pb.Watch_WatchClient) error {
 	for {
 		r, err := from.Recv()

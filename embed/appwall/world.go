@@ -39,23 +39,23 @@ import (
 
 const (
 	answerTimeout = 7 * time.Second // the same as etcd's request timeout
-	maxRequest    = 1536 << 10      // bytes, as in a stock etcd
-	maxStreams    = 4096            // calls at a time on one connection
+	maxRequest    = 1536 << 10      // bytes, as in a standard etcd
+	maxStreams    = 4096            // concurrent calls on one connection
 	workers       = 32              // goroutines that keep their stacks from call to call
 	window        = 256 << 10       // a fixed window avoids the pings that gRPC sends to size it
 )
 
 // Config describes one application on one node.
 type Config struct {
-	Name  string                   // of the application; it has no slash
+	Name  string                   // the application's name, which has no slash
 	Quota int64                    // bytes
 	Store grpc.ClientConnInterface // reaches the whole store; this package modifies its answers in place
 	Log   *slog.Logger
 
-	// For MemberList:
+	// MemberList uses the fields below.
 	NodeID, NodeName string
 	SocketURL        string
-	PortURL          func() string // nil without a port; https means that other machines reach it
+	PortURL          func() string // nil if there is no port; an https URL is reachable from other machines
 }
 
 // A World is the store as one application sees it.
@@ -72,7 +72,7 @@ type World struct {
 	maintenance pb.MaintenanceClient
 
 	server *grpc.Server
-	pipe   *bufconn.Listener // connects own and json to server, so their keys get the prefix too
+	pipe   *bufconn.Listener // connects the clients own and json to server, which prefixes their keys
 	own    *clientv3.Client
 	json   *grpc.ClientConn
 
@@ -125,7 +125,7 @@ func New(cfg Config) (*World, error) {
 // Serve answers gRPC on l, until l or the world is closed.
 func (w *World) Serve(l net.Listener) { w.work.Go(func() { w.server.Serve(l) }) }
 
-// Client is a client inside the world. It ends with the world.
+// Client returns an etcd client that sees only the application's keys. It ends when the world is closed.
 func (w *World) Client() *clientv3.Client { return w.own }
 
 // Close ends all calls and connections, and waits for them.
@@ -137,7 +137,7 @@ func (w *World) Close() {
 	w.work.Wait()
 }
 
-// knownFields drops the fields of a request that this build does not know.
+// knownFields drops from each request the fields that this build does not know.
 type knownFields struct{ encoding.CodecV2 }
 
 func (c knownFields) Unmarshal(data mem.BufferSlice, v any) error {
@@ -150,7 +150,8 @@ func (c knownFields) Unmarshal(data mem.BufferSlice, v any) error {
 	return proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(buf.ReadOnlyData(), m)
 }
 
-// unary gives a call the same timeout as etcd does. The node's own client would wait for a majority for ever.
+// unary gives a call the same timeout as etcd does. Without that timeout, the node's own client would wait
+// for a majority for ever.
 func unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	bound := passed(ctx)
 	if strings.HasPrefix(info.FullMethod, "/etcdserverpb.") { // the other services may wait for locks
@@ -184,7 +185,7 @@ func passed(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }
 
-// onWire returns err as etcd would send it. ctx is the caller's.
+// onWire returns err as etcd would send it. ctx is the caller's context.
 func onWire(ctx context.Context, method string, err error) error {
 	var known rpctypes.EtcdError
 	_, coded := status.FromError(err)
@@ -206,16 +207,16 @@ func onWire(ctx context.Context, method string, err error) error {
 // refusal is the answer to a call that concerns the whole cluster.
 func refusal(method string) error {
 	name := method[strings.LastIndexByte(method, '/')+1:]
-	do := "the node does that by itself"
+	do := "the node does that automatically"
 	switch {
 	case name == "Snapshot":
-		do = "its administrator uses peer snapshot save"
+		do = "the cluster's administrator can use peer snapshot save"
 	case strings.HasPrefix(name, "Member"), name == "MoveLeader":
-		do = "its administrator uses peer member"
+		do = "the cluster's administrator can use peer member"
 	case name == "Hash", name == "HashKV", name == "Alarm", name == "Downgrade":
-		do = "its administrator begins with peer status"
+		do = "the cluster's administrator can check the cluster with peer status"
 	case strings.Contains(method, ".Auth/"):
-		do = "there are no users or roles; group in peer.yaml, or peer app cert, says who may connect"
+		do = "there are no users or roles; control who may connect with the setting group in peer.yaml, or with peer app cert"
 	}
 	return status.Errorf(codes.PermissionDenied, "an application may not call %s, which concerns the whole cluster: %s", name, do)
 }

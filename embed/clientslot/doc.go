@@ -2,6 +2,6 @@
 // calls.
 //
 // A [Slot] is empty at first, and calls wait. Later the slot gets an occupant: either the local
-// member, or an [Uplink] to the members of other processes. Like package embed, this one promises no
-// compatibility.
+// member, or an [Uplink] to the members of other processes. Like package embed, this package does
+// not promise a stable API.
 package clientslot

@@ -14,7 +14,7 @@ import (
 // the member catches up, and then retries.
 type revisions struct {
 	all atomic.Int64 // from any occupant
-	far atomic.Int64 // of the members of other processes
+	far atomic.Int64 // the highest revision from members of other processes
 }
 
 type answer interface{ GetHeader() *pb.ResponseHeader }
@@ -37,8 +37,8 @@ func raise(to *atomic.Int64, rev int64) {
 }
 
 // floor returns the lowest acceptable revision for an answer from the given occupant. For the
-// local member only revisions from remote members count: it must answer from its copy even
-// without a majority.
+// local member, only revisions from remote members count, because the local member must
+// answer from its copy even without a majority.
 func (r *revisions) floor(by *occupant) int64 {
 	if by.far {
 		return r.all.Load()
@@ -71,7 +71,7 @@ func forward[T answer](ctx context.Context, s *Slot, read func(*occupant) (T, er
 				var zero T
 				return zero, err
 			}
-			if rev := r.GetHeader().GetRevision(); rev < floor { // the majority has a lower revision: the cluster was set up anew
+			if rev := r.GetHeader().GetRevision(); rev < floor { // the majority has a lower revision: the cluster was recreated
 				s.seen.all.Store(rev)
 				s.seen.far.Store(0)
 			}

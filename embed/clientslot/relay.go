@@ -20,9 +20,9 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// Serve answers etcd's protocol on l until the returned function is called. Each call goes where
-// the same call of the slot's client goes, with the same rules. So other processes of this machine
-// need no member here, and no connection to one.
+// Serve answers etcd's protocol on l until the returned function is called. Each call is routed
+// like a call of the slot's client, with the same rules. So other processes of this machine need
+// neither a local member nor their own connection to a remote member.
 func (s *Slot) Serve(l net.Listener) (stop func()) {
 	srv := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, from grpc.ServerStream) error { return s.Relay(from) }), grpc.MaxRecvMsgSize(math.MaxInt32))
 	served := make(chan struct{})
@@ -54,8 +54,8 @@ func (s *Slot) RelayCall(ctx context.Context, name string, req any) (any, error)
 	return resp, nil
 }
 
-// Relay forwards another process's call through the slot, and passes on all that either side
-// sends.
+// Relay forwards another process's call through the slot, and passes on all messages in both
+// directions.
 func (s *Slot) Relay(from grpc.ServerStream) error { return relay(from, slotConn{s}) }
 
 func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
@@ -93,7 +93,7 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 			return coded(err)
 		}
 	} else {
-		go func() { // it ends with from
+		go func() { // this goroutine ends with the caller's stream
 			for {
 				req := in()
 				if from.RecvMsg(req) != nil {

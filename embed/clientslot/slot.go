@@ -20,8 +20,8 @@ var ErrNoMember = errors.New("embed: no member yet")
 
 // A Slot holds the member of this process. It has a client from the start, even
 // while the node still looks for its cluster. Calls wait for a member until
-// their context ends. The member may be exchanged, for example when a new
-// cluster is given up before its first quorum.
+// their context ends. The member may be replaced, for example when a new
+// cluster is abandoned before its first quorum.
 //
 // mu guards the fields below it.
 type Slot struct {
@@ -42,7 +42,7 @@ type Slot struct {
 // An occupant serves the calls of a slot: the member of this process, or an [Uplink].
 type occupant struct {
 	calls *inprocess.Calls
-	far   bool // it is an Uplink, whose watches resume on the next occupant
+	far   bool // the occupant is an Uplink, whose watches resume on the next occupant
 }
 
 // New returns an empty slot. The caller closes it.
@@ -81,7 +81,7 @@ type keptWatcher struct {
 
 // Client returns the slot's client, which works until [Slot.Close]. If a user has
 // closed that client, Client returns a new one: some helpers of clientv3 refuse a
-// closed one.
+// closed client.
 func (s *Slot) Client() *clientv3.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,8 +115,8 @@ func (s *Slot) put(o *occupant) {
 	s.tell()
 }
 
-// Clear empties the slot: calls wait again. Calls in flight end with their
-// member.
+// Clear empties the slot: calls wait again. Calls in flight end when the member
+// that serves them ends.
 func (s *Slot) Clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// The services of a slot's client. Each call goes to the slot's occupant, with
-// the same rules as on the member's own client.
+// This file has the services of a slot's client. Each call goes to the slot's
+// occupant, with the same rules as on the member's own client.
 
 type slotKV struct{ slot *Slot }
 

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Close on a clientv3/namespace watcher closes the watcher below it and waits for its watches to
+// Close on a clientv3/namespace watcher closes the underlying watcher and waits for its watches to
 // end. Each of these watches checks for the Close whenever it gets a response. All users of a slot
 // share one watcher, which cannot tell which namespace called Close. So after a Close, every
 // namespace watch gets a few empty responses. The watches of the closed namespace end when they get

@@ -35,7 +35,7 @@ func (w *slotWatcher) Watch(ctx context.Context, key string, opts ...clientv3.Op
 	opts = append(slices.Clip(opts), clientv3.WithCreatedNotify())
 	var in clientv3.WatchChan
 	if o != nil {
-		in = o.calls.Watcher.Watch(ctx, key, opts...) // it is registered when this returns
+		in = o.calls.Watcher.Watch(ctx, key, opts...) // the watch is registered when this call returns
 	}
 	w.waiting.Go(func() {
 		defer close(f.out)
@@ -69,7 +69,7 @@ func (w *slotWatcher) isClosing() bool {
 type following struct {
 	w        *slotWatcher
 	out      chan clientv3.WatchResponse
-	next     int64 // the first revision that was not delivered; 0: from now on
+	next     int64 // the first revision that was not delivered; 0 means only future events
 	created  bool  // the caller still waits for the created response
 	progress bool  // the caller wants progress responses
 }

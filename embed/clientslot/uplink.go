@@ -30,25 +30,27 @@ import (
 // requests.
 type Members interface {
 	Dial(context.Context) (net.Conn, error)  // connects to the member that serves reads and watches from now on
-	Other(context.Context) (net.Conn, error) // to a different member than Dial's, for a second opinion
+	Other(context.Context) (net.Conn, error) // connects to a member other than Dial's, for a test read
 	Leave()                                  // ends the connection of Dial, and avoids its member for a while
 
-	// Return ends Dial's connection if it is not to the preferred member, and the preferred
-	// member serves requests again. The function serves tests a connection to the preferred
-	// member, and closes that connection.
+	// Return ends Dial's connection if the preferred member serves requests again and that
+	// connection goes to another member. The function serves tests a connection to the
+	// preferred member, and closes that connection.
 	Return(ctx context.Context, serves func(net.Conn) bool)
 
 	// Lead connects to the member that leads raft, for writes. ask gets the leader's raft ID from the
-	// member that Dial connected to, so it needs no new connection. The ID is 0 if there is no leader.
+	// member that Dial connected to, so ask needs no new connection. The ID is 0 if there is no
+	// leader.
 	Lead(ctx context.Context, ask func(context.Context) (uint64, error)) (net.Conn, error)
-	// Look ends the connection of Lead if another member leads, or if anew is set.
+	// Look ends the connection of Lead if another member leads, or if the parameter anew is true.
 	Look(ctx context.Context, anew bool)
 }
 
-// An Uplink serves a process that has no member through the members of other processes. Reads and
-// watches go to one member, and are retried on another member if the first one fails. Writes go to
-// the member that leads raft, and are sent once. A follower would forward writes to the leader.
-// After a stall or a partition it might do so long after the sender has made newer writes.
+// An Uplink is for a process that has no member. It sends the calls of that process to the members
+// of other processes. Reads and watches go to one member, and are retried on another member if the
+// first one fails. Writes go to the member that leads raft, and are sent once. A follower would
+// forward writes to the leader. After a stall or a partition, the follower might do so long after
+// the sender has made newer writes.
 type Uplink struct {
 	to    Members
 	life  context.Context
@@ -63,8 +65,8 @@ type Uplink struct {
 
 	began   time.Time
 	dialed  atomic.Int64 // how often the leader was dialed
-	heard   atomic.Int64 // when a read was last answered, since began
-	doubted atomic.Bool  // another member is being asked for a second opinion
+	heard   atomic.Int64 // the time of the last answered read, relative to began
+	doubted atomic.Bool  // a second opinion (a test read on another member) is under way
 	excused time.Time    // rate limit of needless second opinions; owned by the goroutine that set doubted
 }
 
@@ -74,14 +76,14 @@ const (
 	redialMost   = 500 * time.Millisecond
 	dialPatience = 5 * time.Second
 	leadIdle     = time.Minute      // idle time after which the connection to the leader is closed
-	leadMissing  = 7 * time.Second  // how long a write waits for a leader, as on a member
-	askEvery     = 10 * time.Second // interval of the reads that detect a hung member behind quiet watches
+	leadMissing  = 7 * time.Second  // how long a write waits for a leader; the same as on a member
+	askEvery     = 10 * time.Second // interval of the reads that detect a hung member while watches are quiet
 	returnEvery  = 5 * time.Minute  // average interval of attempts to return to the preferred member
 )
 
 // Window is gRPC's flow-control window: how many bytes may be in flight between a member and another
-// node. If it is not fixed, gRPC measures the link with a ping after nearly each message, which
-// doubles the packets.
+// node. Without a fixed window, gRPC measures the link with a ping after nearly every message, which
+// doubles the number of packets.
 const Window = 4 << 20
 
 // NewUplink returns an Uplink to these members. The caller closes it.
@@ -109,7 +111,7 @@ func NewUplink(to Members) (*Uplink, error) {
 		return nil, errors.Join(err, u.far.Close())
 	}
 	conn := u.far.ActiveConnection()
-	conn.Connect() // even an idle process needs to know whether it is served
+	conn.Connect() // even an idle process needs to know whether a member serves it
 	u.watches = &countingWatcher{Watcher: u.far.Watcher}
 	u.calls = &inprocess.Calls{
 		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.watches, Auth: conn, Cluster: pb.NewClusterClient(conn), Maintenance: pb.NewMaintenanceClient(conn),
@@ -133,7 +135,7 @@ func (u *Uplink) Close() error {
 }
 
 // PutUplink sends calls through u until another occupant takes the slot. Once u is closed,
-// watches resume on that occupant.
+// watches resume on the next occupant.
 func (s *Slot) PutUplink(u *Uplink) { s.put(&occupant{calls: u.calls, far: true}) }
 
 // repeated makes one read. After a broken connection or a temporary error, it retries until ctx ends.
@@ -187,7 +189,8 @@ func (u *Uplink) leaveFollower(ctx context.Context) {
 	u.lead.WaitForStateChange(ctx, connectivity.Ready)
 }
 
-// askLeader returns the raft ID of the leader as the serving member knows it, 0 for none.
+// askLeader returns the raft ID of the leader as the serving member knows it, or 0 if there is no
+// leader.
 func (u *Uplink) askLeader(ctx context.Context) (uint64, error) {
 	defer u.whenLate(u.compare)() // the serving member may itself be a hung leader
 	s, err := u.calls.Maintenance.Status(ctx, &pb.StatusRequest{})
@@ -196,7 +199,8 @@ func (u *Uplink) askLeader(ctx context.Context) (uint64, error) {
 
 func (u *Uplink) lookForLeader(time.Time) { u.to.Look(u.life, false) }
 
-// awaitLeader waits until there is a connection to the leader. Nothing has been sent when it fails.
+// awaitLeader waits until there is a connection to the leader. If awaitLeader fails, nothing has been
+// sent.
 func (u *Uplink) awaitLeader(ctx context.Context) error {
 	if u.lead.GetState() == connectivity.Ready {
 		return nil

@@ -20,7 +20,7 @@ func (k *farKV) Range(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOp
 	return repeated(ctx, k.u, func(ctx context.Context) (*pb.RangeResponse, error) { return k.KVClient.Range(ctx, in) })
 }
 
-// RangeStream is not repeated once it has begun.
+// RangeStream is not retried once it has begun.
 func (k *farKV) RangeStream(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
 	return k.KVClient.RangeStream(ctx, in)
 }

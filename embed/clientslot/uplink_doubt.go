@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// The uplink leaves a member that does not answer at all after noAnswer. It waits longer,
-// noService, for a member that answers but cannot serve reads, because the cause may be only
-// an election.
+// The uplink leaves a member that has not answered at all for the duration noAnswer. It
+// waits longer, noService, for a member that answers but cannot serve reads, because the
+// cause may be only an election.
 const (
 	overdue   = 250 * time.Millisecond // an unanswered call starts a check after this time
 	noAnswer  = 150 * time.Millisecond
@@ -45,8 +45,8 @@ func (u *Uplink) whenLate(look func(since time.Time)) (done func()) {
 	return func() { t.Stop(); cancel() }
 }
 
-// compare runs when the serving member has answered no read since the given time. It asks another
-// member, and switches to that member if it answers.
+// compare runs when the serving member has answered no read since the given time. compare then
+// makes a test read on another member, and leaves the serving member if that read succeeds.
 func (u *Uplink) compare(since time.Time) {
 	if !u.doubted.CompareAndSwap(false, true) {
 		return
@@ -76,7 +76,7 @@ func (u *Uplink) compare(since time.Time) {
 	defer cancel()
 	conn, err := u.to.Other(ctx)
 	switch better := err == nil && answers(ctx, conn); {
-	case served(): // it was only slow
+	case served(): // the serving member was only slow
 		u.excused = time.Now().Add(max(0, time.Until(u.excused)) + falseAlarmFor)
 	case better:
 		u.to.Leave()

@@ -31,12 +31,12 @@ func (l *farLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb
 	return r, nil
 }
 
-// leadStream renews leases on the leader. A late renewal starts a check of the leader, because a
-// process that only holds a lock makes no other calls.
+// leadStream renews leases on the leader. If the answer to a renewal is late, leadStream checks
+// who leads, because a process that only holds a lock makes no other calls.
 type leadStream struct {
 	inprocess.LivingStream
 	u      *Uplink
-	dialed int64 // which connection it is on
+	dialed int64 // identifies the connection that the stream uses
 	mu     sync.Mutex
 	done   func() // ends the check; nil if no renewal is pending
 }
@@ -117,8 +117,8 @@ func (r *renewals) Context() context.Context     { return r.ctx }
 func (r *renewals) Header() (metadata.MD, error) { return nil, nil }
 func (r *renewals) Trailer() metadata.MD         { return nil }
 
-// renew renews one lease on the idle stream if there is one, or else on a new stream. It is safe to
-// retry a renewal.
+// renew renews one lease. It uses the idle stream if there is one, and otherwise a new stream. It
+// is safe to retry a renewal.
 func (l *farLease) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	if s := l.u.renewer.take(); s != nil {
 		if r, err := l.renewOn(ctx, s, id); err == nil || ctx.Err() != nil || isNotLeading(err) {
@@ -165,7 +165,7 @@ type keptStream struct {
 	used time.Time
 }
 
-// renewer keeps one stream between two renewals.
+// renewer keeps one idle stream open for the next renewal.
 type renewer struct {
 	mu   sync.Mutex
 	idle *keptStream
@@ -187,7 +187,8 @@ func (r *renewer) keep(s *keptStream) {
 	s.used, r.idle = time.Now(), s
 }
 
-// expire ends a stream that has long been idle, since it keeps the connection to the leader open.
+// expire ends a stream that has long been idle, because the stream keeps the connection to the leader
+// open.
 func (r *renewer) expire() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

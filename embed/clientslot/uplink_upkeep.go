@@ -46,7 +46,7 @@ func (u *Uplink) goBack() {
 
 // countingWatcher knows whether watches are open. clientv3 has one stream for watches that
 // require a leader and one for the rest. A progress request would open such a stream even if
-// it had no watches.
+// the stream had no watches.
 type countingWatcher struct {
 	clientv3.Watcher
 	plain, led atomic.Int64

@@ -21,7 +21,7 @@ import (
 
 // Dir is where a member keeps its files.
 type Dir struct {
-	Data string // holds the database and, without Log, the log
+	Data string // holds the database, and also the log if Log is empty
 	Log  string // a directory for the log; may be empty
 }
 
@@ -37,7 +37,7 @@ func (at Dir) WAL() string {
 // DB is the file of the database.
 func (at Dir) DB() string { return filepath.Join(at.Data, "member", "snap", "db") }
 
-// HasLog reports whether the log has a file.
+// HasLog reports whether at least one log file exists.
 func (at Dir) HasLog() (bool, error) { return isLog(at.WAL()) }
 
 // Misplaced returns the path of the log or of the database if it is missing, and "" if both
@@ -67,7 +67,7 @@ func (at Dir) Clear() error {
 func (at Dir) CreateLog(member, cluster uint64) error {
 	head, err := proto.Marshal(&pb.Metadata{NodeID: &member, ClusterID: &cluster})
 	if err != nil {
-		return fmt.Errorf("encode the log's head: %w", err)
+		return fmt.Errorf("encode the log's header: %w", err)
 	}
 	w, err := wal.Create(nil, at.WAL(), head)
 	if err != nil {
@@ -93,11 +93,11 @@ func (at Dir) CheckID(id uint64) error {
 }
 
 // ForgetRepairs removes old copies of log segments. etcd makes a 64 MB copy each time
-// it cuts a torn end off the log, and never removes any. They would fill the disk of a
-// machine that loses power each night. Nothing reads them; the newest is kept for
-// diagnosis.
+// it cuts a torn end off the log, and never removes any. The copies would fill the
+// disk of a machine that loses power each night. Nothing reads them; the newest is
+// kept for diagnosis.
 func (at Dir) ForgetRepairs(log *slog.Logger) {
-	files, _ := os.ReadDir(at.WAL()) // sorted, and so by age
+	files, _ := os.ReadDir(at.WAL()) // sorted by name, which is also by age
 	copies := slices.DeleteFunc(files, func(e fs.DirEntry) bool { return !strings.HasSuffix(e.Name(), ".wal.broken") })
 	for _, e := range copies[:max(0, len(copies)-1)] {
 		if err := os.Remove(filepath.Join(at.WAL(), e.Name())); err != nil {

@@ -2,5 +2,5 @@
 //
 // A [Dir] names the files. [Look] and [Inspect] read them before a start. [CheckSnapshot],
 // [ImportSnapshot], [ImportKept] and [NewCluster] are the steps of a restore. Errors wrap the sentinels
-// of package embed. Like that package, this one promises no compatibility.
+// of package embed. Like that package, memberdir does not promise a stable API.
 package memberdir

@@ -32,7 +32,7 @@ func ImportSnapshot(ctx context.Context, dir, file string) error {
 // Kept locates the data that a member left behind.
 type Kept struct {
 	Dir string // as Config.Dir was
-	Log string // the directory of the log's files; if empty, in Dir
+	Log string // the directory of the log's files; if empty, the log is in Dir
 }
 
 // Size returns the size of the database file, in bytes.
@@ -53,8 +53,8 @@ func (k Kept) HasLog() bool {
 
 // ImportKept writes the data of kept into the new directory dir, for NewCluster. It applies the log to
 // its end, because after a kill the latest acknowledged writes are only in the log. The files of kept
-// are not changed. play must start a member on dir with the given quota, and have it apply the log up
-// to the index end.
+// are not changed. play must start a member on dir with the given quota, and make that member apply
+// the log up to the index end.
 func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int64, end uint64) error) error {
 	log := cmp.Or(kept.Log, Dir{Data: kept.Dir}.WAL())
 	for from, to := range map[string]string{filepath.Dir(Dir{Data: kept.Dir}.DB()): "snap", log: "wal"} {
@@ -90,7 +90,7 @@ func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int6
 	return nil
 }
 
-// commitAll marks all that is in a log as committed, and returns the index of its last entry.
+// commitAll marks all entries of a log as committed, and returns the index of its last entry.
 func commitAll(dir string) (end uint64, err error) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -15,15 +15,15 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Owner is the member that is to run on a directory.
+// Owner is the member that will run on a directory.
 type Owner struct {
 	Name  string
-	Alone bool // it founds its cluster alone, or has founded it so
+	Alone bool // the member is, or was, the only founder of its cluster
 }
 
 // Found describes directories on which a member can be started.
 type Found struct {
-	Version string // of etcd, as in "3.7.0"; empty where there are no data yet
+	Version string // etcd's version, such as "3.7.0"; empty if there are no data yet
 	Fresh   bool   // there are no data
 	Unborn  bool   // left by a member that died in its first start; see unborn
 }
@@ -71,7 +71,8 @@ func Inspect(at Dir, owner Owner) (found Found, err error) {
 	return found, db.checkIndex(log)
 }
 
-// CheckVersion refuses data of that version of etcd, if it is newer than this program's.
+// CheckVersion refuses data that the given version of etcd wrote, if that version is
+// newer than this program's etcd.
 func CheckVersion(version string) error { return (&dbFacts{cluster: version}).checkVersion() }
 
 // present reports whether there is a log, and whether there is a database. An empty
@@ -100,7 +101,7 @@ func isLog(dir string) (bool, error) {
 
 // checkLogPlace refuses a WALDir that was set after the member first started
 // without one. Otherwise the log would seem lost and the data damaged, and an
-// operator might empty a sound directory.
+// operator might empty an intact directory.
 func checkLogPlace(at Dir) error {
 	inside := Dir{Data: at.Data}.WAL()
 	if at.Log == "" {
@@ -110,8 +111,8 @@ func checkLogPlace(at Dir) error {
 		return err
 	}
 	return problem.Refuse(failure.ErrConfig, "wal-dir", "WALDir is "+at.Log+", and the member's log is not there",
-		"the member began without WALDir, and its log is still in "+inside,
-		fmt.Sprintf("move it, while the member is stopped: mkdir -pm 0700 %s && mv %s %s; or leave WALDir out", problem.Word(at.Log), problem.Word(inside), problem.Word(at.WAL())))
+		"the member first started without WALDir, and its log is still in "+inside,
+		fmt.Sprintf("move the log while the member is stopped: mkdir -pm 0700 %s && mv %s %s; or leave WALDir out", problem.Word(at.Log), problem.Word(inside), problem.Word(at.WAL())))
 }
 
 // dbGone returns the error for a log without its database.
@@ -121,13 +122,13 @@ func dbGone(at Dir) error {
 		return failure.Damaged(why, nil)
 	}
 	return failure.DamagedSo(why, nil,
-		"if the data directory was emptied to begin anew, empty "+at.Log+" too; else restore a snapshot into an empty data directory, or let this node join anew")
+		"if the data directory was emptied to start from scratch, empty "+at.Log+" too; otherwise restore a snapshot into an empty data directory, or let this node join as a new member")
 }
 
 // logGone returns the error for a database without its log.
 func logGone(at Dir) error {
 	return failure.DamagedSo(fmt.Sprintf("there is a database at %s, but no log in %s", at.DB(), at.WAL()), nil,
-		"if the log has a directory of its own, set WALDir to it and see that its disk is mounted; if it is lost, move the data directory aside and restore a snapshot, or let this node join anew")
+		"if the log has a directory of its own, set WALDir to it and check that its disk is mounted; if the log is lost, move the data directory aside and restore a snapshot, or let this node join as a new member")
 }
 
 // unreadable returns the error for data that cannot be read. Only some causes mean that
@@ -148,8 +149,8 @@ func unreadable(what, path string, err error) error {
 // unborn reports whether a member was stopped or killed early in its first start:
 // after it created its log, and before it wrote the founders into the log. etcd
 // would start such a member without any voter, so it would never have a leader. The
-// member cannot have sent a message: it has no entry, no term, no vote, nothing
-// applied.
+// member cannot have sent a message: it has no entry, no term and no vote, and it
+// has applied nothing.
 func unborn(db *dbFacts, log *logFacts) bool {
 	return log.unborn() && db.applied == 0 && len(db.names) == 0
 }
@@ -161,10 +162,10 @@ type Directory struct {
 	Log    bool // there is a log
 	Unborn bool // the log has only its header: its member never sent a message
 
-	ClusterID, MemberID uint64 // of the log; 0 without one
-	LastIndex, LastTerm uint64 // of its last entry; a term that cannot be read is 0
+	ClusterID, MemberID uint64 // from the log's header; 0 if there is no log
+	LastIndex, LastTerm uint64 // index and term of the log's last entry; an unreadable term is 0
 
-	Members []Listed // as the database has them; after a kill the last change may be only in the log
+	Members []Listed // the member list in the database; after a kill the last change may be only in the log
 }
 
 // Listed is one entry of the member list.

@@ -26,7 +26,7 @@ type dbFacts struct {
 	names            map[string]string // member ID to name
 	removed          map[string]bool   // IDs of members that were taken off the list
 	members          []Listed          // the member list
-	applied          uint64            // index of the last log entry that was applied to it
+	applied          uint64            // index of the last log entry that was applied to the database
 }
 
 func (d *dbFacts) checkVersion() error {
@@ -39,15 +39,15 @@ func (d *dbFacts) checkVersion() error {
 			continue // not yet written
 		}
 		if v.Major > ours.Major || v.Major == ours.Major && v.Minor > ours.Minor {
-			return failure.NewerVersion(fmt.Sprintf("its %s is %d.%d, this program's etcd is %d.%d", what, v.Major, v.Minor, ours.Major, ours.Minor), nil)
+			return failure.NewerVersion(fmt.Sprintf("its %s is %d.%d, but this program's etcd is %d.%d", what, v.Major, v.Minor, ours.Major, ours.Minor), nil)
 		}
 	}
 	return nil
 }
 
 // checkLogless refuses a database without a log, for example when the log's disk is not
-// mounted. An empty database is accepted: it is left by a first start that was cut off before
-// it made the log.
+// mounted. An empty database is accepted: a first start leaves such a database if it is
+// interrupted before it creates the log.
 func (d *dbFacts) checkLogless(at Dir) error {
 	if d.applied == 0 {
 		return nil
@@ -63,27 +63,28 @@ func (d *dbFacts) checkName(at Dir, owner Owner, log *logFacts) error {
 		return nil
 	}
 	return problem.Refuse(failure.ErrOtherMember, "other-member", fmt.Sprintf("the directory %s belongs to another member", at.Data),
-		fmt.Sprintf("it holds the data of %q, this is %q", name, owner.Name),
+		fmt.Sprintf("it holds the data of %q, but this member is %q", name, owner.Name),
 		"give this node its own directory; never copy one node's data to another")
 }
 
 // checkFounder refuses a log and a database of different members, for example if only one of
 // them was put back after a restore. etcd would trust the database's applied index, and skip
-// the log's entries. The check covers only a member that founded its cluster alone: it is on
-// its own list from the first entry. A member that joined later may not be on its list yet.
+// the log's entries. The check covers only a member that founded its cluster alone: such a
+// member is on its own member list from the first log entry. A member that joined later may
+// not be on its list yet.
 func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
 	id := log.member.String()
 	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
 		return nil
 	}
 	return failure.DamagedSo(fmt.Sprintf("the log in %s belongs to member %s, and the database at %s names only %s: they do not belong together", at.WAL(), id, at.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
-		"put back both as they were at one time, if only one of them was copied or moved")
+		"if only one of them was copied or moved, put back both as they were at the same point in time")
 }
 
 // checkIndex refuses a log that has lost entries which the database has. etcd
-// would take the loss for a torn write, cut the log there, and start. It would
-// then acknowledge as many new writes as were lost, but skip them as "already
-// applied".
+// would mistake the loss for a torn write, cut the log there, and start. It
+// would then acknowledge as many new writes as were lost, but skip them as
+// "already applied".
 func (d *dbFacts) checkIndex(log *logFacts) error {
 	if log.last >= d.applied {
 		return nil
@@ -91,7 +92,7 @@ func (d *dbFacts) checkIndex(log *logFacts) error {
 	return failure.Damaged(fmt.Sprintf("the log ends at entry %d, but the database has entry %d: entries are lost", log.last, d.applied), nil)
 }
 
-// readDB walks over a database as etcd will.
+// readDB reads through a database in the same way as etcd will at its start.
 func readDB(path string) (*dbFacts, error) {
 	facts := &dbFacts{names: map[string]string{}}
 	err := viewDB(path, func(tx *bolt.Tx) error {

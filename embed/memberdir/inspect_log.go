@@ -19,12 +19,12 @@ import (
 
 // logFacts is what the log says about itself.
 type logFacts struct {
-	member  types.ID // the member that owns it
+	member  types.ID // the member that owns the log
 	cluster types.ID // of which cluster
-	last    uint64   // index of its last entry or snapshot
-	term    uint64   // of that entry; 0 if it is not known
-	voted   bool     // it has a term, and perhaps a vote
-	clean   bool     // it could be read to its end
+	last    uint64   // index of the log's last entry or snapshot
+	term    uint64   // the term of that entry; 0 if it is not known
+	voted   bool     // the log has a term, and perhaps a vote
+	clean   bool     // the log could be read to its end
 }
 
 // readLog reads the last segment of the log. A torn write can only be there, and
@@ -67,7 +67,7 @@ func readSegment(dir, name string) (*logFacts, error) {
 		}
 	}
 	if facts.member == 0 {
-		return nil, errors.New("read log: its head is unreadable")
+		return nil, errors.New("read log: its header is unreadable")
 	}
 	return facts, nil
 }
@@ -87,7 +87,7 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 		if err := proto.Unmarshal(rec.Data, &e); err != nil {
 			return fmt.Errorf("decode log entry: %w", err)
 		}
-		l.last, l.term = e.GetIndex(), e.GetTerm() // an entry overwrites all from its index on
+		l.last, l.term = e.GetIndex(), e.GetTerm() // an entry replaces all entries at or above its index
 	case wal.StateType:
 		l.voted = true
 	case wal.SnapshotType:

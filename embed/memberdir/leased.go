@@ -22,8 +22,8 @@ type AtRest struct {
 }
 
 // ReadAtRest reads the data of a stopped member: the database, and the newer entries of the log.
-// After a kill, the writes of the last 100 ms are only in the log. The function asked selects
-// the keys whose leases count for AtRest.Held.
+// After a kill, the writes of the last 100 ms are only in the log. The parameter asked is a
+// function that selects the keys whose leases count for AtRest.Held.
 //
 // If a part cannot be read, ReadAtRest returns the facts from the rest, and an error. The
 // error wraps fs.ErrNotExist if there are no data.
@@ -42,7 +42,7 @@ func ReadAtRest(k Kept, asked func(key []byte, lease int64) bool) (AtRest, error
 		return AtRest{Revision: l.revision}, err
 	}
 	if ferr := l.follow(log, applied); err != nil || ferr != nil {
-		err = fmt.Errorf("read what is held: %v", errors.Join(err, ferr)) // %v: must not wrap ErrNotExist
+		err = fmt.Errorf("read the leases in the old data: %v", errors.Join(err, ferr)) // %v: must not wrap ErrNotExist
 	}
 	return AtRest{Revision: l.revision, Held: l.longest()}, err
 }
@@ -57,7 +57,7 @@ func RevisionAtRest(dir string) (at int64, err error) {
 // leases holds the live leases, and the selected keys on them.
 type leases struct {
 	asked    func(key []byte, lease int64) bool
-	ttl      map[int64]int64    // in seconds, by the lease
+	ttl      map[int64]int64    // in seconds, by lease ID
 	keys     map[string][]int64 // the leases to which each key may be attached
 	revision int64
 }

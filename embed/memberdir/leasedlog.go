@@ -17,8 +17,8 @@ import (
 )
 
 // follow updates l with the log entries whose index is above applied. It cannot know which branch
-// of a transaction ran, so it counts all of its puts and none of its deletions. So a free key may
-// count as held, but never the other way round. Uncommitted entries count too.
+// of a transaction ran, so it counts the puts of all branches and ignores their deletions. So a
+// free key may count as held, but a held key never counts as free. Uncommitted entries count too.
 func (l *leases) follow(dir string, applied uint64) error {
 	names, err := segments(dir)
 	if err != nil {

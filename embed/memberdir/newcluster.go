@@ -27,7 +27,7 @@ import (
 	"github.com/quorate/quorate/internal/durable"
 )
 
-// earliest is a date in the past; a clock before it is wrong.
+// earliest is a date in the past; a clock that shows an earlier date is wrong.
 var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // revisionsASecond is more revisions than any etcd writes in a second.
@@ -35,7 +35,8 @@ const revisionsASecond = 1 << 20
 
 // NextRevision returns the revision at which a restored cluster continues. known is the highest
 // revision that any client has seen. The result follows the clock, so two separate restores of
-// the same data give different revisions. If the clock is wrong, the result is far above known.
+// the same data give different revisions. If the clock is wrong, the result is a revision far
+// above the parameter known.
 func NextRevision(known int64, now time.Time) int64 {
 	if at := now.Unix() * revisionsASecond; !now.Before(earliest) && at > known+revisionsASecond {
 		return at
@@ -52,12 +53,12 @@ type Founder struct{ Name, PeerURL, Token string }
 // NewCluster creates the log in the directory log. The caller must move the log to the member's
 // log directory before the start.
 //
-// The cluster and the member get new IDs, whatever f says: with the old ones etcd would replay
+// The cluster and the member get new IDs, whatever f says: with the old IDs, etcd would replay
 // an old log over the data.
 func NewCluster(data string, f Founder, log string, at int64) (clusterID, memberID uint64, err error) {
 	defer func() {
 		if p := recover(); p != nil { // etcd reports some errors by a panic of its logger
-			err = fmt.Errorf("found a cluster on %s: %v", data, p)
+			err = fmt.Errorf("create a cluster from %s: %v", data, p)
 		}
 	}()
 	path := Dir{Data: data}.DB()
@@ -79,10 +80,10 @@ func NewCluster(data string, f Founder, log string, at int64) (clusterID, member
 		return tx.Bucket(schema.Meta.Name()).Put(schema.ScheduledCompactKeyName, mvcc.RevToBytes(mvcc.Revision{Main: at}, mvcc.NewRevBytes()))
 	})
 	if err := errors.Join(err, db.Close()); err != nil {
-		return 0, 0, fmt.Errorf("found a cluster on %s: %w", path, err)
+		return 0, 0, fmt.Errorf("create a cluster from %s: %w", path, err)
 	}
 	if err := beginLog(log, self, cluster); err != nil {
-		return 0, 0, fmt.Errorf("begin the log %s: %w", log, err)
+		return 0, 0, fmt.Errorf("create the log %s: %w", log, err)
 	}
 	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) {
 		if err := durable.SyncDir(dir); err != nil || dir == filepath.Clean(data) {
@@ -99,20 +100,21 @@ func newIdentity(c Founder) (*membership.Member, types.ID, error) {
 	}
 	cl, err := membership.NewClusterFromURLsMap(strictLogger(), c.Token+"/"+rand.Text(), urls)
 	if err != nil {
-		return nil, 0, fmt.Errorf("name the cluster: %w", err)
+		return nil, 0, fmt.Errorf("compute the cluster's ID: %w", err)
 	}
 	return cl.MemberByName(c.Name), cl.ID(), nil
 }
 
-// strictLogger panics where etcd's own would end the process.
+// strictLogger returns a logger that panics where etcd's own logger would end the process.
 func strictLogger() *zap.Logger {
 	return zap.New(zapcore.NewNopCore(), zap.WithFatalHook(zapcore.WriteThenPanic))
 }
 
-const foundedIndex, foundedTerm = 1, 1 // of the entry that adds the member
+const foundedIndex, foundedTerm = 1, 1 // index and term of the entry that adds the member
 
 // foundAlone makes self the only entry of the member list, and deletes the old cluster's state,
-// such as its alarms and removed members. The cluster's version stays, or no member could join.
+// such as its alarms and removed members. The cluster's version is kept, because without it no
+// member could join.
 func foundAlone(tx *bolt.Tx, self *membership.Member) error {
 	for _, name := range [][]byte{schema.Members.Name(), schema.MembersRemoved.Name(), schema.Alarm.Name()} {
 		if err := tx.DeleteBucket(name); err != nil && tx.Bucket(name) != nil {
@@ -173,8 +175,9 @@ func dropLeased(tx *bolt.Tx, at int64) error {
 	return err
 }
 
-// beginLog writes a log that adds the member. It begins with a snapshot record. Without that,
-// a member that joins later would get the log from its first entry instead of the database.
+// beginLog writes a log that adds the member. The log begins with a snapshot record. Without
+// that record, a member that joins later would get the log from its first entry instead of
+// the database.
 func beginLog(dir string, self *membership.Member, cluster types.ID) error {
 	id := uint64(self.ID)
 	who, err := json.Marshal(self)

@@ -10,10 +10,10 @@ import (
 // the disk.
 func forgetCached(f *os.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
 
-// writeOut has the kernel write n bytes of the file to the disk, and waits for that. This is
-// not an fsync: the file can still be lost. If the file system does not support this, a later
-// sync does the work. A disk error must be returned here, because the kernel reports it only
-// once.
+// writeOut makes the kernel write n bytes of the file to the disk, and waits until they are
+// written. This is not an fsync: the file can still be lost. If the file system does not
+// support this, a later sync does the work. A disk error must be returned here, because the
+// kernel reports it only once.
 func writeOut(f *os.File, from, n int64) error {
 	err := unix.SyncFileRange(int(f.Fd()), from, n,
 		unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE|unix.SYNC_FILE_RANGE_WAIT_AFTER)

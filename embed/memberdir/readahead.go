@@ -8,10 +8,10 @@ import (
 // smallDB is the size below which a database needs no read-ahead.
 const smallDB = 4 << 20
 
-// ReadAhead loads the database into the page cache, as far as there is room, before it is
-// read whole. bolt maps the file and turns off the kernel's read-ahead. Reading a large, cold
-// database in pages of 4 KiB takes minutes, and a compaction holds up all writes meanwhile. p
-// may be nil; background work passes a throttle to slow the reading down.
+// ReadAhead loads the database into the page cache, as far as there is room, before the whole
+// database is read. bolt maps the file and turns off the kernel's read-ahead. Reading a
+// large, cold database in pages of 4 KiB takes minutes, and a compaction blocks all writes
+// meanwhile. p may be nil; background work passes a throttle to slow the reading down.
 func (at Dir) ReadAhead(ctx context.Context, p *throttle) {
 	f, err := os.Open(at.DB())
 	if err != nil {

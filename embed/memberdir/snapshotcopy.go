@@ -13,7 +13,7 @@ import (
 
 const (
 	copyStep = 1 << 20   // bytes copied in one transaction
-	outStep  = 128 << 10 // bytes flushed at once; few, because writes to the log wait for each flush
+	outStep  = 128 << 10 // bytes per flush; small, because writes to the log wait for each flush
 )
 
 // Tx is a read transaction on the database. The snapshots of etcd's backend implement it, because they
@@ -33,7 +33,7 @@ func CopyDB(tx Tx, path string, room func(written int64) error, p *throttle) (wa
 	}
 	db, err := bolt.Open(path, 0o600, &bolt.Options{
 		NoFreelistSync: true, FreelistType: bolt.FreelistMapType,
-		NoSync: true, NoGrowSync: true, // the whole file is synced when it is sealed
+		NoSync: true, NoGrowSync: true, // the whole file is synced later, by sealSnapshot
 	})
 	if err != nil {
 		return was, err
@@ -102,7 +102,7 @@ func (c *copier) put(bucket, k, v []byte) (err error) {
 	return c.throttle.rest()
 }
 
-// writeOut has the disk write what was added to the file, piece by piece.
+// writeOut flushes the new part of the file to the disk, piece by piece.
 func (c *copier) writeOut() error {
 	fi, err := c.file.Stat()
 	if err != nil {

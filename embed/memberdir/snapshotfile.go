@@ -20,12 +20,12 @@ import (
 
 // SnapshotFacts is what a snapshot says about itself.
 type SnapshotFacts struct {
-	// Revision is the highest revision in the data: of the last write, or of a
-	// compaction.
+	// Revision is the highest revision in the data. It is the revision of the last
+	// write or of a compaction.
 	Revision int64
 	Size     int64  // bytes, with the checksum
-	Version  string // of the cluster that it was taken from, as in "3.7.0"; empty if that had none yet
-	Auth     bool   // etcd's own users are turned on in it; our members refuse that
+	Version  string // the source cluster's version, such as "3.7.0"; empty if it had no version yet
+	Auth     bool   // the snapshot has etcd's authentication turned on, which our members refuse
 
 	content Content
 }
@@ -157,13 +157,13 @@ func readContent(tx interface {
 
 func badSnapshot(path, why string, cause error) error {
 	return problem.RefuseCause(failure.ErrSnapshot, cause, "snapshot-damaged", "the file "+path+" is not a complete snapshot", why,
-		"take another one: peer snapshot ls lists those of a node")
+		"use another snapshot: peer snapshot ls lists a node's snapshots")
 }
 
 func noSnapshot(path string, err error) error {
-	code, do := "snapshot-unreadable", "see that this user may read it: ls -l "+problem.Word(path)
+	code, do := "snapshot-unreadable", "check that this user may read it: ls -l "+problem.Word(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		code, do = "snapshot-missing", "peer snapshot ls lists those of a node"
+		code, do = "snapshot-missing", "peer snapshot ls lists a node's snapshots"
 	}
 	if p, ok := failure.Scarce(err).(*problem.Error); ok && failure.IsScarce(err) {
 		do = p.Do

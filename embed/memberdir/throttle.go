@@ -8,17 +8,18 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// throttle pauses background work while clients write. Both need the same disk and processors: a
-// sync of any file delays the sync of the log, and so the write that waits for it. After each
-// burst of work, throttle pauses for sixteen times as long as the burst took, so the work runs for
-// one seventeenth of the time. Without writes there are no pauses.
+// throttle pauses background work while clients write. The work and the writes share the disk and
+// the processors. A sync of any file delays the sync of the log, and so delays the write that
+// waits for the log. After each burst of work, throttle pauses for sixteen times as long as the
+// burst took, so the work runs for one seventeenth of the time. Without writes there are no
+// pauses.
 type throttle struct {
 	ctx    context.Context
 	writes func() uint64 // grows with each write
 	seen   uint64
 	busy   time.Time   // when a write was last seen
 	since  time.Time   // when the current burst of work began
-	Hurry  func() bool // if set and true, the work does not rest
+	Hurry  func() bool // if set and it returns true, the work does not pause
 }
 
 const (
@@ -60,7 +61,7 @@ func (p *throttle) rest() error {
 	return nil
 }
 
-// throttledReader rests between reads.
+// throttledReader pauses between reads.
 type throttledReader struct {
 	r io.Reader
 	p *throttle

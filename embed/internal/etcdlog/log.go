@@ -10,7 +10,7 @@ import (
 )
 
 // New makes etcd's logger: it writes to l, and hands etcd's Fatal and Panic
-// entries to hook instead of ending the process. Nothing global is touched.
+// entries to hook instead of ending the process. New changes no global state.
 func New(l *slog.Logger, hook zapcore.CheckWriteHook, ears ...zapcore.Core) *zap.Logger {
 	return zap.New(zapcore.NewTee(append(ears, &slogCore{h: l.Handler(), repeats: &repeats{}})...),
 		zap.AddCaller(),
@@ -89,7 +89,7 @@ func attrs(fields []zapcore.Field) []slog.Attr {
 			out = append(out, slog.Any(f.Key, v))
 			continue
 		}
-		for k, v := range enc.Fields { // inline objects bring names of their own
+		for k, v := range enc.Fields { // inline objects have their own field names
 			out = append(out, slog.Any(k, v))
 		}
 	}

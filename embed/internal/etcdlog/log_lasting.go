@@ -8,9 +8,9 @@ import (
 )
 
 // lasting are warnings that etcd repeats, some with every heartbeat, for as long as
-// their cause lasts. A machine that is off for a weekend would fill the log of the
-// others. Each warning is logged once an hour for each other member, and at debug
-// level in between.
+// their cause lasts. A machine that is off for a weekend would cause enough
+// warnings to fill the logs of the other members. Each warning is logged once an
+// hour for each other member, and at debug level in between.
 var lasting = map[string]bool{
 	"dropped internal Raft message since sending buffer is full":                     true, // if its network swallows packets
 	"timed out waiting for read index response (local node might have slow network)": true,

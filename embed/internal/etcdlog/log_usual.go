@@ -8,10 +8,10 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// usual are warnings and errors of etcd about normal events in a member like
-// ours. They are logged as debug: people stop reading a log that warns at every
-// start and stop. A message belongs here only if a real fault with the same
-// text is also reported elsewhere.
+// usual lists the warnings and errors that etcd logs about events which are
+// normal for an embedded member. They are logged as debug: people stop reading
+// a log that warns at every start and stop. A message belongs here only if a
+// real fault with the same text is also reported elsewhere.
 var usual = map[string]string{
 	"Running http and grpc server on single port. This is not recommended for production.": "one unix socket is what we want; its clients are few",
 	"simple token is not cryptographically signed":                                         "auth is refused, so no token is ever made",

@@ -23,25 +23,25 @@ func IsScarce(err error) bool { return IsNoFiles(err) || errors.Is(err, syscall.
 // Scarce returns the refusal for errors that match IsScarce.
 func Scarce(err error) error {
 	if errors.Is(err, syscall.ENOMEM) {
-		return problem.RefuseCause(ErrConfig, err, "no-memory", "the member cannot start because its process gets no more memory", err.Error(),
-			"raise its limit (MemoryMax= of the unit, that of the container, or ulimit -v), then start again")
+		return problem.RefuseCause(ErrConfig, err, "no-memory", "the member cannot start because its process is out of memory", err.Error(),
+			"raise the memory limit (MemoryMax= of the unit, the container's limit, or ulimit -v), then start again")
 	}
 	return problem.RefuseCause(ErrConfig, err, "too-many-files", "the member cannot start because its process may open no more files", err.Error(),
 		MoreFiles+", then start again")
 }
 
 func Damaged(why string, cause error) error {
-	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); move the data directory aside and restore a snapshot, or let this node join anew")
+	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); move the data directory aside and restore a snapshot, or let this node join as a new member")
 }
 
-// DamagedSo is like Damaged, with other advice.
+// DamagedSo is like Damaged, but takes the advice as an argument.
 func DamagedSo(why string, cause error, do string) error {
 	return problem.RefuseCause(ErrDamaged, cause, "data-damaged", "the member's data is damaged", why, do)
 }
 
 func NewerVersion(why string, cause error) error {
 	return problem.RefuseCause(ErrVersion, cause, "data-newer", "the data was written by a newer version", why,
-		"install that version again, or restore a snapshot made with this one")
+		"install that version again, or restore a snapshot made with the installed version")
 }
 
 func NotWritable(dir string, err error) error {

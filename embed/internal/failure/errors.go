@@ -19,17 +19,18 @@ var (
 	ErrDir            = errors.New("data directory cannot be used")
 	ErrDamaged        = errors.New("data is damaged")
 	ErrOtherMember    = errors.New("data belongs to another member")
-	ErrVersion        = errors.New("data is of a newer version")
+	ErrVersion        = errors.New("data was written by a newer version")
 	ErrPortInUse      = errors.New("address is in use")
 	ErrSocket         = errors.New("socket path cannot be used")
 	ErrAuthRefused    = errors.New("etcd's own users and roles are not supported")
 	ErrRemoved        = errors.New("member was removed from the cluster")
 	ErrFatal          = errors.New("member died")
 	ErrNoAnswer       = errors.New("no member of the cluster answers")
-	ErrGoverned       = errors.New("etcd clients do not change who is a member")
+	ErrGoverned       = errors.New("etcd clients may not change the member list")
 	ErrSnapshot       = errors.New("snapshot cannot be used")
 
 	// ErrNoSpace means that a disk is full or nearly so. It wraps etcd's own
-	// error for a full database, so that code which handles one handles both.
+	// error for a full database, so code that handles etcd's error also handles
+	// this one.
 	ErrNoSpace = fmt.Errorf("no space: %w", rpctypes.ErrNoSpace)
 )

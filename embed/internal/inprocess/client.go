@@ -24,16 +24,17 @@ import (
 )
 
 // A Seam intercepts the calls from an in-process client to the server, for tests
-// that inject faults. Each function gets the service that it wraps; nil wraps
-// nothing. The client retries a read after an error from a KV seam, just as after
-// an error from the server.
+// that inject faults. Each function gets the service that it wraps; a nil
+// function leaves its service unchanged. The client retries a read after an error
+// from a KV seam, just as after an error from the server.
 type Seam struct {
 	KV      func(pb.KVClient) pb.KVClient
 	Lease   func(pb.LeaseClient) pb.LeaseClient
 	Watcher func(clientv3.Watcher) clientv3.Watcher
 }
 
-// Gates are the checks that each call into a member passes, in process and on its sockets alike.
+// Gates are the checks that each call into a member must pass, whether the call is in-process or
+// arrives on a socket.
 type Gates struct {
 	Store       store
 	Quota       quotaGate
@@ -43,22 +44,22 @@ type Gates struct {
 	Leaderships *leaderships
 }
 
-// NewGates makes the gates of a member that ends with life.
+// NewGates makes the gates of a member. The context life ends when the member ends.
 func NewGates(life context.Context) *Gates {
 	g := &Gates{Leaderships: newLeaderships(life)}
 	g.Absences.next(life)
 	return g
 }
 
-// ServerConfig is what the clients of a member need to know of it.
+// ServerConfig is what the clients of a member need to know about the member.
 type ServerConfig struct {
 	Etcd     *etcdserver.EtcdServer
 	Gates    *Gates
 	Life     context.Context // ends with the member
 	Log      *slog.Logger
 	Election time.Duration
-	Socket   string // its path, which clients name as their endpoint; may be empty
-	Virtual  bool   // it runs in virtual time
+	Socket   string // the socket's path, which clients report as their endpoint; may be empty
+	Virtual  bool   // the member runs in virtual time
 
 	// Space returns the refusal of a write that needs space on the disk, or nil.
 	Space func() error
@@ -97,7 +98,7 @@ func NewServer(c ServerConfig) *Server {
 	return v
 }
 
-// ReportHealth waits until the member is ready, and then has gRPC's health service say so.
+// ReportHealth waits until the member is ready, and then sets gRPC's health status to SERVING.
 func (v *Server) ReportHealth() {
 	select {
 	case <-v.s.ReadyNotify():
@@ -106,7 +107,7 @@ func (v *Server) ReportHealth() {
 	}
 }
 
-// Calls are the server's services as a client calls them.
+// Calls holds the client-side interfaces of the server's services.
 type Calls struct {
 	KV          pb.KVClient
 	Lease       pb.LeaseClient
@@ -183,8 +184,9 @@ func (r *Calls) Client(log *zap.Logger) *clientv3.Client {
 	c.Auth = clientv3.NewAuthFromAuthClient(NoAuth{pb.NewAuthClient(r.Auth)}, c)
 	r.Locks, r.Elections = v3lock.NewLockServer(c), v3election.NewElectionServer(c)
 
-	// What the client opened must not outlive the member, even if its owner
-	// never closes it: a keep-alive would spin on a stopped server.
+	// The client's watches, keep-alives and connection must not outlive the
+	// member, even if nobody closes the client: a keep-alive would spin on a
+	// stopped server.
 	watcher, lease, conn := c.Watcher, c.Lease, c.ActiveConnection()
 	context.AfterFunc(c.Ctx(), func() {
 		watcher.Close()
@@ -194,8 +196,8 @@ func (r *Calls) Client(log *zap.Logger) *clientv3.Client {
 	return c
 }
 
-// NoAuth refuses to turn on etcd's users and roles. In process there is no token to
-// check, so with authentication on, a member would refuse the program that embeds
+// NoAuth refuses to turn on etcd's users and roles. In-process calls carry no
+// token, so with authentication on, a member would refuse the program that embeds
 // it.
 type NoAuth struct{ pb.AuthClient }
 
@@ -205,5 +207,5 @@ func (NoAuth) AuthEnable(context.Context, *pb.AuthEnableRequest, ...grpc.CallOpt
 
 func AuthRefused() error {
 	return problem.Refuse(failure.ErrAuthRefused, "auth-refused", "etcd's users and roles cannot be turned on",
-		"the member is used in process, where there is no user", "protect the socket by its mode and its directory's, and the peer port by certificates")
+		"the program calls the member in process, and such calls carry no user name", "protect the socket with the permissions of its file and its directory, and protect the peer port with certificates")
 }

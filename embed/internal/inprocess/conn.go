@@ -20,10 +20,10 @@ import (
 // inProcess is the endpoint of clients whose member has no socket.
 const inProcess = "in-process"
 
-// Connected returns an etcd client that ends with life. The client's connection
-// never dials: it forwards all calls to the given ClientConnInterface. Services
-// made by clientv3.NewKV and similar functions use that connection. The caller must
-// set the client's own services.
+// Connected returns an etcd client that ends when the context life ends. The
+// client's connection never dials: it forwards all calls to the given
+// ClientConnInterface. Services made by clientv3.NewKV and similar functions use
+// that connection. The caller must set the client's own services.
 func Connected(life context.Context, log *zap.Logger, to grpc.ClientConnInterface) *clientv3.Client {
 	c, err := clientv3.New(clientv3.Config{Context: life, Logger: log, Endpoints: []string{inProcess}, DialOptions: []grpc.DialOption{
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, in, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, o ...grpc.CallOption) error {
@@ -163,7 +163,7 @@ func (r *Calls) observe(ctx context.Context, in *v3electionpb.LeaderRequest, _ .
 	})
 }
 
-// local is what streams in process have in common.
+// local is the common part of all in-process streams.
 type local struct{ ctx context.Context }
 
 func (s local) Context() context.Context   { return s.ctx }

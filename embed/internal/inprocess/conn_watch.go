@@ -13,7 +13,7 @@ import (
 
 // watches is a gRPC watch stream on top of the client's own watcher.
 // clientv3.NewWatcher uses it for an in-process client. SendMsg never waits for
-// RecvMsg, or the client could deadlock (etcd#18879).
+// RecvMsg, because the client could then deadlock (etcd#18879).
 type watches struct {
 	local
 	to  clientv3.Watcher
@@ -96,9 +96,9 @@ func (w *watches) create(r *pb.WatchCreateRequest) {
 	}()
 }
 
-// follow passes on a watch's responses. If the watch is cancelled, but not by a
-// compaction, the whole stream ends, as on a connection. The member has then stopped or
-// has no leader.
+// follow passes on a watch's responses. If the server cancels the watch for a reason
+// other than a compaction, the member has stopped or has no leader. The whole stream
+// then ends, as it would on a network connection.
 func (w *watches) follow(id int64, from clientv3.WatchChan) {
 	compacted := false
 	for e := range from {
@@ -119,7 +119,7 @@ func (w *watches) follow(id int64, from clientv3.WatchChan) {
 func (w *watches) begin(id int64, from clientv3.WatchChan) {
 	first, ok := <-from
 	switch {
-	case !ok: // its client is closed
+	case !ok: // the watch's client is closed
 		first = clientv3.WatchResponse{Canceled: true, CancelReason: rpctypes.ErrStopped.Error()}
 		fallthrough
 	case first.Canceled:

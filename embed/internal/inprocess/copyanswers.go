@@ -10,8 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// copyAnswers gives callers answers that they may modify. A connection copies each
-// answer. In process, etcd hands out its own memory in two places:
+// copyAnswers gives callers answers that they may modify. A network connection
+// copies each answer. In an in-process call, etcd returns its own memory in two
+// places:
 //   - A keys-only read returns the keys of the store's index. A program that edits such a
 //     key, for example to find the next page, would rename it on this member alone.
 //   - A put that keeps the value and returns the previous one shares those bytes with all

@@ -14,12 +14,12 @@ import (
 )
 
 // Deadly refuses requests that etcd accepts and then crashes on. If such a request reaches the log,
-// it crashes all members, and crashes them again at each restart. TestEveryRPC looks for more of
-// them.
+// it crashes all members, and crashes them again at each restart. TestEveryRPC searches for more
+// such requests.
 func Deadly(s *etcdserver.EtcdServer, req any) error {
 	switch r := req.(type) {
 	case *pb.StatusRequest:
-		if !s.IsMemberExist(s.MemberID()) { // it has not read its log yet
+		if !s.IsMemberExist(s.MemberID()) { // the member has not read its log yet
 			return rpctypes.ErrGRPCNoLeader
 		}
 	case *pb.DowngradeRequest:
@@ -54,7 +54,7 @@ func isValue(e protoreflect.Enum) error {
 // isKey refuses names that the database cannot take as a key.
 func isKey(what, name string) error {
 	if len(name) > bolt.MaxKeySize {
-		return status.Errorf(codes.InvalidArgument, "the name of this %s is too long: it has %d bytes, and may have %d", what, len(name), bolt.MaxKeySize)
+		return status.Errorf(codes.InvalidArgument, "the name of this %s is too long: it has %d bytes, and the limit is %d", what, len(name), bolt.MaxKeySize)
 	}
 	return nil
 }

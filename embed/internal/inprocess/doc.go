@@ -2,5 +2,5 @@
 //
 // [NewServer] wraps a running etcd server, and [Server.NewClient] makes clients of it. [Gates] are the
 // checks that each call passes; the member's sockets use the same ones. [Calls] are the services behind
-// a client, so that a slot can exchange them. The invariants are in DESIGN.md.
+// a client, kept separate so that a slot can replace them. The invariants are in DESIGN.md.
 package inprocess

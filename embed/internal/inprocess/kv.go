@@ -27,8 +27,8 @@ func (r *retryKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Call
 	return read(ctx, r.Caller, func(ctx context.Context) (*pb.RangeResponse, error) { return r.KVClient.Range(ctx, in, o...) })
 }
 
-// RangeStream first makes a small read with the request's consistency, which is retried.
-// The stream itself then needs only this member.
+// RangeStream first makes a small read with the same consistency as the request. Only
+// that read is retried. The stream itself then needs only this member.
 func (r *retryKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
 	return &lazy[pb.RangeStreamResponse]{open: func() (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
 		if _, err := r.Range(ctx, &pb.RangeRequest{Key: in.Key, CountOnly: true, Serializable: in.Serializable}, o...); err != nil {
@@ -70,10 +70,10 @@ type Caller struct {
 	Life        context.Context
 	Leaderships *leaderships
 	Log         *slog.Logger
-	server      *etcdserver.EtcdServer // for the require-leader check; nil if etcd has already made it
+	server      *etcdserver.EtcdServer // for the require-leader check; nil if etcd has already made that check
 }
 
-// Once makes one call that ends when ctx or the member does.
+// Once makes one call that ends when ctx or the member ends.
 func Once[T any](ctx context.Context, c Caller, f func(context.Context) (T, error)) (T, error) {
 	if err := c.awaitLeader(ctx); err != nil {
 		var zero T
@@ -152,7 +152,8 @@ func Passing(err error) bool {
 	return false
 }
 
-// OnlyReads reports whether neither branch of a txn, at any depth, writes.
+// OnlyReads reports whether a transaction has no write in any branch, including nested
+// transactions.
 func OnlyReads(t *pb.TxnRequest) bool {
 	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
 		for _, op := range ops {
@@ -170,7 +171,8 @@ func OnlyReads(t *pb.TxnRequest) bool {
 	return true
 }
 
-// NeedsSpace reports whether either branch of a txn, at any depth, puts.
+// NeedsSpace reports whether a transaction has a put in any branch, including nested
+// transactions.
 func NeedsSpace(t *pb.TxnRequest) bool {
 	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
 		for _, op := range ops {
@@ -189,7 +191,7 @@ func NeedsSpace(t *pb.TxnRequest) bool {
 
 // guardKV refuses writes that need space while the disk is nearly full or the database
 // is at its quota. Deletes and compactions are allowed, because they free space. Calls
-// that read the store keep it open meanwhile.
+// that read the store keep the store open while they run.
 type guardKV struct {
 	pb.KVClient
 	space func() error

@@ -13,7 +13,7 @@ import (
 
 // clientv3.WithRequireLeader makes a call fail with ErrNoLeader, rather than wait, while
 // its member knows no raft leader. etcd's server does that for calls on the socket. This
-// file applies the same rules, and clientv3's, to calls in process.
+// file applies the server's rules and clientv3's rules to in-process calls.
 
 // leaderPatience is how long clientv3 retries a refused call that is safe to retry.
 const leaderPatience = 2500 * time.Millisecond
@@ -28,7 +28,7 @@ func RequiresLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-// leader refuses a call that requires a leader while there is none.
+// leader refuses a call if the call requires a leader and there is no leader.
 func (c Caller) leader(ctx context.Context) error {
 	if c.server == nil || c.server.Leader() != 0 || !RequiresLeader(ctx) {
 		return nil
@@ -49,7 +49,8 @@ func (c Caller) awaitLeader(ctx context.Context) error {
 	}
 }
 
-// absences ends the streams that require a leader after several election timeouts without one.
+// absences ends the streams that require a leader when there has been no leader for several
+// election timeouts.
 type absences struct{ leaderships }
 
 // Follow checks for a leader once per election timeout, as etcd does for the streams on the

@@ -21,8 +21,8 @@ import (
 // If the leader's process is known to have ended, that process can forward no more
 // writes, so its leadership ends sooner. Later writes wait for the next leader.
 //
-// A write whose leadership ended has an unknown outcome, as after any other error. It
-// may have taken effect, and still may.
+// A write whose leadership ended has an unknown outcome, as after any other error.
+// The write may have taken effect already, or may take effect later.
 type leaderships struct {
 	now atomic.Pointer[leadership]
 
@@ -47,7 +47,7 @@ func newLeaderships(life context.Context) *leaderships {
 	return r
 }
 
-// next begins a leadership and returns the one before.
+// next begins a leadership and returns the previous leadership.
 func (r *leaderships) next(life context.Context) *leadership {
 	ctx, end := context.WithCancelCause(life)
 	return r.now.Swap(&leadership{ctx, end})
@@ -93,7 +93,7 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 		}
 		changed = s.LeaderChangedNotify()
 		if !led {
-			continue // the first leader: earlier writes have waited for it
+			continue // this is the first leader: earlier writes were waiting for it
 		}
 		old, dead := r.next(life), r.takeOrphaned()
 		// A new leader answers no read before it has committed the entries that it
@@ -109,7 +109,8 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 // grace/orphanShare, which is 2 ms with the usual timing.
 const orphanShare = 250
 
-// end ends the previous leadership after grace. It ends the leaderships of dead leaders earlier.
+// end ends the previous leadership after the grace period. It ends the leaderships of dead leaders
+// earlier.
 func end(life context.Context, grace time.Duration, leader uint64, old *leadership, dead []orphaned) {
 	// A write that began just as raft forgot the dead leader was sent to the next leader, together
 	// with the read in Follow. Give that write a moment to get its answer. If the moment is too

@@ -116,7 +116,7 @@ func (l *directLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) 
 // Recv renews it. Send never blocks. clientv3 sends each of its leases at most
 // twice a second, so the number of its leases bounds the queue.
 type renewals struct {
-	grpc.ClientStream // only for the methods nobody calls in process
+	grpc.ClientStream // supplies the methods that no in-process caller uses
 	ctx               context.Context
 	s                 *etcdserver.EtcdServer
 	wake              chan struct{}
@@ -210,8 +210,8 @@ func (r *renewals) Context() context.Context     { return r.ctx }
 func (r *renewals) Header() (metadata.MD, error) { return nil, nil }
 func (r *renewals) Trailer() metadata.MD         { return nil }
 
-// renewError gives etcd's errors the codes they have on the wire, by which
-// clientv3 tells a temporary error from a final one.
+// renewError gives etcd's errors the gRPC codes that they have on the wire.
+// clientv3 uses these codes to distinguish temporary errors from final ones.
 func renewError(err error) error {
 	switch {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):

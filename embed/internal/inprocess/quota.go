@@ -25,7 +25,7 @@ type quotaGate struct {
 	Reached atomic.Bool                           // the quota was reached at some time, so check the alarms
 }
 
-var errQuotaReached = status.Error(codes.Unavailable, "the database reached its quota during this write, and nobody knows whether it took effect")
+var errQuotaReached = status.Error(codes.Unavailable, "the database reached its quota during this write, and it is unknown whether the write took effect")
 
 // Spend makes a call that may need space. It returns "no space" only for a write
 // that was not sent.

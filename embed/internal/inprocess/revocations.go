@@ -19,7 +19,7 @@ import (
 // all other revocations.
 type revocations struct {
 	mu    sync.Mutex
-	asked map[int64]int // by lease: the calls that are under way
+	asked map[int64]int // number of revoke calls under way, by lease ID
 }
 
 // Ask records a client's call to revoke a lease, until done is called.

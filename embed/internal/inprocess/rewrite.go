@@ -33,7 +33,7 @@ type Rewrites struct {
 	copies  map[*FileCopy]struct{} // under way
 	busy    bool                   // the file is being rewritten
 	waiting int                    // waiting rewrites; no copy begins before them
-	changed chan struct{}          // closed when one of these changes; nil if nobody waits
+	changed chan struct{}          // closed when a field above changes; nil if nobody waits
 
 	begun, ended atomic.Int64              // counts of rewrites; a rewrite blocks all reads, even on a healthy disk
 	since        atomic.Pointer[time.Time] // when the last rewrite began
@@ -47,7 +47,7 @@ type FileCopy struct {
 }
 
 var (
-	errFileRead = errors.New("the database's file cannot be rewritten: it is still being copied, by a snapshot or for a member that was away; try again when that has ended")
+	errFileRead = errors.New("the database's file cannot be rewritten: it is still being copied, by a snapshot or for a member that was away; try again when the copy has ended")
 	ErrCutOff   = fmt.Errorf("the copy of the database was aborted: its reader stalled for %v while a defragmentation was waiting", copyStill)
 )
 
@@ -171,7 +171,7 @@ func (r *Rewrites) Excuse(ended int64) bool {
 	return r.begun.Load() > ended && since != nil && time.Since(*since) < rewriteMost
 }
 
-// CutOff returns err, or ErrCutOff as a status if the copy under ctx was cut off.
+// CutOff returns err, or ErrCutOff as a gRPC status if the copy that uses ctx was aborted.
 func CutOff(ctx context.Context, err error) error {
 	if err != nil && context.Cause(ctx) == ErrCutOff {
 		return status.Error(codes.Aborted, ErrCutOff.Error())
@@ -191,5 +191,5 @@ func (s takenParts) Send(r *pb.SnapshotResponse) error {
 	return s.ServerStreamingServer.Send(r)
 }
 
-// Count is how many rewrites have ended.
+// Count returns how many rewrites have ended.
 func (r *Rewrites) Count() int64 { return r.ended.Load() }

@@ -51,7 +51,7 @@ func (service) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _
 	return nil, status.Error(codes.Unimplemented, method)
 }
 
-// Hand copies a message, as a connection would.
+// Hand copies a message, as a network connection would.
 func Hand(to, from any) error {
 	proto.Merge(to.(proto.Message), from.(proto.Message))
 	return nil

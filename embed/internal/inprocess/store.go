@@ -11,8 +11,8 @@ import (
 )
 
 // store keeps etcd's database open for as long as it is read. A read of a closed database
-// panics or waits for ever. etcd does not prevent it: it assumes that no calls are left
-// when it stops.
+// panics or waits for ever. etcd does not prevent such a read: it assumes that no calls
+// are left when it stops.
 type store struct {
 	mu      sync.RWMutex
 	closing bool
@@ -69,7 +69,7 @@ func (s *store) Keep(e *etcdserver.EtcdServer) {
 	e.GoAttach(wait)
 	select {
 	case <-e.StoppingNotify():
-		wait() // GoAttach refuses once the server stops
+		wait() // GoAttach runs nothing once the server is stopping
 	default:
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // stream returns a client stream of the messages that serve sends. It ends with ctx,
 // with the member, and when serve returns; it keeps the store open meanwhile. A message
-// waits until it is received, so no more than one is in memory.
+// waits until it is received, so at most one message is in memory.
 func stream[T any](ctx context.Context, life context.Context, store *store, serve func(grpc.ServerStreamingServer[T]) error) (grpc.ServerStreamingClient[T], error) {
 	if life.Err() != nil {
 		return nil, context.Cause(life)
@@ -36,7 +36,7 @@ func stream[T any](ctx context.Context, life context.Context, store *store, serv
 	return f, nil
 }
 
-// taker is the caller's end.
+// taker is the caller's end of the stream.
 type taker[T any] struct {
 	local
 	parts chan *T
@@ -60,9 +60,9 @@ func (f *taker[T]) RecvMsg(m any) error {
 	return Hand(m, p)
 }
 
-// sender is the service's end.
+// sender is the service's end of the stream.
 type sender[T any] struct {
-	grpc.ServerStream // only for the methods nobody calls in process
+	grpc.ServerStream // supplies the methods that no in-process caller uses
 	ctx               context.Context
 	parts             chan<- *T
 }
@@ -78,7 +78,8 @@ func (s *sender[T]) Send(p *T) error {
 	}
 }
 
-// lazy opens the stream at the first Recv. On a connection, too, errors come from Recv.
+// lazy opens the stream at the first Recv. So errors come from Recv, as they do on a
+// network connection.
 type lazy[T any] struct {
 	grpc.ServerStreamingClient[T]
 	open func() (grpc.ServerStreamingClient[T], error)

@@ -12,9 +12,9 @@ import (
 // Survive is deferred by each call into etcd that a client asked for. etcd panics at some requests,
 // which would end the process and all that runs in it.
 //
-// It is safe to go on, since the goroutine of such a call changes none of etcd's state. It only
-// proposes changes, which another goroutine applies. A panic inside the store is not recovered: the
-// goroutine may hold locks, and the data may be damaged.
+// It is safe to recover and continue, since the goroutine of such a call changes none of etcd's
+// state. That goroutine only proposes changes, which another goroutine applies. A panic inside the
+// store is not recovered: the goroutine may hold locks, and the data may be damaged.
 func (c Caller) Survive(err *error) {
 	p := recover()
 	if p == nil {
@@ -29,7 +29,8 @@ func (c Caller) Survive(err *error) {
 	*err = status.Errorf(codes.Internal, "etcd cannot answer this request: %v", p)
 }
 
-// panickedIn tells whether the panic that the caller has recovered passed through one of these packages.
+// panickedIn reports whether the panic that the caller has recovered passed through one of these
+// packages.
 func panickedIn(packages ...string) bool {
 	pcs := make([]uintptr, 256)
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(3, pcs)])

@@ -26,13 +26,13 @@ var errWatcherClosed = errors.New("watcher is closed")
 // ErrStopped when the server stops; a remote watch waits for the server to return.
 // Revisions are never fragmented, so WithFragment has no effect. Events for a slow
 // consumer wait in the store, not in memory, so a consumer that falls behind a
-// compaction gets ErrCompacted. A learner serves watches.
+// compaction gets ErrCompacted. Watches also work on a learner.
 type watcher struct {
 	server   *etcdserver.EtcdServer
 	election time.Duration
-	life     <-chan struct{} // closed when the member stops or dies; nil = never
+	life     <-chan struct{} // closed when the member stops or dies; may be nil
 	leader   func() uint64   // 0 = none
-	progress time.Duration   // of WithProgressNotify; 0 = etcd's own interval
+	progress time.Duration   // the interval of WithProgressNotify; 0 means etcd's own interval
 	virtual  bool            // see queued
 
 	closing    chan struct{} // closed by Close
@@ -46,15 +46,16 @@ type watcher struct {
 
 	mu       sync.Mutex
 	closed   bool
-	ended    cause // why there are no new watches, if not 0
+	ended    cause // why new watches are refused; 0 while they are accepted
 	watches  map[*watch]struct{}
 	required int  // how many open watches require a leader
 	seen     bool // such a watch was opened since the last check, so there was a leader
 }
 
-// newWatcher returns a watcher on s, which must have been started. life closes
-// when the member stops or dies: an etcd server that died does not say so.
-// election is the server's election timeout. The caller closes the watcher.
+// newWatcher returns a watcher on s, which must have been started. life must be
+// closed when the member stops or dies, because an etcd server does not signal
+// its own death. election is the server's election timeout. The caller closes
+// the watcher.
 func newWatcher(s *etcdserver.EtcdServer, life <-chan struct{}, election time.Duration) *watcher {
 	return startWatcher(s, life, election, func() uint64 { return uint64(s.Leader()) })
 }
@@ -80,7 +81,7 @@ func startWatcher(s *etcdserver.EtcdServer, life <-chan struct{}, election time.
 	s.GoAttach(supervise)
 	select {
 	case <-s.StoppingNotify():
-		supervise() // GoAttach refuses once the server stops; it ends at once
+		supervise() // GoAttach runs nothing once the server is stopping; this returns at once
 	default:
 	}
 	return w
@@ -97,7 +98,7 @@ func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 		return refused(w.failure(rpctypes.ErrNoLeader.Error()))
 	}
 	if op.Rev() < 0 {
-		return refused(w.failure(rpctypes.ErrCompacted.Error())) // what a remote client gets
+		return refused(w.failure(rpctypes.ErrCompacted.Error())) // a remote client gets the same error
 	}
 	h := newWatch(ctx, w, op, scope, requires)
 	if ended := w.add(h); ended != 0 {
@@ -120,7 +121,8 @@ func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 // metadata, and a progress request covers one stream). RequestProgress does not
 // block. Each watch answers when it has delivered all events up to the store's
 // revision at the time of the request. One response may answer several requests. A
-// watch that starts at a future revision answers after that revision.
+// watch that starts at a future revision answers only after the store has reached
+// that revision.
 func (w *watcher) RequestProgress(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -146,7 +148,7 @@ func (w *watcher) RequestProgress(ctx context.Context) error {
 // goroutine of the watcher has ended. Watches after Close get a closed channel.
 //
 // A server that died may hold its store's locks for ever. Then Close gives up
-// after a second and returns an error, and goroutines stay behind.
+// after a second and returns an error, and some goroutines are leaked.
 func (w *watcher) Close() error {
 	w.mu.Lock()
 	if !w.closed {
@@ -247,7 +249,7 @@ func (w *watcher) progressInterval() time.Duration {
 	if d := w.server.Cfg.WatchProgressNotifyInterval; d > 0 {
 		return max(d, 100*time.Millisecond) // etcd's minimum
 	}
-	return v3rpc.GetProgressReportInterval() // 10 minutes and up to a tenth more
+	return v3rpc.GetProgressReportInterval() // 10 minutes, plus up to 10% jitter
 }
 
 // refused returns the channel of a watch that was never opened.

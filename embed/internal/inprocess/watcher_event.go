@@ -28,8 +28,8 @@ func (h *watch) response(r mvcc.WatchResponse) clientv3.WatchResponse {
 	return out
 }
 
-// previous is the key as it was before kv; nil if that has been compacted
-// meanwhile, as it is for remote clients.
+// previous returns the version of the key before kv. If that version has been
+// compacted, previous returns nil, as etcd does for remote clients.
 func (h *watch) previous(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
 	// Do not use the watch's context: a cancelled read would look like a missing value.
 	r, err := h.w.server.Watchable().Range(context.Background(), kv.Key, nil, mvcc.RangeOptions{Rev: kv.ModRevision - 1})
@@ -49,7 +49,7 @@ func copyEvent(e *mvccpb.Event) *mvccpb.Event {
 	b := make([]byte, k+v)
 	copy(b, e.Kv.Key)
 	copy(b[k:], e.Kv.Value)
-	c.kv.Key = b[:k:k] // an append must not reach the value
+	c.kv.Key = b[:k:k] // an append to the key must not overwrite the value
 	if v > 0 {
 		c.kv.Value = b[k:]
 	}
@@ -63,11 +63,11 @@ func copyEvent(e *mvccpb.Event) *mvccpb.Event {
 }
 
 // watchRange returns op's range in the store's form. A nil end means a single key.
-// An empty end means all keys from key on.
+// An empty end means key and all later keys.
 func watchRange(op clientv3.Op) (key, end []byte) {
 	key, end = op.KeyBytes(), op.RangeBytes()
 	if len(key) == 0 {
-		key = []byte{0} // the smallest key; the store has no empty one
+		key = []byte{0} // the smallest key; the store has no empty key
 	}
 	switch {
 	case len(end) == 0:

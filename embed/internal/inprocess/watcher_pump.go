@@ -9,7 +9,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// A cause is why a watch ends other than by its context or a compaction.
+// A cause is a reason for the end of a watch, other than its context or a
+// compaction.
 type cause uint32
 
 const (
@@ -27,15 +28,16 @@ const (
 )
 
 // watch is one open watch: a stream of the store, and the goroutine (run) that
-// copies from it to out. It holds at most one response beside the one in out;
-// all others stay in the store.
+// copies responses from that stream to the channel out. One response may wait
+// in out, and the goroutine holds at most one more; all others stay in the
+// store.
 type watch struct {
 	w        *watcher
 	ctx      context.Context
 	scope    string // see scopeOf
 	requires bool   // the watch requires a leader
 	prevKV   bool
-	notify   bool // progress is wanted from time to time
+	notify   bool // the caller wants periodic progress responses
 
 	stream mvcc.WatchStream
 	id     mvcc.WatchID
@@ -68,8 +70,8 @@ func newWatch(ctx context.Context, w *watcher, op clientv3.Op, scope string, req
 func (h *watch) open(op clientv3.Op) (err error) {
 	key, end := watchRange(op)
 	h.stream = h.w.stream()
-	// Not with the user's context: on cancel, the store would end the user's trace
-	// span.
+	// Do not pass the user's context: on cancel, the store would end the user's
+	// trace span.
 	h.id, err = h.stream.Watch(context.Background(), clientv3.AutoWatchID, key, end, op.Rev(), filters(op)...)
 	if err == nil && op.IsCreatedNotify() {
 		// The revision is read after the watch was registered, so the watch sees all
@@ -102,7 +104,7 @@ func (h *watch) requestProgress() {
 func (h *watch) wake() {
 	select {
 	case h.poke <- struct{}{}:
-	default: // a signal is pending; the pump checks everything when it gets that
+	default: // a signal is pending; the pump checks everything when it gets that signal
 	}
 }
 
@@ -149,8 +151,8 @@ func (h *watch) tellLate(final *clientv3.WatchResponse) {
 	}
 }
 
-// pump copies responses until the watch ends and returns the last one, if the
-// consumer is to get one.
+// pump copies responses until the watch ends and returns the final response, or
+// nil if the consumer gets none.
 func (h *watch) pump() *clientv3.WatchResponse {
 	var periodic <-chan time.Time
 	if h.notify {
@@ -159,7 +161,7 @@ func (h *watch) pump() *clientv3.WatchResponse {
 		periodic = t.C
 	}
 	defer h.progressSeen()
-	quiet := true // no events since the last tick of periodic
+	quiet := true // no events since the ticker periodic last fired
 	for {
 		var retry <-chan time.Time
 		if h.asked != 0 && h.retry != nil {
@@ -169,7 +171,7 @@ func (h *watch) pump() *clientv3.WatchResponse {
 		case r := <-h.stream.Chan():
 			mvcc.ReportEventReceived(len(r.Events))
 			if r.WatchID != h.id {
-				continue // from an earlier user of the stream; giveBack should leave none
+				continue // a response for an earlier watch; giveBack should have drained it
 			}
 			if r.CompactRevision != 0 {
 				return h.compacted(r)
@@ -217,7 +219,7 @@ func (h *watch) send(r clientv3.WatchResponse) bool {
 			return true
 		case <-h.ctx.Done():
 			return false
-		case <-h.poke: // pump looks at requests itself
+		case <-h.poke: // progress requests are left for pump to handle
 			if h.cause.Load() != 0 {
 				return false
 			}
@@ -230,7 +232,7 @@ func (h *watch) final() *clientv3.WatchResponse {
 	return h.w.final(cause(h.cause.Load()))
 }
 
-// compacted is the last response of a watch whose next revision is gone.
+// compacted is the last response of a watch whose next revision has been compacted.
 func (h *watch) compacted(r mvcc.WatchResponse) *clientv3.WatchResponse {
 	return &clientv3.WatchResponse{
 		Header:          h.w.header(h.stream.Rev()),
@@ -239,8 +241,8 @@ func (h *watch) compacted(r mvcc.WatchResponse) *clientv3.WatchResponse {
 	}
 }
 
-// ask asks the store for a progress response of at least the present revision,
-// again and again until it comes.
+// ask asks the store for a progress response at the current revision or a later
+// one. The request is repeated until the response arrives.
 func (h *watch) ask() {
 	h.asked = h.stream.Rev()
 	h.pause = progressRetryMin

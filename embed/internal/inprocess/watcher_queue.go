@@ -4,8 +4,8 @@ import clientv3 "go.etcd.io/etcd/client/v3"
 
 // queued passes on a watch's responses, and buffers unread ones in memory without bound. It
 // is only for virtual time. There, a watch that lags in the store can end the process: etcd
-// resets a ticker to the time that catching up took. In virtual time that is zero, and a
-// ticker panics at zero.
+// resets a ticker to the time that catching up took. In virtual time that duration is zero,
+// and a ticker panics if its interval is zero.
 func (h *watch) queued(in clientv3.WatchChan) clientv3.WatchChan {
 	out := make(chan clientv3.WatchResponse, 1)
 	h.w.all.Go(func() {

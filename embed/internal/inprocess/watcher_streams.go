@@ -22,7 +22,7 @@ func (w *watcher) stream() mvcc.WatchStream {
 func (w *watcher) giveBack(s mvcc.WatchStream) {
 	for len(s.Chan()) > 0 {
 		r := <-s.Chan()
-		mvcc.ReportEventReceived(len(r.Events)) // the store counts them as pending
+		mvcc.ReportEventReceived(len(r.Events)) // the store counts these events as pending
 	}
 	select {
 	case w.idle <- s:
@@ -31,7 +31,7 @@ func (w *watcher) giveBack(s mvcc.WatchStream) {
 	}
 }
 
-// dropIdle closes the streams that are kept.
+// dropIdle closes the streams that are kept for reuse.
 func (w *watcher) dropIdle() {
 	for {
 		select {

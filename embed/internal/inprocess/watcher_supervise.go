@@ -2,14 +2,15 @@ package inprocess
 
 import "time"
 
-// leaderlessElections is how many election timeouts in a row without a leader
-// end the watches that require one; etcd's own server uses the same number for
-// the streams of remote clients.
+// leaderlessElections is a number of election timeouts. After that many in a row
+// without a leader, the watches that require a leader end. etcd's own server uses
+// the same number for the streams of remote clients.
 const leaderlessElections = 3
 
 // supervise ends all watches when the watcher closes or the server stops. It ends
-// the watches that require a leader after leaderlessElections timeouts without one.
-// It counts election timeouts only while a watch requires a leader.
+// the watches that require a leader when there has been no leader for
+// leaderlessElections election timeouts. It counts election timeouts only while a
+// watch requires a leader.
 func (w *watcher) supervise() {
 	defer close(w.supervised)
 	ticker := time.NewTicker(w.election)
@@ -90,7 +91,7 @@ func (w *watcher) endRequiring() {
 	}
 }
 
-// endAll ends every watch and returns when none touches the store any more.
+// endAll ends every watch and returns when no watch uses the store any more.
 func (w *watcher) endAll(c cause) {
 	w.mu.Lock()
 	w.ended = c

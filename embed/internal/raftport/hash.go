@@ -13,15 +13,17 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// Comparable answers other members' requests for a hash of the data only at revisions where
-// equal data are sure to have equal hashes. The leader compares the hashes each minute. If
-// they differ, the cluster refuses all writes until an operator acts.
+// Comparable filters other members' requests for a hash of the data. It allows only
+// revisions at which equal data are sure to have equal hashes. The leader compares the
+// hashes each minute. If they differ, the cluster refuses all writes until an operator
+// acts.
 //
 // etcd's hash leaves out what a compaction drops, using the set of revisions that the
-// compaction keeps. etcd takes an empty set to mean no compaction, and then hashes all that
-// is still there. Consider a compaction at the revision that deleted the last key. A member
-// that has compacted has the tombstone in the set. A member that is about to compact has an
-// empty set. Their hashes differ, so a revision without keys is not compared.
+// compaction keeps. etcd treats an empty set as no compaction, and then hashes all
+// revisions that are still stored. Consider a compaction at the revision that deleted the
+// last key. A member that has compacted has the tombstone in the set. A member that is
+// about to compact has an empty set. Their hashes differ, so a revision without keys is not
+// compared.
 func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if q.URL.Path != etcdserver.PeerHashKVPath {
@@ -37,7 +39,7 @@ func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
 			err = hasKeys(q.Context(), kv(), in.Revision)
 		}
 		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest) // the caller knows etcd's errors, and skips this member
+			http.Error(w, err.Error(), http.StatusBadRequest) // the caller recognises etcd's errors, and skips this member
 			return
 		}
 		q.Body = io.NopCloser(bytes.NewReader(body))
@@ -45,7 +47,7 @@ func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
 	})
 }
 
-var errNoKeys = errors.New("there is no key at this revision, and hashes of that are not compared")
+var errNoKeys = errors.New("there is no key at this revision, so its hashes are not compared")
 
 func hasKeys(ctx context.Context, kv mvcc.ReadView, rev int64) error {
 	r, err := kv.Range(ctx, []byte{0}, []byte{}, mvcc.RangeOptions{Rev: rev, Limit: 1})

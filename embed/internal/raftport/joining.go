@@ -15,16 +15,16 @@ import (
 )
 
 // A member answers on its socket once it has applied the log entry that publishes its name. A
-// joining member proposes that entry as soon as it hears the leader. If the leader then sends a
-// copy of the data, the copy may already contain the entry. The member then never applies it.
-// etcd tries again after seven seconds; until then no caller gets an answer.
+// joining member proposes that entry as soon as it hears from the leader. If the leader then
+// sends a copy of the data, the copy may already contain the entry. The member then never
+// applies it. etcd tries again after seven seconds; until then no caller gets an answer.
 //
-// So the leader accepts that entry only when the member has the data. The leader knows that when
-// the member opens its stream for raft messages: without the data, the member does not know the
-// other members and opens no stream.
+// So the leader accepts that entry only when the member has the data. The leader learns that the
+// member has the data when the member opens its stream for raft messages: without the data, the
+// member does not know the other members and opens no stream.
 type joining struct {
 	mu    sync.Mutex
-	asked map[string]chan struct{} // by the member's ID; closed once it has asked this one for messages
+	asked map[string]chan struct{} // by member ID; closed once that member has asked the local member for messages
 }
 
 // of returns a channel that is closed once that member has asked for messages.
@@ -88,7 +88,7 @@ func makesKnown(message []byte) bool {
 	}
 	var m raftpb.Message
 	if proto.Unmarshal(message, &m) != nil {
-		return false // etcd reports a damaged message
+		return false // etcd itself will report the damaged message
 	}
 	for _, e := range m.GetEntries() {
 		var r pb.InternalRaftRequest

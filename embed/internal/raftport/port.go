@@ -19,9 +19,10 @@ import (
 )
 
 // Port is where the other members reach this one. It replaces etcd's own
-// listener, whose TLS side ends for good at the first failed accept, for example
-// when the process is out of files. The member would then be unreachable and
-// keep one core busy, without any report. Port waits and accepts again.
+// listener, whose TLS layer stops permanently at the first failed accept, for
+// example when the process is out of files. The member would then be unreachable
+// and keep one core busy, without any report. Port instead waits and then
+// accepts again.
 type Port struct {
 	log       *slog.Logger
 	srv       *http.Server
@@ -54,7 +55,7 @@ func (f *founding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case <-f.started:
 	default:
 		if r.URL.Path == "/members" {
-			http.Error(w, "this member founds its cluster and has not started yet", http.StatusServiceUnavailable)
+			http.Error(w, "this member is founding its cluster and has not started yet", http.StatusServiceUnavailable)
 			return
 		}
 		select {
@@ -82,7 +83,7 @@ func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds
 	p.srv = &http.Server{
 		ReadHeaderTimeout: handshakeWait, // bounds the handshake too; a body may be a whole database and has no bound
 		IdleTimeout:       rafthttp.ConnReadTimeout,
-		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug), // anyone who connects can cause these lines
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug), // anyone who connects can cause these log lines
 		ConnState:         p.connState,
 	}
 	lc := net.ListenConfig{
@@ -147,7 +148,7 @@ func (p *Port) connState(c net.Conn, s http.ConnState) {
 	switch s {
 	case http.StateNew:
 		p.conns.Add(1)
-	case http.StateActive: // it has sent a request, so it is a member
+	case http.StateActive: // the caller has sent a request, so it is a member
 		if t, ok := c.(*tls.Conn); ok {
 			c = t.NetConn()
 		}
@@ -181,7 +182,7 @@ func (p *Port) Close() {
 type raftListener struct {
 	net.Listener
 	log    *slog.Logger
-	said   time.Time // the last warning; owned by the goroutine that accepts
+	said   time.Time // the time of the last warning; owned by the goroutine that accepts
 	places listen.Places
 }
 
@@ -241,7 +242,7 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// TCP is the first listener of a port without TLS. It is for tests that break it.
+// TCP is the first listener of a port without TLS. Tests use it to break that listener.
 func (p *Port) TCP() *net.TCPListener {
 	return p.listeners[0].(*raftListener).Listener.(*net.TCPListener)
 }

@@ -22,7 +22,7 @@ func revokes(message []byte) (leases []int64) {
 	}
 	var m raftpb.Message
 	if proto.Unmarshal(message, &m) != nil {
-		return nil // etcd reports a damaged message
+		return nil // etcd itself will report the damaged message
 	}
 	for _, e := range m.GetEntries() {
 		var r pb.InternalRaftRequest
@@ -33,7 +33,7 @@ func revokes(message []byte) (leases []int64) {
 	return leases
 }
 
-// mayRevoke tells whether a raft message can have a revocation in it. It searches the bytes for the
+// mayRevoke reports whether a raft message may contain a revocation. It searches the bytes for the
 // field of a revocation, and does not decode the message. Decoding would slow each forwarded write.
 func mayRevoke(message []byte) (may bool) {
 	const entries, data, leaseRevoke = 7, 4, 9
@@ -45,8 +45,8 @@ func mayRevoke(message []byte) (may bool) {
 	return may || !whole
 }
 
-// eachField passes the content of each field with that number to do. It returns false if do does, or
-// if b is damaged.
+// eachField calls the function do with the content of each field that has the given number. It
+// returns false if that function returns false, or if b is damaged.
 func eachField(b []byte, number protowire.Number, do func([]byte) bool) bool {
 	for len(b) > 0 {
 		found, kind, n := protowire.ConsumeTag(b)

@@ -8,8 +8,9 @@ import "time"
 // on a dialer that is never used. So this package tells the kernel to give up
 // sooner, and the members reconnect.
 const (
-	// probeEvery is how often the other end of a quiet connection is asked
-	// whether it is there. Its kernel answers, however busy the process is.
+	// probeEvery is how often the other end of a quiet connection gets a
+	// keep-alive probe. The remote kernel answers, however busy the remote process
+	// is.
 	probeEvery = time.Second
 
 	// answerSilence is how long an incoming connection may go unacknowledged before it

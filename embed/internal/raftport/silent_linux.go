@@ -44,8 +44,8 @@ func BoundCalls(life context.Context, peerURLs func() []string, silence time.Dur
 		if others := addrsOf(peerURLs()); len(others) > 0 {
 			boundCallsTo(others, silence)
 		}
-		// A process with very many files does not spend more than a hundredth of
-		// a core on this.
+		// Limit this search to a hundredth of a core, even in a process with very
+		// many open files.
 		t.Reset(max(probeEvery, 100*time.Since(began)))
 	}
 }
