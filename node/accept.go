@@ -23,15 +23,16 @@ type AcceptOptions struct {
 	GiveUpData bool
 }
 
-// Accept makes this node join the machine on which [Node.Invite] has returned code. code is
-// [Invitation].Code or Link, as a person has typed it: case, blanks and dashes do not matter. With a
-// code, Accept finds the inviter by a broadcast on this machine's networks; a link contains the
-// inviter's address. Accept ends this node's own invitation, and waits for the inviter's
-// [InviteOptions].Allow.
+// Accept makes this node join the inviter: the machine that created the code with [Node.Invite]. The
+// argument code is [Invitation].Code or Link, as a person has typed it: case, spaces and dashes do
+// not matter. With a code, Accept finds the inviter by a broadcast on this machine's networks; a
+// link contains the inviter's address. Accept ends this node's own invitation, and waits for the
+// inviter's [InviteOptions].Allow.
 //
-// Accept is for a node without Join. It returns once the node has restarted in-process as a new node
-// of that cluster, and [Node.Ready] waits until it serves. The program keeps its handles, but loses
-// its locks and all else that it holds. After a crash the node is either unchanged or paired.
+// Accept is for a node without Config.Join. It returns once the node has restarted in-process as a
+// new node of the inviter's cluster. [Node.Ready] then waits until the node is usable. The
+// program's recipe objects stay usable, but it loses its locks and everything else that it holds.
+// After a crash the node is either unchanged or paired.
 //
 // A node that already belongs to the inviter's cluster gets only the secret, and keeps its data and
 // locks. That brings back a machine that was off while the secret changed.
@@ -85,18 +86,19 @@ func (n *Node) mayMove(ctx context.Context, o AcceptOptions) error {
 		return errBeside(s.others)
 	}
 	if !o.GiveUpData && s.member && n.hasKeys(ctx) {
-		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own", "it would get the other machine's data in their place; its own would be kept aside",
+		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own", "the other machine's data would replace this data, which would be moved aside and kept",
 			"to use the other machine's data, accept with --give-up-data; to use this machine's data, invite here and accept there")
 	}
 	return nil
 }
 
 func errBeside(others []string) error {
-	return problem.Refuse(ErrPairing, "pair-beside", "this machine is in a cluster with "+strings.Join(others, ", "), "they count on its data or its vote",
-		"take it out first: peer leave; if they are lost for good, peer status says how to go on without them")
+	return problem.Refuse(ErrPairing, "pair-beside", "this machine is in a cluster with "+strings.Join(others, ", "), "those machines depend on this machine's data or vote",
+		"take it out first: peer leave; if they are permanently lost, peer status says how to go on without them")
 }
 
-// hasKeys reports whether the store has a key that would outlast the process, or cannot be read.
+// hasKeys reports whether the store has a key that would outlast the process. It also returns true if
+// the store cannot be read.
 func (n *Node) hasKeys(ctx context.Context) bool {
 	m, _ := n.runner.current()
 	if m == nil {
@@ -120,7 +122,8 @@ func (n *Node) hasKeys(ctx context.Context) bool {
 	return false
 }
 
-// fetchGrant finds the inviter, proves the code, and returns the grant with the inviter's RPC address.
+// fetchGrant finds the inviter, proves that this node knows the code, and returns the grant with the
+// inviter's RPC address.
 func (n *Node) fetchGrant(ctx context.Context, c pairing.Code, link netip.AddrPort, q pairing.Request) (pairing.Grant, netip.AddrPort, error) {
 	f := pairing.NewFinder(c)
 	var udp *net.UDPConn // the gossip port, which a firewall leaves open
@@ -167,18 +170,18 @@ func notAccepted(ctx context.Context, err error, link netip.AddrPort) error {
 	case ctx.Err() != nil:
 		return fmt.Errorf("accept the code: %w", context.Cause(ctx))
 	case errors.Is(err, pairing.ErrNobody) && link.IsValid():
-		return problem.Refuse(ErrPairing, "code-unanswered", "no machine at "+link.String()+" has an open invitation", err.Error(), "see that the other machine is on, and that this one reaches its ports 4780 to 4782")
+		return problem.Refuse(ErrPairing, "code-unanswered", "no machine at "+link.String()+" has an open invitation", err.Error(), "check that the other machine is on, and that this one reaches its ports 4780 to 4782")
 	case errors.Is(err, pairing.ErrNobody):
-		return problem.Refuse(ErrPairing, "code-unanswered", "no machine on this network invites with that code", "it has made a newer code or was restarted, it is on another network, or the network passes no broadcasts",
-			"see that the other machine still shows this code; if it does, use its link instead, which has its address")
+		return problem.Refuse(ErrPairing, "code-unanswered", "no machine on this network invites with that code", "the other machine has made a newer code, was restarted or is on another network, or the network blocks broadcasts",
+			"check that the other machine still shows this code; if it does, use its link instead, which has its address")
 	case errors.Is(err, pairing.ErrWrong):
-		return problem.Refuse(ErrPairing, "code-wrong", "the code is wrong", "the machine that answers has another one; five wrong codes end its invitation", "compare it with what the other machine shows, and type it again")
+		return problem.Refuse(ErrPairing, "code-wrong", "the code is wrong", "the machine that answers has a different code; five wrong codes end its invitation", "compare it with what the other machine shows, and type it again")
 	case errors.Is(err, pairing.ErrOver):
-		return problem.Refuse(ErrPairing, "code-over", "the invitation is over", "a code works once, for ten minutes, and not after five wrong ones", again)
+		return problem.Refuse(ErrPairing, "code-over", "the invitation is over", "a code works only once, and expires after ten minutes or five wrong guesses", again)
 	case errors.Is(err, pairing.ErrDenied):
 		return problem.Refuse(ErrPairing, "code-denied", "this machine was not allowed in", "the answer on the other machine was no", again)
 	case errors.Is(err, pairing.ErrVersion):
-		return problem.Refuse(ErrPairing, "pair-version", "the other machine pairs in a way that this one does not know", "it has a newer version", "update this machine")
+		return problem.Refuse(ErrPairing, "pair-version", "the other machine uses a pairing protocol that this one does not know", "it has a newer version", "update this machine")
 	}
 	return problem.Refuse(ErrPairing, "pair-broken", "the other machine did not finish the pairing", err.Error(), again)
 }
@@ -193,10 +196,10 @@ func (n *Node) useGrant(ctx context.Context, g pairing.Grant, at netip.AddrPort,
 		}
 	}
 	p := n.setup().file
-	same := p.Cluster == g.Cluster // the name is random, and a take-over keeps it
+	same := p.Cluster == g.Cluster // cluster names are random, and do not change in a take-over
 	p.Cluster, p.Secret, p.Trust, p.Join, p.With = g.Cluster, g.Secret, g.Trust, joinOf(addrs), g.Name
 	if err := p.check(); err != nil {
-		return notAccepted(ctx, fmt.Errorf("what it has sent cannot be used: %w", err), at)
+		return notAccepted(ctx, fmt.Errorf("the data that it has sent cannot be used: %w", err), at)
 	}
 	r := renewal{why: "it has accepted the code of " + g.Name, change: func(context.Context) error { return p.write(n.dir) }}
 	if !same {

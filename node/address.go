@@ -18,21 +18,21 @@ import (
 // ownAddress is the address that this node advertises. It is found at the start. If the machine gets
 // another address later, by DHCP for example, the node restarts in-process (see renew). A node with
 // data also starts while the network is down and no address can be found. It then advertises the
-// address that it had when its cluster formed. After Start has returned, the state loop owns mine
-// and unplugged.
+// address that it had when its cluster formed. After Start has returned, the state loop owns the
+// fields mine and unplugged.
 type ownAddress struct {
 	find      bootstrap.OwnAddr
 	mine      netip.Addr              // the advertised address; not valid for a single node
 	any       bool                    // the node is paired and has no address setting, so any address may be used
-	followed  bool                    // mine has changed since Start, in a renewal
+	followed  bool                    // a renewal has changed the field mine since Start
 	unplugged bool                    // no address could be found at the start
 	next      netip.Addr              // the new address that the last check found; not valid if there is none
-	problem   atomic.Pointer[Problem] // nil if there is none
+	problem   atomic.Pointer[Problem] // nil if the address has no problem
 }
 
 // ownAddr returns the address at which the others reach this node.
 func (n *Node) ownAddr(o bootstrap.OwnAddr) (netip.Addr, error) {
-	was := n.address.mine // valid only in a renewal, not at the first start
+	was := n.address.mine // this address is set only in a renewal, not at the first start
 	n.address.forget()
 	if o.Unlisted && len(o.Near) == 0 { // the machine may get a second network later
 		for _, p := range n.state.Peers {
@@ -114,7 +114,7 @@ func (n *Node) followAddress() {
 }
 
 // errRenewed cancels a renewal because another renewal has already done its work.
-var errRenewed = errors.New("the node has begun again meanwhile")
+var errRenewed = errors.New("the node has restarted in the meantime")
 
 // look checks whether the advertised address is still right. It returns true if the machine has a
 // new address that the previous check had not seen.
@@ -133,19 +133,19 @@ func (a *ownAddress) look() (moved bool) {
 		a.unplugged, a.next = false, netip.Addr{}
 		a.problem.Store(nil)
 	default:
-		why := "it changed while this node ran"
+		why := "the address changed while this node ran"
 		if a.unplugged {
-			why = "it had none when this node started"
+			why = "the machine had no address when this node started"
 		}
 		a.problem.Store(&Problem{Code: "advertise", What: fmt.Sprintf("this machine's address is %s, but it advertises %s to the others", addr, a.mine),
-			Why: why, Do: "wait a moment: the node tells them the new one by itself"})
+			Why: why, Do: "wait a moment: the node announces the new address automatically"})
 		moved, a.next = addr != a.next, addr
 	}
 	return moved
 }
 
-// stays reports whether the machine still has the advertised address, although it prefers another
-// now.
+// stays reports whether the machine still has the advertised address, although it would now choose
+// a different one.
 func (a *ownAddress) stays() bool {
 	addrs, err := net.InterfaceAddrs()
 	return err != nil || slices.ContainsFunc(addrs, func(x net.Addr) bool {
@@ -155,7 +155,7 @@ func (a *ownAddress) stays() bool {
 }
 
 // spelled returns the peer URL that the member m can publish. If etcd's list still has that URL
-// for another member, it returns a different spelling.
+// for another member, spelled returns the same URL in a different spelling.
 func spelled(m *embed.Member, url string) string {
 	self := m.Status().ID
 	if slices.ContainsFunc(m.Members(), func(x embed.MemberInfo) bool { return x.ID != self && slices.Contains(x.PeerURLs, url) }) {

@@ -13,7 +13,7 @@ import (
 )
 
 // withAdvice adds to an error the command that recovers the node's data: from a snapshot for a
-// single node, from the other nodes in a cluster. Package embed knows about neither of these.
+// single node, from the other nodes in a cluster. Package embed knows about neither way to recover.
 func (n *Node) withAdvice(err error) error { return withAdvice(*n.config(), n.dir, err) }
 
 func withAdvice(cfg Config, dir datadir.Dir, err error) error {

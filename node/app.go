@@ -17,8 +17,8 @@ import (
 // Like the node, each application has two sockets: see [Node.AppSocket]. [Dial] works on them.
 // docs/apps.md says where an application differs from an etcd.
 type App struct {
-	// Name is 1 to 32 of a-z, 0-9 and "-", and does not begin with "-". The same name on several
-	// nodes is the same application.
+	// Name has 1 to 32 characters from a-z, 0-9 and "-", and does not begin with "-". The same name
+	// on several nodes is the same application.
 	Name string
 
 	// Port serves etcd's API, as gRPC and as JSON, and the HTTP routes below /v1/. If another
@@ -31,14 +31,15 @@ type App struct {
 	Listen string
 
 	// Group is a group, by name or number, whose members may use the sockets, and the port if it is
-	// on loopback. Root and the node's user always may. It needs Config.Socket. All users then get
-	// search permission on that socket's directory. If empty, the sockets are for the node's user,
-	// and a port on loopback is for all users of this machine.
+	// on loopback. Root and the node's user may always use them. Group needs Config.Socket. All
+	// users then get search permission on that socket's directory. If empty, the sockets are for
+	// the node's user, and a port on loopback is for all users of this machine.
 	Group string
 
-	// Quota bounds what the application stores, in bytes, with its history of 30 s; at least 64 KiB.
-	// Above the quota, writes fail with etcd's "database space exceeded", but deletions still work.
-	// Each node learns every 30 s what was written through other nodes. If zero, 64 MiB.
+	// Quota bounds what the application stores, in bytes, including the last 30 s of history. It
+	// must be at least 64 KiB. Above the quota, writes fail with etcd's "database space exceeded",
+	// but deletions still work. Each node learns every 30 s what was written through other nodes. If
+	// zero, 64 MiB.
 	Quota int64
 
 	// Files is how many bytes the application's own [recipes.Files] may take on this machine. They
@@ -95,19 +96,19 @@ func (c *Config) checkApp(a App) error {
 	case !appName.MatchString(a.Name):
 		return refuse(fmt.Sprintf("Apps has an application called %q", a.Name), "its name becomes a part of paths and keys", appNameRule)
 	case a.Port < 0 || a.Port > 65535:
-		return refuse(fmt.Sprintf("%sport %d", has, a.Port), "a port is 1 to 65535", "set another, such as 2379")
+		return refuse(fmt.Sprintf("%sport %d", has, a.Port), "a port must be in the range 1 to 65535", "set another port, such as 2379")
 	case a.Listen != "" && a.Port == 0:
 		return refuse(has+"an address to listen on, and no port", "the address applies only to a port", "set a port, or drop the address")
 	case !a.addr().IsValid():
-		return refuse(fmt.Sprintf("%sthe address %q", has, a.Listen), "it takes an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
+		return refuse(fmt.Sprintf("%sthe address %q", has, a.Listen), "the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
 	case a.Quota != 0 && a.Quota < minAppQuota:
-		return refuse(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the minimum is 64 KiB", "set a larger one, or none for 64 MiB")
+		return refuse(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the minimum is 64 KiB", "set a larger quota, or leave it unset for 64 MiB")
 	case a.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
-		return refuse(has+"a group, and the sockets are in DataDir", "that directory stays closed to others", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
+		return refuse(has+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
 	case a.Group != "" && a.Port != 0 && !a.public() && runtime.GOOS != "linux":
 		return refuse(has+"a group and a port on loopback", "only Linux reports which user has opened a connection", "drop one of the two")
 	case a.public() && !c.TLS.isZero() && len(c.TLS.AllowedCNs) == 0:
-		return refuse(has+"a port for other machines, and TLS allows all common names", "the certificate of an application would make its holder a member",
+		return refuse(has+"a port for other machines, and TLS allows all common names", "the certificate of an application would let its holder act as a member",
 			"set AllowedCNs (tls.allowed_cns) on all nodes to the common names of the members")
 	}
 	if c.Socket == "" && c.DataDir == "" {
@@ -121,8 +122,8 @@ func (c *Config) checkApp(a App) error {
 }
 
 // AppSocket returns the path of an application's control socket, for [Dial] and the PEER_SOCKET of its
-// processes: apps/NAME/peer.sock beside the node's own. etcd.sock is next to it. Both exist if
-// Config.Apps has the application.
+// processes: apps/NAME/peer.sock beside the node's control socket. The application's etcd.sock is in
+// the same directory. Both sockets exist if Config.Apps has the application.
 func (n *Node) AppSocket(name string) string { return n.sockets.appControl(name) }
 
 func (s sockets) appControl(name string) string {

@@ -25,20 +25,22 @@ type AppInfo struct {
 	TLS    bool   `json:"tls"` // callers of the port need a certificate
 }
 
-// An AppCertificate lets its holder use the network ports of one application, on all nodes. Its parts are in PEM.
+// An AppCertificate lets its holder use the network ports of one application, on all nodes. Its fields are
+// PEM-encoded.
 type AppCertificate struct {
 	CA   string `json:"ca"` // verifies the nodes' certificates
 	Cert string `json:"cert"`
 	Key  string `json:"key"` // secret
 }
 
-// AppCertificateOptions for [Node.AppCertificate]; the zero value is usable.
+// AppCertificateOptions are the options of [Node.AppCertificate]; the zero value is usable.
 type AppCertificateOptions struct {
-	// For is how long the certificate is valid, at least a minute. If zero, until it is revoked.
+	// For is how long the certificate is valid, at least a minute. If zero, it is valid until it is
+	// revoked.
 	For time.Duration `json:"for,omitempty"`
 }
 
-// RemoveAppOptions for [Node.RemoveApp]; the zero value is usable.
+// RemoveAppOptions are the options of [Node.RemoveApp]; the zero value is usable.
 type RemoveAppOptions struct {
 	// Force removes an application that still has leases, and revokes them. If one of its programs
 	// still runs, that program may believe for a while that it holds a lock which another program has
@@ -70,7 +72,7 @@ func (n *Node) knowApp(ctx context.Context, name string) error {
 	if err != nil || slices.Contains(names, name) {
 		return err
 	}
-	why := "there is none at all"
+	why := "no application exists"
 	if len(names) > 0 {
 		why = "there are " + strings.Join(names, ", ")
 	}
@@ -89,7 +91,7 @@ func (n *Node) Apps(ctx context.Context) ([]AppInfo, error) {
 	for _, name := range names {
 		u, err := n.appPart(name).Usage(ctx)
 		if err != nil {
-			return nil, fmt.Errorf("add up application %s: %w", name, err)
+			return nil, fmt.Errorf("measure the size of application %s: %w", name, err)
 		}
 		info := AppInfo{Name: name, Keys: u.Keys, Leases: u.Leases, Bytes: u.Bytes}
 		if i := slices.IndexFunc(n.cfg.Apps, func(a App) bool { return a.Name == name }); i >= 0 {
@@ -105,8 +107,8 @@ func (n *Node) Apps(ctx context.Context) ([]AppInfo, error) {
 }
 
 // RemoveApp deletes all that an application has stored. Its sockets and port stay while Config.Apps
-// has it, and its certificates stay as they are. It returns [ErrApp] if there is no such application,
-// or if it has leases: one of its programs may still run.
+// lists it, and its certificates stay valid. RemoveApp returns [ErrApp] if there is no such
+// application, or if the application has leases: one of its programs may still run.
 func (n *Node) RemoveApp(ctx context.Context, name string, opts ...RemoveAppOptions) error {
 	if err := n.knowApp(ctx, name); err != nil {
 		return err
@@ -129,7 +131,7 @@ func (n *Node) AppCertificate(ctx context.Context, name string, opts ...AppCerti
 	lifetime := first(opts).For
 	if lifetime != 0 && lifetime < time.Minute {
 		return AppCertificate{}, &Error{Problem: Problem{Code: "app-cert", What: "a certificate cannot be valid for " + lifetime.String(), Why: "the minimum is a minute",
-			Do: "ask for a longer time, or for none"}, Err: ErrApp}
+			Do: "ask for a longer time, or for no time limit"}, Err: ErrApp}
 	}
 	if err := n.knowApp(ctx, name); err != nil {
 		return AppCertificate{}, err
@@ -156,7 +158,8 @@ func (n *Node) AppCertificate(ctx context.Context, name string, opts ...AppCerti
 
 // RevokeAppCertificates revokes all certificates that were made for an application so far. All nodes
 // refuse them from then on, and close their connections within a second. A node that is cut off from
-// the others learns of it when it is back. It returns [ErrApp] if there is no such application.
+// the others learns of the revocation when it reconnects. The call returns [ErrApp] if there is no
+// such application.
 func (n *Node) RevokeAppCertificates(ctx context.Context, name string) error {
 	if err := n.knowApp(ctx, name); err != nil {
 		return err

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/node/internal/appport"
 )
 
-// startPort sets up the servers of the application's port; keep opens the port. If the port is on
-// loopback, local handles its HTTP routes.
+// startPort sets up the servers of the application's port; the method keep opens the port. If the
+// port is on loopback, the handler local serves its HTTP routes.
 func (s *servedApp) startPort(local http.Handler) (err error) {
 	cfg := appport.Config{App: s.Name, Addr: s.addr(), Log: s.n.log}
 	mux := http.NewServeMux()
@@ -94,7 +94,7 @@ func (s *servedApp) portTLS() (*appport.TLS, error) {
 		}
 		return t, nil
 	}
-	keys := func() *pki.Keys { return s.n.identity.load().keys } // they change with the secret
+	keys := func() *pki.Keys { return s.n.identity.load().keys } // the keys change when the secret changes
 	t.CAs = func() []byte { return keys().CAPEM() }
 	// The certificate proves that this is a node of the cluster, under whichever name or address the caller
 	// knows it. Making a new certificate costs less than the handshake.

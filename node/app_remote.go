@@ -18,7 +18,7 @@ import (
 //	POST /v1/apps/revoke        {"name": "traefik"}
 //	POST /v1/apps/remove        {"name": "shop", "force": false}
 //
-// A refusal has 409 and a Problem.
+// A refusal has status 409, and a Problem as its body.
 const appsPath = "/v1/apps"
 
 // appRequest is the body of these requests. Fields may be added.

@@ -40,10 +40,10 @@ func (s *servedApp) routes(remote bool) http.Handler {
 	mux.HandleFunc("GET /livez", probe(n.Healthy, "the node does not work"))
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Get("settled") == "true" {
-			probe(n.Settled, "the node does not have its place in the cluster yet")(w, r)
+			probe(n.Settled, "the node is not settled in the cluster yet")(w, r)
 			return
 		}
-		probe(n.Ready, "the node reaches no majority")(w, r)
+		probe(n.Ready, "the node cannot reach a majority")(w, r)
 	})
 	for _, path := range nodeOnly {
 		mux.HandleFunc(path, s.refuseNodeOnly)

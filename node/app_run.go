@@ -36,7 +36,7 @@ type servedApp struct {
 	files   *files.Keeper
 	port    *appport.Port // nil without one
 
-	ctx      context.Context // of all HTTP requests
+	ctx      context.Context // the parent context of all HTTP requests
 	cancel   context.CancelFunc
 	servers  []*http.Server
 	serving  sync.WaitGroup
@@ -46,7 +46,7 @@ type servedApp struct {
 	control, etcd *listen.Socket
 }
 
-// startApps opens the sockets and ports of all applications. If it fails, it leaves none open.
+// startApps opens the sockets and ports of all applications. If it fails, it leaves none of them open.
 func (n *Node) startApps() error {
 	var all apps
 	for _, a := range n.cfg.Apps {
@@ -126,8 +126,8 @@ func (s *servedApp) serve(l net.Listener, h http.Handler) {
 }
 
 // listen opens a socket in the application's directory. The group may enter that directory but not write
-// it, so it cannot put a socket of its own there. All users get search permission on the two directories
-// above it.
+// to it, so the group cannot put a socket of its own there. All users get search permission on the two
+// directories above it.
 func (s *servedApp) listen(path string) (net.Listener, error) {
 	dir := filepath.Dir(path)
 	all := filepath.Dir(dir)
@@ -149,7 +149,7 @@ func (s *servedApp) listen(path string) (net.Listener, error) {
 			return nil, failed(err)
 		}
 	}
-	if err := os.Chmod(dir, s.sockets.dirMode); err != nil { // also if an earlier start had a group
+	if err := os.Chmod(dir, s.sockets.dirMode); err != nil { // this also removes group access that an earlier start gave
 		return nil, failed(err)
 	}
 	return s.sockets.open(path)
@@ -198,7 +198,7 @@ func (s *servedApp) keep() (problems []Problem) {
 	if s.port != nil {
 		if err := s.port.Open(); err != nil {
 			problems = append(problems, Problem{Code: "app-port", What: "the port of application " + s.Name + " cannot be opened", Why: err.Error(),
-				Do: "see who has it with ss -ltnp sport = :" + strconv.Itoa(s.Port) + ", and stop that program, or change the port or its address in apps; the node tries again each second"})
+				Do: "see which program uses the port with ss -ltnp sport = :" + strconv.Itoa(s.Port) + ", and stop that program, or change the port or its address in apps; the node tries again each second"})
 		}
 	}
 	switch s.world.Shortage() {
@@ -244,7 +244,7 @@ func (all apps) resume() {
 
 // close releases what HTTP callers hold, in all applications and in the clients in others. Then it
 // closes the applications' sockets and ports. Leases that applications took themselves stay: their
-// programs keep running, and renew them at another node or after a restart.
+// programs keep running, and renew the leases at another node or after a restart.
 func (all apps) close(ctx context.Context, others ...*recipes.Client) error {
 	err := all.together(others, func(c *recipes.Client) error { return c.Close(ctx) })
 	var stopped sync.WaitGroup
@@ -253,7 +253,7 @@ func (all apps) close(ctx context.Context, others ...*recipes.Client) error {
 	}
 	stopped.Wait()
 	if len(all) > 0 {
-		os.Remove(filepath.Join(filepath.Dir(all[0].n.sockets.control), appsDir)) // if it is empty
+		os.Remove(filepath.Join(filepath.Dir(all[0].n.sockets.control), appsDir)) // this removes only an empty directory
 	}
 	return err
 }
@@ -284,6 +284,6 @@ func (s *servedApp) stop() {
 		}
 	}
 	if s.etcd != nil {
-		os.Remove(filepath.Dir(s.sockets.etcd)) // if it is empty
+		os.Remove(filepath.Dir(s.sockets.etcd)) // this removes only an empty directory
 	}
 }

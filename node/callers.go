@@ -22,7 +22,7 @@ import (
 // the next start nor a [Guard] revokes them.
 
 // callersTTL is the minimum TTL of these leases. The node sends each holder a line of JSON every
-// two seconds, and each line must prove the hold for five more seconds.
+// two seconds, and each line must guarantee that the hold lasts five more seconds.
 const callersTTL = 10 * time.Second
 
 func (n *Node) startCallers() (err error) {
@@ -72,7 +72,7 @@ func (n *Node) caller(r *http.Request) string {
 
 // remoteCaller names a caller of a mounted handler by its address: 10.0.0.7:51234.
 func (n *Node) remoteCaller(r *http.Request) string {
-	if _, _, err := net.SplitHostPort(r.RemoteAddr); err != nil { // a Unix socket, or a middleware has changed it
+	if _, _, err := net.SplitHostPort(r.RemoteAddr); err != nil { // the caller uses a Unix socket, or middleware has changed RemoteAddr
 		return cmp.Or(strings.TrimPrefix(r.RemoteAddr, "@"), n.cfg.Name)
 	}
 	return r.RemoteAddr
@@ -90,7 +90,8 @@ func (n *Node) closeClients(ctx context.Context) error {
 	return err
 }
 
-// rest releases what this process and its callers hold. Calls wait until resume.
+// rest releases what this process and its callers hold. Calls of recipes then wait until resume is
+// called.
 func (n *Node) rest(ctx context.Context) error {
 	given := make(chan error, 1)
 	go func() { given <- n.apps.rest(ctx, n.callers) }()

@@ -4,5 +4,5 @@ package node
 
 import "net"
 
-// pidOf is unknown on this system.
+// pidOf returns 0, since the caller's process is not known on this system.
 func pidOf(*net.UnixConn) int { return 0 }

@@ -34,8 +34,9 @@ func (n *Node) startClient() error {
 	return nil
 }
 
-// rpcAddrs returns the cluster RPC addresses for these gossip addresses. A machine with the
-// configured gossip port has the configured ports. Any other machine has consecutive ports.
+// rpcAddrs returns the cluster RPC addresses for these gossip addresses. If a machine uses the
+// configured gossip port, it is assumed to use the configured RPC port too. On any other machine,
+// the RPC port is the gossip port plus one.
 func rpcAddrs(gossip []netip.AddrPort, p bootstrap.Ports) (addrs []netip.AddrPort) {
 	for _, a := range gossip {
 		port := a.Port() + 1
@@ -63,5 +64,5 @@ func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
 		return nil
 	}
 	return datadir.Refuse("the data directory "+dir.Path+" belongs to a member", "Client is set, and a client has no data and no vote",
-		"give the client another DataDir, or none; to make this machine a client for good, run it without Client once more, and there: peer leave", nil)
+		"give the client another DataDir, or none; to make this machine a client permanently, start it once more without Client, and run on it: peer leave", nil)
 }

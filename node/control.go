@@ -17,12 +17,12 @@ const (
 	readyTimeout    = 2 * time.Second
 	maxControlConns = 1024
 	maxStreams      = 192 // streams stay open; the limit leaves connections free for short requests
-	maxHolds        = 512 // likewise, counted separately from streams
+	maxHolds        = 512 // holds stay open too, and are counted separately from streams
 )
 
 // control serves the control socket in HTTP/1. The socket opens as soon as Start has locked the data
 // directory, before etcd runs, so that a blocked node can report why. control owns its goroutines:
-// stop joins them.
+// stop waits for them to end.
 type control struct {
 	socket *listen.Socket
 	server *http.Server

@@ -19,8 +19,8 @@ import (
 //	POST /v1/members/give-up-data {}
 //	POST /v1/members/pause    {"for": 7200000000000}, in nanoseconds
 //
-// Each answers when it is done, with {}, or with 409 and a Problem. If the caller's connection ends
-// first, the change may still be made.
+// Each route answers when the change is done. The answer is {}, or status 409 with a Problem. If
+// the caller's connection ends first, the change may still be made.
 const maxBody = 64 << 10
 
 // memberRequest is the body of all these requests. Fields may be added.

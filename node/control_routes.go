@@ -24,7 +24,7 @@ import (
 //	POST /v1/events           what a client on the etcd socket holds; see reports.go
 //	POST /v1/members/…        see control_members.go
 //
-// The route functions that it calls add more.
+// The functions that controlRoutes calls add more routes.
 func (n *Node) controlRoutes() http.Handler {
 	mux := http.NewServeMux()
 	n.routeReads(mux, kinds.All())

@@ -39,7 +39,7 @@ func (n *Node) routeSnapshots(mux *http.ServeMux) {
 	})
 }
 
-// begunWriter knows whether anything was written.
+// begunWriter records whether anything was written.
 type begunWriter struct {
 	w     http.ResponseWriter
 	begun bool

@@ -1,10 +1,10 @@
 // Package node is the public API of Quorate: one [Node] is this process's part of
 // a coordination cluster.
 //
-// The main types: a [Node] runs an etcd member in the process, or uses those of other nodes, and
-// offers locks, keys and watches through direct calls. Its [Status] gives its state, with a
-// [Problem] for each thing that a person may have to fix; its [Event]s say what happened. Other
-// processes of the same machine reach it through its sockets, by [Dial] and [Remote].
+// The main types: a [Node] runs an etcd member in the process, or uses the members of other
+// nodes, and offers locks, keys and watches through direct calls. Its [Status] gives its state,
+// with a [Problem] for each thing that a person may have to fix; its [Event]s say what happened.
+// Other processes of the same machine reach it through its sockets, by [Dial] and [Remote].
 //
 // The smallest program:
 //
@@ -24,9 +24,9 @@
 //
 // # One of several
 //
-// With Config.Join a node is one of several, each on its own machine. They find each other by gossip,
-// agree once on which nodes form the cluster, and form it. All need the same Cluster, Join and Secret,
-// and nothing else is deployed:
+// With Config.Join, several nodes run together, each on its own machine. They find each other by
+// gossip, agree once on which nodes form the cluster, and form it. All nodes need the same Cluster,
+// Join and Secret, and no other service has to be deployed:
 //
 //	n, err := node.Start(ctx, node.Config{
 //		Cluster: "acme", DataDir: "/var/lib/acme",
@@ -34,19 +34,20 @@
 //		Secret: node.SecretFile("/etc/acme/cluster.secret"),
 //	})
 //
-// One cluster forms per secret, name and join list, under any partition or crash. The nodes that form
-// it must all run at the same time, once. From then on a majority of the voters can read and write,
-// and a node with data starts from its disk without asking other nodes. A node that comes later, or
-// whose disk was emptied, finds the cluster and asks to be let in.
+// Only one cluster forms for a given secret, name and join list, even with partitions and crashes.
+// The nodes that form it must all run at the same time, once. From then on a majority of the voters
+// can read and write, and a node with data starts from its disk without asking other nodes. A node
+// that comes later, or whose disk was emptied, finds the cluster and asks to be let in.
 //
-// Any number of machines may have that configuration. Config.Voters of them vote, three here, and
-// one more keeps a copy of the data. The remaining nodes run no etcd member. The members of those
-// four nodes serve them, and the API is the same on every node.
+// Any number of machines may have that configuration. Config.Voters says how many of them vote:
+// three in this example. One more machine keeps a copy of the data. The remaining nodes run no
+// etcd member. The members of those four nodes serve them, and the API is the same on every node.
 //
 // Package nodetest has clusters for tests, whose nodes can be killed and cut off.
 //
 // To try it with three processes on one machine, give each a DataDir and a BasePort
-// of its own. A node takes three ports in a row, so these must be three apart:
+// of its own. A node takes three ports in a row, so the base ports must be at least
+// three apart:
 //
 //	n, err := node.Start(ctx, node.Config{
 //		Cluster: "acme", DataDir: "node1", BasePort: 7001, // then node2 and 7011, node3 and 7021
@@ -57,30 +58,32 @@
 // # Life of a node
 //
 // [Start] does not wait for other machines, so an error from it is something that a person must fix on
-// this machine. The running node reports whether the other nodes are there: [Node.Status] never
+// this machine. The running node reports whether it reaches the other nodes: [Node.Status] never
 // blocks, [Node.Events] streams, and [Node.Ready] waits until one linearizable read has succeeded.
 // Recipes can be used at once. They wait under their own ctx, and their errors say which nodes are
-// missing. A machine that is switched on alone runs its own programs, and reads what is on its disk
-// with clientv3.WithSerializable. A script that replaces or updates one machine after another may
+// missing. If only one machine is switched on, its programs still run, and can read its copy of the
+// data with clientv3.WithSerializable. A script that replaces or updates one machine after another may
 // continue once [Node.Settled] has returned nil.
 //
 // [Node.Close] releases the node's locks and other holds, and stops the node. Its data and its
-// membership stay. [Node.Done] and [Node.Err] report that a node ended by itself. Several nodes may
-// live in one process.
+// membership stay. [Node.Done] and [Node.Err] report that a node has ended because of a failure.
+// Several nodes may live in one process.
 //
 // # What a host must know
 //
 // The node installs no signal handler, never calls os.Exit, and logs only to
 // Config.Logger. The member shares the fate of the process: a panic on one of
-// etcd's goroutines cannot be caught and ends the process, so run it under a
-// supervisor. A fatal error that etcd reports (a failed write of its log, say)
-// ends the node but not the process: [Node.Done] closes, [Node.Err] has the
-// cause, and the data directory can only be opened again by a new process.
+// etcd's goroutines cannot be caught and ends the process, so run the process
+// under a supervisor. A fatal error that etcd reports (a failed write of its
+// log, say) ends the node but not the process: [Node.Done] closes, [Node.Err]
+// has the cause, and the data directory can only be opened again by a new
+// process.
 //
 // # What linking it does to a program
 //
 // Importing this package links etcd's server, which registers names for the
-// whole process; Quorate adds none of its own. What may surprise:
+// whole process; Quorate registers no such names itself. These effects may
+// surprise you:
 //
 //   - /debug/pprof/ and /debug/vars are on the default HTTP mux, where everybody
 //     who reaches the port can read them. A program that serves its own pages by

@@ -22,7 +22,7 @@ type Error = problem.Error
 // from these comments.
 var (
 	// ErrConfig: Start refused a Config that contradicts itself.
-	// Why: a field is missing that another one demands, or its value cannot be used; the text names it.
+	// Why: a field that another field requires is missing, or a value cannot be used; the text names the field.
 	// Do: fix that field; Start has changed nothing.
 	ErrConfig = errors.New("node: configuration refused")
 
@@ -31,29 +31,29 @@ var (
 	// Do: start a new node.
 	ErrClosed = errors.New("node: closed")
 
-	// ErrInUse: another process, or another node of this one, uses the data directory or the socket.
+	// ErrInUse: another process, or another node in this process, uses the data directory or the socket.
 	// Why: a second copy was started, or the first has not ended yet.
-	// Do: end the other one, or give this node a directory of its own.
+	// Do: stop the other process or node, or give this node a directory of its own.
 	ErrInUse = datadir.ErrInUse
 
 	// ErrDataDir: Start refused the data directory.
-	// Why: it cannot be written, is open to others, or is without its state file.
-	// Do: what the text says; never delete a directory to get past this, it may hold acknowledged data.
+	// Why: it cannot be written, is accessible to other users, or has no state file.
+	// Do: what the text says; never delete a directory to avoid this error, since it may hold acknowledged data.
 	ErrDataDir = datadir.ErrRefused
 
 	// ErrSocket: a socket cannot be used, or nothing answers there.
-	// Why: the path is too long or taken; for Dial and Remote, no node runs on it.
+	// Why: the path is too long or in use; for Dial and Remote, no node listens on it.
 	// Do: give another path, or start the node first.
 	ErrSocket = errors.New("node: socket not usable")
 
 	// ErrNoQuorum: a call ended while no majority of the voters could be reached.
 	// Why: too many nodes are down or cut off; the text names them.
-	// Do: see who is missing with `peer status`, and start or reconnect them.
+	// Do: see which nodes are missing with `peer status`, and start or reconnect them.
 	ErrNoQuorum = recipes.ErrNoQuorum
 
 	// ErrMembers: a change of membership was refused.
 	// Why: the node to remove still runs, the others need it for a majority, or there is no such member.
-	// Do: follow the error's advice; `peer member ls` shows who is a member, and who may be
+	// Do: follow the error's advice; `peer member ls` shows the members, and which of them may be
 	// switched off.
 	ErrMembers = errors.New("node: members not changed")
 
@@ -69,6 +69,6 @@ var (
 
 	// ErrRestartProcess: the member on this data directory died in this process.
 	// Why: after a failure that etcd cannot survive, its goroutines stay until the process ends.
-	// Do: restart the process; only a new one can open the directory.
+	// Do: restart the process; only a new process can open the directory.
 	ErrRestartProcess = embed.ErrRestartProcess
 )

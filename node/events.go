@@ -34,12 +34,12 @@ import (
 //   - reset, the first event for a reader whose position is no longer known. Read from Status what
 //     has changed meanwhile.
 //
-// More may come.
+// Later versions may add more types.
 type Event struct {
-	ID    string    `json:"id"` // <boot>-<n>: boot is new with each start, n counts from 1
+	ID    string    `json:"id"` // <boot>-<n>: boot changes with each start, and n counts from 1
 	Time  time.Time `json:"time"`
 	Type  string    `json:"type"`
-	Name  string    `json:"name,omitempty"`  // of the lock, the problem's code, …
+	Name  string    `json:"name,omitempty"`  // the lock's name, the problem's code, …
 	Text  string    `json:"text"`            // for people
 	Fence int64     `json:"fence,omitempty"` // of the lock
 
@@ -54,15 +54,15 @@ type EventOptions struct {
 	// are kept: the last 1,024 events about acquiring and releasing locks and
 	// semaphores, and the last 1,024 other events.
 	After string
-	// Backlog ends the stream after the events that have already happened. If
-	// false, it goes on until its ctx ends or the node is closed.
+	// Backlog ends the stream after the events that have already happened. If false, the stream
+	// continues until its ctx ends or the node is closed.
 	Backlog bool
 }
 
 // Events streams what happens at this node, in order. It begins with the events that are kept.
-// Breaking out of the loop ends it. A reader that is too slow misses events: it gets a reset event,
-// and goes on with those that are kept. The last element has an error only if ctx ended; after
-// Close the stream ends without one.
+// Breaking out of the loop ends the stream. A reader that is too slow misses events: it gets a
+// reset event, and continues with the events that are kept. The last element has an error only if
+// ctx ended; after Close the stream ends without an error.
 func (n *Node) Events(ctx context.Context, opts ...EventOptions) iter.Seq2[Event, error] {
 	return n.events.stream(ctx, first(opts))
 }
@@ -83,9 +83,9 @@ type eventLog struct {
 	mu     sync.Mutex
 	often  eventRing         // lock and release events; thousands a second must not push out the others
 	rare   eventRing         // all else
-	next   uint64            // n of the next event, from 1
-	counts map[string]uint64 // of all events since the start, by type
-	news   wait.News         // signals new events, and the close
+	next   uint64            // the number of the next event; the first is 1
+	counts map[string]uint64 // the number of events since the start, by type
+	news   wait.News         // signals new events, and that the log was closed
 	closed bool
 }
 
@@ -109,7 +109,7 @@ func (l *eventLog) add(e Event) {
 	l.news.Tell()
 }
 
-// counted is how many events of each type there were since the start.
+// counted returns the number of events of each type since the start.
 func (l *eventLog) counted() map[string]uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

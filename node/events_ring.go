@@ -14,7 +14,7 @@ type numbered struct {
 type eventRing struct {
 	events    [eventsKept]numbered
 	added     uint64
-	forgotten uint64 // n of the last dropped event; 0 if none was dropped
+	forgotten uint64 // the number of the last dropped event; 0 if none was dropped
 }
 
 func (r *eventRing) add(n uint64, e Event) {

@@ -20,13 +20,13 @@ import (
 // take.
 type FilesConfig struct {
 	// Dir is the directory for the files. It must hold nothing else, and no other node may use it.
-	// Programs of other users can read the files only if it is set, since DataDir is closed to them. If
-	// it is missing it is created with mode 0750. If empty, "files" in DataDir.
+	// Programs of other users can read the files only if Dir is set, since they cannot enter DataDir. A
+	// missing directory is created with mode 0750. If empty, "files" in DataDir.
 	Dir string
 
 	// Space is how many bytes all versions may take together; plan for three versions of each name. If
-	// zero, there is no limit. If negative, this machine takes no files. In any case 1 GiB of the disk
-	// stays free.
+	// zero, there is no limit. If negative, this machine stores no files. In any case 1 GiB of the
+	// disk stays free.
 	Space int64
 
 	// Rate limits how many bytes of files a member writes per second while clients write to the store.
@@ -39,7 +39,7 @@ const defaultFilesRate = 40 << 20
 
 func (c *FilesConfig) check() (err error) {
 	if c.Rate > 0 && c.Rate < 128<<10 {
-		return refuse(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would hardly arrive", "set it to 128 KiB or more, or leave it out for 40 MiB")
+		return refuse(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly", "set it to 128 KiB or more, or leave it out for 40 MiB")
 	}
 	if c.Dir != "" {
 		c.Dir, err = filepath.Abs(c.Dir)
@@ -47,8 +47,8 @@ func (c *FilesConfig) check() (err error) {
 	return err
 }
 
-// Files returns the directory of that name, which is copied to all machines: [recipes.Client.Files] of
-// this node.
+// Files returns the directory of that name, which is copied to all machines. See
+// [recipes.Client.Files].
 func (n *Node) Files(name string) *recipes.Files { return n.client.Files(name) }
 
 // nodeFiles is the node's part of the Files recipe.
@@ -150,14 +150,14 @@ func filesProblems(lags []files.Lag, dir, app string) (all []Problem) {
 		}
 		if l.Gone {
 			all = append(all, Problem{Code: "files-gone", What: fmt.Sprintf("no machine has version %d of the files %s", l.Number, what),
-				Why: "those that had it are down or have lost it, or the store was restored; each machine keeps what it has",
+				Why: "the machines that had it are down or have lost it, or the store was restored; each machine keeps what it has",
 				Do:  "start a machine that has it; or, on a machine that has another version, publish that one: peer files put " + l.Name + " " + problem.Word(filepath.Join(dir, l.Name, "current")) + flag})
 			continue
 		}
 		p := Problem{Code: "files-behind", What: fmt.Sprintf("this machine cannot get version %d of the files %s", l.Number, what), Why: l.Why,
-			Do: "fix the cause; the machine keeps its version, and tries again by itself"}
+			Do: "fix the cause; the machine keeps its version, and retries automatically"}
 		if l.Do != "" {
-			p.Do = l.Do + "; the machine keeps its version, and tries again by itself"
+			p.Do = l.Do + "; the machine keeps its version, and retries automatically"
 		}
 		all = append(all, p)
 	}

@@ -19,7 +19,7 @@ func (s *servedApp) openFiles() (*files.Keeper, error) {
 	dir := filepath.Join(all, "@"+s.Name)
 	if s.Files > 0 && s.n.cfg.Files.Space >= 0 {
 		if s.Group != "" && s.n.files.unlock == nil {
-			return nil, refuse("Apps has "+s.Name+" with files and a group, and the files are in DataDir", "that directory stays closed to others", "set Files.Dir to a directory of its own, such as /var/lib/peer-files")
+			return nil, refuse("Apps has "+s.Name+" with files and a group, and the files are in DataDir", "other users cannot enter that directory", "set Files.Dir to a directory of its own, such as /var/lib/peer-files")
 		}
 		if err := s.makeFilesDir(all, dir); err != nil {
 			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+s.Name+" cannot be made", err.Error(), "let the node's user own "+all+", and be in the application's group", err)

@@ -25,12 +25,12 @@ type Guard struct {
 	dir   datadir.Dir
 	asker *bootstrap.Asker // for the cluster named in told; nil until first used
 	told  datadir.Alive
-	ca    []byte   // the CA certificates that asker trusts; they change with the secret
-	shown *os.File // a locked file that shows the node that it is guarded; see guarded.go
+	ca    []byte   // the CA certificates that asker trusts; they change when the secret changes
+	shown *os.File // a locked file that tells the node that it has a guard; see guarded.go
 	early []byte   // the content of the file "alive" when Begin was called; nil if there was none
 }
 
-// NewGuard returns a Guard for the node with that data directory. The node may run, or
+// NewGuard returns a Guard for the node with that data directory. The node may be running, or may
 // never have run. Close frees what the Guard has open.
 func NewGuard(dataDir string) *Guard { return &Guard{dir: datadir.Dir{Path: dataDir}} }
 
@@ -72,8 +72,8 @@ func (g *Guard) hangUp() {
 	}
 }
 
-// A Legacy is what a dead process held. Until Release or Drop is called, a process of
-// this version that starts on the directory waits, for a second at most.
+// A Legacy is what a dead process held. If a process of this version starts on the directory, it
+// waits until Release or Drop is called, for a second at most.
 type Legacy struct {
 	g      *Guard
 	lock   *os.File
@@ -95,8 +95,8 @@ func (l *Legacy) Closed() bool { return l.closed }
 // Drop releases nothing: the leases expire with their TTL.
 func (l *Legacy) Drop() { l.lock.Close() }
 
-// Take returns what the dead process held. It does not wait: while a process has the
-// directory, the error wraps [ErrInUse].
+// Take returns what the dead process held. It does not wait: while a process uses the directory,
+// the error wraps [ErrInUse].
 func (g *Guard) Take() (*Legacy, error) {
 	f, err := g.dir.LockAlive()
 	if errors.Is(err, datadir.ErrOtherLives) {
@@ -117,10 +117,10 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 	// A starting process locks f only once its member runs, which may take long. So check the
 	// directory's lock too.
 	if g.dir.Locked() {
-		return nil, fmt.Errorf("%w: a process starts on %s", ErrInUse, g.dir.Path)
+		return nil, fmt.Errorf("%w: a process is starting on %s", ErrInUse, g.dir.Path)
 	}
 	if g.isEarly(f) {
-		return nil, fmt.Errorf("the program has had no node on %s: %w", g.dir.Path, fs.ErrNotExist)
+		return nil, fmt.Errorf("the program has not started a node on %s: %w", g.dir.Path, fs.ErrNotExist)
 	}
 	was, err := datadir.ReadAlive(f)
 	if err != nil {
@@ -146,14 +146,14 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 }
 
 // Release asks the other nodes to revoke the leases, and returns when one of them has
-// done so. They wait for a raft leader if necessary; ctx bounds the call. A process
-// that starts on the same directory meanwhile is safe: it has its own leases.
+// done so. Those nodes wait for a raft leader if necessary; ctx bounds the call. A process that
+// starts on the same directory meanwhile is safe: it has its own leases.
 func (l *Legacy) Release(ctx context.Context) error {
 	l.lock.Close() // a new process need not wait for the answer
 	return l.g.tell(ctx, l.was, bootstrap.Ended{Node: l.node, Leases: l.leases})
 }
 
-// Warm opens connections to the other nodes, so that Release needs no handshake. They
+// Warm opens connections to the other nodes, so that Release needs no handshake. The connections
 // stay open for half a minute.
 func (g *Guard) Warm(ctx context.Context) error {
 	f, err := g.dir.OpenAlive()
@@ -239,7 +239,7 @@ func (n *Node) endLeases(ctx context.Context, e bootstrap.Ended) error {
 		err := recipes.RevokeLeases(try, n.Etcd(), e.Leases)
 		cancel()
 		if err == nil {
-			n.log.Info("ended the leases of a process that has ended", "node", e.Node, "leases", e.Leases)
+			n.log.Info("revoked the leases of a process that has ended", "node", e.Node, "leases", e.Leases)
 			return nil
 		}
 		select {

@@ -52,7 +52,7 @@ func (n *Node) beServed(ctx context.Context) {
 			waits = time.Now()
 		}
 		if !n.guestSettled.Load() && d.Plan == bootstrap.Join && n.runner.guest() && allNear(d.List, n.config().Voters) &&
-			(n.cfg.Client || w.there(ctx, d.List)) { // a client has no disk that could replace a voter's
+			(n.cfg.Client || w.there(ctx, d.List)) { // a client cannot be a voter that has lost its disk
 			n.guestSettled.Store(true)
 		}
 		cutOff := m != nil && closed(ready) && lasting(&n.leaderless) >= cutOffFor
@@ -70,7 +70,7 @@ func (n *Node) beServed(ctx context.Context) {
 			n.runner.lend(up, cutOff)
 			n.events.add(Event{Type: "served", Text: "the members of other nodes serve this one"})
 			n.loop.Go(func() { n.revokeInherited(ctx) })
-		case up != nil && (m != nil && closed(ready) && closed(m.Ready()) && !cutOff || m == nil && d.State.Left): // m.Ready: etcd.sock is served
+		case up != nil && (m != nil && closed(ready) && closed(m.Ready()) && !cutOff || m == nil && d.State.Left): // m.Ready means that the member serves etcd.sock
 			n.runner.lend(nil, false)
 			if m == nil {
 				n.guestSocket.yield()
@@ -88,7 +88,7 @@ func (n *Node) beServed(ctx context.Context) {
 		}
 		if n.cfg.Client && up != nil && w.stranded() && time.Since(hurried) >= leaderWait {
 			hurried = time.Now()
-			n.cluster().driver.Hurry() // the member list may be stale, and the next round ten seconds away
+			n.cluster().driver.Hurry() // the member list may be stale, and the next round may be ten seconds away
 		}
 		if up != nil && m == nil {
 			n.guestSocket.open(n)
@@ -106,14 +106,14 @@ func (n *Node) beServed(ctx context.Context) {
 	}
 	n.guestSocket.yield()
 	if up != nil {
-		n.runner.lend(nil, false) // first, so that no watch is resumed on the closed uplink
+		n.runner.lend(nil, false) // do this first, so that no watch is resumed on the closed uplink
 		up.Close()
 	}
 }
 
-// allNear reports whether the list has at least want voters, and the leader's node finds all of
-// them up to date. If so, no voter is missing, so this node cannot be a voter that came back with
-// an empty disk.
+// allNear reports whether the list has at least want voters, and the leader's node reports all of
+// them as up to date. If so, no voter is missing, so this node cannot be a voter that came back
+// with an empty disk.
 func allNear(list []bootstrap.ListEntry, want int) bool {
 	voters := 0
 	for _, e := range list {

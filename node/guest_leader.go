@@ -23,7 +23,7 @@ const (
 	lookStep    = 50 * time.Millisecond
 	lookMost    = time.Second      // short enough for a guest with the shortest TTL to find the next leader in time
 	askAllAfter = time.Second      // until then only the serving member is asked who leads; later all members are
-	oldFor      = 10 * time.Second // when a refusal expires; a node that stops writing never learns that it has ended
+	oldFor      = 10 * time.Second // how long a refusal counts; a node that stops writing never learns that refusals have ended
 )
 
 // Lead connects to the member that leads.
@@ -109,7 +109,7 @@ func (w *way) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, erro
 // leadRefusal says that the leader refuses this node's writes.
 type leadRefusal struct {
 	by   netip.AddrPort // not valid if there is no refusal
-	full bool           // the leader has too many guests; if false, it is of an older version
+	full bool           // the leader has too many guests; if false, it runs an older version
 	at   time.Time
 }
 
@@ -178,8 +178,8 @@ type question struct {
 
 // ask requests one member's state. The request continues even if its answer is no longer needed.
 // Cancelling it would close the connection, and the next request would cost a busy member a handshake.
-// A second concurrent request would cost one too, so callers share the request. Closing the asker ends
-// it.
+// A second concurrent request would also cost a handshake, so callers share the request. Closing the
+// asker ends the request.
 func (w *way) ask(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, error) {
 	w.mu.Lock()
 	if q := w.asking[at]; q != nil {
@@ -253,8 +253,8 @@ collect:
 	return at, false
 }
 
-// there asks the voters on the list, and reports whether all of them run and know a leader. The list
-// itself comes from the leader's node, and may be seconds old.
+// there asks the voters on the list, and reports whether all of them run and know a
+// leader. The list itself comes from the leader's node, and may be seconds old.
 func (w *way) there(ctx context.Context, list []bootstrap.ListEntry) bool {
 	at := map[string]netip.AddrPort{}
 	for _, m := range w.known() {

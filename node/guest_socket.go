@@ -6,10 +6,11 @@ import (
 	"sync"
 )
 
-// guestSocket is etcd.sock on a node without a member. A member opens that socket itself.
+// guestSocket is etcd.sock on a node without a member. If the node has a member, the member opens that
+// socket itself.
 type guestSocket struct {
 	mu    sync.Mutex
-	stop  func()      // nil while it is closed
+	stop  func()      // nil while the socket is closed
 	file  fs.FileInfo // of the socket
 	taken bool        // a member owns the socket: it is starting, running or stopping
 }

@@ -35,13 +35,13 @@ type way struct {
 	leads    *link                        // for writes
 	spare    *bootstrap.EtcdConn          // a connection to a member that has just answered; the next Dial takes it
 	nextLead netip.AddrPort               // where Look has found the next leader
-	cluster  uint64                       // etcd's ID of the cluster that serves this node; 0 before the first
-	servedAt netip.AddrPort               // the member that served last
-	lost     time.Time                    // since when no member serves this node
-	why      error                        // why no member serves it
+	cluster  uint64                       // etcd's ID of the cluster that serves this node; 0 until a cluster has served it
+	servedAt netip.AddrPort               // the member that served most recently
+	lost     time.Time                    // the time since which no member has served this node
+	why      error                        // why no member serves this node
 	refusal  leadRefusal                  // the leader's last refusal
 	last     []memberAt                   // the last known list of members
-	avoid    map[netip.AddrPort]time.Time // members that did not answer, and until when they are tried last
+	avoid    map[netip.AddrPort]time.Time // members that did not answer, and until when they go to the end of the order
 	asking   map[netip.AddrPort]*question
 	foreign  map[netip.AddrPort]time.Time // members of another cluster, and when each entry expires
 }
@@ -63,18 +63,20 @@ const (
 	avoidFor  = 10 * time.Second
 	nextAfter = 30 * time.Millisecond // how long a member may be silent before the next one is tried too
 	// busyAfter replaces nextAfter once a machine has accepted the connection. When a member dies, all its
-	// guests reconnect at once. If each tried all members, the handshakes would take three times as long.
+	// guests reconnect at once. If each guest tried all members, the handshakes would take three times as
+	// long.
 	busyAfter = 750 * time.Millisecond
-	// fullPause is the minimum pause after a member with too many guests has refused. Each try costs it a handshake.
+	// fullPause is the minimum pause after a member with too many guests has refused. Each try costs that member a
+	// handshake.
 	fullPause = time.Second
 	// otherAfter is how long this node must be unserved by its own cluster before it accepts a member
 	// of another cluster. It is longer than an election.
 	otherAfter = 3 * time.Second
 )
 
-var errOtherCluster = errors.New("its member belongs to another cluster than the one that served this node")
+var errOtherCluster = errors.New("its member belongs to a different cluster from the one that served this node")
 
-// link is a connection to a member. Closing it also clears it from the way that uses it.
+// link is a connection to a member. Closing it also removes it from the way struct that uses it.
 type link struct {
 	*bootstrap.EtcdConn
 	w *way
@@ -118,7 +120,7 @@ func (w *way) Dial(ctx context.Context) (net.Conn, error) {
 	return w.serves, nil
 }
 
-// find connects to a member that serves, or notes why none does.
+// find connects to a member that serves, or records why no member serves.
 func (w *way) find(ctx context.Context) (*bootstrap.EtcdConn, error) {
 	w.mu.Lock()
 	forlorn := w.cluster != 0 && !w.lost.IsZero() && time.Since(w.lost) >= otherAfter
@@ -241,7 +243,7 @@ func (w *way) Leave() {
 }
 
 // known returns the members of the cluster. While no leader supplies a list, it returns the
-// previous members: the next leader is among them. A list that lacks the member that served last
+// previous members: the next leader is among them. A list that lacks the most recent serving member
 // may belong to another cluster. In that case the previous members are returned too.
 func (w *way) known() []memberAt {
 	list := w.list()
@@ -352,8 +354,8 @@ func awaitTry(results <-chan tried, accepted <-chan struct{}, more bool) (r trie
 	}
 }
 
-// served returns the serving member's address. If there is none, it returns since when this node is
-// unserved, and why.
+// served returns the serving member's address. If there is none, it returns since when this node
+// has been unserved, and why.
 func (w *way) served() (at netip.AddrPort, since time.Time, why string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -13,13 +13,12 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// HandlerOptions for [Node.Handler]; the zero value is usable.
+// HandlerOptions are the options of [Node.Handler]; the zero value is usable.
 type HandlerOptions struct {
-	// Hosts are the names under which browsers reach the program, such as
-	// "acme.example", with a port to allow only that port. The address of the server
-	// and localhost, with its port, are always allowed. Behind a proxy, and where ports
-	// are mapped, Hosts must name what browsers show; requests for other hosts get
-	// status 421.
+	// Hosts are the names under which browsers reach the program, such as "acme.example". Add a
+	// port to a name to allow only that port. The server's address and localhost are always
+	// allowed, with the server's port. Behind a proxy, and where ports are mapped, Hosts must have
+	// the host that browsers show in the address bar; requests for other hosts get status 421.
 	Hosts []string
 
 	// Write adds the routes that change settings, enqueue items and begin runs of schedules.
@@ -27,30 +26,32 @@ type HandlerOptions struct {
 	// functions, such as removing members, are never mounted.
 	Write bool
 
-	// Hold adds the routes by which callers hold locks and semaphores, lead, take the items of
-	// queues and the runs of schedules, and are listed as services, while their connection is open.
-	// Changing a setting under a hold needs Write too.
+	// Hold adds the routes by which a caller holds something while its connection is open: a lock,
+	// a semaphore, a leadership, an item of a queue, a run of a schedule, or a registration as a
+	// service. Changing a setting under a hold needs Write too.
 	//
-	// A caller must ask GET /v1/holds/ID every few seconds: the node releases a hold after 30 s
+	// A caller must request GET /v1/holds/ID every few seconds: the node releases a hold after 30 s
 	// without such a request. An ID is known only to the handler that gave it out, so make the
-	// handler once, and let a load balancer keep each caller with one machine. Each handler serves
-	// up to 512 holds and waits at a time.
+	// handler once, and let a load balancer always send a caller to the same machine. Each handler
+	// serves up to 512 callers at a time that hold something or wait for it.
 	Hold bool
 
-	// Topics adds the topics and their messages, also to the page and to /metrics. If Write is set,
-	// callers can also publish. If Hold is set, they can subscribe under a name.
+	// Topics adds the routes that read topics and their messages. It also adds topics to the page
+	// and to /metrics. If Write is set, callers can also publish. If Hold is set, they can
+	// subscribe under a name.
 	Topics bool
 }
 
 // Handler returns the routes of the control socket, to mount into the program's own mux;
-// docs/http.md has the routes. It only reads, unless Write or Hold is set. It expects
+// docs/http.md has the routes. The handler only reads, unless Write or Hold is set. It expects
 // paths without a prefix: if you mount it below a prefix, use [http.StripPrefix].
 //
 // Every user of the handler sees the names, values and addresses of all that the cluster
-// coordinates: put it behind the program's login. Web pages of other sites are refused.
+// coordinates: put it behind the program's login. Requests from web pages of other sites are
+// refused.
 //
 // Streams last until their caller disconnects or the node ends, so
-// [http.Server.Shutdown] waits for them. Each handler serves up to 192 at a time.
+// [http.Server.Shutdown] waits for them. Each handler serves up to 192 streams at a time.
 func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 	mux, o := http.NewServeMux(), first(opts)
 	shown := kinds.Mounted()

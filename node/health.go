@@ -8,16 +8,16 @@ type Health struct {
 	// Text is for people: "in order", "needs attention", "no quorum", "waiting", "forming",
 	// "blocked" or "not running".
 	Text string
-	// Well: no action is needed.
+	// Well says that no action is needed.
 	Well bool
-	// Doubt: raft still knows a leader, but too few voters answer. A leader without a majority steps
-	// down within an election time-out.
+	// Doubt says that raft still knows a leader, but too few voters answer. A leader without a
+	// majority steps down within an election time-out.
 	Doubt bool
 	// Missing are the members that do not answer this node. It is empty until the cluster has formed.
 	Missing []MemberStatus
 }
 
-// Health judges the status.
+// Health summarises the status.
 func (s Status) Health() Health {
 	var h Health
 	for _, m := range s.Members {
@@ -31,7 +31,7 @@ func (s Status) Health() Health {
 	}
 	h.Doubt = s.Quorum && has("no-quorum")
 	switch {
-	case s.Phase == Waiting && has("unserved"): // the cluster exists, but this node has no member that could report it
+	case s.Phase == Waiting && has("unserved"): // the cluster exists, but this node has no member that could report a lack of quorum
 		h.Text = "no quorum"
 	case s.Phase == Waiting || s.Phase == Forming || s.Phase == Blocked:
 		h.Text = string(s.Phase)
@@ -39,7 +39,7 @@ func (s Status) Health() Health {
 		h.Text = "not running"
 	case !s.Quorum:
 		h.Text = "no quorum"
-	case len(s.Problems) > 0 || len(h.Missing) > 0: // an older node reports a missing member only after ten seconds
+	case len(s.Problems) > 0 || len(h.Missing) > 0: // a node of an older version reports a missing member only after ten seconds
 		h.Text = "needs attention"
 	default:
 		h.Text, h.Well = "in order", true

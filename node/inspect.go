@@ -22,15 +22,15 @@ import (
 type Inspection struct {
 	Running  bool      `json:"running"`  // a node uses the data now
 	Missing  bool      `json:"missing"`  // there is no data directory: Start would create it, or its name is wrong
-	ID       string    `json:"id"`       // the node ID; empty if it never ran
+	ID       string    `json:"id"`       // the node ID; empty if the node never ran
 	Etcd     string    `json:"etcd"`     // the etcd version of the data, such as "3.7.0"; empty if there is no data yet
 	Problems []Problem `json:"problems"` // what Start would refuse; never nil
 }
 
-// Inspect reports why [Start] would refuse cfg and its data, except for faults that show only
+// Inspect reports why [Start] would refuse cfg and its data, except for faults that appear only
 // when a port is opened. So a new build can be tried before it replaces the old one. Inspect
-// changes nothing. It works beside a running node, and asks that node for what it cannot read
-// itself.
+// changes nothing. It also works while the node runs, and then asks the node for what it cannot
+// read from the disk.
 func Inspect(cfg Config) Inspection {
 	in := Inspection{Problems: []Problem{}}
 	if err := in.look(cfg); err != nil {
@@ -65,7 +65,7 @@ func (in *Inspection) look(cfg Config) error {
 	if !found || err != nil {
 		return err
 	}
-	in.ID, in.Running = state.ID, dir.Locked() // a node without a member locks it too
+	in.ID, in.Running = state.ID, dir.Locked() // a node without a member also locks the directory
 	if dir.NextReady() || pairing != nil && (pairing.Anew || pairing.Unpair != "") {
 		return nil // a restore or a pairing is pending, and the next start finishes it
 	}

@@ -13,11 +13,13 @@ import (
 	"github.com/quorate/quorate/node/internal/pairing"
 )
 
-// InviteOptions says whom an invitation lets in. The zero value lets in the first that has the code.
+// InviteOptions says whom an invitation lets in. The zero value lets in the first machine that has the
+// code.
 type InviteOptions struct {
-	// Allow, if set, is asked before a machine that has the code gets anything. Show who it is, and let a
-	// person decide: a stranger who has seen the code could be first. It is called at most once, on
-	// another goroutine, and must return when ctx ends. If it returns false, the invitation is over.
+	// Allow, if set, is asked before a machine that has the code gets anything. Show the applicant, and
+	// let a person decide: a stranger who has seen the code could use it first. Allow is called at most
+	// once, on another goroutine, and must return when ctx ends. If it returns false, the invitation is
+	// over.
 	Allow func(ctx context.Context, who Applicant) bool
 }
 
@@ -26,11 +28,11 @@ type InviteOptions struct {
 // and so does the end of the process. [Node.Pairing] shows the invitation's state. ctx bounds only the
 // call.
 //
-// Invite is for a node without Join. The first call makes the node a cluster of one, with a new secret
-// in DataDir/paired.json, and opens the ports 4780 to 4782. Its keys and locks stay, and calls wait for
-// about a second. Certificates that it has made for applications must be made again. With two machines,
-// one votes and the other keeps a copy of the data. With three, all vote. Any of them can invite
-// another machine.
+// Invite is for a node without Config.Join. The first call makes the node a cluster of one, with a new
+// secret in DataDir/paired.json, and opens the ports 4780 to 4782. The node's keys and locks stay, and
+// calls wait for about a second. Certificates that it has made for applications must be made again.
+// With two machines, one votes and the other keeps a copy of the data. With three machines, all vote.
+// Any paired machine can invite another machine.
 //
 // If the node cannot be paired, the error wraps [ErrPairing].
 func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, error) {
@@ -121,7 +123,7 @@ func (n *Node) tellApplicant(who pairing.Caller, state string) {
 	case pairing.Denied:
 		e.Text = name + " had the code, and was not allowed in"
 	case pairing.Void:
-		e.Text += "; after five of them the invitation is void"
+		e.Text += "; after five wrong codes the invitation is void"
 	}
 	n.log.Warn(e.Text)
 	n.events.add(e)
@@ -141,7 +143,7 @@ func (n *Node) faceApplicant(who pairing.Caller) {
 		if p == nil {
 			return err
 		}
-		p.Join = []string{other.String()} // the node advertises the local address that has the route to this one
+		p.Join = []string{other.String()} // the node advertises the local address from which it reaches the applicant
 		return p.write(n.dir)
 	}}, nil)
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// machines returns on how many machines the cluster runs, as far as this node knows. Until it has
-// met the others, it counts the machines in Join.
+// machines returns on how many machines the cluster runs, as far as this node knows. Until the node
+// has reached the others, it counts the machines in Join.
 func (n *Node) machines() int {
 	s := n.setup()
 	list, _ := s.cfg.joinList() // Start has checked the list

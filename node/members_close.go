@@ -29,13 +29,13 @@ func (n *Node) part(ctx context.Context) error {
 		return err
 	}
 	n.giveBack(ctx)
-	if ctx.Err() != nil { // stay: the locks that are still held need the member
+	if ctx.Err() != nil { // do not leave: the locks that are still held need the member
 		return errors.New("its callbacks have not returned")
 	}
 	if err := n.cluster().member.Part(ctx); err != nil {
 		return err
 	}
-	var last error // if all nodes close at once, this one may become the last member
+	var last error // if all nodes close at once, this one may become the only remaining member
 	err := n.awaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
 		if d.State.Started {
 			last = n.lastVoter()

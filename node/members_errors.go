@@ -5,7 +5,7 @@ func refused(code, what, why, do string) error {
 }
 
 func alone(why string) error {
-	return refused("node-alone", "this node is alone", why, "a node of a cluster has join in its configuration")
+	return refused("node-alone", "this node is alone", why, "to make it a node of a cluster, set join in its configuration")
 }
 
 // notMember is the error for a change that a client cannot make.

@@ -14,7 +14,7 @@ import (
 func (f facts) stand(all []MemberStatus) {
 	if f.driver == nil {
 		for i := range all {
-			all[i].State, all[i].Needed = "leads", "there is no other"
+			all[i].State, all[i].Needed = "leads", "there is no other member"
 		}
 		return
 	}
@@ -83,7 +83,7 @@ func (f facts) told() ([]bootstrap.ListEntry, bootstrap.RaftID) {
 	return list, lead
 }
 
-// stateOf describes a member from the report of the leader's node.
+// stateOf describes a member, based on the report of the leader's node.
 func stateOf(e bootstrap.ListEntry, leads bool) string {
 	switch {
 	case leads:
@@ -97,7 +97,7 @@ func stateOf(e bootstrap.ListEntry, leads bool) string {
 	case e.Learner:
 		return "copies the data"
 	}
-	return "not seen to be up to date"
+	return "not known to be up to date"
 }
 
 // aloneState describes a member while no leader is known.

@@ -17,8 +17,8 @@ import (
 func Gatherer() prometheus.Gatherer { return embed.Gatherer() }
 
 // Collector returns the node's metrics, whose names begin with quorate_, for the program's own
-// registry; docs/alerts.md says which to alarm on. The node does not register them anywhere. If a
-// process has several nodes, wrap each collector with a different label.
+// registry; docs/alerts.md says which of them need an alert. The node does not register them
+// anywhere. If a process has several nodes, wrap each collector with a different label.
 //
 // The member that leads raft also reports on locks, queues, topics and schedules. For that it
 // queries the cluster. It spends at most a tenth of the time on these queries, and leaves out

@@ -19,7 +19,7 @@ import (
 // processes, and its next start, expect them.
 const filesPeriod = time.Second
 
-// watchFiles notices when somebody removes the files of the running node. It opens removed sockets
+// watchFiles detects when somebody removes the files of the running node. It opens removed sockets
 // again, and reports removed data as a problem. It runs on its own goroutine, since a hung disk
 // would block it.
 func (n *Node) watchFiles(ctx context.Context) {
@@ -88,7 +88,7 @@ func socketGone(path string, err error) *Problem {
 	}
 	return &Problem{Code: "socket-gone", What: "nobody can reach this node at " + path,
 		Why: "the socket was removed while the node ran, and cannot be made again: " + why,
-		Do:  "make the directory " + filepath.Dir(path) + " for this node's user, and the socket comes back by itself; or restart the node, if what starts it makes that directory"}
+		Do:  "make the directory " + filepath.Dir(path) + " for this node's user, and the node opens the socket again; or restart the node, if its service manager creates that directory"}
 }
 
 // lookForData returns a problem if the next start would not find this node's data. Removed
@@ -111,8 +111,8 @@ func (n *Node) lookForData() *Problem {
 		}
 	}
 	p := &Problem{Code: "data-gone", What: "the data of this node is gone from " + gone,
-		Why: "it was removed, moved or unmounted while the node ran, which goes on with the files that it has open; once it ends, they are lost"}
-	back := "do not restart it; if the data was moved or unmounted, put it back"
+		Why: "it was removed, moved or unmounted while the node ran; the node still uses the files that it has open, and they are lost when it ends"}
+	back := "do not restart the node; if the data was moved or unmounted, put it back"
 	if len(n.config().Join) > 0 {
 		p.Do = back + "; if it was removed, the other nodes have it: once this one is restarted, " + problem.AsNew
 		return p
@@ -126,8 +126,8 @@ func exists(path string) bool {
 	return !missingFile(err)
 }
 
-// missingFile reports whether err says that there is no such file. After any other error it may
-// exist.
+// missingFile reports whether err says that there is no such file. After any other error the file
+// may exist.
 func missingFile(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }

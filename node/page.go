@@ -18,12 +18,12 @@ import (
 // eventsShown is how many events the page shows.
 const eventsShown = 30
 
-// routePage adds the page for people. Its script reads /v1/events, too.
+// routePage adds the HTML status page. The page's script also reads /v1/events.
 func (n *Node) routePage(mux *http.ServeMux, shown []kinds.Kind) {
 	mux.Handle("GET /{$}", page.Handler(n.onPage, n.memberClient, shown))
 }
 
-// onPage is this node as the page shows it.
+// onPage returns this node as the page shows it.
 func (n *Node) onPage(ctx context.Context) page.Node {
 	n.askAnew(ctx)
 	s, now := n.Status(), time.Now()
@@ -107,7 +107,7 @@ func (n *Node) eventsOnPage(now time.Time) (s page.Section, last string) {
 	return s, last
 }
 
-// memberClient is the client of the member that serves this node, nil while there is none.
+// memberClient returns the client of the member that serves this node, or nil while there is none.
 func (n *Node) memberClient() *clientv3.Client {
 	if m, _ := n.runner.current(); m == nil && !n.runner.guest() {
 		return nil

@@ -22,7 +22,7 @@ const (
 )
 
 // paired is the content of paired.json. The file takes the place of Cluster, Secret and Join on a
-// node whose configuration has no Join. To change it on a running node, write it in a renewal.
+// node whose configuration has no Join. On a running node, the file must be changed in a renewal.
 type paired struct {
 	Format  int      `json:"format"`
 	Cluster string   `json:"cluster"`
@@ -31,7 +31,7 @@ type paired struct {
 	Join    []string `json:"join"`            // the last known gossip addresses of the other machines
 	Anew    bool     `json:"anew,omitempty"`  // the directory still has the data from before the pairing
 
-	Own    bool   `json:"own,omitempty"`    // with Anew: that data can run as a single node
+	Own    bool   `json:"own,omitempty"`    // only with Anew: a single node can run on that data
 	With   string `json:"with,omitempty"`   // the name of the last inviter, for people
 	Kept   string `json:"kept,omitempty"`   // where the last Accept has put the node's data
 	Back   string `json:"back,omitempty"`   // the kept data that Unpair brings back
@@ -105,7 +105,7 @@ func (p paired) write(dir datadir.Dir) error {
 // apply returns the configuration of a paired node. cfg has no Join.
 //
 // The addresses go to Discover and not to Join. Any of them may belong to another machine by now,
-// so none counts as a machine. That is safe: with StartAlone no node forms a cluster.
+// so none may count as an entry of Join. That is safe: with StartAlone no node forms a cluster.
 func (p paired) apply(cfg Config) Config {
 	if single, _ := (Config{}).Check(); cfg.Timing == single.Timing {
 		// Check has set the single-node default, which is too fast for a network.
@@ -120,8 +120,8 @@ func (p paired) apply(cfg Config) Config {
 	return cfg
 }
 
-// withPairing returns cfg, checked, as Start would use it on its data directory. p is nil unless the
-// node is paired. It writes nothing.
+// withPairing checks cfg, and returns it as Start would use it on its data directory. p is nil
+// unless the node is paired. withPairing writes nothing.
 func withPairing(cfg Config) (_ Config, p *paired, err error) {
 	if err := cfg.check(); err != nil || len(cfg.Join) > 0 || cfg.DataDir == "" {
 		return cfg, nil, err

@@ -15,18 +15,18 @@ import (
 )
 
 var (
-	// ErrPairing: Invite, Accept or Unpair was refused, and the node is as it was.
-	// Why: the code is mistyped, wrong or expired; no machine answers to it; or this machine has data or fellow members.
+	// ErrPairing: Invite, Accept or Unpair was refused, and the node is unchanged.
+	// Why: the code is mistyped, wrong or expired; no machine answers to it; or this machine has data or is not alone.
 	// Do: what the text says; `peer invite` on the other machine makes a new code.
 	ErrPairing = errors.New("node: pairing refused")
 )
 
 // Pairing is the node's pairing state, for display in a user interface.
 type Pairing struct {
-	Paired     bool       `json:"paired"`              // this node has invited or accepted
+	Paired     bool       `json:"paired"`              // this node has made an invitation or accepted a code
 	With       string     `json:"with,omitempty"`      // the name of the node whose code it has accepted last
 	Kept       string     `json:"kept,omitempty"`      // the directory in DataDir with the data that Accept gave up
-	Invitation Invitation `json:"invitation,omitzero"` // the last one of this process; zero if there was none
+	Invitation Invitation `json:"invitation,omitzero"` // this process's most recent invitation; zero if there was none
 }
 
 // An Invitation lets one other machine in. Code and Link are empty unless State is "open". Show them
@@ -34,7 +34,7 @@ type Pairing struct {
 type Invitation struct {
 	Code string    `json:"code,omitempty"` // such as K7QF-2M9X-P4TD, for a machine on the same network
 	Link string    `json:"link,omitempty"` // the code with this machine's address, for a QR code or another network
-	Ends time.Time `json:"ends"`           // by this machine's clock; setting the clock does not move the end
+	Ends time.Time `json:"ends"`           // by this machine's clock; setting the clock does not change how long it lasts
 
 	// State is "open"; "asking" while InviteOptions.Allow decides; or why it is over: "used", "denied",
 	// "expired", "void" after five wrong codes, or "withdrawn".
@@ -45,7 +45,7 @@ type Invitation struct {
 
 // An Applicant is a machine that has tried a code.
 type Applicant struct {
-	Name    string `json:"name"`    // as the machine claims, not verified; printable, at most 64 characters
+	Name    string `json:"name"`    // the name that the machine claims, not verified; printable, at most 64 characters
 	Address string `json:"address"` // the IP address from which it came
 }
 
@@ -55,7 +55,7 @@ func applicant(c pairing.Caller) Applicant { return Applicant{Name: c.Name, Addr
 type pairer struct {
 	turn       chan struct{} // a lock for Invite, Accept and Unpair, as a channel of capacity 1
 	invitation atomic.Pointer[pairing.Invitation]
-	finder     atomic.Pointer[pairing.Finder] // while Accept looks for an inviter
+	finder     atomic.Pointer[pairing.Finder] // set while Accept looks for an inviter
 }
 
 // Pairing returns whether this node is paired, and the state of its last invitation. It never blocks.
@@ -82,14 +82,14 @@ func (n *Node) show(i *pairing.Invitation) Invitation {
 	return shown
 }
 
-// beginPairing refuses a node that cannot be paired, and waits until no other call pairs it.
+// beginPairing refuses a node that cannot be paired, and waits until no other pairing call is running.
 func (n *Node) beginPairing(ctx context.Context) (end func(), err error) {
 	switch {
 	case len(n.cfg.Join) > 0:
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its configuration has Join, and says which cluster it is in",
 			"give the other machine the same configuration and secret")
 	case !n.cfg.TLS.isZero():
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "it has certificates of your own, and a code gives derived ones",
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "it has certificates of your own, but pairing uses certificates that are derived from the secret",
 			"drop TLS, or set Cluster, Join and Secret on all machines")
 	case n.temporary:
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its data directory is temporary, so it would forget the others", "set DataDir")
@@ -125,7 +125,7 @@ func (n *Node) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
 	}
 	s, err := bootstrap.Bind(listen, ports, bootstrap.Ports{})
 	if p := (*Error)(nil); errors.As(err, &p) {
-		return nil, nil, problem.RefuseCause(ErrPairing, err, "pair-port", p.What, p.Why, "end the program that has the port: paired machines use 4780 to 4782")
+		return nil, nil, problem.RefuseCause(ErrPairing, err, "pair-port", p.What, p.Why, "stop the program that uses the port: paired machines use 4780 to 4782")
 	}
 	if err != nil {
 		return nil, nil, err
@@ -136,7 +136,8 @@ func (n *Node) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
 // servePairing handles a connection to the RPC port that is for pairing.
 func (n *Node) servePairing(c net.Conn) { n.pairer.invitation.Load().Serve(c) }
 
-// pairingPacket handles a packet at the gossip port if it is for pairing, and reports whether it is.
+// pairingPacket handles a packet at the gossip port if it is for pairing, and reports whether it was a
+// pairing packet.
 func (n *Node) pairingPacket(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool {
 	if !pairing.IsPacket(packet) {
 		return false
@@ -150,10 +151,10 @@ func (n *Node) pairingPacket(s *bootstrap.Sockets, packet []byte, from netip.Add
 
 // A standing says what leaving its cluster would mean for a node.
 type standing struct {
-	member bool     // it has data, or has begun to copy it
-	votes  bool     // it has a vote, or that is not known
+	member bool     // the node has data, or has begun to copy the cluster's data
+	votes  bool     // the node has a vote, or its role is not known
 	others []string // the names of the other members
-	own    bool     // it began as a single node and is the only member, so its data can run alone
+	own    bool     // the node began as a single node and is the only member, so it can run alone on its data
 }
 
 func (n *Node) standing() standing {

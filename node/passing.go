@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// passingGrace is how long a problem with other nodes must last before it is a warning and an event.
-// While nodes start, each waits for the others, but only for seconds. Status shows the problem at
-// once.
+// passingGrace is how long a problem with other nodes must last before it causes a warning and an
+// event. While nodes start, each waits for the others, but only for seconds. Status shows the
+// problem at once.
 const passingGrace = 5 * time.Second
 
 // youngProblems records when each possibly transient problem began. The state loop owns it.

@@ -47,7 +47,8 @@ func (c Config) Preflight() error {
 	return c.checkNetwork()
 }
 
-// checkSockets returns why the sockets could not be opened. running says that this node has them open.
+// checkSockets returns why the sockets could not be opened. The argument running says that this node
+// already has them open.
 func (c Config) checkSockets(running bool) error {
 	s, err := planSockets(c, c.DataDir)
 	if err != nil {

@@ -51,7 +51,7 @@ func (f facts) votersPresent() votersPresent {
 		n := f.node(m)
 		if n != nil && n.RPC {
 			t.present++
-			// During an election no node knows a leader, so that alone is not a fault.
+			// During an election no node knows a leader, so the lack of a leader is not yet a fault.
 			if asked := f.now.Sub(f.driver.Asked); n.Leaderless && f.led-asked >= leaderlessGrace {
 				t.cutOff = append(t.cutOff, nameOf(m, n))
 			}
@@ -79,7 +79,7 @@ func (f facts) node(m embed.MemberInfo) *bootstrap.NodeStatus {
 	return &f.driver.Nodes[at]
 }
 
-// nameOf is a member as people know it: its name and its address.
+// nameOf returns a member's name and address, for display.
 func nameOf(m embed.MemberInfo, n *bootstrap.NodeStatus) string {
 	name, addr := m.Name, ""
 	if len(m.PeerURLs) > 0 {
@@ -109,8 +109,8 @@ func (f facts) askedSince(d time.Duration) bool {
 	return f.driver != nil && f.now.Sub(f.driver.Asked) < d
 }
 
-// noQuorum is the problem of a member without a leader. It is shown at once if
-// too few voters answer, and otherwise after the time that an election takes.
+// noQuorum returns the problem of a member without a leader. It is shown at once if too few voters
+// answer, and otherwise after the time that an election takes.
 func (f facts) noQuorum() (Problem, bool) {
 	if !f.running || f.phase == Stopped || f.phase == Blocked {
 		return Problem{}, false

@@ -34,7 +34,7 @@ import (
 // Remote is a node seen from another process of the same machine, through its
 // control socket.
 type Remote struct {
-	Socket string // its path; "" is the one that [Dial] finds
+	Socket string // the socket's path; "" means the default socket of [Dial]
 }
 
 // usualSocket returns the default socket, which the commands of peer use too.
@@ -105,8 +105,8 @@ func (r Remote) Events(ctx context.Context, opts ...EventOptions) iter.Seq2[Even
 
 // WaitReady waits until Start has returned in the remote node. If quorum is
 // true, it waits until [Node.Ready] would return nil there. It also waits for a
-// node that has not been started yet. It returns an error that wraps ctx's when
-// ctx ends first, and [ErrNoQuorum] too if quorum was missing.
+// node that has not been started yet. If ctx ends first, the error wraps ctx's error, and also
+// [ErrNoQuorum] if quorum was missing.
 func (r Remote) WaitReady(ctx context.Context, quorum bool) error {
 	if !quorum {
 		return r.wait(ctx, r.runs)
@@ -132,7 +132,7 @@ func (r Remote) WaitHealthy(ctx context.Context) error {
 
 // WaitSettled waits until [Node.Settled] would return nil in the remote node, so that you may go on
 // with the next machine. It also waits for a node that has not been started yet. A node of an older
-// version says only whether it is ready. The errors are those of WaitReady.
+// version says only whether it is ready. It returns the same errors as WaitReady.
 func (r Remote) WaitSettled(ctx context.Context) error {
 	return r.wait(ctx, func(ctx context.Context) error {
 		if err := r.ready(ctx); err != nil {
@@ -195,7 +195,7 @@ func (r Remote) get(ctx context.Context, path, lastID string) (*http.Response, e
 	return r.call(ctx, http.MethodGet, path, lastID, nil)
 }
 
-// answerError is a refusal of the node.
+// answerError is a refusal that the node has sent.
 type answerError struct {
 	socket string
 	code   int
@@ -245,7 +245,7 @@ func hungUp(err error) bool {
 	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, net.ErrClosed)
 }
 
-// ended is the error for a connection that broke before the whole answer was there.
+// ended returns the error for a connection that broke before the whole answer had arrived.
 func (r Remote) ended(err error) error {
 	return socketProblem("the node on "+cmp.Or(r.Socket, usualSocket())+" ended before it answered", "it is being stopped or restarted",
 		"wait for it with peer wait-ready, and ask again; if the request changes something, check first whether it took effect", errors.Join(ErrSocket, err))
@@ -265,8 +265,8 @@ const statusPath = "/v1/status"
 var errOlder = errors.New("node: of an older version")
 
 // unknown explains why the server does not know a path. If the server does serve
-// the status, it is a node of an older version. If not, the socket is not a
-// control socket; it may be etcd's.
+// the status, it is a node of an older version. Otherwise the socket is not a control socket; it
+// may be etcd's socket.
 func (r Remote) unknown(ctx context.Context, path string) error {
 	if path != statusPath {
 		if _, err := r.Status(ctx); err == nil {
@@ -288,11 +288,11 @@ func (r Remote) unreachable(err *net.OpError) error {
 
 // beside returns this process's path to the etcd socket, in the directory of the control socket.
 // The path that the node reports is valid only for the node. If one of the two processes runs in a
-// container, that path may lead to another node here.
+// container, that path may lead to a different node in this process's file system.
 func beside(control, told string) string {
 	dir, err := filepath.Abs(filepath.Dir(control))
 	if fi, lerr := os.Lstat(control); err != nil || lerr != nil || fi.Mode()&fs.ModeSymlink != 0 {
-		return told // the control socket is a link, and etcd's need not be beside it
+		return told // the control socket is a symbolic link, so etcd's socket may be in another directory
 	}
 	return filepath.Join(dir, filepath.Base(told))
 }

@@ -24,8 +24,8 @@ import (
 const (
 	reportsPath = "/v1/events"
 	reportWait  = time.Second // for one answer; a node that hangs must not hold up its users
-	reportsMost = 256         // the most events in one request, and in the send queue
-	reportText  = 512         // the most bytes of one text; the node keeps thousands of texts
+	reportsMost = 256         // the maximum number of events in one request, and in the send queue
+	reportText  = 512         // the maximum size of one text, in bytes; the node keeps thousands of texts
 )
 
 // A report is one event of another process.
@@ -57,7 +57,7 @@ func (n *Node) serveReport(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if len(told.Events) > reportsMost {
-		refuseReport(w, "there are too many events in one request", fmt.Sprintf("it may have %d", reportsMost))
+		refuseReport(w, "there are too many events in one request", fmt.Sprintf("a request may have at most %d", reportsMost))
 		return
 	}
 	for _, e := range told.Events {
@@ -144,7 +144,7 @@ func (r *reporter) post(told report) error {
 	return resp.Body.Close()
 }
 
-// reporting is a watcher whose Close waits for the last report. The client's Close calls it.
+// reporting is a watcher whose Close waits for the last report. The client's Close calls that method.
 type reporting struct {
 	clientv3.Watcher
 	*reporter

@@ -15,8 +15,8 @@ import (
 //
 // Nothing is deleted. Reset moves what the node had to DataDir/kept-<etcd's cluster ID>-<UTC time> and
 // returns that path, which is empty if there was nothing. A log in WALDir is moved to a directory of
-// the same name in WALDir. Remove both when you need the space. If root calls Reset, the directories
-// that it creates belong to the owner of DataDir.
+// the same name in WALDir. Remove both directories when you need the space. If root calls Reset, the
+// directories that it creates belong to the owner of DataDir.
 func Reset(cfg Config) (kept string, err error) {
 	if cfg.DataDir == "" {
 		return "", refuse("DataDir is empty", "a node without a data directory stores nothing", "name the directory")

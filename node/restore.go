@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// RestoreOptions says how data are restored.
+// RestoreOptions says how data is restored.
 type RestoreOptions struct {
 	// DryRun changes nothing, and says what would be done.
 	DryRun bool
@@ -29,7 +29,7 @@ type RestoreOptions struct {
 // Restored says what a restore did, or would do.
 type Restored struct {
 	From SnapshotInfo  `json:"from"` // what was restored
-	Kept string        `json:"kept"` // the name of the replaced data, which can be restored too; empty if there was none, or not yet
+	Kept string        `json:"kept"` // the name of the replaced data, which can be restored too; empty if there was none, or if it is not replaced yet
 	Lost int64         `json:"lost"` // how many revisions newer the replaced data was; 0 if that is not known
 	Wait time.Duration `json:"wait"` // how long nothing is served, in nanoseconds, because a lock may still be held; a dry run on a running node gives the current value
 
@@ -42,7 +42,7 @@ type Restored struct {
 // Restore replaces this node's data. The argument from names a snapshot that Snapshots lists, data that
 // an earlier restore has kept, or a file. The node goes on running: calls wait meanwhile, watches are
 // told that their history was compacted, and fences go on growing. Keys on leases are not restored. If
-// a process may still hold a lock, lead or handle an item, nothing is served until that lease has
+// a process may still hold a lock, a leadership or a queue item, nothing is served until that lease has
 // ended, however long its TTL is. A node that is closed meanwhile has its old data at its next start.
 //
 // The replaced data is kept in DataDir, and can be restored in the same way. Queue items that were
@@ -56,9 +56,9 @@ type Restored struct {
 // In a cluster nothing is stopped, and Restore waits for no lease. One transaction makes the program's
 // own keys equal to the snapshot, and gives each setting a new version with the old value. Locks,
 // queues, all other recipes and all keys on leases stay as they are. At most 50,000 keys, of 8 MiB in
-// total, may differ. The node must have a member. It saves a snapshot before and after the transaction,
-// and keeps both. Restored.Kept then has the form SNAPSHOT@REVISION; restoring that undoes this restore
-// exactly. If the error wraps [recipes.ErrUnknownOutcome], call Restore again.
+// total, may differ. The node must have a member. Restore saves a snapshot before and after the
+// transaction, and keeps both. Restored.Kept then has the form SNAPSHOT@REVISION; restoring that undoes
+// this restore exactly. If the error wraps [recipes.ErrUnknownOutcome], call Restore again.
 //
 // If a restore is refused, the error wraps [ErrSnapshot], and nothing has changed.
 func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions) (did Restored, err error) {
@@ -102,12 +102,12 @@ func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions)
 		return did, err
 	}
 	n.events.add(Event{Type: "restoring", Name: did.From.Path, Text: "data is being restored from " + did.From.Path})
-	n.loop.Add(1) // Close waits for it
+	n.loop.Add(1) // so that Close waits for the restore
 	defer n.loop.Done()
 	if err := n.exchange(r, &did); err != nil {
 		return did, err
 	}
-	n.events.add(Event{Type: "restored", Name: did.From.Path, Text: "data were restored from " + did.From.Path + "; those from before are " + did.Kept})
+	n.events.add(Event{Type: "restored", Name: did.From.Path, Text: "data were restored from " + did.From.Path + "; the previous data is kept as " + did.Kept})
 	return did, nil
 }
 
@@ -121,7 +121,8 @@ func lostSince(was, now int64) int64 {
 	return now - was
 }
 
-// exchange stops the member, and starts it on the new data, or, after a failure, on the old.
+// exchange stops the member, and starts it on the new data. After a failure, it starts the member on
+// the old data.
 func (n *Node) exchange(r *restoring, did *Restored) error {
 	ctx := context.WithoutCancel(n.life)
 	if died, err := n.runner.stop(ctx); died || err != nil {
@@ -184,10 +185,11 @@ func (n *Node) awaitHolders(r *restoring, did *Restored, state *bootstrap.State)
 	return err
 }
 
-// Restore is [Node.Restore] on the data directory of a single node that does not run, or does not start. It
-// uses only cfg.DataDir, cfg.WALDir and cfg.Logger. If WALDir is empty, it uses the log directory that the
-// node last had. Restore must run as the owner of the directory, or as root. It also works if the old data
-// cannot be read. It waits until the old locks have expired; a dry run gives that time in [Restored.Wait].
+// Restore is [Node.Restore] on the data directory of a single node that is stopped, or that fails to start.
+// It uses only cfg.DataDir, cfg.WALDir and cfg.Logger. If WALDir is empty, it uses the log directory that
+// the node last had. Restore must run as the owner of the directory, or as root. It also works if the old
+// data cannot be read. It waits until the old locks have expired; a dry run gives that time in
+// [Restored.Wait].
 func Restore(ctx context.Context, cfg Config, from string, opts ...RestoreOptions) (did Restored, err error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -252,8 +254,8 @@ func Restore(ctx context.Context, cfg Config, from string, opts ...RestoreOption
 	return did, r.dir.Install(state)
 }
 
-// stateForRestore reads the node's identity. A single node that has lost it gets a new one, since
-// no other node knew it.
+// stateForRestore reads the node's identity. A single node that has lost its identity gets a new
+// one, since no other node knew the old one.
 func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err error) {
 	s, err = dir.LoadState()
 	switch {
@@ -264,7 +266,7 @@ func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err erro
 	case err != nil:
 		return s, false, err
 	case s.Pledge != nil || s.Home != (bootstrap.Hash{}):
-		return s, false, &Error{Problem: Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is one of several", Why: "the others have its data, and would go on with theirs",
+		return s, false, &Error{Problem: Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is part of a cluster", Why: "the other nodes have copies of its data, and would keep using them",
 			Do: "start it, and run the command without --data-dir; if its data is lost: " + adviceInCluster(datadir.Dir{Path: dir.Path, WAL: s.WALDir})}, Err: ErrSnapshot}
 	}
 	return s, false, nil

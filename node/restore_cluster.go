@@ -18,7 +18,7 @@ import (
 )
 
 // withAllStopped is the advice for a restore that one transaction cannot do.
-const withAllStopped = `set the cluster back with all nodes stopped, as docs/snapshots.md says`
+const withAllStopped = `restore the cluster with all nodes stopped, as docs/snapshots.md says`
 
 // spared is what a restore in a running cluster leaves as it is.
 const spared = "locks, elections, queues, topics, schedules, services, files, applications, keys on leases"
@@ -50,7 +50,7 @@ func (n *Node) restoreCluster(ctx context.Context, from string, o RestoreOptions
 	did.Keys, did.Settings = result.Keys, result.Settings
 	if result.Revision != 0 {
 		did.Kept = n.undoOf(ctx, before, result.Revision)
-		n.events.add(Event{Type: "restored", Name: did.From.Path, Text: "keys and settings were restored from " + did.From.Path + "; those from before are " + did.Kept})
+		n.events.add(Event{Type: "restored", Name: did.From.Path, Text: "keys and settings were restored from " + did.From.Path + "; the previous ones are kept as " + did.Kept})
 	}
 	if err != nil && result.Revision != 0 {
 		return did, &Error{Err: err, Problem: Problem{Code: "restore-unproven", What: "the restore took effect, but some keys may differ from the snapshot", Why: err.Error(),
@@ -94,15 +94,15 @@ func splitRevision(from string) (name string, at int64) {
 }
 
 // undoOf returns the name that restores the store as it was just before that revision. It takes a
-// snapshot at once, whose history normally still has that state. If not, it returns the earlier
-// snapshot.
+// snapshot at once, whose history normally still has that state. If the history lacks that state,
+// undoOf returns the earlier snapshot.
 func (n *Node) undoOf(ctx context.Context, before SnapshotInfo, revision int64) string {
 	after, err := n.snapshots.takeNow(ctx)
 	if err == nil {
 		_, err = memberdir.SnapshotKeys(after.Path, revision-1, func(string) bool { return false })
 	}
 	if err != nil {
-		n.log.Warn("the undo of this restore lacks what was written in its last moments", "err", err)
+		n.log.Warn("undoing this restore will not bring back what was written just before it", "err", err)
 		return before.Name
 	}
 	return fmt.Sprintf("%s@%d", after.Name, revision-1)
@@ -126,7 +126,7 @@ func (n *Node) notSetBack(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, recipes.ErrUnknownOutcome):
-		return &Error{Err: err, Problem: Problem{Code: "restore-unknown", What: "nobody knows whether the restore took effect", Why: "no answer came; it takes effect as a whole or not at all",
+		return &Error{Err: err, Problem: Problem{Code: "restore-unknown", What: "nobody knows whether the restore took effect", Why: "no answer came; a restore takes effect completely or not at all",
 			Do: "run the same command again; the newest saved snapshot has the data from before: peer snapshot ls"}}
 	case n.life.Err() != nil:
 		return context.Cause(n.life)

@@ -27,10 +27,10 @@ type restoring struct {
 	from   origin
 	noWait bool
 
-	peerURL string // of the new member, if other nodes must reach it
+	peerURL string // the new member's peer URL, if other nodes must reach it
 }
 
-// origin is what is restored: the file of a snapshot, or data that were kept.
+// origin is what is restored: the file of a snapshot, or data that was kept.
 type origin struct {
 	info SnapshotInfo
 	kept memberdir.Kept
@@ -52,15 +52,15 @@ func (r *restoring) find(from string) error {
 	}
 	if err != nil {
 		return &Error{Problem: Problem{Code: "snapshot-missing", What: "no snapshot " + problem.Word(from), Why: err.Error(),
-			Do: "name a file, or one of those in " + problem.Word(r.dir.Snapshots())}, Err: errors.Join(ErrSnapshot, err)}
+			Do: "name a file, or one of the snapshots in " + problem.Word(r.dir.Snapshots())}, Err: errors.Join(ErrSnapshot, err)}
 	}
 	if fi.IsDir() {
 		return r.findKept(name, fi)
 	}
 	in, facts, err := checkSnapshot(name)
 	if err == nil && facts.Auth {
-		err = &Error{Problem: Problem{Code: "snapshot-users", What: "the snapshot " + name + " has etcd's own users turned on", Why: "a node has none, and would refuse everybody",
-			Do: "run etcdctl auth disable on the cluster that it came from, and take another one"}, Err: ErrSnapshot}
+		err = &Error{Problem: Problem{Code: "snapshot-users", What: "the snapshot " + name + " has etcd's own users turned on", Why: "a node does not use etcd's users, and would refuse every request",
+			Do: "run etcdctl auth disable on the cluster that it came from, and take another snapshot"}, Err: ErrSnapshot}
 	}
 	var p *Error
 	if errors.Is(err, embed.ErrVersion) && errors.As(err, &p) {
@@ -107,7 +107,7 @@ func (r *restoring) check(quota int64) error {
 		return refuse("restore-space", "there is no room to restore", fmt.Sprintf("%d MiB are free, and it needs %d MiB, twice the size of the data", free.Bytes>>20, in.Size>>19), disk.Room(r.dir.Path, nil))
 	}
 	if path := r.dir.MountPoint(); path != "" {
-		return refuse("restore-mount", path+" cannot be replaced", "it is a mount point, and those cannot be renamed", "mount that disk one level higher, at "+problem.Word(filepath.Dir(path)))
+		return refuse("restore-mount", path+" cannot be replaced", "it is a mount point, and a mount point cannot be renamed", "mount that disk one level higher, at "+problem.Word(filepath.Dir(path)))
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (r *restoring) takeIn(ctx context.Context) error {
 }
 
 // order commits the restore. It creates an etcd cluster on the new data, and records that cluster
-// in state.json as the node's own. From then on the old data must not be used, and Install does
+// in state.json as the node's cluster. From then on the old data must not be used, and Install does
 // the rest.
 func (r *restoring) order(state *bootstrap.State, known int64, now time.Time) (kept string, err error) {
 	next := embed.Config{Name: state.ID, Dir: r.dir.Next(), PeerURL: cmp.Or(r.peerURL, peerURL(cmp.Or(state.Ports.Raft, 1)))}

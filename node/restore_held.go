@@ -15,13 +15,12 @@ import (
 	"github.com/quorate/quorate/internal/kinds"
 )
 
-// heldUnknown is the minimum wait of a restore if the old data cannot tell how long its
-// leases last.
+// heldUnknown is the minimum wait of a restore if the lease TTLs cannot be read from the old data.
 const heldUnknown = time.Minute
 
 // heldKey reports whether a key on a lease stands for a lock, a leadership, or items of a queue.
-// The locks and elections of etcd's own clients may have any prefix; the last part of their keys
-// is the lease.
+// The locks and elections of etcd's own clients may have any prefix; the last part of their keys is
+// the lease ID.
 func heldKey(key []byte, lease int64) bool {
 	return kinds.IsClaim(key) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
 }
@@ -39,7 +38,7 @@ func leaseIn(key []byte) int64 {
 
 // held reads two values from the stopped member's data: how long a process may still hold
 // something, and the highest revision. After peer reset, it reads the data that the reset kept.
-// had says that the node has had data before.
+// The argument had says that the node had data at some earlier time.
 func (r *restoring) held(had bool) (time.Duration, int64) {
 	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.dir.Member(), Log: r.dir.Log()}, heldKey)
 	if errors.Is(err, fs.ErrNotExist) && !had {
@@ -89,7 +88,7 @@ func heldIn(ctx context.Context, c *clientv3.Client) (most time.Duration, err er
 		for _, kv := range page.Kvs {
 			from = string(kv.Key) + "\x00"
 			lease := leaseIn(kv.Key)                       // a keys-only read does not return the lease
-			if !unseen[lease] || !heldKey(kv.Key, lease) { // keys of all kinds end in numbers
+			if !unseen[lease] || !heldKey(kv.Key, lease) { // other keys may also end in a number
 				continue
 			}
 			delete(unseen, lease)

@@ -30,7 +30,7 @@ const (
 var uncompared = append(kinds.OfHolds(func(k kinds.About) []string { return []string{kinds.Root + k.Keys + "/"} }),
 	settingform.NowRoot, settingform.WasRoot, membersKeys, kinds.Root+"sys/")
 
-// compared reports whether only replacing the data would bring that key back.
+// compared reports whether that key can be restored only by replacing the data.
 func compared(key string) bool {
 	return strings.HasPrefix(key, recipesRoot) && !slices.ContainsFunc(uncompared, func(p string) bool { return strings.HasPrefix(key, p) })
 }
@@ -51,7 +51,7 @@ func (n *Node) restoreKeepingLocks(ctx context.Context, from string, o RestoreOp
 
 // transactionSuffices reports whether somebody holds something, and the snapshot has the same queues,
 // topics and the like as the store. After any error it returns false; Restore then tries to replace
-// the data, and reports errors from there.
+// the data, and reports the errors of that attempt.
 func (n *Node) transactionSuffices(ctx context.Context, from string) bool {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()

@@ -15,22 +15,22 @@ import (
 )
 
 // A memberRunner runs this node's member. No other code starts or stops the member. It
-// is a [bootstrap.Member]: in a cluster the driver calls it, and for a single
-// node Start does. mu guards the fields below it.
+// is a [bootstrap.Member]: in a cluster the driver calls its methods, and on a single node Start
+// calls them. mu guards the fields below it.
 type memberRunner struct {
 	n    *Node
 	slot *clientslot.Slot
 
-	tasks   sync.WaitGroup                   // each ends with its member
-	removed atomic.Bool                      // the last member ended because it was taken off the list
-	empty   atomic.Bool                      // the last member joined a running cluster with an empty directory
+	tasks   sync.WaitGroup                   // each task ends when its member ends
+	removed atomic.Bool                      // the most recent member ended because it was taken off the list
+	empty   atomic.Bool                      // the most recent member joined a running cluster with an empty directory
 	formed  atomic.Pointer[bootstrap.Roster] // the roster on which the cluster formed; nil if it formed without this node
 
 	mu      sync.Mutex
 	member  *embed.Member
 	lent    *clientslot.Uplink // the connection to the members of other nodes; see guest.go
-	cutOff  bool               // the member knows no leader, but the members of other nodes do
-	ready   <-chan struct{}    // closed once member serves
+	cutOff  bool               // the member knows no leader, but the members of other nodes know one
+	ready   <-chan struct{}    // closed once the member serves
 	leaving *embed.Member      // a member that was asked to stop and has not ended yet
 	changed wait.News          // signals each change of member
 	tried   chan struct{}      // closed after the first attempt to start a member
@@ -76,7 +76,7 @@ func lookAt(dir datadir.Dir) (bootstrap.MemberData, error) {
 	return data, err
 }
 
-// Start runs the member on the roster r, or alone if it is nil.
+// Start runs the member on the roster r, or as a single node if r is nil.
 func (h *memberRunner) Start(ctx context.Context, r *bootstrap.Roster, fresh bool) error {
 	h.formed.Store(r)
 	h.empty.Store(false)
@@ -153,8 +153,8 @@ func (h *memberRunner) Stop(ctx context.Context) error {
 }
 
 // stop stops the member. If the member does not end in time, the next call waits for it again,
-// because its directory must not be touched before it has ended. died says that the member has
-// ended by itself.
+// because its directory must not be touched before it has ended. The result died says that the
+// member had ended because of a failure.
 func (h *memberRunner) stop(ctx context.Context) (died bool, err error) {
 	m := h.take()
 	if m == nil {
@@ -169,8 +169,8 @@ func (h *memberRunner) stop(ctx context.Context) (died bool, err error) {
 	return false, nil
 }
 
-// take takes the member out of its slot, so that calls wait for the next one, and returns the
-// member that is to end.
+// take takes the member out of its slot, so that calls wait for the next member. It returns the
+// member that must be stopped.
 func (h *memberRunner) take() *embed.Member {
 	h.mu.Lock()
 	m := h.member
@@ -202,7 +202,7 @@ func (h *memberRunner) letGo() {
 	h.n.guestSocket.free()
 }
 
-// reset prepares for the first start after a renewal. The last member has ended.
+// reset prepares for the first start after a renewal. The previous member must have ended.
 func (h *memberRunner) reset() {
 	h.letGo()
 	h.removed.Store(false)
@@ -211,7 +211,7 @@ func (h *memberRunner) reset() {
 	h.tried, h.first = make(chan struct{}), nil
 }
 
-// end stops all members when the node closes. Status still shows the last member.
+// end stops all members when the node closes. Status still shows the most recent member.
 func (h *memberRunner) end(how func(*embed.Member, context.Context) error) error {
 	h.mu.Lock()
 	member, leaving := h.member, h.leaving

@@ -5,7 +5,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// memberConfig is the member's configuration on the roster r, or alone.
+// memberConfig returns the member's configuration for the roster r, or for a single node if r is nil.
 func (n *Node) memberConfig(r *bootstrap.Roster) embed.Config {
 	f := n.identity.load().files
 	c := embed.Config{

@@ -22,8 +22,8 @@ import (
 var _ bootstrap.ChangingMember = (*memberRunner)(nil)
 
 // The leader's node bases its changes of membership on etcd's member list and on these keys.
-// votersKey holds how many voters are wanted. Below goneKey are the IDs of nodes that do not come
-// back; these keys and pauseKey are on leases.
+// votersKey holds how many voters are wanted. Below goneKey are the IDs of nodes that will not come
+// back. The keys below goneKey, and pauseKey, are on leases.
 const (
 	membersKeys = "/quorate/v1/members/"
 	votersKey   = membersKeys + "voters"
@@ -32,7 +32,7 @@ const (
 )
 
 // Enter runs the member of a node that the cluster has admitted. With a list, it starts a new
-// member. Without one, it starts the member whose data is in the directory.
+// member. Without a list, it starts the member whose data is in the directory.
 func (h *memberRunner) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstrap.RaftID) error {
 	return h.try(func() error {
 		c := h.n.memberConfig(nil)
@@ -118,7 +118,7 @@ func (h *memberRunner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 			fmt.Sscan(string(kv.Value), &l.Voters) // a value that is not a number counts as unset
 		}
 	}
-	if l.Voters == 0 && isCorrupt(m) { // the key cannot be written before the damaged member is gone
+	if l.Voters == 0 && isCorrupt(m) { // votersKey cannot be written before the damaged member is gone
 		if formed := h.formed.Load(); formed != nil {
 			l.Voters = formed.Voters
 		}

@@ -6,10 +6,10 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// Secret is where the cluster secret comes from. The zero value is none. It
-// never prints what it holds.
+// Secret is where the cluster secret comes from. The zero value means no secret. Printing a Secret
+// never reveals the secret.
 type Secret struct {
-	// A closure, because fmt prints unexported fields without calling their String method.
+	// This is a closure, because fmt prints unexported fields without calling their String method.
 	read func() (pki.Secret, error)
 }
 
@@ -20,7 +20,7 @@ func SecretFile(path string) Secret {
 }
 
 // SecretText takes the secret as peer secret new printed it, for programs that
-// keep their secrets elsewhere than in files.
+// keep their secrets somewhere other than in files.
 func SecretText(text string) Secret {
 	return Secret{read: func() (pki.Secret, error) { return pki.ParseSecret(text) }}
 }
@@ -45,7 +45,7 @@ func (s Secret) load() (pki.Secret, error) {
 	return s.read()
 }
 
-// String says whether there is a secret, and no more.
+// String says whether there is a secret, but reveals nothing else.
 func (s Secret) String() string {
 	if s.read == nil {
 		return "node.Secret(none)"
@@ -53,5 +53,5 @@ func (s Secret) String() string {
 	return "node.Secret(set)"
 }
 
-// LogValue is String.
+// LogValue returns the same text as String.
 func (s Secret) LogValue() slog.Value { return slog.StringValue(s.String()) }

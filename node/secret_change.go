@@ -15,11 +15,11 @@ import (
 )
 
 // ErrSecretChange: a change of the cluster's secret was refused, or did not finish.
-// Why: a machine is off, too old or not paired, or another change runs; the text names it.
+// Why: a machine is off, has an old version or is not paired, or another change is running; the text says which.
 // Do: what the text says, and change the secret again; the machines go on working together meanwhile.
 var ErrSecretChange = errors.New("node: secret not changed")
 
-// ChangeSecretOptions for [Node.ChangeSecret]; the zero value is usable.
+// ChangeSecretOptions are the options of [Node.ChangeSecret]; the zero value is usable.
 type ChangeSecretOptions struct {
 	// Without has the names or IDs of machines that do not get the new secret, whether they are
 	// running or not. Such a machine is cut off afterwards, and keeps its data. It can join again
@@ -62,18 +62,19 @@ const (
 	secretLock = "quorate.secret" // one change at a time in a cluster
 
 	secretPoll      = 20 * time.Millisecond
-	secretFirstWait = 3 * time.Second  // for a machine that is silent before the first step
-	secretWait      = 45 * time.Second // for a machine that is not ready later, and for a majority
+	secretFirstWait = 3 * time.Second  // how long to wait for a machine that is silent before the first step
+	secretWait      = 45 * time.Second // how long to wait for a machine after that, and for a majority
 	secretTries     = 5                // of one step
 )
 
-// ChangeSecret gives all paired machines a new secret, and returns when none accepts the old one any
-// more. The change has three rounds. In each round the nodes restart in-process, one after the other.
-// Calls wait for a moment then, and a write may fail as it does when a leader stops. Locks stay.
+// ChangeSecret gives all paired machines a new secret, and returns when no machine accepts the old
+// secret any more. The change has three rounds. In each round the nodes restart in-process, one after
+// the other. Calls wait for a moment then, and a write may fail as it does when a leader stops. Locks
+// stay.
 //
 // ChangeSecret needs a majority and every machine. It refuses before the first step if a machine is off,
-// unless Without names it. If it fails or its machine dies halfway, all machines go on working together,
-// and the old secret may still be accepted: call it again, on any machine.
+// unless Without names that machine. If the call fails or this machine dies halfway, all machines go on
+// working together, and the old secret may still be accepted: call ChangeSecret again, on any machine.
 //
 // After the change, the existing certificates of applications are invalid, and processes with
 // Config.Client lose their access. On machines that set Config.Secret, change the secret with
@@ -127,7 +128,7 @@ func (n *Node) lockSecret(ctx context.Context) (*recipes.Held, error) {
 	switch {
 	case errors.Is(err, recipes.ErrLocked):
 		return nil, secretRefused("secret-busy", "the secret is being changed already", "another call holds the lock "+secretLock,
-			"wait for its end; if its machine has died, try again in "+n.cfg.TTL.String())
+			"wait until that change ends; if its machine has died, try again in "+n.cfg.TTL.String())
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrSecretChange, err)
 	}
@@ -148,7 +149,7 @@ type secretChange struct {
 	tries int           // how often it was sent; 0 before the first step
 }
 
-// A secretAttempt identifies a step, so that a retry can be told from a new step.
+// A secretAttempt identifies a step, so that a retry can be distinguished from a new step.
 type secretAttempt struct {
 	id   string
 	kind rotate.Kind
@@ -181,7 +182,7 @@ func (c *secretChange) run(ctx context.Context) error {
 		case rotate.Done:
 			return nil
 		case rotate.Stuck:
-			return secretRefused("secret-waits", "the change of the secret needs "+m.name, "it has another secret already", "let it in by a code, or leave it out: peer secret change --without "+m.id)
+			return secretRefused("secret-waits", "the change of the secret needs "+m.name, "it already has a different secret", "let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
 		case rotate.Wait:
 			waitsFor = c.missing()
 			if waited := time.Since(since); waited > secretWait || c.tries == 0 && m.err != nil && waited > secretFirstWait {
@@ -209,8 +210,8 @@ func (c *secretChange) pause(ctx context.Context) error {
 }
 
 func (c *secretChange) interrupted(ctx context.Context, waitsFor error) error {
-	p := Problem{Code: "secret-interrupted", What: "the change of the secret has not come to its end", Why: context.Cause(ctx).Error(),
-		Do: "change the secret again; all machines go on working together, and the old secret may still count"}
+	p := Problem{Code: "secret-interrupted", What: "the change of the secret did not finish", Why: context.Cause(ctx).Error(),
+		Do: "change the secret again; all machines go on working together, and the old secret may still be accepted"}
 	if e := (*Error)(nil); errors.As(waitsFor, &e) {
 		p.Why += "; it waited for " + e.Why
 	}
@@ -267,11 +268,11 @@ func (c *secretChange) step(ctx context.Context, m *secretMachine, k rotate.Kind
 			"see peer status and the log there, and change the secret again")
 	}
 	c.tries++
-	// Check the lock after reading the machines' state. If it is still held, the next holder of the lock reads the
-	// state later. That read either sees this step, or invalidates the step's ticket.
+	// Check the lock after reading the machines' state. If the lock is still held, its next holder reads the state
+	// after this call did. That read either sees this step, or invalidates the step's ticket.
 	if ctx.Err() == nil && !c.held.Valid() {
-		return secretRefused("secret-interrupted", "the change of the secret has not come to its end", "this machine has lost the lock "+secretLock,
-			"change the secret again; all machines go on working together, and the old secret may still count")
+		return secretRefused("secret-interrupted", "the change of the secret did not finish", "this machine has lost the lock "+secretLock,
+			"change the secret again; all machines go on working together, and the old secret may still be accepted")
 	}
 	if ctx.Err() != nil {
 		return c.interrupted(ctx, nil)

@@ -19,9 +19,9 @@ const secretCodePoll = 200 * time.Millisecond
 
 // A secretCode is the invitation for which a change waits.
 type secretCode struct {
-	invitation *pairing.Invitation // nil before the first
-	lacking    int                 // how many machines lacked the new secret when it was made
-	used       time.Time           // when it was first seen as used
+	invitation *pairing.Invitation // nil before the first invitation
+	lacking    int                 // how many machines lacked the new secret when the invitation was made
+	used       time.Time           // when the invitation was first seen as used
 }
 
 // awaitCode ensures that an invitation is open for the machines that lack the new secret.
@@ -30,7 +30,7 @@ func (c *secretChange) awaitCode(ctx context.Context) error {
 	if c.code.invitation == nil || len(lacking) < c.code.lacking {
 		return c.invite(ctx, lacking)
 	}
-	const again = "change the secret again, with a new code; all machines go on working together, and the old secret still counts"
+	const again = "change the secret again, with a new code; all machines go on working together, and the old secret is still accepted"
 	switch state, by, _ := c.code.invitation.State(); {
 	case state == pairing.Open || state == pairing.Asking:
 	case state != pairing.Used:
@@ -39,7 +39,7 @@ func (c *secretChange) awaitCode(ctx context.Context) error {
 		c.code.used = time.Now()
 	case time.Since(c.code.used) > secretWait:
 		// An unexpected machine has the new secret, so the change must not continue with that secret.
-		return secretRefused("secret-code", fmt.Sprintf("%q at %s has used the code", by.Name, by.Addr), "none of "+strings.Join(lacking, ", ")+" has got the new secret by it", again)
+		return secretRefused("secret-code", fmt.Sprintf("%q at %s has used the code", by.Name, by.Addr), "none of "+strings.Join(lacking, ", ")+" has received the new secret through that code", again)
 	}
 	select {
 	case <-ctx.Done():

@@ -45,7 +45,7 @@ func (c *secretChange) find() {
 		if s.Self || s.Role != "" && s.ID != "" {
 			m := note(s.ID, s.Name)
 			m.self, m.leads = s.Self, s.Leader
-			if s.Role != "" || f.running { // after its own step this node has no role until its member runs
+			if s.Role != "" || f.running { // after this node has taken a step, it has no role until its member runs again
 				m.voter = s.Role == "voter"
 			}
 		}
@@ -93,14 +93,14 @@ func (c *secretChange) leaveOut(names []string) error {
 		if len(ids) > 1 {
 			return secretRefused("secret-without", fmt.Sprintf("%d machines are called %q", len(ids), name), "their IDs are "+strings.Join(ids, ", "), "name the machine by its ID: peer status shows them")
 		}
-		for _, o := range former { // it may have been removed, and return during the change
+		for _, o := range former { // the machine may have been removed, and may return during the change
 			if name != "" && (o.ID == name || o.Name == name) && !slices.ContainsFunc(c.all, func(m *secretMachine) bool { return m.id == o.ID }) {
 				ids = append(ids, o.ID)
 			}
 		}
 		switch {
 		case len(ids) == 0:
-			return secretRefused("secret-without", fmt.Sprintf("no machine is called %q", name), "there are "+strings.Join(c.names(func(*secretMachine) bool { return true }), ", "), "correct the name: peer status shows them")
+			return secretRefused("secret-without", fmt.Sprintf("no machine is called %q", name), "the machines are "+strings.Join(c.names(func(*secretMachine) bool { return true }), ", "), "correct the name: peer status shows them")
 		case slices.Contains(ids, c.n.id()):
 			return secretRefused("secret-without", "this machine cannot be left out", "it makes the new secret", "change the secret on another machine")
 		}
@@ -111,7 +111,7 @@ func (c *secretChange) leaveOut(names []string) error {
 
 func (c *secretChange) leftOut(m *secretMachine) bool { return slices.Contains(c.without, m.id) }
 
-// names returns the sorted names of the machines that fit.
+// names returns the sorted names of the machines for which fit returns true.
 func (c *secretChange) names(fit func(*secretMachine) bool) []string {
 	names := []string{}
 	for _, m := range c.all {
@@ -172,27 +172,27 @@ func (c *secretChange) unfit() error {
 	}
 	if voters > 0 && stay <= voters/2 {
 		return secretRefused("secret-without", "the secret cannot change without "+strings.Join(c.names(c.leftOut), ", "),
-			fmt.Sprintf("only %d of %d voters would have the new one, and writes need a majority", stay, voters),
+			fmt.Sprintf("only %d of %d voters would have the new secret, and writes need a majority", stay, voters),
 			"switch these machines on, and leave fewer out; if they are lost, take over or remove them first")
 	}
 	return nil
 }
 
-// missing is the error about the machines that are not ready.
+// missing returns the error about the machines that are not ready.
 func (c *secretChange) missing() error {
 	var names, whys, flags []string
 	for _, m := range c.all {
 		if c.leftOut(m) || m.answer.Ready {
 			continue
 		}
-		why := "it answers, but no majority answers it"
+		why := "it answers, but cannot reach a majority"
 		switch {
 		case errors.Is(m.err, bootstrap.ErrOtherSecret):
-			why = "it has another secret already"
+			why = "it already has a different secret"
 		case m.err != nil:
 			why = "it does not answer"
 		case m.answer.Ticket == "":
-			why = "it is starting again"
+			why = "it is restarting"
 		}
 		word := m.name
 		if len(c.names(func(o *secretMachine) bool { return o.name == m.name })) > 1 {
@@ -204,9 +204,9 @@ func (c *secretChange) missing() error {
 		}
 	}
 	p := Problem{Code: "secret-waits", What: "the change of the secret needs " + strings.Join(names, ", "), Why: strings.Join(whys, "; "),
-		Do: "see peer status, and change the secret again when all machines are there"}
+		Do: "see peer status, and change the secret again when all machines are running"}
 	if len(flags) > 0 {
-		p.Do = "switch on what is off, and change the secret again; or leave it out: peer secret change " + strings.Join(flags, " ") + "; it then needs a code to come in again"
+		p.Do = "switch on the machine that is off, and change the secret again; or leave it out: peer secret change " + strings.Join(flags, " ") + "; it then needs a pairing code to join again"
 	}
 	return &Error{Problem: p, Err: ErrSecretChange}
 }

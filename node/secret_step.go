@@ -64,7 +64,7 @@ func (n *Node) lookAtSecrets(ctx context.Context) bootstrap.SecretAnswer {
 }
 
 // admitSecretStep checks one step of a change of the secret, and returns the restart (see renew) that
-// carries it out. The caller runs it, and then calls secretSteps.end.
+// carries it out. The caller runs that restart, and then calls secretSteps.end.
 func (n *Node) admitSecretStep(q bootstrap.SecretRequest) (renewal, error) {
 	s := &n.secretSteps
 	s.mu.Lock()
@@ -109,7 +109,7 @@ func (p paired) afterStep(seen rotate.Secrets, k rotate.Kind, fresh string) (pai
 		has.Also = ""
 	}
 	if has != seen {
-		return p, errors.New("its secrets have changed since the caller looked")
+		return p, errors.New("its secrets have changed since the caller read its state")
 	}
 	next, ok := rotate.Apply(rotate.Secrets{Shows: p.Secret, Also: p.Trust}, k, fresh)
 	if !ok {
@@ -119,7 +119,7 @@ func (p paired) afterStep(seen rotate.Secrets, k rotate.Kind, fresh string) (pai
 	return p, p.check()
 }
 
-// fingerprintOf returns "" for a text that is no secret.
+// fingerprintOf returns "" for a text that is not a valid secret.
 func fingerprintOf(text string) string {
 	s, _ := pki.ParseSecret(text)
 	return s.Fingerprint()

@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// deriveKeys returns the keys of secret, which also trust Config.AlsoTrust. It keeps them for gossip and Status.
+// deriveKeys derives the keys from secret. The keys also trust Config.AlsoTrust. deriveKeys keeps them for
+// gossip and Status.
 func (n *Node) deriveKeys(secret pki.Secret) (*pki.Keys, error) {
 	keys, err := pki.Derive(secret, n.clusterName())
 	if err != nil {
@@ -36,7 +37,7 @@ func (n *Node) deriveKeys(secret pki.Secret) (*pki.Keys, error) {
 	return keys, nil
 }
 
-// gossipSecrets returns what gossip needs to know of the secrets, beside its own key.
+// gossipSecrets returns what gossip needs to know about the secrets, in addition to the gossip key.
 func (n *Node) gossipSecrets() gossip.Secrets {
 	keys := n.identity.secrets.Load()
 	s := gossip.Secrets{Shows: keys.SecretFingerprint()}
@@ -60,9 +61,9 @@ func (f facts) tellSecrets(all []MemberStatus) {
 }
 
 // otherSecret adds the problem "other-secret" if members run with a secret that does not match this
-// node's. The resulting problems, such as "no-quorum", stay in the list, since programs and alarms know
-// their codes. Their advice is replaced by that of "other-secret", because starting the missing machines
-// would not help.
+// node's. The resulting problems, such as "no-quorum", stay in the list, since programs and alerts rely
+// on their codes. Their advice is replaced by that of "other-secret", because starting the missing
+// machines would not help.
 func (f facts) otherSecret(ps []Problem) []Problem {
 	if f.driver == nil || f.phase == Stopped {
 		return ps
@@ -87,14 +88,14 @@ func (f facts) otherSecret(ps []Problem) []Problem {
 	if has("seed-other-secret") && (has("voters-missing") || !cutOff && !has("no-quorum")) {
 		return ps // "seed-other-secret" says the same, and this node has not lost a cluster
 	}
-	p := Problem{Code: "other-secret", What: "this node has another secret than " + strings.Join(names, ", "),
+	p := Problem{Code: "other-secret", What: "this node has a different secret from " + strings.Join(names, ", "),
 		Why: "they run, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
 		Do:  "give the cluster's secret to the machine that lacks it, and restart it; a paired machine needs a code instead: peer invite on another machine, then peer accept on it. It keeps its data"}
 	if f.keys != nil {
 		p.Why += "; this node shows secret " + f.keys.SecretFingerprint()
 	}
 	if f.ownTLS {
-		p.What = "this node has certificates of another CA than " + strings.Join(names, ", ")
+		p.What = "this node has certificates from a different CA than " + strings.Join(names, ", ")
 		p.Why, p.Do = "they run, but one side does not accept the other's certificate", "compare tls.ca_file, tls.server_name and tls.allowed_cns on these machines"
 	}
 	for i := range ps {

@@ -20,18 +20,18 @@ const (
 )
 
 // Settled waits until you may go on with the next machine, to replace or update it. The node must
-// be [Node.Ready], and must have its place in the cluster. If its machine or disk was replaced,
-// that means that the node votes, or keeps the extra copy of the data while enough other nodes
-// vote. The cluster then survives the loss of any other machine. A node that starts with its data
-// has its place at once. A node that the cluster does not need as a member is settled once it has
-// seen all voters running; until then it might be a voter that came back with an empty disk. A
-// settled node stays settled when another machine fails later.
+// be [Node.Ready], and must have its final role in the cluster. If its machine or disk was
+// replaced, the node has that role once it votes, or keeps the extra copy of the data while enough
+// other nodes vote. The cluster then survives the loss of any other machine. A node that starts
+// with its data has its role at once. A node that the cluster does not need as a member is settled
+// once it has seen all voters running; until then it might be a voter that came back with an empty
+// disk. A settled node stays settled when another machine fails later.
 //
 // If one machine has the only vote, waiting never makes it safe to replace that machine: call
 // [Node.Leave] there first.
 //
-// The errors are those of Ready. If ctx ends while the node is ready but not yet settled, the error
-// does not wrap [ErrNoQuorum].
+// Settled returns the same errors as Ready. If ctx ends while the node is ready but not yet
+// settled, the error does not wrap [ErrNoQuorum].
 func (n *Node) Settled(ctx context.Context) error {
 	if err := n.Ready(ctx); err != nil {
 		return err
@@ -74,8 +74,8 @@ func (n *Node) settle(ctx context.Context, m *embed.Member) {
 }
 
 // hasPlace reports whether the cluster could now lose another machine. For a voter that started
-// with its data, it is enough that m.List returns: that read is linearizable, so the voter has
-// caught up.
+// with its data, it is enough that the call m.List succeeds: that read is linearizable, so the
+// voter has caught up.
 func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 	members, err := m.List(ctx)
 	if err != nil {
@@ -119,7 +119,7 @@ func (n *Node) hasPlace(ctx context.Context, m *embed.Member) bool {
 func (n *Node) unsettled() string {
 	f := n.facts()
 	if t := f.votersPresent(); len(t.absent) > 0 {
-		return fmt.Sprintf("%d of %d voters are there; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
+		return fmt.Sprintf("%d of %d voters can be reached; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
 	}
 	for _, x := range f.list {
 		if x.ID == f.member.ID && x.Learner {

@@ -5,7 +5,7 @@ package node
 type setup struct {
 	cfg      Config        // Node.cfg, with what paired.json adds
 	paired   bool          // cfg comes from paired.json
-	file     paired        // its content; zero unless paired
+	file     paired        // the content of paired.json; zero unless the node is paired
 	id       string        // the node ID
 	cluster  *cluster      // nil for a single node, and early in Start
 	replaced chan struct{} // closed when the next setup is published
@@ -32,7 +32,7 @@ func (n *Node) publish(change func(*setup)) {
 // StartAlone, Voters, Timing and the ports here and not in n.cfg, since pairing changes them.
 func (n *Node) config() *Config { return &n.setup().cfg }
 
-// id returns the node ID. It changes when the node gives up its data for another cluster's.
+// id returns the node ID. It changes when the node gives up its data to join another cluster.
 func (n *Node) id() string { return n.setup().id }
 
 // cluster returns nil for a single node. Outside the state loop a renewal may change the result at any

@@ -25,7 +25,7 @@ type SnapshotInfo struct {
 	Name     string    `json:"name"`           // of the file
 	Path     string    `json:"path"`           // where it is, as the node sees it
 	Time     time.Time `json:"time"`           // when it was taken, by the node's clock at that time
-	Revision int64     `json:"revision"`       // the highest revision in its data; the newest snapshot has the highest
+	Revision int64     `json:"revision"`       // the highest revision in its data; the newest snapshot has the highest Revision
 	Size     int64     `json:"size"`           // bytes
 	Saved    bool      `json:"saved"`          // it was taken on demand, and stays until it is removed
 	Etcd     string    `json:"etcd,omitempty"` // the etcd version of its cluster; set only by CheckSnapshot
@@ -33,9 +33,9 @@ type SnapshotInfo struct {
 
 // Snapshot writes a snapshot of this node's data to w, as etcdctl snapshot save does. It needs no
 // quorum. The snapshot is first written into DataDir, so that a slow w delays nothing. If there is
-// no room for that, w gets it straight from the database. The database file then grows with each
-// write until w has the whole snapshot. The snapshot contains the same writes as a snapshot from
-// [Node.SaveSnapshot].
+// no room for that, w gets the snapshot straight from the database. The database file then grows
+// with each write until w has the whole snapshot. The snapshot contains the same writes as a
+// snapshot from [Node.SaveSnapshot].
 func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
 	if err := n.snapshots.catchUp(ctx); err != nil {
 		return err
@@ -44,14 +44,14 @@ func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
 }
 
 // SaveSnapshot takes a snapshot of this node's data into DataDir/snapshots. Unlike automatic
-// snapshots, it stays until RemoveSnapshot. It needs no quorum. When it returns, the file was
-// read back from the disk and found whole. It returns an error that wraps
+// snapshots, this one stays until RemoveSnapshot removes it. SaveSnapshot needs no quorum. Before
+// it returns, it reads the file back from the disk and verifies it. It returns an error that wraps
 // [github.com/quorate/quorate/embed.ErrNoSpace] if there is no room for the file.
 //
 // The snapshot has every write that was acknowledged to this node. While the local member is cut
 // off, other members acknowledge the node's writes, so the local member may lack some. SaveSnapshot
-// then waits up to 5 s for it to catch up. If it does not, the error wraps [ErrSnapshot]. If no
-// other member answers either, SaveSnapshot saves what the local member has.
+// then waits up to 5 s for it to catch up. If the member does not catch up, the error wraps
+// [ErrSnapshot]. But if no other member answers, SaveSnapshot saves what the local member has.
 func (n *Node) SaveSnapshot(ctx context.Context) (SnapshotInfo, error) {
 	if err := n.snapshots.catchUp(ctx); err != nil {
 		return SnapshotInfo{}, err
@@ -67,8 +67,8 @@ func (n *Node) RemoveSnapshot(ctx context.Context, name string) error {
 	return n.snapshots.remove(ctx, name)
 }
 
-// CheckSnapshot reads the whole file path, a snapshot of this or any other etcd, and says what
-// it holds. It returns an error that wraps [ErrSnapshot] if it is damaged or cut short.
+// CheckSnapshot reads the whole file at path, a snapshot of this or any other etcd, and says what
+// it holds. The error wraps [ErrSnapshot] if the file is damaged or cut short.
 func CheckSnapshot(path string) (SnapshotInfo, error) {
 	in, _, err := checkSnapshot(path)
 	return in, err
@@ -116,7 +116,7 @@ func (s *snapshots) begin(ctx context.Context) (end func(), err error) {
 }
 
 // take takes a snapshot. The file gets its name only after it was read back whole, and only then
-// are old ones deleted.
+// are old snapshots deleted.
 func (s *snapshots) take(ctx context.Context, saved bool) (SnapshotInfo, error) {
 	return s.takeBy(ctx, saved, (*embed.Member).SaveSnapshot)
 }
@@ -259,7 +259,7 @@ func (s *snapshots) list() ([]SnapshotInfo, error) {
 		path := s.dir.Snapshot(f.Name())
 		fi, err := os.Stat(path)
 		if err != nil {
-			continue // it has just been removed
+			continue // the file has just been removed
 		}
 		all = append(all, SnapshotInfo{Name: f.Name(), Path: path, Time: f.At, Revision: f.Revision, Size: fi.Size(), Saved: f.Saved})
 	}
@@ -300,9 +300,9 @@ func (s *snapshots) remove(ctx context.Context, name string) error {
 }
 
 func (s *snapshots) unknown(name string, err error) error {
-	why := "there is none of that name in " + s.dir.Snapshots()
+	why := "there is no snapshot of that name in " + s.dir.Snapshots()
 	if strings.ContainsRune(name, filepath.Separator) {
-		why = "it takes the name of one of this node's, not a path"
+		why = "the argument must be the name of one of this node's snapshots, not a path"
 	}
 	return &Error{Problem: Problem{Code: "snapshot-missing", What: "no snapshot " + problem.Word(name), Why: why, Do: "see peer snapshot ls"}, Err: errors.Join(ErrSnapshot, err)}
 }

@@ -50,6 +50,6 @@ func hasMajority(ctx context.Context, c *clientv3.Client, within time.Duration) 
 
 func behind(m *embed.Member, seen int64) error {
 	return &Error{Err: ErrSnapshot, Problem: Problem{Code: "snapshot-behind", What: "a snapshot of this node would lack writes that its programs have made",
-		Why: fmt.Sprintf("its member is cut off or still catches up: it has revision %d of %d", m.Revision(), seen),
+		Why: fmt.Sprintf("its member is cut off or is still catching up: it has revision %d of %d", m.Revision(), seen),
 		Do:  "on another voter: peer snapshot save; or see peer status, and try again later"}}
 }

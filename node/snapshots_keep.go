@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	snapshotLook  = 5 * time.Second // between two checks whether a snapshot is due, or space is short
+	snapshotLook  = 5 * time.Second // the pause between two checks whether a snapshot is due, or space is short
 	snapshotFirst = time.Minute     // the delay after a start; without it, frequent restarts would make many snapshots
 	snapshotAgain = 10 * time.Minute
-	snapshotOld   = 3 // after this many intervals without a snapshot, that is a separate problem
+	snapshotOld   = 3 // this many intervals without a snapshot are reported as a separate problem
 )
 
 // keep takes snapshots as they become due, until ctx ends.
@@ -64,12 +64,12 @@ func (s *snapshots) keep(ctx context.Context) {
 	}
 }
 
-// tell records the snapshot problems for Status: why the last snapshot failed, and the age
-// of the newest if it is too old.
+// tell records the snapshot problems for Status: why the last snapshot failed, and the age of the
+// newest snapshot if it is too old.
 func (s *snapshots) tell(err error, old time.Duration) {
 	var ps []Problem
 	if err != nil {
-		p := Problem{Code: "snapshot-failed", What: "this node could not take a snapshot of its data", Why: err.Error(), Do: "see that the disk of " + s.dir.Snapshots() + " works and has room: df -h, dmesg; it is tried again by itself"}
+		p := Problem{Code: "snapshot-failed", What: "this node could not take a snapshot of its data", Why: err.Error(), Do: "check that the disk of " + s.dir.Snapshots() + " works and has room: df -h, dmesg; the node retries automatically"}
 		var e *Error
 		if errors.As(err, &e) {
 			p.Why, p.Do = e.What+": "+e.Why, e.Do

@@ -23,11 +23,11 @@ const maxSocketPath = 107
 // etcdSocketName is the etcd socket's name in the control socket's directory.
 const etcdSocketName = "etcd.sock"
 
-// sockets is where the two sockets of a node are and who may use them.
+// sockets says where the two sockets of a node are and who may use them.
 type sockets struct {
 	control, etcd string
 	mode          fs.FileMode // of the sockets
-	dirMode       fs.FileMode // of a directory that is created for them
+	dirMode       fs.FileMode // the mode of a directory that is created for the sockets
 	gid           int         // -1: unchanged
 }
 
@@ -110,9 +110,8 @@ func (s sockets) protect(path string) error {
 	return nil
 }
 
-// prepareDir creates the sockets' directory. One that exists keeps its mode,
-// but others must not be able to write it: they could put their socket in the
-// place of ours.
+// prepareDir creates the sockets' directory. An existing directory keeps its mode, but other users
+// must not be able to write to it: they could put their socket in the place of ours.
 func (s sockets) prepareDir() error {
 	dir := filepath.Dir(s.control)
 	err := s.checkDir()
@@ -134,7 +133,7 @@ func (s sockets) prepareDir() error {
 }
 
 // checkDir refuses a directory that is unsafe or unusable for a socket. The error is fs.ErrNotExist if
-// there is none.
+// the directory does not exist.
 func (s sockets) checkDir() error {
 	dir := filepath.Dir(s.control)
 	fi, err := os.Stat(dir)
@@ -163,7 +162,7 @@ func inTheWay(path string, err error) error {
 	case errors.Is(err, listen.ErrInUse):
 		return socketInUse(path, "another node answers on it")
 	}
-	return socketProblem("the socket "+path+" is in the way", err.Error(), "see with ss -xlp who has it, or set Socket (--socket) elsewhere", errors.Join(ErrSocket, err))
+	return socketProblem("the socket "+path+" is in the way", err.Error(), "see with ss -xlp which program uses it, or set Socket (--socket) elsewhere", errors.Join(ErrSocket, err))
 }
 
 func notSocket(path string) error {
@@ -172,8 +171,8 @@ func notSocket(path string) error {
 
 // joinGroup returns the advice for a failure to give a file to SocketGroup.
 func joinGroup(err error) string {
-	if errors.Is(err, syscall.EINVAL) { // in a user namespace there are few groups
-		return "set SocketGroup to this process's own group: in its user namespace (PrivateUsers= of the unit) there is no other"
+	if errors.Is(err, syscall.EINVAL) { // the group is not mapped in this user namespace
+		return "set SocketGroup to this process's own group: in its user namespace (PrivateUsers= of the unit) there is no other group"
 	}
 	return "run the process as a member of SocketGroup"
 }
@@ -190,7 +189,7 @@ func lookupGroup(name string) (int, error) {
 }
 
 func socketInUse(path, why string) error {
-	return socketProblem("the socket "+path+" is in use", why, "see it with peer status --socket "+problem.Word(path)+", or set Socket (--socket) elsewhere", ErrInUse)
+	return socketProblem("the socket "+path+" is in use", why, "see that node with peer status --socket "+problem.Word(path)+", or set Socket (--socket) elsewhere", ErrInUse)
 }
 
 func cannotOpen(path string, err error) error {

@@ -9,9 +9,9 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// loadState reads the node's identity from the state file, or makes a new one. A directory with
-// data but without a state file is refused: under a new ID its data would be mistaken for another
-// node's.
+// loadState reads the node's identity from the state file, or makes a new identity. A directory
+// with data but without a state file is refused: under a new ID its data would be mistaken for
+// another node's.
 func (n *Node) loadState() error {
 	s, found, err := readState(*n.config(), n.dir)
 	if found || err != nil {
@@ -28,7 +28,7 @@ func readState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 	switch {
 	case err == nil:
 		return s, true, nil
-	case errors.Is(err, fs.ErrPermission): // another user has run this node, root perhaps
+	case errors.Is(err, fs.ErrPermission): // another user, perhaps root, has run this node
 		return s, false, datadir.Refuse("the state file cannot be read", err.Error(), problem.Writable(dir.Path, err), err)
 	case !errors.Is(err, fs.ErrNotExist):
 		return s, false, withAdvice(cfg, dir, err)
@@ -44,8 +44,8 @@ func readState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 // It also refuses the directory of a single node whose data is missing, perhaps because a disk is
 // not mounted. In a cluster the driver checks for missing data.
 //
-// It writes nothing, since Inspect calls it too. If a single node's data is to start a cluster, it
-// notes that in state and returns true. Start must then save the state.
+// It writes nothing, since Inspect calls it too. If a cluster is to start with a single node's
+// data, checkState records that in state and returns true. Start must then save the state.
 func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool, err error) {
 	s := *state
 	if cfg.Client {
@@ -61,10 +61,10 @@ func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 			"set Cluster, Join and Secret as they were, or give the node an empty data directory", nil)
 	case s.Started && s.Pledge != nil && s.Pledge.Cluster != cfg.Cluster:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
-			"set Cluster to "+s.Pledge.Cluster+", or give the node an empty data directory: it then comes as a new node", nil)
+			"set Cluster to "+s.Pledge.Cluster+", or give the node an empty data directory: it then joins as a new node", nil)
 	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
 		if dir.MemberEmpty() {
-			return false, datadir.Refuse("the data of this node is gone from "+dir.Member(), "state.json says that there was some, and the node would begin with nothing",
+			return false, datadir.Refuse("the data of this node is gone from "+dir.Member(), "state.json says that the node had data, but it would now start with none",
 				"mount that directory if it has a disk of its own; if the data is lost, "+recovery(cfg, dir), nil)
 		}
 	case s.Pledge == nil && !letIn && len(cfg.Join) > 0:
@@ -77,7 +77,7 @@ func checkState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 		case !single.Member:
 		case !cfg.StartAlone:
 			return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a single node", "Join is set, but each former single node would form a separate cluster",
-				"to make this node's data that of the cluster, set StartAlone on all nodes; to join without them, "+resetCommand(dir)+"; to run it as it was, drop Cluster, Join and Secret", nil)
+				"to start the cluster with this node's data, set StartAlone on all nodes; to join without that data, "+resetCommand(dir)+"; to run it as it was, drop Cluster, Join and Secret", nil)
 		default:
 			s.Started, s.Member = true, true // state files of format 1 lack these flags
 			*state = bootstrap.Grow(s)

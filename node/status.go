@@ -14,11 +14,11 @@ type Phase string
 
 const (
 	Starting Phase = "starting" // Start has not returned
-	Waiting  Phase = "waiting"  // it looks for the other nodes, or a cluster exists without it
-	Forming  Phase = "forming"  // it has agreed with others on a cluster that has no quorum yet
-	Running  Phase = "running"  // it is a member of a cluster, which may lack quorum at the moment, or members serve it
+	Waiting  Phase = "waiting"  // the node looks for the others, or a cluster exists without it
+	Forming  Phase = "forming"  // the node has agreed with others on a cluster that has no quorum yet
+	Running  Phase = "running"  // the node is a member, or members serve it; the cluster may lack quorum
 	Blocked  Phase = "blocked"  // a person must act: see Problems
-	Stopped  Phase = "stopped"  // closed, or ended by itself: see Problems
+	Stopped  Phase = "stopped"  // the node was closed or has failed: see Problems
 )
 
 // Status is the state of a node, as this process knows it. It is a copy.
@@ -30,8 +30,8 @@ type Status struct {
 	Phase        Phase          `json:"phase"`               // the phase of the node's life
 	Quorum       bool           `json:"quorum"`              // this member knows a raft leader, which steps down without a majority
 	Leader       string         `json:"leader"`              // the node ID of that leader; empty if none is known
-	ServedBy     string         `json:"served_by,omitempty"` // the name of the node whose member serves this node; empty if this node's own member does
-	Members      []MemberStatus `json:"members"`             // etcd's member list; before there is one, the nodes that are known
+	ServedBy     string         `json:"served_by,omitempty"` // the name of the node whose member serves this node; empty if the local member serves it
+	Members      []MemberStatus `json:"members"`             // etcd's member list; until that list exists, the nodes that are known
 	Problems     []Problem      `json:"problems"`            // what a person may have to fix; never nil
 	Etcd         EtcdStatus     `json:"etcd"`                // the member in this process
 	Certificates CertStatus     `json:"certificates"`        // the certificates by which members trust each other
@@ -41,8 +41,8 @@ type Status struct {
 	Machines int `json:"machines,omitempty"`
 }
 
-// MemberStatus is one member of the cluster, or a node that is to be one, as
-// raft, gossip and the cluster RPC show it.
+// MemberStatus is one member of the cluster, or a node that may become a member, as raft, gossip
+// and the cluster RPC show it.
 type MemberStatus struct {
 	ID      string `json:"id"`       // the node ID
 	Name    string `json:"name"`     // what people call it; empty if not known here
@@ -63,14 +63,14 @@ type MemberStatus struct {
 	RPC     string     `json:"rpc,omitempty"`     // ok, or why it does not answer; empty if this node does not ask it
 	Address string     `json:"address,omitempty"` // its gossip address
 	Phase   string     `json:"phase,omitempty"`   // the phase that it reports
-	Version string     `json:"version,omitempty"` // of its program
+	Version string     `json:"version,omitempty"` // the version of its program
 	Silent  bool       `json:"silent,omitempty"`  // it did not answer when last asked, and gossip shows it dead or may not have noticed yet
 
-	// The secrets of a node of a cluster, by their [Secret.Fingerprint]. Other nodes announce theirs by gossip,
-	// so they may be seconds old. They are empty for a node of an older version, and a client sees them for no
-	// other node.
-	Shows      string `json:"shows,omitempty"`       // of its Config.Secret
-	AlsoTrusts string `json:"also_trusts,omitempty"` // of its Config.AlsoTrust; empty if it has none
+	// The following fields identify the node's secrets by their [Secret.Fingerprint]. Other nodes announce
+	// their fingerprints by gossip, so the values may be seconds old. The fields are empty for a single node
+	// and for a node of an older version. A client sees only its own fingerprints.
+	Shows      string `json:"shows,omitempty"`       // the fingerprint of its Config.Secret
+	AlsoTrusts string `json:"also_trusts,omitempty"` // the fingerprint of its Config.AlsoTrust; empty if it has none
 }
 
 // inDoubt reports whether a member is silent although gossip still shows it alive. Either source
@@ -92,11 +92,11 @@ func (s *Status) nameOf(id string) string {
 // CertStatus describes the certificates that this node uses with other nodes.
 type CertStatus struct {
 	Authority string     `json:"authority"`      // fingerprint of the derived authority, the same on all nodes; empty with certificates of your own
-	Ends      *time.Time `json:"ends,omitempty"` // when this node's certificates end; none if they have no practical end
+	Ends      *time.Time `json:"ends,omitempty"` // when this node's certificates expire; nil if they practically never do
 }
 
-// EtcdStatus is the etcd member of this process. All figures are of this
-// member, and zero if there is none; sizes are bytes.
+// EtcdStatus describes the etcd member of this process. All figures refer to this member, and are
+// zero if there is none. Sizes are in bytes.
 type EtcdStatus struct {
 	Version   string   `json:"version"`
 	Socket    string   `json:"socket"` // etcd.sock; stock etcdctl works on it while a member runs here, or others serve this node

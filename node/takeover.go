@@ -37,17 +37,20 @@ type TakeOverReport struct {
 }
 
 // TakeOver lets this node go on alone with its data, after the machines that it needs for a majority
-// are lost for good. Without Lost it changes nothing, and says what would happen or why it is refused.
+// are permanently lost. Without Lost it changes nothing, and says what would happen or why it is
+// refused.
 //
 // No program can tell a dead machine from a broken cable. If a machine that was called lost still runs,
-// there are two clusters, and one lock can have two holders. So a person must have switched it off.
+// there are two clusters, and one lock can have two holders. So a person must have switched that
+// machine off.
 //
 // The node becomes the only voter of a new cluster, under a new node ID. The last writes before the loss
 // may be missing. Keys on leases are gone, and fences go on growing. The process loses what it holds, and
-// its calls wait. If anybody held a lock, nothing is served for that lock's TTL. Other machines join by
-// themselves. So does a lost machine that returns, unless it has kept running. In that case there are two
-// sides, and the side that has written less stops with the problem "taken-over". On a node that has
-// stopped, [Node.GiveUpData] joins the other side, and TakeOver makes the other side stop.
+// its calls wait. If anybody held a lock, nothing is served for that lock's TTL. Other machines join the
+// new cluster automatically. A lost machine that returns also joins, unless it has kept running. In that
+// case there are two sides, and the side that has written less stops with the problem "taken-over". On a
+// node that has stopped for this reason, [Node.GiveUpData] joins the other side, and TakeOver makes the
+// other side stop.
 //
 // A lost machine must have been silent for 10 seconds; with Lost, TakeOver waits for that. Once the
 // member has stopped, ctx no longer cancels the call. A refusal wraps [ErrMembers], and nothing has changed.
@@ -106,7 +109,7 @@ type takingOver struct {
 	kept    string
 }
 
-// check asks all other nodes anew, and refuses unless the rules allow the take-over.
+// check asks all other nodes again, and refuses unless the rules allow the take-over.
 func (t *takingOver) check(ctx context.Context) error {
 	n, c := t.n, t.n.cluster()
 	t.verdict = rules.Verdict{}
@@ -127,7 +130,7 @@ func (t *takingOver) check(ctx context.Context) error {
 		return fmt.Errorf("ask the other nodes: %w", context.Cause(ctx))
 	}
 	if d.Asked.Before(asked) { // answers from before this check prove nothing
-		return refused("take-over-unchecked", "this machine cannot go on alone now", "it could not check whether the others answer", "mend its own problems first: peer status")
+		return refused("take-over-unchecked", "this machine cannot go on alone now", "it could not check whether the others answer", "fix this machine's problems first: peer status")
 	}
 	if t.verdict = d.MayTakeOver(t.word); t.verdict.Refusal != nil {
 		return &Error{Problem: t.verdict.Refusal.Problem(), Err: ErrMembers}
@@ -152,7 +155,7 @@ func (t *takingOver) checkRoom() (err error) {
 }
 
 // change creates a new cluster from the stopped member's data. One write of the state file commits
-// it, so after a crash the node is the old one or the new one.
+// it, so after a crash the take-over has happened completely or not at all.
 func (t *takingOver) change(ctx context.Context) error {
 	n, r, was := t.n, t.data, t.n.state
 	stopped := time.Now()

@@ -19,7 +19,7 @@ import (
 // still serve clients. Its kernel accepts connections, so a take-over tries the ports too.
 const (
 	probeDial = 300 * time.Millisecond
-	probeHold = 500 * time.Millisecond // how long a connection must stay open to count
+	probeHold = 500 * time.Millisecond // how long a connection must stay open to count as a sign of life
 )
 
 // lostPorts are the TCP ports of a member's node.
@@ -69,7 +69,7 @@ func (n *Node) listening(ctx context.Context, nodes []lostPorts) (ids []string) 
 }
 
 // listens reports whether a connection to addr stays open. A forwarded port with nothing behind it
-// accepts one too, but closes it at once.
+// also accepts a connection, but closes it at once.
 func listens(ctx context.Context, addr netip.AddrPort) bool {
 	c, err := (&net.Dialer{Timeout: probeDial}).DialContext(ctx, "tcp", addr.String())
 	if err != nil {

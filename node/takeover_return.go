@@ -51,8 +51,8 @@ func logAndList(d memberdir.Directory) (end bootstrap.Position, list []bootstrap
 	return bootstrap.Position{Index: d.LastIndex, Term: d.LastTerm}, list
 }
 
-// winnerSilent returns the refusal of GiveUpData on a node that has stopped after a take-over, while
-// the winning side does not answer. The node would have no cluster to join.
+// winnerSilent returns the error with which GiveUpData refuses if the node has stopped after a
+// take-over, and the winning side does not answer. The node would have no cluster to join.
 func winnerSilent(d bootstrap.DriverStatus) error {
 	name := cmp.Or(d.State.Yields.Name, "the other machine")
 	return refused("winner-silent", "the data of "+name+" cannot be used now", "that machine does not answer, or has stopped too; this machine keeps its data",

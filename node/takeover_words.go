@@ -52,7 +52,7 @@ func (t *takingOver) preview() TakeOverReport {
 	}
 	r.Text = append(r.Text,
 		"First try to bring "+lost+" back: check the power and the network cable, and wait five minutes. If that works, nothing is lost, and you are done.",
-		"If it does not, "+self+" can go on alone. What was entered in the last moments before the failure, usually less than a second, may be missing for good.",
+		"If it does not, "+self+" can go on alone. What was entered in the last moments before the failure, usually less than a second, may be permanently lost.",
 		"First pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. If "+lost+" still runs, there will be two different sets of data, and the work on one of them will be lost.",
 		"If you cannot reach the plug, do not tick the box: wait, or send somebody. Waiting loses no data.")
 	r.Text = append(r.Text, t.aboutOldBuilds()...)
@@ -68,7 +68,7 @@ func (t *takingOver) report() TakeOverReport {
 		r.Text = append(r.Text, "To work together again, go to "+lost+" and choose there to use the data of "+t.n.cfg.Name+".")
 		return r
 	}
-	r.Text = append(r.Text, "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.cfg.Name+" switched on meanwhile. A machine that comes back in this way gets the current data by itself.")
+	r.Text = append(r.Text, "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.cfg.Name+" switched on meanwhile. A machine that comes back in this way gets the current data automatically.")
 	r.Text = append(r.Text, t.aboutOldBuilds()...)
 	return r
 }

@@ -19,19 +19,19 @@ const (
 	unpairBack  = "back"  // next: bring back the data from before the pairing, and remove paired.json
 )
 
-// Unpair makes a paired node a single one again, and closes its ports. A node that has accepted a code
-// gets the data back that it had before; its copy of the cluster's data is kept in DataDir, and the
-// program loses what it holds. A node that has invited, and is alone, keeps its data and locks. Unpair
-// does nothing for a single node.
+// Unpair makes a paired node a single node again, and closes its ports. A node that has accepted a
+// code gets back the data that it had before; its copy of the cluster's data is kept in DataDir, and
+// the program loses what it holds. A node that made the invitation, and is now the only member,
+// keeps its data and locks. Unpair does nothing for a single node.
 //
-// The error wraps [ErrPairing] if other members count on this one: call [Node.Leave] first. A node
-// without a vote may unpair while it knows no leader, as when the inviter has died. Unpair is also
-// refused if this node has the only copy of data that it got from others.
+// The error wraps [ErrPairing] if other members depend on this node: call [Node.Leave] first. A
+// node without a vote may unpair while it knows no leader, for example when the inviter has died.
+// Unpair is also refused if this node has the only copy of data that it got from others.
 //
 // The cluster's secret stays as it is. Change it if this machine is no longer trusted.
 func (n *Node) Unpair(ctx context.Context) error {
 	if n.temporary && len(n.cfg.Join) == 0 {
-		return nil // a single node that can never have been paired
+		return nil // this single node cannot be paired, so there is nothing to undo
 	}
 	end, err := n.beginPairing(ctx)
 	if err != nil {
@@ -66,7 +66,7 @@ func (n *Node) mayUnpair(wasOwn bool) error {
 	case s.own != wasOwn:
 		return problem.Refuse(ErrPairing, "pair-changing", "this machine stays paired", "its cluster has just changed", "try again")
 	case s.member && s.votes && !s.own:
-		return problem.Refuse(ErrPairing, "pair-last", "this machine has the only copy of its cluster's data", "unpairing would put them aside",
+		return problem.Refuse(ErrPairing, "pair-last", "this machine has the only copy of its cluster's data", "unpairing would move that data aside",
 			"leave it paired: it works alone as it is, and can invite others")
 	}
 	return nil
