@@ -19,12 +19,12 @@ func main() {
 		wanted = append(wanted, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 	}
 	for _, s := range wanted {
-		if !signal.Ignored(s) { // nohup ignores some, and so does a shell for its background jobs
+		if !signal.Ignored(s) { // nohup ignores some signals, and so does a shell for its background jobs
 			signal.Notify(signals, s)
 		}
 	}
-	// This channel is never read. It makes a write to a closed pipe fail instead of ending the
-	// process, which may be a node or hold a lock.
+	// This channel is never read. Catching SIGPIPE makes a write to a closed pipe fail instead of
+	// ending the process, which may run a node or hold a lock.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	os.Exit(command.Run(command.WithSignals(context.Background(), signals), command.App(), os.Args))
 }

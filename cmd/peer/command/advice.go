@@ -20,8 +20,8 @@ type line struct{ cmdline.Line }
 
 // here rewrites the commands that text mentions, so that the user can type them in this program.
 // Quorate's messages say "peer status", but a product may have mounted that command as "acme
-// cluster status". flags is added to each command that talks to a node, unless --socket already
-// follows that command.
+// cluster status". The parameter flags is appended to each command that talks to a node, unless
+// --socket already follows that command.
 func (l line) here(text, flags string) string {
 	commands := Commands()
 	text = docPages.ReplaceAllStringFunc(text, installed)
@@ -66,7 +66,7 @@ func (l line) withAdvice(err error) error {
 		return err
 	}
 	flags := ""
-	for i := len(l.Argv) - 1; i > 0 && cmdline.IsFlag(l.Argv[i]); i-- { // flags before the last command word belong to the product
+	for i := len(l.Argv) - 1; i > 0 && cmdline.IsFlag(l.Argv[i]); i-- { // flags before the last command word belong to the product, not to our command
 		if socket, ok := strings.CutPrefix(l.Argv[i], "--socket="); ok && socket != "" {
 			flags = "--socket " + problem.Word(socket)
 		}

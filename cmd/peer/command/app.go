@@ -19,22 +19,23 @@ func appCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:  "app",
 		Usage: "other applications on this cluster, such as Patroni or Traefik",
-		Description: "An application sees what looks like a whole etcd, with its own keys and locks. The key\n" +
-			"apps in the node's configuration gives it sockets, and optionally a port. To run\n" +
-			"another command inside an application, use its socket. That socket is in apps/NAME/,\n" +
-			"beside the node's own socket.",
+		Description: "Each application sees what looks like a separate etcd, with its own keys and locks.\n" +
+			"The entry apps in the node's configuration gives an application its sockets, and\n" +
+			"optionally a port. To run another command inside an application, use the application's\n" +
+			"socket. That socket is in apps/NAME/, beside the node's own socket.",
 	},
 		command(&cli.Command{
 			Name: "ls", Usage: "list the applications, with what they store",
-			Description: "Quota and port come from this node's configuration. An application without them stored\n" +
-				"its data through other nodes, or under an earlier configuration.",
+			Description: "Quota and port come from this node's configuration. An application that is listed\n" +
+				"without them is not configured here: it stored its data through other nodes, or under\n" +
+				"an earlier configuration.",
 			Flags: askFlags(o, outputFlag("table", "json", "yaml")),
 		}, runAppLs),
 		command(&cli.Command{
 			Name: "cert", Usage: "make a certificate for the network ports of an application", ArgsUsage: "NAME DIR",
-			Description: "Writes ca.pem, NAME.pem and NAME.key into DIR, and replaces files of these names. Only\n" +
-				"the owner of the key file can read it. If root runs this command, the owner of DIR\n" +
-				"gets the files. Earlier certificates stay valid.",
+			Description: "Writes ca.pem, NAME.pem and NAME.key into DIR, and replaces existing files with these\n" +
+				"names. Only the owner of the key file can read it. If root runs this command, the\n" +
+				"files will belong to the owner of DIR. Earlier certificates stay valid.",
 			Flags: askFlags(o, &cli.DurationFlag{Name: "for", Usage: "let the certificate expire after `D`", DefaultText: "when it is revoked"}),
 		}, runAppCert),
 		command(&cli.Command{
@@ -46,13 +47,14 @@ func appCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "rm", Usage: "delete all data of an application", ArgsUsage: "NAME",
 			Description: "Refuses while the application has leases, since one of its programs may hold a lock.\n" +
-				"Its sockets, ports and certificates stay.",
+				"The application keeps its sockets, ports and certificates.",
 			Flags: askFlags(o, &cli.BoolFlag{Name: "force", Usage: "revoke its leases too", DisableDefaultText: true}),
 		}, runAppRm),
 	)
 }
 
-// askApps runs do on the node, bounded by --timeout. what names the operation in errors.
+// askApps calls the function do on the node, bounded by --timeout. The parameter what names the
+// operation in errors.
 func (c *call) askApps(what string, do func(context.Context, node.Remote) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
@@ -119,7 +121,7 @@ func runAppCert(c *call) error {
 	dir := givenPath(c.arg(1))
 	switch {
 	case dir == "":
-		return c.usage("DIR is empty", "an unset variable, perhaps")
+		return c.usage("DIR is empty", "an unset variable may be the cause")
 	case name == "ca":
 		return c.usage("the certificate of application ca would be ca.pem", "the CA's certificate has that name; rename the application")
 	}
@@ -140,7 +142,7 @@ func runAppCert(c *call) error {
 		}
 	}
 	if err != nil {
-		return failure(codeError, "the certificate cannot be written into "+plain(dir), err.Error(), "name a directory that this user may write")
+		return failure(codeError, "the certificate cannot be written into "+plain(dir), err.Error(), "name a directory that this user may write to")
 	}
 	c.note("wrote ca.pem, %s.pem and %s.key into %s; the application's user must be able to read all three", name, name, plain(dir))
 	return nil

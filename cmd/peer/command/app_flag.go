@@ -15,18 +15,19 @@ import (
 )
 
 // With --app, a command uses an application's socket instead of the node's socket. Products that
-// mount our commands do not get this flag, since they may have an --app of their own. Their users
-// can name the application's socket with --socket.
+// mount our commands do not get this flag, since they may have an --app of their own. Users of such
+// a product can name the application's socket with --socket.
 
 const envApp = "PEER_APP"
 
-// wholeNode are the commands that concern the node or the cluster. They have no --app, and ignore PEER_APP.
+// wholeNode lists the commands that act on the whole node or cluster. They have no --app, and ignore
+// PEER_APP.
 var wholeNode = []string{"dev", "events", "page", "member", "leave", "join", "take-over", "reset", "snapshot", "app"}
 
 var appName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 
-// withAppFlag gives --app to the commands that work inside an application. The flag is left out of their
-// help, since peer's own help describes it.
+// withAppFlag gives --app to the commands that work inside an application. The flag is hidden in each
+// command's help, since peer's top-level help describes it.
 func withAppFlag(commands []*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		if !slices.Contains(wholeNode, c.Name) {
@@ -71,7 +72,7 @@ func (c *call) enterApp() error {
 	name := c.chosenApp()
 	switch {
 	case name == "" && c.flags.IsSet("app"):
-		return c.usage("--app is empty", "an unset variable, perhaps")
+		return c.usage("--app is empty", "an unset variable may be the cause")
 	case name == "":
 		return nil
 	case !appName.MatchString(name):

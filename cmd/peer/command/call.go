@@ -16,10 +16,10 @@ type call struct {
 	app     *cli.App
 	line    line
 	signals *relay
-	lost    bool // a lock was lost or the cluster is silent; see lostTimeout
+	lost    bool // a lock was lost or the cluster does not answer; see lostTimeout
 }
 
-// arg returns the argument of that index, or "".
+// arg returns the argument at index i, or "" if there is none.
 func (c *call) arg(i int) string {
 	if i < len(c.line.Operands) {
 		return c.line.Operands[i]
@@ -39,8 +39,8 @@ func command(c *cli.Command, run func(*call) error) *cli.Command {
 		in, ok := lib.Context.Value(callKey{}).(*call)
 		if !ok {
 			return failure(1, lib.App.Name+" runs this command without command.Run",
-				"the library alone loses flags behind arguments and takes some names for commands",
-				"in its main, call command.Run(ctx, app, os.Args) in place of app.Run")
+				"urfave/cli alone loses flags that follow arguments, and mistakes some names for commands",
+				"in the program's main function, call command.Run(ctx, app, os.Args) in place of app.Run")
 		}
 		return run(&call{flags: lib, ctx: lib.Context, app: lib.App, line: in.line, signals: in.signals})
 	}
@@ -66,7 +66,7 @@ func group(c *cli.Command, commands ...*cli.Command) *cli.Command {
 // name returns the first argument, NAME. An empty NAME is a usage error.
 func (c *call) name() (string, error) {
 	if c.arg(0) == "" {
-		return "", c.usage("NAME is empty", "an unset variable, perhaps")
+		return "", c.usage("NAME is empty", "an unset variable may be the cause")
 	}
 	return c.arg(0), nil
 }

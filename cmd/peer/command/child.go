@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes/lockexec"
 )
 
-// graceful is how long CMD has to end by itself after a TERM, while its lease is renewed.
+// graceful is how much time CMD gets to exit after a TERM. Its lease is renewed during that time.
 const graceful = 5 * time.Second
 
 // sameMoment is how long runJob waits for a signal after CMD has failed. A signal that is sent to
@@ -30,9 +30,9 @@ type job struct {
 	ttl      time.Duration    // the lease's TTL, if there is a deadline
 }
 
-// runJob runs CMD. The error is nil if CMD exited with 0, and an *exec.ExitError if it failed by
-// itself. If CMD was stopped because ctx ended, the error is ctx's cause. If CMD was stopped
-// because the lease was running out, the error wraps recipes.ErrLost.
+// runJob runs CMD. The error is nil if CMD exited with 0, and an *exec.ExitError if it failed
+// without being stopped. If CMD was stopped because ctx ended, the error is ctx's cause. If CMD was
+// stopped because the lease was running out, the error wraps recipes.ErrLost.
 func (c *call) runJob(ctx context.Context, j job) error {
 	cmd := c.child(j.path)
 	cmd.Stdin, cmd.Env = j.stdin, append(cmd.Env, j.env...)
@@ -48,7 +48,8 @@ func (c *call) runJob(ctx context.Context, j job) error {
 	case code == 0:
 		return nil
 	}
-	// systemd sends its signal to CMD and this process together. In that case CMD has not failed.
+	// systemd sends its stop signal to both CMD and this process. If that signal ended CMD, then CMD
+	// has not failed.
 	select {
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -61,7 +62,7 @@ func (c *call) unwatched(err error) {
 	c.note("if this process is killed, the children of CMD will keep running: %v", err)
 }
 
-// statusCode is the exit code that a shell gives for a process.
+// statusCode returns the exit code that a shell would report for the status s.
 func statusCode(s syscall.WaitStatus) int {
 	if s.Signaled() {
 		return 128 + int(s.Signal())

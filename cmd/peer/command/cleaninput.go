@@ -32,8 +32,8 @@ func trimmed(text string) string {
 // unread matches shell syntax that no shell has expanded, such as $HOME in a configuration value.
 var unread = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]*|\$[({][^)}]*[)}]?|\\[ '"()&$]`)
 
-// pathOf returns the path that the user meant by a text that no shell has expanded. It
-// expands ~ to a home directory, and removes a URL scheme.
+// pathOf converts text, which no shell has expanded, to the path that the user meant. It expands ~
+// to a home directory, and removes a URL scheme.
 func pathOf(text string) (string, error) {
 	path := text
 	for was := ""; path != was; {

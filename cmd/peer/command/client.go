@@ -23,8 +23,8 @@ import (
 // clientPatience is how long a command with --config looks for the cluster before it gives up.
 const clientPatience = 10 * time.Second
 
-// withClientFlag gives --config to the commands that talk to a node. The flag is left out of their
-// help, since peer's own help describes it.
+// withClientFlag gives --config to the commands that talk to a node. The flag is hidden in each
+// command's help, since peer's top-level help describes it.
 func withClientFlag(commands []*cli.Command) []*cli.Command {
 	for _, c := range commands {
 		withClientFlag(c.Subcommands)
@@ -48,7 +48,7 @@ func withClientFlag(commands []*cli.Command) []*cli.Command {
 // asClient runs a command on a client node.
 func (c *call) asClient(run func() error) error {
 	if slices.ContainsFunc(c.line.Argv, func(w string) bool { return strings.HasPrefix(w, "--socket=") }) {
-		return c.usage("--config is given together with --socket", "with --config the command is a client of the cluster itself, and uses no node of this machine")
+		return c.usage("--config is given together with --socket", "with --config the command connects to the cluster directly, and uses no node on this machine")
 	}
 	s, err := c.clientSettings()
 	if err != nil {
@@ -74,16 +74,16 @@ func (c *call) asClient(run func() error) error {
 	return &coded{codeOf(err), &problem.Error{Problem: told, Err: err}}
 }
 
-// clientSettings reads those keys of the file that say how to reach the cluster. The other keys are
-// meant for the daemons, whose data directory and socket may be on this machine.
+// clientSettings reads only those keys of the configuration file that say how to reach the cluster.
+// The other keys are meant for the daemons, whose data directory and socket may be on this machine.
 func (c *call) clientSettings() (*settings, error) {
 	file := c.path("config")
 	if file == "" {
-		return nil, c.usage("--config is empty", "an unset variable, perhaps")
+		return nil, c.usage("--config is empty", "an unset variable may be the cause")
 	}
 	text, err := readConfig(file)
 	if err != nil {
-		return nil, mend("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another with --config")
+		return nil, mend("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another file with --config")
 	}
 	s := &settings{origins: map[string]string{}, base: file}
 	if err := s.readFile(file, text); err != nil {
@@ -93,7 +93,7 @@ func (c *call) clientSettings() (*settings, error) {
 		return nil, err
 	}
 	if len(s.Join) == 0 {
-		return nil, mend("the configuration "+file+" has no join", "with --config the command needs join to find the cluster", "name the configuration of a cluster; for a single node, use --socket")
+		return nil, mend("the configuration "+file+" has no join", "with --config the command needs the key join to find the cluster", "name the configuration of a cluster; for a single node, use --socket")
 	}
 	s.Config = node.Config{Client: true, Cluster: s.Cluster, Join: s.Join, Voters: s.Voters, BasePort: s.BasePort, Ports: s.Ports, TLS: s.TLS, AlsoTrust: s.AlsoTrust, Apps: c.clientApps(s.Apps),
 		Logger: slog.New(slog.DiscardHandler)}
@@ -105,7 +105,8 @@ func (c *call) clientSettings() (*settings, error) {
 }
 
 // secretEnv returns the only two environment variables that override the file. Both name secret
-// files, because a laptop keeps the secret at another path than the configuration file says.
+// files, because a client machine, such as a laptop, may keep the secret at a different path than
+// the daemons do.
 func secretEnv() []string {
 	const name = envPrefix + "SECRET_FILE"
 	const also = envPrefix + "ALSO_TRUST"

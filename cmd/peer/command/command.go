@@ -6,8 +6,9 @@
 //	}}
 //	os.Exit(command.Run(ctx, app, os.Args))
 //
-// [Run] replaces app.Run, also for the product's own commands. It passes their command lines to
-// urfave/cli unchanged. Run installs no signal handler and never exits; see [WithSignals].
+// [Run] replaces app.Run, also for the product's own commands. It passes the command lines of those
+// commands to urfave/cli unchanged. Run installs no signal handler and never exits; see
+// [WithSignals].
 //
 // # Rules of this user interface
 //
@@ -19,9 +20,9 @@
 //     to these formats, but never remove or rename any.
 //   - No command prompts or uses colour. Only dev --nodes redraws its output: a table,
 //     on a terminal.
-//   - Exit codes: 0; 1 error; 2 usage; 3 condition false or time-out; 4 no quorum; 5
-//     lock lost; 78 if a person must fix something; 128+n after signal n; peer lock ends
-//     with the code of its command.
+//   - Exit codes: 0 success; 1 error; 2 usage; 3 condition false or timeout; 4 no quorum; 5 lock
+//     lost; 78 if a person must fix something; 128+n after signal n. peer lock exits with the code
+//     of the command that it runs.
 package command
 
 import (
@@ -32,9 +33,9 @@ import (
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
-// Commands returns the commands. Each call creates new values. They must be run by [Run]. A command
-// refuses to run under urfave/cli alone, because that library loses flags after arguments and
-// mistakes some names for commands.
+// Commands returns the commands. Each call creates new values. The commands must be run by [Run]. A
+// command refuses to run under urfave/cli alone, because that library loses flags after arguments
+// and mistakes some names for commands.
 func Commands(opts ...Options) []*cli.Command {
 	var o Options
 	if len(opts) > 0 {
@@ -81,15 +82,15 @@ func App() *cli.App {
 	return &cli.App{
 		Name:  "peer",
 		Usage: "a coordination service inside the application",
-		Description: "peer dev starts a node here and now. The other commands talk to a running node\n" +
+		Description: "peer dev starts a node without any setup. The other commands talk to a running node\n" +
 			"through its socket: --socket, else PEER_SOCKET, else " + DefaultSocket + ".\n" +
-			"With --config FILE they need no node on this machine: they reach the cluster by\n" +
-			"cluster, join and the secret of that configuration, or PEER_SECRET_FILE.\n" +
+			"With --config FILE they need no node on this machine: they reach the cluster with\n" +
+			"the keys cluster, join and secret_file of FILE. PEER_SECRET_FILE overrides the secret.\n" +
 			"With --app NAME, or PEER_APP, they work inside that application: see peer app.\n\n" +
-			"Flags may stand anywhere before --.\n\n" +
-			"Exit codes: 0; 1 error; 2 usage; 3 condition false or time-out; 4 no quorum;\n" +
-			"5 lock lost; 78 you must fix something first; 128+n ended by signal n; lock ends\n" +
-			"with the code of its command.",
+			"Flags may appear anywhere before --.\n\n" +
+			"Exit codes: 0 success; 1 error; 2 usage; 3 condition false or timeout; 4 no quorum;\n" +
+			"5 lock lost; 78 you must fix something first; 128+n ended by signal n. The command\n" +
+			"lock exits with the code of the command that it runs.",
 		Version:              moduleVersion(),
 		Commands:             peerCommands(),
 		Flags:                []cli.Flag{cmdline.Mark{}},

@@ -17,10 +17,11 @@ import (
 func configCommand() *cli.Command {
 	return group(&cli.Command{
 		Name:  "config",
-		Usage: "show and check the configuration of the command run",
-		Description: "Each key is looked for in the flags, then in the environment (PEER_ and the key in\n" +
-			"upper case; lists with commas), then in the file. An unknown key is an error. In a\n" +
-			"path ~ is the home directory; no variables are replaced.",
+		Usage: "show and check the configuration that the run command uses",
+		Description: "Each key is looked up in the flags, then in the environment, then in the file. A key's\n" +
+			"variable is PEER_ followed by the key in upper case; commas separate the items of a\n" +
+			"list. An unknown key is an error. In a path, ~ means the home directory. Variables\n" +
+			"such as $HOME are not expanded.",
 	},
 		command(&cli.Command{
 			Name:  "show",
@@ -46,7 +47,8 @@ func runConfigShow(c *call) error {
 	if err != nil {
 		return err
 	}
-	// A configuration that contradicts itself is shown too: people look at it to find out why.
+	// A configuration that contradicts itself is shown too, since users need to see it to find the
+	// mistake.
 	if err := s.complete(); err != nil {
 		c.note("%v", err)
 	}
@@ -106,9 +108,9 @@ func (s *settings) demand() error {
 		}
 	}
 	return mend("there is no configuration", "no "+defaultConfig+", no PEER_ variable and no flag configures this node",
-		"write into "+defaultConfig+", the same on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
-			"and copy "+defaultSecret+" there, made once: (umask 077; peer secret new >"+defaultSecret+")\n"+
-			"a node alone needs only data_dir; to try things, peer dev needs nothing")
+		"write into "+defaultConfig+", with the same content on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
+			"and copy "+defaultSecret+" to every machine; create it only once: (umask 077; peer secret new >"+defaultSecret+")\n"+
+			"a single node needs only data_dir; for experiments, peer dev needs no configuration")
 }
 
 // readSecrets checks the secret, keys and certificates that node.Start would read.
@@ -175,7 +177,7 @@ func (s *settings) yaml(origins bool) string {
 }
 
 // fields maps the field names in errors of package node, such as DataDir, to keys of the
-// configuration file. Most pairs are derived from the key. The others, such as Secret for
+// configuration file. Most pairs are derived from the key. The other pairs, such as Secret for
 // secret_file, are listed here.
 var fields = func() map[string]string {
 	m := map[string]string{"Secret": "secret_file", "Ports": "ports", "Files": "files", "Dir": "dir", "Rate": "rate", "TLS": "tls", "Timing": "timing", "Tick": "timing.tick", "Election": "timing.election", "CloseTimeout": "CloseTimeout"}

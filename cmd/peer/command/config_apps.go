@@ -23,11 +23,11 @@ const (
 	roomForApps     = 384 << 20 // three quarters of the database
 )
 
-// setApps reads the applications from a YAML mapping whose keys are their names. at returns the
-// position of a YAML node, for error messages.
+// setApps reads the applications from a YAML mapping whose keys are their names. The function at
+// returns the position of a YAML node, for error messages.
 func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.Node) string) error {
 	if all.Kind != yaml.MappingNode {
-		return k.fault(origin, "has the wrong shape", "it takes the names of applications, each with its keys or with {}")
+		return k.fault(origin, "has the wrong shape", "it takes the names of applications, each followed by its keys or by {}")
 	}
 	var apps []node.App
 	for i := 0; i+1 < len(all.Content); i += 2 {
@@ -94,9 +94,9 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 	case !slices.Contains(appFields, field):
 		return bad("the unknown key "+shown(field), "the nearest is "+cmdline.Nearest(field, appFields))
 	case seen[field]:
-		return bad(field+" twice", "only one can count")
+		return bad(field+" twice", "each key may be given only once")
 	case text == "":
-		return bad("no value for "+field, "it takes one value; an unset variable, perhaps")
+		return bad("no value for "+field, "it takes one value; an unset variable may be the cause")
 	}
 	seen[field] = true
 	switch field {

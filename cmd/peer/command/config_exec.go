@@ -21,7 +21,7 @@ var (
 	// execEntry finds where a command begins in a join list that is given as one string. The command
 	// extends to the end of the string.
 	execEntry = regexp.MustCompile(`(?i)(?:^|[,;\s])(["']?exec:\s*[^\d\s])`)
-	// dnsEntry finds the spaces after the colon in "dns: app". They do not separate entries.
+	// dnsEntry finds the spaces after the colon in "dns: app". Those spaces do not separate entries.
 	dnsEntry = regexp.MustCompile(`(?i)\b(dns:)\s+`)
 )
 
@@ -75,7 +75,7 @@ func commandWords(line string) ([]string, error) {
 		case r == '"' || r == '\'':
 			open, begun = r, true
 		case strings.ContainsRune("|<>;&`", r):
-			return nil, fmt.Errorf("no shell reads this line, so %c would be an argument", r)
+			return nil, fmt.Errorf("no shell reads this line, so %c would be passed on as part of an argument", r)
 		case !unicode.IsSpace(r):
 			word.WriteRune(r)
 			begun = true
@@ -93,8 +93,8 @@ func commandWords(line string) ([]string, error) {
 	return argv, nil
 }
 
-// machinesBy runs a command and returns the first word of each line that it prints. The output
-// counts even if the command fails: getent fails when one of its names is missing.
+// machinesBy runs a command and returns the first word of each line that it prints. The output is
+// used even if the command fails: getent fails when one of its names is missing.
 func machinesBy(ctx context.Context, argv []string) ([]string, error) {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	var stdout, stderr outputHead

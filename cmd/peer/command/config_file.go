@@ -31,7 +31,7 @@ func (s *settings) readFile(file string, text []byte) error {
 			if known := slip(file, text); known != nil {
 				return known
 			}
-			return mend(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it, and look at it with "+checkOf(file))
+			return mend(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it, and check the file with "+checkOf(file))
 		case !first:
 			return mend(r.at(&doc)+": a second document begins here", "the file must have a single YAML document", "remove the line of dashes")
 		case len(doc.Content) == 1 && doc.Content[0].Kind == yaml.ScalarNode && slip(file, text) != nil:
@@ -65,7 +65,7 @@ func (r fileReader) group(prefix string, n *yaml.Node) error {
 	name := strings.TrimSuffix(prefix, ".")
 	if n.Kind != yaml.MappingNode {
 		if name == "" {
-			return mend(r.at(n)+": there are no keys here", "the file must be lines of the kind key: value", "write it as in cluster: acme")
+			return mend(r.at(n)+": there are no keys here", "the file must consist of lines of the form key: value", "write it as in cluster: acme")
 		}
 		return mend(fmt.Sprintf("%s: %s has the wrong shape", r.at(n), name), "it takes the keys "+strings.Join(names(prefix), ", "), fmt.Sprintf("write it as in %s: {%s: …}", name, names(prefix)[0]))
 	}
@@ -95,7 +95,7 @@ func (r fileReader) key(prefix string, word, value *yaml.Node) error {
 	k, origin := keys[i], r.at(word)
 	switch {
 	case value.Kind == yaml.AliasNode:
-		return k.fault(origin, "is an alias", "aliases are not read here")
+		return k.fault(origin, "is an alias", "YAML aliases are not supported")
 	case value.Kind == yaml.ScalarNode && (value.Tag == "!!null" || value.Value == ""):
 		return k.fault(origin, "has no value", "leave the key out if you do not want to set it")
 	case k.path == "apps":

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// The places that peer run uses if nothing else is configured.
+// These are the paths that peer run uses if nothing else is configured.
 const (
 	defaultConfig  = "/etc/peer/peer.yaml"
 	defaultSecret  = "/etc/peer/cluster.secret"
@@ -35,65 +35,64 @@ type settings struct {
 	remarks    []remark
 }
 
-// A key is one thing that can be configured. The table below defines all keys.
-// The file format, the variables, the flags, peer config and the example file
-// are derived from it.
+// A key is one thing that can be configured. The table below defines all keys. The file format, the
+// variables, the flags, peer config and the example file are derived from that table.
 type key struct {
 	path     string // the name in the file; a dot means nesting: "timing.tick"
 	takes    string // the placeholder for the value in the help; "" if its flag takes no value
 	usage    string // one line
 	sample   string // an example value, in the syntax of the file
-	fallback string // the default of peer run; package node has the other defaults
+	fallback string // the default that peer run sets; if "", the default of package node applies
 	at       func(*settings) any
 }
 
 var keys = []key{
-	{"name", "NAME", "this node's name, by which it also finds itself in join; if not set, the host name", "gw-a", "", func(s *settings) any { return &s.Name }},
+	{"name", "NAME", "this node's name, which it also uses to find its own entry in join; if not set, the host name", "gw-a", "", func(s *settings) any { return &s.Name }},
 	{"cluster", "NAME", "the cluster's name, the same on all its nodes", "acme", "", func(s *settings) any { return &s.Cluster }},
-	{"join", "HOST,…", "the host names or addresses of the machines that form the cluster, the same list on all of them; dns:NAME or exec:COMMAND finds machines without names, but then a single cluster is guaranteed only with fewer than twice as many machines as voters", "[n1.acme.lan, n2.acme.lan, n3.acme.lan]", "", func(s *settings) any { return &s.Join }},
-	{"voters", "N", "how many nodes vote; if not set, all machines of join", "3", "", func(s *settings) any { return &s.Voters }},
-	{"start_alone", "BOOL", "a node that ran alone before keeps its data, and the others join it; the same on all nodes", "true", "", func(s *settings) any { return &s.StartAlone }},
+	{"join", "HOST,…", "the host names or addresses of the machines that form the cluster, the same list on all of them; dns:NAME or exec:COMMAND discovers machines instead, but then two clusters could form unless there are fewer than twice as many machines as voters", "[n1.acme.lan, n2.acme.lan, n3.acme.lan]", "", func(s *settings) any { return &s.Join }},
+	{"voters", "N", "how many nodes vote; if not set, all machines listed in join", "3", "", func(s *settings) any { return &s.Voters }},
+	{"start_alone", "BOOL", "let a former single node start the cluster with its data, and the others join it; set it on all nodes", "true", "", func(s *settings) any { return &s.StartAlone }},
 	{"leave_on_close", "BOOL", "leave the cluster before the node stops, and join again at the next start; for pods without volumes", "true", "", func(s *settings) any { return &s.LeaveOnClose }},
-	{"client", "", "never vote and never keep data: for jobs and tools; it opens no port, and needs no data_dir", "true", "", func(s *settings) any { return &s.Client }},
-	{"secret_file", "FILE", "the secret, made by peer secret new; if not set, systemd's credential, else " + defaultSecret, defaultSecret, "", func(s *settings) any { return &s.secretFile }},
-	{"also_trust", "FILE", "a second secret that is accepted too, while the secret changes", defaultAlso, "", func(s *settings) any { return &s.alsoFile }},
+	{"client", "", "never vote and never keep data: for jobs and tools; such a node opens no port, and needs no data_dir", "true", "", func(s *settings) any { return &s.Client }},
+	{"secret_file", "FILE", "the file with the secret, made by peer secret new; if not set, systemd's credential, else " + defaultSecret, defaultSecret, "", func(s *settings) any { return &s.secretFile }},
+	{"also_trust", "FILE", "a file with a second secret that is also accepted, for use while you change the secret", defaultAlso, "", func(s *settings) any { return &s.alsoFile }},
 	{"data_dir", "DIR", "the directory for this node's data", defaultDataDir, defaultDataDir, func(s *settings) any { return &s.DataDir }},
-	{"wal_dir", "DIR", "a directory for etcd's write-ahead log alone, on a faster disk; fixed with the first start", "/srv/fast/peer", "", func(s *settings) any { return &s.WALDir }},
-	{"listen", "IP", "listen on this address alone", "10.0.0.1", "", func(s *settings) any { return &s.Listen }},
-	{"advertise", "IP", "the address at which the others reach this node, if it cannot be found out", "10.0.0.1", "", func(s *settings) any { return &s.Advertise }},
-	{"base_port", "PORT", "gossip is on this port (TCP and UDP), cluster RPC and raft on the next two (TCP)", "4780", "4780", func(s *settings) any { return &s.BasePort }},
-	{"ports.gossip", "PORT", "the port of gossip, instead of base_port; 0 is a free one, chosen once", "4780", "", func(s *settings) any { return &s.ports().Gossip }},
-	{"ports.rpc", "PORT", "likewise, the port of the cluster RPC", "4781", "", func(s *settings) any { return &s.ports().RPC }},
-	{"ports.raft", "PORT", "likewise, the port of raft", "4782", "", func(s *settings) any { return &s.ports().Raft }},
+	{"wal_dir", "DIR", "a separate directory for etcd's write-ahead log, such as on a faster disk; set it before the first start", "/srv/fast/peer", "", func(s *settings) any { return &s.WALDir }},
+	{"listen", "IP", "listen only on this address", "10.0.0.1", "", func(s *settings) any { return &s.Listen }},
+	{"advertise", "IP", "the address at which other nodes reach this node, if it cannot be detected automatically", "10.0.0.1", "", func(s *settings) any { return &s.Advertise }},
+	{"base_port", "PORT", "gossip uses this port (TCP and UDP); cluster RPC and raft use the next two (TCP)", "4780", "4780", func(s *settings) any { return &s.BasePort }},
+	{"ports.gossip", "PORT", "the port for gossip, instead of base_port; 0 picks a free port once, and keeps it", "4780", "", func(s *settings) any { return &s.ports().Gossip }},
+	{"ports.rpc", "PORT", "the port for the cluster RPC; see ports.gossip", "4781", "", func(s *settings) any { return &s.ports().RPC }},
+	{"ports.raft", "PORT", "the port for raft; see ports.gossip", "4782", "", func(s *settings) any { return &s.ports().Raft }},
 	{"socket", "PATH", "the control socket, in a directory of its own", DefaultSocket, DefaultSocket, func(s *settings) any { return &s.Socket }},
 	{"socket_group", "GROUP", "a group whose members may use the socket", "peer", "", func(s *settings) any { return &s.SocketGroup }},
-	{"dns", "IP:PORT", "answer DNS questions for NAME.service.peer and NAME.leader.peer there, by UDP and TCP; if not set, none", "127.0.0.1:8600", "", func(s *settings) any { return &s.dns }},
-	{"apps", "APP,…", "other applications that use the cluster through this node, each with keys of its own; an application may have port, listen, group, quota and files", "{patroni: {port: 2379, group: postgres}}", "", func(s *settings) any { return &s.Apps }},
-	{"ttl", "D", "how long locks outlive a dead process, at least 2s and 1.5 timing.election", "10s", "", func(s *settings) any { return &s.TTL }},
-	{"timing.tick", "D", "raft's heartbeat, the same on all nodes", "100ms", "", func(s *settings) any { return &s.Timing.Tick }},
-	{"timing.election", "D", "the silence after which an election is called, the same on all nodes", "1s", "", func(s *settings) any { return &s.Timing.Election }},
-	{"snapshots.every", "D", "take a snapshot of the data this often, if something was written; -1s never", "1h", "", func(s *settings) any { return &s.Snapshots.Every }},
-	{"files.dir", "DIR", "the directory for peer files, which other users may read; if not set, files in data_dir", "/var/lib/peer-files", "", func(s *settings) any { return &s.Files.Dir }},
-	{"files.space", "SIZE", "how much all versions of files may take, or none to take no files; 1 GiB of the disk always stays free", "20GiB", "", func(s *settings) any { return (*byteSize)(&s.Files.Space) }},
+	{"dns", "IP:PORT", "answer DNS queries for NAME.service.peer and NAME.leader.peer at this address, over UDP and TCP; if not set, DNS is off", "127.0.0.1:8600", "", func(s *settings) any { return &s.dns }},
+	{"apps", "APP,…", "other applications that use the cluster through this node, each with keys of its own; for each you may set port, listen, group, quota and files", "{patroni: {port: 2379, group: postgres}}", "", func(s *settings) any { return &s.Apps }},
+	{"ttl", "D", "how long locks outlive a dead process, at least 2s and at least 1.5 times timing.election", "10s", "", func(s *settings) any { return &s.TTL }},
+	{"timing.tick", "D", "raft's heartbeat interval, the same on all nodes", "100ms", "", func(s *settings) any { return &s.Timing.Tick }},
+	{"timing.election", "D", "how long the leader may be silent before an election starts, the same on all nodes", "1s", "", func(s *settings) any { return &s.Timing.Election }},
+	{"snapshots.every", "D", "take a snapshot of the data this often, if something was written; -1s means never", "1h", "", func(s *settings) any { return &s.Snapshots.Every }},
+	{"files.dir", "DIR", "the directory for peer files, which other users may read; if not set, the subdirectory files of data_dir", "/var/lib/peer-files", "", func(s *settings) any { return &s.Files.Dir }},
+	{"files.space", "SIZE", "how much disk space all versions of files may use, or none to store no files here; 1 GiB of the disk always stays free", "20GiB", "", func(s *settings) any { return (*byteSize)(&s.Files.Space) }},
 	{"files.rate", "SIZE", "the most file data that a member writes per second while clients write to the store, or none for no limit", "40MiB", "", func(s *settings) any { return (*byteSize)(&s.Files.Rate) }},
-	{"cert_lifetime", "D", "the lifetime of derived certificates, if you must limit it", "2160h", "", func(s *settings) any { return &s.CertLifetime }},
-	{"tls.ca_file", "FILE", "certificates of your own in place of derived ones: the CA", "/etc/peer/ca.pem", "", func(s *settings) any { return &s.TLS.CAFile }},
-	{"tls.cert_file", "FILE", "likewise, this member's certificate", "/etc/peer/peer.pem", "", func(s *settings) any { return &s.TLS.CertFile }},
-	{"tls.key_file", "FILE", "likewise, its key, in a file of mode 0600", "/etc/peer/peer.key", "", func(s *settings) any { return &s.TLS.KeyFile }},
-	{"tls.client_cert_file", "FILE", "likewise, its client certificate; if not set, cert_file", "/etc/peer/client.pem", "", func(s *settings) any { return &s.TLS.ClientCertFile }},
-	{"tls.client_key_file", "FILE", "likewise, the key of the client certificate", "/etc/peer/client.key", "", func(s *settings) any { return &s.TLS.ClientKeyFile }},
+	{"cert_lifetime", "D", "the lifetime of the certificates that are derived from the secret, if you must limit it", "2160h", "", func(s *settings) any { return &s.CertLifetime }},
+	{"tls.ca_file", "FILE", "the CA's certificate, if you use your own certificates instead of those derived from the secret", "/etc/peer/ca.pem", "", func(s *settings) any { return &s.TLS.CAFile }},
+	{"tls.cert_file", "FILE", "this member's certificate, if you use your own certificates", "/etc/peer/peer.pem", "", func(s *settings) any { return &s.TLS.CertFile }},
+	{"tls.key_file", "FILE", "the private key for cert_file, in a file with mode 0600", "/etc/peer/peer.key", "", func(s *settings) any { return &s.TLS.KeyFile }},
+	{"tls.client_cert_file", "FILE", "this member's client certificate; if not set, cert_file", "/etc/peer/client.pem", "", func(s *settings) any { return &s.TLS.ClientCertFile }},
+	{"tls.client_key_file", "FILE", "the private key for client_cert_file", "/etc/peer/client.key", "", func(s *settings) any { return &s.TLS.ClientKeyFile }},
 	{"tls.server_name", "NAME", "the DNS name in every member's certificate", "peer.acme.example", "", func(s *settings) any { return &s.TLS.ServerName }},
 	{"tls.allowed_cns", "CN,…", "the common names that members' certificates may have", "[peer]", "", func(s *settings) any { return &s.TLS.AllowedCNs }},
 }
 
 // notKeys maps names that users mistake for keys to a hint for the error message.
 var notKeys = map[string]string{
-	"join_only": "the nearest is start_alone, with which a node without data only joins",
+	"join_only": "the nearest is start_alone, which makes a node without data join a cluster and never form one",
 	"secret":    "a secret does not belong here; secret_file names the file that holds it",
 	"peers":     "the nearest is join, the names or addresses of all nodes",
 	"nodes":     "the nearest is join, the names or addresses of all nodes",
 	"members":   "the nearest is join, the names or addresses of all nodes",
-	"port":      "the nearest is base_port, the first of three",
+	"port":      "the nearest is base_port, the first of three ports",
 }
 
 func (s *settings) ports() *node.Ports {
@@ -122,7 +121,7 @@ func (k key) set(s *settings, origin string, texts []string) error {
 	}
 	text := strings.Join(texts, ",")
 	if word := unread.FindString(text); word != "" {
-		s.doubt(k, k.fault(origin, "has "+quote(word)+" in it", "no shell reads this, so it would stay as it is"))
+		s.doubt(k, k.fault(origin, "has "+quote(word)+" in it", "no shell reads this value, so it would not be expanded"))
 	}
 	switch to := k.at(s).(type) {
 	case *string:
@@ -133,7 +132,7 @@ func (k key) set(s *settings, origin string, texts []string) error {
 			return k.fault(origin, "is "+shown(given), "there is nothing in it")
 		}
 		if text == "" && k.path == "data_dir" {
-			s.doubt(k, k.fault(origin, "has no value", "the data would be gone with the process; an unset variable, perhaps"))
+			s.doubt(k, k.fault(origin, "has no value", "the data would be lost when the process ends; an unset variable may be the cause"))
 		}
 	case *[]string:
 		*to = slices.DeleteFunc(texts, func(item string) bool { return item == "" })
@@ -169,7 +168,7 @@ func (k key) set(s *settings, origin string, texts []string) error {
 		}
 	}
 	if (k.path == "secret_file" || k.path == "also_trust") && looksSecret(text) {
-		return k.fault(origin, "holds a secret", "it takes the path of a file that holds it, so that nobody sees it here")
+		return k.fault(origin, "holds a secret", "it takes the path of a file that holds the secret, so that the secret is not visible here")
 	}
 	if k.path == "also_trust" {
 		s.AlsoTrust = s.alsoTrust()

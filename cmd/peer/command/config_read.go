@@ -55,8 +55,8 @@ func (f keyFlag) String() string {
 	return line
 }
 
-// settings reads the configuration: the file, then the environment, then the flags. Later ones
-// replace earlier ones.
+// settings reads the configuration: the file, then the environment, then the flags. Later sources
+// override earlier ones.
 func (c *call) settings() (*settings, error) {
 	s := &settings{origins: map[string]string{}}
 	file, chosen := defaultConfig, c.flags.IsSet("config")
@@ -71,7 +71,7 @@ func (c *call) settings() (*settings, error) {
 			return nil, err
 		}
 	case chosen || !errors.Is(err, fs.ErrNotExist):
-		return nil, mend("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another with --config")
+		return nil, mend("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another file with --config")
 	}
 	before := cmp.Or(s.Socket, DefaultSocket)
 	if err := s.readEnv(os.Environ()); err != nil {
@@ -112,7 +112,7 @@ func readConfig(file string) ([]byte, error) {
 	if n, err := io.Copy(&b, io.LimitReader(f, maxConfig+1)); err != nil {
 		return nil, err
 	} else if n > maxConfig {
-		return nil, fmt.Errorf("it has more than %d bytes", maxConfig)
+		return nil, fmt.Errorf("it is larger than %d bytes", maxConfig)
 	}
 	return b.Bytes(), nil
 }
@@ -197,7 +197,7 @@ func (k key) split(text string) []string {
 	return texts
 }
 
-// unlisted removes the brackets around a list. A list has them if the user copied it from the
+// unlisted removes the brackets around a list. A list has brackets if the user copied it from the
 // configuration file. The brackets of an IPv6 address, such as [fd00::1], are kept.
 func unlisted(text string) string {
 	rest, opened := strings.CutPrefix(text, "[")
@@ -250,8 +250,8 @@ func (s *settings) secret() error {
 			err = fs.ErrNotExist
 		}
 		if err == nil {
-			// The file's mode is not checked. systemd lets only this user read the file. But it
-			// does so with an access control list, which makes the mode look too permissive.
+			// The file's mode is not checked. systemd lets only this user read the file. But systemd does so
+			// with an access control list, which makes the mode look too permissive.
 			s.secretFile, s.origins["secret_file"] = file, fromCredential
 			s.Secret = node.SecretText(string(text))
 			return nil

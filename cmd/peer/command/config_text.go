@@ -21,8 +21,9 @@ func code(line string) string {
 	return line
 }
 
-// inUTF8 returns the text of a configuration file as UTF-8. Bytes of another encoding are replaced
-// in comments, and are an error in values. The YAML reader understands UTF-16 by itself.
+// inUTF8 returns the text of a configuration file as UTF-8. Bytes that are not valid UTF-8 are
+// replaced in comments, and are an error in values. UTF-16 needs no conversion, since the YAML
+// parser understands it.
 func inUTF8(file string, text []byte) ([]byte, error) {
 	if utf8.Valid(text) || bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 		return text, nil
@@ -30,13 +31,14 @@ func inUTF8(file string, text []byte) ([]byte, error) {
 	for i, line := range strings.Split(string(text), "\n") {
 		if c := code(line); !utf8.ValidString(c) {
 			bad := strings.IndexFunc(c, func(r rune) bool { return r == utf8.RuneError })
-			return nil, mend(fmt.Sprintf("%s:%d: the byte %#x is not UTF-8", file, i+1, c[bad]), "the file was saved in another encoding, so its meaning is unclear", "save it as UTF-8, and look at it with "+checkOf(file))
+			return nil, mend(fmt.Sprintf("%s:%d: the byte %#x is not UTF-8", file, i+1, c[bad]), "the file was saved in another encoding, so its meaning is unclear", "save it as UTF-8, and check the file with "+checkOf(file))
 		}
 	}
 	return bytes.ToValidUTF8(text, []byte("\ufffd")), nil
 }
 
-// lookalikes are characters that some keyboards and word processors write in place of YAML's.
+// lookalikes are characters that some keyboards and word processors write in place of YAML's
+// punctuation.
 var lookalikes = map[rune]string{'：': ":", '，': ",", '、': ",", '＃': "#", '［': "[", '］': "]", '－': "-", '–': "-", '—': "-", '•': "-"}
 
 var (
@@ -51,7 +53,7 @@ func slip(file string, text []byte) error {
 	for i, line := range strings.Split(string(text), "\n") {
 		c := code(line)
 		found := func(what, why, do string) error {
-			return mend(fmt.Sprintf("%s:%d: %s", file, i+1, what), why, do+", and look at it with "+checkOf(file))
+			return mend(fmt.Sprintf("%s:%d: %s", file, i+1, what), why, do+", and check the file with "+checkOf(file))
 		}
 		indent := c[:len(c)-len(strings.TrimLeft(c, " \t"))]
 		switch {
@@ -62,7 +64,7 @@ func slip(file string, text []byte) error {
 		}
 		for _, r := range c {
 			if as, ok := lookalikes[r]; ok {
-				return found(fmt.Sprintf("%q (%U) stands where %s belongs", r, r, as), "they look alike, but YAML accepts only the second", "replace it")
+				return found(fmt.Sprintf("%q (%U) stands where %s belongs", r, r, as), "they look alike, but YAML accepts only the second character", "replace it")
 			}
 			if r != ' ' && r != '\ufeff' && (unicode.Is(unicode.Zs, r) || unicode.Is(unicode.Cf, r)) {
 				return found(fmt.Sprintf("the invisible character %U is not a space", r), "text copied from a web page or a chat often has such characters", "type the line again")

@@ -20,8 +20,8 @@ func (s *settings) doubt(k key, err error) {
 	s.remarks = append(s.remarks, remark{path: k.path, err: err})
 }
 
-// weigh refuses values that are almost certainly mistakes, if the node is new. A node with data
-// only gets a warning, because it ran with this configuration before.
+// weigh refuses values that are almost certainly mistakes, if the node is new. A node that already
+// has data gets just a warning, because it ran with this configuration before.
 func (s *settings) weigh() error {
 	old := hasData(s.DataDir)
 	for i, r := range s.remarks {
@@ -45,9 +45,9 @@ func (s *settings) notes() (texts []string) {
 	return texts
 }
 
-// hasData reports whether dir holds a node's data, or its pledge to found a cluster. A start that
-// was refused leaves neither behind. If this user may not read dir, hasData returns true, since dir
-// then probably belongs to a daemon.
+// hasData reports whether dir holds a node's data, or the node's pledge (its promise to form a
+// particular cluster). A start that was refused leaves neither behind. If this user may not read
+// dir, hasData returns true, since dir then probably belongs to a daemon.
 func hasData(dir string) bool {
 	if dir == "" {
 		return false
@@ -59,8 +59,8 @@ func hasData(dir string) bool {
 	return err == nil && bytes.Contains(state, []byte(`"pledge"`))
 }
 
-// place returns the path that the user meant by given; see pathOf. But if the literal path is
-// already in use, such as a directory called ~, place returns that path and adds a warning.
+// place returns the path that the user meant by the text given; see pathOf. But if the literal path
+// is already in use, such as a directory called ~, place returns that path and adds a warning.
 func (s *settings) place(k key, origin, given string) string {
 	path, err := pathOf(given)
 	if path == given && err == nil {
@@ -78,7 +78,7 @@ func (s *settings) place(k key, origin, given string) string {
 		used = serr == nil
 	}
 	if abs, aerr := filepath.Abs(given); used && aerr == nil {
-		s.remarks = append(s.remarks, remark{path: k.path, text: fmt.Sprintf("%s: %s is %s, and a path with exactly that name exists; if %s was meant, stop this node, move it there and start again", origin, k.path, plain(abs), plain(path))})
+		s.remarks = append(s.remarks, remark{path: k.path, text: fmt.Sprintf("%s: %s is %s, and a path with exactly that name exists; if %s was meant, stop this node, move the existing path there, and start the node again", origin, k.path, plain(abs), plain(path))})
 		return abs
 	}
 	if err != nil {

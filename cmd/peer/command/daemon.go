@@ -22,15 +22,16 @@ func runCommand() *cli.Command {
 	return command(&cli.Command{
 		Name:  "run",
 		Usage: "run a node as a daemon, from a configuration",
-		Description: "Takes each key from the flags, else from the environment (PEER_ and the key in upper\n" +
-			"case; lists with commas), else from the file. The same file on all machines makes one\n" +
-			"cluster of them. config check finds mistakes in the configuration. config show says\n" +
-			"where each value comes from.\n\n" +
+		Description: "Takes each key from the flags, else from the environment, else from the file. A key's\n" +
+			"variable is PEER_ followed by the key in upper case; commas separate the items of a\n" +
+			"list. Machines that use the same file form one cluster. config check finds mistakes in\n" +
+			"the configuration. config show says where each value comes from.\n\n" +
 			"The node tells systemd that it is ready as soon as it listens. To wait for quorum, use\n" +
-			"wait-ready --usable. Exits with 78 if you must fix something first. Under peer lock,\n" +
-			"PEER_SOCKET names the socket of the lock's node, not of this node.",
+			"wait-ready --usable. Exits with 78 if you must fix something first. If peer lock runs\n" +
+			"this command, PEER_SOCKET names the node that peer lock uses, and does not configure\n" +
+			"this node.",
 		Flags: append(configFlags(),
-			&cli.StringFlag{Name: "log-level", Usage: "log to stderr from `LEVEL` on: debug, info, warn, error", Value: "info"}),
+			&cli.StringFlag{Name: "log-level", Usage: "log to stderr at `LEVEL` and above: debug, info, warn, error", Value: "info"}),
 	}, runRun)
 }
 
@@ -54,7 +55,7 @@ func runRun(c *call) error {
 	for _, note := range s.notes() {
 		log.Warn(note)
 	}
-	if err := s.checkDNS(c.ctx); err != nil { // before the node joins a cluster
+	if err := s.checkDNS(c.ctx); err != nil { // check this before the node joins a cluster
 		return err
 	}
 	s.Logger = log
@@ -79,7 +80,7 @@ func runRun(c *call) error {
 	return c.serve(n, up)
 }
 
-// serve lets the node work until a signal ends it, or it ends by itself.
+// serve runs the node until a signal stops it, or until the node stops on its own.
 func (c *call) serve(n *node.Node, up supervisor) error {
 	up.tell("READY=1", "STATUS="+headline(n.Status()))
 	interval, err := watchdog()
@@ -121,7 +122,7 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 			}
 			up.tell("STOPPING=1", "STATUS=the node hangs")
 			n.Close()
-			return failure(codeError, "the node hangs", err.Error(), "nothing, if the node is restarted automatically; if this happens again, look for disk errors: dmesg")
+			return failure(codeError, "the node hangs", err.Error(), "no action is needed if the node is restarted automatically; if this happens again, look for disk errors: dmesg")
 		case <-look.C:
 			s := n.Status()
 			if err := alone.look(n.Socket(), s); err != nil {
@@ -163,8 +164,8 @@ func (s *settings) startError(err error) error {
 }
 
 // scarce reports whether the node did not start because the machine lacks disk space, memory or
-// open files. Such a shortage can end by itself, for example when a log is rotated. The node should
-// then start without an operator's help.
+// open files. Such a shortage can end on its own, for example when a log is rotated. The node
+// should then start without an operator's help.
 func scarce(err error) bool {
 	return errors.Is(err, rpctypes.ErrNoSpace) || slices.ContainsFunc([]error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.ENOMEM, syscall.ENFILE},
 		func(e error) bool { return errors.Is(err, e) })

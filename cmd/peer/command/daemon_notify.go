@@ -25,14 +25,14 @@ const (
 // tell sends lines to the supervisor.
 func (s supervisor) tell(lines ...string) {
 	for i, l := range lines {
-		lines[i] = strings.ReplaceAll(l, "\n", " ") // a line end would begin another message
+		lines[i] = strings.ReplaceAll(l, "\n", " ") // a newline would begin another message
 	}
 	if _, err := daemon.SdNotify(false, strings.Join(lines, "\n")); err != nil {
 		s.log.Warn("tell systemd", "err", err)
 	}
 }
 
-// starting extends the supervisor's start time-out until the returned function is called.
+// starting extends the supervisor's start timeout until the returned function is called.
 func (s supervisor) starting() (started func()) {
 	more := fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", startMore.Microseconds())
 	s.tell("STATUS=starting", more)
@@ -56,7 +56,7 @@ func (s supervisor) starting() (started func()) {
 	}
 }
 
-// feed tells the watchdog that the node lives, if the node proves to be healthy within limit.
+// feed tells the watchdog that the node is alive, if the node's health check passes within limit.
 func (s supervisor) feed(ctx context.Context, limit time.Duration, healthy func(context.Context) error) {
 	try, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -71,7 +71,7 @@ func (s supervisor) feed(ctx context.Context, limit time.Duration, healthy func(
 func watchdog() (time.Duration, error) { return daemon.SdWatchdogEnabled(false) }
 
 // forJournal returns a journal writer if w is connected to systemd's journal, and otherwise w. The
-// journal adds timestamps itself, so its log lines need none.
+// journal adds timestamps itself, so the log lines need no timestamp.
 func forJournal(w io.Writer) io.Writer {
 	f, ok := w.(*os.File)
 	if !ok {

@@ -28,6 +28,6 @@ func (s *stranded) look(socket string, now node.Status) error {
 		return nil
 	}
 	p := now.Problems[at]
-	p.Do = "nothing: systemd makes its directory when it starts the node again"
+	p.Do = "no action is needed: systemd creates the socket's directory when it restarts the node"
 	return &coded{codeError, &problem.Error{Problem: p}}
 }

@@ -22,18 +22,18 @@ import (
 func devCommand() *cli.Command {
 	return acting(&cli.Command{
 		Name:  "dev",
-		Usage: "start a node here and now, without configuration",
-		Description: "A single node in this process: nothing to configure, nothing on the network but\n" +
-			"loopback. It runs until Ctrl-C and then leaves nothing behind. With --dir the data\n" +
-			"stays in DIR, and the next start uses it.\n\n" +
+		Usage: "start a node for development, without configuration",
+		Description: "Runs a single node in this process. The node needs no configuration, and uses no\n" +
+			"network except loopback. It runs until Ctrl-C and then leaves nothing behind. With\n" +
+			"--dir the data stays in DIR, and the next start uses it.\n\n" +
 			"With --nodes it starts N processes, n1, n2 and so on, that form a cluster, and shows\n" +
-			"them. Use the commands below in a second terminal to break the cluster.",
+			"their state. Use the commands below in a second terminal to simulate failures.",
 		Flags: []cli.Flag{
 			&cli.IntFlag{Name: "nodes", Usage: "start `N` processes that form a cluster", Value: 1},
 			&cli.StringFlag{Name: "dir", Usage: "keep the data in `DIR`", TakesFile: true},
 			&cli.StringFlag{Name: "socket", Usage: "put the control socket at `PATH`, in a directory of its own", TakesFile: true},
-			&cli.StringFlag{Name: "dns", Usage: "answer DNS questions for services and leaders at `IP:PORT`"},
-			&cli.StringFlag{Name: "log-level", Usage: "log to stderr from `LEVEL` on: debug, info, warn, error", Value: "warn"},
+			&cli.StringFlag{Name: "dns", Usage: "answer DNS queries for services and leaders at `IP:PORT`"},
+			&cli.StringFlag{Name: "log-level", Usage: "log to stderr at `LEVEL` and above: debug, info, warn, error", Value: "warn"},
 		},
 	}, runDev, fleetCommands()...)
 }
@@ -43,9 +43,9 @@ func runDev(c *call) error {
 	case n < 1 || n > bootstrap.MaxVoters:
 		return c.usage(fmt.Sprintf("--nodes is %d", n), fmt.Sprintf("a cluster has 1 to %d voters", bootstrap.MaxVoters))
 	case n > 1 && c.flags.IsSet("socket"):
-		return c.usage("--socket and --nodes do not go together", "each node has a socket in a directory of its own, in --dir")
+		return c.usage("--socket and --nodes cannot be used together", "each node has a socket in a directory of its own, in --dir")
 	case n > 1 && c.flags.IsSet("dns"):
-		return c.usage("--dns and --nodes do not go together", "only a single node answers DNS questions here; in a cluster, peer run does")
+		return c.usage("--dns and --nodes cannot be used together", "dev answers DNS queries only with a single node; for a cluster, use peer run")
 	case n > 1:
 		return runFleet(c, n)
 	}
@@ -59,7 +59,7 @@ func runDev(c *call) error {
 		}
 	}
 	begin := time.Now()
-	// Start is not cancelled, since that could leave files behind. It takes only milliseconds.
+	// Start is not cancelled, since that could leave files behind. Start takes only milliseconds.
 	n, err := node.Start(context.WithoutCancel(c.ctx), node.Config{DataDir: c.path("dir"), Socket: c.path("socket"), Logger: log})
 	if err != nil {
 		return c.startError(err)
@@ -73,8 +73,8 @@ func runDev(c *call) error {
 	return c.hold(n, func() { c.printf("%s%s", dns, c.welcome(n, time.Since(begin))) }) // a failed print must not stop the node
 }
 
-// hold lets n run until the command is ended or the node ends by itself. It
-// calls ready once the node has quorum.
+// hold lets n run until the command is stopped or the node stops on its own. It calls ready once
+// the node has quorum.
 func (c *call) hold(n *node.Node, ready func()) error {
 	first := make(chan error, 1)
 	wait, cancel := context.WithCancel(c.ctx)
@@ -110,12 +110,12 @@ func (c *call) startError(err error) error {
 		return err
 	}
 	told := p.Problem
-	told.Do = strings.NewReplacer("DataDir", "--dir", // the flag of this command
+	told.Do = strings.NewReplacer("DataDir", "--dir", // name this command's flag instead of the Go field
 		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program", "give the node an empty data directory", "name another --dir").Replace(told.Do)
 	return &coded{codeMend, &problem.Error{Problem: told, Err: err}}
 }
 
-// endError wraps the error with which a node stopped by itself. A restart fixes most causes. The
+// endError wraps the error with which a node stopped on its own. A restart fixes most causes. The
 // causes listed here need an operator, so they get exit code 78.
 func endError(err error) error {
 	var p *problem.Error
@@ -148,8 +148,9 @@ func (c *call) welcome(n *node.Node, took time.Duration) string {
 	return b.String()
 }
 
-// pathWord returns a PATH assignment for the export line that welcome prints. It is needed if the
-// shell would not find this program by name, as after go run. Otherwise pathWord returns "".
+// pathWord returns a PATH assignment for the export line that welcome prints. The assignment is
+// needed if the shell would not find this program by name, as after go run. Otherwise pathWord
+// returns "".
 func pathWord(program string) string {
 	exe, err := os.Executable()
 	if err != nil || filepath.Base(exe) != program {

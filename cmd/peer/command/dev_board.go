@@ -16,7 +16,7 @@ import (
 type board struct {
 	w       io.Writer
 	columns func() int // the terminal's width; nil if the output is not a terminal
-	shown   int        // lines of the table on the terminal
+	shown   int        // how many lines of the table are on the terminal
 	was     []row
 }
 
@@ -87,7 +87,7 @@ func (b *board) paint() {
 	for line := range strings.Lines(text.String()) {
 		line = strings.TrimSuffix(line, "\n")
 		if runes := []rune(line); width > 0 && len(runes) > width {
-			line = string(runes[:width]) // a line that wraps would not be wiped whole
+			line = string(runes[:width]) // a line that wraps would not be erased completely on a redraw
 		}
 		out.WriteString(line + "\n")
 		b.shown++

@@ -22,8 +22,8 @@ type child struct {
 	plan
 }
 
-// childTimeout is how long a node tries to release its locks when it stops. It can be short: with
-// quorum the release is quick, and without quorum it is impossible.
+// childTimeout is how long a node tries to release its locks when it stops. The timeout can be
+// short: with quorum the release is quick, and without quorum it is impossible.
 const childTimeout = 2 * time.Second
 
 var errParentGone = errors.New("the process that started this node is gone")
@@ -31,7 +31,7 @@ var errParentGone = errors.New("the process that started this node is gone")
 func childCommand() *cli.Command {
 	return command(&cli.Command{
 		Name:   "node",
-		Usage:  "one node of dev --nodes, which starts it",
+		Usage:  "run one node; only dev --nodes calls this command",
 		Hidden: true,
 		Flags:  []cli.Flag{&cli.StringFlag{Name: "log-level", Hidden: true, Value: "warn"}},
 	}, runChild)

@@ -22,20 +22,20 @@ import (
 
 // verbs are the commands that act on a node of dev --nodes, with their help texts.
 var verbs = []struct{ name, usage, text string }{
-	{"kill", "kill a node of dev --nodes, as a power cut would", "Sends it KILL. What it held is free once its leases have ended."},
+	{"kill", "kill a node of dev --nodes, as a power cut would", "Sends KILL to the node. What the node held is released when its leases expire."},
 	{"restart", "start a node of dev --nodes again", "A running node is first stopped cleanly. A paused node is first killed."},
-	{"pause", "freeze a node of dev --nodes", "Sends it STOP, as when a machine hangs: its connections stay open and nobody\nanswers."},
-	{"resume", "resume a paused node of dev --nodes", "Sends it CONT."},
+	{"pause", "freeze a node of dev --nodes", "Sends STOP to the node. As when a machine hangs, its connections stay open but\nit does not answer."},
+	{"resume", "resume a paused node of dev --nodes", "Sends CONT to the node."},
 }
 
-// fleetCommands are the commands below dev.
+// fleetCommands returns the subcommands of dev.
 func fleetCommands() []*cli.Command {
 	all := []*cli.Command{childCommand()}
 	for _, v := range verbs {
 		all = append(all, command(&cli.Command{
 			Name: v.name, Usage: v.usage, ArgsUsage: "NODE", Description: v.text,
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "dir", Usage: "use the `DIR` that dev --nodes printed; by default PEER_SOCKET leads to it", TakesFile: true},
+				&cli.StringFlag{Name: "dir", Usage: "use the `DIR` that dev --nodes printed; by default it is derived from PEER_SOCKET", TakesFile: true},
 				timeoutFlag("give up after `D`", 30*time.Second),
 			},
 		}, func(c *call) error { return askFleet(c, v.name) }))
@@ -60,7 +60,7 @@ func (a ask) reply(err error) {
 	}
 }
 
-// do carries out a request. It touches only processes of the fleet.
+// do carries out a request. It affects only processes of the fleet.
 func (f *fleet) do(a ask) error {
 	var n *devNode
 	var names []string
@@ -159,7 +159,7 @@ func (f *fleet) serve(ctx context.Context, l net.Listener) {
 // askFleet sends a request, such as kill, to the dev --nodes process that started the nodes.
 func askFleet(c *call, verb string) error {
 	if c.arg(0) == "" {
-		return c.usage("NODE is empty", "an unset variable, perhaps")
+		return c.usage("NODE is empty", "an unset variable may be the cause")
 	}
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {

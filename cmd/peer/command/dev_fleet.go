@@ -41,7 +41,7 @@ func runFleet(c *call, n int) (err error) {
 	dir := c.path("dir")
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "peer-dev-"); err != nil {
-			return failure(codeMend, "no temporary directory can be made", err.Error(), "name one with --dir, or set TMPDIR")
+			return failure(codeMend, "no temporary directory can be made", err.Error(), "name a directory with --dir, or set TMPDIR")
 		}
 		defer func() {
 			if rerr := os.RemoveAll(dir); rerr != nil && err == nil {
@@ -53,14 +53,14 @@ func runFleet(c *call, n int) (err error) {
 		return fmt.Errorf("find %s: %w", dir, err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return failure(codeMend, dir+" cannot be created", err.Error(), "name another with --dir")
+		return failure(codeMend, dir+" cannot be created", err.Error(), "name another directory with --dir")
 	}
 	lock, err := dirlock.Lock(dir)
 	if errors.Is(err, dirlock.ErrInUse) {
 		return failure(codeMend, dir+" is in use", err.Error(), "stop the process that uses it, or name another directory with --dir")
 	}
 	if err != nil {
-		return failure(codeMend, dir+" cannot be written", err.Error(), "make it writable for this user, or name another with --dir")
+		return failure(codeMend, dir+" cannot be written", err.Error(), "make it writable for this user, or name another directory with --dir")
 	}
 	defer lock.Unlock()
 	p, err := loadPlan(dir, n)
@@ -74,8 +74,8 @@ func runFleet(c *call, n int) (err error) {
 	return f.run()
 }
 
-// readPlan reads the plan of an earlier start in dir, which must be for n nodes.
-// It returns an error that wraps fs.ErrNotExist where there is none.
+// readPlan reads the plan of an earlier start in dir, which must be for n nodes. It returns an
+// error that wraps fs.ErrNotExist if dir has no plan.
 func readPlan(dir string, n int) (p plan, err error) {
 	file := filepath.Join(dir, planFile)
 	text, err := os.ReadFile(file)
@@ -123,7 +123,7 @@ func loadPlan(dir string, n int) (plan, error) {
 	return p, nil
 }
 
-// again returns the current command line with the subcommand word appended. It keeps the flags of
+// again returns the current command line with word appended as a subcommand. It keeps the flags of
 // the program in which the command is mounted, and drops the flags of the command itself.
 func (c *call) again(word string) []string {
 	last := 0

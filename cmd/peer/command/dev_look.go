@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	lookPeriod = 200 * time.Millisecond // between two polls of a node's status
-	lookLimit  = 2 * time.Second        // for one poll: the node may have to wait for a paused node
+	lookPeriod = 200 * time.Millisecond // the interval between two polls of a node's status
+	lookLimit  = 2 * time.Second        // the timeout of one poll: the polled node may have to wait for a paused node
 )
 
 // watch polls a node's status.

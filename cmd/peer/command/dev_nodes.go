@@ -38,7 +38,7 @@ type fleet struct {
 	looks   chan look
 	asks    chan ask
 
-	ready  bool // all nodes have had quorum
+	ready  bool // all nodes have reached quorum since the start
 	ending bool
 	failed error
 }
@@ -50,12 +50,12 @@ type devNode struct {
 
 	cmd     *exec.Cmd // nil if no process runs
 	kill    *time.Timer
-	state   string // for people: running, paused, stopping, killed, …
+	state   string // shown to the user: running, paused, stopping, killed, …
 	doom    string // the state once the process has ended
 	again   bool   // restart the node once the process has ended
 	waiting []chan error
 	seen    node.Status
-	fault   error // the error of the last poll; if set, seen is from an earlier one
+	fault   error // the error of the last poll; if set, the field seen is from an earlier poll
 }
 
 type (
@@ -87,7 +87,7 @@ func newFleet(c *call, dir string, p plan) (*fleet, error) {
 	return f, nil
 }
 
-// run starts the nodes. It returns when the command has been ended and no node is left.
+// run starts the nodes. It returns when the command has been stopped and all nodes have exited.
 func (f *fleet) run() error {
 	control, err := f.listen()
 	if err != nil {
@@ -166,7 +166,7 @@ func (f *fleet) start(n *devNode) error {
 		return fmt.Errorf("start %s: %w", n.name, err)
 	}
 	n.cmd, n.state, n.doom, n.again, n.seen, n.fault = cmd, "running", "", false, node.Status{}, nil
-	// If the process has already ended, Wait reports it.
+	// If the process has already ended, this write fails, and Wait reports the exit.
 	json.NewEncoder(stdin).Encode(child{Name: n.name, Dir: n.dir, Base: n.base, plan: f.plan})
 	go func() { f.exits <- exited{n, cmd.Wait()} }()
 	return nil
@@ -183,8 +183,8 @@ func (n *devNode) stop(doom string) {
 	}
 }
 
-// signal sends s to the node. It cannot hit an unrelated process, because this one is our child and
-// has not been waited for.
+// signal sends s to the node. It cannot hit an unrelated process, because the node's process is our
+// child and has not been waited for.
 func (n *devNode) signal(s os.Signal) error {
 	if err := n.cmd.Process.Signal(s); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("signal %s: %w", n.name, err)
@@ -214,7 +214,7 @@ func (f *fleet) alive() bool {
 	return false
 }
 
-// ended notes the end of a process.
+// ended records that a process has exited.
 func (f *fleet) ended(x exited) {
 	n := x.n
 	n.cmd = nil
@@ -238,7 +238,7 @@ func (f *fleet) ended(x exited) {
 		}
 		f.board.say(words)
 		if !f.ready && !f.ending {
-			f.failed = failure(codeError, n.name+" ended before the cluster was ready", fmt.Sprint(x.err), "read its output above")
+			f.failed = failure(codeError, n.name+" ended before the cluster was ready", fmt.Sprint(x.err), "read the node's output above")
 			f.end()
 		}
 	}
@@ -259,8 +259,8 @@ func (n *devNode) answer(err error) {
 func (n *devNode) log() string    { return filepath.Join(n.dir, "log") }
 func (n *devNode) socket() string { return filepath.Join(n.dir, "peer.sock") }
 
-// lastWords returns the messages for the user at the end of a log file. These are the lines that
-// begin with the program's name.
+// lastWords returns the user-facing messages that are at the end of a log file. These are the lines
+// that begin with the program's name.
 func lastWords(file, program string) string {
 	text, err := os.ReadFile(file)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// dnsAddr returns the listen address from the configuration key dns. The address is invalid if the
-// key is empty or not set.
+// dnsAddr returns the listen address from the configuration key dns. It returns the zero address if
+// the key is empty or not set.
 func (s *settings) dnsAddr() (netip.AddrPort, error) {
 	if s.dns == "" {
 		return netip.AddrPort{}, nil
@@ -38,7 +38,7 @@ func (s *settings) checkDNS(ctx context.Context) error {
 	return s.startError(err)
 }
 
-// startDNS answers DNS questions for n until stop is called, if the key dns is set.
+// startDNS answers DNS queries for n until stop is called, if the key dns is set.
 func (s *settings) startDNS(n *node.Node) (stop func(), err error) {
 	addr, err := s.dnsAddr()
 	if !addr.IsValid() {
@@ -59,8 +59,8 @@ func startNameserver(n *node.Node, addr netip.AddrPort, log *slog.Logger) (*name
 	return server, err
 }
 
-// devDNS starts the DNS server if peer dev has the flag --dns. says is a line for the welcome text,
-// or empty.
+// devDNS starts the DNS server if peer dev has the flag --dns. The result says is a line for the
+// welcome text, or empty.
 func (c *call) devDNS(n *node.Node, log *slog.Logger) (says string, stop func(), err error) {
 	if !c.flags.IsSet("dns") {
 		return "", func() {}, nil

@@ -23,14 +23,15 @@ func electionCommand(o Options) *cli.Command {
 		electionStandCommand(o),
 		command(&cli.Command{
 			Name: "resign", Usage: "make the leader resign", ArgsUsage: "NAME",
-			Description: "Asks the leader to resign and waits until it has. The next in line leads then.",
-			Flags:       askFlags(o),
+			Description: "Asks the leader to resign and waits until it has resigned. The next candidate in line\n" +
+				"then becomes the leader.",
+			Flags: askFlags(o),
 		}, runElectionTransfer),
 		command(&cli.Command{
 			Name: "transfer", Usage: "hand the leadership to a given candidate", ArgsUsage: "NAME TO",
-			Description: "TO names a waiting candidate by its key, or by its owner as show prints it. The\n" +
-				"owner's last colon and the text after it may be left out. If there is no such\n" +
-				"candidate, the command exits with 3 and the leader stays.",
+			Description: "TO names a waiting candidate by its key, or by its owner's name as show prints it. You\n" +
+				"may leave out the last colon of that name and the text after it. If there is no such\n" +
+				"candidate, the command exits with 3 and the leader does not change.",
 			Flags: askFlags(o),
 		}, runElectionTransfer),
 	)...)
@@ -43,14 +44,14 @@ func runElectionTransfer(c *call) error {
 	}
 	to := c.arg(1)
 	if len(c.line.Operands) > 1 && to == "" {
-		return c.usage("TO is empty", "an unset variable, perhaps")
+		return c.usage("TO is empty", "an unset variable may be the cause")
 	}
 	return c.withClient("change the leader of "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 		return client.Election(name).Transfer(ctx, to)
 	})
 }
 
-// electionNoun is how elections are shown.
+// electionNoun defines how elections are shown.
 var electionNoun = noun[recipes.ElectionInfo]{
 	name:  "election",
 	about: "elections that have candidates",

@@ -3,8 +3,8 @@ package command
 // envPrefix is the prefix of the environment variables that configure a daemon.
 const envPrefix = "PEER_"
 
-// Commands such as peer lock set these variables for the command that they run, which may itself be
-// peer run.
+// Commands such as peer lock set these variables for the command that they run. That command may
+// itself be peer run.
 const (
 	envSocket  = "PEER_SOCKET"
 	envKey     = "PEER_LOCK_KEY"

@@ -119,13 +119,13 @@ func codeOf(err error) int {
 		return codeFalse
 	case errors.Is(err, context.Canceled): // the product's main cancelled ctx
 		return codeSignal + int(syscall.SIGINT)
-	case errors.As(err, &theirs): // from one of the product's own commands
+	case errors.As(err, &theirs): // the error is from one of the product's own commands
 		return theirs.ExitCode()
 	}
 	return codeError
 }
 
-// report tells a person what went wrong.
+// report prints err for the user.
 func report(w io.Writer, program string, err error) {
 	var (
 		own *coded
@@ -166,7 +166,7 @@ func inProduct(app *cli.App, err error) error {
 	return failure(codeOf(err), p.What, p.Why, "make sure that "+app.Name+" runs, or name its socket with --socket or PEER_SOCKET")
 }
 
-// say writes to stderr, every line with the program's name.
+// say writes to stderr, and begins every line with the program's name.
 func say(w io.Writer, program, format string, args ...any) {
 	text := strings.TrimRight(fmt.Sprintf(format, args...), "\n")
 	fmt.Fprintf(w, "%s: %s\n", program, strings.ReplaceAll(text, "\n", "\n"+program+": "))
@@ -174,6 +174,6 @@ func say(w io.Writer, program, format string, args ...any) {
 
 func quote(s string) string { return strconv.Quote(s) }
 
-// errDeaf ends a command whose reader has gone, as with "| head". The command prints no message,
-// and exits with the code of SIGPIPE.
+// errDeaf ends a command if the reader of its stdout has closed the pipe, as with "| head". The
+// command prints no message, and exits with the code of SIGPIPE.
 var errDeaf = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("the reader of the output has gone")}

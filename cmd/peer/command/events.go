@@ -14,10 +14,10 @@ import (
 func eventsCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "events",
-		Usage: "what happened at the node",
+		Usage: "print the node's events",
 		Description: "Prints the last events that the node remembers: up to 1,024 about acquired and\n" +
-			"released locks, and up to 1,024 others. With -f it then prints each new event. --after\n" +
-			"resumes after an event that you have seen.",
+			"released locks, and up to 1,024 other events. With -f it then prints each new event.\n" +
+			"--after resumes after an event that you have seen.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new events", DisableDefaultText: true},
 			&cli.StringFlag{Name: "after", Usage: "start after the event `ID`"},

@@ -27,24 +27,26 @@ const (
 
 func filesCommand(o Options) *cli.Command {
 	guarded := func() cli.Flag {
-		return &cli.BoolFlag{Name: "guarded", Usage: "change only while the lock or leadership around this command is still held", DisableDefaultText: true}
+		return &cli.BoolFlag{Name: "guarded", Usage: "make the change only if the lock or leadership under which this command runs is still held", DisableDefaultText: true}
 	}
 	changing := func() []cli.Flag {
 		return []cli.Flag{
-			&cli.IntFlag{Name: "copies", Usage: "make it current once `N` machines have it, or all that have room", Value: 2},
-			guarded(), outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`; 0 is no limit", 0), socketFlag(o),
+			&cli.IntFlag{Name: "copies", Usage: "make the version current once `N` machines have it, or all machines that have enough disk space", Value: 2},
+			guarded(), outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`; 0 means no limit", 0), socketFlag(o),
 		}
 	}
 	return group(&cli.Command{
-		Name: "files", Usage: "give a directory to all machines",
-		Description: "A new version comes as a whole, and the old one stays until then. Each machine has\n" +
-			"the newest at NAME/current in its files.dir. Names have 1 to 63 of a-z, 0-9, - and _.",
+		Name: "files", Usage: "distribute a directory to all machines",
+		Description: "A machine keeps the old version until the new version has arrived completely. Each\n" +
+			"machine has its newest version at NAME/current in its files.dir. A name has 1 to 63\n" +
+			"characters from a-z, 0-9, - and _.",
 	}, append(filesNoun.commands(o),
 		command(&cli.Command{
-			Name: "put", Usage: "make a copy of a directory the next version", ArgsUsage: "NAME DIR",
-			Description: "Exits once enough machines have it; the others follow. Nobody may write to DIR\n" +
-				"meanwhile. Unchanged content makes no new version. Put the directory itself, not an\n" +
-				"archive of it: then only what has changed travels.",
+			Name: "put", Usage: "store a copy of a directory as the next version", ArgsUsage: "NAME DIR",
+			Description: "Exits once enough machines have the new version; the other machines get it later.\n" +
+				"Nobody may write to DIR while the command runs. Unchanged content makes no new\n" +
+				"version. Put the directory itself, not an archive of it: then only the changes are\n" +
+				"transferred.",
 			Flags: changing(),
 		}, func(c *call) error {
 			return c.changeFiles("put", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {
@@ -53,17 +55,19 @@ func filesCommand(o Options) *cli.Command {
 		}),
 		command(&cli.Command{
 			Name: "follow", Usage: "run a command on this machine's version, now and after each change", ArgsUsage: "NAME [-- CMD [ARG…]]",
-			Description: "CMD gets the directory in PEER_FILES, to read only, and its number in\n" +
-				"PEER_FILES_VERSION. That directory stays until CMD has succeeded for a later one. If\n" +
-				"CMD fails it is tried again, after 1s, 2s, 4s, up to 30s, or when there is a newer\n" +
-				"version. Without CMD it prints the number and the directory.\n\n" +
-				"Runs until it is stopped. CMD gets TERM then, and five seconds later KILL.",
+			Description: "CMD gets the version's directory in PEER_FILES, and must not change it. The version\n" +
+				"number is in PEER_FILES_VERSION. That directory stays until CMD has succeeded for a\n" +
+				"later version. If CMD fails it is tried again, after 1s, 2s, 4s, up to 30s, or when\n" +
+				"there is a newer version. Without CMD, this command prints the version number and the\n" +
+				"directory.\n\n" +
+				"Runs until it is stopped. CMD then gets TERM, and KILL five seconds later.",
 			Flags: []cli.Flag{socketFlag(o)},
 		}, runFilesFollow),
 		command(&cli.Command{
-			Name: "back", Usage: "make the former version current again", ArgsUsage: "NAME",
-			Description: "It gets the next number. A second back undoes the first.",
-			Flags:       changing(),
+			Name: "back", Usage: "make the previous version current again", ArgsUsage: "NAME",
+			Description: "The restored version gets the next version number. Running back a second time undoes\n" +
+				"the first run.",
+			Flags: changing(),
 		}, func(c *call) error {
 			return c.changeFiles("set back", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {
 				return f.Back(ctx, o)
@@ -71,7 +75,7 @@ func filesCommand(o Options) *cli.Command {
 		}),
 		command(&cli.Command{
 			Name: "rm", Usage: "remove the files from all machines", ArgsUsage: "NAME",
-			Description: "No version stays, except those that a program still follows.",
+			Description: "All versions are removed, except those that a program still follows.",
 			Flags:       askFlags(o, guarded()),
 		}, runFilesRemove),
 	)...)
@@ -90,7 +94,7 @@ func (g filesGuard) Guard() clientv3.Cmp {
 
 func (c *call) putOptions() (o recipes.PutOptions, err error) {
 	if o.Copies = c.flags.Int("copies"); c.flags.IsSet("copies") && o.Copies < 1 {
-		return o, c.usage(fmt.Sprintf("--copies is %d", o.Copies), "it is a number of machines")
+		return o, c.usage(fmt.Sprintf("--copies is %d", o.Copies), "it must be a number of machines, at least 1")
 	}
 	if c.flags.Bool("guarded") {
 		g := filesGuard{key: os.Getenv(envKey)}
@@ -146,7 +150,7 @@ func runFilesRemove(c *call) error {
 			return err
 		}
 		if was.Number == 0 {
-			c.note("the cluster knows no files %s; machines that have some from a former cluster remove them", name)
+			c.note("the cluster knows no files %s; machines that still have such files from a former cluster remove them", name)
 		}
 		if err = f.Remove(ctx, o); errors.Is(err, recipes.ErrLost) {
 			return &coded{codeLost, err}
@@ -161,7 +165,7 @@ func runFilesFollow(c *call) error {
 		return err
 	}
 	if !filekeys.ValidName(name) {
-		return c.usage(quote(name)+" is not a valid name for files", "it has 1 to 63 of a-z, 0-9, - and _")
+		return c.usage(quote(name)+" is not a valid name for files", "a name has 1 to 63 characters from a-z, 0-9, - and _")
 	}
 	if len(c.line.Cmd) == 0 {
 		return heard(func(c *call) error {
@@ -204,7 +208,7 @@ func (c *call) followFiles(ctx context.Context, name string, use func(context.Co
 	return f.Follow(ctx, use)
 }
 
-// filesNoun is how files are shown.
+// filesNoun defines how files are shown.
 var filesNoun = noun[recipes.FilesInfo]{
 	name:  "name of files",
 	about: "files, and the machines that have them",
@@ -226,7 +230,7 @@ var filesNoun = noun[recipes.FilesInfo]{
 	watch: kinds.Files.Watch,
 }
 
-// fewOf joins the first texts, and says how many more there are.
+// fewOf joins the first few texts, and says how many were left out.
 func fewOf(texts []string, most int, between string) string {
 	if len(texts) > most {
 		texts = append(texts[:most:most], fmt.Sprintf("and %d more", len(texts)-most))

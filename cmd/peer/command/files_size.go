@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// A byteSize is a number of bytes in the configuration; -1 stands for none.
+// A byteSize is a number of bytes in the configuration; -1 stands for the value "none".
 type byteSize int64
 
 var sizeForm = regexp.MustCompile(`^(\d+(?:\.\d+)?) *(?:([kmgt])(i?)b?|b)(/s)?$`)
@@ -26,7 +26,7 @@ func (b *byteSize) set(text string) bool {
 	}
 	n, _ := strconv.ParseFloat(m[1], 64)
 	if m[2] != "" {
-		step := 1024.0 // also for 20G, as in df and systemd
+		step := 1024.0 // a unit such as G also counts in steps of 1024, as in df and systemd
 		if m[3] == "" && strings.Contains(text, "b") {
 			step = 1000
 		}

@@ -17,22 +17,22 @@ func guardCommand() *cli.Command {
 	return command(&cli.Command{
 		Name:  "guard",
 		Usage: "run a program with an embedded node, and free its locks at once if it dies", ArgsUsage: "[-- CMD [ARG…]]",
-		Description: "Runs CMD, which has a node inside, and exits with its code. If CMD dies and held\n" +
-			"something, guard kills everything that CMD had started, and waits until nothing of it\n" +
-			"runs. Then it has the other nodes free the locks, elections and registrations that CMD\n" +
-			"held. The next holder gets them within milliseconds, without waiting for the TTL.\n" +
-			"TERM, INT, HUP, QUIT, USR1 and USR2 are passed on to CMD. CMD may go into the\n" +
-			"background, or start a successor and exit, as some programs do for an upgrade. Then\n" +
-			"the remaining process is guarded.\n\n" +
-			"--ended takes no CMD and is meant for ExecStopPost= of a systemd unit. It refuses\n" +
-			"while anything else runs in the unit's control group.\n\n" +
-			"Two kinds of lock are never freed early: locks with a delay, and locks whose deadline\n" +
-			"was handed out. All locks of the command lock are of the second kind. A request that\n" +
-			"CMD had sent may still take effect after the next holder has started. Only fences\n" +
-			"prevent that.",
+		Description: "Runs CMD, which has an embedded node, and exits with CMD's code. If CMD dies while it\n" +
+			"holds something, guard kills all processes that CMD had started, and waits until they\n" +
+			"have ended. Then guard asks the other nodes to free the locks, elections and\n" +
+			"registrations that CMD held. The next holder gets them within milliseconds, without\n" +
+			"waiting for the TTL. TERM, INT, HUP, QUIT, USR1 and USR2 are passed on to CMD. CMD may\n" +
+			"go into the background, or start a successor and exit, as some programs do for an\n" +
+			"upgrade. guard then watches the remaining process.\n\n" +
+			"--ended takes no CMD and is meant for ExecStopPost= of a systemd unit. It refuses to\n" +
+			"act while anything else runs in the unit's control group.\n\n" +
+			"Two kinds of lock are never freed early: locks with a delay, and locks whose holder\n" +
+			"has asked for their deadline. All locks that the lock command takes are of the second\n" +
+			"kind. A request that CMD had sent may still take effect after the next holder has\n" +
+			"started. Only fences prevent that.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Usage: "the data directory of the node is `DIR`", TakesFile: true},
-			&cli.BoolFlag{Name: "ended", Usage: "the program has ended, and so has all that it started", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "ended", Usage: "the program and all processes that it started have already ended", DisableDefaultText: true},
 		},
 	}, runGuard)
 }
@@ -48,7 +48,7 @@ func runGuard(c *call) error {
 	case ended && len(c.line.Cmd) > 0:
 		return c.usage("--ended takes no CMD", "it is for a program that has ended")
 	case !ended && len(c.line.Cmd) == 0:
-		return c.usage("there is no CMD", "write -- and the program that has the node inside, or use --ended after the program has ended")
+		return c.usage("there is no CMD", "write -- followed by the program that embeds the node, or use --ended after the program has ended")
 	}
 	g := node.NewGuard(dir)
 	defer g.Close()
@@ -56,7 +56,7 @@ func runGuard(c *call) error {
 		return c.guard(g)
 	}
 	if err := aloneInGroup(c.ctx); err != nil {
-		return failure(1, "nothing is freed early", err.Error(), "see KillMode= in systemd.kill(5); the program's locks expire by their TTL")
+		return failure(1, "nothing is freed early", err.Error(), "see KillMode= in systemd.kill(5); the program's locks expire after their TTL")
 	}
 	legacy, err := g.Take()
 	if err != nil {
@@ -67,7 +67,7 @@ func runGuard(c *call) error {
 
 // notFreed explains why the leases of a dead program cannot be determined.
 func (c *call) notFreed(err error) error {
-	const what, wait = "nothing is freed early", "the program's locks expire by their TTL"
+	const what, wait = "nothing is freed early", "the program's locks expire after their TTL"
 	dir := problem.Word(c.path("data-dir"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
@@ -88,7 +88,7 @@ func (c *call) release(l *node.Legacy) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), guardWait)
 	defer cancel()
 	if err := l.Release(ctx); err != nil {
-		return failure(1, "no other node freed the program's locks", err.Error(), "they expire by their TTL")
+		return failure(1, "no other node freed the program's locks", err.Error(), "they expire after their TTL")
 	}
 	return nil
 }

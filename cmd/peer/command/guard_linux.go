@@ -45,7 +45,7 @@ func (c *call) guard(g *node.Guard) error {
 		if ok && !(fromTerminal(n) && inForeground(os.Stdin)) {
 			c.pass(cmd, n)
 		}
-		if n == syscall.SIGTSTP { // otherwise the shell would wait for this process
+		if n == syscall.SIGTSTP { // suspend this process too; otherwise the shell would keep waiting for it
 			syscall.Kill(syscall.Getpid(), syscall.SIGSTOP)
 		}
 	})
@@ -95,8 +95,8 @@ func (c *call) pass(cmd int, s syscall.Signal) {
 	}
 }
 
-// keepWarm keeps connections to the other nodes open. It warns if no node has run on the data
-// directory after a minute. --data-dir is then probably wrong, which would otherwise go unnoticed
+// keepWarm keeps connections to the other nodes open. After a minute, it warns if no node has used
+// the data directory yet. --data-dir is then probably wrong, which would otherwise go unnoticed
 // until CMD dies.
 func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 	wait := time.Second
@@ -110,7 +110,7 @@ func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 		err := warm(try) // perhaps there is no node yet
 		cancel()
 		if i == 3 && errors.Is(err, fs.ErrNotExist) {
-			c.note("no node runs on %s yet: if CMD has one, --data-dir is not its data directory", c.path("data-dir"))
+			c.note("no node runs on %s yet: if CMD has one, --data-dir does not name that node's data directory", c.path("data-dir"))
 		}
 		wait = warmEvery
 	}
@@ -171,9 +171,10 @@ const successor = 0
 const succession = 5 * time.Second
 
 // taken returns the leases that the dead program held, or nil if it held none. A program that
-// closed its node, or never had one, may have started a successor. So taken waits for up to
-// succession while descendants run. If a successor locks the data directory meanwhile, the error
-// wraps node.ErrInUse. code is the exit code of the last descendant that ended during the wait.
+// closed its node, or never had one, may have started a successor. So while descendants still run,
+// taken waits, for at most the duration succession. If a successor locks the data directory
+// meanwhile, the error wraps node.ErrInUse. code is the exit code of the last descendant that ended
+// during the wait.
 func taken(g *node.Guard) (left *node.Legacy, code int, err error) {
 	for end := time.Now().Add(succession); ; time.Sleep(20 * time.Millisecond) {
 		pid, status, none := reap(syscall.WNOHANG)
@@ -198,7 +199,7 @@ func taken(g *node.Guard) (left *node.Legacy, code int, err error) {
 	}
 }
 
-// lapses reports whether the data directory is unlocked within a second. The lock can briefly
+// lapses reports whether the data directory becomes unlocked within a second. The lock can briefly
 // outlive a killed process: between fork and exec, a child still holds its parent's open files and
 // their locks.
 func lapses(g *node.Guard) bool {
@@ -248,7 +249,7 @@ func childrenOf(parent int) (children []int) {
 		if err != nil {
 			continue // gone meanwhile
 		}
-		after := string(text[strings.LastIndexByte(string(text), ')')+1:]) // the name may have spaces
+		after := string(text[strings.LastIndexByte(string(text), ')')+1:]) // the process name may contain spaces
 		if f := strings.Fields(after); len(f) > 1 && f[1] == strconv.Itoa(parent) {
 			if pid, err := strconv.Atoi(filepath.Base(filepath.Dir(file))); err == nil {
 				children = append(children, pid)

@@ -58,8 +58,8 @@ func called(m node.MemberStatus) string {
 	return m.ID
 }
 
-// there returns a text such as "2 of 3 members", which says how many members answer. Nodes without
-// a member are not counted.
+// there returns a text such as "2 of 3 members", which says how many members answer. Nodes that run
+// no etcd member are not counted.
 func there(s node.Status, h node.Health) string {
 	n := 0
 	for _, m := range s.Members {

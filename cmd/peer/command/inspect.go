@@ -13,8 +13,9 @@ func inspectCommand() *cli.Command {
 	return command(&cli.Command{
 		Name:  "inspect",
 		Usage: "say whether this build would start on the node's data",
-		Description: "Before an upgrade, run this command of the new build. It changes nothing, opens no\n" +
-			"port, and works beside a running node. Exits with 78 if you must fix something first.",
+		Description: "Before an upgrade, run this command with the new binary. It changes nothing, opens no\n" +
+			"port, and may be used while the node runs. Exits with 78 if you must fix something\n" +
+			"first.",
 		Flags: append(configFlags(), outputFlag("table", "json", "yaml")),
 	}, runInspect)
 }

@@ -16,11 +16,11 @@ import (
 // ownKeys is the prefix of the keys that the recipes keep.
 const ownKeys = "/quorate/"
 
-// maxValue is etcd's limit for a request, less some room for the key.
+// maxValue is etcd's limit for a request, minus some room for the key.
 const maxValue = 3<<19 - 4<<10
 
-// pageSize is how many keys kv ls reads in one request. It keeps a response below the size limit of
-// a message.
+// pageSize is how many keys kv ls reads in one request. This limit keeps a response below the size
+// limit of a message.
 const pageSize = 256
 
 func kvCommand(o Options) *cli.Command {
@@ -30,7 +30,7 @@ func kvCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:        "kv",
 		Usage:       "look at keys, and change your own",
-		Description: "Keys under " + ownKeys + " belong to the recipes: they are shown, never changed here.",
+		Description: "Keys under " + ownKeys + " belong to the recipes: these commands show them, but never change them.",
 	},
 		command(&cli.Command{
 			Name: "get", Usage: "print the value of a key", ArgsUsage: "KEY",
@@ -50,14 +50,14 @@ func kvCommand(o Options) *cli.Command {
 		}, runKVDel),
 		command(&cli.Command{
 			Name: "ls", Usage: "list keys", ArgsUsage: "[PREFIX]",
-			Description: "Prints one key a line, in order; -o json prints the values too.",
+			Description: "Prints one key per line, in order; -o json prints the values too.",
 			Flags:       askFlags(o, outputFlag("text", "json")),
 		}, runKVLs),
 		command(&cli.Command{
 			Name: "watch", Usage: "print changes as they happen", ArgsUsage: "[KEY]",
 			Description: "Watches one key. With --prefix it watches all keys that begin with KEY, and without\n" +
-				"KEY all keys. It says on stderr when the watch is ready, and prints every change from\n" +
-				"then on.",
+				"KEY it watches all keys. It reports on stderr when the watch is ready, and prints\n" +
+				"every change from then on.",
 			Flags: []cli.Flag{prefix("watch all keys that begin with KEY"), outputFlag("text", "json"), socketFlag(o)},
 		}, heard(runKVWatch)),
 	)
@@ -103,7 +103,7 @@ func runKVPut(c *call) error {
 		value = string(b)
 	}
 	if len(value) > maxValue {
-		return failure(codeError, "the value is too large", fmt.Sprintf("it may have %d bytes", maxValue), "keep it in a file, and put its name here")
+		return failure(codeError, "the value is too large", fmt.Sprintf("it may have at most %d bytes", maxValue), "keep the data in a file, and store the file's name as the value")
 	}
 	return c.withEtcd("write "+quote(key), func(kv clientv3.KV, ask etcdCall) error {
 		_, err := kv.Put(ask, key, value)
@@ -172,7 +172,7 @@ func (c *call) refuseOwn(key string, prefix bool) error {
 	switch {
 	case strings.HasPrefix(key, ownKeys):
 		return failure(codeError, "keys under "+ownKeys+" are not changed here",
-			"the recipes keep their locks in them; if a lock's key is changed by hand, two can hold the lock", "stop the holder instead, or use another key")
+			"the recipes keep their locks in them; if a lock's key is changed by hand, two processes can hold the lock at once", "stop the holder instead, or use another key")
 	case prefix && strings.HasPrefix(ownKeys, key):
 		return failure(codeError, "the prefix "+quote(key)+" contains the keys under "+ownKeys,
 			"the recipes keep their locks in them", "name a longer prefix")

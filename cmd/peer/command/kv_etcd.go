@@ -14,8 +14,8 @@ import (
 // etcdCall is the context for the etcd requests of one command.
 type etcdCall = context.Context
 
-// withEtcd runs do on the node's etcd, bounded by --timeout. what names the
-// operation in errors.
+// withEtcd calls the function do on the node's etcd, bounded by --timeout. The parameter what names
+// the operation in errors.
 func (c *call) withEtcd(what string, do func(clientv3.KV, etcdCall) error) error {
 	return c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(client.Etcd(), ctx) })
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// lockNoun is how locks are shown.
+// lockNoun defines how locks are shown.
 var lockNoun = noun[recipes.LockInfo]{
 	name:  "lock",
 	about: "locks that somebody holds",
@@ -76,14 +76,15 @@ func contenderTable(b *strings.Builder, holders, waiters []recipes.Contender, no
 	t.Flush()
 }
 
-// breakCommand returns the subcommand break for locks or semaphores. It calls do to evict the
-// holder that has a given fence. all returns the holders and waiters.
+// breakCommand returns the subcommand break for locks or semaphores. It calls the function do to
+// evict the holder that has a given fence. The function all returns the holders and waiters.
 func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, do func(ctx context.Context, c *recipes.Client, name string, fence int64) error) *cli.Command {
 	return command(&cli.Command{
 		Name: "break", Usage: "take a " + n.name + " away from its holder", ArgsUsage: "NAME FENCE",
-		Description: "For a holder that hangs. Make sure first that it does no more harm: the holder is told\n" +
-			"at once that it has lost, and the next in line takes over. FENCE is the number that\n" +
-			"show prints. If the holder has another fence, nothing happens, and the exit code is 3.",
+		Description: "Use this for a holder that hangs. First make sure that the holder can do no more harm.\n" +
+			"The holder is told at once that it no longer holds NAME, and the next waiter takes\n" +
+			"over. FENCE is the number that show prints. If the holder has a different fence,\n" +
+			"nothing happens, and the exit code is 3.",
 		Flags: askFlags(o),
 	}, func(c *call) error {
 		name, err := c.name()
@@ -92,7 +93,7 @@ func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, 
 		}
 		fence, err := strconv.ParseInt(c.arg(1), 10, 64)
 		if err != nil || fence < 1 {
-			return c.usage("FENCE is "+quote(c.arg(1)), "it is the number that "+c.self(n.name+" show")+" prints")
+			return c.usage("FENCE is "+quote(c.arg(1)), "it must be the number that "+c.self(n.name+" show")+" prints")
 		}
 		return c.withClient("break the "+n.name+" "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 			info, err := n.get(ctx, client, name)
@@ -101,7 +102,7 @@ func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, 
 			}
 			if !slices.ContainsFunc(all(info), func(c recipes.Contender) bool { return c.Fence == fence }) {
 				return failure(codeFalse, fmt.Sprintf("nobody has fence %d of the %s %s", fence, n.name, quote(name)),
-					"perhaps it was released or lost meanwhile", c.self(n.name+" show "+problem.Name(name))+" says who has it now")
+					"perhaps it was released or lost meanwhile", c.self(n.name+" show "+problem.Name(name))+" shows who holds it now")
 			}
 			return do(ctx, client, name, fence)
 		})

@@ -11,14 +11,14 @@ import (
 	"github.com/quorate/quorate/recipes/lockexec"
 )
 
-// holding runs cmd under the lock or leadership held, as lockexec.Run does, until ctx ends.
-// Meanwhile all signals except SIGTSTP are passed on to cmd.
+// holding runs cmd under held, which is a lock or a leadership, as lockexec.Run does, until ctx
+// ends. Meanwhile all signals except SIGTSTP are passed on to cmd.
 func (c *call) holding(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (int, error) {
 	signals := make(chan os.Signal, 16)
 	c.signals.take(func(s os.Signal) {
 		if s == syscall.SIGTSTP {
-			// A stopped holder does not renew its lock, and a stopped CMD would make others
-			// wait until a user resumes it.
+			// A suspended holder does not renew its lock, and a suspended CMD would make others wait until a
+			// user resumes it.
 			c.note("not suspended: the lock is held")
 			return
 		}
@@ -33,7 +33,7 @@ func (c *call) holding(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (
 	return lockexec.Run(ctx, held, cmd, lockexec.Options{Signals: signals, Unwatched: c.unwatched})
 }
 
-// runHolding runs CMD under the lock and ends with CMD's code.
+// runHolding runs CMD under the lock and exits with CMD's code.
 func (c *call) runHolding(held *recipes.Held, cmd *exec.Cmd) error {
 	code, err := c.holding(c.ctx, held, cmd)
 	switch {
@@ -45,7 +45,7 @@ func (c *call) runHolding(held *recipes.Held, cmd *exec.Cmd) error {
 	case code < 0:
 		return execError(c.line.Cmd[0], err)
 	case err != nil && c.ctx.Err() == nil:
-		c.note("%v", err) // CMD ended by itself under the lock, so its code counts
+		c.note("%v", err) // CMD exited on its own while the lock was held, so its exit code is used
 	}
 	if code != 0 {
 		return exit(code)

@@ -17,27 +17,28 @@ func memberCommand(o Options) *cli.Command {
 		Name:  "member",
 		Usage: "list and manage members, and see which may be switched off",
 		Description: "To add or replace a machine, start it with the same configuration: it becomes a member\n" +
-			"by itself. If the cluster needs no more members, the existing members serve the\n" +
-			"machine. A voter that is silent for ten minutes loses its place to a node that has a\n" +
-			"copy of the data.",
+			"automatically. If the cluster needs no more members, the existing members answer that\n" +
+			"machine's requests. A voter that does not answer for ten minutes is replaced by a node\n" +
+			"that has a copy of the data.",
 	},
 		command(&cli.Command{
 			Name: "ls", Usage: "list the members, and the other nodes",
-			Description: "A member is safe to switch off if the cluster goes on without it.",
+			Description: "A member is safe to switch off if the cluster keeps working without it.",
 			Flags:       askFlags(o, outputFlag("table", "json", "yaml")),
 		}, runMemberLs),
 		command(&cli.Command{
-			Name: "remove", Usage: "remove a member that is lost for good", ArgsUsage: "NAME",
-			Description: "Seldom needed: after ten minutes of silence a member loses its place by itself, and a\n" +
-				"machine that was wiped takes its old place at once. NAME is a name or an ID. A running\n" +
-				"node is not removed: run leave there instead. Exits with 4 if there is no majority.",
+			Name: "remove", Usage: "remove a member that is permanently lost", ArgsUsage: "NAME",
+			Description: "This is seldom needed. A member that does not answer for ten minutes is replaced\n" +
+				"automatically, and a machine that was wiped replaces its old member at once. NAME is a\n" +
+				"name or an ID. A running node is not removed: run leave on that node instead. Exits\n" +
+				"with 4 if there is no majority.",
 			Flags: []cli.Flag{timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 		}, runMemberRemove),
 		command(&cli.Command{
-			Name: "pause", Usage: "keep silent members while people work on machines",
-			Description: "During the pause no member loses its place because it is silent. The pause applies to\n" +
-				"the whole cluster, whichever node you ask. A new pause replaces the old one, and --for\n" +
-				"0s ends it.",
+			Name: "pause", Usage: "pause the replacement of members that do not answer, for maintenance",
+			Description: "During the pause no member is replaced for not answering. The pause applies to the\n" +
+				"whole cluster, whichever node you ask. A new pause replaces the old one, and --for 0s\n" +
+				"ends the pause.",
 			Flags: []cli.Flag{&cli.DurationFlag{Name: "for", Usage: "pause for `D`, up to 24h", Required: true}, timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 		}, runMemberPause),
 	)
@@ -46,12 +47,13 @@ func memberCommand(o Options) *cli.Command {
 func leaveCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "leave", Usage: "take this node out of its cluster",
-		Description: "For a machine that is retired or replaced. First the node releases the locks and\n" +
-			"leaderships of its program. A voter stays until another node has its vote. If no other\n" +
-			"node can take it, leave waits 5 seconds for one that is starting, and then refuses.\n" +
-			"The node stays out, even if it is started again, until you run join.",
+		Description: "Use this for a machine that is retired or replaced. First the node releases the locks\n" +
+			"and leaderships of its program. A voter stays until another node has taken over its\n" +
+			"vote. If no other node can take the vote, leave waits 5 seconds in case such a node is\n" +
+			"starting, and then refuses. A node that has left stays out of the cluster, even if it\n" +
+			"is started again, until you run join.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "force", Usage: "leave even if no other node takes its place: the cluster has one voter fewer then", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "force", Usage: "leave even if no other node takes its place: the cluster then has one voter fewer", DisableDefaultText: true},
 			timeoutFlag("wait at most `D`; after that the node still leaves as soon as it can", changeTimeout), socketFlag(o),
 		},
 	}, func(c *call) error {
@@ -63,13 +65,13 @@ func leaveCommand(o Options) *cli.Command {
 
 func joinCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "join", Usage: "bring a node back that has left its cluster, or whose data is damaged",
-		Description: "The cluster lets the node in like a new machine. To wait for that, use wait-ready\n" +
-			"--quorum.\n\n" +
-			"With --give-up-data the node gets a copy of the cluster's data. Its own data is\n" +
+		Name: "join", Usage: "bring back a node that has left its cluster, or whose data is damaged",
+		Description: "The cluster admits the node like a new machine. To wait until the node has joined, use\n" +
+			"wait-ready --quorum.\n\n" +
+			"With --give-up-data the node gets a copy of the cluster's data. The node's old data is\n" +
 			"renamed and stays in its data directory. Use this for damaged data, or to move a node\n" +
 			"from another cluster into this one. For a node that does not start, use reset.",
-		Flags: append(askFlags(o), &cli.BoolFlag{Name: "give-up-data", Usage: "join without the data that the node has", DisableDefaultText: true}),
+		Flags: append(askFlags(o), &cli.BoolFlag{Name: "give-up-data", Usage: "set the node's data aside, and join without it", DisableDefaultText: true}),
 	}, func(c *call) error {
 		if c.flags.Bool("give-up-data") {
 			return c.change("join without its data", c.remote().GiveUpData, "this node asks to be let in, and keeps its old data aside")

@@ -22,11 +22,11 @@ type noun[T any] struct {
 
 	heads []string                          // the column headings for ls
 	cells func(t T, now time.Time) []string // one row for ls
-	// text describes one object for people, without a final newline. The first line is a summary,
-	// and watch prints only that line.
+	// text describes one object in human-readable form, without a final newline. The first line is a
+	// summary, and watch prints only that line.
 	text func(t T, now time.Time) string
 
-	// These come from the table in package kinds.
+	// These functions come from the table in package kinds.
 	list  func(context.Context, *recipes.Client) ([]T, error)
 	get   func(ctx context.Context, c *recipes.Client, name string) (T, error)
 	watch func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[T, error]
@@ -46,8 +46,8 @@ func (n noun[T]) commands(o Options) []*cli.Command {
 		}, n.runShow),
 		command(&cli.Command{
 			Name: "watch", Usage: "show one " + n.name + " now and after each change", ArgsUsage: "NAME",
-			Description: "Runs until it is stopped. If changes come quickly, it may show only the last one. With\n" +
-				"-o json it prints one object a line.",
+			Description: "Runs until it is stopped. If changes come quickly, it may show only the latest change.\n" +
+				"With -o json it prints one object per line.",
 			Flags: []cli.Flag{formats(), socketFlag(o)},
 		}, heard(n.runWatch)),
 	}
@@ -63,7 +63,7 @@ func (n noun[T]) runLs(c *call) error {
 	})
 }
 
-// table prints one row for each thing, and nothing if there is none.
+// table prints one row for each object, and nothing if there are no objects.
 func (n noun[T]) table(w io.Writer, all []T, now time.Time) {
 	if len(all) == 0 {
 		return

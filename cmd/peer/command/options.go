@@ -5,7 +5,7 @@ const DefaultSocket = "/run/peer/peer.sock"
 
 // Options adapts the commands to a product.
 type Options struct {
-	// Socket is the control socket to use if neither --socket nor PEER_SOCKET
-	// names one. If empty, DefaultSocket.
+	// Socket is the control socket to use if neither --socket nor PEER_SOCKET names one. If it is
+	// empty, DefaultSocket is used.
 	Socket string
 }

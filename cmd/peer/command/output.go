@@ -53,12 +53,12 @@ func printError(err error) error {
 	if errors.Is(err, syscall.EPIPE) {
 		return errDeaf
 	}
-	return &coded{codeError, fmt.Errorf("print: %w", err)} // coded, so that it does not look like a failure of the node
+	return &coded{codeError, fmt.Errorf("print: %w", err)} // set the exit code here, so that the error does not look like a failure of the node
 }
 
 // heard wraps a command that prints a stream. It cancels the command as soon as the reader of
-// stdout has gone, as with "| head -1". The next write would detect that too, but the next write
-// may be days away.
+// stdout has closed the pipe, as with "| head -1". The next write would detect that too, but the
+// next write may be days away.
 func heard(run func(*call) error) func(*call) error {
 	return func(c *call) error {
 		out, ok := c.app.Writer.(*os.File)
@@ -81,7 +81,7 @@ func heard(run func(*call) error) func(*call) error {
 	}
 }
 
-// note tells a person what is going on, on stderr.
+// note prints a message for the user to stderr.
 func (c *call) note(format string, args ...any) { say(c.app.ErrWriter, c.app.Name, format, args...) }
 
 // json prints v, indented.
@@ -100,7 +100,7 @@ func writeJSON(w io.Writer, v any, indent string) error {
 	return nil
 }
 
-// yaml prints v as YAML, with the keys that its JSON has.
+// yaml prints v as YAML, with the same keys as in v's JSON form.
 func (c *call) yaml(v any) error {
 	text, err := toYAML(v)
 	if err != nil {
@@ -148,8 +148,8 @@ func yamlNode(v any) *yaml.Node {
 	case json.Number:
 		n.Kind, n.Value = yaml.ScalarNode, v.String()
 	case string:
-		// Encode quotes words such as yes, which would not be read as strings. But it does not
-		// quote <<. It also writes multi-line texts as blocks, and some of those cannot be read
+		// Encode quotes words such as yes, which would otherwise not be read as strings. But it does not
+		// quote <<. It also writes multi-line texts as blocks, and some of those blocks cannot be read
 		// back.
 		if n.Encode(v); plain(v) != v || v == "<<" {
 			n = &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: v}

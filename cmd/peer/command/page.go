@@ -23,20 +23,20 @@ import (
 func pageCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "page",
-		Usage: "show the cluster in a browser, to read only",
-		Description: "Prints the address of a page with the problems, the members, the holders and waiters\n" +
-			"of locks, and the last events, always current. The page is served until you stop the\n" +
-			"command. Browsers on this machine can read it if they know the address.\n\n" +
-			"To read it on another machine, log in from there by ssh -L 8080:localhost:8080 HOST,\n" +
+		Usage: "show the cluster on a read-only web page",
+		Description: "Prints the address of a page that shows the problems, the members, the holders and\n" +
+			"waiters of locks, and the latest events. The page updates itself. It is served until\n" +
+			"you stop the command. Browsers on this machine can read it if they know the address.\n\n" +
+			"To read it on another machine, log in from there with ssh -L 8080:localhost:8080 HOST,\n" +
 			"and run this command with --port 8080.",
-		Flags: []cli.Flag{&cli.IntFlag{Name: "port", Usage: "listen on `PORT` of localhost; 0 takes a free one"}, socketFlag(o)},
+		Flags: []cli.Flag{&cli.IntFlag{Name: "port", Usage: "listen on `PORT` of localhost; 0 picks a free port"}, socketFlag(o)},
 	}, heard(runPage))
 }
 
 func runPage(c *call) error {
 	port := c.flags.Int("port")
 	if port < 0 || port > 65535 {
-		return c.usage(fmt.Sprintf("--port is %d", port), "ports go from 1 to 65535; 0 takes a free one")
+		return c.usage(fmt.Sprintf("--port is %d", port), "ports go from 1 to 65535; 0 picks a free port")
 	}
 	ask, cancel := context.WithTimeout(c.ctx, defaultTimeout)
 	defer cancel()
@@ -45,7 +45,7 @@ func runPage(c *call) error {
 	}
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
-		return failure(codeError, fmt.Sprintf("port %d cannot be opened", port), err.Error(), "give another --port, or none to take a free one")
+		return failure(codeError, fmt.Sprintf("port %d cannot be opened", port), err.Error(), "give another --port, or leave the flag out to use a free port")
 	}
 	key := make([]byte, 16)
 	rand.Read(key)
@@ -87,7 +87,7 @@ func (c *call) pageHandler(path string) http.Handler {
 		Transport: web.Unix(c.socket()),
 		ModifyResponse: func(r *http.Response) error {
 			if r.StatusCode == http.StatusNotFound {
-				return failure(codeError, "the node has no page", "its program is older than this one", "update it; until then "+c.self("status")+" shows the same facts")
+				return failure(codeError, "the node has no page", "its program is older than the program that runs this command", "update the node; until then "+c.self("status")+" shows the same facts")
 			}
 			return nil
 		},

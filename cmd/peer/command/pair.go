@@ -16,9 +16,11 @@ import (
 func inviteCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "invite", Usage: "print a code with which another machine joins this one",
-		Description: "For nodes without join in their configuration. The code works once, for ten minutes, and\n" +
-			"not after five wrong ones. Whoever has it can get all data. The first invitation opens\n" +
-			"the ports 4780 to 4782. Of two machines, one votes and the other keeps a copy; of three, all vote.",
+		Description: "Use this for nodes that do not have the key join in their configuration. The code\n" +
+			"works once, and for ten minutes. Five wrong guesses cancel it. Anyone who has the code\n" +
+			"can get all data. The first invitation opens the ports 4780 to 4782. With two\n" +
+			"machines, one votes and the other keeps a copy of the data. With three machines, all\n" +
+			"of them vote.",
 		Flags: []cli.Flag{outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 	}, runInvite)
 }
@@ -26,12 +28,14 @@ func inviteCommand(o Options) *cli.Command {
 func acceptCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "accept", Usage: "join the machine on which invite has printed a code", ArgsUsage: "CODE [PART] [PART]",
-		Description: "CODE finds the other machine on the same network; from another one, use the link that\n" +
-			"invite prints. Case and dashes do not matter, and spaces may separate its three groups.\n" +
-			"This node gets the other's data, and its programs lose their locks. A node that belongs to that\n" +
-			"cluster already gets only the secret. To wait until it serves, use wait-ready --quorum.",
+		Description: "CODE is enough to find the other machine on the same network. From another network,\n" +
+			"use the link that invite prints. Case and dashes do not matter, and spaces may\n" +
+			"separate the code's three groups. This node gets the other machine's data, and this\n" +
+			"node's programs lose their locks. If this node already belongs to that cluster, it\n" +
+			"gets only the secret. To wait until this node serves requests, use wait-ready\n" +
+			"--quorum.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "give-up-data", Usage: "accept although this node has data; they are kept aside", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "give-up-data", Usage: "accept although this node has data; that data is set aside", DisableDefaultText: true},
 			timeoutFlag("give up after `D`", changeTimeout), socketFlag(o),
 		},
 	}, runAccept)
@@ -39,9 +43,10 @@ func acceptCommand(o Options) *cli.Command {
 
 func unpairCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "unpair", Usage: "make a paired node a single one again",
-		Description: "A node that has accepted a code gets the data back that it had before. A node that has\n" +
-			"invited, and is alone, keeps its data. If other members count on this one, run leave first.",
+		Name: "unpair", Usage: "turn a paired node back into a single node",
+		Description: "A node that has accepted a code gets back the data that it had before. A node that has\n" +
+			"invited others, and is now alone, keeps its data. If other members depend on this\n" +
+			"node, run leave first.",
 		Flags: []cli.Flag{timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 	}, func(c *call) error {
 		if err := c.pair("unpair", c.remote().Unpair); err != nil {
@@ -65,7 +70,7 @@ func runInvite(c *call) error {
 	}
 	if c.format() == "table" {
 		c.note("on the other machine, within ten minutes: %s %s", c.self("accept"), i.Code)
-		c.note("if that is on another network: %s %s", c.self("accept"), problem.Word(i.Link))
+		c.note("if that machine is on another network: %s %s", c.self("accept"), problem.Word(i.Link))
 	}
 	return nil
 }
@@ -73,7 +78,7 @@ func runInvite(c *call) error {
 func runAccept(c *call) error {
 	code := strings.Join(c.line.Operands, " ")
 	if strings.TrimSpace(code) == "" {
-		return c.usage("CODE is empty", "an unset variable, perhaps")
+		return c.usage("CODE is empty", "an unset variable may be the cause")
 	}
 	var was, p node.Pairing
 	if err := c.pair("accept the code", func(ctx context.Context) (err error) {
@@ -96,7 +101,8 @@ func runAccept(c *call) error {
 	return nil
 }
 
-// pair runs the pairing request do, bounded by --timeout. what names the operation in errors.
+// pair calls the function do, which makes a pairing request, bounded by --timeout. The parameter
+// what names the operation in errors.
 func (c *call) pair(what string, do func(context.Context) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {

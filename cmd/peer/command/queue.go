@@ -27,21 +27,22 @@ func queueCommand(o Options) *cli.Command {
 		Name:  "queue",
 		Usage: "hand work from process to process",
 		Description: "An item is handled at least once. It is delivered again if it failed, or if its\n" +
-			"consumer died. After ten failures it goes to the dead letters.",
+			"consumer died. After ten failures it becomes a dead letter, and is no longer\n" +
+			"delivered.",
 	}, append([]*cli.Command{
 		command(&cli.Command{
 			Name: "enqueue", Usage: "put an item into a queue", ArgsUsage: "NAME VALUE",
 			Description: "VALUE is JSON. Anything else is stored as a string. If VALUE is -, each line of stdin\n" +
 				"is an item. Prints the item's ID.\n\n" +
-				"With --after, the item waits while one of those items is in the queue or a dead\n" +
-				"letter. It takes at most 50 IDs that enqueue printed for this queue. Repeat --after,\n" +
-				"or separate the IDs by commas or line breaks.",
+				"With --after, the item waits while any of the named items is still in the queue or is\n" +
+				"a dead letter. --after takes at most 50 IDs, which enqueue must have printed for this\n" +
+				"queue. Repeat --after, or separate the IDs by commas or line breaks.",
 			Flags: askFlags(o,
 				&cli.StringFlag{Name: "id", Usage: "enqueue nothing if `ID` was enqueued in the last ten minutes"},
 				&cli.IntFlag{Name: "priority", Usage: "deliver items with the highest `N` first"},
-				&cli.StringFlag{Name: "key", Usage: "keep it in order with all items of `KEY`"},
-				&cli.StringSliceFlag{Name: "after", Usage: "deliver it only when the item `ID` is done"},
-				&cli.DurationFlag{Name: "delay", Usage: "deliver it only after `D`"}),
+				&cli.StringFlag{Name: "key", Usage: "deliver all items with this `KEY` in order"},
+				&cli.StringSliceFlag{Name: "after", Usage: "deliver this item only when the item `ID` is done"},
+				&cli.DurationFlag{Name: "delay", Usage: "deliver this item only after `D`"}),
 		}, runEnqueue),
 		receiveCommand(o),
 		command(&cli.Command{
@@ -86,7 +87,7 @@ func queueCommand(o Options) *cli.Command {
 // values is a queue of raw JSON values, which is the type that the queue commands use.
 type values = recipes.Queue[json.RawMessage]
 
-// withQueue runs do on the queue that the command names.
+// withQueue calls the function do on the queue that the command names.
 func (c *call) withQueue(verb string, do func(context.Context, *values) error) error {
 	name, err := c.name()
 	if err != nil {
@@ -102,7 +103,7 @@ func (c *call) withQueue(verb string, do func(context.Context, *values) error) e
 			return c.usage(p.What, p.Why)
 		case errors.Is(err, recipes.ErrNoItem), errors.Is(err, recipes.ErrTaken):
 			return failure(codeFalse, p.What, p.Why, c.self("queue show "+problem.Name(name))+" shows the queue's state")
-		case errors.Is(err, recipes.ErrUnknownOutcome): // to repeat the same command could enqueue it twice
+		case errors.Is(err, recipes.ErrUnknownOutcome): // repeating the command could enqueue the item twice
 			told := p.Problem
 			told.Do = strings.Replace(told.Do, "an ItemOptions.ID", "--id", 1)
 			why := c.explain(ctx, verb+" queue "+quote(name), err)
@@ -118,7 +119,7 @@ func (c *call) withQueue(verb string, do func(context.Context, *values) error) e
 func runEnqueue(c *call) error {
 	o := recipes.ItemOptions{ID: c.flags.String("id"), Priority: c.flags.Int("priority"), Key: c.flags.String("key"), Delay: c.flags.Duration("delay")}
 	for _, ids := range c.flags.StringSlice("after") {
-		for id := range strings.SplitSeq(ids, "\n") { // enqueue prints one a line
+		for id := range strings.SplitSeq(ids, "\n") { // enqueue prints one ID per line
 			o.After = append(o.After, strings.TrimSpace(id))
 		}
 	}
@@ -146,7 +147,7 @@ func runEnqueue(c *call) error {
 		vs = append(vs, v)
 	}
 	if err := lines.Err(); errors.Is(err, bufio.ErrTooLong) {
-		return failure(codeError, fmt.Sprintf("line %d is too large for an item, and nothing was enqueued", len(vs)+1), fmt.Sprintf("each line is an item, which may have %d bytes", maxValue),
+		return failure(codeError, fmt.Sprintf("line %d is too large for an item, and nothing was enqueued", len(vs)+1), fmt.Sprintf("each line is an item, which may have at most %d bytes", maxValue),
 			"keep it in a file, and enqueue its name")
 	} else if err != nil {
 		return fmt.Errorf("read items from stdin: %w", err)

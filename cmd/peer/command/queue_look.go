@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// queueNoun is how queues are shown.
+// queueNoun defines how queues are shown.
 var queueNoun = noun[recipes.QueueInfo]{
 	name:  "queue",
 	about: "queues that have items or a consumer",
@@ -59,7 +59,7 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 	return b.String()
 }
 
-// waitsText names the dead letters for which items wait, and the commands that help.
+// waitsText names the dead letters for which items wait, and the commands that unblock those items.
 func waitsText(dead []string) string {
 	ids, letters := make([]string, len(dead)), "letters"
 	for i, id := range dead {

@@ -19,25 +19,26 @@ import (
 func receiveCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "receive", Usage: "run a command on the next item", ArgsUsage: "NAME -- CMD [ARG…]",
-		Description: "Waits for an item and runs CMD, with the item's value on stdin, its ID in PEER_ITEM,\n" +
-			"and in PEER_FENCE a number that grows with every delivery. If CMD exits with 0, the\n" +
-			"item is done. Otherwise it has failed, and is delivered again later. Exits with CMD's\n" +
-			"code, and with 3 if no item came in time.\n\n" +
+		Description: "Waits for an item and runs CMD, with the item's value on stdin and its ID in\n" +
+			"PEER_ITEM. PEER_FENCE is a number that grows with every delivery. If CMD exits with 0,\n" +
+			"the item is done. Otherwise the item has failed, and is delivered again later. Exits\n" +
+			"with CMD's code, or with 3 if no item came in time.\n\n" +
 			"The item is done only when all processes that CMD started have ended; daemons do not\n" +
-			"count. When this process may lose its lease, CMD and all that it started get TERM and\n" +
-			"then KILL, before another consumer can get the item. The same happens if this process\n" +
-			"is killed or stopped. When this process is asked to end, they get TERM and five\n" +
-			"seconds later KILL.\n\n" +
+			"count. If this process is about to lose its lease, CMD and all processes that it\n" +
+			"started get TERM and then KILL, before another consumer can get the item. The same\n" +
+			"happens if this process is killed or suspended. When this process is asked to end,\n" +
+			"those processes get TERM, and KILL five seconds later.\n\n" +
 			"--at-once and --per-second limit all consumers of the queue together. Give every\n" +
-			"consumer the same values. Each consumer has an equal share, also while it is idle.\n" +
-			"While consumers come and go, a limit can be exceeded for a moment. With --per-second,\n" +
-			"a consumer takes its first item after a second; a limit below 1 needs --loop.",
+			"consumer the same values. Each consumer has an equal share of the limit, even while it\n" +
+			"is idle. While consumers come and go, a limit can be exceeded for a moment. With\n" +
+			"--per-second, a consumer takes its first item after a second; a limit below 1 needs\n" +
+			"--loop.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "loop", Usage: "handle item after item, until this command is stopped", DisableDefaultText: true},
 			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` items at a time", DefaultText: "no limit"},
-			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items a second", DefaultText: "no limit"},
-			timeoutFlag("exit with 3 after waiting for `D`; 0 waits for ever", 0),
-			ttlFlag("if this process dies, another consumer gets the item after `D`, at least 2s"),
+			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items per second", DefaultText: "no limit"},
+			timeoutFlag("exit with 3 after waiting for `D`; 0 means no limit", 0),
+			ttlFlag("if this process dies, another consumer gets the item after `D` (at least 2s)"),
 			socketFlag(o),
 		},
 	}, runReceive)
@@ -50,7 +51,7 @@ func runReceive(c *call) error {
 	}
 	o := recipes.QueueOptions{TTL: ttl, AtOnce: c.flags.Int("at-once"), PerSecond: c.flags.Float64("per-second")}
 	if o.PerSecond > 0 && o.PerSecond < 1 && !c.flags.Bool("loop") {
-		return c.usage("--per-second below 1 needs --loop", "a new process does not know when the last item began")
+		return c.usage("--per-second below 1 needs --loop", "a new process does not know when work on the previous item began")
 	}
 	defer helper.ReapOrphans()()
 	client, done, err := c.dial(c.ctx)
@@ -90,7 +91,7 @@ func (c *call) nextItem(q *values, name string) (*recipes.Delivery[json.RawMessa
 }
 
 // handle runs CMD on one item, and marks the item as done or failed according to CMD's exit code. A
-// non-nil result ends the command, also under --loop.
+// non-nil result ends the command, even with --loop.
 func (c *call) handle(d *recipes.Delivery[json.RawMessage], path string, ttl time.Duration) error {
 	ctx := d.Context(c.ctx)
 	err := c.runJob(ctx, job{path: path, env: []string{envItem + "=" + d.ID, envFence + "=" + strconv.FormatInt(d.Fence(), 10)}, stdin: strings.NewReader(string(d.Value) + "\n"), deadline: d.Deadline, ttl: ttl})

@@ -21,26 +21,28 @@ func registryCommand(o Options) *cli.Command {
 	}, append([]*cli.Command{
 		command(&cli.Command{
 			Name: "register", Usage: "register an instance of a service", ArgsUsage: "NAME ADDR",
-			Description: "Registers an instance of the service NAME until this command is stopped. Others reach\n" +
-				"the instance at ADDR, which is host:port. The command says on stderr when others can\n" +
-				"see the instance. While the cluster is unreachable, it keeps trying. With - for ADDR\n" +
-				"the instance is listed but never resolved. That suits an agent that nobody calls.",
+			Description: "Registers an instance of the service NAME until this command is stopped. Clients reach\n" +
+				"the instance at ADDR, which is host:port. The command says on stderr when clients can\n" +
+				"see the instance. While the cluster is unreachable, the command keeps trying. If ADDR\n" +
+				"is -, the instance is listed, but lookups of an address never return it. Use that for\n" +
+				"an agent that accepts no requests.",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "id", Usage: "the instance's `ID`; random by default"},
 				zone("the instance's `ZONE`, such as a rack or a site"),
-				&cli.IntFlag{Name: "weight", Usage: "give it `N` shares of the work", Value: 1},
+				&cli.IntFlag{Name: "weight", Usage: "give the instance `N` shares of the work", Value: 1},
 				manyFlag{&cli.GenericFlag{Name: "meta", Aliases: []string{"metadata"}, Usage: "publish the metadata `KEY=VALUE`; may be repeated"}},
-				&cli.StringFlag{Name: "check", Usage: "mark it unhealthy while `URL` does not answer: http://… or tcp://HOST:PORT"},
-				&cli.DurationFlag{Name: "ttl", Usage: "if this process dies, others see it for `D`, at least 2s", Value: recipes.DefaultTTL},
+				&cli.StringFlag{Name: "check", Usage: "mark the instance unhealthy while `URL` does not answer: http://… or tcp://HOST:PORT"},
+				&cli.DurationFlag{Name: "ttl", Usage: "if this process dies, the instance stays listed for `D` (at least 2s)", Value: recipes.DefaultTTL},
 				socketFlag(o),
 			},
 		}, runRegister),
 		command(&cli.Command{
-			Name: "resolve", Usage: "print the address of an instance that serves", ArgsUsage: "NAME",
-			Description: "Prints the address of one instance, chosen by weight. Exits with 3 if none serves.\n" +
-				"Without a quorum it answers from this node's disk, and says so on stderr.",
+			Name: "resolve", Usage: "print the address of a healthy instance", ArgsUsage: "NAME",
+			Description: "Prints the address of one instance, chosen by weight. Exits with 3 if no healthy\n" +
+				"instance has an address. Without a quorum the command answers from this node's disk,\n" +
+				"and says so on stderr.",
 			Flags: []cli.Flag{
-				&cli.BoolFlag{Name: "all", Usage: "print the addresses of all that serve", DisableDefaultText: true},
+				&cli.BoolFlag{Name: "all", Usage: "print the addresses of all healthy instances", DisableDefaultText: true},
 				zone("prefer instances in `ZONE`"),
 				socketFlag(o),
 			},
@@ -48,9 +50,10 @@ func registryCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "assign", Usage: "print the ID of the instance that is responsible for a key", ArgsUsage: "NAME KEY",
 			Description: "Divides work among the instances of a service: every node gives the same answer, and\n" +
-				"when an instance comes or goes, few keys move. Instances without an address count, but\n" +
-				"unhealthy ones do not. Exits with 3 if there is none. Without a quorum it answers from\n" +
-				"this node's disk, and says so on stderr.",
+				"when an instance comes or goes, only a few keys move. Instances without an address get\n" +
+				"keys too, but unhealthy instances do not. Exits with 3 if there is no healthy\n" +
+				"instance. Without a quorum the command answers from this node's disk, and says so on\n" +
+				"stderr.",
 			Flags: []cli.Flag{socketFlag(o)},
 		}, runAssign),
 	}, serviceNoun.commands(o)...)...)
@@ -72,7 +75,7 @@ func runRegister(c *call) error {
 	for _, pair := range *c.flags.Generic("meta").(*many) {
 		k, v, ok := strings.Cut(pair, "=")
 		if !ok || k == "" {
-			return c.usage("--meta is "+quote(pair), "it is written KEY=VALUE")
+			return c.usage("--meta is "+quote(pair), "it must have the form KEY=VALUE")
 		}
 		in.Metadata[k] = v
 	}
@@ -80,7 +83,7 @@ func runRegister(c *call) error {
 	if check := c.flags.String("check"); check != "" {
 		probe, ok := probeOf(check)
 		if !ok {
-			return c.usage("--check is "+quote(check), "it is written http://… or tcp://HOST:PORT")
+			return c.usage("--check is "+quote(check), "it must have the form http://… or tcp://HOST:PORT")
 		}
 		opt.Check = &recipes.Check{Probe: probe}
 	}
@@ -118,7 +121,7 @@ func runRegister(c *call) error {
 type manyFlag struct{ *cli.GenericFlag }
 
 func (f manyFlag) Apply(set *flag.FlagSet) error {
-	set.Var(new(many), f.Name, f.Usage) // a new one for each run
+	set.Var(new(many), f.Name, f.Usage) // each run gets a new, empty list
 	return nil
 }
 
@@ -153,7 +156,7 @@ func runResolve(c *call) error {
 
 func runAssign(c *call) error {
 	if c.arg(1) == "" && len(c.line.Operands) > 1 {
-		return c.usage("KEY is empty", "an unset variable, perhaps")
+		return c.usage("KEY is empty", "an unset variable may be the cause")
 	}
 	return c.withService(func(s *recipes.Service) error {
 		in, err := s.Assign(c.arg(1))
@@ -161,7 +164,7 @@ func runAssign(c *call) error {
 	})
 }
 
-// withService runs do on the service that the command names.
+// withService calls the function do on the service that the command names.
 func (c *call) withService(do func(*recipes.Service) error) error {
 	name, err := c.name()
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// serviceNoun is how services are shown.
+// serviceNoun defines how services are shown.
 var serviceNoun = noun[recipes.ServiceInfo]{
 	name:  "service",
 	about: "services that have registered instances",
@@ -31,7 +31,7 @@ var serviceNoun = noun[recipes.ServiceInfo]{
 			revision, known := int64(-1), 0
 			for list, fresh := range c.Service(name).Watch(ctx) {
 				if fresh.Revision == revision && len(list) == known {
-					continue // only its freshness has changed
+					continue // the data is the same; only whether it is stale has changed
 				}
 				revision, known = fresh.Revision, len(list)
 				if !yield(recipes.ServiceInfo{Name: name, Instances: list}, nil) {

@@ -13,9 +13,9 @@ func resetCommand() *cli.Command {
 	return command(&cli.Command{
 		Name: "reset", Usage: "reset a stopped node, and keep its old data aside",
 		Description: "Use this if the node's data is damaged, or to move the node to another cluster. At its\n" +
-			"next start it has no data and asks its cluster to be let in, as a new machine does. Do\n" +
-			"so on one node at a time. Nothing is deleted: the command prints where the old data is\n" +
-			"kept.",
+			"next start the node has no data and asks to join its cluster, as a new machine does.\n" +
+			"Reset only one node at a time. Nothing is deleted: the command prints where the old\n" +
+			"data is kept.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Usage: "the node's data directory is `DIR`", TakesFile: true},
 			&cli.StringFlag{Name: "wal-dir", Usage: "the node's wal_dir is `DIR`; needed only if the node did not record it", TakesFile: true},
@@ -32,7 +32,7 @@ func runReset(c *call) error {
 	var p *problem.Error
 	switch {
 	case errors.Is(err, node.ErrInUse) && errors.As(err, &p):
-		return failure(codeError, p.What, p.Why, "stop that node first (systemctl stop peer, where systemd runs it)")
+		return failure(codeError, p.What, p.Why, "stop that node first (systemctl stop peer, if systemd runs it)")
 	case err != nil:
 		return err
 	case kept == "":

@@ -60,7 +60,7 @@ func Run(ctx context.Context, app *cli.App, args []string) int {
 			if r.pass(s) {
 				continue
 			}
-			if s == syscall.SIGTSTP { // suspend, as the signal does when a process does not catch it
+			if s == syscall.SIGTSTP { // suspend this process, which is the signal's default action
 				syscall.Kill(syscall.Getpid(), syscall.SIGSTOP)
 				continue
 			}
@@ -109,7 +109,7 @@ type relay struct {
 	to func(os.Signal)
 }
 
-// take passes signals to f from now on. If f is nil, it stops passing them on.
+// take passes signals to f from now on. If f is nil, signals are no longer passed on.
 func (r *relay) take(f func(os.Signal)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -28,26 +28,27 @@ func scheduleCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "run", Usage: "run a command at set times, on one of the machines that run this schedule", ArgsUsage: "NAME SPEC -- CMD [ARG…]",
 			Description: "SPEC is a cron line in quotes, such as '0 3 * * *', or @daily, or a duration. 15m\n" +
-				"means every full quarter of an hour. Times are in UTC; 'TZ=Europe/Berlin 0 3 * * *'\n" +
-				"has a zone. Days and daylight saving time work as in Debian's cron: '30 2 * * *' runs\n" +
-				"once in each night.\n\n" +
-				"CMD gets PEER_SLOT, the time when it was due, and PEER_FENCE, a number that grows with\n" +
-				"every run. If CMD fails, that is reported, and CMD runs again at the next scheduled\n" +
-				"time. If this process dies or is stopped during a run, another machine runs CMD again.\n\n" +
-				"A run is over when all processes that CMD started have ended; daemons do not count.\n" +
-				"When this process may lose its lease, CMD and all that it started get TERM and then\n" +
-				"KILL, before another machine can run CMD. The same happens if this process is killed\n" +
-				"or stopped.\n\n" +
-				"Runs until it is stopped. CMD gets TERM then, and five seconds later KILL.",
+				"means at :00, :15, :30 and :45 of each hour. Times are in UTC, unless SPEC names a\n" +
+				"time zone, as in 'TZ=Europe/Berlin 0 3 * * *'. Days and daylight saving time work as\n" +
+				"in Debian's cron: '30 2 * * *' runs exactly once each night.\n\n" +
+				"CMD gets PEER_SLOT, the time when the run was due, and PEER_FENCE, a number that grows\n" +
+				"with every run. If CMD fails, the failure is reported, and CMD runs again at the next\n" +
+				"scheduled time. If this process dies or is stopped during a run, another machine runs\n" +
+				"CMD again.\n\n" +
+				"A run is over when all processes that CMD started have ended; daemons do not count. If\n" +
+				"this process is about to lose its lease, CMD and all processes that it started get\n" +
+				"TERM and then KILL, before another machine can run CMD. The same happens if this\n" +
+				"process is killed or suspended.\n\n" +
+				"Runs until it is stopped. CMD then gets TERM, and KILL five seconds later.",
 			Flags: []cli.Flag{
 				&cli.BoolFlag{Name: "once", Usage: "do not run CMD again if its machine died", DisableDefaultText: true},
 				&cli.DurationFlag{Name: "late", Usage: "skip a run that could not begin within `D`; 0 means until the next run is due"},
-				ttlFlag("if this process dies, another one takes over its run after `D`, at least 2s"),
+				ttlFlag("if this process dies, another process takes over its run after `D` (at least 2s)"),
 				socketFlag(o),
 			},
 		}, runSchedule),
 		command(&cli.Command{
-			Name: "ls", Usage: "list the schedules, with their last run and the next", Flags: askFlags(o, outputFlag("table", "json", "yaml")),
+			Name: "ls", Usage: "list the schedules, with their previous and next run", Flags: askFlags(o, outputFlag("table", "json", "yaml")),
 		}, func(c *call) error {
 			return c.withClient("list the schedules", func(ctx context.Context, client *recipes.Client) error {
 				all, err := kinds.Schedules.List(ctx, client)
@@ -59,8 +60,8 @@ func scheduleCommand(o Options) *cli.Command {
 		}),
 		command(&cli.Command{
 			Name: "trigger", Usage: "run the command of a schedule now, once", ArgsUsage: "NAME",
-			Description: "One of the machines that run the schedule runs the command. The scheduled times do not\n" +
-				"change.", Flags: askFlags(o),
+			Description: "The command runs on one of the machines that run the schedule. The scheduled times do\n" +
+				"not change.", Flags: askFlags(o),
 		}, runTrigger),
 		command(&cli.Command{
 			Name: "remove", Aliases: []string{"rm"}, Usage: "forget a schedule that no process runs any more", ArgsUsage: "NAME",
@@ -80,7 +81,7 @@ func runScheduleRemove(c *call) error {
 		err := schedule.Remove(ctx, client, name)
 		switch {
 		case errors.Is(err, schedule.ErrNotFound):
-			return failure(codeFalse, "there is no schedule "+quote(name), "it was removed, or never run", "see "+c.self("schedule ls"))
+			return failure(codeFalse, "there is no schedule "+quote(name), "it was removed, or has never been run", "see "+c.self("schedule ls"))
 		case errors.Is(err, schedule.ErrRunning):
 			return failure(codeError, "the schedule "+quote(name)+" was not removed", err.Error(), "stop these processes, or wait a few seconds if they have died, and try again")
 		}
@@ -113,7 +114,7 @@ func runSchedule(c *call) error {
 	}
 	late := c.flags.Duration("late")
 	if late < 0 {
-		return c.usage(fmt.Sprintf("--late is %v", late), "a time cannot be negative")
+		return c.usage(fmt.Sprintf("--late is %v", late), "a duration cannot be negative")
 	}
 	defer helper.ReapOrphans()()
 	client, done, err := c.dial(c.ctx)
@@ -142,7 +143,7 @@ func (c *call) runSlot(ctx context.Context, j *schedule.Job, path string, ttl ti
 			return context.Cause(ctx)
 		case <-time.After(50 * time.Millisecond):
 		}
-		if time.Until(j.Deadline()) > ttl/2 { // the cluster is back in time, and no other process has the run
+		if time.Until(j.Deadline()) > ttl/2 { // the lease was renewed before it expired, so no other process has taken the run
 			c.note("the run of %s begins again: %v", slot, err)
 			err = c.runJob(ctx, run)
 		}
@@ -160,7 +161,7 @@ func timesOf(spec string) (schedule.When, error) {
 	d, err := duration.Parse(every)
 	switch {
 	case err == nil && d < time.Second:
-		return nil, errors.New("it is due at most once a second")
+		return nil, errors.New("a schedule can run at most once per second")
 	case err == nil:
 		return schedule.Every(d), nil
 	case named:
@@ -171,7 +172,7 @@ func timesOf(spec string) (schedule.When, error) {
 	switch {
 	case notCron == nil || words >= 5 || strings.HasPrefix(spec, "@") || strings.Contains(spec, "TZ="):
 		return when, notCron
-	case words > 2: // more than a number and a unit
+	case words > 2: // too many words for a duration, which is a number and a unit
 		err = notCron
 	}
 	return nil, fmt.Errorf("it is neither a duration, such as 15m, nor a cron line in quotes, such as '0 3 * * *': %w", err)

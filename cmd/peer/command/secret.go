@@ -20,20 +20,21 @@ func secretCommand(o Options) *cli.Command {
 	}, command(&cli.Command{
 		Name:  "new",
 		Usage: "print a new secret",
-		Description: "It has 256 bits from the system's random source, a prefix and a checksum. Anybody who\n" +
-			"has it can join the cluster, so keep it in a file of mode 0600: run umask 077 before\n" +
-			"you redirect it into one.",
+		Description: "The secret consists of a prefix, 256 bits from the system's random source, and a\n" +
+			"checksum. Anybody who has the secret can join the cluster, so keep it in a file with\n" +
+			"mode 0600: run umask 077 before you redirect the output into a file.",
 	}, func(c *call) error {
 		return c.printf("%s\n", pki.NewSecret().Text())
 	}), command(&cli.Command{
 		Name:  "change",
-		Usage: "give all paired machines a new secret, while the cluster serves",
-		Description: "Each node restarts three times, one after the other. Locks stay. If the command\n" +
-			"is interrupted, the machines go on working together: run it again, on any of them.\n" +
-			"A machine that is left out keeps its data, and a code lets it in again. For machines\n" +
-			"with a secret file, see the key also_trust.",
+		Usage: "give all paired machines a new secret, while the cluster keeps running",
+		Description: "The change has three rounds. In each round the nodes restart, one after the other.\n" +
+			"Locks stay held. If the command is interrupted, the machines keep working together:\n" +
+			"run the command again, on any of them. A machine that is left out keeps its data, and\n" +
+			"can join again with a code from invite. For machines with a secret file, see the key\n" +
+			"also_trust.",
 		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "without", Usage: "the machine with this `NAME` or ID does not get the new secret: it is off, or stolen"},
+			&cli.StringSliceFlag{Name: "without", Usage: "the machine with this `NAME` or ID does not get the new secret; use this if it is off or stolen"},
 			&cli.BoolFlag{Name: "by-code", Usage: "after a leak: send the new secret to nobody, and print a code to type on each other machine", DisableDefaultText: true},
 			outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", 0), socketFlag(o),
 		},
@@ -47,12 +48,12 @@ func runSecretChange(c *call) error {
 			return
 		}
 		c.note("round %d of 3: on %s, within ten minutes: %s %s", s.Round, plain(strings.Join(s.Waiting, " or ")), c.self("accept"), s.Code)
-		c.note("if that is on another network: %s %s", c.self("accept"), problem.Word(s.Link))
+		c.note("if that machine is on another network: %s %s", c.self("accept"), problem.Word(s.Link))
 	}}
 	for _, names := range c.flags.StringSlice("without") {
 		for name := range strings.SplitSeq(names, ",") {
 			if name = strings.TrimSpace(name); name == "" {
-				return c.usage("--without has an empty name", "an unset variable, perhaps")
+				return c.usage("--without has an empty name", "an unset variable may be the cause")
 			}
 			opts.Without = append(opts.Without, name)
 		}

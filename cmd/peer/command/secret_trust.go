@@ -19,7 +19,7 @@ const (
 	alsoCredential = "also.secret"
 )
 
-// alsoText returns systemd's copy of the file of also_trust, if there is one.
+// alsoText returns systemd's copy of the file that also_trust names, if there is such a copy.
 func (s *settings) alsoText() (string, bool) {
 	dir := os.Getenv("CREDENTIALS_DIRECTORY")
 	if s.alsoFile != defaultAlso || dir == "" {
@@ -29,7 +29,7 @@ func (s *settings) alsoText() (string, bool) {
 	return string(text), err == nil && string(text) != noCredential
 }
 
-// alsoTrust returns the second secret, as the key also_trust names it.
+// alsoTrust returns the second secret, from the file that the key also_trust names.
 func (s *settings) alsoTrust() node.Secret {
 	if text, ok := s.alsoText(); ok {
 		return node.SecretText(text)
@@ -40,14 +40,14 @@ func (s *settings) alsoTrust() node.Secret {
 	return node.SecretFile(s.alsoFile)
 }
 
-// checkAlsoTrust reads the file of also_trust, and tells which secrets the node would use.
+// checkAlsoTrust reads the file that also_trust names, and prints which secrets the node would use.
 func (c *call) checkAlsoTrust(s *settings) error {
 	if s.alsoFile == "" {
 		return nil
 	}
 	also, err := s.AlsoTrust.Fingerprint()
 	if errors.Is(err, fs.ErrNotExist) {
-		return mend("also_trust names "+s.alsoFile+", which is not there", "also_trust is set in "+s.origins["also_trust"],
+		return mend("also_trust names "+s.alsoFile+", which does not exist", "also_trust is set in "+s.origins["also_trust"],
 			"put the second secret there; if the change of the secret is over, drop also_trust")
 	}
 	if err != nil {
@@ -58,7 +58,7 @@ func (c *call) checkAlsoTrust(s *settings) error {
 	case err != nil:
 		return s.explain(err)
 	case shows == also:
-		c.note("also_trust holds the same secret as secret_file, %s, so this node trusts no second one; in round 2 of a change, exchange the two files", shows)
+		c.note("also_trust holds the same secret as secret_file, %s, so this node trusts no second secret; in round 2 of a change, exchange the two files", shows)
 	default:
 		c.note("this node shows secret %s, and also trusts %s", shows, also)
 	}
@@ -73,7 +73,7 @@ func secretsDiffer(all []node.MemberStatus) bool {
 	})
 }
 
-// secretsTable shows how far each node is in a change of the secret, and what may be done next.
+// secretsTable shows each node's progress in a change of the secret, and what may be done next.
 func secretsTable(all []node.MemberStatus) string {
 	var b strings.Builder
 	t := newTable(&b)

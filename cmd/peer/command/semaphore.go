@@ -18,16 +18,17 @@ func semaphoreCommand(o Options) *cli.Command {
 	return acting(&cli.Command{
 		Name:  "semaphore",
 		Usage: "run a command while holding a part of a semaphore", ArgsUsage: "NAME -- CMD [ARG…]",
-		Description: "Waits until its part of the semaphore NAME is free, first come, first served.\n" +
-			"Everything else works as in the command lock; see its help.",
+		Description: "Waits until enough units of the semaphore NAME are free. Waiters are served in the\n" +
+			"order in which they arrived. Everything else works as in the lock command; see its\n" +
+			"help.",
 		Flags: holdingFlags(o,
 			&cli.IntFlag{Name: "limit", Usage: "the semaphore has `N` units, unless a limit is stored for it", Value: 1},
 			&cli.IntFlag{Name: "weight", Usage: "take `N` units", Value: 1}),
 	}, runSemaphore, append(semaphoreNoun.commands(o),
 		command(&cli.Command{
 			Name: "limit", Usage: "set the limit of a semaphore for all its users", ArgsUsage: "NAME N",
-			Description: "The limit holds until it is set again, whatever --limit says. A lower limit takes\n" +
-				"nothing away from current holders. 0 closes the semaphore.",
+			Description: "The limit applies until it is set again, whatever --limit says. A lower limit takes\n" +
+				"nothing away from current holders. A limit of 0 admits no new holder.",
 			Flags: askFlags(o),
 		}, runSemaphoreLimit),
 		breakCommand(o, semaphoreNoun,
@@ -67,7 +68,7 @@ func runSemaphoreLimit(c *call) error {
 	})
 }
 
-// semaphoreNoun is how semaphores are shown.
+// semaphoreNoun defines how semaphores are shown.
 var semaphoreNoun = noun[recipes.SemaphoreInfo]{
 	name:  "semaphore",
 	about: "semaphores that somebody holds or that have a limit set",

@@ -18,7 +18,7 @@ import (
 
 func settingCommand(o Options) *cli.Command {
 	looks := settingNoun.commands(o) // ls, show and watch
-	ifVersion := &cli.IntFlag{Name: "if-version", Usage: "change it only if it is at version `N`, else exit with 3; 0 means never set", DefaultText: "any"}
+	ifVersion := &cli.IntFlag{Name: "if-version", Usage: "change the setting only if it is at version `N`, else exit with 3; 0 means never set", DefaultText: "any"}
 	return group(&cli.Command{
 		Name:  "setting",
 		Usage: "shared values that can change while programs run",
@@ -28,13 +28,13 @@ func settingCommand(o Options) *cli.Command {
 		looks[0], looks[1],
 		command(&cli.Command{
 			Name: "set", Usage: "give a setting a value", ArgsUsage: "NAME [VALUE]",
-			Description: "VALUE is JSON. Anything else is stored as text. Text that looks like a mistake needs\n" +
-				"--text, for example JSON with a comment, True, or a YAML file. If VALUE is -, the\n" +
-				"value is read from stdin. Prints the new version. A program that cannot use the value\n" +
-				"goes on with its last good one, and says why.",
+			Description: "VALUE is JSON. Anything else is stored as text. Text that looks like a mistake is\n" +
+				"refused unless you give --text. Examples are JSON with a comment, the word True, or a\n" +
+				"YAML file. If VALUE is -, the value is read from stdin. Prints the new version number.\n" +
+				"A program that cannot use the value keeps its last valid value, and reports why.",
 			Flags: askFlags(o,
 				&cli.StringFlag{Name: "file", Usage: "read the value from `FILE`", TakesFile: true},
-				&cli.BoolFlag{Name: "text", Usage: "the value is text, also if it looks like JSON", DisableDefaultText: true},
+				&cli.BoolFlag{Name: "text", Usage: "the value is text, even if it looks like JSON", DisableDefaultText: true},
 				ifVersion),
 		}, runSettingSet),
 		command(&cli.Command{
@@ -51,8 +51,8 @@ func settingCommand(o Options) *cli.Command {
 			Flags: askFlags(o, outputFlag("table", "json", "yaml")),
 		}, runSettingHistory),
 		command(&cli.Command{
-			Name: "rollback", Usage: "give a setting the value of a former version", ArgsUsage: "NAME VERSION",
-			Description: "That makes a new version. Prints its number.", Flags: askFlags(o, ifVersion),
+			Name: "rollback", Usage: "give a setting the value of an earlier version", ArgsUsage: "NAME VERSION",
+			Description: "A rollback makes a new version. Prints the number of that version.", Flags: askFlags(o, ifVersion),
 		}, runSettingRollback),
 		settingWatchCommand(o, looks[2]))
 }
@@ -60,7 +60,8 @@ func settingCommand(o Options) *cli.Command {
 // anySetting is a setting with a raw JSON value, which is the type that the setting commands use.
 type anySetting = setting.Setting[json.RawMessage]
 
-// changeSetting runs do on the setting that the command names, and prints the new version.
+// changeSetting calls the function do on the setting that the command names, and prints the new
+// version.
 func (c *call) changeSetting(verb string, do func(context.Context, *anySetting, setting.SetOptions) (int64, error)) error {
 	name, err := c.name()
 	if err != nil {
@@ -70,7 +71,7 @@ func (c *call) changeSetting(verb string, do func(context.Context, *anySetting, 
 	if c.flags.IsSet("if-version") {
 		n := c.flags.Int("if-version")
 		if n < 0 {
-			return c.usage(fmt.Sprintf("--if-version is %d", n), "versions begin at 1; 0 says that it was never set")
+			return c.usage(fmt.Sprintf("--if-version is %d", n), "versions begin at 1; 0 means that the setting was never set")
 		}
 		if o.IfVersion = int64(n); n == 0 {
 			o.IfVersion = -1
@@ -89,7 +90,7 @@ func (c *call) changeSetting(verb string, do func(context.Context, *anySetting, 
 		if n == 0 {
 			return err
 		}
-		return c.printf("%d\n", n) // it was written, even if err says that the answer came late
+		return c.printf("%d\n", n) // the version was written, even if err says that the answer came late
 	})
 }
 
@@ -133,7 +134,7 @@ func runSettingHistory(c *call) error {
 func runSettingRollback(c *call) error {
 	version, err := strconv.ParseInt(c.arg(1), 10, 64)
 	if err != nil || version < 1 {
-		return c.usage("VERSION is "+quote(c.arg(1)), "it is a number that "+c.self("setting history")+" prints")
+		return c.usage("VERSION is "+quote(c.arg(1)), "it must be a number that "+c.self("setting history")+" prints")
 	}
 	return c.changeSetting("roll back", func(ctx context.Context, s *anySetting, o setting.SetOptions) (int64, error) {
 		return s.Rollback(ctx, version, o)

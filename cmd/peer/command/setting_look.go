@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// settingNoun is how settings are shown.
+// settingNoun defines how settings are shown.
 var settingNoun = noun[setting.Info]{
 	name:  "setting",
 	about: "settings",
@@ -36,7 +36,7 @@ var settingNoun = noun[setting.Info]{
 				case errors.Is(err, recipes.ErrName):
 					yield(setting.Info{}, err)
 					return
-				case err != nil && now.Number == 0, now.Number == told: // not known yet, or only its freshness has changed
+				case err != nil && now.Number == 0, now.Number == told: // the value is not known yet, or only whether it is stale has changed
 					continue
 				}
 				if told = now.Number; !yield(setting.Info{Name: name, Version: now}, nil) {
@@ -93,7 +93,7 @@ func contentOf(v json.RawMessage) string {
 }
 
 // valueText formats a value for a terminal. If the value has control characters, it returns the
-// escaped form, so that they cannot affect the terminal.
+// escaped form, so that those characters cannot affect the terminal.
 func valueText(v json.RawMessage) string {
 	text := contentOf(v)
 	if strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && r != '\t' && !unicode.IsPrint(r) }) {

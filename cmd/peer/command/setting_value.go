@@ -29,7 +29,7 @@ func (c *call) settingValue() (json.RawMessage, error) {
 		defer f.Close()
 		from = f
 	case !given:
-		return nil, c.usage("VALUE is missing", "write it, or - to read it from stdin, or --file FILE")
+		return nil, c.usage("VALUE is missing", "give VALUE, or - to read the value from stdin, or --file FILE")
 	case c.arg(1) == "-":
 		from = c.app.Reader
 	default:
@@ -37,21 +37,22 @@ func (c *call) settingValue() (json.RawMessage, error) {
 	}
 	b, err := io.ReadAll(io.LimitReader(from, maxValue+1))
 	if err != nil {
-		return nil, failure(codeError, "the value cannot be read", err.Error(), "name a file, or pipe it to this command")
+		return nil, failure(codeError, "the value cannot be read", err.Error(), "name a file, or pipe the value to this command")
 	}
 	return jsonOf(b, c.flags.String("file"), c.flags.Bool("text"))
 }
 
 // jsonOf converts the user's value b to JSON. file names the file that b came from, if any, and
 // text is the flag --text. Without --text, a value that looks like broken JSON or like YAML is an
-// error. It would be stored as a string, which the programs that read the setting could not use.
+// error. Such a value would be stored as a string, which the programs that read the setting could
+// not use.
 func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 	bare := bytes.TrimSpace(bytes.TrimPrefix(b, []byte("\uFEFF"))) // editors on Windows write a byte order mark
 	var v any
 	err := json.Unmarshal(bare, &v)
 	switch {
 	case len(b) == 0 || len(bare) == 0 && !text:
-		return nil, failure(codeError, "the value is empty", "an unset variable or a failed command, perhaps", `for an empty text, give '""' without --text`)
+		return nil, failure(codeError, "the value is empty", "an unset variable or a failed command may be the cause", `for an empty text, give '""' without --text`)
 	case !utf8.Valid(b):
 		return nil, failure(codeError, "the value is not UTF-8", "settings are JSON, which allows only UTF-8", "convert it with iconv, or set it as base64")
 	case err == nil && !text:
@@ -60,7 +61,7 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 		return nil, failure(codeError, "the value begins like JSON, but is not valid JSON", err.Error(), "fix it, or add --text if it is meant to be text")
 	case !text:
 		if what, do := mistaken(string(bare), file); what != "" {
-			return nil, failure(codeError, "the value "+what, "it would be stored as text, which a program that expects another value cannot use", do+", or add --text if it is meant to be text")
+			return nil, failure(codeError, "the value "+what, "it would be stored as text, and a program that expects another type could not use it", do+", or add --text if it is meant to be text")
 		}
 	}
 	if b, err = json.Marshal(string(b)); err != nil {
@@ -81,9 +82,9 @@ var (
 	plainKey = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]*$`)
 )
 
-// mistaken guesses what a text that is not JSON was meant to be, and says what to do about it. The
-// results are empty for plain text, such as a sentence, a name, an address or a program's
-// configuration.
+// mistaken is called for a text s that is not JSON. It guesses what the user meant, and says how to
+// fix s. The results are empty for plain text, such as a sentence, a name, an address or a
+// program's configuration.
 func mistaken(s, file string) (what, do string) {
 	if v, ok := foreign[s]; ok {
 		return "is " + quote(s) + ", which JSON does not know", "write " + v
@@ -112,7 +113,7 @@ func mistaken(s, file string) (what, do string) {
 }
 
 // isYAML reports whether s was probably meant as YAML. Nearly every text is valid YAML, so s must
-// have several keys, or a value that is not a string. named says that the file has a YAML
+// have several keys, or a value that is not a string. If named is true, the file has a YAML
 // extension; then any mapping or list counts.
 func isYAML(s string, named bool) bool {
 	d := yaml.NewDecoder(strings.NewReader(s))

@@ -21,20 +21,20 @@ import (
 func settingWatchCommand(o Options, look *cli.Command) *cli.Command {
 	return command(&cli.Command{
 		Name: "watch", Usage: "write a setting into a file and run a command, now and after each change", ArgsUsage: "NAME [-- CMD [ARG…]]",
-		Description: "The value is written to FILE: a text as it is, anything else as JSON. FILE is replaced\n" +
-			"atomically. A file that is mounted by itself, as into a container, is written in\n" +
-			"place. Then CMD runs, with the value on stdin and the version in PEER_SETTING_VERSION.\n" +
-			"This also happens once at the start, for the current value. If either fails, that is\n" +
-			"reported and tried again, after 1s, 2s, 4s, up to 30s, or when there is a newer\n" +
-			"version.\n\n" +
+		Description: "The value is written to FILE. A string is written as plain text, and any other value\n" +
+			"as JSON. FILE is replaced atomically. A file that is itself a mount point, as is\n" +
+			"common in containers, is written in place. Then CMD runs, with the value on stdin and\n" +
+			"the version in PEER_SETTING_VERSION. This also happens once at the start, for the\n" +
+			"current value. If the write or CMD fails, the failure is reported and the version is\n" +
+			"tried again, after 1s, 2s, 4s, up to 30s, or when there is a newer version.\n\n" +
 			"FILE stays as it is, and CMD does not run, in three cases: the cluster is unreachable,\n" +
-			"its store was emptied, or the setting is deleted. Without --file and CMD it prints the\n" +
-			"changes.\n\n" +
-			"Runs until it is stopped. CMD gets TERM then, and five seconds later KILL.",
+			"its store was emptied, or the setting is deleted. With neither --file nor CMD, the\n" +
+			"command prints the changes.\n\n" +
+			"Runs until it is stopped. CMD then gets TERM, and KILL five seconds later.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "write the value into `FILE`", TakesFile: true},
 			&cli.StringFlag{Name: "service", Usage: "register as an instance of `SERVICE`, and report there what was applied"},
-			&cli.StringFlag{Name: "id", Usage: "the `ID` of that instance", DefaultText: "the host's name, with the node's ID if another node has the same"},
+			&cli.StringFlag{Name: "id", Usage: "the `ID` of that instance", DefaultText: "the host's name, with the node's ID if another node has the same host name"},
 			outputFlag("table", "json", "yaml"), socketFlag(o),
 		},
 	}, func(c *call) error {
@@ -115,7 +115,7 @@ func (c *call) registerAgent(client *recipes.Client) (*recipes.Registration, err
 // replaces the link's target and not the link.
 func (c *call) fileToWrite() (string, error) {
 	if strings.TrimSpace(c.flags.String("file")) == "" {
-		return "", c.usage("--file is empty", "an unset variable, perhaps")
+		return "", c.usage("--file is empty", "an unset variable may be the cause")
 	}
 	file := c.path("file")
 	if to, err := filepath.EvalSymlinks(file); err == nil {
@@ -156,7 +156,7 @@ func (a applier) apply(ctx context.Context, v setting.Version[json.RawMessage]) 
 	return err
 }
 
-// run runs CMD on a version.
+// run runs CMD for one version of the setting.
 func (a applier) run(ctx context.Context, v setting.Version[json.RawMessage]) error {
 	return a.c.runJob(ctx, job{path: a.cmd, env: []string{envVersion + "=" + strconv.FormatInt(v.Number, 10)}, stdin: strings.NewReader(contentOf(v.Value))})
 }

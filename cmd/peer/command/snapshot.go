@@ -22,15 +22,16 @@ func snapshotCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:  "snapshot",
 		Usage: "backups of a node's data",
-		Description: "Each node takes snapshots by itself and keeps up to eight, from an hour to two or\n" +
-			"three weeks old, in snapshots/ in its data directory. They do not survive that disk:\n" +
-			"copy them elsewhere.",
+		Description: "Each node takes snapshots automatically, and keeps up to eight in snapshots/ in its\n" +
+			"data directory. Their ages range from an hour to two or three weeks. They are lost if\n" +
+			"that disk fails, so copy them elsewhere.",
 	},
 		command(&cli.Command{
 			Name: "save", Usage: "take a snapshot now", ArgsUsage: "[FILE]",
-			Description: "Without FILE the node keeps the snapshot until snapshot rm, and the command prints its\n" +
-				"path. With FILE the command writes the snapshot there and checks it. - means stdout,\n" +
-				"which also works when the node's disk is full. A snapshot needs no quorum.",
+			Description: "Without FILE the node keeps the snapshot until you run snapshot rm, and the command\n" +
+				"prints its path. With FILE the command writes the snapshot there and checks it. If\n" +
+				"FILE is -, the snapshot goes to stdout, which also works when the node's disk is full.\n" +
+				"A snapshot needs no quorum.",
 			Flags: []cli.Flag{socketFlag(o)},
 		}, runSnapshotSave),
 		command(&cli.Command{
@@ -44,7 +45,7 @@ func snapshotCommand(o Options) *cli.Command {
 		}, runSnapshotShow),
 		command(&cli.Command{
 			Name: "rm", Usage: "remove a snapshot that the node keeps", ArgsUsage: "NAME",
-			Description: "NAME is a snapshot, or kept-…: data that a restore has kept.",
+			Description: "NAME is a snapshot, or a name like kept-…, which is the data from before a restore.",
 			Flags:       askFlags(o),
 		}, runSnapshotRm),
 		snapshotRestoreCommand(o),
@@ -54,8 +55,8 @@ func snapshotCommand(o Options) *cli.Command {
 func runSnapshotSave(c *call) error {
 	switch file := c.arg(0); file {
 	case "":
-		if len(c.line.Operands) > 0 { // a backup script would get no file, and exit 0
-			return c.usage("FILE is empty", "an unset variable, perhaps")
+		if len(c.line.Operands) > 0 { // otherwise a backup script would get no file, but exit code 0
+			return c.usage("FILE is empty", "an unset variable may be the cause")
 		}
 		in, err := c.remote().SaveSnapshot(c.ctx)
 		if err != nil {
@@ -111,7 +112,7 @@ func (c *call) fetchSnapshot(file string) error {
 }
 
 func fileProblem(file string, err error) error {
-	return failure(codeError, "the file "+plain(file)+" cannot be written", err.Error(), "name one that this user can write, on a disk with free space")
+	return failure(codeError, "the file "+plain(file)+" cannot be written", err.Error(), "name a file that this user can write, on a disk with free space")
 }
 
 func runSnapshotLs(c *call) error {

@@ -18,11 +18,14 @@ import (
 func snapshotRestoreCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "restore", Usage: "restore data from a snapshot", ArgsUsage: "FROM",
-		Description: "FROM is a name that snapshot ls prints, a file, or kept-…, which is the data from\n" +
-			"before an earlier restore and undoes that restore. The node goes on running.\n\n" +
-			"In a cluster it sets keys and settings back, on all nodes at one moment. Locks, queues\n" +
-			"and all other recipes stay as they are. The command prints how to undo it.\n\n" +
-			"A node that does not start is restored with --data-dir, as root or as its user.",
+		Description: "FROM is a name that snapshot ls prints, a file, or a name like kept-…. The last kind\n" +
+			"is the data from before an earlier restore; use it to undo that restore. The node\n" +
+			"keeps running.\n\n" +
+			"In a cluster the command restores keys and settings, on all nodes at the same moment.\n" +
+			"Locks, queues and all other recipes stay as they are. The command prints how to undo\n" +
+			"the restore.\n\n" +
+			"To restore a node that does not start, use --data-dir, and run the command as root or\n" +
+			"as the node's user.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "dry-run", Usage: "only say what would be done", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for locks, because all programs that used the node have ended", DisableDefaultText: true},
@@ -44,7 +47,7 @@ func runSnapshotRestore(c *call) error {
 	if c.flags.IsSet("data-dir") {
 		cfg := node.Config{DataDir: c.path("data-dir"), WALDir: c.path("wal-dir")}
 		if cfg.DataDir == "" {
-			return c.usage("--data-dir is empty", "an unset variable, perhaps")
+			return c.usage("--data-dir is empty", "an unset variable may be the cause")
 		}
 		restore = func(from string, opts node.RestoreOptions) (node.Restored, error) {
 			return node.Restore(c.ctx, cfg, from, opts)

@@ -44,7 +44,7 @@ func timeoutFlag(usage string, value time.Duration) cli.Flag {
 func (c *call) withTimeout() (context.Context, context.CancelFunc, error) {
 	switch d := c.flags.Duration("timeout"); {
 	case d < 0:
-		return nil, nil, c.usage(fmt.Sprintf("--timeout is %v", d), "a time cannot be negative; 0 means no limit")
+		return nil, nil, c.usage(fmt.Sprintf("--timeout is %v", d), "a duration cannot be negative; 0 means no limit")
 	case d > 0:
 		ctx, cancel := context.WithTimeout(c.ctx, d)
 		return ctx, cancel, nil
@@ -53,8 +53,8 @@ func (c *call) withTimeout() (context.Context, context.CancelFunc, error) {
 	return ctx, cancel, nil
 }
 
-// socket returns the path of the control socket. It is absolute, since children
-// and printed commands may run in another directory.
+// socket returns the path of the control socket. It is absolute, since child processes and printed
+// commands may run in another directory.
 func (c *call) socket() string {
 	s := c.path("socket")
 	if s == "" { // an empty PEER_SOCKET means the default
@@ -71,8 +71,8 @@ func (c *call) path(flag string) string { return givenPath(c.flags.String(flag))
 
 func (c *call) remote() node.Remote { return node.Remote{Socket: c.socket()} }
 
-// dial connects to the node. The returned function closes the client, which
-// frees what it holds.
+// dial connects to the node. The returned function closes the client, which releases everything
+// that the client holds.
 func (c *call) dial(ctx context.Context, opts ...recipes.Options) (*recipes.Client, func(), error) {
 	client, err := node.Dial(ctx, c.socket(), opts...)
 	if err != nil {
@@ -107,7 +107,7 @@ func (c *call) explain(ctx context.Context, what string, err error) error {
 		return serr
 	}
 	switch {
-	case s.Quorum && ctx.Err() == nil: // the node gave up, and the cluster has come back since
+	case s.Quorum && ctx.Err() == nil: // the node gave up, and the cluster has regained quorum since then
 		return failure(codeError, what, err.Error(), "try again, or see "+do)
 	case s.Quorum:
 		return failure(codeFalse, what+": no answer within "+c.flags.Duration("timeout").String(),
@@ -123,8 +123,8 @@ func unanswered(err error) bool {
 	return errors.As(err, &e) && e.Code() == codes.Unavailable
 }
 
-// whyNoQuorum returns the node's own explanation of why it has no quorum. If the status has none,
-// it returns the fallback text known.
+// whyNoQuorum returns the node's own explanation of why it has no quorum. If the status has no
+// explanation, it returns the parameter known.
 func whyNoQuorum(s node.Status, known string) string {
 	for _, p := range s.Problems {
 		if p.Code == "no-quorum" {
@@ -152,8 +152,9 @@ func askFlags(o Options, flags ...cli.Flag) []cli.Flag {
 	return append(flags, timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o))
 }
 
-// withClient runs do with a client of the node, bounded by --timeout. what names the operation in
-// errors. Most errors that already carry a problem are returned unchanged.
+// withClient calls the function do with a client of the node, bounded by --timeout. The parameter
+// what names the operation in errors. Most errors that already carry a problem are returned
+// unchanged.
 func (c *call) withClient(what string, do func(context.Context, *recipes.Client) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {

@@ -18,14 +18,14 @@ func statusCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "status",
 		Usage: "show the node's state and its problems",
-		Description: "The first line is the verdict. Every problem comes with its cause and what to do.\n" +
-			"Exits with 0 whenever the node answers; to wait for a majority, use wait-ready\n" +
-			"--usable.",
+		Description: "The first line is a summary. Every problem comes with its cause and what to do. Exits\n" +
+			"with 0 whenever the node answers; to wait for a majority, use wait-ready --usable.",
 		Flags: []cli.Flag{outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o)},
 	}, runStatus)
 }
 
-// status asks the node for its status, bounded by --timeout. what names the operation in errors.
+// status asks the node for its status, bounded by --timeout. The parameter what names the operation
+// in errors.
 func (c *call) status(what string) (s node.Status, err error) {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
@@ -52,7 +52,7 @@ func runStatus(c *call) error {
 	return c.printf("%s", c.line.here(statusTable(s, time.Now()), ""))
 }
 
-// statusTable formats the status for people. Ages are relative to now.
+// statusTable formats the status in human-readable form. Ages are relative to now.
 func statusTable(s node.Status, now time.Time) string {
 	var b strings.Builder
 	fmt.Fprintln(&b, verdict(s, now))
@@ -85,7 +85,7 @@ func statusTable(s node.Status, now time.Time) string {
 }
 
 // memberTable shows what raft, gossip and the cluster RPC know of each member, side by side. For a
-// single node gossip and the cluster RPC know nothing.
+// single node, the columns for gossip and the cluster RPC are left out.
 func memberTable(w io.Writer, s node.Status, now time.Time) {
 	t := newTable(w)
 	several := isSeveral(s)
@@ -115,7 +115,7 @@ func memberTable(w io.Writer, s node.Status, now time.Time) {
 	t.Flush()
 }
 
-// roleOf returns a node's role in the cluster, also for a node without a member.
+// roleOf returns a node's role in the cluster, even if the node runs no etcd member.
 func roleOf(m node.MemberStatus) string {
 	if m.Role == "" && m.Phase == bootstrap.Served {
 		return m.Phase
@@ -123,8 +123,8 @@ func roleOf(m node.MemberStatus) string {
 	return orDash(m.Role)
 }
 
-// shortened keeps a reason from making its row wider than a screen; the full reason is printed
-// below the table.
+// shortened cuts a long cell, such as the reason for a failure, so that its row fits on a screen.
+// The full text is printed below the table.
 func shortened(cell string) string {
 	if r := []rune(cell); len(r) > 2*tableLong {
 		return string(r[:2*tableLong-1]) + "…"
@@ -184,7 +184,7 @@ func isSeveral(s node.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return !m.Self })
 }
 
-// silence says what is known of a missing member.
+// silence says what is known about a missing member.
 func silence(m node.MemberStatus, now time.Time) string {
 	text := "never seen by gossip since this node started"
 	switch m.Gossip {

@@ -27,9 +27,9 @@ const (
 	tableLong = 40 // a cell up to this length never counts as overlong
 )
 
-// Flush prints the table. A cell that is far longer than the others of its column does not widen
-// the column. It only pushes the following cells of its own row to the right, until their padding
-// has absorbed the excess.
+// Flush prints the table. A cell that is far longer than the other cells in its column does not
+// widen the column. It only pushes the following cells of its own row to the right, until their
+// padding has absorbed the excess.
 func (t *table) Flush() error {
 	lines := strings.Split(t.text.String(), "\n")
 	rows := make([][]string, len(lines))
@@ -48,7 +48,7 @@ func (t *table) Flush() error {
 		if i > 0 {
 			out.WriteByte('\n')
 		}
-		at, column := 0, 0 // where this row is, and where its next cell belongs
+		at, column := 0, 0 // the current position in this row, and the position where its next cell should begin
 		for j, cell := range row {
 			out.WriteString(cell)
 			if j == len(row)-1 {

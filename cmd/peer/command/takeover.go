@@ -14,17 +14,18 @@ import (
 
 func takeOverCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "take-over", Usage: "go on alone, after the other machines are lost for good",
-		Description: "Without --lost it changes nothing: it says what would happen, and what to type next.\n" +
-			"With --lost you give your word that those machines are switched off. If one still\n" +
-			"runs, there are two clusters with different data.\n\n" +
-			"The node goes on with its data, which may lack the last writes. If a lock was held, it\n" +
-			"serves nothing for that lock's TTL. A lost machine that returns joins by itself.\n\n" +
-			"On a node that shows the problem taken-over, it keeps this node's data, and stops\n" +
-			"the other side.",
+		Name: "take-over", Usage: "continue without the other machines, after they are permanently lost",
+		Description: "Without --lost the command changes nothing: it says what would happen, and what to\n" +
+			"type next. With --lost you confirm that the named machines are switched off. If one of\n" +
+			"them still runs, there will be two clusters with different data.\n\n" +
+			"The node continues with its own data, which may lack the latest writes. If a lock was\n" +
+			"held, the node serves no requests until that lock's TTL has passed. A lost machine\n" +
+			"that returns joins automatically.\n\n" +
+			"On a node that shows the problem taken-over, the command keeps this node's data, and\n" +
+			"stops the machines that work with different data.",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "lost", Usage: "the machine `NAME` is lost, and switched off; separate several names or IDs by commas"},
-			outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`; a take-over that has begun goes on", 0), socketFlag(o),
+			outputFlag("table", "json", "yaml"), timeoutFlag("stop waiting after `D`; a take-over that has begun continues", 0), socketFlag(o),
 		},
 	}, runTakeOver)
 }
@@ -34,7 +35,7 @@ func runTakeOver(c *call) error {
 	for _, names := range c.flags.StringSlice("lost") {
 		for name := range strings.SplitSeq(names, ",") {
 			if strings.TrimSpace(name) == "" {
-				return c.usage("--lost has an empty name", "an unset variable, perhaps")
+				return c.usage("--lost has an empty name", "an unset variable may be the cause")
 			}
 			opts.Lost = append(opts.Lost, name)
 		}

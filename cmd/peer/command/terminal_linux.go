@@ -20,7 +20,7 @@ const stopGlance = 100 * time.Millisecond
 // foreground, and both stdin and stdout are the terminal. In a pipeline the other processes would
 // lose the terminal. The returned function takes the terminal back.
 //
-// Ctrl-Z would stop CMD, and no shell would continue its group. So a stopped CMD is continued at
+// Ctrl-Z would suspend CMD, and no shell would resume its group. So a suspended CMD is resumed at
 // once.
 func lendTerminal(cmd *exec.Cmd, note func(string, ...any)) (takeBack func()) {
 	in, ok := cmd.Stdin.(*os.File)
@@ -44,10 +44,10 @@ func lendTerminal(cmd *exec.Cmd, note func(string, ...any)) (takeBack func()) {
 			}
 			front, err := unix.IoctlGetInt(tty, unix.TIOCGPGRP)
 			if err == nil && front != unix.Getpgrp() && unix.Kill(-front, 0) == unix.ESRCH {
-				if front == gone { // CMD's group is gone, but we still wait for processes that it left: take Ctrl-C back
+				if front == gone { // CMD's group is gone, but we still wait for its descendants: take the terminal back, to get Ctrl-C
 					setForeground(tty)
 				}
-				gone = front // a shell under the lock may be about to take the terminal
+				gone = front // wait one more tick: a shell under the lock may be about to take the terminal
 				continue
 			}
 			gone = 0
@@ -76,7 +76,7 @@ func inForeground(f *os.File) bool {
 }
 
 // setForeground gives the terminal back to this process group. A group in the background gets
-// SIGTTOU for that, unless the calling thread blocks the signal.
+// SIGTTOU when it does so, unless the calling thread blocks the signal.
 func setForeground(tty int) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -102,8 +102,8 @@ func columns(f *os.File) int {
 	return int(size.Col)
 }
 
-// deaf returns true as soon as the reader of the pipe f has gone. If ctx ends first, it returns
-// false within a second.
+// deaf returns true as soon as the reader of the pipe f has closed its end. If ctx ends first, it
+// returns false within a second.
 func deaf(ctx context.Context, f *os.File) bool {
 	for fds := []unix.PollFd{{Fd: int32(f.Fd())}}; ctx.Err() == nil; {
 		n, err := unix.Poll(fds, 1000)

@@ -16,8 +16,8 @@ func topicCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:  "topic",
 		Usage: "deliver each message to each subscriber, in order",
-		Description: "A topic keeps its messages for 7 days, and up to 10,000 of them or 16 MiB. A subscriber\n" +
-			"with a name goes on where it stopped, also on another machine.",
+		Description: "A topic keeps its messages for 7 days, but keeps at most 10,000 messages or 16 MiB. A\n" +
+			"named subscriber resumes where it stopped, even on another machine.",
 	}, append([]*cli.Command{
 		publishCommand(o),
 		followCommand(o),
@@ -67,7 +67,7 @@ func (c *call) topicError(name string, err error) error {
 func (c *call) refuseEmpty(flags ...string) error {
 	for _, f := range flags {
 		if c.flags.IsSet(f) && strings.TrimSpace(c.flags.String(f)) == "" {
-			return c.usage("--"+f+" is empty", "an unset variable, perhaps")
+			return c.usage("--"+f+" is empty", "an unset variable may be the cause")
 		}
 	}
 	return nil

@@ -22,7 +22,7 @@ import (
 // choiceFlags adds the flags that choose messages.
 func choiceFlags(flags ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
-		&cli.StringFlag{Name: "only", Usage: "only paths that match `PATTERN`: + matches one part, a final / matches all below"},
+		&cli.StringFlag{Name: "only", Usage: "select only paths that match `PATTERN`: + matches one segment, a final / matches all paths below"},
 		&cli.DurationFlag{Name: "since", Usage: "begin with what was published in the last `D`"},
 		&cli.StringFlag{Name: "after", Usage: "begin after the message with this `ID`"},
 	}, flags...)
@@ -32,7 +32,7 @@ func choiceFlags(flags ...cli.Flag) []cli.Flag {
 func (c *call) choice() (recipes.SubscribeOptions, error) {
 	o := recipes.SubscribeOptions{Only: c.flags.String("only"), After: strings.TrimSpace(c.flags.String("after"))}
 	if d := c.flags.Duration("since"); d < 0 {
-		return o, c.usage(fmt.Sprintf("--since is %v", d), "it says how long ago, so it cannot be negative")
+		return o, c.usage(fmt.Sprintf("--since is %v", d), "it says how far back to begin, so it cannot be negative")
 	} else if c.flags.IsSet("since") {
 		o.Since = time.Now().Add(-d)
 	}
@@ -42,7 +42,7 @@ func (c *call) choice() (recipes.SubscribeOptions, error) {
 func followCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "follow", Usage: "print the messages that come from now on", ArgsUsage: "NAME",
-		Description: "Runs until it is stopped. No position is stored. With -o json it prints one object a\n" +
+		Description: "Runs until it is stopped. No position is stored. With -o json it prints one object per\n" +
 			"line.",
 		Flags: choiceFlags(
 			&cli.IntFlag{Name: "max", Usage: "end after `N` messages"},
@@ -103,19 +103,20 @@ func (c *call) printMessage(m *recipes.Message[json.RawMessage]) error {
 func topicReceiveCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "receive", Usage: "run a command on a named subscriber's next message", ArgsUsage: "NAME -- CMD [ARG…]",
-		Description: "Waits for the next message of the subscriber that --as names, and runs CMD with its\n" +
-			"value on stdin. PEER_MESSAGE has its ID, PEER_MESSAGE_PATH its path, and\n" +
-			"PEER_MESSAGE_MISSED how many before it were dropped unread. If CMD exits with 0, the\n" +
-			"message is handled. Otherwise it is delivered again, and later messages wait. Exits\n" +
-			"with CMD's code, and with 3 if no message came in time.\n\n" +
-			"A new subscriber begins with the oldest message, or as --since or --after say. Only\n" +
-			"one process at a time can use a subscriber's name. Others wait in line, and PEER_FENCE\n" +
-			"grows with each new process. CMD is stopped in the same way as by queue receive.",
+		Description: "Waits for the next message of the subscriber that --as names, and runs CMD with the\n" +
+			"message's value on stdin. PEER_MESSAGE is the message's ID, and PEER_MESSAGE_PATH is\n" +
+			"its path. PEER_MESSAGE_MISSED says how many earlier messages were dropped unread. If\n" +
+			"CMD exits with 0, the message is handled. Otherwise it is delivered again, and later\n" +
+			"messages wait. Exits with CMD's code, or with 3 if no message came in time.\n\n" +
+			"A new subscriber begins with the oldest message, unless --since or --after is given.\n" +
+			"Only one process at a time can use a subscriber's name. Other processes wait in line,\n" +
+			"and PEER_FENCE grows with each new process. CMD is stopped in the same way as by queue\n" +
+			"receive.",
 		Flags: choiceFlags(
-			&cli.StringFlag{Name: "as", Usage: "be the subscriber with the name `SUBSCRIBER`"},
+			&cli.StringFlag{Name: "as", Usage: "act as the subscriber with the name `SUBSCRIBER`"},
 			&cli.BoolFlag{Name: "loop", Usage: "handle message after message, until this command is stopped", DisableDefaultText: true},
-			timeoutFlag("exit with 3 after waiting for `D`; 0 waits for ever", 0),
-			ttlFlag("if this process dies, another process gets the name after `D`, at least 2s"),
+			timeoutFlag("exit with 3 after waiting for `D`; 0 means no limit", 0),
+			ttlFlag("if this process dies, another process gets the name after `D` (at least 2s)"),
 			socketFlag(o)),
 	}, runTopicReceive)
 }
@@ -136,7 +137,7 @@ func runTopicReceive(c *call) error {
 	case strings.TrimSpace(as) == "":
 		return c.usage("--as is missing or empty", "it is the name under which the subscriber's position is stored")
 	case patience < 0:
-		return c.usage(fmt.Sprintf("--timeout is %v", patience), "a time cannot be negative; 0 means no limit")
+		return c.usage(fmt.Sprintf("--timeout is %v", patience), "a duration cannot be negative; 0 means no limit")
 	case patience == 0:
 		patience = 1<<63 - 1
 	}
@@ -182,13 +183,14 @@ func runTopicReceive(c *call) error {
 		return outcome
 	case context.Cause(ctx) == errNoMessage && !errors.Is(err, recipes.ErrNoQuorum):
 		return failure(codeFalse, "no message for "+quote(as)+" in topic "+quote(name)+" within "+patience.String(), "",
-			"wait longer, or see whether another process has the name: "+c.self("topic show "+problem.Name(name)))
+			"wait longer, or see whether another process uses the subscriber's name: "+c.self("topic show "+problem.Name(name)))
 	}
 	return c.topicError(name, err)
 }
 
 // subscriberNotes is a log handler that prints the warnings of package recipes about a subscriber
-// to stderr. They say that the subscriber has failed, has missed messages, or has lost its name.
+// to stderr. The warnings say that the subscriber has failed or has missed messages, or that this
+// process no longer holds the subscriber's name.
 type subscriberNotes struct{ c *call }
 
 func (n subscriberNotes) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }

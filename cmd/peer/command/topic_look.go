@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// topicNoun is how topics are shown.
+// topicNoun defines how topics are shown.
 var topicNoun = noun[recipes.TopicInfo]{
 	name:  "topic",
 	about: "topics that have had a message or have a named subscriber",

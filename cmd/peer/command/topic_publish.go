@@ -20,15 +20,15 @@ func publishCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "publish", Usage: "add a message to a topic", ArgsUsage: "NAME VALUE",
 		Description: "VALUE is JSON. Anything else is stored as a string. If VALUE is -, each line of stdin\n" +
-			"is a message, published as it comes. Prints the message's ID.\n\n" +
+			"is a message, and is published as soon as it is read. Prints the message's ID.\n\n" +
 			"--keep, --bound and --bytes are stored, and apply to all publishers from then on.",
 		Flags: askFlags(o,
-			&cli.StringFlag{Name: "path", Usage: "its place in the topic's tree is `PATH`, such as web/box1/errors"},
+			&cli.StringFlag{Name: "path", Usage: "publish the message under `PATH` within the topic, such as web/box1/errors"},
 			&cli.StringFlag{Name: "id", Usage: "publish nothing if `ID` was published in the last ten minutes"},
-			&cli.BoolFlag{Name: "wait", Usage: "wait until all named subscribers have handled it; else exit with 3", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "wait", Usage: "wait until all named subscribers have handled the message; else exit with 3", DisableDefaultText: true},
 			&cli.DurationFlag{Name: "keep", Usage: "the topic drops messages that are older than `D`, at least 1m"},
-			&cli.IntFlag{Name: "bound", Usage: "the topic keeps `N` messages, at most 100000"},
-			&cli.StringFlag{Name: "bytes", Usage: "the topic keeps messages of `SIZE`, such as 512KiB; at most 64MiB"}),
+			&cli.IntFlag{Name: "bound", Usage: "the topic keeps up to `N` messages; the maximum is 100000"},
+			&cli.StringFlag{Name: "bytes", Usage: "the topic keeps up to `SIZE` of messages in total, such as 512KiB; the maximum is 64MiB"}),
 	}, runPublish)
 }
 
@@ -43,7 +43,7 @@ func runPublish(c *call) error {
 	limits := recipes.TopicOptions{Keep: c.flags.Duration("keep"), Bound: c.flags.Int("bound")}
 	if text := c.flags.String("bytes"); text != "" {
 		if limits.Bytes = byteCount(text); limits.Bytes <= 0 {
-			return c.usage("--bytes is "+quote(text), "it is a whole number of bytes, KiB or MiB, such as 512KiB")
+			return c.usage("--bytes is "+quote(text), "it must be a whole number of bytes, KiB or MiB, such as 512KiB")
 		}
 	}
 	ctx, cancel, err := c.withTimeout()
@@ -104,7 +104,7 @@ func (c *call) publish(t *messages, word string, o recipes.PublishOptions) (stri
 	switch {
 	case err == nil:
 		return id, c.printf("%s\n", id)
-	case errors.As(err, &p) && errors.Is(err, recipes.ErrUnknownOutcome): // the same command again could publish it twice
+	case errors.As(err, &p) && errors.Is(err, recipes.ErrUnknownOutcome): // repeating the command could publish the message twice
 		p.Do = strings.Replace(p.Do, "a PublishOptions.ID", "--id", 1)
 	}
 	return "", c.topicError(c.arg(0), err)
@@ -116,7 +116,7 @@ func (c *call) publishLines(t *messages, o recipes.PublishOptions) (id string, e
 	lines.Buffer(nil, maxValue)
 	for n, given := 0, o.ID; ; n++ {
 		read := make(chan bool, 1)
-		go func() { read <- lines.Scan() }() // a read of stdin cannot be interrupted; it ends with the process
+		go func() { read <- lines.Scan() }() // a read of stdin cannot be interrupted; this goroutine ends with the process
 		select {
 		case <-c.ctx.Done():
 			return "", context.Cause(c.ctx)
@@ -138,12 +138,12 @@ func (c *call) publishLines(t *messages, o recipes.PublishOptions) (id string, e
 	}
 }
 
-// linesError explains why reading stdin stopped after that many lines. It returns nil at the end of
-// the input.
+// linesError explains why reading stdin stopped after the given number of lines. It returns nil at
+// the end of the input.
 func linesError(err error, lines int) error {
 	if errors.Is(err, bufio.ErrTooLong) {
 		return failure(codeError, fmt.Sprintf("line %d is too large for a message; the lines before it were published", lines+1),
-			fmt.Sprintf("each line is a message, which may have %d bytes", maxValue), "keep it in a file, and publish its name")
+			fmt.Sprintf("each line is a message, which may have at most %d bytes", maxValue), "keep the data in a file, and publish the file's name")
 	} else if err != nil {
 		return fmt.Errorf("read messages from stdin: %w", err)
 	}

@@ -14,7 +14,7 @@ const modulePath = "github.com/quorate/quorate"
 
 // A build describes the versions from which this binary was built.
 type build struct {
-	Version  string `json:"version"`            // of the module; "(devel)" for a checkout
+	Version  string `json:"version"`            // the module's version; "(devel)" for a checkout
 	Revision string `json:"revision,omitempty"` // of the source
 	Modified bool   `json:"modified,omitempty"` // the source had uncommitted changes
 	Go       string `json:"go"`
@@ -42,8 +42,8 @@ func moduleVersion() string {
 	return buildOf(info).Version
 }
 
-// buildOf reads the build information. It also works in a product's binary,
-// where Quorate is a dependency and the revision is the product's.
+// buildOf reads the build information. It also works in a product's binary, where Quorate is a
+// dependency and the revision is that of the product.
 func buildOf(info *debug.BuildInfo) build {
 	b := build{Version: "(devel)", Go: runtime.Version(), Etcd: etcdversion.Version, Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	if info == nil {

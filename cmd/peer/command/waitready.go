@@ -17,19 +17,20 @@ func waitReadyCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "wait-ready",
 		Usage: "wait until the node runs",
-		Description: "Waits until a node runs on the socket and does not hang. The node may be started\n" +
-			"later. With --usable it also waits for a majority of the voters: then programs on this\n" +
-			"machine can use the cluster. With --quorum it also waits until this node has its place\n" +
-			"in the cluster. A new machine gets that place some seconds later. After that you may\n" +
-			"replace or upgrade the next machine.\n\n" +
+		Description: "Waits until a node runs on the socket and does not hang. The node may be started after\n" +
+			"this command. With --usable the command also waits for a majority of the voters: then\n" +
+			"programs on this machine can use the cluster. With --quorum it also waits until this\n" +
+			"node has its final role in the cluster, such as voter. A new machine gets that role a\n" +
+			"few seconds after it is usable. After that you may replace or upgrade the next\n" +
+			"machine.\n\n" +
 			"--live is for probes that restart a node which hangs. It needs no majority, and also\n" +
 			"succeeds while the node is starting.\n\n" +
-			"Exits with 3 when the time is over, and with 4 if only quorum was missing.",
+			"Exits with 3 when the timeout expires, or with 4 if only quorum was missing.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "quorum", Usage: "wait until you may go on with the next machine", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "quorum", Usage: "wait until you may replace or upgrade the next machine", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "usable", Usage: "wait until programs can use the cluster", DisableDefaultText: true},
-			&cli.BoolFlag{Name: "live", Usage: "wait only until the node does not hang", DisableDefaultText: true},
-			timeoutFlag("give up after `D`; 0 waits for ever", time.Minute), socketFlag(o),
+			&cli.BoolFlag{Name: "live", Usage: "wait only until the node responds", DisableDefaultText: true},
+			timeoutFlag("give up after `D`; 0 means no limit", time.Minute), socketFlag(o),
 		},
 	}, runWaitReady)
 }
@@ -54,7 +55,7 @@ func runWaitReady(c *call) error {
 		return err
 	}
 	silent := errors.Is(err, node.ErrNoQuorum)
-	// The last try was cut short, so ask once more why the node is not ready.
+	// The timeout interrupted the final attempt, so ask once more why the node is not ready.
 	ask, cancel := context.WithTimeout(c.ctx, whyTimeout)
 	defer cancel()
 	s, serr := c.remote().Status(ask)
@@ -67,15 +68,15 @@ func runWaitReady(c *call) error {
 	case serr != nil:
 		return &coded{codeFalse, serr}
 	case hangs:
-		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not answer within %v", limit), err.Error(), "if this lasts, restart the node, and look for disk errors: dmesg")
+		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not answer within %v", limit), err.Error(), "if this continues, restart the node, and look for disk errors: dmesg")
 	case s.Phase == node.Running && s.Quorum:
 		return failure(codeFalse, fmt.Sprintf("do not go on with the next machine: this node did not get its place in the cluster within %v", limit), whyUnsettled(s),
-			"wait again, with a longer --timeout; "+c.self("member ls")+" shows who may be switched off")
+			"wait again, with a longer --timeout; "+c.self("member ls")+" shows which members may be switched off")
 	}
 	return failure(codeFalse, fmt.Sprintf("the node was not ready within %v", limit), fmt.Sprintf("it is %s, quorum %v", s.Phase, s.Quorum), do)
 }
 
-// whyUnsettled says why you must not go on with the next machine, although the node has quorum.
+// whyUnsettled says why it is not yet safe to stop the next machine, although the node has quorum.
 func whyUnsettled(s node.Status) string {
 	var gone []string
 	learns := false

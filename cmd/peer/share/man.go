@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 )
 
-// manual returns a man page for peer and one for each of its commands, including
-// their subcommands. The pages have the text of --help.
+// manual returns a man page for peer and one for each of its commands. A command's page includes
+// its subcommands. The pages have the text of --help.
 func manual() (map[string]string, error) {
 	app := command.App()
 	top := visible(app.Commands)

@@ -14,24 +14,23 @@ import (
 )
 
 // urfave/cli has three limitations. It reads flags only up to the first argument. It mistakes an
-// argument for a subcommand of the same name (or for help, or h), which would break a lock called
-// help. And it drops the first --. So this package parses the command line, and gives urfave/cli
-// only the part that it reads correctly: command words, each followed by its flags. The arguments
-// are passed separately, in the context.
+// argument for a subcommand of the same name, including the built-in help and h. That would break a
+// lock called help. And it drops the first --. So this package parses the command line, and gives
+// urfave/cli only the part that it reads correctly: command words, each followed by its flags. The
+// arguments are passed separately, in the context.
 //
 // The rules:
 //
-//   - Flags may stand anywhere before --. A flag belongs to the first command
-//     that defines it. The search begins at the command before the flag, goes on
-//     with the commands further right, and ends with those further left.
-//   - A value that begins with - is written --flag=-value, so that a flag
-//     cannot swallow the next one.
+//   - Flags may appear anywhere before --. A flag belongs to the first command that defines it. The
+//     search begins at the command before the flag, goes on with the commands further right, and
+//     ends with those further left.
+//   - A value that begins with - is written --flag=-value, so that a flag cannot take the next flag
+//     as its value.
 //   - After -- nothing is a flag. In a command that takes NAME -- CMD, a -- before
 //     NAME makes the next word NAME, and the -- after NAME starts CMD.
-//   - If a command takes CMD and also has subcommands, a line with a -- never
-//     calls a subcommand. So lock "$NAME" -- CMD runs CMD, whatever "$NAME" is.
-//     The exception: no CMD begins with -, so lock show -- --odd calls the
-//     subcommand show.
+//   - If a command takes CMD and also has subcommands, a command line with a -- never calls a
+//     subcommand. So lock "$NAME" -- CMD runs CMD, whatever "$NAME" is. The exception: no CMD
+//     begins with -, so lock show -- --odd calls the subcommand show.
 //   - -h and --help work everywhere before CMD. The word help works too, but only
 //     where a command is expected: in peer help lock, but not in peer kv get help.
 
@@ -54,8 +53,8 @@ type given struct {
 	name  string
 	value string
 	has   bool // a value was given
-	takes bool // the parser knew that a value belongs to it
-	at    int  // index in the path of the command it was written after
+	takes bool // the parser knew that the flag takes a value
+	at    int  // the index in Path of the command after which the flag was written
 }
 
 type reader struct {
@@ -145,7 +144,7 @@ func (r *reader) dashes(rest []string) []string {
 	return nil
 }
 
-// flag reads one flag and, where it takes one, its value.
+// flag reads one flag and, if the flag takes a value, that value.
 func (r *reader) flag(word string, rest []string) []string {
 	g := given{at: len(r.Path) - 1}
 	g.word, g.value, g.has = strings.Cut(word, "=")
@@ -159,7 +158,7 @@ func (r *reader) flag(word string, rest []string) []string {
 	case (f == nil || f == cli.HelpFlag) && (g.name == "h" || g.name == "help") && !g.has:
 		r.Help = true
 		return rest
-	case f == nil || !TakesValue(f): // finish reports unknown flags, since it knows the whole command
+	case f == nil || !TakesValue(f): // unknown flags are reported later by finish, which knows the whole command
 	case g.has:
 		g.takes = true
 	case len(rest) == 0 || rest[0] == "--":
@@ -209,7 +208,7 @@ func (r *reader) fail(what, why string) {
 	}
 }
 
-// finish gives every flag to its command and checks the arguments.
+// finish assigns every flag to its command and checks the arguments.
 func (r *reader) finish(args []string) (Line, error) {
 	if r.Help {
 		if !r.Last().ours { // urfave/cli prints the help for the host's commands

@@ -13,7 +13,8 @@ import (
 // use it. urfave/cli defines the flag's name.
 const CompleteFlag = "--generate-bash-completion"
 
-// The words after -- are another program's command line, which the shell completes by itself.
+// The words after -- are another program's command line, which the shell completes without our
+// help.
 var completions = map[string]string{
 	"bash": `_PROG_complete() {
 	local cur="${COMP_WORDS[COMP_CWORD]}" words=("${COMP_WORDS[@]:0:COMP_CWORD}")
@@ -71,8 +72,8 @@ func Script(shell, program string) (string, bool) {
 	return strings.ReplaceAll(script, "PROG", program), ok
 }
 
-// Complete prints the words that may come next in args. If the last of args
-// begins with -, it is still being typed.
+// Complete prints the words that may come next in args. If the last of args begins with -, that
+// word is still being typed.
 func Complete(ctx context.Context, app *cli.App, args []string) error {
 	before, typed := args, ""
 	if last := args[len(args)-1]; len(args) > 1 && strings.HasPrefix(last, "-") {

@@ -14,10 +14,10 @@ type Level struct {
 	Takes    string // the arguments: "NAME -- CMD [ARG…]"
 	Flags    []cli.Flag
 	Commands []*cli.Command
-	ours     bool // it has a Mark, so this package parses its command line
+	ours     bool // the command has a Mark, so this package parses its command line
 	runs     bool // a command of ours that has subcommands and also its own action
-	acts     bool // it has an action; a host's action may accept an unknown word
-	helps    bool // urfave/cli adds the subcommands help and h to it
+	acts     bool // the level has an action; a host's action may accept an unknown word
+	helps    bool // urfave/cli adds the subcommands help and h to this level
 }
 
 // AppLevel returns the top level, which stands for the app a itself.
@@ -56,7 +56,8 @@ func (l Level) leads() bool {
 	return false
 }
 
-// below returns the flag of that name from one of our commands anywhere below l, or nil.
+// below searches all our commands below l for the flag with the given name. It returns nil if there
+// is no such flag.
 func (l Level) below(name string) cli.Flag {
 	for _, c := range l.Commands {
 		next := CommandLevel(c)
@@ -72,7 +73,7 @@ func (l Level) below(name string) cli.Flag {
 	return nil
 }
 
-// FlagOf returns the flag of that name, or nil.
+// FlagOf returns the flag with the given name, or nil.
 func FlagOf(flags []cli.Flag, name string) cli.Flag {
 	for _, f := range flags {
 		for _, n := range f.Names() {
@@ -90,7 +91,7 @@ func TakesValue(f cli.Flag) bool {
 	return !ok || d.TakesValue()
 }
 
-// PathName is the command as it is called: "acme cluster lock".
+// PathName returns the command as the user types it: "acme cluster lock".
 func PathName(path []Level) string {
 	names := make([]string, len(path))
 	for i, l := range path {

@@ -11,12 +11,13 @@ import (
 
 // reading is held while urfave/cli parses a command line. During parsing, urfave/cli writes to
 // global flags and to a global command, which all apps of the process share. reading is not held
-// while the product's Before, Action or After runs, since those may take long. It is also released
-// if a callback of the product calls command.Run; that nested call would otherwise deadlock.
+// while the product's Before, Action or After runs, since those may take long. The mutex is also
+// released if a callback of the product calls command.Run; that nested call would otherwise
+// deadlock.
 var reading sync.Mutex
 
-// holder points to the variable held of the RunLibrary call that has locked reading. holder is
-// guarded by reading.
+// Each RunLibrary call has a variable named held. holder points to that variable of the call that
+// has locked the mutex reading. The same mutex guards holder.
 var holder *bool
 
 // RunLibrary is like app.RunContext, but several apps may use it concurrently.
@@ -37,15 +38,16 @@ func read(held *bool) {
 	holder, *held = held, true
 }
 
-// rest releases reading until resume is called, so that other command lines can be parsed. The
-// caller holds reading.
+// rest releases the mutex reading until resume is called, so that other command lines can be
+// parsed. The caller must hold the mutex.
 func rest(held *bool) (resume func()) {
 	*held = false
 	reading.Unlock()
 	return func() { read(held) }
 }
 
-// outside runs f with reading released. readsHere looks for this function's name on the stack.
+// outside runs f with the mutex reading released. readsHere looks for this function's name on the
+// stack.
 func outside(held *bool, f func() error) error {
 	defer rest(held)()
 	return f()
@@ -61,9 +63,9 @@ func RestHere() (resume func()) {
 	return rest(holder)
 }
 
-// readsHere reports whether this goroutine holds reading. It does if RunLibrary is on its stack,
-// with no later call of the function outside. The answer cannot be stored in a context, since the
-// product may pass any context.
+// readsHere reports whether this goroutine holds the mutex reading. That is the case if RunLibrary
+// is on its stack, and the function named outside is not on the stack above that call. The answer
+// cannot be stored in a context, since the product may pass any context.
 func readsHere() bool {
 	var pcs [64]uintptr
 	own := ""
@@ -101,9 +103,10 @@ func allApart(held *bool, commands []*cli.Command) []*cli.Command {
 	return all
 }
 
-// apart wraps f so that it runs with reading released. held says whether this RunLibrary call holds
-// reading. The wrapper must check held, because f may run another command line on the same app.
-// That nested run finds functions that are already wrapped, and reading must not be released twice.
+// apart wraps f so that it runs with the mutex reading released. held says whether this RunLibrary
+// call holds the mutex. The wrapper must check held, because f may run another command line on the
+// same app. That nested run finds functions that are already wrapped, and the mutex must not be
+// released twice.
 func apart[F ~func(*cli.Context) error](held *bool, f F) F {
 	if f == nil {
 		return nil

@@ -20,8 +20,8 @@ func unknownCommand(at Level, word string) (what, why string) {
 	return "unknown command " + strconv.Quote(word), "the nearest is " + Nearest(word, names)
 }
 
-// elsewhere maps command names of other tools to ours. It is tried first, because the name with the
-// nearest spelling may do the opposite: for get, that would be set.
+// elsewhere maps command names of other tools to ours. This map is tried first, because the command
+// with the nearest spelling may do the opposite: the nearest to get would be set.
 var elsewhere = map[string][]string{
 	"get":    {"show"},
 	"list":   {"ls"},
@@ -85,8 +85,8 @@ func commandNames(at Level) []string {
 	return names
 }
 
-// Nearest returns the name with the fewest edits to word, ignoring case. In a tie
-// it prefers the name with the longer common prefix, and then the first.
+// Nearest returns the name with the fewest edits to word, ignoring case. In a tie it prefers the
+// name with the longer common prefix, and then the one that comes first in names.
 func Nearest(word string, names []string) string {
 	best, least, shared := "", 0, 0
 	word = spoken(word)

@@ -43,8 +43,8 @@ func shapeOf(takes string) shape {
 }
 
 // Mark marks a command as ours, which means that this package parses its command line. The mark is
-// kept among the flags, since a cli.Command has no other place for it. It has no name, so a user
-// cannot set it.
+// kept among the flags, since a cli.Command has no other place for it. This flag has no name, so a
+// user cannot set it.
 type Mark struct {
 	Acts bool // the command has its own action, in addition to subcommands
 }

@@ -1,6 +1,6 @@
 package cmdline
 
-// A UsageError is a command line that cannot be read.
+// A UsageError reports a command line that cannot be parsed.
 type UsageError struct {
 	Path      []Level
 	what, why string
@@ -13,7 +13,7 @@ func (e *UsageError) Error() string {
 	return e.what + ": " + e.why
 }
 
-// Usage returns a UsageError of the last command of the path.
+// Usage returns a UsageError for the last command in path.
 func Usage(path []Level, what, why string) error {
 	return &UsageError{append([]Level(nil), path...), what, why}
 }

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	mostCopies = 1000            // services with a local copy; for others, each query reads the cluster
+	mostCopies = 1000            // how many services may have a local copy; for the others, each query reads the cluster
 	copyLasts  = 2 * time.Minute // package recipes closes an unused copy within this time
-	mostAsks   = 256             // questions that wait for the cluster
+	mostAsks   = 256             // how many queries may wait for the cluster at once
 )
 
 // found is the result of looking up a service or an election.
 type found struct {
-	endpoints []endpoint // those that may be in an answer
+	endpoints []endpoint // the endpoints that may appear in an answer
 	exists    bool       // an instance is registered, or the election has a leader
 	stale     bool       // the result may be outdated
 	err       error      // why the lookup failed
@@ -29,11 +29,11 @@ type found struct {
 // cluster reads services and elections.
 type cluster struct {
 	node Node
-	asks chan struct{} // holds one value for each question that waits for the cluster
+	asks chan struct{} // holds one value for each query that waits for the cluster
 
 	mu     sync.Mutex
 	most   int
-	copies map[string]*serviceCopy // by the name in the query
+	copies map[string]*serviceCopy // keyed by the name in the query
 }
 
 type serviceCopy struct {

@@ -15,7 +15,7 @@ import (
 // An endpoint is where an instance or a leader is reached.
 type endpoint struct {
 	ip     netip.Addr
-	host   string // a host name; set only if ip is not
+	host   string // a host name; set only if ip is not set
 	port   uint16 // 0 if it is not known
 	weight int
 }
@@ -24,7 +24,8 @@ func (e endpoint) hasHost() bool { return e.ip.IsValid() || e.host != "" }
 
 var hostName = regexp.MustCompile(`^([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}\.?$`)
 
-// at returns the endpoint of a host. The endpoint has no host if other machines could not reach it.
+// at returns the endpoint of a host. If other machines could not use that host, as with 0.0.0.0,
+// the endpoint has neither an IP address nor a host name.
 func at(host string, port uint16) endpoint {
 	e := endpoint{port: port, weight: 1}
 	ip, err := netip.ParseAddr(host)

@@ -13,14 +13,14 @@ import (
 const (
 	hostLasts    = 5 * time.Second // how long the result of a lookup is cached
 	hostTimeout  = 5 * time.Second
-	hostPatience = time.Second // how long a question waits for lookups
-	mostHosts    = 1024        // host names that are cached or being looked up
-	hostsAnswer  = 64          // host names that one answer uses
+	hostPatience = time.Second // how long a query waits for lookups
+	mostHosts    = 1024        // how many host names may be cached or being looked up
+	hostsAnswer  = 64          // how many host names one answer may use
 )
 
 // hosts resolves the host names with which instances are registered. Answering with a CNAME would
-// not work: a CNAME names only one instance, and the resolvers in most programs do not follow it by
-// themselves.
+// not work: a CNAME names only one instance, and the resolvers in most programs do not follow a
+// CNAME themselves.
 //
 // The host names come from the cluster, never from a DNS query. At most one lookup runs for each
 // name. So if resolving a name leads back to this server, the lookup times out instead of looping.
@@ -33,7 +33,8 @@ type hosts struct {
 	known map[string]*host
 }
 
-// A host is one lookup. Its other fields are set when done is closed.
+// A host is the lookup of one host name. The result fields are valid once the channel done is
+// closed.
 type host struct {
 	done   chan struct{}
 	ips    []netip.Addr
@@ -56,8 +57,8 @@ func (h *host) isDone() bool {
 
 func (h *host) outdated() bool { return h.isDone() && time.Since(h.ended) > hostLasts }
 
-// addresses returns the IP addresses of the endpoints, in their order. whole is false if a lookup
-// has failed or is still running.
+// addresses returns the IP addresses of the endpoints, in their order. The result whole is false if
+// a lookup has failed or is still running.
 func (hs *hosts) addresses(ctx context.Context, es []endpoint) (ips []netip.Addr, whole bool) {
 	lookups := map[string]*host{}
 	for _, e := range es {

@@ -21,8 +21,8 @@ const usualPort = 8600
 
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// ParseAddr reads where to listen: IP:PORT, :PORT for all addresses, a port alone for loopback, or
-// an IP address alone for port 8600. The error says why text is none of these.
+// ParseAddr parses a listen address: IP:PORT, :PORT for all addresses, a port alone for loopback,
+// or an IP address alone for port 8600. The error says why text is none of these.
 func ParseAddr(text string) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(text)
 	switch {
@@ -84,7 +84,7 @@ func openPorts(addr netip.AddrPort) (udp *net.UDPConn, tcp *net.TCPListener, err
 	if addr.Addr().Is4() {
 		family = "4" // otherwise 0.0.0.0 would mean IPv6 too
 	}
-	err = listen.Retry(func() (err error) { // with port 0, each try gets another port
+	err = listen.Retry(func() (err error) { // with port 0, each attempt gets a different port
 		if tcp, err = net.ListenTCP("tcp"+family, net.TCPAddrFromAddrPort(addr)); err != nil {
 			return err
 		}
@@ -108,11 +108,11 @@ func listenError(addr netip.AddrPort, err error) error {
 		p.Why = "another program listens there, by UDP or TCP: a name server, or another node"
 		p.Do = fmt.Sprintf("give another port, or stop that program; to find the program: ss -tulpn 'sport = :%d'", addr.Port())
 	case errors.Is(err, syscall.EACCES):
-		p.Why = "this user may not open the port; those below 1024 need privileges"
+		p.Why = "this user may not open the port; ports below 1024 need privileges"
 		p.Do = "give a higher port, such as 8600, and let this machine's resolver forward the zone peer there: see docs/dns.md"
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		p.Why = fmt.Sprintf("this machine has no address %s", addr.Addr())
-		p.Do = "give one of its addresses, or 127.0.0.1:8600, which works on every machine"
+		p.Do = "give one of this machine's addresses, or 127.0.0.1:8600, which works on every machine"
 	}
 	return &problem.Error{Problem: p, Err: err}
 }

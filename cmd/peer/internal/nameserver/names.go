@@ -25,7 +25,7 @@ func newNames() *names {
 }
 
 // follow keeps the set up to date until ctx ends. Each key consists of prefix, an escaped name, a
-// slash, and a rest that does not matter here.
+// slash, and a suffix that does not matter here.
 func (ns *names) follow(ctx context.Context, c *recipes.Client, prefix string) {
 	for changes, fresh := range c.Keys(prefix).Watch(ctx) {
 		ns.mu.Lock()
@@ -56,7 +56,7 @@ func (ns *names) change(name, key string, gone bool) {
 	}
 }
 
-// spell adds a name to the spellings, or removes it if n is -1.
+// spell adds a name to the spellings, or removes the name if n is -1.
 func (ns *names) spell(name string, n int) {
 	for _, s := range slices.Compact([]string{lower(name), plain(name)}) {
 		if n > 0 {
@@ -74,13 +74,13 @@ func (ns *names) spell(name string, n int) {
 
 // A match is the result of looking up a queried name in names.
 type match struct {
-	names   []string // the best matches; the answer is clear only if there is exactly one
+	names   []string // the best matches; the query is ambiguous if there is more than one
 	parent  bool     // the queried name is a parent domain of other names
 	current bool
 }
 
-// find looks up asked, which is in lower case. An exact match is best. Next come names that
-// differ in case, and then names that have other characters in place of hyphens.
+// find looks up the queried name asked, which is in lower case. An exact match is best. Next come
+// names that differ in case, and then names that have other characters in place of hyphens.
 func (ns *names) find(asked string) match {
 	ns.mu.RLock()
 	defer ns.mu.RUnlock()

@@ -12,7 +12,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// mostTold is the maximum number of endpoints in one answer. That many fit into a message over TCP.
+// mostTold is the maximum number of endpoints in one answer. That many endpoints fit into a DNS
+// message over TCP.
 const mostTold = 500
 
 // records answers q with the endpoints es, which must not be empty.
@@ -49,7 +50,7 @@ func shuffled(es []endpoint) []endpoint {
 	return out
 }
 
-// addressRecords returns those addresses that are of the type asked for, each once.
+// addressRecords returns a record for each distinct address that has the queried type.
 func addressRecords(q dns.Question, ips []netip.Addr) (rs []dns.RR) {
 	told := map[netip.Addr]bool{}
 	for _, ip := range ips {

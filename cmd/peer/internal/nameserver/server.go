@@ -1,5 +1,5 @@
-// Package nameserver answers DNS questions about the services and leaders of a cluster. It serves
-// the zone "peer." and refuses all other names. docs/dns.md says what it answers.
+// Package nameserver answers DNS queries about the services and leaders of a cluster. It serves the
+// zone "peer." and refuses all other names. docs/dns.md says what it answers.
 //
 // Queries cannot make the server's memory grow without limit. It keeps the names of the existing
 // services and elections, a bounded number of copies of services, and a bounded cache of host
@@ -23,10 +23,10 @@ import (
 )
 
 const (
-	mostQuestions   = 2048 // in progress at once; further queries get SERVFAIL immediately
+	mostQuestions   = 2048 // how many queries may be in progress at once; further queries get SERVFAIL immediately
 	mostConnections = 512
 	largestQuestion = 1232                    // bytes over UDP
-	patience        = 1500 * time.Millisecond // for one answer; resolvers give up after two seconds or more
+	patience        = 1500 * time.Millisecond // the timeout for one answer; resolvers give up after two seconds or more
 	writeTimeout    = 2 * time.Second
 )
 
@@ -38,7 +38,7 @@ type Node interface {
 
 // Config says where and how to answer.
 type Config struct {
-	Addr     netip.AddrPort // for UDP and TCP; port 0 is a free one
+	Addr     netip.AddrPort // for UDP and TCP; port 0 picks a free port
 	Log      *slog.Logger   // if nil, nothing is logged
 	Resolver *net.Resolver  // looks up the host names of instances; if nil, net.DefaultResolver
 }
@@ -48,7 +48,7 @@ type Server struct {
 	addr    netip.AddrPort
 	log     *slog.Logger
 	zone    *zone
-	busy    chan struct{} // holds one value for each question under way
+	busy    chan struct{} // holds one value for each query in progress
 	servers []*dns.Server
 
 	ctx     context.Context
@@ -101,7 +101,7 @@ func (s *Server) serve(d *dns.Server) error {
 // Addr returns the address on which the server listens.
 func (s *Server) Addr() netip.AddrPort { return s.addr }
 
-// Close closes the port, and waits for the answers under way.
+// Close closes the port, and waits for the queries in progress.
 func (s *Server) Close() {
 	s.cancel()
 	for _, d := range s.servers {
@@ -114,7 +114,7 @@ func (s *Server) handle(w dns.ResponseWriter, r *dns.Msg) {
 	_, udp := w.LocalAddr().(*net.UDPAddr)
 	if err := w.WriteMsg(s.reply(r, udp)); err != nil {
 		s.log.Debug("DNS answer not sent", "to", w.RemoteAddr().String(), "error", err)
-		w.Close() // half an answer may be in the connection
+		w.Close() // a partial answer may have been written to the connection
 	}
 }
 
@@ -139,7 +139,7 @@ func (s *Server) reply(r *dns.Msg, udp bool) *dns.Msg {
 		return m
 	}
 	m.Truncate(dns.MaxMsgSize)
-	m.Truncated = false // a retry would get no more, and the records are a random sample
+	m.Truncated = false // a retry would get no more records, and the records are a random sample
 	return m
 }
 
@@ -167,7 +167,7 @@ func (s *Server) answer(r *dns.Msg) answer {
 	return a
 }
 
-// A listener closes connections beyond its limits at once.
+// A listener immediately closes new connections that exceed its limits.
 type listener struct {
 	net.Listener
 	places listen.Places

@@ -28,12 +28,12 @@ type answer struct {
 	code    int
 	records []dns.RR
 	extra   []dns.RR
-	note    *dns.EDNS0_EDE // for people; dig shows it
+	note    *dns.EDNS0_EDE // an explanation for humans; dig shows it
 }
 
 var noName = answer{code: dns.RcodeNameError}
 
-const longestNote = 150 // bytes; it fits into a datagram beside any question
+const longestNote = 150 // in bytes; such a note fits into a datagram together with any question
 
 func cannotKnow(why string) answer {
 	why = strings.ToValidUTF8(why[:min(len(why), longestNote)], "")
@@ -50,7 +50,7 @@ type zone struct {
 	hosts               *hosts
 }
 
-// newZone returns a zone that works until ctx ends. running counts its goroutines.
+// newZone returns a zone that works until ctx ends. The zone's goroutines are added to running.
 func newZone(ctx context.Context, n Node, self netip.Addr, r *net.Resolver, running *sync.WaitGroup) *zone {
 	z := &zone{self: self, services: newNames(), elections: newNames(), cluster: newCluster(n), hosts: newHosts(ctx, r, running)}
 	running.Go(func() { z.services.follow(ctx, n.Recipes(), serviceKeys) })
@@ -89,8 +89,8 @@ func (z *zone) answer(ctx context.Context, q dns.Question) answer {
 	return answer{records: addressRecords(q, []netip.Addr{ip})}
 }
 
-// labelsOf returns the labels of a domain name, unescaped and in lower case. It goes through the
-// wire format, because the text form of a name escapes some bytes.
+// labelsOf returns the labels of a domain name, unescaped and in lower case. It converts the name
+// to the wire format first, because the text form of a name escapes some bytes.
 func labelsOf(name string) (labels []string) {
 	var wire [256]byte
 	if _, err := dns.PackDomainName(name, wire[:], 0, nil, false); err != nil {
@@ -157,7 +157,8 @@ func (z *zone) named(ctx context.Context, q dns.Question, ns *names, asked strin
 	return a
 }
 
-// withoutProtocol returns web for _web._tcp, the form in which libraries ask for SRV records.
+// withoutProtocol returns web for _web._tcp. Libraries use the latter form when they ask for SRV
+// records.
 func withoutProtocol(asked string) (name string, ok bool) {
 	for _, protocol := range []string{"._tcp", "._udp"} {
 		if name, ok := strings.CutSuffix(asked, protocol); ok {
