@@ -51,7 +51,7 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	e.StrictReconfigCheck = c.Governed == nil // refuses changes that would lose quorum, and new learners while a voter is dead
 	e.QuotaBackendBytes = c.QuotaBytes
 	e.AutoCompactionRetention = "0" // off: etcd compacts at most every five minutes; see compact.go
-	e.UnsafeNoFsync = c.NoFsync     // only when asked for
+	e.UnsafeNoFsync = c.NoFsync     // only if the configuration asks for it
 	e.EnableGRPCGateway = false     // no JSON API is needed here
 	e.EnablePprof = false           // no debug handlers
 	e.Logger = "zap"
@@ -168,7 +168,7 @@ func virtualConfig(c Config, lg *zap.Logger) (config.ServerConfig, error) {
 		PreVote:                    true,
 		StrictReconfigCheck:        true,
 		QuotaBackendBytes:          c.QuotaBytes,
-		MaxLearners:                membership.DefaultMaxLearners, // the data may be of a member of a cluster
+		MaxLearners:                membership.DefaultMaxLearners, // the data may come from a member of a cluster
 		MaxTxnOps:                  etcdembed.DefaultMaxTxnOps,
 		MaxRequestBytes:            etcdembed.DefaultMaxRequestBytes,
 		MaxConcurrentStreams:       etcdembed.DefaultMaxConcurrentStreams,

@@ -208,7 +208,7 @@ func (s *steps) walk(life context.Context) {
 	for life.Err() == nil {
 		now := int64(time.Since(s.began))
 		if now-s.last.Load() > int64(s.most) {
-			s.doubt.Store(now + int64(doubtFor)) // before the next line, so that a call sees one of the two
+			s.doubt.Store(now + int64(doubtFor)) // before last, so that a call sees the old last or the new doubt
 		}
 		s.last.Store(now)
 		select {

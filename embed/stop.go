@@ -29,7 +29,7 @@ func (m *Member) watchFate() {
 		case <-m.last.said:
 			m.die(m.last.err)
 			return
-		case <-m.srv.StoppingNotify(): // it waits for calls, which end with the member
+		case <-m.srv.StoppingNotify(): // etcd now waits for open calls, which end only with the member
 			m.stoppedItself()
 			return
 		case err := <-port:

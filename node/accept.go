@@ -66,7 +66,7 @@ func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) e
 	} else if unable != nil {
 		q.Only = was.file.Cluster
 	}
-	own.Withdraw() // first: if two machines accept each other's code, both would give up their data
+	own.Withdraw() // otherwise two machines could accept each other's code, and both give up their data
 	g, at, err := n.fetchGrant(ctx, c, link, q)
 	switch {
 	case n.life.Err() != nil:

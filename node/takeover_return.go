@@ -37,7 +37,7 @@ func (h *memberRunner) EndHolds(end bool) {
 	case end:
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()
-		_ = n.rest(ended) // it only says that it did not wait
+		_ = n.rest(ended) // its error only says that it did not wait
 	default:
 		n.resume()
 	}

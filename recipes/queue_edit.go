@@ -228,7 +228,7 @@ func (q *queue) apply(ctx context.Context, what string, e edit) error {
 // requeued dead letter may have died again already.
 func (q *queue) edit(ctx context.Context, verb, id string, find func(context.Context) ([]edit, error)) error {
 	if id == "" { // all items without an ItemOptions.ID have it
-		return optionError(fmt.Sprintf("queue %q: an empty ID of the item to %s", q.name, verb), "no item has an empty ID; an unset variable, perhaps", "give the ID of an item")
+		return optionError(fmt.Sprintf("queue %q: an empty ID of the item to %s", q.name, verb), "no item has an empty ID; an unset variable may be the cause", "give the ID of an item")
 	}
 	what := fmt.Sprintf("%s item %q of queue %q", verb, id, q.name)
 	meant := map[string]int64{}

@@ -29,7 +29,7 @@ func addressOf(text string) (string, error) {
 		return addr, nil
 	}
 	if addr == "" {
-		return "", badAddress("it is empty; an unset variable, perhaps", "write host:port, such as 10.0.0.1:8080")
+		return "", badAddress("it is empty; an unset variable may be the cause", "write host:port, such as 10.0.0.1:8080")
 	}
 	usual := ""
 	if scheme, rest, is := strings.Cut(addr, "://"); is {

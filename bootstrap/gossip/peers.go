@@ -16,7 +16,7 @@ func (g *Gossip) note(p Peer, alive bool) {
 		p.Foreign = g.self.Member != "" && p.Member != "" && p.Member != g.self.Member
 	}
 	if known {
-		if old.Alive == alive && old.Boot == p.Boot { // or it was started again before anybody missed it
+		if old.Alive == alive && old.Boot == p.Boot { // a new Boot means a restart that nobody noticed
 			p.Since = old.Since
 		}
 		if alive && old.Boot == p.Boot {

@@ -145,7 +145,7 @@ func (d *decision) late() (Kind, []Reason) {
 	case d.plan.Evidence != nil:
 		d.plan.Home = d.plan.Evidence.Roster
 		switch home, by := d.clusters(); {
-		case len(by) > 1: // none of them yields, so that a person chooses
+		case len(by) > 1: // no cluster gives way, so a person must choose
 			return Wait, []Reason{{Code: "two-clusters", Roster: home, Nodes: by}}
 		case len(by) == 1:
 			d.plan.Home = home

@@ -70,7 +70,7 @@ func (g *governing) choose() Step {
 		if why := g.useless(e, len(g.waiting) > 0 || goes); why != "" {
 			return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
 		}
-		if e.Near && g.alive(e) && (goes || grows(n, g.want, len(g.waiting) > 0)) { // who leads has a quorum, and this is one more
+		if e.Near && g.alive(e) && (goes || grows(n, g.want, len(g.waiting) > 0)) { // safe: the leader has a quorum, and this adds a live voter
 			return Step{Kind: StepPromote, ID: e.ID, Node: e.Node, URL: e.URL, Why: "caught-up"}
 		}
 		return Step{}
@@ -182,7 +182,7 @@ func (g *governing) useless(e ListEntry, needed bool) string {
 		return ""
 	case g.full(): // sending it a snapshot makes the leader's file grow, until nobody can write
 		return "copy-too-big"
-	case !g.alive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL): // one that was just let in still applies
+	case !g.alive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL): // the IDs tell a wiped node from one that was just admitted
 		return "id-spent"
 	case !g.alive(e) && (needed && g.silent(e) >= goneLearner || g.displaced(e)):
 		return "silent"

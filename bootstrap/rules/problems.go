@@ -111,7 +111,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"seeds-few": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("only %d nodes answer at the join addresses, %d are needed", r.Have, r.Want),
-			Why: "nodes that are not in the join list are present (" + r.who() + "), but only a majority of the list makes sure that no second cluster forms",
+			Why: "enough nodes are present (" + r.who() + "), but some are not in the join list, and only a majority of the list makes sure that no second cluster forms",
 			Do:  "start the nodes of the join list"}
 	},
 	"spare": func(r Reason) problem.Problem {
@@ -319,7 +319,11 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: r.who() + " agreed on another roster than " + r.Roster.Short(), Why: "nodes that start together may not all see the same nodes at first", Do: "nothing: the nodes agree on a new roster"}
 	},
 	"founder-changed": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " is not what roster " + r.Roster.Short() + " says", Why: "its address or configuration changed: " + r.Ours + ", now " + r.Theirs, Do: "nothing: the nodes agree on a new roster"}
+		why := "its configuration changed"
+		if r.Ours != r.Theirs {
+			why = "its address changed from " + r.Ours + " to " + r.Theirs
+		}
+		return problem.Problem{What: r.who() + " is not what roster " + r.Roster.Short() + " says", Why: why, Do: "nothing: the nodes agree on a new roster"}
 	},
 	// Two clusters.
 	"foreign-cluster": func(r Reason) problem.Problem {

@@ -66,7 +66,7 @@ func TestDoubts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct{ env, want string }{
-		{"PEER_JOIN=10.0.0.1,,10.0.0.3", `PEER_JOIN: join has an empty item | an unset variable, perhaps: "10.0.0.1,,10.0.0.3"`},
+		{"PEER_JOIN=10.0.0.1,,10.0.0.3", `PEER_JOIN: join has an empty item | an unset variable may be the cause: "10.0.0.1,,10.0.0.3"`},
 		{"PEER_JOIN=10.0.0.1,10.0.0.2,", "PEER_JOIN: join has an empty item"},
 		{"PEER_JOIN=,,", "PEER_JOIN: join has an empty item"},
 		{"PEER_NAME=$HOSTNAME", `PEER_NAME: name has "$HOSTNAME" in it | no shell reads this`},

@@ -137,7 +137,7 @@ func (k key) set(s *settings, origin string, texts []string) error {
 	case *[]string:
 		*to = slices.DeleteFunc(texts, func(item string) bool { return item == "" })
 		if len(*to) < len(texts) {
-			s.doubt(k, k.fault(origin, "has an empty item", "an unset variable, perhaps: "+quote(given)))
+			s.doubt(k, k.fault(origin, "has an empty item", "an unset variable may be the cause: "+quote(given)))
 		}
 	case *[]node.App:
 		return k.setAppsText(s, origin, text)

@@ -154,7 +154,7 @@ func (s *settings) startError(err error) error {
 	case errors.Is(err, node.ErrRestartProcess):
 		return err
 	case errors.Is(err, syscall.EADDRNOTAVAIL), errors.Is(err, bootstrap.ErrAdvertise) && !errors.Is(err, bootstrap.ErrJoin) && s.Advertise == "" && s.Listen == "":
-		return &coded{codeError, err} // a network that is not up yet
+		return &coded{codeError, err} // the network may not be up yet, so a restart can help
 	case scarce(err):
 		return &coded{codeError, err}
 	case errors.As(err, &p):

@@ -135,7 +135,7 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 		if !gone {
 			continue
 		}
-		killed := statusCode(status) > 128 // so it is no upgrade
+		killed := statusCode(status) > 128 // a killed program has not handed over to a successor
 		left, background, err := taken(g)
 		if killed && inUse(err) && lapses(g) {
 			left, _, err = taken(g)

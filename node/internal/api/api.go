@@ -115,7 +115,7 @@ func Exact(next http.Handler) http.Handler {
 		parts := strings.Split(strings.TrimPrefix(r.URL.EscapedPath(), "/"), "/")
 		for i, p := range parts {
 			if p == "." || p == ".." || p == "" && i < len(parts)-1 {
-				refuse(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable, perhaps", "give a name, or write a / in it as %2F"))
+				refuse(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable may be the cause", "give a name, or write a / in it as %2F"))
 				return
 			}
 		}

@@ -186,7 +186,7 @@ func (k *consumer) offer(ctx context.Context, it *item) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return errors.Join(it.finish(errDied), errDied) // at once: a failure after the consumer's end does not count
+	return errors.Join(it.finish(errDied), errDied) // record it now: after the consumer has ended, it would not count
 }
 
 // stop tells the caller that it has lost an item, or that the node is closing.

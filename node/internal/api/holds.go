@@ -76,7 +76,7 @@ func (hs *Holds) Route(mux Mux) {
 // serveNoName refuses a POST whose name is empty, or has an unescaped /.
 func serveNoName(w http.ResponseWriter, r *http.Request) {
 	if r.PathValue("rest") == "" {
-		refuse(w, requestError("the name is empty", "an unset variable, perhaps", "give a name"))
+		refuse(w, requestError("the name is empty", "an unset variable may be the cause", "give a name"))
 		return
 	}
 	web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "there is nothing at POST " + r.URL.Path,
@@ -210,7 +210,7 @@ func (h *hold) assure(least time.Duration) (event, bool) {
 		return event{}, false
 	}
 	e := event{Event: "held", Hold: h.id, Fence: h.held.Fence()}
-	if known && !h.remote { // the clock of another machine may pass through these times by chance
+	if known && !h.remote { // these times mean nothing on another machine's clock
 		e.From, e.Until = hundredths(now), hundredths(now+left)
 	}
 	return e, true

@@ -68,7 +68,7 @@ func keyOf(r *http.Request) (string, error) {
 	key := r.PathValue("key")
 	switch {
 	case key == "" || strings.HasSuffix(r.URL.EscapedPath(), "/"):
-		return "", requestError("the key ends with an empty name", "an unset variable, perhaps", "give a name; a / at the end of a key is %2F")
+		return "", requestError("the key ends with an empty name", "an unset variable may be the cause", "give a name; a / at the end of a key is %2F")
 	case strings.HasPrefix(key, ownKeys):
 		return "", errOwnKeys
 	}

@@ -113,7 +113,7 @@ func (res resource) serveElse(w http.ResponseWriter, r *http.Request) {
 	rest, named := strings.CutPrefix(r.URL.Path, "/v1/"+res.Plural+"/")
 	switch {
 	case named && strings.Trim(rest, "/") == "":
-		refuse(w, requestError("the name is empty", "an unset variable, perhaps", "give a name, or ask for /v1/"+res.Plural))
+		refuse(w, requestError("the name is empty", "an unset variable may be the cause", "give a name, or ask for /v1/"+res.Plural))
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
 		web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "there is nothing at /v1/" + res.Plural + "/" + rest,
 			Why: "a name is one part of the path", Do: "write a / in a name as %2F"})

@@ -262,7 +262,7 @@ func notNegative(v string) (time.Duration, error) {
 
 func notEmpty(v string) error {
 	if v == "" {
-		return errors.New("an unset variable, perhaps")
+		return errors.New("an unset variable may be the cause")
 	}
 	return nil
 }

@@ -162,7 +162,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 			o.Delay, err = duration.Parse(v)
 		case "key":
 			if o.Key = v; v == "" {
-				err = errors.New("an unset variable, perhaps")
+				err = errors.New("an unset variable may be the cause")
 			}
 		case "after":
 			for id := range strings.SplitSeq(strings.Join(vs, ","), ",") {
@@ -193,7 +193,7 @@ func idempotencyKey(r *http.Request) (id string, err error) {
 		id = s
 	}
 	if id == "" || len(keys) > 1 {
-		return "", requestError("the Idempotency-Key is empty, or there are several", "an unset variable, perhaps", "send a new one for each item or message, or leave it out")
+		return "", requestError("the Idempotency-Key is empty, or there are several", "an unset variable may be the cause", "send a new one for each item or message, or leave it out")
 	}
 	return id, nil
 }

@@ -249,7 +249,7 @@ func (r *round) tell(name string, ks keys) bool {
 			value = filekeys.Encode(r.has(name, whole, ks))
 		}
 		var unchanged []clientv3.Cmp
-		if len(drop) > 0 || value == "" { // else a put could count on a version that is taken out here
+		if len(drop) > 0 || value == "" { // otherwise a put could rely on a version that is being removed here
 			unchanged = []clientv3.Cmp{
 				clientv3.Compare(clientv3.ModRevision(filekeys.Now(name)), "=", ks.now.revision),
 				clientv3.Compare(clientv3.ModRevision(filekeys.Next(name)), "=", ks.next.revision),

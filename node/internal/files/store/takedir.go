@@ -66,7 +66,7 @@ type Source struct {
 // Walk lists dir, and refuses what cannot be put. It reads no file.
 func Walk(ctx context.Context, dir string) (*Source, error) {
 	if dir == "" {
-		return nil, refuse("the name of the directory is empty", "an unset variable, perhaps", "name a directory")
+		return nil, refuse("the name of the directory is empty", "an unset variable may be the cause", "name a directory")
 	}
 	resolved, err := filepath.EvalSymlinks(dir) // resolve it only once: a link such as current may change
 	if err != nil {
