@@ -55,9 +55,10 @@ func (f facts) stand(all []MemberStatus) {
 }
 
 // told returns the member list as the leader's node reports it. A node of an older version reports
-// nothing, and neither does a new leader before its first round. A member then counts as up to date
-// (ListEntry.Near) if it answers this node and knows a leader. The report may be seconds old, so a
-// member that this node has found silent since then does not count as up to date.
+// nothing, and neither does a new leader before it has polled the other nodes once. A member then
+// counts as up to date (ListEntry.Near) if it answers this node and knows a leader. The report may
+// be seconds old, so a member that this node has found silent since then does not count as up to
+// date.
 func (f facts) told() ([]bootstrap.ListEntry, bootstrap.RaftID) {
 	list, lead := slices.Clone(f.driver.List), f.driver.Leader
 	tells := !f.running || f.member.Leader == 0 || slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.Near })

@@ -133,7 +133,7 @@ func (n *Node) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
 	return s, func() { s.TCP.Close(); s.UDP.Close(); s.RPC.Close() }, nil
 }
 
-// servePairing handles a connection to the RPC port that is for pairing.
+// servePairing handles a pairing connection. Such connections arrive at the RPC port.
 func (n *Node) servePairing(c net.Conn) { n.pairer.invitation.Load().Serve(c) }
 
 // pairingPacket handles a packet at the gossip port if it is for pairing, and reports whether it was a

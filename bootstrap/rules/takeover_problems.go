@@ -41,7 +41,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 			Do: "nothing: this machine sets its old data aside and gets the current data"}
 	},
 	"asking-first": func(r Reason) problem.Problem {
-		return problem.Problem{What: "waiting for " + r.names() + " before this machine starts work", Why: "another machine may have gone on alone while this one was off, and would have newer data",
+		return problem.Problem{What: "waiting for " + r.names() + " before this machine starts work", Why: "another machine may have taken over while this one was down, and would have newer data",
 			Do: "nothing: it waits for 30 seconds at most"}
 	},
 	// Refusals.

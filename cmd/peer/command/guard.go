@@ -27,7 +27,7 @@ func guardCommand() *cli.Command {
 			"--ended takes no CMD and is meant for ExecStopPost= of a systemd unit. It refuses to\n" +
 			"act while anything else runs in the unit's control group.\n\n" +
 			"Two kinds of lock are never freed early: locks with a delay, and locks whose holder\n" +
-			"has asked for their deadline. All locks that the lock command takes are of the second\n" +
+			"has called Held.Deadline. All locks that the lock command takes are of the second\n" +
 			"kind. A request that CMD had sent may still take effect after the next holder has\n" +
 			"started. Only fences prevent that.",
 		Flags: []cli.Flag{
