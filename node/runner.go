@@ -194,7 +194,7 @@ func (h *memberRunner) lose(m *embed.Member) {
 	}
 }
 
-// letGo forgets the member that was being stopped.
+// letGo clears h.leaving, and lets the guest socket open again.
 func (h *memberRunner) letGo() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -6,12 +6,13 @@
 //   - jobs: [NewQueue] and [NewConditionQueue], which holds jobs back until a condition is met.
 //     Each job comes as a [Delivery];
 //   - messages: [NewTopic] delivers each [Message] to each subscriber, in order;
-//   - services: [Client.Register] makes an [Instance] known, and a [Service] is the local copy from
-//     which others pick one. [Registration.RunAssigned] divides lasting work among the instances;
+//   - services: [Client.Register] makes an [Instance] known, and [Client.Service] is the local copy
+//     from which others pick one. [Registration.RunAssigned] divides lasting work among the instances;
+//   - directories: [Client.Files] puts versions of a directory on all machines. It needs a node;
 //   - plain keys: [Client.Keys] is the local copy of all keys under a prefix, and reports their
 //     changes.
 //
-// The directory examples of the module has a whole program for each.
+// The directory examples of the module has whole programs that use them.
 //
 // It needs a *clientv3.Client and nothing else: in process, over a node's socket, or over TLS to any
 // etcd cluster. Plain etcd may report a write that fills its quota as refused, although it took effect.

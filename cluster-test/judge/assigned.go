@@ -20,6 +20,11 @@ const moving = 2 * time.Second
 
 // Assigned judges who works on a key as it does holders of locks, and that each key has one
 // instance, the one that Assign names.
+//
+// It demands:
+//   - One instance at a time works on a key, and every key is worked on.
+//   - With an even seed, no instance has two keys more than another.
+//   - RunAssigned returns after all its work has returned, and leaves nothing behind.
 func Assigned(h []history.Op) Verdict {
 	v := Locks(h)
 	v.oneCallback(h, "one instance at a time works on a key")

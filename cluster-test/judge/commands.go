@@ -7,6 +7,10 @@ import "github.com/quorate/quorate/cluster-test/history"
 const Work = "work"
 
 // Commands judges programs that peer runs while it holds something.
+//
+// It demands:
+//   - A program that peer lock, semaphore, election run, schedule run or queue receive ran is over
+//     before the next holder's program begins. So is its child in another session.
 func Commands(h []history.Op) Verdict {
 	v := newVerdict(h)
 	names, ops := byName(h, func(o history.Op) bool { return o.Kind == Work })

@@ -16,6 +16,10 @@ const Lead = "lead"
 
 // Elections judges leaders as it does holders of locks, what observers see, and
 // that callbacks of Run come one after the other.
+//
+// It demands:
+//   - The rules of [Locks] hold for leaders.
+//   - Observers never go back to an older leader.
 func Elections(h []history.Op) Verdict {
 	v := Locks(h)
 	v.oneCallback(h, "the next leader's callback begins after the last one's has returned")

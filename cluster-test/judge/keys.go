@@ -13,6 +13,10 @@ const (
 )
 
 // Keys judges copies of keys: the changes that a reader got must add up to the store.
+//
+// It demands:
+//   - At each reported revision the changes add up to the store, also after lost watches and
+//     compactions.
 func Keys(h []history.Op) Verdict {
 	v := newVerdict(h)
 	stored := map[int64]history.Op{}

@@ -23,6 +23,13 @@ const (
 )
 
 // KV judges the store that all else is built on, and its watches.
+//
+// It demands:
+//   - Reads and writes of each key are strictly serializable, as github.com/anishathalye/porcupine
+//     checks.
+//   - An acknowledged write is never lost.
+//   - A watch sees every event once, in order, and the events of one revision together. That also
+//     holds when it begins in the past, or resumes.
 func KV(h []history.Op) Verdict {
 	v := newVerdict(h)
 	var ops []history.Op

@@ -20,6 +20,13 @@ const lateness = int64(250e6)
 
 // Locks judges the holders of locks or leaderships, and the writes to a resource
 // outside the cluster that refuses fences lower than it has seen.
+//
+// It demands:
+//   - Every holder has a fence of its own.
+//   - A holder that is seen valid later has the higher fence.
+//   - A holder's context ends before another process holds, unless the holder's process was
+//     stalled.
+//   - No update of the counter is lost.
 func Locks(h []history.Op) Verdict {
 	v := newVerdict(h)
 	names, ops := byName(h, func(o history.Op) bool {

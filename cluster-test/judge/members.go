@@ -40,6 +40,14 @@ const wipeAll = "wipe one after another by exit codes"
 const leaveMidst = "leave while the leader dies"
 
 // Members judges the cluster itself, whose machines come, go, lose their disks and move.
+//
+// It demands:
+//   - There is only ever one cluster, and no change of its members stops it.
+//   - No healthy machine loses its place or gives up its data.
+//   - After each fault the cluster has the configured number of voters, and serves all other
+//     machines.
+//   - No client holds up the others.
+//   - In the end all members have the same data.
 func Members(h []history.Op) Verdict {
 	v := newVerdict(h)
 	looks := choose(h, func(o history.Op) bool { return o.Kind == Voters })

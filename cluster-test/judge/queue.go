@@ -20,6 +20,11 @@ const (
 )
 
 // Queue judges queues. It can report a lost item only if the queues were emptied in the end.
+//
+// It demands:
+//   - An acknowledged item is delivered until it is settled.
+//   - An item is settled once, and is never delivered after that.
+//   - Items of one key, and items of a strict queue, come in the order of their commits.
 func Queue(h []history.Op) Verdict {
 	v := newVerdict(h)
 	emptied := slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == Emptied })

@@ -23,6 +23,11 @@ const (
 
 // Registry judges what copies of a service showed. ttl is that of the instances'
 // leases. A fault hits either one process at a time, or all at once.
+//
+// It demands:
+//   - All copies of one revision are equal. No copy goes back or is empty.
+//   - A live instance stays registered, and a dead one is gone in time.
+//   - In the end all copies are equal and right.
 func Registry(h []history.Op, ttl time.Duration) Verdict {
 	v := newVerdict(h)
 	troubles := troubles(h)

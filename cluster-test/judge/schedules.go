@@ -30,6 +30,12 @@ const (
 )
 
 // Schedules judges runs of jobs that are due every few seconds.
+//
+// It demands:
+//   - Each slot is begun, or a later one in its place. No slot ends twice.
+//   - One run is over before the next begins. With Once, no slot is begun again.
+//   - A triggered job is run.
+//   - One wrong clock moves no job.
 func Schedules(h []history.Op) Verdict {
 	v := newVerdict(h)
 	clock := slices.IndexFunc(h, func(o history.Op) bool { return o.Kind == Clock })

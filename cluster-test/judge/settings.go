@@ -30,6 +30,10 @@ const (
 )
 
 // Settings judges versions and what readers were shown.
+//
+// It demands:
+//   - Versions grow by one, without gaps or branches, and no reader goes back.
+//   - When a setting's keys are deleted, no reader's value becomes the default.
 func Settings(h []history.Op) Verdict {
 	v := newVerdict(h)
 	names, ops := byName(h, func(o history.Op) bool {

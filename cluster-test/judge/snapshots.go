@@ -9,6 +9,9 @@ const (
 )
 
 // Snapshots judges snapshots that were taken while faults hit the nodes.
+//
+// It demands:
+//   - Each snapshot opens, and has all writes that the node had acknowledged before.
 func Snapshots(h []history.Op) Verdict {
 	v := newVerdict(h)
 	saved := map[string]history.Op{}

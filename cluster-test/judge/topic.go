@@ -31,6 +31,12 @@ const (
 
 // Topics judges topics. It can report a lost message only if all subscribers had caught up in the
 // end.
+//
+// It demands:
+//   - Each acknowledged message is delivered, or counted as missed.
+//   - All subscribers see the same order and the same numbers.
+//   - Nothing is published twice, and only the last two seconds are delivered again.
+//   - OnAck takes effect once.
 func Topics(h []history.Op) Verdict {
 	v := newVerdict(h)
 	names, ops := byName(h, func(o history.Op) bool {

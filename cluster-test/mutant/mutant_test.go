@@ -107,9 +107,19 @@ func TestList(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	tests := map[string]string{} // the source of each package's tests
 	for _, m := range ms {
 		if _, err := m.Overlay(filepath.Join("..", ".."), t.TempDir()); err != nil {
 			t.Errorf("%s (%s line %d): %v", m.Name, m.List, m.Line, err)
+		}
+		if tests[m.Package] == "" {
+			files, _ := filepath.Glob(filepath.Join("..", "..", m.Package, "*_test.go")) // the pattern is valid
+			for _, file := range files {
+				tests[m.Package] += read(t, file)
+			}
+		}
+		if name, _, _ := strings.Cut(m.Test, "/"); !strings.Contains(tests[m.Package], "\nfunc "+name+"(") {
+			t.Errorf("%s (%s line %d): %s has no test %s", m.Name, m.List, m.Line, m.Package, name)
 		}
 	}
 }

@@ -73,8 +73,8 @@ func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	}, nil
 }
 
-// Alarm reports the application's own lack of space. That alarm ends automatically, so clients
-// cannot set or clear it.
+// Alarm reports NOSPACE while the application has no space left for writes. That alarm ends
+// automatically, so clients cannot set or clear it.
 func (s maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.Action != pb.AlarmRequest_GET {
 		return nil, refusal(pb.Maintenance_Alarm_FullMethodName)

@@ -81,7 +81,7 @@ func TestEveryPlace(t *testing.T) {
 	stop, err := kindtest.Use(ctx, n.Recipes(), name)
 	defer stop()
 	if err != nil {
-		t.Fatal(err)
+		t.Error(err) // the other places are still checked, so that one run names them all
 	}
 	client := &http.Client{Transport: web.Unix(n.Socket())}
 	defer client.CloseIdleConnections()

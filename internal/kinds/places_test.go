@@ -36,7 +36,7 @@ func TestEveryKindIsDocumentedAndTested(t *testing.T) {
 		for _, c := range []struct{ text, want, lacks string }{
 			{file(t, "docs/recipes.md"), `(?im)^\|.*` + k.Name, "a row in docs/recipes.md"},
 			{file(t, "CHANGELOG.md"), `(?i)` + k.Name, "an entry in CHANGELOG.md"},
-			{file(t, "recipes/DESIGN.md"), `(?m)^\| .` + k.Keys + `/<`, "its keys, " + k.Keys + "/<name>/…, in recipes/DESIGN.md"},
+			{files(t, "recipes/DESIGN.md", "recipes/internal/line/kind.go"), `(?m)^\| .` + k.Keys + `/<|path: "` + k.Keys + `"`, "its keys, " + k.Keys + "/<name>/…, in recipes/DESIGN.md"},
 			{mutants, `(?im)^(test|file) .*` + k.Name, "a mutant in recipes/mutants.txt, with the test that notices it"},
 			{files(t, "cmd/peer/testdata/"+k.Command+".txtar"), `peer ` + k.Command, "the script cmd/peer/testdata/" + k.Command + ".txtar"},
 		} {
@@ -47,8 +47,9 @@ func TestEveryKindIsDocumentedAndTested(t *testing.T) {
 	}
 }
 
-// A program with a node needs no client: the node has each method that returns a recipe by its name.
-func TestNodeForwardsEveryRecipe(t *testing.T) {
+// Each method that returns a recipe by its name is in the package's overview. The node has it too, so
+// that a program with a node needs no client.
+func TestEveryRecipeIsEasyToFind(t *testing.T) {
 	t.Parallel()
 	client, found := reflect.TypeFor[*recipes.Client](), 0
 	for m := range client.Methods() {
@@ -56,6 +57,9 @@ func TestNodeForwardsEveryRecipe(t *testing.T) {
 			continue
 		}
 		found++
+		if !strings.Contains(file(t, "recipes/doc.go"), "[Client."+m.Name+"]") {
+			t.Errorf("recipes.Client has the method %s: name it in recipes/doc.go", m.Name)
+		}
 		if _, ok := reflect.TypeFor[*node.Node]().MethodByName(m.Name); !ok {
 			t.Errorf("recipes.Client has the method %s: forward it in node/node.go", m.Name)
 		}
