@@ -170,7 +170,10 @@ func (f *flight) fly(ctx context.Context, seeds int) error {
 	}
 	bin := filepath.Join(tmp, filepath.Base(program))
 	if err := f.build(ctx, bin, program); err != nil {
-		return err
+		// It counts as not found, which fails the command after the other canaries have run.
+		f.why = "it cannot be built"
+		say("%v", err)
+		return context.Cause(ctx)
 	}
 	say("is built")
 	if f.recipe == firstBoots {
