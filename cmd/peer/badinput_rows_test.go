@@ -114,7 +114,7 @@ func badRows() []badRow {
 					b.conf["join"] = list(s.boxes[0].addr(), s.boxes[1].addr())
 				}
 			}},
-		{name: "loopback beside another address", exit: 78, spoil: with("10.77.0.1:4780"), what: "loopback address {a} beside 10.77.0.1:4780", why: "a different machine on each node", do: "ip -brief address"},
+		{name: "loopback beside another address", exit: 78, spoil: with("10.77.0.1:4780"), what: "loopback address {a} together with 10.77.0.1:4780", why: "a different machine on each node", do: "ip -brief address"},
 		{name: "loopback advertised to others", exit: 78, spoil: after(set("join", list("10.77.0.1", "10.77.0.2")), set("advertise", "127.0.0.1")),
 			what: "own address 127.0.0.1 cannot be used", why: "the join list has 10.77.0.1: … cannot reach this one's loopback", do: "set advertise to the address"},
 		{name: "link-local join address", exit: 78, spoil: set("join", list("fe80::1%eth0", "fe80::2%eth0")), what: `"fe80::1%eth0" cannot be used`, why: "one link only", do: "static, DHCP or unique local"},
