@@ -90,7 +90,7 @@ func (f facts) otherSecret(ps []Problem) []Problem {
 	}
 	p := Problem{Code: "other-secret", What: "this node has a different secret from " + strings.Join(names, ", "),
 		Why: "they run, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
-		Do:  "give the cluster's secret to the machine that lacks it, and restart it; a paired machine needs a code instead: peer invite on another machine, then peer accept on it. It keeps its data"}
+		Do:  "give the cluster's secret to the machine that lacks it, and restart it; a paired machine needs a code instead: run peer invite on another machine, then run peer accept on the paired one, which keeps its data"}
 	if f.keys != nil {
 		p.Why += "; this node shows secret " + f.keys.SecretFingerprint()
 	}
