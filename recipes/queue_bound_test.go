@@ -93,3 +93,25 @@ func TestQueueOneLeaseForManyTries(t *testing.T) {
 		})
 	})
 }
+
+// Two processes choose the last slot. The one whose request arrives second is refused.
+func TestQueueBoundLastSlot(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		o := recipes.QueueOptions{Bound: 1}
+		slow, f := w.process(recipes.Options{})
+		fast, _ := w.process(recipes.Options{})
+		f.set(func(f *faults) { f.hang = func(int) bool { return true } })
+		refused := make(chan error, 1)
+		go func() {
+			_, err := recipes.NewQueue[int](slow, "a", o).Enqueue(w.ctx, 1)
+			refused <- err
+		}()
+		time.Sleep(100 * time.Millisecond) // its request is on the way
+		q := recipes.NewQueue[int](fast, "a", o)
+		must(q.Enqueue(w.ctx, 2))
+		f.heal()
+		if err := <-refused; !errors.Is(err, recipes.ErrFull) || must(q.Len(w.ctx)) != 1 {
+			t.Errorf("the second enqueue returned %v, and the queue has %d items", err, must(q.Len(w.ctx)))
+		}
+	})
+}

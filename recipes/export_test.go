@@ -1,0 +1,10 @@
+package recipes
+
+import (
+	"time"
+
+	"github.com/quorate/quorate/recipes/internal/line"
+)
+
+// SetSlept makes c take the time that its machine has slept from slept. Call it before c is used.
+func SetSlept(c *Client, slept func() time.Duration) { c.engine.Clock = line.NewClock(slept) }
