@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"os"
 	"testing"
 	"time"
 )
@@ -18,7 +19,10 @@ func TestHealthyAfterTheEnd(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { n.Close() })
+		t.Cleanup(func() {
+			n.Close()
+			os.RemoveAll(n.DataDir()) // a node that did not end cleanly keeps it
+		})
 		if end != nil {
 			end(n)
 		} else {

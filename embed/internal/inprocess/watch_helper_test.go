@@ -243,7 +243,12 @@ func leavesNothing(t testing.TB) {
 			t.Error(err)
 		}
 		for n, was := range gauges {
-			if is := gauge(t, n); is != was {
+			is := gauge(t, n)
+			if n == slowGauge {
+				// etcd both sets and decrements this gauge, so it can count one watcher out twice.
+				is, was = max(is, 0), max(was, 0)
+			}
+			if is != was {
 				t.Errorf("%s is %v, was %v", n, is, was)
 			}
 		}
