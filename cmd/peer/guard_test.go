@@ -206,3 +206,45 @@ func TestGuardOfASuccessor(t *testing.T) {
 	pid, _ := all[0].holds(t)
 	all[0].dies(t, pid, all[1], "the lock")
 }
+
+// A program in the background ends in order, just after one of its orphans was killed. Guard exits
+// with the program's code.
+func TestGuardOfADaemonWithAKilledOrphan(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	data := filepath.Join(dir, "d")
+	c := exec.Command("peer", "guard", "--data-dir", data, "--", "sh", "-c",
+		`peer dev --dir "$0" >/dev/null & node=$!; sleep 100 & peer wait-ready --socket "$0/peer.sock" >&2; echo $$ $node $!`, data)
+	out, err := c.StdoutPipe()
+	if err == nil {
+		err = c.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Process.Signal(syscall.SIGTERM)
+	var shell, daemon, orphan int
+	if _, err := fmt.Fscanln(out, &shell, &daemon, &orphan); err != nil {
+		t.Fatal(err)
+	}
+	awaitReaped := func(pid int) {
+		for end := time.Now().Add(patience); syscall.Kill(pid, 0) == nil; time.Sleep(time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatalf("guard does not reap process %d", pid)
+			}
+		}
+		time.Sleep(400 * time.Millisecond) // guard shows no sign that it has looked at the directory
+	}
+	awaitReaped(shell)
+	syscall.Kill(orphan, syscall.SIGKILL)
+	awaitReaped(orphan)
+	syscall.Kill(daemon, syscall.SIGTERM)
+	if err := c.Wait(); err != nil {
+		t.Errorf("guard ended with %v", err)
+	}
+}

@@ -44,6 +44,15 @@ func readNote(path string) note {
 	return n
 }
 
+// Holder returns the pid in the note of dir's lock, or 0 if no process of this pid namespace has
+// left one. It is only a hint: a process that was killed leaves its note behind.
+func Holder(dir string) int {
+	if n := readNote(filepath.Join(dir, "lock")); n.space == self.space && n.host == self.host {
+		return n.pid
+	}
+	return 0
+}
+
 func inUse(dir string, by note) error {
 	p := problem.Problem{
 		Code: "dir-in-use",

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/helper"
 	"github.com/quorate/quorate/node"
 )
@@ -129,6 +130,9 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 			}
 			return code, nil
 		}
+		if last == successor && c.successorRuns() {
+			continue // an orphan has ended; its exit code is not the program's
+		}
 		if gone = gone || pid == cmd; pid == last || last == successor {
 			code = statusCode(status)
 		}
@@ -166,6 +170,13 @@ func (c *call) keeps(err error) { report(c.app.ErrWriter, c.app.Name, c.notFreed
 // successor is a placeholder PID. It stands for any descendant that takes over the data directory
 // from CMD.
 const successor = 0
+
+// successorRuns reports whether a child of this process has the data directory. That child is
+// reaped later, so waiting for it delays no release.
+func (c *call) successorRuns() bool {
+	holder := dirlock.Holder(c.path("data-dir")) // first, since the search for children is slow
+	return slices.Contains(childrenOf(os.Getpid()), holder)
+}
 
 // succession is how long a process that CMD has started may need to take CMD's place.
 const succession = 5 * time.Second
