@@ -197,6 +197,7 @@ func (d *decision) joining() []Reason {
 	home := d.plan.Home
 	var members, old []NodeRef
 	var lead *Answer
+	var named []string // the nodes that members name as their leader; older builds name none
 	led := false
 	for i := range d.v.Nodes {
 		a := d.fresh(i)
@@ -211,6 +212,12 @@ func (d *decision) joining() []Reason {
 		if a.Runs != 0 && a.Leader == a.Runs && (lead == nil || a.Term > lead.Term) {
 			lead = a
 		}
+		if at := slices.IndexFunc(a.List, func(e ListEntry) bool { return e.ID == a.Leader }); at >= 0 {
+			named = append(named, a.List[at].Node)
+		}
+	}
+	if named != nil {
+		old = slices.DeleteFunc(old, func(n NodeRef) bool { return !slices.Contains(named, n.ID) })
 	}
 	switch {
 	case !led && d.v.Lonely:
@@ -219,7 +226,7 @@ func (d *decision) joining() []Reason {
 		return append([]Reason{{Code: "members-silent", Roster: home}}, d.seedsMissing()...)
 	case !led:
 		return []Reason{{Code: "leader-missing", Roster: home, Nodes: members}}
-	case lead == nil && old != nil:
+	case lead == nil && len(old) > 0:
 		return []Reason{{Code: "leader-old", Roster: home, Nodes: old}}
 	case lead == nil: // the leader is briefly silent, or this node cannot reach it
 		return []Reason{{Code: "leader-silent", Roster: home, Nodes: members}}
