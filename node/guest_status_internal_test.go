@@ -35,3 +35,20 @@ func TestPhaseOfServed(t *testing.T) {
 		t.Errorf("a founder that nobody serves is %s", p)
 	}
 }
+
+// A guest does not ask most members, so gossip decides whether they are silent.
+func TestSilentOnGuest(t *testing.T) {
+	for name, tt := range map[string]struct {
+		n    bootstrap.NodeStatus
+		want bool
+	}{
+		"alive":        {bootstrap.NodeStatus{Unasked: true, Gossip: true, GossipSince: time.Now()}, false},
+		"not seen yet": {bootstrap.NodeStatus{Unasked: true}, false},
+		"dead":         {bootstrap.NodeStatus{Unasked: true, GossipSince: time.Now()}, true},
+	} {
+		var m MemberStatus
+		if m.meet(tt.n); m.Silent != tt.want {
+			t.Errorf("%s: Silent is %v", name, m.Silent)
+		}
+	}
+}

@@ -64,7 +64,7 @@ type MemberStatus struct {
 	Address string     `json:"address,omitempty"` // its gossip address
 	Phase   string     `json:"phase,omitempty"`   // the phase that it reports
 	Version string     `json:"version,omitempty"` // the version of its program
-	Silent  bool       `json:"silent,omitempty"`  // it did not answer when last asked, and gossip shows it dead or may not have noticed yet
+	Silent  bool       `json:"silent,omitempty"`  // it did not answer or was not asked, and gossip shows it dead; or it did not answer, and gossip may not have noticed yet
 
 	// The following fields identify the node's secrets by their [Secret.Fingerprint]. Other nodes announce
 	// their fingerprints by gossip, so the values may be seconds old. The fields are empty for a single node
