@@ -312,6 +312,9 @@ var reconnect = grpc.ConnectParams{
 // restart. Dial returns [ErrSocket] when no node answers; ctx bounds the dialling
 // only.
 //
+// The client names its node by the ID that the node has now. [Node.Accept] and
+// [Node.TakeOver] change that ID; dial again after them.
+//
 // An empty path means the environment variable PEER_SOCKET, or else
 // /run/peer/peer.sock, as for the commands of peer.
 func Dial(ctx context.Context, socket string, opts ...recipes.Options) (*recipes.Client, error) {
