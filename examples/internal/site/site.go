@@ -56,7 +56,8 @@ func (s *Site) power() {
 func (s *Site) Command(i int, name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(s.bin, name), args...)
 	cmd.Dir = s.dir
-	cmd.Env = append(os.Environ(), fmt.Sprintf("PEER_SOCKET=%s/n%d/peer.sock", s.dir, i+1))
+	cmd.Env = append(os.Environ(), fmt.Sprintf("PEER_SOCKET=%s/n%d/peer.sock", s.dir, i+1),
+		"TMPDIR="+s.dir) // a killed program leaves its temporary files
 	return cmd
 }
 
