@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
@@ -21,6 +22,9 @@ const (
 	// cutOffFor is how long this node's member may be without a leader before other nodes serve this
 	// process.
 	cutOffFor = time.Second
+	// nearWait is how long this node's member may take for a linearizable read and still count as up to
+	// date.
+	nearWait = time.Second
 	// partingFor is how long running calls may go on over an uplink that is no longer needed.
 	partingFor = 5 * time.Second
 )
@@ -56,6 +60,7 @@ func (n *Node) beServed(ctx context.Context) {
 			n.guestSettled.Store(true)
 		}
 		cutOff := m != nil && closed(ready) && lasting(&n.leaderless) >= cutOffFor
+		back := m != nil && closed(ready) && closed(m.Ready()) && !cutOff // m.Ready means that the member serves etcd.sock
 		if up == nil && m != nil && !cutOff {
 			w.forget(m.Status().ClusterID)
 		}
@@ -70,7 +75,7 @@ func (n *Node) beServed(ctx context.Context) {
 			n.runner.lend(up, cutOff)
 			n.events.add(Event{Type: "served", Text: "the members of other nodes serve this one"})
 			n.loop.Go(func() { n.revokeInherited(ctx) })
-		case up != nil && (m != nil && closed(ready) && closed(m.Ready()) && !cutOff || m == nil && d.State.Left): // m.Ready means that the member serves etcd.sock
+		case up != nil && (back && w.yieldsTo(ctx, m) || m == nil && d.State.Left):
 			n.runner.lend(nil, false)
 			if m == nil {
 				n.guestSocket.yield()
@@ -137,6 +142,13 @@ func (w *way) answers(ctx context.Context) bool {
 		w.keep(c)
 	}
 	return err == nil
+}
+
+// yieldsTo reports whether this node's own member should serve the process again. A member that was cut
+// off knows a leader long before it has caught up, and all calls would wait for that. So the other
+// members go on serving until then, if they can.
+func (w *way) yieldsTo(ctx context.Context, m *embed.Member) bool {
+	return w.stranded() || hasMajority(ctx, m.Client(), nearWait)
 }
 
 // knownMembers returns the members of this node's cluster whose address is known.

@@ -4,14 +4,87 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/node"
 )
 
-// Only raft is cut, so the other members serve the process, and its own member stays behind.
+// writeThroughOthers cuts only raft from node i, so the other members serve the process, and its own
+// member stays behind. It returns the revision of a write.
+func writeThroughOthers(t *testing.T, ctx context.Context, c *Machines, i int) int64 {
+	t.Helper()
+	c.wire.cut(i, true)
+	for ctx.Err() == nil {
+		try, cancel := context.WithTimeout(ctx, time.Second)
+		r, err := c.Node(i).Etcd().Put(try, "k", "v")
+		cancel()
+		if err == nil {
+			return r.Header.Revision
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	t.Fatal("no other member serves the node")
+	return 0
+}
+
+// A member that knows a leader again, but is still behind, delays no call of its process.
+func TestClusterServedWhileBehind(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	c := Cluster(t, 3)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	i := (c.Leader() + 1) % 3
+	etcd := c.Node(i).Etcd()
+	m, _ := c.at(i).hook.Member()
+	await := func(what string, ok func() bool) {
+		t.Helper()
+		for end := time.Now().Add(20 * time.Second); !ok(); time.Sleep(10 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatalf("not in time: %s", what)
+			}
+		}
+	}
+	// returnBehind lets raft reach the member again, which applies nothing until the caller lets it.
+	returnBehind := func() (apply func()) {
+		writeThroughOthers(t, ctx, c, i)
+		tx := m.Server().Backend().BatchTx()
+		tx.Lock()
+		apply = sync.OnceFunc(tx.Unlock)
+		t.Cleanup(apply)
+		c.wire.cut(i, false)
+		await("the member knows a leader", func() bool { return m.Server().Leader() != 0 })
+		return apply
+	}
+	servesItself := func() bool {
+		try, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		r, err := etcd.MemberList(try, clientv3.WithSerializable())
+		return err == nil && r.Header.MemberId == uint64(m.Server().MemberID())
+	}
+
+	apply := returnBehind()
+	for end := time.Now().Add(3 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		try, cancel := context.WithTimeout(ctx, 20*time.Second)
+		_, err := etcd.Get(try, "k")
+		cancel()
+		if err != nil {
+			t.Fatalf("a read while the member is behind: %v", err)
+		}
+	}
+	apply()
+	await("the member serves once it has caught up", servesItself)
+
+	returnBehind()
+	c.at(i).gate.Shut()
+	await("the member serves when no other one does", servesItself)
+}
+
 func TestClusterSnapshotOfMemberBehind(t *testing.T) {
 	extent.Long(t)
 	t.Parallel()
@@ -20,26 +93,12 @@ func TestClusterSnapshotOfMemberBehind(t *testing.T) {
 	defer cancel()
 	i := (c.Leader() + 1) % 3
 	n := c.Node(i)
-	writeThroughOthers := func() int64 {
-		c.wire.cut(i, true)
-		for ctx.Err() == nil {
-			try, cancel := context.WithTimeout(ctx, time.Second)
-			r, err := n.Etcd().Put(try, "k", "v")
-			cancel()
-			if err == nil {
-				return r.Header.Revision
-			}
-			time.Sleep(50 * time.Millisecond)
-		}
-		t.Fatal("no other member serves the node")
-		return 0
-	}
 	refused := func(err error) bool {
 		e, ok := errors.AsType[*node.Error](err)
 		return ok && e.Problem.Code == "snapshot-behind" && errors.Is(err, node.ErrSnapshot)
 	}
 
-	written := writeThroughOthers()
+	written := writeThroughOthers(t, ctx, c, i)
 	sent := make(chan error, 1)
 	go func() { sent <- n.Snapshot(ctx, io.Discard) }()
 	if in, err := n.SaveSnapshot(ctx); !refused(err) {
@@ -58,7 +117,7 @@ func TestClusterSnapshotOfMemberBehind(t *testing.T) {
 		t.Fatalf("after the member is back: revision %d of %d, %v", in.Revision, written, err)
 	}
 
-	writeThroughOthers()
+	writeThroughOthers(t, ctx, c, i)
 	c.Kill((i+1)%3, (i+2)%3)
 	if in, err := n.SaveSnapshot(ctx); err != nil || in.Revision < written {
 		t.Errorf("the last member: revision %d of at least %d, %v", in.Revision, written, err)

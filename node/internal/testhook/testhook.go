@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
 )
 
 // A Hook is handed to node.Start in its context. The zero Hook changes nothing.
@@ -37,6 +38,10 @@ type Hook struct {
 	// Kill is set by Start. It ends the node like a killed process, as far as that is possible
 	// inside a process. Shut the Gate before calling it.
 	Kill func()
+
+	// Member is set by Start. It returns the node's member, or nil, and a channel that is closed when
+	// that changes.
+	Member func() (*embed.Member, <-chan struct{})
 }
 
 type key struct{}
