@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/internal/listen"
@@ -51,6 +52,13 @@ func serveControl(l net.Listener, routes http.Handler, log *slog.Logger) *contro
 		}
 	}()
 	return c
+}
+
+// onFirstRequest builds a handler when it is first needed. Building the routes would take a twentieth of
+// a node's start, and many programs never use the socket.
+func onFirstRequest(build func() http.Handler) http.Handler {
+	handler := sync.OnceValue(build)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler().ServeHTTP(w, r) })
 }
 
 // stop ends all requests, and returns when none is left.
