@@ -14,8 +14,13 @@ import (
 // run handles an item of the queue. An error gives it back, for this process or another.
 func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	slot, triggered := d.Value.Slot, d.Value.Triggered
-	if !triggered && (r.leftOut(ctx, slot) || r.overtaken(ctx, slot)) {
-		return nil
+	if !triggered {
+		if r.leftOut(ctx, slot) {
+			return nil
+		}
+		if over, err := r.overtaken(ctx, slot); over || err != nil {
+			return err
+		}
 	}
 	last := lastRun{Version: 1, Slot: slot, Triggered: triggered, By: r.c.Owner(), Began: r.now()}
 	r.tellBegin(ctx, d, last)
@@ -58,16 +63,27 @@ func (r *runner) tellBegin(ctx context.Context, d *recipes.Delivery[task], last 
 
 // overtaken reports whether a later slot was run already: two processes may put theirs into the
 // queue at the same time. A much later slot is ignored, since wrong clocks caused it.
-func (r *runner) overtaken(ctx context.Context, slot time.Time) bool {
+// It asks until it has an answer, and returns an error only if ctx ends first.
+func (r *runner) overtaken(ctx context.Context, slot time.Time) (bool, error) {
+	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
+		if last, err := r.lastSlot(ctx); err == nil {
+			by := last.Sub(slot)
+			return by > 0 && by <= near, nil
+		}
+	}
+	return false, context.Cause(ctx)
+}
+
+// lastSlot returns the last slot that was run, or the zero time if that is not known.
+func (r *runner) lastSlot(ctx context.Context) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	got, err := r.c.Etcd().Get(ctx, dueKey(r.name))
 	var last dueAfter
 	if err != nil || len(got.Kvs) == 0 || json.Unmarshal(got.Kvs[0].Value, &last) != nil {
-		return false
+		return time.Time{}, err
 	}
-	by := last.After.Sub(slot)
-	return by > 0 && by <= near
+	return last.After, nil
 }
 
 // leftOut reports whether a slot must be skipped: it is too late, or a later one waits in the

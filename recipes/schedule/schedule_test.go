@@ -1,7 +1,9 @@
 package schedule_test
 
 import (
+	"context"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -359,5 +361,44 @@ func TestTwoBuilds(t *testing.T) {
 		until(at(64))
 		s.expect("an hour later", &seen, at(63))
 		s.stop("a", "b")
+	})
+}
+
+// An older slot is left out also if the process cannot read which slot was run last.
+func TestOvertakenWithoutAnswers(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		hour := time.Now().Truncate(time.Hour).Add(time.Hour)
+		p := v.Process("a")
+		ctx, stop := context.WithCancel(p.Context())
+		var runs atomic.Int64
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+		running.Go(func() {
+			schedule.Run(ctx, p, "report", schedule.Every(time.Hour), func(_ context.Context, j *schedule.Job) error {
+				if runs.Add(1); j.Slot.Before(hour) {
+					t.Errorf("the slot %v was begun after %v", j.Slot, hour)
+				}
+				return nil
+			})
+		})
+		until(hour.Add(10 * time.Second))
+		if runs.Load() != 1 {
+			t.Fatalf("%d runs in the first hour", runs.Load())
+		}
+		p.Faults(nodetest.Faults{NoLeader: 0.05, MaxNoLeader: 20 * time.Second})
+		q := recipes.NewQueue[any](v, "schedule/report", recipes.QueueOptions{Strict: true})
+		for i := range 50 {
+			late := map[string]time.Time{"slot": hour.Add(-time.Duration(i+1) * time.Second)}
+			if _, err := q.Enqueue(t.Context(), late); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(20 * time.Second)
+		}
+		p.Heal()
+		time.Sleep(time.Minute)
+		if n, err := q.Len(t.Context()); n != 0 || err != nil {
+			t.Errorf("%d slots are left in the queue: %v", n, err)
+		}
 	})
 }
