@@ -46,12 +46,28 @@ var rules = []rule{
 		why: "settings and schedules do not know each other; each stands on recipes alone"},
 	{from: "recipes/setting", direct: true, forbid: []string{module + "/recipes/internal/..."},
 		why: "what can be built on the exported names of recipes is, so that users can build the like"},
+	{from: "...", except: []string{"zookeeper/...", "cmd/peer/...", "examples/mounted-cli"}, forbid: ours("zookeeper/..."),
+		why: "a program links the ZooKeeper port only if it imports it"},
+	{from: "zookeeper/...", forbid: append(ours("embed/...", "bootstrap/...", "recipes/...", "node/..."), "go.etcd.io/etcd/server/v3/..."),
+		why: "the ZooKeeper port needs only an etcd client"},
+	{from: "zookeeper/internal/...", direct: true, forbid: []string{"time", "os", "math/rand/...", "crypto/rand", "go.etcd.io/etcd/...", module + "/internal/..."},
+		why: "all nodes compute the tree from the log alone"},
 	{from: "bootstrap/...", forbid: []string{"go.etcd.io/etcd/...", "go.etcd.io/raft/v3/...", "go.etcd.io/bbolt/..."},
 		why: "how a process gets into a cluster is decided before any etcd exists, and proved without one"},
 	{from: "bootstrap/...", forbid: ours("embed/...", "recipes/...", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
 	{from: "embed/...", forbid: ours("bootstrap", "recipes/...", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
+	{from: "internal/...", forbid: ours("recipes/...", "kinds/...", "embed/...", "bootstrap/...", "node/...", "cmd/..."),
+		why: "internal is the ground floor: it knows nothing above it"},
+	{from: "kinds/...", forbid: ours("embed/...", "bootstrap/...", "node/...", "cmd/..."),
+		why: "what shows all recipes at once stands on recipes, and needs no node"},
+	{from: "node/internal/...", forbid: []string{module + "/node", module + "/node/nodetest/..."},
+		why: "node is the face: the machinery below it does not know Node"},
+	{from: "node/internal/...", forbid: ours(inNode(features...)...),
+		why: "the core knows no feature, and no feature knows another; node joins them"},
+	{from: "node/internal/...", except: append(inNode(features...), "node/internal/replace"), forbid: ours("node/internal/core"),
+		why: "the core stands on the other packages, and only the features stand on the core"},
 	{from: "internal/pki/...", only: ours("internal/pki/...", "internal/problem"),
 		why: "keys and certificates are reviewed as one small whole on the standard library"},
 	{from: "internal/problem", only: ours("internal/problem"),
@@ -68,6 +84,16 @@ var rules = []rule{
 		why: "library first: whatever peer does is an exported call below it"},
 	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/extent", "internal/leaktest", "internal/owndisk"}, forbid: []string{module + "/internal/extent", module + "/internal/owndisk", module + "/internal/parallel", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
 		why: "what serves tests stays out of programs"},
+}
+
+// features are the packages below node/internal that node joins to the core.
+var features = []string{"apps", "backup", "members", "pairer", "records", "rekey", "served", "takeover"}
+
+func inNode(names ...string) (paths []string) {
+	for _, name := range names {
+		paths = append(paths, "node/internal/"+name+"/...")
+	}
+	return paths
 }
 
 func ours(patterns ...string) []string {
@@ -174,7 +200,8 @@ func TestDirectionCanFail(t *testing.T) {
 	std := map[string]bool{"fmt": true, "testing": true}
 	sound := func() []listed {
 		var pkgs []listed
-		for _, p := range []string{"recipes", "bootstrap", "embed", "node", "node/nodetest", "internal/pki", "internal/problem", "cmd/peer", "cmd/peer/command", "recipes/schedule", "recipes/setting"} {
+		for _, p := range []string{"recipes", "bootstrap", "embed", "node", "node/nodetest", "internal/pki", "internal/problem", "cmd/peer", "cmd/peer/command", "recipes/schedule", "recipes/setting", "kinds",
+			"node/internal/core", "node/internal/backup", "node/internal/diagnosis", "zookeeper", "zookeeper/internal/tree"} {
 			pkgs = append(pkgs, listed{ImportPath: module + "/" + p, Imports: []string{"fmt"}, Deps: []string{"fmt"}})
 		}
 		return pkgs
@@ -197,6 +224,15 @@ func TestDirectionCanFail(t *testing.T) {
 		{"bootstrap", "go.etcd.io/etcd/api/v3/mvccpb", true, "before any etcd exists"},
 		{"embed", module + "/recipes/lockexec", true, "leaves do not know"},
 		{"internal/pki", "golang.org/x/crypto/hkdf", true, "on the standard library"},
+		{"internal/problem", module + "/recipes", true, "ground floor"},
+		{"node/internal/backup", module + "/node", true, "does not know Node"},
+		{"node/internal/backup", module + "/node/internal/takeover", true, "no feature knows another"},
+		{"node/internal/core", module + "/node/internal/pairer", false, "the core knows no feature"},
+		{"node/internal/diagnosis", module + "/node/internal/core", false, "only the features stand on the core"},
+		{"node", module + "/zookeeper", true, "only if it imports it"},
+		{"zookeeper", module + "/node", true, "needs only an etcd client"},
+		{"zookeeper/internal/tree", "time", false, "from the log alone"},
+		{"kinds", module + "/node", true, "needs no node"},
 		{"internal/problem", module + "/internal/pki", false, "imports nobody"},
 		{"cmd/peer/command", "go.etcd.io/etcd/server/v3/embed", false, "etcd's server by embed"},
 		{"node", "github.com/hashicorp/memberlist", false, "memberlist by bootstrap"},

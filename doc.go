@@ -13,6 +13,7 @@
 //     the recipes on any etcd client, for programs without a node.
 //   - [github.com/quorate/quorate/node/nodetest]: nodes for your own tests, and
 //     the real etcd server in virtual time.
+//   - [github.com/quorate/quorate/zookeeper]: a port for ZooKeeper's clients.
 //   - [github.com/quorate/quorate/cmd/peer/command]: the commands of the peer
 //     binary, to mount in a product's own command line.
 //
@@ -22,6 +23,8 @@
 //     only importer of etcd's server code.
 //   - [github.com/quorate/quorate/bootstrap]: who this process is, and how it
 //     gets into a cluster.
+//   - [github.com/quorate/quorate/kinds]: the table of all kinds of recipes, and
+//     below it the status page and sample data.
 //
 // Each large dependency is imported by exactly one package. The lower packages do not import each
 // other, and node joins them. A test checks these rules.

@@ -34,6 +34,9 @@ func TestDocsCode(t *testing.T) {
 	}
 	pieces := 0
 	for _, page := range pages {
+		if page == "docs/tutorial.md" {
+			continue // TestTutorial of cmd/peer builds its program
+		}
 		b, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

@@ -35,7 +35,8 @@ func TestProblemsPage(t *testing.T) {
 		title string
 		dirs  []string
 	}{
-		{"A node", []string{"node", "node/internal/datadir"}},
+		{"A node", append(below("node/internal", "address apps backup core datadir diagnosis identity members pairer rekey replace served sockets takeover"), "node")},
+		{"The ZooKeeper port of an application", []string{"zookeeper"}},
 		{"Forming and joining a cluster", []string{"bootstrap", "bootstrap/rules", "bootstrap/gossip"}},
 	} {
 		fmt.Fprintf(&page, "\n## %s\n\n| code | what is wrong | what to do |\n|---|---|---|\n", part.title)
@@ -49,7 +50,7 @@ func TestProblemsPage(t *testing.T) {
 		}
 		slices.Sort(rows)
 		rows = slices.Compact(rows)
-		if len(rows) < 10 {
+		if len(rows) < 5 {
 			t.Errorf("only %d problems in %s", len(rows), part.dirs)
 		}
 		page.WriteString(strings.Join(rows, ""))
@@ -67,6 +68,13 @@ func TestProblemsPage(t *testing.T) {
 	if string(got) != page.String() {
 		t.Errorf("%s differs from the problems in the source; run `go test -run TestProblemsPage . -update`", problemsPage)
 	}
+}
+
+func below(dir, names string) (dirs []string) {
+	for name := range strings.FieldsSeq(names) {
+		dirs = append(dirs, dir+"/"+name)
+	}
+	return dirs
 }
 
 // problemsOf are the rows of one package: each composite literal that has a What,

@@ -30,21 +30,22 @@ type (
 
 // Constants of [rules] that a caller of the [Driver] needs.
 const (
-	Blocked      = rules.Blocked
-	DataEmpty    = rules.DataEmpty
-	DataWhole    = rules.DataWhole
-	FaultSilent  = rules.FaultSilent
-	Join         = rules.Join
-	MaxVoters    = rules.MaxVoters
-	Restart      = rules.Restart
-	Settle       = rules.Settle
-	Start        = rules.Start
-	StepAdmit    = rules.StepAdmit
-	StepHandOn   = rules.StepHandOn
-	StepPromote  = rules.StepPromote
-	StepRemove   = rules.StepRemove
-	StepReturned = rules.StepReturned
-	StepVoters   = rules.StepVoters
+	Blocked       = rules.Blocked
+	DataEmpty     = rules.DataEmpty
+	DataWhole     = rules.DataWhole
+	FaultSilent   = rules.FaultSilent
+	Join          = rules.Join
+	MaxVoters     = rules.MaxVoters
+	Restart       = rules.Restart
+	Settle        = rules.Settle
+	Start         = rules.Start
+	StepAdmit     = rules.StepAdmit
+	StepHandOn    = rules.StepHandOn
+	StepPromote   = rules.StepPromote
+	StepRemove    = rules.StepRemove
+	StepReturned  = rules.StepReturned
+	StepVoters    = rules.StepVoters
+	StepDatabases = rules.StepDatabases
 )
 
 // Errors of [rules] that this package returns.

@@ -31,6 +31,9 @@ type ClientConfig struct {
 	// round in which no leader is known.
 	Seeds func(context.Context) []netip.AddrPort
 	Ask   func(context.Context, netip.AddrPort, Caller) (Answer, error)
+	// NextLeader returns the cluster RPC address of the leader that follows the one at was, if the member
+	// that serves this node knows it. Only that node is asked then. NextLeader may be nil.
+	NextLeader func(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool)
 	// Local reports whether an address belongs to this machine.
 	Local func(netip.Addr) bool
 	// Save keeps the members' addresses for the next start, and for the node's guard process.
@@ -112,7 +115,12 @@ func (c *Client) run(ctx context.Context) {
 		at, led := c.leader()
 		if led && !all { // ask only the leader: a thousand clients then send a hundred requests a second
 			c.ask(ctx, []netip.AddrPort{at})
-			_, led = c.leader()
+			if _, led = c.leader(); !led && c.cfg.NextLeader != nil {
+				if next, ok := c.cfg.NextLeader(ctx, at); ok {
+					c.ask(ctx, []netip.AddrPort{next})
+					_, led = c.leader()
+				}
+			}
 		}
 		if !led {
 			seeds = c.cfg.Seeds(ctx)

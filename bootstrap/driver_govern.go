@@ -33,7 +33,10 @@ type leadership struct {
 // standing counts, for one member and one term, the consecutive rounds in which the
 // member was up to date (near), showed no sign of running (silent), or was not up to
 // date (late).
-type standing struct{ near, silent, late int }
+type standing struct {
+	near, silent, late int
+	wasNear            bool // in any round
+}
 
 // leads returns the member's raft state, and whether the member leads now.
 func (d *Driver) leads() (Raft, bool) {
@@ -69,6 +72,11 @@ func (d *Driver) govern(heard []rules.Seen) {
 	v.Nodes = heard
 	d.leadership.count(d.state, v, r, &l)
 	l.Resting = d.resters()
+	if all := rules.Databases(d.state, v, l); all != l.Databases { // a failure must not hold up changes of members, which may be its cure
+		if err := d.changing.Change(ctx, Step{Kind: StepDatabases, Databases: all}); err != nil && d.ctx.Err() == nil {
+			d.log.Warn("publish the sizes of the members' databases", "err", err)
+		}
+	}
 	step, why := rules.Govern(d.state, v, l)
 	d.leadership.why = why
 	d.leadership.busy = step.Kind != rules.StepNone || d.leadership.settling() || slices.ContainsFunc(l.List, func(e ListEntry) bool { return e.Learner && !e.Near && e.Silent == 0 })
@@ -134,7 +142,7 @@ func (r *leadership) count(s State, v rules.View, raft Raft, l *Leading) {
 		_, alive := rules.Alive(s, v, *e)
 		switch {
 		case e.Near:
-			m.late, m.silent = 0, 0
+			m.late, m.silent, m.wasNear = 0, 0, true
 		case alive:
 			m.silent = 0
 		case counts:
@@ -143,7 +151,7 @@ func (r *leadership) count(s State, v rules.View, raft Raft, l *Leading) {
 		if !e.Near && counts {
 			m.late++
 		}
-		e.Silent, e.Late = m.silent, m.late
+		e.Silent, e.Late, e.WasNear = m.silent, m.late, m.wasNear
 	}
 }
 

@@ -130,6 +130,21 @@ func (d *Driver) host() (netip.AddrPort, bool) {
 	return best.addr, m != nil && m.bad == 0
 }
 
+// nextHost is host at the start of a round. If the last host has failed, it returns the next leader's node
+// once, so that a thousand guests need not ask all members.
+func (d *Driver) nextHost() (netip.AddrPort, bool) {
+	was := d.hostedAt
+	d.hostedAt = netip.AddrPort{}
+	if at, ok := d.host(); ok {
+		d.hostedAt = at
+		return at, true
+	}
+	if !was.IsValid() || d.cfg.NextLeader == nil {
+		return netip.AddrPort{}, false
+	}
+	return d.cfg.NextLeader(d.ctx, was)
+}
+
 // from returns how this node identifies itself in requests. A guest stays anonymous if gossip shows that
 // the leader's node is alive. A node of the crowd (see crowd) also stays anonymous while it looks for the
 // leader. Otherwise each of a thousand guests would wake the members and make them send a request back.

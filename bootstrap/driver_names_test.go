@@ -376,3 +376,22 @@ func TestPartEndsWithTheProcess(t *testing.T) {
 		}
 	})
 }
+
+// A name server that is down costs five seconds for each of six search domains.
+func TestSlowResolver(t *testing.T) {
+	virtual(t, func(t *testing.T, w *fleet) {
+		w.named(threeNames...)
+		for _, n := range w.all {
+			n.search.Resolve = func(ctx context.Context, host string) ([]netip.Addr, error) {
+				select {
+				case <-time.After(30 * time.Second):
+					return w.dns.resolve(ctx, host)
+				case <-ctx.Done():
+					return nil, ctx.Err()
+				}
+			}
+		}
+		w.startAll()
+		w.until("all are members", time.Minute, formed(w.all...))
+	})
+}

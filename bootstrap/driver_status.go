@@ -39,6 +39,10 @@ type DriverStatus struct {
 	List   []ListEntry
 	Leader RaftID // 0 if none is known
 
+	// Gathered machines of the join list are in this node's cluster, and Majority would be most of that list;
+	// see [rules.Gathered].
+	Gathered, Majority int
+
 	round lastRound // for MayTakeOver
 }
 
@@ -60,6 +64,7 @@ type NodeStatus struct {
 	RPCAddr  netip.AddrPort
 	RPCFault rules.Fault // why it did not answer
 	RPCText  string
+	Clash    rules.Clash   // which side has the newer secret, if they differ
 	RPCFor   time.Duration // how long it has not answered
 	Stable   bool
 
@@ -105,6 +110,7 @@ func (d *Driver) show() {
 		s.Nodes = append(s.Nodes, d.nodeStatus(rules.Seen{ID: id, Addr: p.RPC}, p))
 	}
 	s.List, s.Leader = d.members()
+	s.Gathered, s.Majority = d.gathered, d.majority
 	s.round = d.lastRound()
 	slices.SortStableFunc(s.Nodes, func(a, b NodeStatus) int { return strings.Compare(a.ID, b.ID) })
 	s.Problems = append(d.refusals(), d.plan.Problems()...)
@@ -119,7 +125,9 @@ func (d *Driver) show() {
 	}
 	silence := max(udpSilence, time.Duration(4*len(s.Nodes))*time.Second)
 	for _, n := range s.Nodes {
-		if p, ok := n.faultProblem(d.state.Pledge != nil); ok {
+		// A member without a roster still asks machines that have left, and may be in other clusters by now.
+		bound := d.state.Pledge != nil || d.state.Home != (Hash{}) && (!d.state.Member || n.RPCFault == rules.FaultLarge)
+		if p, ok := n.faultProblem(bound); ok && !slices.Contains(s.Problems, p) {
 			s.Problems = append(s.Problems, p)
 		}
 		if p, ok := n.gossipProblem(now, silence); ok {
@@ -134,7 +142,7 @@ func (d *Driver) show() {
 
 func (d *Driver) nodeStatus(v rules.Seen, p Peer) NodeStatus {
 	n := NodeStatus{ID: v.ID, Name: p.Name, Version: p.Version, Boot: p.Boot, Phase: p.Phase, Gossip: p.Alive, GossipSince: p.Since, UDP: p.UDP, Foreign: p.Foreign,
-		RPCAddr: v.Addr, RPCFault: v.Fault, RPCText: v.Text, RPCFor: v.For, Stable: v.Stable}
+		RPCAddr: v.Addr, RPCFault: v.Fault, RPCText: v.Text, Clash: v.Clash, RPCFor: v.For, Stable: v.Stable}
 	n.Founder = Founder{ID: v.ID, Gossip: p.Gossip, RPC: p.RPC}
 	if at, known := rules.Find(d.state.Peers, v.ID); known && p.ID == "" {
 		n.Name, n.Founder.Gossip, n.Founder.RPC = d.state.Peers[at].Name, d.state.Peers[at].Gossip, d.state.Peers[at].RPC
@@ -170,8 +178,8 @@ func attestedPhase(a *Answer) string {
 }
 
 // faultProblem reports a known node that is reachable but gives no usable answer, for
-// example because it has another secret. It applies once this node is pledged to a
-// roster. Before that, the plan reports the same faults for the join list.
+// example because it has another secret. It applies once this node has a roster or a
+// cluster. Before that, the plan reports the same faults for the join list.
 func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
 	if !bound || n.RPC || n.RPCFault == rules.FaultNone || n.RPCFault == FaultSilent {
 		return problem.Problem{}, false

@@ -27,6 +27,13 @@ type YieldingMember interface {
 	EndHolds(end bool)
 }
 
+// An OvertakenMember is a [Member] that wants to know what a take-over has lost.
+type OvertakenMember interface {
+	// Unshared notes, beside the member's data, that the cluster which took over lacks its last entries.
+	// The Driver calls it before that data is set aside.
+	Unshared(entries uint64)
+}
+
 // askFirst checks whether another node took over while this node was down. If a take-over is possible,
 // askFirst requests the other members' state before the local member starts. The first decision then sees
 // their answers. askFirst returns false if the Driver was closed meanwhile.
@@ -101,6 +108,13 @@ func (d *Driver) endHolds(end bool) {
 	if m, ok := d.cfg.Member.(YieldingMember); ok && end != d.holdsEnd {
 		d.holdsEnd = end
 		m.EndHolds(end)
+	}
+}
+
+// noteUnshared runs before the plan is saved: after a crash, the data is set aside without such a plan.
+func (d *Driver) noteUnshared(p rules.Plan) {
+	if m, ok := d.cfg.Member.(OvertakenMember); ok && p.Unshared > 0 {
+		m.Unshared(p.Unshared)
 	}
 }
 

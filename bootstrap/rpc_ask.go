@@ -15,7 +15,6 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/quorate/quorate/bootstrap/gossip"
 	"github.com/quorate/quorate/bootstrap/rules"
@@ -44,6 +43,10 @@ type AskConfig struct {
 	TLS     *tls.Config // client configuration: this node's certificate, the CA, the server name
 	Cluster string
 	Gate    *Gate // for tests
+
+	// Compare says how the secret behind a peer's certificates relates to this node's. The certificates
+	// are not verified. Compare may be nil.
+	Compare func(chain []*x509.Certificate) rules.Clash
 }
 
 // Asker asks other nodes over the cluster RPC. Its methods may be called from
@@ -53,19 +56,18 @@ type Asker struct {
 	t   *http.Transport
 
 	mu    sync.Mutex
+	tls   *tls.Config // see Retrust
 	conns map[*askConn]struct{}
+	holes map[string]bool // the addresses to which only small packets pass
 	done  bool
 }
 
 // NewAsker makes an Asker. It ignores proxy settings and connects to peers directly.
 func NewAsker(cfg AskConfig) *Asker {
-	a := &Asker{cfg: cfg, conns: map[*askConn]struct{}{}}
-	c := cfg.TLS.Clone()
-	c.MinVersion = tls.VersionTLS13
-	c.NextProtos = []string{"http/1.1"}
+	a := &Asker{cfg: cfg, tls: cfg.TLS, conns: map[*askConn]struct{}{}, holes: map[string]bool{}}
 	a.t = &http.Transport{
-		Proxy: nil, DialContext: a.dial, TLSClientConfig: c, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
-		TLSHandshakeTimeout: rpcWait, ResponseHeaderTimeout: rpcWait, MaxResponseHeaderBytes: rpcHeader,
+		Proxy: nil, DialTLSContext: a.dialTLS, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
+		ResponseHeaderTimeout: rpcWait, MaxResponseHeaderBytes: rpcHeader,
 		MaxIdleConnsPerHost: 2, MaxConnsPerHost: 4, IdleConnTimeout: rpcIdle / 2, // shorter than the server's idle timeout
 	}
 	return a
@@ -101,7 +103,7 @@ func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answ
 	q.Header.Set("Content-Type", "application/json")
 	resp, err := a.t.RoundTrip(q)
 	if err != nil {
-		return Answer{}, fmt.Errorf("ask %s: %w", addr, classify(err))
+		return Answer{}, fmt.Errorf("ask %s: %w", addr, a.failure(addr.String(), err))
 	}
 	defer resp.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(resp.Body, rpcBody+1))
@@ -154,6 +156,8 @@ func classify(err error) error {
 		op      *net.OpError
 	)
 	switch {
+	case errors.Is(err, ErrOtherSecret):
+		return err
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fmt.Errorf("%w: its certificate: %w", ErrCertDates, err)
 	// Leave out the text of x509's error: it misleadingly reports a bad signature, because
@@ -174,40 +178,4 @@ func classify(err error) error {
 		return fmt.Errorf("%w: it aborts the TLS connection: %w", ErrStranger, err)
 	}
 	return fmt.Errorf("%w: %w", ErrUnreachable, err)
-}
-
-func (a *Asker) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	if a.cfg.Gate.IsShut() {
-		return nil, gossip.ErrCut
-	}
-	d := net.Dialer{Timeout: rpcWait, KeepAlive: 15 * time.Second}
-	c, err := d.DialContext(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	ac := &askConn{Conn: c, a: a}
-	a.mu.Lock()
-	ok := !a.done
-	if ok {
-		a.conns[ac] = struct{}{}
-	}
-	a.mu.Unlock()
-	if !ok || !a.cfg.Gate.Add(c) {
-		ac.Close()
-		return nil, net.ErrClosed
-	}
-	return ac, nil
-}
-
-type askConn struct {
-	net.Conn
-	a *Asker
-}
-
-func (c *askConn) Close() error {
-	c.a.cfg.Gate.Forget(c.Conn)
-	c.a.mu.Lock()
-	delete(c.a.conns, c)
-	c.a.mu.Unlock()
-	return c.Conn.Close()
 }

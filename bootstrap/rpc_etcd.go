@@ -95,9 +95,7 @@ func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) 
 		accepted()
 	}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
-	conf := a.cfg.TLS.Clone()
-	conf.MinVersion, conf.NextProtos = tls.VersionTLS13, []string{EtcdProto}
-	t := tls.Client(raw, conf)
+	t := tls.Client(raw, a.config(EtcdProto))
 	s := &etcdStream{Conn: t, r: bufio.NewReaderSize(t, 2*greetingSize), raw: raw} // larger reads bypass the buffer
 	c := &EtcdConn{Conn: s, To: addr}
 	if c.Cluster, err = readGreeting(s.r); err == nil && !stop() {

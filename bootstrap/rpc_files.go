@@ -39,9 +39,7 @@ func (a *Asker) Files(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conf := a.cfg.TLS.Clone()
-	conf.MinVersion, conf.NextProtos = tls.VersionTLS13, []string{FilesProto}
-	t := tls.Client(readAhead{raw, bufio.NewReaderSize(raw, filesBuffer)}, conf)
+	t := tls.Client(readAhead{raw, bufio.NewReaderSize(raw, filesBuffer)}, a.config(FilesProto))
 	if err := t.HandshakeContext(ctx); err != nil {
 		raw.Close()
 		return nil, fmt.Errorf("connect to %s for files: %w", addr, err)

@@ -15,10 +15,14 @@ import (
 )
 
 const (
-	dnsWait      = 2 * time.Second  // the longest that a start or a decision waits for DNS
-	resolveWait  = 10 * time.Second // timeout of one DNS lookup, including search domains and a second server
+	dnsWait      = 2 * time.Second // the longest that a start or a decision waits for DNS
 	discoverWait = 30 * time.Second
 	foundMax     = 64 // the most addresses kept from one name, or from one call of Discover
+
+	// resolveWait bounds only a resolver that hangs; the system's has its own timeouts. It tries the search
+	// domains one after the other, and each costs 5 s for each server that is down. A shorter limit would
+	// end every lookup before it reaches the right domain.
+	resolveWait = 90 * time.Second
 )
 
 // A Search holds the entries of a join list that are not addresses, and resolves them. The zero
@@ -87,9 +91,9 @@ func (s Search) resolve(ctx context.Context, n Name, local bool) found {
 // discover calls Discover, and asks DNS for the names that it returns. port is the default for entries
 // without a port.
 func (s Search) discover(ctx context.Context, port int, local bool) found {
-	ctx, cancel := context.WithTimeout(ctx, discoverWait)
-	defer cancel()
-	entries, err := s.Discover(ctx)
+	call, cancel := context.WithTimeout(ctx, discoverWait)
+	entries, err := s.Discover(call)
+	cancel()
 	f := found{err: err}
 	var l JoinList
 	for _, e := range entries[:min(len(entries), foundMax)] {

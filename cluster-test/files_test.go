@@ -207,7 +207,7 @@ func (f *farm) smallDisk(d *rig.Daemon, room int) {
 	dir := filepath.Join(d.Dir, "small")
 	f.ok(os.Mkdir(dir, 0o700))
 	d.Config["files"] = fmt.Sprintf("{dir: %q}", dir)
-	if _, err := output(f.T, "mount", "-t", "tmpfs", "-o", fmt.Sprint("size=", 1<<30+room), "none", dir); err != nil {
+	if _, err := output(f.T, "mount", "-t", "tmpfs", "-o", fmt.Sprint("size=", room/15*16), "none", dir); err != nil { // a sixteenth stays free
 		d.Config["files"] = fmt.Sprintf("{dir: %q, space: %dB}", dir, room)
 		return
 	}

@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -15,9 +16,9 @@ import (
 	"github.com/getkin/kin-openapi/openapi3filter"
 	"github.com/getkin/kin-openapi/routers"
 
-	"github.com/quorate/quorate/internal/kinds"
-	"github.com/quorate/quorate/internal/kinds/kindtest"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/kinds/kindtest"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -56,9 +57,9 @@ func TestOpenAPI(t *testing.T) {
 	}
 
 	asked := map[string]bool{}
-	hold := "" // the last that was in an answer
+	last := map[string]string{} // the hold, id and fence that were last in an answer
 	type question struct {
-		request string // method, path in the description, and what comes for {name}, with a query
+		request string // method, path in the description, and what comes for {name}, with a query; then an item's {id} or a {verdict}
 		body    string
 		headers string
 		want    int
@@ -70,11 +71,20 @@ func TestOpenAPI(t *testing.T) {
 		{"GET /v1/settings/{name} limits", ``, ``, 200},
 		{"GET /v1/settings/{name} none", ``, ``, 200},
 		{"DELETE /v1/settings/{name} limits", ``, ``, 200},
+		{"GET /v1/settings/{name}/versions limits", ``, ``, 200},
+		{"DELETE /v1/settings/{name}/versions limits", ``, ``, 204},
 		{"POST /v1/queues/{name}/items jobs?priority=5&delay=1h&key=a", `{"to": "a"}`, `Idempotency-Key: 7`, 201},
 		{"POST /v1/queues/{name}/items jobs", `1`, `Idempotency-Key: 7`, 201},
 		{"POST /v1/queues/{name}/items jobs?after=7", `2`, ``, 201},
 		{"GET /v1/queues/{name} jobs", ``, ``, 200},
 		{"GET /v1/queues/{name}/items jobs?max=5", ``, ``, 200},
+		{"PUT /v1/queues/{name}/limits jobs?at_once=10&per_second=2.5", ``, ``, 204},
+		{"PUT /v1/queues/{name}/pause jobs", ``, ``, 204},
+		{"DELETE /v1/queues/{name}/pause jobs", ``, ``, 204},
+		{"POST /v1/queues/{name}/items jobs", `3`, ``, 201},
+		{"DELETE /v1/queues/{name}/items/{id} jobs ITEM", ``, ``, 204},
+		{"DELETE /v1/queues/{name}/items jobs", ``, ``, 200},
+		{"DELETE /v1/queues/{name} jobs", ``, ``, 200},
 		{"POST /v1/schedules/{name}/runs report", ``, ``, 201},
 		{"POST /v1/schedules/{name}/runs none", ``, ``, 404},
 		{"GET /v1/schedules/{name} report", ``, ``, 200},
@@ -91,6 +101,10 @@ func TestOpenAPI(t *testing.T) {
 		{"GET /v1/locks/{name} " + strings.Repeat("x", 256), ``, ``, 400},
 		{"POST /v1/locks/{name} nightly?wait=false", ``, ``, 409},
 		{"POST /v1/semaphores/{name} free?limit=3", ``, ``, 200},
+		{"POST /v1/semaphores/{name}/break free?fence=FENCE", ``, ``, 204},
+		{"POST /v1/locks/{name} broken", ``, ``, 200},
+		{"POST /v1/locks/{name}/break broken?fence=FENCE", ``, ``, 204},
+		{"POST /v1/elections/{name}/transfer vip?to=nobody", ``, ``, 409},
 		{"POST /v1/locks/{name} free", ``, ``, 200},
 		{"PUT /v1/keys/{key} lamp?ttl=1h", `on`, `If-None-Match: *`, 200},
 		{"GET /v1/keys/{key} lamp", ``, ``, 200},
@@ -106,12 +120,31 @@ func TestOpenAPI(t *testing.T) {
 		{"POST /v1/queues/{name}/consumers now?max=2", ``, ``, 200},
 		{"POST /v1/holds/{id}/{verdict} HOLD", ``, ``, 204},
 		{"POST /v1/holds/{id}/{verdict} other", ``, ``, 410},
+		{"POST /v1/queues/{name}/items stuck", `1`, ``, 201},
+		{"POST /v1/queues/{name}/consumers stuck", ``, ``, 200},
+		{"POST /v1/queues/{name}/items/{id}/break stuck?fence=FENCE ITEM", ``, ``, 204},
+		{"POST /v1/queues/{name}/items again", `1`, ``, 201},
+		{"POST /v1/queues/{name}/consumers again", ``, ``, 200},
+		{"POST /v1/holds/{id}/{verdict} HOLD rejected", ``, ``, 204},
+		{"POST /v1/queues/{name}/items/{id}/requeue again ITEM", ``, ``, 204},
+		{"POST /v1/queues/{name}/items waived", `1`, ``, 201},
+		{"POST /v1/queues/{name}/consumers waived", ``, ``, 200},
+		{"POST /v1/holds/{id}/{verdict} HOLD rejected", ``, ``, 204},
+		{"POST /v1/queues/{name}/items/{id}/waive waived ITEM", ``, ``, 204},
+		{"POST /v1/queues/{name}/items all", `1`, ``, 201},
+		{"POST /v1/queues/{name}/consumers all", ``, ``, 200},
+		{"POST /v1/holds/{id}/{verdict} HOLD rejected", ``, ``, 204},
+		{"POST /v1/queues/{name}/requeue all", ``, ``, 200},
 		{"POST /v1/topics/{name}/messages logs?path=web/box1", `{"disk": "full"}`, `Idempotency-Key: 7`, 201},
 		{"GET /v1/topics/{name}/messages logs?max=5&only=web/&since=1h", ``, ``, 200},
 		{"POST /v1/topics/{name}/subscribers/{subscriber} logs", ``, ``, 200},
 		{"DELETE /v1/topics/{name}/subscribers/{subscriber} none", ``, ``, 404},
+		{"POST /v1/topics/{name}/messages old", `1`, ``, 201},
+		{"DELETE /v1/topics/{name}/messages old", ``, ``, 204},
+		{"DELETE /v1/topics/{name} old", ``, ``, 204},
 		{"POST /v1/elections/{name} free?value=box1", ``, ``, 200},
 		{"GET /v1/semaphores/{name} three", ``, ``, 200},
+		{"DELETE /v1/semaphores/{name} idle", ``, ``, 204},
 		{"GET /v1/services/{name} web", ``, ``, 200},
 		{"GET /v1/services/{name} web?as=prometheus", ``, ``, 200},
 		{"PUT /v1/files/{name} site?copies=2", oneFile("a"), `Content-Type: application/x-tar`, 200},
@@ -125,6 +158,9 @@ func TestOpenAPI(t *testing.T) {
 		{"GET /v1/members", ``, ``, 200},
 		{"GET /v1/status", ``, ``, 200},
 		{"GET /v1/events?follow=false", ``, ``, 200},
+		{"GET /v1/journal?since=12h&all_machines=true", ``, ``, 200},
+		{"GET /v1/journal?since=yesterday", ``, ``, 400},
+		{"GET /v1/report", ``, ``, 200},
 		{"GET /v1/openapi.json", ``, ``, 200},
 		{"GET /metrics", ``, ``, 200},
 		{"GET /livez", ``, ``, 200},
@@ -136,11 +172,16 @@ func TestOpenAPI(t *testing.T) {
 		}
 	}
 	for _, c := range questions {
-		method, rest, _ := strings.Cut(c.request, " ")
-		template, name, _ := strings.Cut(rest, " ")
+		request := strings.NewReplacer("HOLD", last["hold"], "ITEM", last["id"], "FENCE", last["fence"]).Replace(c.request)
+		method, rest, _ := strings.Cut(request, " ")
+		template, rest, _ := strings.Cut(rest, " ")
+		name, second, _ := strings.Cut(rest, " ")
 		path, query, _ := strings.Cut(template, "?")
 		name, more, _ := strings.Cut(name, "?")
-		name = strings.Replace(name, "HOLD", hold, 1)
+		id, verdict := cmp.Or(second, name), "done"
+		if strings.HasSuffix(path, "{verdict}") {
+			id, verdict = name, cmp.Or(second, verdict)
+		}
 		item := doc.Paths.Find(path)
 		if item == nil || item.GetOperation(method) == nil {
 			t.Errorf("%s is not described", c.request)
@@ -148,7 +189,7 @@ func TestOpenAPI(t *testing.T) {
 		}
 		op := item.GetOperation(method)
 		asked[op.OperationID] = true
-		req, err := http.NewRequestWithContext(t.Context(), method, "http://localhost"+strings.NewReplacer("{name}", name, "{id}", name, "{key}", name, "{subscriber}", name, "{verdict}", "done").Replace(path)+"?"+query+more, strings.NewReader(c.body))
+		req, err := http.NewRequestWithContext(t.Context(), method, "http://localhost"+strings.NewReplacer("{name}", name, "{id}", id, "{key}", name, "{subscriber}", name, "{verdict}", verdict).Replace(path)+"?"+query+more, strings.NewReader(c.body))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -159,14 +200,14 @@ func TestOpenAPI(t *testing.T) {
 			req.Header.Set(k, v)
 		}
 		body, err := answersAsDescribed(client, req, c.want, &openapi3filter.RequestValidationInput{
-			Request: req, PathParams: map[string]string{"name": name, "id": name, "key": name, "subscriber": name, "verdict": "done"},
+			Request: req, PathParams: map[string]string{"name": name, "id": id, "key": name, "subscriber": name, "verdict": verdict},
 			Route: &routers.Route{Spec: doc, Path: path, PathItem: item, Method: method, Operation: op},
 		})
 		if err != nil {
 			t.Errorf("%s: %v", c.request, err)
 		}
-		if m := regexp.MustCompile(`"hold":"(\w+)"`).FindSubmatch(body); m != nil {
-			hold = string(m[1])
+		for _, m := range regexp.MustCompile(`"(hold|id|fence)": ?"?([^",}\s]+)`).FindAllSubmatch(body, -1) {
+			last[string(m[1])] = string(m[2])
 		}
 	}
 	for path, item := range doc.Paths.Map() {

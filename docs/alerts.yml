@@ -13,6 +13,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has the problem {{ $labels.code }}: see peer status there"}
+      - alert: QuorateOverloaded
+        expr: increase(quorate_writes_refused_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} refuses writes, because they come faster than the disks store them"}
       - alert: QuorateLeaderChanges
         expr: round(increase(quorate_events_total{type="leader_changed"}[1h])) > 6
         labels: {severity: warning}

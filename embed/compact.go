@@ -21,6 +21,15 @@ import (
 // writes meanwhile. That takes seconds if values are large and must be read from disk.
 // So large databases are compacted less often, and size alone never makes compaction
 // more frequent.
+//
+// Software for etcd expects long history: it resumes a watch that was quiet for minutes. So while an
+// application has keys and at most half of the quota is in use, the compactor waits for many revisions,
+// for an hour, or for that eighth. Then it drops only the older half, and never the last thirty seconds.
+const (
+	longRevisions = 200_000
+	longEvery     = time.Hour // so deleted data goes, and the members' hashes are compared
+)
+
 const (
 	lookEvery      = time.Second
 	compactEvery   = 10 * time.Second
@@ -37,7 +46,10 @@ type compactor struct {
 	seen  []revisionAt // oldest first; only the first may be older than keepHistory
 	last  time.Time    // the time of the last decision to compact
 	asked int64        // the revision of that compaction
-	live  int64        // the live data: the fewest bytes in use since then; 0 before the first compaction
+	live  int64        // the live data: the fewest bytes in use since the last compaction of any member
+
+	first   int64     // look.first of the previous look
+	firstAt time.Time // since when it has been that
 }
 
 type revisionAt struct {
@@ -51,6 +63,9 @@ type look struct {
 	rev          int64 // the store's current revision
 	inUse, quota int64 // bytes; quota is negative if there is none
 	leader       bool  // this member leads
+	first        int64 // the revision of the last compaction, whichever member began it
+	apps         bool  // an application has keys
+	removed      int64 // the revision at which an application was last removed
 }
 
 // decide returns the revision to compact at, or 0.
@@ -60,6 +75,11 @@ type look struct {
 // reached when those seconds began.
 func (c *compactor) decide(l look) int64 {
 	c.note(l)
+	if l.first != c.first { // else a new leader would take all data for history
+		c.first, c.firstAt, c.live = l.first, l.at, l.inUse
+	} else if c.firstAt.IsZero() {
+		c.firstAt = l.at
+	}
 	c.live = min(c.live, l.inUse)
 	every, keep := compactEach(l.inUse), keepHistory
 	switch {
@@ -73,10 +93,24 @@ func (c *compactor) decide(l look) int64 {
 		return 0
 	}
 	target := c.before(l.at.Add(-keep))
+	if l.apps && (l.quota <= 0 || l.inUse <= l.quota/2) {
+		target = min(c.before(l.at.Add(-keepHistory)), c.long(l, keep != keepHistory))
+	}
 	if target <= c.asked { // no new revision since the last compaction
 		return 0
 	}
 	c.last, c.asked, c.live = l.at, target, l.inUse
+	return target
+}
+
+// long returns the newest revision to compact at while history is kept long, or 0.
+func (c *compactor) long(l look, pressed bool) (target int64) {
+	if pressed || l.rev-l.first >= longRevisions || l.at.Sub(c.firstAt) >= longEvery {
+		target = (l.first + l.rev + 1) / 2
+	}
+	if target = max(target, l.removed); target <= l.first {
+		return 0
+	}
 	return target
 }
 
@@ -113,6 +147,17 @@ func (c *compactor) before(t time.Time) int64 {
 	return 0
 }
 
+// applications reports whether an application has keys, and when one was last removed. Package appwall
+// writes these keys.
+func (m *Member) applications() (exist bool, removed int64) {
+	one := mvcc.RangeOptions{Limit: 1, FastKeysOnly: true}
+	if r, err := m.srv.KV().Range(m.life, []byte("/quorate/v1/app/removed"), nil, one); err == nil && len(r.KVs) > 0 {
+		removed = r.KVs[0].ModRevision
+	}
+	r, err := m.srv.KV().Range(m.life, []byte("/quorate/app/"), []byte("/quorate/app0"), one)
+	return err == nil && len(r.KVs) > 0, removed
+}
+
 // compact runs the compactions that the compactor decides on, until the member ends.
 func (m *Member) compact() {
 	t := time.NewTicker(lookEvery)
@@ -127,8 +172,11 @@ func (m *Member) compact() {
 		}
 		l := look{
 			at: time.Now(), rev: m.srv.KV().Rev(),
-			inUse: m.srv.Backend().SizeInUse(), quota: m.cfg.QuotaBytes,
-			leader: m.srv.Leader() == m.srv.MemberID(),
+			inUse: m.srv.Backend().SizeInUse(), quota: m.quota(),
+			leader: m.srv.Leader() == m.srv.MemberID(), first: m.srv.KV().FirstRev(),
+		}
+		if l.leader {
+			l.apps, l.removed = m.applications()
 		}
 		at := c.decide(l)
 		// Followers compact when the leader does, without warning, so they load the database

@@ -189,3 +189,42 @@ func TestSpaceLow(t *testing.T) {
 		}
 	}
 }
+
+// A follower learns from the leader's compactions what is live. So it keeps 30 s once it leads.
+func TestCompactorNewLeaderKeepsHistory(t *testing.T) {
+	var c compactor
+	for s := range 60 {
+		c.decide(look{at: at(time.Duration(s) * time.Second), rev: int64(s), first: int64(s / 10), inUse: 300, quota: 1000})
+	}
+	if got := c.decide(look{at: at(60 * time.Second), rev: 60, first: 5, inUse: 300, quota: 1000, leader: true}); got != 30 {
+		t.Errorf("the new leader compacts at %d, want 30", got)
+	}
+}
+
+func TestCompactorKeepsHistoryForApplications(t *testing.T) {
+	for name, tt := range map[string]struct {
+		pace, grows, removed int64 // revisions and bytes a second
+		second, want         int64 // of the first compaction, or of the one that reaches the removal
+	}{
+		"quiet":                 {pace: 1, second: 3600, want: 1800},
+		"many revisions":        {pace: 1000, second: 200, want: 100_000},
+		"never the last 30 s":   {pace: 5000, second: 40, want: 50_000},
+		"an eighth of the room": {pace: 10, grows: 1000, second: 126, want: 630},
+		"over half":             {pace: 10, grows: 30_000, second: 17, want: 120},
+		"one was removed":       {pace: 1, removed: 100, second: 130, want: 100},
+	} {
+		var c compactor
+		l := look{first: -1, quota: 1_000_000, leader: true, apps: true}
+		for s := int64(0); s <= tt.second; s++ {
+			l.at, l.rev, l.inUse = at(time.Duration(s)*time.Second), s*tt.pace, s*tt.grows
+			if l.rev >= tt.removed {
+				l.removed = tt.removed
+			}
+			got := c.decide(l)
+			if s == tt.second && got != tt.want || s < tt.second && got != 0 && l.removed == 0 {
+				t.Errorf("%s: after %d s it compacts at %d, want %d after %d s", name, s, got, tt.want, tt.second)
+				break
+			}
+		}
+	}
+}

@@ -72,9 +72,8 @@ type Config struct {
 	// SocketMode is the mode of Socket. If zero, 0600.
 	SocketMode fs.FileMode
 
-	// Meanwhile is a slot that serves the requests on Socket until the member has had its first
-	// quorum. The slot serves them only while a [clientslot.Uplink] is in the slot. Otherwise,
-	// or if Meanwhile is nil, requests wait for the quorum.
+	// Meanwhile is a slot that serves the requests on Socket while a [clientslot.Uplink] is in it.
+	// Otherwise, or if Meanwhile is nil, the member serves them, and they wait for its first quorum.
 	Meanwhile *clientslot.Slot
 
 	// Tick is the interval of raft's clock and heartbeats. Election is the time without
@@ -84,8 +83,8 @@ type Config struct {
 	Tick, Election time.Duration
 
 	// QuotaBytes limits the size of the database. Above that size, etcd raises an
-	// alarm and refuses writes until the alarm is cleared. If zero, 512 MiB. It
-	// should be equal on all members.
+	// alarm and refuses writes until the alarm is cleared. If zero, 512 MiB. A
+	// higher limit counts only as far as all members have it; see [QuotasKey].
 	QuotaBytes int64
 
 	// MinFreeBytes is the free space that must remain on the disks of Dir and WALDir.
@@ -121,7 +120,7 @@ type Config struct {
 
 // PeerTLS are the files for TLS between members, PEM encoded. Certificates are
 // read again at each handshake, so a file that is replaced atomically is used
-// at once; the CA is read once.
+// at once; the CA is read at the start, and by [Member.Retrust].
 type PeerTLS struct {
 	CertFile, KeyFile             string   // this member's server certificate
 	ClientCertFile, ClientKeyFile string   // this member's client certificate; if empty, CertFile and KeyFile

@@ -63,7 +63,7 @@ type memberCopies struct {
 func (m *Member) watchCopies() {
 	if t := m.private.pipeline; t != nil {
 		c := &memberCopies{&m.gates.Rewrites, t}
-		t.RegisterProtocol("https", c)
+		m.port.Route(t, c)
 		t.RegisterProtocol("http", c)
 	}
 }

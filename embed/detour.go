@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver"
+
+	"github.com/quorate/quorate/embed/internal/raftport"
 )
 
 // detours redirects etcd's HTTP requests to a member's current address while the member list has a
@@ -28,10 +30,10 @@ type detours struct {
 
 // attach makes etcd's transport pass its requests to d. via is nil if a later version of etcd uses
 // another type of transport.
-func (d *detours) attach(life context.Context, via *http.Transport) {
+func (d *detours) attach(life context.Context, via *http.Transport, port *raftport.Port) {
 	if via != nil {
 		d.life, d.via = life, via
-		via.RegisterProtocol("https", d)
+		port.Route(via, d)
 		via.RegisterProtocol("http", d)
 	}
 }

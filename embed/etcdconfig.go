@@ -58,6 +58,11 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	e.ZapLoggerBuilder = etcdembed.NewZapLoggerBuilder(lg) // never etcd's own logger, whose Fatal ends the process
 	e.GRPCAdditionalServerOptions = opts                   // guards the socket like the in-process client
 
+	// etcd applies and reads nothing while it commits its database, which takes two syncs. With its default
+	// of a commit each 100 ms, a member with a slow disk spends most of its time there, and cannot catch up.
+	// Rarer commits lose nothing: the log has each write. The limit keeps the buffer small that reads copy.
+	e.BackendBatchInterval, e.BackendBatchLimit = 500*time.Millisecond, 4000
+
 	// There is no client port: this package serves Socket itself; see etcdSocket. A client URL
 	// is still advertised: etcd needs it to detect that a member tries to found its cluster a
 	// second time.

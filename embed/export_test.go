@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"net/http/httptest"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -64,3 +65,16 @@ func (m *Member) TakeGuests(most int64) { m.guests.most.Store(most) }
 
 // StoodStill has the member believe from now on that its process was paused a moment ago.
 func (m *Member) StoodStill() { m.guests.steps.doubt.Store(math.MaxInt64) }
+
+// BoundBacklog looks once at what the member has to apply, with that limit instead of 64 MiB.
+func (m *Member) BoundBacklog(stopped bool, most int) bool { return m.boundBacklog(stopped, most) }
+
+// TakeTurn takes the cluster's turn to rewrite a database file.
+func (m *Member) TakeTurn() (end func(), err error) { return m.takeTurn() }
+
+// Stall keeps the member from applying its log until the result is called.
+func (m *Member) Stall() (resume func()) {
+	tx := m.srv.Backend().BatchTx()
+	tx.LockOutsideApply()
+	return sync.OnceFunc(tx.Unlock)
+}

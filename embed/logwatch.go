@@ -7,18 +7,20 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// logWatch reads two events from etcd's log that etcd reports nowhere else: this member
-// was removed from the cluster, or the connection to another member broke. A member
+// logWatch reads three events from etcd's log that etcd reports nowhere else: this member
+// was removed from the cluster, the connection to another member broke, or a copy of the data
+// from the leader has replaced the leases. A member
 // that was offline during its removal is still in its own member list. It learns of the
 // removal only when its peers refuse it.
 type logWatch struct {
 	zapcore.LevelEnabler
 	removed *atomic.Bool
 	lost    chan struct{} // is signalled, without blocking, when a connection breaks
+	copied  func()        // is called when a copy of the data has replaced the leases
 }
 
-func newLogWatch(removed *atomic.Bool, lost chan struct{}) zapcore.Core {
-	return &logWatch{LevelEnabler: zapcore.WarnLevel, removed: removed, lost: lost}
+func newLogWatch(removed *atomic.Bool, lost chan struct{}, copied func()) zapcore.Core {
+	return &logWatch{LevelEnabler: zapcore.InfoLevel, removed: removed, lost: lost, copied: copied}
 }
 
 func (e *logWatch) With([]zapcore.Field) zapcore.Core { return e }
@@ -27,6 +29,8 @@ func (e *logWatch) Check(x zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Che
 	switch x.Message {
 	case "server error":
 		return ce.AddCore(x, e)
+	case "restored lease store":
+		e.copied()
 	case "lost TCP streaming connection with remote peer":
 		select {
 		case e.lost <- struct{}{}:

@@ -2,6 +2,8 @@ package embed
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
@@ -13,20 +15,26 @@ import (
 // member has to copy the data first, which may take minutes. Until then, calls on the socket are
 // still relayed to the other members. Otherwise the socket's clients would lose their locks.
 
-// meanwhile returns the slot that answers on the socket, or nil if this member answers.
-func (m *Member) meanwhile() *clientslot.Slot {
+// The same holds whenever the members of other nodes serve the process because this member is cut off,
+// lags or has no space. Only questions about the member itself stay here then.
+
+// meanwhile returns the slot that answers the method on the socket, or nil if this member answers.
+func (m *Member) meanwhile(method string) *clientslot.Slot {
 	s := m.cfg.Meanwhile
-	if s == nil || m.hadQuorum() {
-		return nil
-	}
-	if !s.Remote() {
+	if s == nil || !s.Remote() || m.hadQuorum() && !aboutData(method) {
 		return nil
 	}
 	return s
 }
 
+// aboutData reports whether each member gives the same answer to the method.
+func aboutData(method string) bool {
+	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
+	return slices.Contains([]string{"etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Lease", "v3lockpb.Lock", "v3electionpb.Election"}, service)
+}
+
 func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
-	s := m.meanwhile()
+	s := m.meanwhile(info.FullMethod)
 	if s == nil {
 		return m.learnerUnary(ctx, req, info, next)
 	}
@@ -38,9 +46,13 @@ func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServe
 }
 
 func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	s := m.meanwhile()
-	if s == nil {
+	if m.cfg.Meanwhile == nil {
 		return m.learnerStream(srv, ss, info, next)
+	}
+	dismissed := m.cfg.Meanwhile.Dismissed() // before the choice, so that no stream stays behind
+	s := m.meanwhile(info.FullMethod)
+	if s == nil {
+		return untilDismissed(dismissed, ss, info.FullMethod, func(ss grpc.ServerStream) error { return m.learnerStream(srv, ss, info, next) })
 	}
 	return m.whileAlive(ss.Context(), func(ctx context.Context) error {
 		return s.Relay(&boundStream{ServerStream: ss, ctx: ctx})

@@ -13,7 +13,9 @@ import (
 // wrapped in ours.
 func (m *Member) peerHandler() http.Handler {
 	h := m.gates.Store.WhileOpen(raftport.Comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
-	h = raftport.KeepLeases(h, m.gates.Revocations.IsAsked, m.failover.sent, m.log)
+	h = m.answerFit(h)
+	sent := func(message []byte) { m.failover.sent(message); m.prover.sent(message) }
+	h = raftport.KeepLeases(h, m.gates.Revocations.IsAsked, sent, m.log)
 	return raftport.AfterData(m.failover.watch(h))
 }
 

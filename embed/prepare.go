@@ -74,6 +74,9 @@ func prepare(c Config) (held locks, err error) {
 	if err := checkData(c); err != nil {
 		return held, err
 	}
+	if err := keepQuota(c); err != nil {
+		return held, err
+	}
 	c.dir().ForgetRepairs(c.Logger)
 	if c.Socket == "" {
 		return held, nil

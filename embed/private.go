@@ -1,13 +1,18 @@
 package embed
 
 import (
+	"io"
 	"net/http"
 	"reflect"
+	"sync"
 	"sync/atomic"
 	"unsafe"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/raft/v3"
 )
 
@@ -22,6 +27,8 @@ type private struct {
 	transport rafthttp.Transporter // to the other members; for Redirect
 	pipeline  *http.Transport      // sends the copies; for Rewrites, which must track them
 	requests  *http.Transport      // sends renewals of leases to the leader; for detours
+	streams   *http.Transport      // opens the streams of raft messages; for Retrust
+	lessor    lease.Lessor         // for batchRevocations
 }
 
 // privateOf reads the fields of srv. missing names the fields that this etcd lacks.
@@ -44,11 +51,51 @@ func privateOf(srv *etcdserver.EtcdServer) (p private, missing []string) {
 	lacks("EtcdServer.r.transport, a rafthttp.Transporter", p.transport == nil)
 	if t, ok := p.transport.(*rafthttp.Transport); ok {
 		p.pipeline, _ = valueOf[http.RoundTripper](reflect.ValueOf(t).Elem(), "pipelineRt").(*http.Transport)
+		p.streams, _ = valueOf[http.RoundTripper](reflect.ValueOf(t).Elem(), "streamRt").(*http.Transport)
 	}
+	lacks("rafthttp.Transport.streamRt, an *http.Transport", p.streams == nil)
 	lacks("rafthttp.Transport.pipelineRt, an *http.Transport", p.pipeline == nil)
 	p.requests, _ = valueOf[http.RoundTripper](server, "peerRt").(*http.Transport)
 	lacks("EtcdServer.peerRt, an *http.Transport", p.requests == nil)
+	p.lessor = valueOf[lease.Lessor](server, "lessor")
+	lacks("EtcdServer.lessor, a lease.Lessor", p.lessor == nil)
+	lacks("batchTxBuffered.pendingDeleteOperations, an int", pendingDeletes(srv.Backend()) == nil)
 	return p, missing
+}
+
+// pendingDeletes returns etcd's count of the deletes that force a commit, or nil. The database's write
+// lock guards it.
+func pendingDeletes(be backend.Backend) *int {
+	if be == nil {
+		return nil
+	}
+	return fieldOf[int](reflect.Indirect(reflect.ValueOf(be.BatchTx())), "pendingDeleteOperations")
+}
+
+// streamBodies returns the bodies from which etcd reads the messages of the member id. etcd closes such a
+// body from another goroutine too, so that is safe. ok is false if this version of etcd keeps them elsewhere.
+func (p private) streamBodies(id uint64) (bodies []io.Closer, ok bool) {
+	t, ok := p.transport.(*rafthttp.Transport)
+	if !ok {
+		return nil, false
+	}
+	peer := reflect.Indirect(reflect.ValueOf(t.Get(types.ID(id))))
+	if !peer.IsValid() { // this member itself
+		return nil, true
+	}
+	for _, name := range []string{"msgAppReader", "msgAppV2Reader"} {
+		reader := reflect.Indirect(peer.FieldByName(name))
+		mu, body := fieldOf[sync.Mutex](reader, "mu"), fieldOf[io.Closer](reader, "closer")
+		if mu == nil || body == nil {
+			return nil, false
+		}
+		mu.Lock()
+		if *body != nil {
+			bodies = append(bodies, *body)
+		}
+		mu.Unlock()
+	}
+	return bodies, true
 }
 
 // fieldOf returns a pointer to a field of a struct, or nil if no field has that name and

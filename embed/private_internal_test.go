@@ -25,7 +25,7 @@ func TestPrivateFields(t *testing.T) {
 	for _, name := range missing {
 		t.Errorf("etcd %s has no %s; see private.go for what needs it", version.Version, name)
 	}
-	if p, missing := privateOf(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField()-1 { // the counter is no pointer
+	if p, missing := privateOf(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField() { // the counter is no pointer, and pendingDeletes is no field
 		t.Errorf("a server whose fields are empty lacks only %q", missing)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -67,7 +68,8 @@ func TestQuotaAfterCopy(t *testing.T) {
 	away, ctx := ms[at], t.Context()
 	eventually(t, "its file is full", func() bool {
 		for range 50 {
-			away.Client().Put(ctx, fmt.Sprint("k", time.Now().UnixNano()), strings.Repeat("x", 1<<10))
+			// Past the reserve, as a member of an older version writes.
+			away.Server().Put(ctx, &pb.PutRequest{Key: fmt.Append([]byte("k"), time.Now().UnixNano()), Value: make([]byte, 1<<10)})
 		}
 		if away.Server().Backend().Size() >= quota {
 			return true
@@ -127,6 +129,8 @@ func writeUntilFull(t *testing.T, c *clientv3.Client) {
 				if _, err := c.Put(ctx, key, value); errors.Is(err, rpctypes.ErrNoSpace) {
 					refused[w] = key
 					return
+				} else if err != nil { // the door refuses at once, and virtual time stands still while a writer spins
+					time.Sleep(10 * time.Millisecond)
 				}
 			}
 		})

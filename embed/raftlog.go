@@ -23,12 +23,14 @@ func (m *Member) boundLog(most int) {
 	}
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
+	stopped := false
 	for last := uint64(0); ; {
 		select {
 		case <-t.C:
 		case <-m.life.Done():
 			return
 		}
+		stopped = m.boundBacklog(stopped, backlogMost)
 		applied := m.srv.AppliedIndex()
 		if applied == last || copies.Load() != 0 { // a member that gets a copy of the database needs all later entries
 			continue

@@ -6,8 +6,13 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quorate/quorate/internal/wait"
 )
 
+// Writes that add are normally refused before the file reaches the quota (inprocess/reserve.go).
+// But a member of an older version, or a fragmented file, can still get there.
+//
 // When one member's database file reaches the quota, etcd refuses writes in the
 // whole cluster. Deleting keys does not end the refusals: the file does not
 // shrink, and the alarm stays. An operator would have to compact the history,
@@ -30,34 +35,67 @@ func relief(l look, size int64) (shrink, lift bool) {
 // shrinkAgain is the pause before a failed rewrite of the database file is retried.
 const shrinkAgain = 30 * time.Second
 
-// shrink calls relieve each second while the NOSPACE alarm is raised, until the member
-// ends.
+// shrink looks at the database each second, until the member ends. It calls relieve while the
+// NOSPACE alarm is raised or about to be, and otherwise rewrites a file that is mostly empty.
 func (m *Member) shrink() {
-	t := time.NewTicker(lookEvery)
-	defer t.Stop()
-	var failed time.Time
-	for {
+	var idle shrinker
+	var freed freedPages
+	for first, pause := true, time.Duration(0); wait.Sleep(m.life, pause); first = false {
 		select {
+		case <-m.srv.ReadyNotify():
 		case <-m.life.Done():
 			return
-		case <-t.C:
 		}
-		if m.cfg.QuotaBytes <= 0 || !slices.Contains(m.samples.last.Load().alarms, pb.AlarmType_NOSPACE.String()) || time.Since(failed) < shrinkAgain {
-			continue
+		var err error
+		at, quota := m.samples.last.Load(), m.cfg.QuotaBytes
+		if quota > 0 && (slices.Contains(at.alarms, pb.AlarmType_NOSPACE.String()) || at.dbSize >= quota-quota/64) {
+			m.gates.Quota.Reached.Store(true) // so writers check the alarm instead of the busy database
+			err = m.attached(m.relieve)
+		} else if err = m.countFreed(&freed); err == nil {
+			err = m.shrinkIfIdle(&idle, first)
 		}
-		m.gates.Quota.Reached.Store(true) // so writers check the alarm instead of the busy database
-		done := make(chan error, 1)
-		// GoAttach keeps the server from closing the file meanwhile.
-		m.srv.GoAttach(func() { done <- m.relieve() })
-		select {
-		case <-m.life.Done():
-			return
-		case err := <-done:
-			if err != nil {
-				failed = time.Now()
-				m.log.Warn("the database is full, and its file cannot be rewritten", "member", m.cfg.Name, "error", err)
-			}
+		if pause = lookEvery; err != nil && m.life.Err() == nil {
+			pause = shrinkAgain
+			m.log.Warn("the database's file cannot be rewritten", "member", m.cfg.Name, "error", err)
 		}
+	}
+}
+
+// freedPages remembers the last compaction, for countFreed.
+type freedPages struct {
+	compacted int64 // its revision
+	commits   int   // how many commits are still to be forced for it
+}
+
+// countFreed makes the pages that a compaction has freed count as free. That takes later commits, and
+// a store that is idle or full has none. A small store is left alone, so that it writes nothing.
+func (m *Member) countFreed(f *freedPages) error {
+	s := m.Status()
+	if s.DBSize < shrinkGain && (s.Quota == 0 || s.DBSize < s.Quota/2) {
+		return nil
+	}
+	return m.attached(func() error {
+		if rev := m.srv.KV().FirstRev(); rev != f.compacted {
+			f.compacted, f.commits = rev, 3
+		}
+		if f.commits > 0 || slices.Contains(s.Alarms, pb.AlarmType_NOSPACE.String()) {
+			f.commits = max(0, f.commits-1)
+			m.srv.KV().Commit()
+		}
+		return nil
+	})
+}
+
+// attached runs f, and keeps the server from closing the file meanwhile. It returns early if the
+// member ends.
+func (m *Member) attached(f func() error) error {
+	done := make(chan error, 1)
+	m.srv.GoAttach(func() { done <- f() })
+	select {
+	case err := <-done:
+		return err
+	case <-m.life.Done():
+		return context.Cause(m.life)
 	}
 }
 
@@ -75,7 +113,12 @@ func (m *Member) relieve() error {
 	if !shrink {
 		return nil
 	}
-	if free := m.guard.free.Load(); free >= 0 && free < be.SizeInUse()+max(0, m.guard.min) {
+	return m.rewrite()
+}
+
+// rewrite replaces the database's file by one without free pages.
+func (m *Member) rewrite() error {
+	if free := m.guard.free.Load(); free >= 0 && free < m.srv.Backend().SizeInUse()+max(0, m.guard.min) {
 		return m.guard.tooLittle()
 	}
 	end, err := m.gates.Rewrites.Begin(m.life)

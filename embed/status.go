@@ -32,8 +32,9 @@ type Status struct {
 	FreeBytes     int64 // on the fullest of the member's disks; -1: not measured
 	FreeFiles     int64 // how many more files can be made there: free inodes; -1: not measured
 	SpaceLow      bool  // writes are refused for lack of FreeBytes or FreeFiles
+	VoterSpaceLow bool  // writes are refused because the only voter, of which this member is a copy, lacks space
 	Learner       bool
-	Alarms        []string // the alarms of all members: "NOSPACE" (Quota is exceeded) or "CORRUPT"
+	Alarms        []string // "CORRUPT" of any member; "NOSPACE" while the database refuses writes that add
 	Version       string   // of etcd
 }
 
@@ -52,11 +53,15 @@ func (m *Member) Status() Status {
 		ID: uint64(m.srv.MemberID()), ClusterID: uint64(m.srv.Cluster().ID()),
 		Leader: uint64(m.srv.Leader()), Term: m.srv.Term(),
 		Applied: m.srv.AppliedIndex(), Committed: m.srv.CommittedIndex(),
-		Quota: max(0, m.cfg.QuotaBytes), FreeBytes: m.guard.free.Load(), FreeFiles: m.guard.files.Load(), SpaceLow: m.guard.low.Load(),
+		Quota: max(0, m.quota()), FreeBytes: m.guard.free.Load(), FreeFiles: m.guard.files.Load(), SpaceLow: m.guard.low.Load(), VoterSpaceLow: m.guard.voterLow.Load(),
 		Version: version.Version,
 	}
 	if at := m.samples.last.Load(); at != nil {
 		s.DBSize, s.DBInUse, s.Learner, s.Alarms = at.dbSize, at.dbInUse, at.learner, slices.Clone(at.alarms)
+		full := pb.AlarmType_NOSPACE.String()
+		if !slices.Contains(s.Alarms, full) && m.gates.Quota.Full(inprocess.Sizes{File: s.DBSize, InUse: s.DBInUse, Quota: s.Quota}) {
+			s.Alarms = append(s.Alarms, full)
+		}
 	}
 	return s
 }
@@ -74,6 +79,12 @@ func (m *Member) Members() []MemberInfo {
 	}
 	return out
 }
+
+// Load says how many writes wait before the log, and how many were refused.
+type Load = inprocess.Load
+
+// Load returns how busy the member is. It never blocks.
+func (m *Member) Load() Load { return m.gates.Quota.Door.Load() }
 
 // LeaderChanged is closed when this member next learns of a new leader.
 func (m *Member) LeaderChanged() <-chan struct{} { return m.srv.LeaderChangedNotify() }
@@ -138,6 +149,15 @@ type sampled struct {
 	learner         bool
 	alarms          []string
 	members         []MemberInfo
+}
+
+func (s *sampled) voters() (n int) {
+	for _, x := range s.members {
+		if !x.Learner {
+			n++
+		}
+	}
+	return n
 }
 
 func newSampler(s *etcdserver.EtcdServer) *sampler {

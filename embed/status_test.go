@@ -50,8 +50,7 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// A database past its quota refuses writes, shows it, and takes writes again
-// when the alarm is lifted.
+// A database past its quota refuses writes, and shows that until it has room again.
 func TestQuota(t *testing.T) {
 	t.Parallel()
 	cfg := fast(t)
@@ -63,7 +62,11 @@ func TestQuota(t *testing.T) {
 		return errors.Is(err, rpctypes.ErrNoSpace)
 	})
 	eventually(t, "the alarm shows", func() bool { return slices.Equal(m.Status().Alarms, []string{"NOSPACE"}) })
-	if _, err := c.AlarmDisarm(ctx, &clientv3.AlarmMember{}); err != nil {
+	gone, err := c.Delete(ctx, "k")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.Compact(ctx, gone.Header.Revision, clientv3.WithCompactPhysical()); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the alarm is gone", func() bool { return len(m.Status().Alarms) == 0 })

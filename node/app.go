@@ -1,13 +1,11 @@
 package node
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
-	"net/netip"
-	"path/filepath"
-	"regexp"
-	"runtime"
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/quorate/quorate/node/internal/apps"
 )
 
 // An App is an application that uses the cluster through this node. The application sees what looks
@@ -27,18 +25,20 @@ type App struct {
 	Port int
 
 	// Listen is the IP address of Port. Unless it is a loopback address, the port speaks TLS and
-	// callers need a certificate: see [Node.AppCertificate]. If empty, 127.0.0.1.
+	// callers need a certificate: see [Node.AppCertificate]. CertFile and Plain change that. If empty,
+	// 127.0.0.1.
 	Listen string
 
 	// Group is a group, by name or number, whose members may use the sockets, and the port if it is
-	// on loopback. Root and the node's user may always use them. Group needs Config.Socket. All
+	// on loopback. On a plain port it applies to the users of this machine. Root and the node's user may always use them. Group needs Config.Socket. All
 	// users then get search permission on that socket's directory. If empty, the sockets are for
 	// the node's user, and a port on loopback is for all users of this machine.
 	Group string
 
 	// Quota bounds what the application stores, in bytes, including the last 30 s of history. It
 	// must be at least 64 KiB. Above the quota, writes fail with etcd's "database space exceeded",
-	// but deletions still work. Each node learns every 30 s what was written through other nodes. If
+	// but deletions still work. Each node learns every 30 s what was written through other nodes, or
+	// at least every 5 minutes if the data is large. If
 	// zero, 64 MiB.
 	Quota int64
 
@@ -46,114 +46,121 @@ type App struct {
 	// are stored in the subdirectory @NAME of Config.Files.Dir, which Group may read. If zero, this
 	// machine stores no files for the application.
 	Files int64
+
+	// CertFile and KeyFile make the port speak TLS with a certificate of your own, also on loopback. They need
+	// CAFile or PasswordFile. With CAFile, the port admits each certificate of that CA, whatever its name, as
+	// etcd does. The files are in PEM, and are read at each handshake.
+	CAFile, CertFile, KeyFile string
+
+	// PasswordFile holds a password that callers of Port must give, with any user name. The sockets need
+	// none. It is read at the start. If empty, any password is taken, and none is needed.
+	PasswordFile string
+
+	// Plain is a network, such as "172.18.0.0/16". If it is set, the port speaks no TLS, and admits only
+	// callers from that network and from loopback.
+	Plain string
+
+	// ZooKeeper is a second port, which speaks ZooKeeper's protocol. It admits the same callers as Port, and
+	// needs Config.ZooKeeper. If zero, there is none.
+	ZooKeeper int
 }
 
-const (
-	defaultAppQuota = 64 << 20
-	minAppQuota     = 64 << 10
-	appsDir         = "apps" // beside the control socket
-)
-
-// appName matches the valid names of applications. A name becomes part of paths, keys and
-// certificates.
-var appName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
-
-const appNameRule = "use 1 to 32 characters from a-z, 0-9 and -, and begin with a letter or digit"
-
-func (a App) quota() int64 { return cmp.Or(a.Quota, defaultAppQuota) }
-
-// addr is where the port listens. It is not valid if Listen is not an IP address.
-func (a App) addr() netip.AddrPort {
-	ip, _ := netip.ParseAddr(cmp.Or(a.Listen, loopback))
-	return netip.AddrPortFrom(ip.Unmap(), uint16(a.Port))
-}
-
-// public reports whether other machines may reach the port.
-func (a App) public() bool { return a.Port != 0 && !a.addr().Addr().IsLoopback() }
-
-// checkApps refuses applications that contradict themselves, each other or the node.
-func (c *Config) checkApps() error {
-	for i, a := range c.Apps {
-		if err := c.checkApp(a); err != nil {
-			return err
-		}
-		for _, b := range c.Apps[:i] {
-			x, y := a.addr().Addr(), b.addr().Addr()
-			switch {
-			case a.Name == b.Name:
-				return refuse("Apps has "+a.Name+" twice", "the name decides which keys an application gets", "remove one, or give it another name")
-			case a.Port != 0 && a.Port == b.Port && (x == y || x.IsUnspecified() || y.IsUnspecified()):
-				return refuse(fmt.Sprintf("Apps has port %d for both %s and %s", a.Port, b.Name, a.Name), "the node recognises an application by its port", "give each a port of its own")
-			}
-		}
-	}
-	return nil
-}
-
-func (c *Config) checkApp(a App) error {
-	has := "Apps has " + a.Name + " with "
-	switch {
-	case !appName.MatchString(a.Name):
-		return refuse(fmt.Sprintf("Apps has an application called %q", a.Name), "its name becomes a part of paths and keys", appNameRule)
-	case a.Port < 0 || a.Port > 65535:
-		return refuse(fmt.Sprintf("%sport %d", has, a.Port), "a port must be in the range 1 to 65535", "set another port, such as 2379")
-	case a.Listen != "" && a.Port == 0:
-		return refuse(has+"an address to listen on, and no port", "the address applies only to a port", "set a port, or drop the address")
-	case !a.addr().IsValid():
-		return refuse(fmt.Sprintf("%sthe address %q", has, a.Listen), "the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
-	case a.Quota != 0 && a.Quota < minAppQuota:
-		return refuse(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the minimum is 64 KiB", "set a larger quota, or leave it unset for 64 MiB")
-	case a.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
-		return refuse(has+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
-	case a.Group != "" && a.Port != 0 && !a.public() && runtime.GOOS != "linux":
-		return refuse(has+"a group and a port on loopback", "only Linux reports which user has opened a connection", "drop one of the two")
-	case a.public() && !c.TLS.isZero() && len(c.TLS.AllowedCNs) == 0:
-		return refuse(has+"a port for other machines, and TLS allows all common names", "the certificate of an application would let its holder act as a member",
-			"set AllowedCNs (tls.allowed_cns) on all nodes to the common names of the members")
-	}
-	if c.Socket == "" && c.DataDir == "" {
-		return nil // the directory is not known yet
-	}
-	s, err := placeSockets(*c, c.DataDir)
-	if err == nil {
-		_, err = s.placeApp(a.Name)
-	}
-	return err
+// ZooKeeperOptions is what a node tells the server of an application's port for ZooKeeper. It is the same type
+// as Options of package zookeeper.
+type ZooKeeperOptions = struct {
+	App, Node string // their names
+	Quota     int64  // of the application, in bytes
+	Log       *slog.Logger
+	Report    func([]Problem) // takes all present problems of the server, and does not block
 }
 
 // AppSocket returns the path of an application's control socket, for [Dial] and the PEER_SOCKET of its
 // processes: apps/NAME/peer.sock beside the node's control socket. The application's etcd.sock is in
 // the same directory. Both sockets exist if Config.Apps has the application.
-func (n *Node) AppSocket(name string) string { return n.sockets.appControl(name) }
+func (n *Node) AppSocket(name string) string { return n.apps.Socket(name) }
 
-func (s sockets) appControl(name string) string {
-	return filepath.Join(filepath.Dir(s.control), appsDir, name, "peer.sock")
+// AppInfo describes an application. Quota and all fields after it come from the configuration of
+// the node that was asked. They are empty if that configuration does not have the application.
+type AppInfo struct {
+	Name   string `json:"name"`
+	Keys   int64  `json:"keys"`
+	Leases int64  `json:"leases"`
+	Bytes  int64  `json:"bytes"` // as the quota counts them, without history
+	Quota  int64  `json:"quota"` // bytes
+	Socket string `json:"socket"`
+	Port   string `json:"port"` // with its address
+	Group  string `json:"group"`
+	TLS    bool   `json:"tls"` // callers of the port need a certificate
+
+	OwnCA     bool   `json:"own_ca,omitempty"`    // any certificate of App.CAFile will do
+	Password  bool   `json:"password,omitempty"`  // callers of the port need a password
+	Plain     string `json:"plain,omitempty"`     // the network that needs no TLS
+	ZooKeeper string `json:"zookeeper,omitempty"` // that port, with its address
 }
 
-// placeApp returns where the sockets of an application are, beside those of the node.
-func (s sockets) placeApp(name string) (sockets, error) {
-	return placeSockets(Config{Socket: s.appControl(name)}, "")
+// An AppCertificate lets its holder use the network ports of one application, on all nodes. Its fields are
+// PEM-encoded.
+type AppCertificate struct {
+	CA   string `json:"ca"` // verifies the nodes' certificates
+	Cert string `json:"cert"`
+	Key  string `json:"key"` // secret
 }
 
-// planApp is like placeApp, but also sets the group and modes of the sockets.
-func (s sockets) planApp(a App) (sockets, error) {
-	own, err := s.placeApp(a.Name)
-	if err != nil || a.Group == "" {
-		return own, err
-	}
-	if own.gid, err = lookupGroup(a.Group); err != nil {
-		return own, socketProblem("Apps has "+a.Name+" with the group "+a.Group, err.Error(), "create the group with groupadd, or name another", errors.Join(ErrSocket, err))
-	}
-	own.mode, own.dirMode = 0o660, 0o750
-	return own, nil
+// AppCertificateOptions are the options of [Node.AppCertificate]; the zero value is usable.
+type AppCertificateOptions struct {
+	// For is how long the certificate is valid, at least a minute. If zero, it is valid until it is
+	// revoked.
+	For time.Duration `json:"for,omitempty"`
 }
 
-// planApps returns an error if the sockets of an application cannot be created.
-func (s sockets) planApps(apps []App) error {
-	for _, a := range apps {
-		if _, err := s.planApp(a); err != nil {
-			return err
-		}
+// RemoveAppOptions are the options of [Node.RemoveApp]; the zero value is usable.
+type RemoveAppOptions struct {
+	// Force removes an application that still has leases, and revokes them. If one of its programs
+	// still runs, that program may believe for a while that it holds a lock which another program has
+	// taken.
+	Force bool `json:"force,omitempty"`
+}
+
+// Apps lists the applications by name: those of Config.Apps, and all others that have keys or leases in
+// the cluster. It needs a majority.
+func (n *Node) Apps(ctx context.Context) ([]AppInfo, error) {
+	all, err := n.apps.List(ctx)
+	return convert(all, func(in apps.Info) AppInfo { return AppInfo(in) }), err
+}
+
+// RemoveApp deletes all that an application has stored. Its sockets and port stay while Config.Apps
+// lists it, and its certificates stay valid. RemoveApp returns [ErrApp] if there is no such
+// application, or if the application has leases: one of its programs may still run.
+func (n *Node) RemoveApp(ctx context.Context, name string, opts ...RemoveAppOptions) error {
+	return n.core.Changing(ctx, "app rm", name)(n.apps.Remove(ctx, name, first(opts).Force))
+}
+
+// AppCertificate makes a new certificate for an application, signed by the cluster's CA. It returns
+// [ErrApp] if there is no such application, if its ports have App.CAFile, or if Config.TLS is set. In the last case the error says
+// which common name your own CA must sign.
+func (n *Node) AppCertificate(ctx context.Context, name string, opts ...AppCertificateOptions) (AppCertificate, error) {
+	c, err := n.apps.Certificate(ctx, name, first(opts).For)
+	return AppCertificate(c), n.core.Changing(ctx, "app cert", name)(err)
+}
+
+// RevokeAppCertificates revokes all certificates that were made for an application so far. All nodes
+// refuse them from then on, and close their connections within a second. A node that is cut off from
+// the others learns of the revocation when it reconnects. The call returns [ErrApp] if there is no
+// such application, or if one of its ports admits callers without these certificates.
+func (n *Node) RevokeAppCertificates(ctx context.Context, name string) error {
+	return n.core.Changing(ctx, "app revoke", name)(n.apps.Revoke(ctx, name))
+}
+
+func (c *Config) apps() []apps.Config {
+	return convert(c.Apps, func(a App) apps.Config { return apps.Config(a) })
+}
+
+// appStatus returns what an application may know of the node: no members, and no addresses.
+func (n *Node) appStatus(etcdSocket string, problems []Problem) any {
+	all := n.Status()
+	return Status{
+		Version: all.Version, Name: all.Name, ID: all.ID, Cluster: all.Cluster, Phase: all.Phase, Quorum: all.Quorum,
+		Members: []MemberStatus{}, Problems: append([]Problem{}, problems...), Machines: n.core.Machines(),
+		Etcd: EtcdStatus{Socket: etcdSocket, Alarms: []string{}},
 	}
-	return nil
 }

@@ -12,7 +12,9 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node"
@@ -92,6 +94,10 @@ func TestAppCertificates(t *testing.T) {
 		all := sure(c.MemberList(ctx)).Members
 		return len(all) == 2 && slices.Equal(all[1].ClientURLs, urls[:1])
 	})
+	all, status := sure(c.MemberList(ctx)).Members, sure(c.Status(ctx, urls[1]))
+	if all[0].ID != status.Header.MemberId || all[1].ID != status.Leader || all[0].ID == all[1].ID || all[1].Name != n.Status().Name || status.DbSize == 0 {
+		t.Errorf("the members %v do not fit the status %v", all, status)
+	}
 	c.Close()
 
 	open := sure((&http.Transport{TLSClientConfig: appTLS(made.CA, appPair(made))}).RoundTrip(
@@ -143,6 +149,43 @@ func TestAppOwnCertificates(t *testing.T) {
 		c.ServerName = own.ServerName
 		if _, err := appAsk(ctx, &http.Transport{TLSClientConfig: c, DisableKeepAlives: true}, "GET", fmt.Sprint("https://127.0.0.1:", port, "/version"), ""); (err == nil) != want {
 			t.Errorf("%s: %v", cn, err)
+		}
+	}
+}
+
+// What clients, scripts and dashboards of an etcd expect on its port.
+func TestAppPortAsEtcd(t *testing.T) {
+	t.Parallel()
+	port := ports(t, 1)
+	n, ctx := start(t, node.Config{Apps: []node.App{{Name: "shop", Port: port}}}), within(t, time.Minute)
+	url, web := fmt.Sprint("http://127.0.0.1:", port), &http.Transport{DisableKeepAlives: true}
+	sure(n.Mutex("of-another").Lock(ctx))
+	for _, c := range [][4]string{
+		{"POST", "/v3/maintenance/status", "{}", `"dbSize":"1"`},
+		{"POST", "/v3/auth/authenticate", `{"name": "root", "password": "any"}`, `"token":`},
+		{"POST", "/v3beta/kv/put", `{"key": "YQ=="}`, `"revision":`},
+		{"GET", "/metrics", "", `grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1`},
+		{"GET", "/metrics", "", "etcd_server_has_leader"},
+	} {
+		if got := sure(appAsk(ctx, web, c[0], url+c[1], c[2])); !strings.HasPrefix(got, "200 ") || !strings.Contains(strings.ReplaceAll(got, `": "`, `":"`), c[3]) || strings.Contains(got, "quorate_") {
+			t.Errorf("%s: %.300s", c[1], got)
+		}
+	}
+
+	c := appEtcd(t, clientv3.Config{Endpoints: []string{url}, Username: "root", Password: "any"})
+	from := sure(c.Put(ctx, "f", "")).Header.Revision
+	for i := range 3 {
+		sure(c.Put(ctx, fmt.Sprint("f", i), strings.Repeat("x", 1<<20)))
+	}
+	stream := sure(pb.NewWatchClient(c.ActiveConnection()).Watch(ctx, grpc.MaxCallRecvMsgSize(2<<20)))
+	create := &pb.WatchCreateRequest{Key: []byte("f"), RangeEnd: []byte("g"), StartRevision: from, Fragment: true}
+	if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}); err != nil {
+		t.Fatal(err)
+	}
+	for events := 0; events < 4; {
+		a := sure(stream.Recv())
+		if events += len(a.Events); a.WatchId != 0 || a.Canceled {
+			t.Fatalf("the first watch has the ID %d, and has ended: %v", a.WatchId, a.Canceled)
 		}
 	}
 }

@@ -1,14 +1,11 @@
 package node
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"net/http"
-	"time"
+
+	"github.com/quorate/quorate/node/internal/core"
 )
 
 // Applications, on the node's own control socket:
@@ -28,7 +25,7 @@ type appRequest struct {
 	RemoveAppOptions
 }
 
-func (n *Node) routeApps(mux *http.ServeMux) {
+func (n control) routeApps(mux *http.ServeMux) {
 	mux.Handle("GET "+appsPath, n.serveApps(func(ctx context.Context, _ appRequest) (any, error) { return n.Apps(ctx) }))
 	mux.Handle("POST "+appsPath+"/certificate", n.serveApps(func(ctx context.Context, r appRequest) (any, error) {
 		return n.AppCertificate(ctx, r.Name, r.AppCertificateOptions)
@@ -41,61 +38,40 @@ func (n *Node) routeApps(mux *http.ServeMux) {
 	}))
 }
 
-func (n *Node) serveApps(do func(context.Context, appRequest) (any, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		var req appRequest
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(&req); err != nil && !errors.Is(err, io.EOF) {
-			http.Error(w, "read request: "+err.Error(), http.StatusBadRequest)
-			return
+func (n control) serveApps(do func(context.Context, appRequest) (any, error)) http.HandlerFunc {
+	return serve(func(ctx context.Context, q appRequest) (any, error) {
+		if n.core.Starting() {
+			return nil, core.StillStarting(ErrApp)
 		}
-		if n.phase.Load() == Starting {
-			answer(w, nil, refused("starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready"))
-			return
-		}
-		http.NewResponseController(w).SetReadDeadline(time.Time{}) // otherwise the server's read timeout would end the call
-		v, err := do(r.Context(), req)
-		answer(w, v, err)
-	}
+		return do(ctx, q)
+	})
 }
 
 // Apps is [Node.Apps] of the remote node.
 func (r Remote) Apps(ctx context.Context) (all []AppInfo, err error) {
-	err = r.askApps(ctx, http.MethodGet, "", appRequest{}, &all)
+	err = r.fetch(ctx, http.MethodGet, appsPath, nil, &all, appRefusal)
 	return all, err
 }
 
 // AppCertificate is [Node.AppCertificate] of the remote node.
 func (r Remote) AppCertificate(ctx context.Context, name string, opts ...AppCertificateOptions) (c AppCertificate, err error) {
-	err = r.askApps(ctx, http.MethodPost, "/certificate", appRequest{Name: name, AppCertificateOptions: first(opts)}, &c)
+	err = r.post(ctx, appsPath+"/certificate", appRequest{Name: name, AppCertificateOptions: first(opts)}, &c, appRefusal)
 	return c, err
 }
 
 // RevokeAppCertificates is [Node.RevokeAppCertificates] of the remote node.
 func (r Remote) RevokeAppCertificates(ctx context.Context, name string) error {
-	return r.askApps(ctx, http.MethodPost, "/revoke", appRequest{Name: name}, &struct{}{})
+	return r.post(ctx, appsPath+"/revoke", appRequest{Name: name}, &struct{}{}, appRefusal)
 }
 
 // RemoveApp is [Node.RemoveApp] of the remote node.
 func (r Remote) RemoveApp(ctx context.Context, name string, opts ...RemoveAppOptions) error {
-	return r.askApps(ctx, http.MethodPost, "/remove", appRequest{Name: name, RemoveAppOptions: first(opts)}, &struct{}{})
+	return r.post(ctx, appsPath+"/remove", appRequest{Name: name, RemoveAppOptions: first(opts)}, &struct{}{}, appRefusal)
 }
 
-func (r Remote) askApps(ctx context.Context, method, path string, req appRequest, v any) error {
-	body, err := json.Marshal(req)
-	if err != nil {
-		return fmt.Errorf("ask node: %w", err)
+func appRefusal(no *answerError) error {
+	if no.problem.Do == "" { // not a refusal: the store has failed
+		return errors.New(no.problem.What)
 	}
-	resp, err := r.call(ctx, method, appsPath+path, "", bytes.NewReader(body))
-	var no *answerError
-	var p Problem
-	switch {
-	case err == nil:
-		defer resp.Body.Close()
-		return r.decode(resp.Body, v)
-	case !errors.As(err, &no) || json.Unmarshal(no.body, &p) != nil || p.What == "":
-		return err
-	case p.Do == "": // not a refusal: the store has failed
-		return errors.New(p.What)
-	}
-	return &Error{Problem: p, Err: ErrApp}
+	return &Error{Problem: no.problem, Err: ErrApp}
 }

@@ -138,7 +138,7 @@ func TestAppPort(t *testing.T) {
 		{"POST /v3/kv/range", `{"key": "AA==", "range_end": "AA=="}`, `"key":"aw==",`, nil},
 		{"POST /v3/cluster/member/list", `{}`, `"clientURLs":["http://` + at + `"]`, nil},
 		{"POST /v3/lease/keepalive", fmt.Sprintf(`{"ID": "%d"}`, lease), `"TTL":"3600"`, nil},
-		{"POST /v3/maintenance/defragment", `{}`, "403 ", nil},
+		{"POST /v3/maintenance/hash", `{}`, "403 ", nil},
 		{"GET /version", "", `"etcdcluster":"3.7.0"`, nil},
 		{"GET /health", "", `"health":"true"`, nil},
 		{"GET /v1/locks", "", "200 []", nil},

@@ -1,9 +1,234 @@
 package node
 
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/node/internal/apps"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/replace"
+	"github.com/quorate/quorate/node/internal/sockets"
+)
+
 // Check returns the configuration with its defaults filled in, or the error
 // that [Start] would find in the configuration itself. It touches no file and
 // no network, so Start may still fail on a file or on the network.
 func (c Config) Check() (Config, error) {
 	err := c.check()
 	return c, err
+}
+
+const (
+	defaultTTL          = 10 * time.Second
+	minTTL              = 2 * time.Second
+	defaultCloseTimeout = 10 * time.Second
+	minCertLifetime     = time.Hour
+)
+
+// check fills defaults and refuses contradictions. It touches no file.
+func (c *Config) check() error {
+	if c.Discover != nil && len(c.Join) == 0 {
+		c.Join = []string{"*"} // a node of a cluster always has a list, even one that names no machine
+	}
+	if c.Name == "" {
+		h, err := os.Hostname()
+		if err != nil || h == "" {
+			h = "localhost"
+		}
+		c.Name = h
+	}
+	if c.TTL == 0 {
+		c.TTL = defaultTTL
+	}
+	if c.Timing == (Timing{}) {
+		c.Timing = Timing(core.DefaultTiming(len(c.Join) > 0))
+	}
+	if c.CloseTimeout == 0 {
+		c.CloseTimeout = defaultCloseTimeout
+	}
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	for _, p := range []*string{&c.DataDir, &c.WALDir, &c.Socket} {
+		if *p == "" {
+			continue
+		}
+		abs, err := filepath.Abs(*p)
+		if err != nil {
+			return fmt.Errorf("resolve %s: %w", *p, err)
+		}
+		*p = abs
+	}
+	if err := c.Files.check(); err != nil {
+		return err
+	}
+	switch t := c.Timing; {
+	case c.Client && len(c.Join) == 0:
+		return refuse("Client is set without Join", "a client has no data, and finds the members by that list", "set Join to the same list as on the members, or drop Client")
+	case c.WALDir != "" && c.DataDir == "":
+		return refuse("WALDir is set without DataDir", "a node without DataDir is temporary, so its log cannot be kept", "set DataDir")
+	case c.SocketGroup != "" && c.Socket == "":
+		return refuse("SocketGroup is set without Socket", "the socket would be in DataDir, which stays closed to others", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
+	case c.Database != 0 && (c.Database < rules.DefaultDatabase || c.Database > rules.MostDatabase):
+		return refuse(fmt.Sprintf("Database is %d MiB", c.Database>>20), "the range is 512 MiB to 8 GiB, which is also the most that etcd advises", "set Database within that range, or leave it unset for 512 MiB")
+	case c.TTL < minTTL || c.TTL%time.Second != 0:
+		return refuse(fmt.Sprintf("TTL is %v", c.TTL), "leases last whole seconds, and under 2 s an election alone would end them", "set TTL to 2s or more, in whole seconds")
+	case t.Tick < time.Millisecond || t.Tick%time.Millisecond != 0 || t.Election%time.Millisecond != 0 || t.Election < 5*t.Tick || t.Election > 500*t.Tick || t.Election > 50*time.Second:
+		return refuse(fmt.Sprintf("Timing is %v and %v", t.Tick, t.Election), "Election must be 5 to 500 times Tick and at most 50s, Tick at least 1ms, both in whole milliseconds", "leave Timing zero, or set both")
+	case c.CertLifetime != 0 && !c.TLS.isZero():
+		return refuse("CertLifetime is set together with TLS", "certificates of your own are not renewed by the node", "drop one of the two")
+	case c.CertLifetime != 0 && c.CertLifetime < minCertLifetime:
+		return refuse(fmt.Sprintf("CertLifetime is %v", c.CertLifetime), "the certificates would expire before they could safely be renewed", "set CertLifetime to 1h or more, or leave it zero")
+	case c.Drain < 0:
+		return refuse(fmt.Sprintf("Drain is %v", c.Drain), "a time cannot be negative", "leave Drain zero, so that handlers end at once")
+	case c.CloseTimeout < 0:
+		return refuse(fmt.Sprintf("CloseTimeout is %v", c.CloseTimeout), "a timeout cannot be negative", "leave CloseTimeout zero for 10s")
+	}
+	if control := c.inner().ControlSocket(); control != "" {
+		if _, err := sockets.Place(control); err != nil {
+			return err
+		}
+	}
+	if err := c.checkPlaces(); err != nil {
+		return err
+	}
+	if err := apps.Check(c.apps(), c.inner(), c.ZooKeeper != nil); err != nil {
+		return err
+	}
+	return c.checkKind()
+}
+
+// copier returns CopySnapshot as package backup takes it, or nil.
+func (c *Config) copier() func(context.Context, replace.Snapshot) error {
+	copySnapshot := c.CopySnapshot
+	if copySnapshot == nil {
+		return nil
+	}
+	return func(ctx context.Context, s replace.Snapshot) error { return copySnapshot(ctx, SnapshotInfo(s)) }
+}
+
+func refuse(what, why, do string) error { return core.RefuseConfig(what, why, do) }
+
+func (c *FilesConfig) check() (err error) {
+	if c.Rate > 0 && c.Rate < 128<<10 {
+		return refuse(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly", "set it to 128 KiB or more, or leave it out for 40 MiB")
+	}
+	if c.Dir != "" {
+		c.Dir, err = filepath.Abs(c.Dir)
+	}
+	return err
+}
+
+// checkPlaces refuses paths that are in each other's way. Start would find that only after it has
+// created some of them.
+func (c *Config) checkPlaces() error {
+	dirs := []struct{ field, path string }{{"DataDir", c.DataDir}, {"WALDir", c.WALDir}, {"Files.Dir", c.Files.Dir}}
+	if c.Files.Space < 0 { // the directory is not used
+		dirs = dirs[:2]
+	}
+	for _, d := range dirs[1:] {
+		if d.path != "" && d.path == c.DataDir {
+			return refuse(d.field+" is the same directory as DataDir", "each of the two is locked for one purpose", "drop "+d.field+", or give it a directory of its own")
+		}
+	}
+	if c.Socket == "" {
+		return nil
+	}
+	if len(c.Apps) > 0 {
+		dirs = append(dirs, struct{ field, path string }{"the directory for the sockets of Apps", filepath.Join(filepath.Dir(c.Socket), apps.Dir)})
+	}
+	for _, socket := range []string{c.Socket, filepath.Join(filepath.Dir(c.Socket), sockets.EtcdName)} {
+		for _, d := range dirs {
+			if strings.HasPrefix(d.path+"/", socket+"/") {
+				return refuse("Socket puts a socket at "+socket, d.field+" needs a directory there", "set Socket to a file in a directory of its own, such as /run/peer/peer.sock")
+			}
+		}
+	}
+	return nil
+}
+
+// checkKind refuses fields that do not fit the kind of node: single, or part of
+// a cluster.
+func (c *Config) checkKind() error {
+	if len(c.Join) == 0 {
+		return c.checkSingle()
+	}
+	list, listErr := c.inner().JoinList()
+	if c.Voters == 0 {
+		c.Voters = list.Machines()
+	}
+	if c.Voters == 0 && c.Client { // a client forms no cluster, and any member can serve it
+		c.Voters = 1
+	}
+	switch {
+	case c.Cluster == "":
+		return refuse("Join is set without Cluster", "the name keeps clusters on one network apart", "set Cluster, to the same name on all nodes")
+	case c.Secret.read == nil:
+		return refuse("Join is set without Secret", "nodes use the secret to authenticate each other", "make one with peer secret new or NewSecret, and set Secret on all nodes")
+	case c.DataDir == "" && !c.Client:
+		return refuse("Join is set without DataDir", "a node of a cluster must remember on disk which cluster it agreed to form", "set DataDir, such as /var/lib/peer")
+	case c.BasePort != 0 && c.Ports != nil:
+		return refuse("BasePort is set together with Ports", "they say the same thing twice", "drop one of the two")
+	case c.BasePort < 0 || c.BasePort > 65532:
+		return refuse(fmt.Sprintf("BasePort is %d", c.BasePort), "the two ports after it must exist too", "set it to a value from 1 to 65532, or leave it zero for 4780")
+	case listErr != nil:
+		return listErr
+	case c.Voters == 0:
+		return refuse("Join names no machine, and Voters is not set", "the nodes cannot know how many of them form the cluster", "set Voters to 3 on all nodes, and start at most 5 until the cluster has formed")
+	case len(list.Names) == 1 && len(c.Join) == 1 && c.Discover == nil && !c.Client:
+		name := list.Names[0].Host
+		return refuse("Join has only the host name "+name, "a name stands for one machine; does this one lead to all of them?",
+			"if it does, write dns:"+strings.TrimSpace(c.Join[0])+" and set Voters; if not, list the names of all machines, or write the address of the only one")
+	case c.Voters < 1 || c.Voters > bootstrap.MaxVoters:
+		return refuse(fmt.Sprintf("Voters is %d", c.Voters), fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", bootstrap.MaxVoters), enoughVoters(list.Machines()))
+	}
+	if err := pki.CheckCluster(c.Cluster); err != nil {
+		return err
+	}
+	own := bootstrap.OwnAddr{Explicit: c.Advertise, Seeds: list.Addrs}
+	var err error
+	if c.Listen != "" {
+		if own.Listen, err = netip.ParseAddr(c.Listen); err != nil {
+			return refuse(fmt.Sprintf("Listen is %q", c.Listen), err.Error(), "set Listen to an IP address of this machine, or leave it empty")
+		}
+	}
+	if err := c.inner().Ports.Check(); err != nil {
+		return err
+	}
+	return own.Check()
+}
+
+// enoughVoters returns advice on Voters for a Join list of that length.
+func enoughVoters(join int) string {
+	switch least := join/2 + 1; {
+	case least <= 3:
+		return "set Voters to 3, or 5 to survive two failures"
+	case least <= bootstrap.MaxVoters:
+		return fmt.Sprintf("set Voters to %d on all nodes; they serve all other nodes", least|1)
+	}
+	return fmt.Sprintf("set Voters to %d and shorten Join to at most %d addresses, on all nodes", bootstrap.MaxVoters, 2*bootstrap.MaxVoters-1)
+}
+
+func (c *Config) checkSingle() error {
+	for _, f := range []struct {
+		name string
+		set  bool
+	}{
+		{"Cluster", c.Cluster != ""}, {"Secret", c.Secret.read != nil}, {"AlsoTrust", c.AlsoTrust.read != nil}, {"StartAlone", c.StartAlone}, {"Voters", c.Voters != 0},
+		{"Listen", c.Listen != ""}, {"Advertise", c.Advertise != ""}, {"BasePort", c.BasePort != 0}, {"Ports", c.Ports != nil}, {"LeaveOnClose", c.LeaveOnClose},
+	} {
+		if f.set {
+			return refuse(f.name+" is set without Join", "a node without Join is alone, so three such nodes would be three separate clusters", "set Join to the addresses of all nodes, or drop "+f.name)
+		}
+	}
+	return nil
 }

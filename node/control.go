@@ -1,73 +1,146 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
-	"log/slog"
-	"net"
+	"fmt"
+	"io"
 	"net/http"
-	"sync"
 	"time"
 
-	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/node/internal/api"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/files"
 )
 
-const (
-	maxHeaderBytes  = 16 << 10
-	readTimeout     = 5 * time.Second
-	readyTimeout    = 2 * time.Second
-	maxControlConns = 1024
-	maxStreams      = 192 // streams stay open; the limit leaves connections free for short requests
-	maxHolds        = 512 // holds stay open too, and are counted separately from streams
-)
+// control serves a node over HTTP: on its control socket, and through [Node.Handler]. [Remote] is the
+// other end.
+type control struct{ *Node }
 
-// control serves the control socket in HTTP/1. The socket opens as soon as Start has locked the data
-// directory, before etcd runs, so that a blocked node can report why. control owns its goroutines:
-// stop waits for them to end.
-type control struct {
-	socket *listen.Socket
-	server *http.Server
-	cancel context.CancelFunc
-	done   chan struct{}
+// routes returns the routes of the control socket:
+//
+//	GET /v1/status            Status as JSON
+//	GET /v1/events            server-sent events; Last-Event-ID or ?after=ID
+//	                          resumes, ?follow=false ends after the backlog
+//	GET /livez                200 while Node.Healthy returns nil
+//	GET /readyz               200 if a linearizable read succeeds within 2 s;
+//	                          ?settled=true: if Node.Settled returns nil by then
+//	GET /v1/elections, …      see package api
+//	POST /v1/locks/NAME, …    see api.Holds
+//	POST /v1/events           what a client on the etcd socket holds; see reports.go
+//	GET /v1/journal           Journal as JSON; POST is Remote.RecordChange
+//	GET /v1/report            the file of Node.Report
+//	POST /v1/members/…        see routeMembers
+//
+// The functions that routes calls add more routes.
+func (n control) routes() http.Handler {
+	mux := http.NewServeMux()
+	n.routeReads(mux, kinds.All())
+	n.routePage(mux, kinds.All())
+	n.core.API(nil).RouteWrites(mux)
+	n.routeOwn(mux)
+	mux.HandleFunc("POST "+reportsPath, n.serveReport)
+	n.routeMembers(mux)
+	n.routeSnapshots(mux)
+	n.routeRestore(mux)
+	n.routeApps(mux)
+	n.routePairing(mux)
+	n.routeSecret(mux)
+	n.routeJournal(mux)
+	mux.Handle("POST "+journalPath, serve(n.recordChange))
+	return n.core.Recorded("", api.Exact(mux))
 }
 
-func serveControl(l net.Listener, routes http.Handler, log *slog.Logger) *control {
-	ctx, cancel := context.WithCancel(context.Background())
-	socket := listen.NewSocket(l)
-	c := &control{socket: socket, cancel: cancel, done: make(chan struct{})}
-	c.server = &http.Server{
-		Handler:           routes,
-		MaxHeaderBytes:    maxHeaderBytes,
-		ReadHeaderTimeout: readTimeout,
-		ReadTimeout:       readTimeout, // requests have small bodies
-		IdleTimeout:       time.Minute,
-		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ConnContext:       withCaller,
-		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+// routeOwn adds the routes through which callers use the recipes. Of these routes, [Node.Handler] offers
+// only those for holds.
+func (n control) routeOwn(mux api.Mux) {
+	n.core.API(api.AtMost(core.MaxStreams)).RouteKeys(mux)
+	n.core.API(nil).RouteOperations(mux)
+	holds := n.core.Holds()
+	holds.Route(mux)
+	files.Routes{Keeper: n.core.Files.Keeper, Holds: holds, Streams: api.AtMost(core.MaxStreams)}.Route(mux)
+}
+
+func (n control) serveStatus(w http.ResponseWriter, r *http.Request) {
+	n.core.Refresh(r.Context())
+	web.Answer(w, http.StatusOK, n.Status())
+}
+
+func (n control) serveEvents(w http.ResponseWriter, r *http.Request) {
+	q := r.URL.Query()
+	// The header comes first, since an EventSource that connects again repeats its URL.
+	opts := EventOptions{After: cmp.Or(r.Header.Get("Last-Event-ID"), q.Get("after")), Backlog: q.Get("follow") == "false"}
+	s, err := api.NewStream(w, r)
+	if err != nil {
+		return
 	}
-	go func() {
-		defer close(c.done)
-		if err := c.server.Serve(listen.Limit(listen.Steady{Listener: socket, Log: log, Says: "nobody can use the control socket for the moment"}, maxControlConns, ctx.Done())); !errors.Is(err, http.ErrServerClosed) {
-			log.Error("serve control socket", "err", err)
+	defer s.Close()
+	for e, err := range n.Events(r.Context(), opts) {
+		if err != nil || s.Event(e.ID, e.Type, e) != nil {
+			return
 		}
-	}()
-	return c
-}
-
-// onFirstRequest builds a handler when it is first needed. Building the routes would take a twentieth of
-// a node's start, and many programs never use the socket.
-func onFirstRequest(build func() http.Handler) http.Handler {
-	handler := sync.OnceValue(build)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler().ServeHTTP(w, r) })
-}
-
-// stop ends all requests, and returns when none is left.
-func (c *control) stop() {
-	c.cancel() // this ends the open streams
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	if c.server.Shutdown(ctx) != nil {
-		c.server.Close()
 	}
-	<-c.done
+}
+
+func (n control) serveLive(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), core.ReadyTimeout)
+	defer cancel()
+	if n.core.Starting() {
+		fmt.Fprintln(w, "ok: starting")
+		return
+	}
+	if err := n.Healthy(ctx); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	fmt.Fprintln(w, "ok")
+}
+
+func (n control) serveReady(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), core.ReadyTimeout)
+	defer cancel()
+	ready := n.Ready
+	if r.URL.Query().Get("settled") == "true" {
+		ready = n.Settled
+	}
+	if err := ready(ctx); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	fmt.Fprintln(w, "ok")
+}
+
+// answer responds with v, or with the reason for the refusal.
+func answer(w http.ResponseWriter, v any, err error) {
+	if err == nil {
+		web.Answer(w, http.StatusOK, v)
+		return
+	}
+	p := Problem{Code: "failed", What: err.Error()}
+	var e *Error
+	if errors.As(err, &e) {
+		p = e.Problem
+	}
+	web.Answer(w, http.StatusConflict, p)
+}
+
+const maxBody = 64 << 10
+
+// serve returns a handler that reads a Q from the body, if there is one, and answers with the result of do.
+func serve[Q any](do func(context.Context, Q) (any, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var q Q
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(&q); err != nil && !errors.Is(err, io.EOF) {
+			http.Error(w, "read request: "+err.Error(), http.StatusBadRequest)
+			return
+		}
+		// The server's read timeout would end the call, as if its caller had gone.
+		http.NewResponseController(w).SetReadDeadline(time.Time{})
+		v, err := do(r.Context(), q)
+		answer(w, v, err)
+	}
 }

@@ -11,6 +11,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node/internal/core"
 )
 
 type failsOnce struct {
@@ -33,10 +36,9 @@ func TestControlAfterFailedAccept(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &Node{}
-	n.phase.Store(Starting)
-	c := serveControl(&failsOnce{Listener: l}, n.controlRoutes(), slog.New(slog.DiscardHandler))
-	defer c.stop()
+	c := core.NewServer(slog.New(slog.DiscardHandler), time.Minute)
+	c.Serve(c.Limited(&failsOnce{Listener: l}, "a test"), unstarted(t, Config{}).routes())
+	defer c.Stop()
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", path) }}}
 	r, err := client.Get("http://node/livez")
 	if err != nil {
@@ -52,4 +54,11 @@ func TestSocketOfAnotherUser(t *testing.T) {
 	if !errors.Is(err, ErrSocket) || !errors.As(err, &p) || !strings.Contains(p.Do, "socket_group") || strings.Contains(p.Do, "start") {
 		t.Errorf("err = %v", err)
 	}
+}
+
+// unstarted returns a node that has its parts, and no directory.
+func unstarted(t *testing.T, cfg Config) control {
+	n := newNode(t.Context(), cfg)
+	t.Cleanup(func() { n.core.Slot.Close() })
+	return control{n}
 }

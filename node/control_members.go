@@ -1,14 +1,12 @@
 package node
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"io"
 	"net/http"
 	"time"
+
+	"github.com/quorate/quorate/node/internal/core"
 )
 
 // Changes of the members, on the control socket:
@@ -17,13 +15,14 @@ import (
 //	POST /v1/members/leave    {"force": false}
 //	POST /v1/members/join     {}
 //	POST /v1/members/give-up-data {}
+//	POST /v1/members/take-over {"lost": ["box1"]}; without lost it changes nothing
 //	POST /v1/members/pause    {"for": 7200000000000}, in nanoseconds
 //
-// Each route answers when the change is done. The answer is {}, or status 409 with a Problem. If
-// the caller's connection ends first, the change may still be made.
-const maxBody = 64 << 10
+// Each route answers when the change is done. The answer is {} or a TakeOverReport, or status 409 with a
+// Problem. If the caller's connection ends first, the change may still be made.
+const membersPath = "/v1/members/"
 
-// memberRequest is the body of all these requests. Fields may be added.
+// memberRequest is the body of all these requests but take-over. Fields may be added.
 type memberRequest struct {
 	Name  string `json:"name,omitempty"`
 	Force bool   `json:"force,omitempty"`
@@ -31,27 +30,25 @@ type memberRequest struct {
 	For time.Duration `json:"for,omitempty"`
 }
 
-func (n *Node) serveMembers(do func(context.Context, memberRequest) error) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		var req memberRequest
-		err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(&req)
-		if err != nil && !errors.Is(err, io.EOF) {
-			http.Error(w, "read request: "+err.Error(), http.StatusBadRequest)
-			return
-		}
-		if n.phase.Load() == Starting {
-			err = refused("starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
-		} else {
-			// The server's read timeout would end the call, as if its caller had gone.
-			http.NewResponseController(w).SetReadDeadline(time.Time{})
-			err = do(r.Context(), req)
-		}
-		var p *Error
-		if err != nil && !errors.As(err, &p) {
-			err = &Error{Problem: Problem{Code: "members", What: err.Error()}}
-		}
-		answer(w, struct{}{}, err)
+func (n control) routeMembers(mux *http.ServeMux) {
+	post := func(name string, do func(context.Context, memberRequest) error) {
+		mux.Handle("POST "+membersPath+name, serve(func(ctx context.Context, q memberRequest) (any, error) {
+			if n.core.Starting() {
+				return nil, core.StillStarting(ErrMembers)
+			}
+			err := do(ctx, q)
+			if p := (*Error)(nil); err != nil && !errors.As(err, &p) {
+				err = &Error{Problem: Problem{Code: "members", What: err.Error()}}
+			}
+			return struct{}{}, err
+		}))
 	}
+	post("remove", func(ctx context.Context, q memberRequest) error { return n.Remove(ctx, q.Name) })
+	post("give-up-data", func(ctx context.Context, _ memberRequest) error { return n.GiveUpData(ctx) })
+	post("leave", func(ctx context.Context, q memberRequest) error { return n.Leave(ctx, LeaveOptions{Force: q.Force}) })
+	post("pause", func(ctx context.Context, q memberRequest) error { return n.Pause(ctx, q.For) })
+	post("join", func(ctx context.Context, _ memberRequest) error { return n.Join(ctx) })
+	mux.Handle("POST "+membersPath+"take-over", serve(func(ctx context.Context, o TakeOverOptions) (any, error) { return n.TakeOver(ctx, o) }))
 }
 
 // Remove is [Node.Remove] of the remote node.
@@ -72,25 +69,25 @@ func (r Remote) GiveUpData(ctx context.Context) error {
 	return r.change(ctx, "give-up-data", memberRequest{})
 }
 
+// Pause is [Node.Pause] of the remote node.
+func (r Remote) Pause(ctx context.Context, d time.Duration) error {
+	return r.change(ctx, "pause", memberRequest{For: d})
+}
+
+// TakeOver is [Node.TakeOver] of the remote node.
+func (r Remote) TakeOver(ctx context.Context, opts ...TakeOverOptions) (did TakeOverReport, err error) {
+	err = r.post(ctx, membersPath+"take-over", first(opts), &did, wrapping(ErrMembers))
+	return did, err
+}
+
 func (r Remote) change(ctx context.Context, what string, req memberRequest) error {
-	body, err := json.Marshal(req)
-	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
-	}
-	resp, err := r.call(ctx, http.MethodPost, "/v1/members/"+what, "", bytes.NewReader(body))
-	if err == nil {
-		return resp.Body.Close()
-	}
-	var answer *answerError
-	if !errors.As(err, &answer) || answer.code != http.StatusConflict {
-		return err
-	}
-	var p Problem
-	if json.Unmarshal(answer.body, &p) != nil || p.What == "" {
-		return err
-	}
-	if p.Code == "no-quorum" {
-		return &Error{Problem: p, Err: errors.Join(ErrMembers, ErrNoQuorum)}
-	}
-	return &Error{Problem: p, Err: ErrMembers}
+	return r.post(ctx, membersPath+what, req, nil, func(no *answerError) error {
+		switch {
+		case no.code != http.StatusConflict:
+			return no
+		case no.problem.Code == "no-quorum":
+			return &Error{Problem: no.problem, Err: errors.Join(ErrMembers, ErrNoQuorum)}
+		}
+		return &Error{Problem: no.problem, Err: ErrMembers}
+	})
 }

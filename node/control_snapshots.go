@@ -1,7 +1,13 @@
 package node
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
 	"net/http"
+	"net/url"
+	"syscall"
 	"time"
 )
 
@@ -12,7 +18,7 @@ import (
 //	GET    /v1/snapshots/{name}  reads that one, and says what it holds
 //	DELETE /v1/snapshots/{name}  removes it
 //	GET    /v1/snapshot          streams a new snapshot; a connection that ends early is an error
-func (n *Node) routeSnapshots(mux *http.ServeMux) {
+func (n control) routeSnapshots(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/snapshots", func(w http.ResponseWriter, r *http.Request) {
 		all, err := n.Snapshots()
 		answer(w, all, err)
@@ -22,8 +28,8 @@ func (n *Node) routeSnapshots(mux *http.ServeMux) {
 		answer(w, in, err)
 	})
 	mux.HandleFunc("GET /v1/snapshots/{name}", func(w http.ResponseWriter, r *http.Request) {
-		in, err := n.snapshots.check(r.PathValue("name"))
-		answer(w, in, err)
+		in, err := n.backup.Check(r.PathValue("name"))
+		answer(w, SnapshotInfo(in), err)
 	})
 	mux.HandleFunc("DELETE /v1/snapshots/{name}", func(w http.ResponseWriter, r *http.Request) {
 		answer(w, struct{}{}, n.RemoveSnapshot(r.Context(), r.PathValue("name")))
@@ -57,3 +63,44 @@ func (b *begunWriter) Write(p []byte) (int, error) {
 func (b *begunWriter) SetWriteDeadline(t time.Time) error {
 	return http.NewResponseController(b.w).SetWriteDeadline(t)
 }
+
+// Snapshot is [Node.Snapshot] of the remote node.
+func (r Remote) Snapshot(ctx context.Context, w io.Writer) error {
+	resp, err := r.get(ctx, "/v1/snapshot", "")
+	if no := refusalIn(err); no != nil {
+		return snapshotRefusal(no)
+	}
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if _, err := io.Copy(w, resp.Body); err != nil {
+		if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
+			err = fmt.Errorf("the node broke off the transfer, or was stopped: %w", err)
+		}
+		return fmt.Errorf("read snapshot: %w", err)
+	}
+	return nil
+}
+
+// SaveSnapshot is [Node.SaveSnapshot] of the remote node.
+func (r Remote) SaveSnapshot(ctx context.Context) (in SnapshotInfo, err error) {
+	return in, r.fetch(ctx, http.MethodPost, "/v1/snapshots", nil, &in, snapshotRefusal)
+}
+
+// Snapshots is [Node.Snapshots] of the remote node.
+func (r Remote) Snapshots(ctx context.Context) (all []SnapshotInfo, err error) {
+	return all, r.fetch(ctx, http.MethodGet, "/v1/snapshots", nil, &all, snapshotRefusal)
+}
+
+// CheckSnapshot is [CheckSnapshot] on a snapshot of the remote node, by its name.
+func (r Remote) CheckSnapshot(ctx context.Context, name string) (in SnapshotInfo, err error) {
+	return in, r.fetch(ctx, http.MethodGet, "/v1/snapshots/"+url.PathEscape(name), nil, &in, snapshotRefusal)
+}
+
+// RemoveSnapshot is [Node.RemoveSnapshot] of the remote node.
+func (r Remote) RemoveSnapshot(ctx context.Context, name string) error {
+	return r.fetch(ctx, http.MethodDelete, "/v1/snapshots/"+url.PathEscape(name), nil, &struct{}{}, snapshotRefusal)
+}
+
+func snapshotRefusal(no *answerError) error { return wrapping(ErrSnapshot)(no) }

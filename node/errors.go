@@ -1,11 +1,14 @@
 package node
 
 import (
-	"errors"
-
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/apps"
+	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/pairer"
+	"github.com/quorate/quorate/node/internal/rekey"
+	"github.com/quorate/quorate/node/internal/sockets"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -24,12 +27,12 @@ var (
 	// ErrConfig: Start refused a Config that contradicts itself.
 	// Why: a field that another field requires is missing, or a value cannot be used; the text names the field.
 	// Do: fix that field; Start has changed nothing.
-	ErrConfig = errors.New("node: configuration refused")
+	ErrConfig = core.ErrConfig
 
-	// ErrClosed: the node was closed.
+	// ErrClosed: the node was closed. It is recipes.ErrClosed, so it also matches the errors of the node's recipes.
 	// Why: Close was called, perhaps for the second time.
 	// Do: start a new node.
-	ErrClosed = errors.New("node: closed")
+	ErrClosed = recipes.ErrClosed
 
 	// ErrInUse: another process, or another node in this process, uses the data directory or the socket.
 	// Why: a second copy was started, or the first has not ended yet.
@@ -44,7 +47,7 @@ var (
 	// ErrSocket: a socket cannot be used, or nothing answers there.
 	// Why: the path is too long or in use; for Dial and Remote, no node listens on it.
 	// Do: give another path, or start the node first.
-	ErrSocket = errors.New("node: socket not usable")
+	ErrSocket = sockets.ErrUnusable
 
 	// ErrNoQuorum: a call ended while no majority of the voters could be reached.
 	// Why: too many nodes are down or cut off; the text names them.
@@ -55,7 +58,7 @@ var (
 	// Why: the node to remove still runs, the others need it for a majority, or there is no such member.
 	// Do: follow the error's advice; `peer member ls` shows the members, and which of them may be
 	// switched off.
-	ErrMembers = errors.New("node: members not changed")
+	ErrMembers = core.ErrMembers
 
 	// ErrSnapshot: a snapshot cannot be taken, read or removed.
 	// Why: there is no such file, it is damaged or cut short, or the node has no data yet.
@@ -65,10 +68,22 @@ var (
 	// ErrApp: a call about an application was refused.
 	// Why: there is no application of that name, it still has leases, or its certificates come from a CA of your own.
 	// Do: what the text says; `peer app ls` lists the applications.
-	ErrApp = errors.New("node: application not changed")
+	ErrApp = apps.ErrApp
 
 	// ErrRestartProcess: the member on this data directory died in this process.
 	// Why: after a failure that etcd cannot survive, its goroutines stay until the process ends.
 	// Do: restart the process; only a new process can open the directory.
 	ErrRestartProcess = embed.ErrRestartProcess
 )
+
+var (
+	// ErrPairing: Invite, Accept or Unpair was refused, and the node is unchanged.
+	// Why: the code is mistyped, wrong or expired; no machine answers to it; or this machine has data or is not alone.
+	// Do: what the text says; `peer invite` on the other machine makes a new code.
+	ErrPairing = pairer.ErrPairing
+)
+
+// ErrSecretChange: a change of the cluster's secret was refused, or did not finish.
+// Why: a machine is off, has an old version or is not paired, or another change is running; the text says which.
+// Do: what the text says, and change the secret again; the machines go on working together meanwhile.
+var ErrSecretChange = rekey.ErrSecretChange

@@ -1,32 +1,28 @@
 package node
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
-	"fmt"
 	"iter"
-	"maps"
-	"slices"
-	"strconv"
-	"strings"
-	"sync"
 	"time"
 
-	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/events"
 )
 
 // An Event is something that happened at this node.
 //
 // Types:
 //   - of the node: started, ready, leader_changed, quorum_lost, quorum_restored, problem,
-//     problem_solved, snapshot_taken, restoring, restored, cert_renewed, address_changed,
+//     problem_solved, snapshot_taken, snapshot_copied, restoring, restored, cert_renewed, address_changed,
 //     secret_changed, socket_reopened, files_changed, renewing, stopping, stopped
+//   - crashed, at a start, if the node before did not stop in order
+//   - of a change that somebody has asked for: changed, change_failed; see [Node.Journal]
+//   - journal_gap, only in a journal, where the disk did not take some events
 //   - of what it holds: lock_acquired, lock_released, lock_lost, the same of a semaphore and of a
 //     leadership, and session_lost; check_failed and check_passed of the instances that it registered
+//   - of its handlers: item_failed, item_dead, item_stuck, item_broken, item_timed_out, message_failed,
+//     message_rejected, message_stuck, run_failed, setting_refused, setting_failed
 //   - on the way into a cluster, and out of it: pledged, member_started, member, aborted, released,
-//     joining, entered, expelled, removed, blocked, unblocked, served
+//     joining, entered, expelled, removed, blocked, unblocked, served, other_data
 //   - of pairing and of a take-over: invited, invitation_used, invitation_refused, paired,
 //     taking_over, took_over
 //   - of the cluster, at the node whose member leads raft: member_admitted, member_promoted,
@@ -42,9 +38,16 @@ type Event struct {
 	Name  string    `json:"name,omitempty"`  // the lock's name, the problem's code, …
 	Text  string    `json:"text"`            // for people
 	Fence int64     `json:"fence,omitempty"` // of the lock
+	Error string    `json:"error,omitempty"` // the text of an error that the program's own code has returned
 
-	problem *Problem // the Problem behind Text, for the status page
+	// By names who has asked for a change: a user and a process, or the address of a caller over the network.
+	By string `json:"by,omitempty"`
+	// Machine is the name of the node at which the event happened. It is set only in a [Journal] and a [Report].
+	Machine string `json:"machine,omitempty"`
 }
+
+// Failure reports whether the event says that something went wrong.
+func (e Event) Failure() bool { return events.IsFailure(e.Type, e.Text) }
 
 // EventOptions says where a stream of events starts and ends.
 type EventOptions struct {
@@ -64,127 +67,15 @@ type EventOptions struct {
 // reset event, and continues with the events that are kept. The last element has an error only if
 // ctx ended; after Close the stream ends without an error.
 func (n *Node) Events(ctx context.Context, opts ...EventOptions) iter.Seq2[Event, error] {
-	return n.events.stream(ctx, first(opts))
-}
-
-func first[T any](opts []T) T {
-	var zero T
-	if len(opts) > 0 {
-		return opts[0]
-	}
-	return zero
-}
-
-// eventLog keeps the last events. mu guards it.
-type eventLog struct {
-	boot string
-	now  func() time.Time
-
-	mu     sync.Mutex
-	often  eventRing         // lock and release events; thousands a second must not push out the others
-	rare   eventRing         // all else
-	next   uint64            // the number of the next event; the first is 1
-	counts map[string]uint64 // the number of events since the start, by type
-	news   wait.News         // signals new events, and that the log was closed
-	closed bool
-}
-
-func newEventLog() *eventLog {
-	var b [4]byte
-	rand.Read(b[:])
-	return &eventLog{boot: hex.EncodeToString(b[:]), now: time.Now, next: 1, counts: map[string]uint64{}}
-}
-
-// add gives e its ID and time. It never blocks on readers.
-func (l *eventLog) add(e Event) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
-		return
-	}
-	e.ID, e.Time = fmt.Sprintf("%s-%d", l.boot, l.next), l.now()
-	l.ringOf(e).add(l.next, e)
-	l.next++
-	l.counts[e.Type]++
-	l.news.Tell()
-}
-
-// counted returns the number of events of each type since the start.
-func (l *eventLog) counted() map[string]uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return maps.Clone(l.counts)
-}
-
-// close ends all streams once they have delivered what was added before.
-func (l *eventLog) close() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.closed = true
-	l.news.Tell()
-}
-
-func (l *eventLog) stream(ctx context.Context, opts EventOptions) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		pos, told, known := l.position(opts.After)
-		if !known && !yield(l.reset(pos), nil) {
-			return
-		}
-		for {
-			batch, forgotten, wake, closed := l.after(pos)
-			if forgotten > max(pos, told) && !yield(l.reset(pos), nil) {
-				return
-			}
-			told = forgotten
-			for _, e := range batch {
-				if !yield(e.Event, nil) {
-					return
-				}
-				pos = e.n
-			}
-			if closed || opts.Backlog {
-				return
-			}
-			select {
-			case <-wake:
-			case <-ctx.Done():
-				yield(Event{}, context.Cause(ctx))
+		for e, err := range n.core.Events.Stream(ctx, events.Options(first(opts))) {
+			if !yield(eventOf(e), err) {
 				return
 			}
 		}
 	}
 }
 
-// position returns the number of the event with that ID, the number of the last forgotten event,
-// and whether all events after that ID are still known.
-func (l *eventLog) position(id string) (pos, forgotten uint64, known bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	forgotten = l.forgotten()
-	if id == "" {
-		return 0, forgotten, true
-	}
-	boot, num, _ := strings.Cut(id, "-")
-	n, err := strconv.ParseUint(num, 10, 64)
-	if err != nil || boot != l.boot || n >= l.next {
-		return 0, forgotten, false
-	}
-	return n, forgotten, n >= forgotten
-}
-
-// after returns copies of the events after pos, the number of the last dropped
-// event, and a channel that closes when there are more events.
-func (l *eventLog) after(pos uint64) (batch []numbered, forgotten uint64, wake <-chan struct{}, closed bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	batch = l.often.after(pos, l.rare.after(pos, nil))
-	slices.SortFunc(batch, func(a, b numbered) int { return cmp.Compare(a.n, b.n) })
-	return batch, l.forgotten(), l.news.Next(), l.closed
-}
-
-func (l *eventLog) forgotten() uint64 { return max(l.often.forgotten, l.rare.forgotten) }
-
-func (l *eventLog) reset(pos uint64) Event {
-	return Event{ID: fmt.Sprintf("%s-%d", l.boot, pos), Time: l.now(), Type: "reset",
-		Text: "earlier events are not known here; read the status"}
+func eventOf(e events.Event) Event {
+	return Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Text: e.Text, Fence: e.Fence, Error: e.Error, By: e.By, Machine: e.Machine}
 }

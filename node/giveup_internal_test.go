@@ -5,6 +5,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/members"
 )
 
 // Whose data a person may give up, and for which cluster.
@@ -40,7 +41,7 @@ func TestGivenUpFor(t *testing.T) {
 		"no data":                             {bootstrap.DriverStatus{State: bootstrap.State{ID: "a"}}, "no-data", bootstrap.Hash{}},
 		"another disk has the ID":             {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2, Plan: bootstrap.Blocked, Problems: []problem.Problem{{Code: "disk-old"}}}, "disk-old", ours},
 	} {
-		home, err := givenUpFor(tt.d)
+		home, err := members.GivenUpFor(tt.d)
 		if codeOf(err) != tt.refused || home != tt.home {
 			t.Errorf("%s: %v, %v; want %q, %v", name, home.Short(), err, tt.refused, tt.home.Short())
 		}

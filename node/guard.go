@@ -10,11 +10,10 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"time"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/node/internal/datadir"
-	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/node/internal/identity"
 )
 
 // A Guard releases what a dead process held, through the other nodes of its cluster.
@@ -23,10 +22,10 @@ import (
 // too. See peer guard, and docs/failover.md for what is never ended early.
 type Guard struct {
 	dir   datadir.Dir
-	asker *bootstrap.Asker // for the cluster named in told; nil until first used
-	told  datadir.Alive
+	asker *bootstrap.Asker // for the cluster named in known; nil until first used
+	known datadir.Alive
 	ca    []byte   // the CA certificates that asker trusts; they change when the secret changes
-	shown *os.File // a locked file that tells the node that it has a guard; see guarded.go
+	shown *os.File // a locked file that tells the node that it has a guard
 	early []byte   // the content of the file "alive" when Begin was called; nil if there was none
 }
 
@@ -150,7 +149,7 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 // starts on the same directory meanwhile is safe: it has its own leases.
 func (l *Legacy) Release(ctx context.Context) error {
 	l.lock.Close() // a new process need not wait for the answer
-	return l.g.tell(ctx, l.was, bootstrap.Ended{Node: l.node, Leases: l.leases})
+	return l.g.send(ctx, l.was, bootstrap.Ended{Node: l.node, Leases: l.leases})
 }
 
 // Warm opens connections to the other nodes, so that Release needs no handshake. The connections
@@ -170,11 +169,11 @@ func (g *Guard) Warm(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return g.tell(ctx, is, bootstrap.Ended{Node: s.ID})
+	return g.send(ctx, is, bootstrap.Ended{Node: s.ID})
 }
 
-// tell sends e to all other nodes at once. The first success is enough.
-func (g *Guard) tell(ctx context.Context, c datadir.Alive, e bootstrap.Ended) error {
+// send sends e to all other nodes at once. The first success is enough.
+func (g *Guard) send(ctx context.Context, c datadir.Alive, e bootstrap.Ended) error {
 	others, err := g.others()
 	if err != nil {
 		return err
@@ -182,15 +181,15 @@ func (g *Guard) tell(ctx context.Context, c datadir.Alive, e bootstrap.Ended) er
 	if len(others) == 0 {
 		return fmt.Errorf("no other node is known in %s", g.dir.Path)
 	}
-	ca, _ := os.ReadFile(c.TLS.CAFile) // if this read fails, tlsConfigs reports the error
-	if g.asker == nil || c.Cluster != g.told.Cluster || c.TLS.CAFile != g.told.TLS.CAFile || ca != nil && !bytes.Equal(ca, g.ca) {
-		_, client, err := (&certificates{files: c.TLS}).tlsConfigs()
+	ca, _ := os.ReadFile(c.TLS.CAFile) // if this read fails, TLSConfigs reports the error
+	if g.asker == nil || c.Cluster != g.known.Cluster || c.TLS.CAFile != g.known.TLS.CAFile || ca != nil && !bytes.Equal(ca, g.ca) {
+		_, client, err := (&identity.Certificates{Files: c.TLS}).TLSConfigs()
 		if err != nil {
 			return err
 		}
 		g.hangUp()
 		g.ca = ca
-		g.asker, g.told = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: c.Cluster}), c
+		g.asker, g.known = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: c.Cluster}), c
 	}
 	answers := make(chan error, len(others))
 	for _, addr := range others {
@@ -229,25 +228,10 @@ func (g *Guard) others() ([]netip.AddrPort, error) {
 	return all, nil
 }
 
-// endLeases revokes the leases of another node's process that has ended.
-func (n *Node) endLeases(ctx context.Context, e bootstrap.Ended) error {
-	if n.phase.Load() != Running {
-		return errors.New("this node is starting, or closed")
-	}
-	for {
-		try, cancel := context.WithTimeout(ctx, persistWait)
-		err := recipes.RevokeLeases(try, n.Etcd(), e.Leases)
-		cancel()
-		if err == nil {
-			n.log.Info("revoked the leases of a process that has ended", "node", e.Node, "leases", e.Leases)
-			return nil
-		}
-		select {
-		case <-time.After(10 * time.Millisecond): // perhaps there is no raft leader yet
-		case <-ctx.Done():
-			return err
-		case <-n.life.Done():
-			return err
-		}
+// show tells the node that g guards it. If that fails, the only effect is that the node cannot
+// report the guard's end as a problem.
+func (g *Guard) show() {
+	if g.shown == nil {
+		g.shown = g.dir.ShowGuard()
 	}
 }

@@ -1,16 +1,15 @@
 package node
 
 import (
-	"context"
 	"net/http"
 	"slices"
 	"strings"
 
-	"github.com/quorate/quorate/internal/kinds"
-	"github.com/quorate/quorate/internal/page"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/kinds/page"
 	"github.com/quorate/quorate/node/internal/api"
-	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/node/internal/core"
 )
 
 // HandlerOptions are the options of [Node.Handler]; the zero value is usable.
@@ -40,10 +39,15 @@ type HandlerOptions struct {
 	// and to /metrics. If Write is set, callers can also publish. If Hold is set, they can
 	// subscribe under a name.
 	Topics bool
+
+	// Operate adds what an operator does: it breaks locks and items, transfers a leadership, pauses a
+	// queue, requeues and drops dead letters, lists the versions of a setting, and removes queues,
+	// schedules and settings. With Topics it removes topics too. Members stay out of reach.
+	Operate bool
 }
 
 // Handler returns the routes of the control socket, to mount into the program's own mux;
-// docs/http.md has the routes. The handler only reads, unless Write or Hold is set. It expects
+// docs/http.md has the routes. The handler only reads, unless Write, Hold or Operate is set. It expects
 // paths without a prefix: if you mount it below a prefix, use [http.StripPrefix].
 //
 // Every user of the handler sees the names, values and addresses of all that the cluster
@@ -52,13 +56,15 @@ type HandlerOptions struct {
 //
 // Streams last until their caller disconnects or the node ends, so
 // [http.Server.Shutdown] waits for them. Each handler serves up to 192 streams at a time.
-func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
-	mux, o := http.NewServeMux(), first(opts)
+func (n *Node) Handler(opts ...HandlerOptions) http.Handler { return control{n}.mounted(first(opts)) }
+
+func (n control) mounted(o HandlerOptions) http.Handler {
+	mux := http.NewServeMux()
 	shown := kinds.Mounted()
 	if o.Topics {
 		shown = kinds.Mounted(kinds.Topics.Plural)
 	}
-	a := n.api(nil)
+	a := n.core.API(nil)
 	a.Kinds = shown
 	n.routeReads(mux, shown)
 	n.routePage(mux, shown)
@@ -69,18 +75,24 @@ func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
 		h = web.ReadOnly(h)
 	}
 	if o.Hold {
-		holds, before := n.holds(), http.NewServeMux()
-		holds.API, holds.Remote, holds.NoSettings, holds.Caller = a, true, !o.Write, n.remoteCaller
+		holds, before := n.core.Holds(), http.NewServeMux()
+		holds.API, holds.Remote, holds.NoSettings, holds.Caller = a, true, !o.Write, n.core.RemoteCaller
 		holds.Route(before)
 		before.Handle("/", h)
 		h = before
 	}
-	return page.Linked("/", web.Guard(o.Hosts, api.Exact(h)))
+	if o.Operate {
+		before := http.NewServeMux()
+		a.RouteOperations(before)
+		before.Handle("/", h)
+		h = before
+	}
+	return page.Linked("/", web.Guard(o.Hosts, n.core.Recorded("", api.Exact(h))))
 }
 
 // routeReads adds the routes that change nothing and show no secret.
-func (n *Node) routeReads(mux api.Mux, shown []kinds.Kind) {
-	streams := api.AtMost(maxStreams)
+func (n control) routeReads(mux api.Mux, shown []kinds.Kind) {
+	streams := api.AtMost(core.MaxStreams)
 	mux.HandleFunc("GET /v1/status", n.serveStatus)
 	mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, r *http.Request) {
 		if err := streams.Serve(func() { n.serveEvents(w, r) }); err != nil {
@@ -90,7 +102,7 @@ func (n *Node) routeReads(mux api.Mux, shown []kinds.Kind) {
 	mux.HandleFunc("GET /livez", n.serveLive)
 	mux.HandleFunc("GET /readyz", n.serveReady)
 	n.routeMetrics(mux, shown)
-	a := n.api(streams)
+	a := n.core.API(streams)
 	a.Kinds = shown
 	a.Route(mux)
 }
@@ -106,33 +118,4 @@ func onlyOf[F interface{ GetName() string }](shown []kinds.Kind, gather func() (
 			return slices.ContainsFunc(hidden, func(k kinds.Kind) bool { return strings.HasPrefix(f.GetName(), "quorate_"+k.Name+"_") })
 		}), err
 	}
-}
-
-// started returns the node's client; nil while the node is still starting.
-func (n *Node) started() *recipes.Client {
-	if n.phase.Load() == Starting { // Start sets n.client before it changes the phase
-		return nil
-	}
-	return n.client
-}
-
-// others returns the names of all other nodes that are known, by their IDs.
-func (n *Node) others() map[string]string {
-	names := map[string]string{}
-	for _, m := range n.Status().Members {
-		if !m.Self {
-			names[m.ID] = m.Name
-		}
-	}
-	return names
-}
-
-// api returns the HTTP API of this node.
-func (n *Node) api(streams api.Slots) api.API {
-	return api.API{ID: n.id, Name: n.cfg.Name, Others: n.others, Streams: streams, Ended: n.done, Client: n.started, Members: func(ctx context.Context, fresh bool) any {
-		if fresh {
-			n.askAnew(ctx)
-		}
-		return n.Status().Members
-	}}
 }

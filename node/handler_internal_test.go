@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/kinds"
 )
 
 // patterns notes what a mux is told.
@@ -31,10 +31,11 @@ func (p *patterns) HandleFunc(pattern string, h func(http.ResponseWriter, *http.
 func TestRoutesAreDescribed(t *testing.T) {
 	t.Parallel()
 	mux := &patterns{ServeMux: http.NewServeMux()}
-	n := &Node{}
+	n := unstarted(t, Config{})
 	n.routeReads(mux, kinds.All())
-	n.api(nil).RouteWrites(mux)
+	n.core.API(nil).RouteWrites(mux)
 	n.routeOwn(mux)
+	n.routeJournal(mux)
 	w := httptest.NewRecorder()
 	mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/v1/openapi.json", nil))
 	var doc struct {
@@ -70,7 +71,7 @@ func TestRoutesAreDescribed(t *testing.T) {
 func TestWriteMountsNoMore(t *testing.T) {
 	t.Parallel()
 	mux := &patterns{ServeMux: http.NewServeMux()}
-	a := (&Node{}).api(nil)
+	a := unstarted(t, Config{}).core.API(nil)
 	a.Kinds = kinds.Mounted()
 	a.RouteWrites(mux)
 	slices.Sort(mux.all)

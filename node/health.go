@@ -29,7 +29,7 @@ func (s Status) Health() Health {
 	has := func(code string) bool {
 		return slices.ContainsFunc(s.Problems, func(p Problem) bool { return p.Code == code })
 	}
-	h.Doubt = s.Quorum && has("no-quorum")
+	h.Doubt = s.Quorum && has("no-quorum") && s.ServedBy == ""
 	switch {
 	case s.Phase == Waiting && has("unserved"): // the cluster exists, but this node has no member that could report a lack of quorum
 		h.Text = "no quorum"

@@ -1,37 +1,26 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"os"
 	"testing"
-	"time"
+
+	"github.com/quorate/quorate/node/internal/core"
 )
 
-// A node that has ended says why, however long ago that was, and not that its state loop
-// stands still.
+// A node that has ended says why.
 func TestHealthyAfterTheEnd(t *testing.T) {
 	t.Parallel()
-	for want, end := range map[error]func(*Node){
-		errors.New("the disk is gone"): nil,
-		ErrClosed:                      func(n *Node) { n.Close() },
+	for want, end := range map[error]func(*box){
+		ErrClosed: func(b *box) { b.Close() },
+		ErrDataDir: func(b *box) {
+			b.core.Change(t.Context(), core.Change{Apply: func(context.Context) error { return os.WriteFile(b.core.Dir.Paired(), []byte("{"), 0o600) }})
+		},
 	} {
-		n, err := Start(t.Context(), Config{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			n.Close()
-			os.RemoveAll(n.DataDir()) // a node that did not end cleanly keeps it
-		})
-		if end != nil {
-			end(n)
-		} else {
-			n.cancel()
-			n.loop.Wait()
-			n.end(want)
-		}
-		n.beat.Store(int64(time.Since(processStart) - time.Minute))
-		if err := n.Healthy(t.Context()); !errors.Is(err, want) {
+		b := newBox(t, "b")
+		end(b)
+		if err := b.Healthy(t.Context()); !errors.Is(err, want) {
 			t.Errorf("Healthy says %v, want %v", err, want)
 		}
 	}

@@ -15,7 +15,9 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/sockets"
 )
 
 // Inspection says whether this build would start on a node's data.
@@ -44,12 +46,15 @@ func Inspect(cfg Config) Inspection {
 	return in
 }
 
-func (in *Inspection) look(cfg Config) error {
-	cfg, pairing, err := withPairing(cfg)
+func (in *Inspection) look(given Config) error {
+	if err := given.check(); err != nil {
+		return err
+	}
+	cfg, pairing, err := core.WithPairing(*given.inner())
 	if err != nil {
 		return err
 	}
-	dir := cfg.dataDir()
+	dir := cfg.Dir()
 	fi, err := os.Stat(cfg.DataDir)
 	if cfg.DataDir == "" || errors.Is(err, fs.ErrNotExist) {
 		in.Missing = cfg.DataDir != ""
@@ -61,7 +66,7 @@ func (in *Inspection) look(cfg Config) error {
 	if fi.Mode().Perm()&0o007 != 0 { // if only the group has access, Start fixes the mode
 		return dir.MakePrivate(slog.New(slog.DiscardHandler))
 	}
-	state, found, err := readState(cfg, dir)
+	state, found, err := core.ReadState(cfg, dir)
 	if !found || err != nil {
 		return err
 	}
@@ -79,21 +84,21 @@ func (in *Inspection) look(cfg Config) error {
 		return in.ask(cfg)
 	}
 	if err != nil {
-		return withAdvice(cfg, dir, err)
+		return core.WithAdvice(cfg, dir, err)
 	}
-	_, err = checkState(cfg, dir, &state)
+	_, err = core.CheckState(cfg, dir, &state)
 	return err
 }
 
 // ask asks the running node's etcd for the version of its data.
-func (in *Inspection) ask(cfg Config) error {
-	s, err := placeSockets(cfg, cfg.DataDir)
+func (in *Inspection) ask(cfg core.Config) error {
+	s, err := sockets.Place(cfg.ControlSocket())
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	at := (&url.URL{Scheme: "unix", Path: s.etcd}).String()
+	at := (&url.URL{Scheme: "unix", Path: s.Etcd}).String()
 	c, err := clientv3.New(clientv3.Config{Context: ctx, Endpoints: []string{at}, Logger: zap.NewNop()})
 	if err != nil {
 		return fmt.Errorf("connect to %s: %w", at, err)
@@ -104,5 +109,5 @@ func (in *Inspection) ask(cfg Config) error {
 		return datadir.Refuse("the node that uses "+cfg.DataDir+" does not answer", err.Error(), "wait until it runs, or stop it: peer wait-ready", err)
 	}
 	in.Etcd = status.StorageVersion
-	return withAdvice(cfg, cfg.dataDir(), memberdir.CheckVersion(in.Etcd))
+	return core.WithAdvice(cfg, cfg.Dir(), memberdir.CheckVersion(in.Etcd))
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/internal/meter"
 )
@@ -20,18 +20,26 @@ func Gatherer() prometheus.Gatherer { return embed.Gatherer() }
 // registry; docs/alerts.md says which of them need an alert. The node does not register them
 // anywhere. If a process has several nodes, wrap each collector with a different label.
 //
-// The member that leads raft also reports on locks, queues, topics and schedules. For that it
+// Handlers, waits and holds are counted at the node where they happen, also those of processes that use
+// [Dial] or HTTP. The member that leads raft also reports on locks, queues, topics and schedules. For that it
 // queries the cluster. It spends at most a tenth of the time on these queries, and leaves out
 // metrics that get no answer within two seconds.
 func (n *Node) Collector() prometheus.Collector {
-	return &meter.Collector{Client: n.started, Files: n.files.Keeper, Now: func() meter.State {
+	return &meter.Collector{Client: n.core.Started, Files: n.core.Files.Keeper, Now: func() meter.State {
+		n.core.Slot.Refresh()
 		s := n.Status()
 		m := meter.State{
-			Quorum: s.Quorum, Leads: s.Quorum && s.Leader == s.ID, Events: n.events.counted(),
+			Quorum: s.Quorum, Leads: s.Quorum && s.Leader == s.ID, Events: n.core.Events.Counted(), Work: n.core.Config().Meter.Rows(),
 			DatabaseSize: s.Etcd.DBSize, DatabaseInUse: s.Etcd.DBInUse, DatabaseQuota: s.Etcd.Quota, DiskFree: s.Etcd.FreeDisk,
 		}
 		for _, p := range s.Problems {
 			m.Problems = append(m.Problems, p.Code)
+		}
+		if member := n.core.Member(); member != nil {
+			m.Load = member.Load()
+		}
+		if s.Proven != nil {
+			m.Proven = *s.Proven
 		}
 		if s.Certificates.Ends != nil {
 			m.CertificateEnd = *s.Certificates.Ends
@@ -41,7 +49,7 @@ func (n *Node) Collector() prometheus.Collector {
 }
 
 // routeMetrics serves the node's metrics, etcd's, and those of the process.
-func (n *Node) routeMetrics(mux api.Mux, shown []kinds.Kind) {
+func (n control) routeMetrics(mux api.Mux, shown []kinds.Kind) {
 	own := prometheus.NewRegistry()
 	own.MustRegister(n.Collector(), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{prometheus.GathererFunc(onlyOf(shown, own.Gather)), Gatherer()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))

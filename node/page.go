@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -11,21 +12,22 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/kinds"
-	"github.com/quorate/quorate/internal/page"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/kinds/page"
+	"github.com/quorate/quorate/node/internal/events"
 )
 
 // eventsShown is how many events the page shows.
-const eventsShown = 30
+const eventsShown = 50
 
 // routePage adds the HTML status page. The page's script also reads /v1/events.
-func (n *Node) routePage(mux *http.ServeMux, shown []kinds.Kind) {
+func (n control) routePage(mux *http.ServeMux, shown []kinds.Kind) {
 	mux.Handle("GET /{$}", page.Handler(n.onPage, n.memberClient, shown))
 }
 
 // onPage returns this node as the page shows it.
-func (n *Node) onPage(ctx context.Context) page.Node {
-	n.askAnew(ctx)
+func (n control) onPage(ctx context.Context) page.Node {
+	n.core.Refresh(ctx)
 	s, now := n.Status(), time.Now()
 	p := page.Node{
 		Name: s.Name, Cluster: s.Cluster, Problems: s.Problems,
@@ -55,7 +57,7 @@ func verdict(s Status) (text string, well, silent bool) {
 }
 
 func memberCells(m MemberStatus, now time.Time) []page.Cell {
-	name, state := page.Text(called(m), m.ID), page.Text(m.State).BadIf(m.Silent)
+	name, state := page.Text(cmp.Or(m.Name, m.ID), m.ID), page.Text(m.State).BadIf(m.Silent)
 	if m.Self {
 		name.More = append(name.More, "this node")
 	}
@@ -80,36 +82,39 @@ func memberCells(m MemberStatus, now time.Time) []page.Cell {
 	return []page.Cell{name, state, page.Text(role), off, page.Text(at)}
 }
 
-// eventsOnPage returns the last events, newest first. It leaves out lock and release
-// events, which would push out all others.
-func (n *Node) eventsOnPage(now time.Time) (s page.Section, last string) {
-	s = page.Section{ID: "events", Title: "Last events", Heads: []string{"Time", "What", "Details"}, Folded: true}
-	var shown []Event
-	for e := range n.events.stream(context.Background(), EventOptions{Backlog: true}) {
-		if last = e.ID; n.events.ringOf(e) != &n.events.often {
-			shown = append(shown, e)
-		}
+// eventsOnPage returns the end of the journal, newest first, and the ID of the newest event of all.
+func (n control) eventsOnPage(now time.Time) (s page.Section, last string) {
+	s = page.Section{ID: "events", Title: "Journal", Heads: []string{"Time", "What", "Details"}, Folded: true}
+	for e := range n.core.Events.Stream(context.Background(), events.Options{Backlog: true}) {
+		last = e.ID
 	}
+	shown := n.core.Journal.Recent()
 	slices.Reverse(shown)
 	for _, e := range shown[:min(len(shown), eventsShown)] {
 		text := page.Text(e.Text)
-		if e.problem != nil { // the advice is shown above while the problem lasts
-			text = page.Text(e.problem.What, e.problem.Why)
+		if e.Problem != nil { // the advice is shown above while the problem lasts
+			text = page.Text(e.Problem.What, e.Problem.Why)
 		}
 		if e.Name != "" && !strings.Contains(e.Text, e.Name) {
 			text.More = append(text.More, e.Name)
 		}
+		if !strings.HasSuffix(e.Text, e.Error) {
+			text.More = append(text.More, e.Error)
+		}
+		if e.By != "" {
+			text.More = append(text.More, "by "+e.By)
+		}
 		if e.Fence != 0 {
 			text.More = append(text.More, fmt.Sprintf("fence %d", e.Fence))
 		}
-		s.Rows = append(s.Rows, []page.Cell{{Main: page.Moment(e.Time, now).Main}, page.Fixed(e.Type), text})
+		s.Rows = append(s.Rows, []page.Cell{{Main: page.Moment(e.Time, now).Main}, page.Fixed(e.Type).BadIf(events.IsFailure(e.Type, e.Text)), text})
 	}
 	return s, last
 }
 
 // memberClient returns the client of the member that serves this node, or nil while there is none.
-func (n *Node) memberClient() *clientv3.Client {
-	if m, _ := n.runner.current(); m == nil && !n.runner.guest() {
+func (n control) memberClient() *clientv3.Client {
+	if m := n.core.Member(); m == nil && !n.core.Runner.Served() {
 		return nil
 	}
 	return n.Etcd()

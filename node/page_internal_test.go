@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/node/internal/events"
 )
 
 // The page's first words say whether somebody must do something, and a list that may be
@@ -34,12 +36,12 @@ func TestVerdict(t *testing.T) {
 // The last events are not pushed out by locks that come and go.
 func TestEventsOnPage(t *testing.T) {
 	t.Parallel()
-	n := &Node{events: newEventLog()}
-	n.events.add(Event{Type: "lock_lost", Name: "vip", Text: "lost", Fence: 7})
-	for range 2 * eventsKept {
-		n.events.add(Event{Type: "lock_acquired", Name: "x"})
+	n := unstarted(t, Config{})
+	n.core.Events.Add(events.Event{Type: "lock_lost", Name: "vip", Text: "lost", Fence: 7})
+	for range 2 * events.Kept {
+		n.core.Events.Add(events.Event{Type: "lock_acquired", Name: "x"})
 	}
-	n.events.add(Event{Type: "leader_changed", Text: "raft is led by a"})
+	n.core.Events.Add(events.Event{Type: "leader_changed", Text: "raft is led by a"})
 	s, last := n.eventsOnPage(time.Now())
 	if len(s.Rows) != 2 || s.Rows[0][1].Main[0] != "leader_changed" || strings.Join(s.Rows[1][2].More, " ") != "vip fence 7" || !strings.HasSuffix(last, "-2050") {
 		t.Errorf("%s: %+v", last, s.Rows)

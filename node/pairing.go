@@ -2,23 +2,9 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"net"
-	"net/netip"
-	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/pairing"
-)
-
-var (
-	// ErrPairing: Invite, Accept or Unpair was refused, and the node is unchanged.
-	// Why: the code is mistyped, wrong or expired; no machine answers to it; or this machine has data or is not alone.
-	// Do: what the text says; `peer invite` on the other machine makes a new code.
-	ErrPairing = errors.New("node: pairing refused")
 )
 
 // Pairing is the node's pairing state, for display in a user interface.
@@ -51,17 +37,10 @@ type Applicant struct {
 
 func applicant(c pairing.Caller) Applicant { return Applicant{Name: c.Name, Address: c.Addr.String()} }
 
-// pairer is the node's part of pairing. It outlasts renewals.
-type pairer struct {
-	turn       chan struct{} // a lock for Invite, Accept and Unpair, as a channel of capacity 1
-	invitation atomic.Pointer[pairing.Invitation]
-	finder     atomic.Pointer[pairing.Finder] // set while Accept looks for an inviter
-}
-
 // Pairing returns whether this node is paired, and the state of its last invitation. It never blocks.
 func (n *Node) Pairing() Pairing {
-	s := n.setup()
-	return Pairing{Paired: s.paired, With: s.file.With, Kept: s.file.Kept, Invitation: n.show(n.pairer.invitation.Load())}
+	s := n.core.Setup()
+	return Pairing{Paired: s.Paired, With: s.File.With, Kept: s.File.Kept, Invitation: n.show(n.pairer.Invitation())}
 }
 
 func (n *Node) show(i *pairing.Invitation) Invitation {
@@ -76,107 +55,83 @@ func (n *Node) show(i *pairing.Invitation) Invitation {
 	for _, w := range wrong {
 		shown.Wrong = append(shown.Wrong, applicant(w))
 	}
-	if c := n.cluster(); state == pairing.Open && c != nil {
-		shown.Code, shown.Link = i.Code.Text(), i.Code.Link(c.own.RPC)
+	if c := n.core.Cluster(); state == pairing.Open && c != nil {
+		shown.Code, shown.Link = i.Code.Text(), i.Code.Link(c.Own.RPC)
 	}
 	return shown
 }
 
-// beginPairing refuses a node that cannot be paired, and waits until no other pairing call is running.
-func (n *Node) beginPairing(ctx context.Context) (end func(), err error) {
-	switch {
-	case len(n.cfg.Join) > 0:
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its configuration has Join, and says which cluster it is in",
-			"give the other machine the same configuration and secret")
-	case !n.cfg.TLS.isZero():
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "it has certificates of your own, but pairing uses certificates that are derived from the secret",
-			"drop TLS, or set Cluster, Join and Secret on all machines")
-	case n.temporary:
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its data directory is temporary, so it would forget the others", "set DataDir")
-	case n.phase.Load() == Starting:
-		return nil, problem.Refuse(ErrPairing, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
-	case n.life.Err() != nil:
-		return nil, context.Cause(n.life)
-	}
-	select {
-	case n.pairer.turn <- struct{}{}:
-		return func() { <-n.pairer.turn }, nil
-	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for another pairing of this node: %w", context.Cause(ctx))
-	case <-n.life.Done():
-		return nil, context.Cause(n.life)
-	}
+// InviteOptions says whom an invitation lets in. The zero value lets in the first machine that has the
+// code.
+type InviteOptions struct {
+	// Allow, if set, is asked before a machine that has the code gets anything. Show the applicant, and
+	// let a person decide: a stranger who has seen the code could use it first. Allow is called at most
+	// once, on another goroutine, and must return when ctx ends. If it returns false, the invitation is
+	// over.
+	Allow func(ctx context.Context, who Applicant) bool
 }
 
-// pairedPorts returns where this node listens once it is paired.
-func (n *Node) pairedPorts() (netip.Addr, bootstrap.Ports) {
-	cfg := Config{BasePort: n.hook.PairedPort}
-	return listenAddr(n.hook.PairedListen, nil), cfg.ports()
+// Invite returns a code with which one other machine joins this one: see [Node.Accept]. The code works
+// once, and for ten minutes; five wrong guesses cancel it. A new invitation cancels the previous one,
+// and so does the end of the process. [Node.Pairing] shows the invitation's state. ctx bounds only the
+// call.
+//
+// Invite is for a node without Config.Join. The first call makes the node a cluster of one, with a new
+// secret in DataDir/paired.json, and opens the ports 4780 to 4782. The node's keys and locks stay, and
+// calls wait for about a second. Certificates that it has made for applications must be made again.
+// With two machines, one votes and the other keeps a copy of the data. With three machines, all vote.
+// Any paired machine can invite another machine.
+//
+// If the node cannot be paired, the error wraps [ErrPairing].
+func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, error) {
+	var allow func(context.Context, pairing.Caller) bool
+	if ask := first(opts).Allow; ask != nil {
+		allow = func(ctx context.Context, who pairing.Caller) bool { return ask(ctx, applicant(who)) }
+	}
+	i, err := n.pairer.Invite(ctx, allow)
+	return n.show(i), n.core.Changing(ctx, "invite", "")(err)
 }
 
-// openPorts opens, on a single node, the ports that it will use once it is paired. So if a port is
-// taken, the node can refuse before it has changed anything or used up a code.
-func (n *Node) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
-	listen, ports := n.pairedPorts()
-	for _, m := range n.Status().Members {
-		if m.PeerURL == peerURL(ports.Raft) { // a node that was paired before still has that port
-			ports.Raft = 0
-		}
-	}
-	s, err := bootstrap.Bind(listen, ports, bootstrap.Ports{})
-	if p := (*Error)(nil); errors.As(err, &p) {
-		return nil, nil, problem.RefuseCause(ErrPairing, err, "pair-port", p.What, p.Why, "stop the program that uses the port: paired machines use 4780 to 4782")
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	return s, func() { s.TCP.Close(); s.UDP.Close(); s.RPC.Close() }, nil
+// AcceptOptions says what Accept may do. The zero value is the safe default.
+type AcceptOptions struct {
+	// GiveUpData lets a node accept a code although it has data. The node then uses the other
+	// machine's data. Its old data is not deleted: it stays in DataDir, as [Pairing].Kept. If false,
+	// Accept refuses on a node that has data.
+	GiveUpData bool
 }
 
-// servePairing handles a pairing connection. Such connections arrive at the RPC port.
-func (n *Node) servePairing(c net.Conn) { n.pairer.invitation.Load().Serve(c) }
-
-// pairingPacket handles a packet at the gossip port if it is for pairing, and reports whether it was a
-// pairing packet.
-func (n *Node) pairingPacket(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool {
-	if !pairing.IsPacket(packet) {
-		return false
-	}
-	n.pairer.finder.Load().Hear(packet, from)
-	if answer := n.pairer.invitation.Load().Answer(packet, uint16(s.Ports.RPC)); answer != nil {
-		s.UDP.WriteToUDPAddrPort(answer, from) // an error does no harm: the other side asks again
-	}
-	return true
+// Accept makes this node join the inviter: the machine that created the code with [Node.Invite]. The
+// argument code is [Invitation].Code or Link, as a person has typed it: case, spaces and dashes do
+// not matter. With a code, Accept finds the inviter by a broadcast on this machine's networks; a
+// link contains the inviter's address. Accept ends this node's own invitation, and waits for the
+// inviter's [InviteOptions].Allow.
+//
+// Accept is for a node without Config.Join. It returns once the node has restarted in-process as a
+// new node of the inviter's cluster. [Node.Ready] then waits until the node is usable. The
+// program's recipe objects stay usable, but it loses its locks and everything else that it holds.
+// After a crash the node is either unchanged or paired.
+//
+// A node that already belongs to the inviter's cluster gets only the secret, and keeps its data and
+// locks. That brings back a machine that was off while the secret changed. Accept refuses a secret
+// that this machine has given up.
+//
+// If Accept is refused, the error wraps [ErrPairing], and its Problem says why, in words that suit
+// end users. A mistyped code does not count as one of the five allowed guesses. A node whose cluster
+// has other members must call [Node.Leave] first.
+func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) error {
+	return n.core.Changing(ctx, "accept", "")(n.pairer.Accept(ctx, code, first(opts).GiveUpData))
 }
 
-// A standing says what leaving its cluster would mean for a node.
-type standing struct {
-	member bool     // the node has data, or has begun to copy the cluster's data
-	votes  bool     // the node has a vote, or its role is not known
-	others []string // the names of the other members
-	own    bool     // the node began as a single node and is the only member, so it can run alone on its data
-}
-
-func (n *Node) standing() standing {
-	c := n.cluster()
-	if c == nil {
-		return standing{member: true, votes: true, own: true}
-	}
-	state := c.member.State()
-	s := standing{member: state.Started || state.Member}
-	if !s.member {
-		return s
-	}
-	m, _ := n.runner.current()
-	s.votes = true
-	for _, x := range n.Status().Members {
-		switch {
-		case x.Self:
-			s.votes = x.Role != "learner"
-		case x.Role != "" || m == nil: // without a member, the list is not known
-			s.others = append(s.others, called(x))
-		}
-	}
-	s.own = m != nil && len(s.others) == 0 && state.Member && state.RaftID == 0 && state.Pledge == nil
-	return s
+// Unpair makes a paired node a single node again, and closes its ports. A node that has accepted a
+// code gets back the data that it had before; its copy of the cluster's data is kept in DataDir, and
+// the program loses what it holds. A node that made the invitation, and is now the only member,
+// keeps its data and locks. Unpair does nothing for a single node.
+//
+// The error wraps [ErrPairing] if other members depend on this node: call [Node.Leave] first. A
+// node without a vote may unpair while it knows no leader, for example when the inviter has died.
+// Unpair is also refused if this node has the only copy of data that it got from others.
+//
+// The cluster's secret stays as it is. Change it if this machine is no longer trusted.
+func (n *Node) Unpair(ctx context.Context) error {
+	return n.core.Changing(ctx, "unpair", "")(n.pairer.Unpair(ctx))
 }

@@ -101,7 +101,7 @@ func TestPairThree(t *testing.T) {
 	if got := b.get(t, "k"); got != "of a" || held.Err() != nil {
 		t.Fatalf("b reads %q; the lock of a: %v", got, held.Err())
 	}
-	if checked, _ := b.cfg.Check(); b.setup().file.apply(checked).Timing != (Timing{}) || b.config().Timing.Election != time.Second {
+	if b.core.Config().Timing.Election != time.Second {
 		t.Errorf("b has the timing of a single node")
 	}
 	if p := b.Pairing(); !p.Paired || p.With != "a" || !exists(filepath.Join(b.DataDir(), p.Kept, "etcd")) {
@@ -110,7 +110,7 @@ func TestPairThree(t *testing.T) {
 	if now := a.Pairing().Invitation; now.State != "used" || now.By.Name != "b" || now.Code+now.Link != "" {
 		t.Errorf("the used invitation is %+v", now)
 	}
-	if fi, err := os.Stat(b.dir.Paired()); err != nil || fi.Mode().Perm() != 0o600 {
+	if fi, err := os.Stat(b.core.Dir.Paired()); err != nil || fi.Mode().Perm() != 0o600 {
 		t.Errorf("paired.json: %v, %v", fi, err)
 	}
 	wantRefusal(t, c.Accept(ctx, i.Code), "code-over")
@@ -151,20 +151,20 @@ func TestAcceptAgainAndUnpair(t *testing.T) {
 	all := newBoxes(t, "a", "b")
 	a, b := all[0], all[1]
 	b.put(t, "k", "of b")
-	single := b.id()
+	single := b.core.ID()
 	b.invite(t) // it has a home now, which Unpair must drop
 	b.accept(t, a.invite(t).Code)
 	b.put(t, "k", "of both")
-	id, kept := b.id(), b.Pairing().Kept
-	b.await(t, "its state file", func() bool { return b.cluster().member.State().Member })
+	id, kept := b.core.ID(), b.Pairing().Kept
+	b.await(t, "its state file", func() bool { return b.core.Cluster().Member.State().Member })
 
-	p := a.setup().file
+	p := a.core.Setup().File
 	p.Secret, p.Trust = NewSecret(), NewSecret()
 	a.pairByFile(t, p)
 	if err := b.Accept(ctx, a.invite(t).Code); err != nil {
 		t.Fatal(err)
 	}
-	if got := b.setup().file; got.Secret != p.Secret || got.Trust != p.Trust || b.id() != id || got.Kept != kept {
+	if got := b.core.Setup().File; got.Secret != p.Secret || got.Trust != p.Trust || b.core.ID() != id || got.Kept != kept {
 		t.Fatal("b has not both secrets, or is a new node")
 	}
 	b.put(t, "k", "of both again")
@@ -174,8 +174,8 @@ func TestAcceptAgainAndUnpair(t *testing.T) {
 	if err := (Remote{Socket: b.Socket()}).Unpair(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if got := b.get(t, "k"); got != "of b" || b.id() != single || b.Pairing().Paired {
-		t.Errorf("b reads %q as %s: %+v", got, b.id(), b.Pairing())
+	if got := b.get(t, "k"); got != "of b" || b.core.ID() != single || b.Pairing().Paired {
+		t.Errorf("b reads %q as %s: %+v", got, b.core.ID(), b.Pairing())
 	}
 	b.invite(t) // and so on
 	if err := b.Unpair(ctx); err != nil {
@@ -183,7 +183,7 @@ func TestAcceptAgainAndUnpair(t *testing.T) {
 	}
 	b.Close()
 	b.start(t)
-	if got := b.get(t, "k"); got != "of b" || b.cluster() != nil {
+	if got := b.get(t, "k"); got != "of b" || b.core.Cluster() != nil {
 		t.Errorf("after a restart b reads %q", got)
 	}
 }
@@ -195,15 +195,15 @@ func TestUnpairBeforeTheCopy(t *testing.T) {
 	a, b := all[0], all[1]
 	b.put(t, "k", "of b")
 	b.accept(t, a.invite(t).Code)
-	b.await(t, "its state file", func() bool { return b.cluster().member.State().Member })
+	b.await(t, "its state file", func() bool { return b.core.Cluster().Member.State().Member })
 	b.Close()
 	a.Close()
-	s, err := b.dir.LoadState()
+	s, err := b.core.Dir.LoadState()
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.Member, s.EtcdCluster, s.EtcdMember = false, 0, 0
-	if err := errors.Join(b.dir.SaveState(s), b.dir.Discard()); err != nil {
+	if err := errors.Join(b.core.Dir.SaveState(s), b.core.Dir.Discard()); err != nil {
 		t.Fatal(err)
 	}
 	b.start(t)
@@ -260,11 +260,11 @@ func TestPairingRefused(t *testing.T) {
 	wantRefusal(t, err, "pair-port")
 	l.Close()
 	wantRefusal(t, b.Accept(ctx, pairing.NewCode().Text()+"@"+newLoopback()), "code-unanswered")
-	if b.Pairing().Paired || exists(b.dir.Paired()) {
+	if b.Pairing().Paired || exists(b.core.Dir.Paired()) {
 		t.Error("it is paired")
 	}
-	for _, n := range []*Node{{temporary: true}, {cfg: Config{Join: []string{"10.0.0.1"}}}, {cfg: Config{TLS: TLS{CAFile: "ca"}}}} {
-		_, err := n.Invite(ctx)
+	for _, cfg := range []Config{{}, {DataDir: "d", Join: []string{"10.0.0.1"}}, {DataDir: "d", TLS: TLS{CAFile: "ca"}}} {
+		_, err := unstarted(t, cfg).Invite(ctx)
 		wantRefusal(t, err, "pair-config")
 	}
 }

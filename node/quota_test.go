@@ -3,6 +3,7 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,8 +25,10 @@ func TestQuotaAdvice(t *testing.T) {
 	c := nodetest.Cluster(t, 3, node.Config{EtcdConfig: func(e *embed.EtcdConfig) { e.QuotaBackendBytes = quota }})
 	ctx, value := within(t, time.Minute), strings.Repeat("x", 8<<10) // small, so that the file has no holes
 	n := c.Node((c.Leader() + 1) % 3)
+	// One refusal does not make the database full: the next commit may free some pages.
+	full := func(p node.Problem) bool { return p.Code == "quota-exceeded" }
 	var err error
-	for i := 0; !errors.Is(err, rpctypes.ErrNoSpace); i++ { // another error is that of a leader that is lost
+	for i := 0; !errors.Is(err, rpctypes.ErrNoSpace) || !slices.ContainsFunc(n.Status().Problems, full); i++ {
 		if ctx.Err() != nil {
 			t.Fatal(err)
 		}

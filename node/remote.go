@@ -13,22 +13,15 @@ import (
 	"iter"
 	"net"
 	"net/http"
-	"net/url"
 	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
-
-	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/internal/web"
-	"github.com/quorate/quorate/node/internal/files"
-	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/node/internal/sockets"
 )
 
 // Remote is a node seen from another process of the same machine, through its
@@ -158,10 +151,8 @@ func (r Remote) wait(ctx context.Context, ready func(context.Context) error) err
 		if missing == nil || ctx.Err() == nil {
 			missing = err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, 50*time.Millisecond) {
 			return fmt.Errorf("%w (%w)", missing, context.Cause(ctx))
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }
@@ -197,13 +188,60 @@ func (r Remote) get(ctx context.Context, path, lastID string) (*http.Response, e
 
 // answerError is a refusal that the node has sent.
 type answerError struct {
-	socket string
-	code   int
-	body   []byte
+	socket  string
+	code    int
+	body    []byte
+	problem Problem // zero unless the body is one
 }
 
 func (e *answerError) Error() string {
 	return fmt.Sprintf("ask node on %s: %s", e.socket, bytes.TrimSpace(e.body))
+}
+
+// refusalIn returns the node's answer if err is one, and has a Problem. Otherwise it returns nil.
+func refusalIn(err error) *answerError {
+	if no := (*answerError)(nil); errors.As(err, &no) && no.problem.What != "" {
+		return no
+	}
+	return nil
+}
+
+// wrapping returns a function that turns a refusal into an error that wraps sentinel, unless its code has a
+// sentinel of its own.
+func wrapping(sentinel error) func(*answerError) error {
+	return func(no *answerError) error {
+		own := map[string]error{"snapshot-space": embed.ErrNoSpace, "data-newer": embed.ErrVersion}
+		return &Error{Problem: no.problem, Err: cmp.Or(own[no.problem.Code], sentinel)}
+	}
+}
+
+// post is fetch for a request whose body is q as JSON.
+func (r Remote) post(ctx context.Context, path string, q, v any, refused func(*answerError) error) error {
+	body, err := json.Marshal(q)
+	if err != nil {
+		return fmt.Errorf("ask node: %w", err)
+	}
+	return r.fetch(ctx, http.MethodPost, path, bytes.NewReader(body), v, refused)
+}
+
+// fetch makes a request, and decodes the answer into v, unless v is nil. If the node answers with a
+// Problem, fetch returns the error that refused makes of it.
+func (r Remote) fetch(ctx context.Context, method, path string, body io.Reader, v any, refused func(*answerError) error) error {
+	resp, err := r.call(ctx, method, path, "", body)
+	if no := refusalIn(err); no != nil {
+		return refused(no)
+	}
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if v == nil {
+		return nil
+	}
+	if err := r.decode(resp.Body, v); err != nil {
+		return fmt.Errorf("read the node's answer: %w", err)
+	}
+	return nil
 }
 
 // call returns the response only if its code is 200.
@@ -233,7 +271,9 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 		if resp.StatusCode == http.StatusNotFound {
 			return nil, r.unknown(ctx, path)
 		}
-		return nil, &answerError{r.Socket, resp.StatusCode, b}
+		no := &answerError{socket: r.Socket, code: resp.StatusCode, body: b}
+		_ = json.Unmarshal(b, &no.problem) // the body may be plain text
+		return nil, no
 	}
 	return resp, nil
 }
@@ -247,7 +287,7 @@ func hungUp(err error) bool {
 
 // ended returns the error for a connection that broke before the whole answer had arrived.
 func (r Remote) ended(err error) error {
-	return socketProblem("the node on "+cmp.Or(r.Socket, usualSocket())+" ended before it answered", "it is being stopped or restarted",
+	return sockets.Refuse("the node on "+cmp.Or(r.Socket, usualSocket())+" ended before it answered", "it is being stopped or restarted",
 		"wait for it with peer wait-ready, and ask again; if the request changes something, check first whether it took effect", errors.Join(ErrSocket, err))
 }
 
@@ -274,91 +314,14 @@ func (r Remote) unknown(ctx context.Context, path string) error {
 				Why: "it does not know " + path, Do: "restart it, if this version is installed there (systemctl restart peer); until then use the program that it was started with"}}
 		}
 	}
-	return socketProblem("what answers on "+r.Socket+" is not a control socket", "it does not know "+path, "name the node's peer.sock; etcd.sock beside it is for etcdctl", ErrSocket)
+	return sockets.Refuse("what answers on "+r.Socket+" is not a control socket", "it does not know "+path, "name the node's peer.sock; etcd.sock beside it is for etcdctl", ErrSocket)
 }
 
 // unreachable explains why there is no connection.
 func (r Remote) unreachable(err *net.OpError) error {
 	if errors.Is(err, fs.ErrPermission) {
-		return socketProblem("this user may not use "+r.Socket, err.Err.Error()+": the socket is for the user of the node, and for a group if its configuration names one",
+		return sockets.Refuse("this user may not use "+r.Socket, err.Err.Error()+": the socket is for the user of the node, and for a group if its configuration names one",
 			"use it as that user or as root, or set socket_group for the node and be in that group; for the socket of an application, set its group in apps", errors.Join(ErrSocket, err))
 	}
-	return socketProblem("no node answers on "+r.Socket, err.Err.Error(), "start one with peer dev or peer run (systemctl start peer, where systemd runs it), or name its socket with --socket or PEER_SOCKET", errors.Join(ErrSocket, err))
-}
-
-// beside returns this process's path to the etcd socket, in the directory of the control socket.
-// The path that the node reports is valid only for the node. If one of the two processes runs in a
-// container, that path may lead to a different node in this process's file system.
-func beside(control, told string) string {
-	dir, err := filepath.Abs(filepath.Dir(control))
-	if fi, lerr := os.Lstat(control); err != nil || lerr != nil || fi.Mode()&fs.ModeSymlink != 0 {
-		return told // the control socket is a symbolic link, so etcd's socket may be in another directory
-	}
-	return filepath.Join(dir, filepath.Base(told))
-}
-
-// reconnect makes a client reconnect soon after its node is back. gRPC's default
-// backoff begins at a second and grows to two minutes. That protects a server
-// with many clients on a network, but dialling a local socket costs nothing.
-var reconnect = grpc.ConnectParams{
-	Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 500 * time.Millisecond},
-	MinConnectTimeout: 5 * time.Second,
-}
-
-// Dial connects to the node whose control socket is at that path, from another
-// process of the same machine, and returns a client for the same recipes that the
-// node has. The caller must close the client, which releases what the client
-// holds. The client outlives the node, and reconnects within a second after a
-// restart. Dial returns [ErrSocket] when no node answers; ctx bounds the dialling
-// only.
-//
-// The client names its node by the ID that the node has now. [Node.Accept] and
-// [Node.TakeOver] change that ID; dial again after them.
-//
-// An empty path means the environment variable PEER_SOCKET, or else
-// /run/peer/peer.sock, as for the commands of peer.
-func Dial(ctx context.Context, socket string, opts ...recipes.Options) (*recipes.Client, error) {
-	socket = cmp.Or(socket, usualSocket())
-	s, err := Remote{Socket: socket}.Status(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if s.Etcd.Socket == "" {
-		return nil, socketProblem("the node on "+socket+" has no etcd socket", "it is "+string(s.Phase), "wait for it: peer wait-ready --socket "+problem.Word(socket), ErrSocket)
-	}
-	etcd := beside(socket, s.Etcd.Socket)
-	c, err := clientv3.New(clientv3.Config{
-		Endpoints:   []string{(&url.URL{Scheme: "unix", Path: etcd}).String()},
-		DialTimeout: 5 * time.Second,
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(reconnect)},
-		Logger:      zap.NewNop(),
-	})
-	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", etcd, err)
-	}
-	o := first(opts)
-	o.CloseEtcd = true
-	o.Files = files.Remote{Web: web.Unix(socket), Host: "node"}
-	o.Node = cmp.Or(o.Node, s.ID)
-	if o.Machines == nil {
-		o.Machines = func() int { return max(machinesOf(s.Members), s.Machines) }
-	}
-	if o.Owner == "" {
-		host, _ := os.Hostname()
-		o.Owner = fmt.Sprintf("%s:%d", cmp.Or(host, "unknown"), os.Getpid())
-	}
-	tell, also := &reporter{to: Remote{Socket: socket}, owner: o.Owner}, o.Notify
-	o.Notify = func(e recipes.Event) {
-		tell.tell(e)
-		if also != nil {
-			also(e)
-		}
-	}
-	c.Watcher = reporting{c.Watcher, tell}
-	rc, err := recipes.New(c, o)
-	if err != nil {
-		c.Close()
-		return nil, err
-	}
-	return rc, nil
+	return sockets.Refuse("no node answers on "+r.Socket, err.Err.Error(), "start one with peer dev or peer run (systemctl start peer, where systemd runs it), or name its socket with --socket or PEER_SOCKET", errors.Join(ErrSocket, err))
 }

@@ -5,6 +5,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
@@ -28,7 +29,12 @@ func Reset(cfg Config) (kept string, err error) {
 	if err != nil {
 		return "", datadir.Refuse("there is no data directory "+cfg.DataDir, err.Error(), "name the directory of the node, as its configuration has it", err)
 	}
-	dir := cfg.dataDir()
+	dir := cfg.inner().Dir()
+	defer func() { // after the lock is free
+		if kept != "" {
+			core.ChangedStopped(dir, "reset", "")
+		}
+	}()
 	lock, err := dir.Lock()
 	if err != nil {
 		return "", err

@@ -3,17 +3,14 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/dirlock"
-	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/node/internal/apps"
+	"github.com/quorate/quorate/node/internal/backup"
+	"github.com/quorate/quorate/node/internal/core"
 )
 
 // RestoreOptions says how data is restored.
@@ -24,6 +21,34 @@ type RestoreOptions struct {
 	// NoWait skips the wait for the end of locks and other holds in the old data. Set it only if
 	// all programs that used this node have ended. Otherwise a lock could have two holders.
 	NoWait bool
+
+	// App makes the restore an import: the data of an etcd becomes this application, which must be in
+	// Config.Apps. Only the function [Restore] takes it, and only for a directory without data. The source is the
+	// data directory of an etcd whose members are all stopped; its revisions and leases are kept. It may also be a
+	// snapshot, which is treated as any restore is. docs/from-etcd.md has the steps.
+	App string
+
+	// EtcdWALDir is that etcd's --wal-dir, if it had one.
+	EtcdWALDir string
+
+	// WithoutUsers imports an etcd that has users. They stay behind, with their roles: see App.PasswordFile.
+	WithoutUsers bool
+}
+
+// Imported says what an import has found.
+type Imported struct {
+	Keys     int64 `json:"keys"`
+	Leases   int64 `json:"leases"`
+	Bytes    int64 `json:"bytes"`    // as the quota counts them, without history
+	Revision int64 `json:"revision"` // the last one of the etcd
+
+	// Term and Index are those of the last entry in the member's log; zero for a snapshot. Of several members,
+	// the one with the highest term, and then the highest index, has all writes.
+	Term  uint64 `json:"term"`
+	Index uint64 `json:"index"`
+
+	Replayed int      `json:"replayed"`        // requests from that log that the database may have lacked; a dry run does not apply them
+	Notes    []string `json:"notes,omitempty"` // what people should know
 }
 
 // Restored says what a restore did, or would do.
@@ -37,6 +62,14 @@ type Restored struct {
 	Keys     int    `json:"keys,omitempty"`     // how many keys were put or deleted
 	Settings int    `json:"settings,omitempty"` // how many settings got a new version
 	Spared   string `json:"spared,omitempty"`   // what stayed as it was, for people; empty if the data was replaced
+
+	// Warning is set if fences that the snapshot's cluster gave out may be higher than this cluster's next
+	// ones. It says, for people, how to restore so that they go on growing. It is also set for the snapshot of an
+	// etcd, whose keys applications will not see.
+	Warning string `json:"warning,omitempty"`
+
+	// Imported is set if RestoreOptions.App is.
+	Imported *Imported `json:"imported,omitempty"`
 }
 
 // Restore replaces this node's data. The argument from names a snapshot that Snapshots lists, data that
@@ -48,7 +81,7 @@ type Restored struct {
 // The replaced data is kept in DataDir, and can be restored in the same way. Queue items that were
 // finished since the snapshot come back, and the IDs given to Enqueue since then are forgotten.
 //
-// The above applies to a single node. Once its member has stopped, ctx no longer cancels Restore. There
+// The above applies to a single node, and to a paired one that is alone. Once its member has stopped, ctx no longer cancels Restore. There
 // is one exception: if somebody holds a lock, and only keys and settings differ from the snapshot, a
 // single node restores as a cluster does (see below), and the lock stays. With NoWait a single node
 // always replaces its data.
@@ -59,130 +92,15 @@ type Restored struct {
 // total, may differ. The node must have a member. Restore saves a snapshot before and after the
 // transaction, and keeps both. Restored.Kept then has the form SNAPSHOT@REVISION; restoring that undoes
 // this restore exactly. If the error wraps [recipes.ErrUnknownOutcome], call Restore again.
+// A running cluster cannot raise its fences: see [Restored].Warning.
 //
 // If a restore is refused, the error wraps [ErrSnapshot], and nothing has changed.
 func (n *Node) Restore(ctx context.Context, from string, opts ...RestoreOptions) (did Restored, err error) {
-	if len(n.config().Join) > 0 {
-		return n.restoreCluster(ctx, from, first(opts))
+	if !first(opts).DryRun {
+		record := n.core.Changing(ctx, "snapshot restore", from)
+		defer func() { record(err) }()
 	}
-	if did, done, err := n.restoreKeepingLocks(ctx, from, first(opts)); done {
-		return did, err
-	}
-	end, err := n.snapshots.begin(ctx)
-	if err != nil {
-		return did, err
-	}
-	defer end()
-	m, _ := n.runner.current()
-	if len(n.config().Join) > 0 {
-		return did, &Error{Problem: Problem{Code: "restore-cluster", What: "nothing was restored", Why: "this node was paired meanwhile", Do: "run the command again"}, Err: ErrSnapshot}
-	}
-	if m == nil || n.life.Err() != nil {
-		return did, ErrClosed
-	}
-	r := &restoring{dir: n.dir, log: n.log}
-	if err := r.find(from); err != nil {
-		return did, err
-	}
-	did.From = r.from.info
-	did.Lost = lostSince(r.from.info.Revision, m.Revision())
-	if err := r.check(m.Status().Quota); err != nil {
-		return did, err
-	}
-	if first(opts).DryRun {
-		if !first(opts).NoWait {
-			did.Wait = n.heldNow(ctx)
-		}
-		return did, nil
-	}
-	r.noWait = first(opts).NoWait
-	n.snapshots.reads.Store(&did.From.Name)
-	defer n.snapshots.reads.Store(nil)
-	if err := r.takeIn(ctx); err != nil {
-		return did, err
-	}
-	n.events.add(Event{Type: "restoring", Name: did.From.Path, Text: "data is being restored from " + did.From.Path})
-	n.loop.Add(1) // so that Close waits for the restore
-	defer n.loop.Done()
-	if err := n.exchange(r, &did); err != nil {
-		return did, err
-	}
-	n.events.add(Event{Type: "restored", Name: did.From.Path, Text: "data were restored from " + did.From.Path + "; the previous data is kept as " + did.Kept})
-	return did, nil
-}
-
-// lostSince returns the number of revisions between was and now, or 0 if that is not known. It is
-// not known if another restore lies between them, because a restore makes the revision jump (see
-// memberdir.NextRevision).
-func lostSince(was, now int64) int64 {
-	if was == 0 || now < was || now-was >= 1<<40 {
-		return 0
-	}
-	return now - was
-}
-
-// exchange stops the member, and starts it on the new data. After a failure, it starts the member on
-// the old data.
-func (n *Node) exchange(r *restoring, did *Restored) error {
-	ctx := context.WithoutCancel(n.life)
-	if died, err := n.runner.stop(ctx); died || err != nil {
-		return errors.Join(fmt.Errorf("restore: %w", err), r.dir.DiscardNext())
-	}
-	state := n.state
-	err := n.awaitHolders(r, did, &state)
-	if err == nil {
-		n.state.EtcdCluster, n.state.EtcdMember, n.state.Starts = state.EtcdCluster, state.EtcdMember, state.Starts
-	} else if disk, lerr := n.dir.LoadState(); lerr == nil && disk.EtcdCluster != n.state.EtcdCluster { // the restore was committed despite the error
-		n.state.EtcdCluster, n.state.EtcdMember, n.state.Starts, err = disk.EtcdCluster, disk.EtcdMember, disk.Starts, nil
-	}
-	ierr := r.dir.Install(n.state)
-	if n.life.Err() != nil {
-		return errors.Join(ErrClosed, ierr)
-	}
-	if ierr == nil {
-		ierr = n.startSingle(ctx)
-	}
-	if ierr != nil { // the next start finishes the restore
-		n.end(fmt.Errorf("restore: %w", ierr))
-		return ierr
-	}
-	if n.life.Err() != nil { // nothing else would stop the new member
-		return errors.Join(ErrClosed, n.runner.Stop(ctx))
-	}
-	n.awaitService()
-	return err
-}
-
-// awaitService waits until the new member serves: scripts ask for the status right after a restore.
-// A member that is alone elects itself in milliseconds. If its disk hangs, the status says so.
-func (n *Node) awaitService() {
-	ctx, cancel := context.WithTimeout(n.life, stopTimeout)
-	defer cancel()
-	if err := n.Ready(ctx); err != nil {
-		n.log.Warn("the restored data is in place, and not served yet", "err", err)
-	}
-}
-
-// awaitHolders waits until all leases of holders in the old data have ended, and then commits the
-// restore.
-func (n *Node) awaitHolders(r *restoring, did *Restored, state *bootstrap.State) error {
-	stopped := time.Now()
-	held, known := r.held(true)
-	did.Wait = held
-	if held > 0 {
-		free := stopped.Add(held)
-		n.holders.Store(&free)
-		defer n.holders.Store(nil)
-		n.log.Info("a restore waits until the locks of other processes are free", "for", held)
-	}
-	select {
-	case <-time.After(time.Until(stopped.Add(held))):
-	case <-n.life.Done():
-		return ErrClosed
-	}
-	kept, err := r.order(state, known, time.Now())
-	did.Kept = kept
-	return err
+	return restored(n.backup.Restore(ctx, from, backup.Options(first(opts))))
 }
 
 // Restore is [Node.Restore] on the data directory of a single node that is stopped, or that fails to start.
@@ -190,84 +108,34 @@ func (n *Node) awaitHolders(r *restoring, did *Restored, state *bootstrap.State)
 // the node last had. Restore must run as the owner of the directory, or as root. It also works if the old
 // data cannot be read. It waits until the old locks have expired; a dry run gives that time in
 // [Restored.Wait].
+//
+// With RestoreOptions.App it imports an etcd instead. It then creates the directory, and also uses cfg.Apps and
+// cfg.Database. In a cluster, applications are served only once a majority of Join has joined the new data.
 func Restore(ctx context.Context, cfg Config, from string, opts ...RestoreOptions) (did Restored, err error) {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
-	dir := cfg.dataDir()
-	dir.Path, err = filepath.Abs(cfg.DataDir)
-	if err != nil || cfg.DataDir == "" {
+	dir := cfg.inner().Dir()
+	if dir.Path, err = filepath.Abs(cfg.DataDir); err != nil || cfg.DataDir == "" {
 		return did, refuse("no data directory is named", "DataDir is empty", "set it to the directory of the node")
 	}
-	if err := dir.CheckOwner(); err != nil {
-		return did, err
-	}
-	lock, err := dirlock.Lock(dir.Path)
-	if errors.Is(err, dirlock.ErrInUse) {
-		return did, &Error{Problem: Problem{Code: "in-use", What: "a node uses " + dir.Path, Why: err.Error(), Do: "run the command without --data-dir, so that the node restores its data itself; or stop the node"}, Err: ErrInUse}
-	}
-	if err != nil {
-		return did, datadir.Refuse("the data directory "+dir.Path+" cannot be written", err.Error(), problem.Writable(dir.Path, err), err)
-	}
-	defer lock.Unlock()
-	state, damaged, err := stateForRestore(dir)
-	if err != nil {
-		return did, err
-	}
-	dir.WAL = cmp.Or(dir.WAL, state.WALDir, dir.WALBeforeReset())
-	state.WALDir = dir.WAL
-	r := &restoring{dir: dir, log: cfg.Logger}
-	if err := r.dir.Install(state); err != nil { // finish a restore that was committed earlier
-		return did, err
-	}
-	if err := r.find(from); err != nil {
-		return did, err
-	}
-	did.From = r.from.info
-	if err := r.check(0); err != nil {
-		return did, err
-	}
-	r.noWait = first(opts).NoWait
-	held, known := r.held(state.Started || state.Member || damaged)
-	did.Lost = lostSince(did.From.Revision, known)
-	did.Wait = held
-	if first(opts).DryRun {
-		return did, nil
-	}
-	free := time.After(held)
-	if err := r.takeIn(ctx); err != nil {
-		return did, err
-	}
-	select {
-	case <-free:
-	case <-ctx.Done():
-		return did, errors.Join(context.Cause(ctx), r.dir.DiscardNext())
-	}
-	if damaged {
-		if err := dir.SetStateAside(); err != nil {
-			return did, errors.Join(err, r.dir.DiscardNext())
+	o, log := backup.Options(first(opts)), cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	defer func() {
+		if err == nil && !o.DryRun {
+			core.ChangedStopped(dir, "snapshot restore, with the node stopped", from)
 		}
+	}()
+	if o.App == "" {
+		return restored(backup.RestoreStopped(ctx, dir, log, from, o))
 	}
-	if did.Kept, err = r.order(&state, known, time.Now()); err != nil {
-		return did, err // the next start checks whether the restore was committed
+	if err := cfg.check(); err != nil {
+		return did, err
 	}
-	return did, r.dir.Install(state)
+	quota, err := apps.QuotaOf(cfg.apps(), o.App)
+	if err != nil {
+		return did, err
+	}
+	return restored(backup.Import{Options: o, Dir: cfg.inner().Dir(), Log: log, Quota: quota, Database: cmp.Or(cfg.Database, rules.DefaultDatabase)}.Run(ctx, from))
 }
 
-// stateForRestore reads the node's identity. A single node that has lost its identity gets a new
-// one, since no other node knew the old one.
-func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err error) {
-	s, err = dir.LoadState()
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return bootstrap.NewState(), false, nil
-	case errors.Is(err, bootstrap.ErrStateDamaged):
-		return bootstrap.NewState(), true, nil
-	case err != nil:
-		return s, false, err
-	case s.Pledge != nil || s.Home != (bootstrap.Hash{}):
-		return s, false, &Error{Problem: Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is part of a cluster", Why: "the other nodes have copies of its data, and would keep using them",
-			Do: "start it, and run the command without --data-dir; if its data is lost: " + adviceInCluster(datadir.Dir{Path: dir.Path, WAL: s.WALDir})}, Err: ErrSnapshot}
-	}
-	return s, false, nil
+func restored(r backup.Restored, err error) (Restored, error) {
+	return Restored{From: SnapshotInfo(r.From), Kept: r.Kept, Lost: r.Lost, Wait: r.Wait, Keys: r.Keys, Settings: r.Settings, Spared: r.Spared, Warning: r.Warning,
+		Imported: (*Imported)(r.Imported)}, err
 }

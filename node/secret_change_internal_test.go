@@ -19,6 +19,8 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/rekey"
 )
 
 // secretLong runs the long tests, and measures. It is no flag, since a test demands that node has none.
@@ -27,7 +29,7 @@ var secretLong = os.Getenv("QUORATE_LONG") != ""
 // pairedBoxes returns boxes a, b, … with one secret: three voters, or one voter and a copy. configure may be nil.
 func pairedBoxes(t *testing.T, n int, configure func(i int, c *Config)) []*box {
 	t.Helper()
-	p := paired{Cluster: "boxes", Secret: NewSecret()}
+	p := datadir.Paired{Cluster: "boxes", Secret: NewSecret()}
 	var all []*box
 	for i := range n {
 		b := newBox(t, string(rune('a'+i)))
@@ -60,11 +62,13 @@ func pairedBoxes(t *testing.T, n int, configure func(i int, c *Config)) []*box {
 // secretsOnDisk returns the fingerprints in paired.json.
 func (b *box) secretsOnDisk(t *testing.T) (shows, also string) {
 	t.Helper()
-	p, err := readPaired(b.dir)
+	p, err := b.core.Dir.ReadPaired()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return fingerprintOf(p.Secret), fingerprintOf(p.Trust)
+	shows, _ = SecretText(p.Secret).Fingerprint()
+	also, _ = SecretText(p.Trust).Fingerprint()
+	return shows, also
 }
 
 // changeSecret repeats a call that a busy machine has made wait too long: for a step or the lock of the call before.
@@ -150,7 +154,7 @@ func TestChangeSecret(t *testing.T) {
 			t.Errorf("without %q: %v", without, err)
 		}
 	}
-	other, err := a.Mutex(secretLock).Lock(ctx)
+	other, err := a.Mutex(rekey.Lock).Lock(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,13 +166,14 @@ func TestChangeSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	var rounds []int
+	member := a.core.Member()
 	done, err := changeSecret(t, remote.ChangeSecret, ChangeSecretOptions{Progress: func(s SecretStep) { rounds = append(rounds, s.Round) }})
 	wantChanged(t, done, err, a, b)
 	if done.Fingerprint == old || !slices.Equal(rounds, []int{1, 1, 2, 2, 3, 3}) || !slices.Equal(done.Apps, []string{"traefik"}) {
 		t.Errorf("from %s to %+v, in the rounds %v", old, done, rounds)
 	}
-	if err := held.Err(); err != nil {
-		t.Errorf("the lock: %v", err)
+	if now := a.core.Member(); held.Err() != nil || now != member {
+		t.Errorf("the lock: %v; the member has restarted: %v", held.Err(), now != member)
 	}
 	if _, err := io.ReadAll(open); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("a connection with the old certificate stays open")
@@ -284,28 +289,28 @@ func TestSecretStepNeedsTicket(t *testing.T) {
 	if _, err := b.ChangeSecret(ctx); codeIn(err) != "node-alone" {
 		t.Errorf("before it is paired: %v", err)
 	}
-	p := paired{Cluster: "boxes", Secret: NewSecret()}
+	p := datadir.Paired{Cluster: "boxes", Secret: NewSecret()}
 	b.pairByFile(t, p)
 	try := func(q bootstrap.SecretRequest) error {
-		r, err := b.admitSecretStep(q)
+		r, err := b.rekey.Admit(q)
 		if err == nil {
-			err = r.check()
-			b.secretSteps.end(err)
+			err = r.Check()
+			b.rekey.EndStep(err)
 		}
 		return err
 	}
-	late := bootstrap.SecretRequest{Step: "trust", Secret: NewSecret(), Ticket: b.lookAtSecrets(ctx).Ticket}
+	late := bootstrap.SecretRequest{Step: "trust", Secret: NewSecret(), Ticket: b.rekey.Look(ctx).Ticket}
 	good := late
-	good.Ticket = b.lookAtSecrets(ctx).Ticket
+	good.Ticket = b.rekey.Look(ctx).Ticket
 	if errs := []error{try(late), try(good), try(good), try(bootstrap.SecretRequest{Step: "drop"})}; errs[0] == nil || errs[1] != nil || errs[2] == nil || errs[3] == nil {
 		t.Errorf("an old ticket, the last one, the same again, and none: %v", errs)
 	}
 	for _, q := range []bootstrap.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {
-		if q.Ticket = b.lookAtSecrets(ctx).Ticket; try(q) == nil {
+		if q.Ticket = b.rekey.Look(ctx).Ticket; try(q) == nil {
 			t.Errorf("%+v is taken", q)
 		}
 	}
-	good.Ticket = b.lookAtSecrets(ctx).Ticket
+	good.Ticket = b.rekey.Look(ctx).Ticket
 	p.Trust = NewSecret()
 	b.pairByFile(t, p)
 	if try(good) == nil {
@@ -315,12 +320,15 @@ func TestSecretStepNeedsTicket(t *testing.T) {
 
 // An older build answers 404, and a machine with a secret file cannot write it. Both are refused before round 1.
 func TestSecretUnfit(t *testing.T) {
-	for want, m := range map[string]*secretMachine{
-		"secret-old-build": {name: "c", err: fmt.Errorf("%w: %s", bootstrap.ErrVersion, http.StatusText(404))},
-		"secret-in-files":  {name: "c", answer: bootstrap.SecretAnswer{Ready: true}},
-		"":                 {name: "c", err: bootstrap.ErrUnreachable},
+	for want, m := range map[string]struct {
+		answer bootstrap.SecretAnswer
+		err    error
+	}{
+		"secret-old-build": {err: fmt.Errorf("%w: %s", bootstrap.ErrVersion, http.StatusText(404))},
+		"secret-in-files":  {answer: bootstrap.SecretAnswer{Ready: true}},
+		"":                 {err: bootstrap.ErrUnreachable},
 	} {
-		if err := (&secretChange{all: []*secretMachine{m}}).unfit(); codeIn(err) != want {
+		if err := rekey.Unfit("c", m.answer, m.err); codeIn(err) != want {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

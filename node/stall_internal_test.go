@@ -31,7 +31,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, _ := n.runner.current()
+	m := n.core.Member()
 	reader := m.Server().Backend().Snapshot() // for which a rewriting waits, with all locks
 	rewritten := make(chan struct{})
 	go func() { defer close(rewritten); m.Server().Defragment() }()

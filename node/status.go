@@ -1,8 +1,10 @@
 package node
 
 import (
-	"slices"
+	"fmt"
 	"time"
+
+	"github.com/quorate/quorate/node/internal/diagnosis"
 )
 
 // StatusVersion is the version of Status in JSON. Fields may be added within a
@@ -28,13 +30,20 @@ type Status struct {
 	ID           string         `json:"id"`                  // the node ID
 	Cluster      string         `json:"cluster"`             // the cluster's name
 	Phase        Phase          `json:"phase"`               // the phase of the node's life
-	Quorum       bool           `json:"quorum"`              // this member knows a raft leader, which steps down without a majority
+	Quorum       bool           `json:"quorum"`              // a raft leader is known, and the proof of a majority stands: see Proven
 	Leader       string         `json:"leader"`              // the node ID of that leader; empty if none is known
 	ServedBy     string         `json:"served_by,omitempty"` // the name of the node whose member serves this node; empty if the local member serves it
 	Members      []MemberStatus `json:"members"`             // etcd's member list; until that list exists, the nodes that are known
 	Problems     []Problem      `json:"problems"`            // what a person may have to fix; never nil
 	Etcd         EtcdStatus     `json:"etcd"`                // the member in this process
 	Certificates CertStatus     `json:"certificates"`        // the certificates by which members trust each other
+
+	// Proven is when this node last had proof of a majority, by the way that its writes take; nil if it
+	// never had. On a node without a member it may be ten seconds old while all is well.
+	Proven *time.Time `json:"proven,omitempty"`
+	// StaleSince is nil while that proof stands. It is set when requests have had no answer for three
+	// seconds, and says from when on this node's knowledge may be outdated.
+	StaleSince *time.Time `json:"stale_since,omitempty"`
 
 	// Machines is the number of machines on which the cluster runs. It is set only for applications, which see
 	// no Members.
@@ -57,6 +66,10 @@ type MemberStatus struct {
 	SafeToStop bool   `json:"safe_to_stop"`     // the cluster goes on without it: its machine may be switched off
 	Needed     string `json:"needed,omitempty"` // why it is not safe to stop, for people
 
+	// Lacks says, for people, which files this node must get before [Node.Settled] returns. It is set only
+	// if Self is true.
+	Lacks string `json:"lacks,omitempty"`
+
 	// The following fields describe other nodes of a cluster. They are empty for a single node.
 	Gossip  string     `json:"gossip,omitempty"`  // alive, dead, or never (not seen since this node started)
 	Since   *time.Time `json:"since,omitempty"`   // since when Gossip has this value
@@ -71,22 +84,6 @@ type MemberStatus struct {
 	// and for a node of an older version. A client sees only its own fingerprints.
 	Shows      string `json:"shows,omitempty"`       // the fingerprint of its Config.Secret
 	AlsoTrusts string `json:"also_trusts,omitempty"` // the fingerprint of its Config.AlsoTrust; empty if it has none
-}
-
-// inDoubt reports whether a member is silent although gossip still shows it alive. Either source
-// may be out of date.
-func (s *Status) inDoubt() bool {
-	return slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Silent && m.Gossip == "alive" })
-}
-
-// nameOf returns the display name of the node with that ID.
-func (s *Status) nameOf(id string) string {
-	for _, m := range s.Members {
-		if m.ID == id {
-			return called(m)
-		}
-	}
-	return id
 }
 
 // CertStatus describes the certificates that this node uses with other nodes.
@@ -113,57 +110,38 @@ type EtcdStatus struct {
 }
 
 // Status returns the node's state. It never blocks and does no I/O.
-func (n *Node) Status() Status { return n.statusOf(n.facts()) }
-
-func (n *Node) statusOf(f facts) Status {
+func (n *Node) Status() Status {
+	f := n.core.Facts()
+	judged := n.core.StatusOf(f)
 	s := Status{
-		Version: StatusVersion, Name: n.cfg.Name, ID: n.id(), Cluster: n.clusterName(),
-		Phase: f.phase, Members: f.members(n.id(), n.cfg.Name), Problems: f.otherSecret(diagnose(f)),
-		Etcd: EtcdStatus{Socket: n.etcdSocket, Alarms: []string{}},
+		Version: StatusVersion, Name: f.Name, ID: f.ID, Cluster: n.core.Config().ClusterName(),
+		Phase: Phase(judged.Phase), Quorum: judged.Quorum, Leader: judged.Leader, ServedBy: judged.ServedBy,
+		Members: memberStatuses(judged.Members), Problems: judged.Problems,
+		Etcd: EtcdStatus{Socket: f.Socket, Alarms: []string{}},
 	}
-	f.stand(s.Members)
-	f.tellSecrets(s.Members)
-	if c := n.identity.load(); c != nil {
-		if c.keys != nil {
-			s.Certificates.Authority = c.keys.Fingerprint()
+	if c := n.core.Identity.Current(); c != nil {
+		if c.Keys != nil {
+			s.Certificates.Authority = c.Keys.Fingerprint()
 		}
-		if end := c.last(); !end.IsZero() {
+		if end := c.Last(); !end.IsZero() {
 			s.Certificates.Ends = &end
 		}
 	}
-	if f.guest.by.IsValid() {
-		s.ServedBy = f.nameAt(f.guest.by)
+	if at := f.Proof.Proven.UTC(); !at.IsZero() {
+		if s.Proven = &at; f.Proof.Lost != nil {
+			s.StaleSince = new(at)
+		}
 	}
-	if !f.running {
-		s.Quorum = f.phase == Running && f.driver != nil && f.driver.Leader != 0 // as the leader's node reports it
-		s.Leader = leaderOf(s)
-		return s
+	if m := f.Member; f.Running {
+		s.Etcd = EtcdStatus{
+			Version: m.Version, Socket: f.Socket, MemberID: fmt.Sprintf("%x", m.ID), ClusterID: fmt.Sprintf("%x", m.ClusterID),
+			Term: m.Term, Committed: m.Committed, Applied: m.Applied, DBSize: m.DBSize, DBInUse: m.DBInUse, Quota: m.Quota,
+			FreeDisk: m.FreeBytes, Alarms: append([]string{}, m.Alarms...),
+		}
 	}
-	s.Etcd = EtcdStatus{
-		Version: f.member.Version, Socket: n.etcdSocket,
-		MemberID: hexID(f.member.ID), ClusterID: hexID(f.member.ClusterID), Term: f.member.Term,
-		Committed: f.member.Committed, Applied: f.member.Applied,
-		DBSize: f.member.DBSize, DBInUse: f.member.DBInUse, Quota: f.member.Quota,
-		FreeDisk: f.member.FreeBytes, Alarms: append([]string{}, f.member.Alarms...),
-	}
-	s.Quorum = f.phase != Stopped && f.member.Leader != 0
-	s.Leader = leaderOf(s)
 	return s
 }
 
-func leaderOf(s Status) string {
-	for _, m := range s.Members {
-		if s.Quorum && m.Leader {
-			return m.ID
-		}
-	}
-	return ""
-}
-
-// called returns the name by which people know a member.
-func called(m MemberStatus) string {
-	if m.Name != "" {
-		return m.Name
-	}
-	return m.ID
+func memberStatuses(all []diagnosis.Member) []MemberStatus {
+	return convert(all, func(m diagnosis.Member) MemberStatus { return MemberStatus(m) })
 }

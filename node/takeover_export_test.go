@@ -4,9 +4,11 @@ import (
 	"context"
 
 	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/node/internal/takeover"
 )
 
 // TakeOverAtOnce is TakeOver without the ten seconds of silence.
 func (n *Node) TakeOverAtOnce(ctx context.Context, lost ...string) (TakeOverReport, error) {
-	return n.takeOver(ctx, rules.Word{Lost: lost})
+	did, err := takeover.Run(ctx, n.core, rules.Word{Lost: lost})
+	return TakeOverReport(did), err
 }

@@ -1,6 +1,10 @@
 package node
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/quorate/quorate/node/internal/core"
+)
 
 // Who leads reads a pause and who is gone, and what is wanted.
 func TestWishes(t *testing.T) {
@@ -13,22 +17,22 @@ func TestWishes(t *testing.T) {
 	if err := n.Ready(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Etcd().Put(t.Context(), votersKey, "5"); err != nil {
+	if _, err := n.Etcd().Put(t.Context(), core.VotersKey, "5"); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.noteGone(t.Context(), "0123456789abcdef"); err != nil {
+	if err := n.members.NoteGone(t.Context(), "0123456789abcdef"); err != nil {
 		t.Fatal(err)
 	}
 	for _, paused := range []bool{true, false} {
 		if paused {
-			_, err = n.Etcd().Put(t.Context(), pauseKey, "")
+			_, err = n.Etcd().Put(t.Context(), core.PauseKey, "")
 		} else {
-			_, err = n.Etcd().Delete(t.Context(), pauseKey)
+			_, err = n.Etcd().Delete(t.Context(), core.PauseKey)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		l, err := n.runner.Lead(t.Context())
+		l, err := n.core.Runner.Lead(t.Context())
 		if err != nil || l.Paused != paused || l.Voters != 5 || len(l.Gone) != 1 || l.Gone[0] != "0123456789abcdef" || len(l.List) != 1 || l.Quota == 0 {
 			t.Errorf("paused %v: %+v, %v", paused, l, err)
 		}

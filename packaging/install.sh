@@ -10,4 +10,4 @@ mkdir -p /etc/peer
 systemd-sysusers peer.conf
 systemd-tmpfiles --create peer.conf
 [ ! -d /run/systemd/system ] || { systemctl daemon-reload; systemctl try-restart peer; }
-echo "peer is installed: fill in /etc/peer/peer.yaml, then see /usr/share/doc/peer/README.md"
+echo "peer is installed: fill in /etc/peer/peer.yaml, then see /usr/share/doc/peer/systemd/README.md"

@@ -105,7 +105,7 @@ func (c *Client) running() (n int) {
 	return n
 }
 
-// Close ends the client. New and waiting calls return ErrClosed. All held locks are lost at once,
+// Close ends the client, after a Drain. New and waiting calls return ErrClosed. All held locks are lost
 // with ErrClosed. Close waits for callbacks of Do until ctx ends. Then it revokes the leases, so
 // that others get the locks without waiting for a TTL. It never revokes a lease under which a
 // callback still runs: that one expires, and Close says so in its error. It also keeps a held lock
@@ -114,6 +114,7 @@ func (c *Client) running() (n int) {
 // When Close returns, every goroutine of the client has ended. If the cluster does not answer,
 // that takes a second or two longer than ctx. Another call waits for the first one.
 func (c *Client) Close(ctx context.Context) error {
+	c.Drain(ctx)
 	c.mu.Lock()
 	if c.isClosing {
 		c.mu.Unlock()

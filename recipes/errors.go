@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
@@ -43,6 +44,26 @@ var (
 	// Do: if it must not happen twice, check whether it took effect before you repeat it; leftovers
 	// are removed in the background.
 	ErrUnknownOutcome = line.ErrUnknownOutcome
+
+	// ErrBusy: a write was refused, and has no effect, because the cluster is overloaded. It is etcd's own "too many requests".
+	// Why: more writes arrive than the members can apply, or their disks are slow. A call that waits, such as Lock, tries again until its context ends.
+	// Do: try again after a pause, or write less; `peer status` shows the problem `overloaded`.
+	ErrBusy = line.ErrBusy
+
+	// ErrDiskFull: a write was refused because the disk of the member that serves this process is nearly full. It wraps etcd's rpctypes.ErrNoSpace.
+	// Why: a member ends if it cannot write its log. Other machines may still take the write.
+	// Do: free space on that disk; `peer status` names it.
+	ErrDiskFull = space.ErrDiskFull
+
+	// ErrDatabaseFull: a write was refused because the cluster's database is full. It wraps etcd's rpctypes.ErrNoSpace.
+	// Why: the database has a size limit. Locks, deletes and the draining of queues go on.
+	// Do: delete what is not needed; `peer status` says how much.
+	ErrDatabaseFull = space.ErrDatabaseFull
+
+	// ErrQuotaFull: a write of an application was refused because its quota is used up. It wraps etcd's rpctypes.ErrNoSpace.
+	// Why: each application may store only its quota.
+	// Do: delete some of the application's data, or raise its quota.
+	ErrQuotaFull = space.ErrQuotaFull
 
 	// ErrName: a name is empty or too long.
 	// Why: names have 1 to 255 bytes.
@@ -142,8 +163,8 @@ func lostError(what string, why error) error {
 	return fmt.Errorf("%s: %w: %w", what, ErrLost, why)
 }
 
-// waitError is the error of a wait for a lock whose context has ended. It wraps ErrNoQuorum if
-// the cluster did not answer, and ErrUnknownOutcome if a request may still take effect.
+// waitError is the error of a wait for a lock whose context has ended. It wraps ErrBusy or ErrNoQuorum
+// if the cluster did not answer, and ErrUnknownOutcome if a request may still take effect.
 func (c *Client) waitError(ctx context.Context, r request, during string, quorum, known bool) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, err) {
@@ -154,7 +175,15 @@ func (c *Client) waitError(ctx context.Context, r request, during string, quorum
 		err = errors.Join(err, ErrUnknownOutcome)
 		why += "; the request may still arrive and is withdrawn in the background"
 	}
-	if !quorum {
+	switch {
+	case (!quorum || !known) && c.overloaded(r.keeper, r.began):
+		why, do = why+"; the cluster is overloaded: "+line.Overloaded, line.TryLater
+		if known { // ErrBusy promises that the call had no effect
+			err = errors.Join(err, ErrBusy)
+		}
+	case !quorum && c.engine.Slow(r.began):
+		why, do = why+"; "+line.SlowToAnswer, line.TryLater
+	case !quorum:
 		err = errors.Join(err, ErrNoQuorum)
 		why += "; no majority of the members answers" + c.engine.WhoIsMissing()
 		do = "see who is missing: peer status"
@@ -164,4 +193,10 @@ func (c *Client) waitError(ctx context.Context, r request, during string, quorum
 		What: fmt.Sprintf("%s was not acquired before the caller's context ended (%v)", r.what(), ctx.Err()),
 		Why:  why, Do: do,
 	}, Err: err}
+}
+
+// overloaded reports whether overload explains why a call that began then has had no answer. k is the
+// keeper of the call's session, or nil.
+func (c *Client) overloaded(k *line.Keeper, began line.Instant) bool {
+	return k != nil && k.WasBusy(began) && !c.engine.LostMajority()
 }

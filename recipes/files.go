@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
@@ -30,7 +31,7 @@ var (
 	ErrFiles = filekeys.ErrRefused
 
 	// ErrNoRoom: this machine cannot take a version of files, or no second one can.
-	// Why: a disk is nearly full, files.space is reached, or the others cannot reach this machine; the text names each.
+	// Why: a disk is nearly full or fails, files.space is reached, or the others are down or cannot reach this machine; the text names each.
 	// Do: make room, and put it again; the current version stays.
 	ErrNoRoom = filekeys.ErrNoRoom
 )
@@ -65,8 +66,9 @@ type PutOptions struct {
 	Guard interface{ Guard() clientv3.Cmp }
 
 	// Copies is how many machines must have the whole version before it becomes current. If fewer
-	// machines have room, those are enough. It is at least 2. One machine is enough only if no
-	// other machine accepts files.
+	// machines run and have room, those are enough, but they must be two. One machine is enough
+	// only if no other machine accepts files. With Copies of 1, it is also enough while all
+	// those machines are down.
 	Copies int
 }
 
@@ -118,7 +120,8 @@ func (f *Files) Put(ctx context.Context, dir string, opts ...PutOptions) (FilesV
 	})
 }
 
-// Back makes the former version current again, under the next number. A second Back undoes the
+// Back makes the contents of the former version current again, under the next number. Files that
+// change by this get later times, as with Put, and so need room. A second Back undoes the
 // first. Errors are those of Put; ErrFiles if there is no former version, or no machine has it.
 func (f *Files) Back(ctx context.Context, opts ...PutOptions) (FilesVersion, error) {
 	return f.change(ctx, opts, func(ctx context.Context, n filekeys.Node, t filekeys.Terms) (filekeys.Version, error) {
@@ -171,9 +174,11 @@ func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 		if was.Deleted {
 			return nil
 		}
-		gone := filekeys.Record{V: filekeys.Format, Number: was.Number + 1, Deleted: true, By: f.c.opt.Owner, At: time.Now().UTC().Truncate(time.Millisecond), Put: rand.Text()}
-		wrote, err := f.c.Etcd().Txn(ctx).If(append(guard, clientv3.Compare(clientv3.ModRevision(key), "=", revision))...).Then(clientv3.OpPut(key, filekeys.Encode(gone))).Commit()
-		if err != nil {
+		gone := filekeys.Record{V: filekeys.Format, Number: was.Number + 1, Deleted: true, By: f.c.opt.Owner, At: time.Now().UTC().Truncate(time.Millisecond), Put: rand.Text(), Times: was.Times}
+		wrote, err := f.c.Etcd().Txn(space.Reserve(ctx)).If(append(guard, clientv3.Compare(clientv3.ModRevision(key), "=", revision))...).Then(clientv3.OpPut(key, filekeys.Encode(gone))).Commit()
+		if space.Cause(err) != nil || line.Busy(err) {
+			return fmt.Errorf("remove the files %s: %w", f.name, line.Advised(err))
+		} else if err != nil {
 			return fmt.Errorf("remove the files %s: %w: %w", f.name, ErrUnknownOutcome, err)
 		}
 		if wrote.Succeeded {

@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
@@ -22,6 +23,8 @@ type Held struct {
 	cl    *line.Claim
 	req   request
 	fence int64
+	since line.Instant
+	span  *observe.Span // of the holding
 
 	inCallback bool // guarded by c.mu
 	counted    bool // likewise: in c.callbacks, so that it is known when its user has ended
@@ -41,9 +44,12 @@ type Held struct {
 }
 
 // grant returns the claim as a Held; nil if it was lost meanwhile.
-func (c *Client) grant(r request, cl *line.Claim, rev int64) *Held {
+func (c *Client) grant(asked context.Context, r request, cl *line.Claim, rev int64) *Held {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	h := &Held{c: c, s: cl.Session, cl: cl, req: r, fence: rev, lost: make(chan struct{}), ctx: ctx, cancel: cancel}
+	if r.observed() {
+		h.since, h.span = c.engine.Clock.Now(), c.observer.Start(asked, "hold", r.kind.Noun, r.name)
+	}
 	c.mu.Lock()
 	c.held[h] = struct{}{}
 	c.mu.Unlock()
@@ -54,6 +60,7 @@ func (c *Client) grant(r request, cl *line.Claim, rev int64) *Held {
 	delete(c.held, h)
 	c.mu.Unlock()
 	cancel(ErrLost)
+	h.span.End(ErrLost)
 	return nil
 }
 
@@ -134,7 +141,7 @@ func (h *Held) Context(parent context.Context) context.Context {
 	v, _ := h.ties.Load(key)
 	t, known := v.(*tied)
 	if !known {
-		ctx, cancel := context.WithCancelCause(context.WithValue(parent, h, parent)) // for beyond
+		ctx, cancel := context.WithCancelCause(context.WithValue(h.span.Within(parent), h, parent)) // for beyond
 		t = &tied{ctx, cancel}
 		h.ties.Store(key, t)
 		stop := context.AfterFunc(h.ctx, func() { cancel(context.Cause(h.ctx)) })
@@ -242,6 +249,7 @@ func (h *Held) giveBackFor(ctx context.Context) (*line.Withdrawal, error) {
 	h.mu.Unlock()
 	if first {
 		h.finish(nil)
+		h.observeEnd(nil)
 		h.req.emit(h.c, "released", "released", h.fence)
 	}
 	if run != nil {
@@ -289,6 +297,14 @@ func (h *Held) lose(why error) bool {
 func (h *Held) report(why error) {
 	h.c.engine.Log.Warn(h.req.kind.Noun+" lost", "name", h.req.name, "fence", h.fence, "why", why)
 	h.req.emit(h.c, "lost", why.Error(), h.fence)
+	h.observeEnd(why)
+}
+
+func (h *Held) observeEnd(lost error) {
+	if h.req.observed() {
+		h.c.observer.Meter.Series(observe.Holds, h.req.kind.Noun).Time(time.Duration(h.c.engine.Clock.Now() - h.since))
+		h.span.End(lost)
+	}
 }
 
 // ending gives package line the methods that end a Held, and hides them from users.

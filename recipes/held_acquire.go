@@ -8,6 +8,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/line"
 )
@@ -25,7 +26,8 @@ type request struct {
 	try        bool              // fail rather than wait
 	line       func() *line.Line // opens the line as part of another copy; nil: its own copy
 
-	began line.Instant
+	began  line.Instant
+	keeper *line.Keeper
 }
 
 // what names the request in messages: lock "x".
@@ -36,8 +38,11 @@ func (r request) emit(c *Client, what, text string, fence int64) {
 	c.emit(Event{Type: r.kind.Noun + "_" + what, Name: r.name, Text: text, Fence: fence})
 }
 
+// observed reports whether the waiting and the holding are measured. A consumer's presence waits for nobody.
+func (r request) observed() bool { return r.line == nil }
+
 // acquire stands in line until its claim holds, under a live session.
-func (c *Client) acquire(ctx context.Context, r request) (*Held, error) {
+func (c *Client) acquire(ctx context.Context, r request) (h *Held, err error) {
 	if err := c.begin(); err != nil {
 		return nil, err
 	}
@@ -48,10 +53,18 @@ func (c *Client) acquire(ctx context.Context, r request) (*Held, error) {
 	ctx, cancel := wait.Either(ctx, c.engine.Open) // Close ends the wait too
 	defer cancel()
 	r.began = c.engine.Clock.Now()
+	if r.observed() {
+		span := c.observer.Start(ctx, "wait for", r.kind.Noun, r.name)
+		defer func() {
+			c.observer.Meter.Series(observe.Waits, r.kind.Noun).Time(time.Duration(c.engine.Clock.Now() - r.began))
+			span.End(err)
+		}()
+	}
 	r.value.Version, r.value.Node, r.value.Since = line.Version, c.Node(), time.Now().UTC().Truncate(time.Millisecond)
 	r.value.Owner = cmp.Or(r.value.Owner, c.opt.Owner)
 	r.value.Owner = r.value.Owner[:min(len(r.value.Owner), maxOwner)]
 	k := c.engine.Keeper(r.ttl, r.delay)
+	r.keeper = k
 	for try := 0; ; try++ {
 		if try > 0 && !wait.Pause(ctx, try) {
 			return nil, c.ended(ctx, r, "its place in the line was lost", true, true)
@@ -65,31 +78,15 @@ func (c *Client) acquire(ctx context.Context, r request) (*Held, error) {
 
 // attempt makes one claim and follows it until it is granted or withdrawn.
 func (c *Client) attempt(ctx context.Context, k *line.Keeper, r request) (h *Held, err error) {
-	if r.try {
-		if err := c.refusedNow(ctx, r); err != nil {
-			return nil, err
-		}
+	cl, err := c.enter(ctx, k, r)
+	if cl != nil {
+		defer func() {
+			if h == nil {
+				c.abandon(cl)
+			}
+		}()
 	}
-	s, err := k.Session(ctx)
-	switch {
-	case line.Refused(err):
-		return nil, fmt.Errorf("stand in line for %s: %w", r.what(), line.Advised(err))
-	case err != nil:
-		return nil, c.ended(ctx, r, "there is no session", false, true)
-	}
-	cl := r.open(c).Enter(s)
-	defer func() {
-		if h == nil {
-			c.abandon(cl)
-		}
-	}()
-	if err := c.follows(ctx, r, cl.Line); err != nil {
-		return nil, err
-	}
-	if err := r.refusal(cl); err != nil {
-		return nil, err
-	}
-	if err := c.submit(ctx, r, cl); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	for {
@@ -100,6 +97,42 @@ func (c *Client) attempt(ctx context.Context, k *line.Keeper, r request) (h *Hel
 		}
 		cl = behind
 	}
+}
+
+// enter puts a new claim in line. With an error it may still return a claim, which the caller withdraws.
+func (c *Client) enter(ctx context.Context, k *line.Keeper, r request) (*line.Claim, error) {
+	leave, err := k.Admit(ctx, r.try)
+	if err != nil {
+		return nil, c.notEntered(ctx, r, "other claims of this process were before it", err)
+	}
+	defer leave()
+	session := k.Session
+	if r.try {
+		if err := c.refusedNow(ctx, r); err != nil {
+			return nil, err
+		}
+		session = k.SessionUnlessBusy
+	}
+	s, err := session(ctx)
+	if err != nil {
+		return nil, c.notEntered(ctx, r, "there is no session", err)
+	}
+	cl := r.open(c).Enter(s)
+	if err := c.follows(ctx, r, cl.Line); err != nil {
+		return cl, err
+	}
+	if err := r.refusal(cl); err != nil {
+		return cl, err
+	}
+	return cl, c.submit(ctx, r, cl)
+}
+
+// notEntered is the error of a call that has sent no claim: it was refused, or its wait has ended.
+func (c *Client) notEntered(ctx context.Context, r request, during string, err error) error {
+	if line.Refused(err) || line.Busy(err) {
+		return fmt.Errorf("stand in line for %s: %w", r.what(), line.Advised(err))
+	}
+	return c.ended(ctx, r, during, false, true)
 }
 
 // open opens the line.
@@ -183,12 +216,15 @@ func (c *Client) follows(ctx context.Context, r request, l *line.Line) error {
 // submit puts the claim in line. After an unknown outcome it sends the same key again, and
 // finds the first try if that got through.
 func (c *Client) submit(ctx context.Context, r request, cl *line.Claim) error {
-	value := r.value.Encode()
+	value, busy := r.value.Encode(), 0
 	for try := 1; ; try++ {
 		if cl.Session.IsLost() {
 			return line.ErrAgain
 		}
 		err := cl.Put(ctx, value, r.try && !r.kind.HasLimitKey && !r.value.Shared)
+		if r.keeper.NoteBusy(err) {
+			busy++
+		}
 		switch {
 		case err == nil:
 			return nil
@@ -200,9 +236,12 @@ func (c *Client) submit(ctx context.Context, r request, cl *line.Claim) error {
 		case line.LeaseGone(err):
 			cl.Session.End(line.ErrLeaseGone)
 			return line.ErrAgain
-		case line.Refused(err):
+		case r.try && busy >= line.BusyTries && !cl.WasSent(), line.Refused(err):
 			return fmt.Errorf("stand in line for %s: %w", r.what(), line.Advised(err))
-		case !wait.Pause(ctx, try):
+		case wait.Pause(ctx, try):
+		case !cl.WasSent():
+			return c.ended(ctx, r, "its requests were refused, and had no effect", false, true)
+		default:
 			return c.ended(ctx, r, "the request was not answered: "+err.Error(), false, false)
 		}
 	}
@@ -232,7 +271,7 @@ func (c *Client) await(ctx context.Context, k *line.Keeper, r request, cl *line.
 				past = append(past, to.Key)
 				continue
 			}
-			if h := c.grant(r, cl, rev); h != nil {
+			if h := c.grant(ctx, r, cl, rev); h != nil {
 				r.emit(c, "acquired", "acquired", rev)
 				return h, nil, nil
 			}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -62,42 +62,56 @@ func member(t testing.TB) (*embed.Member, string) {
 	return m, socket
 }
 
-// A released lock is the next one's within milliseconds: no watch waits for
-// etcd's 100 ms resync loop.
+// A released lock is the next one's at once: no watch waits for etcd's resync loop, which runs every
+// 100 ms. Virtual time passes only while everything waits, so a hand-over takes none.
 func TestHandOver(t *testing.T) {
-	a, b := real(t)
-	handOver(t, a, b, 200)
+	virtually(t, func(t *testing.T, w *world) {
+		a, _ := w.process(recipes.Options{Owner: "a"})
+		b, _ := w.process(recipes.Options{Owner: "b"})
+		handOver(t, a, b, 2) // each process opens its watch
+		if took := handOver(t, a, b, 50); took > 0 {
+			t.Errorf("the hand-overs took %v", took)
+		}
+	})
 }
 
-// The same through the node's socket, with etcd's own client.
+// The same through the node's socket, with etcd's own client. Only a new watch waits for the resync
+// loop, so the hand-overs must open none.
 func TestHandOverThroughTheSocket(t *testing.T) {
 	m, socket := member(t)
+	var opened atomic.Int64
 	dial := func(owner string) *recipes.Client {
-		return process(t, must(clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, Logger: zap.NewNop()})), owner)
+		c := must(clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, Logger: zap.NewNop()}))
+		c.Watcher = countedWatcher{c.Watcher, &opened}
+		return process(t, c, owner)
 	}
-	handOver(t, dial("a"), process(t, m.NewClient(embed.Seam{}), "b"), 100)
-	handOver(t, dial("c"), dial("d"), 100)
+	handOver(t, dial("a"), process(t, m.NewClient(embed.Seam{}), "b"), 50)
+	handOver(t, dial("c"), dial("d"), 50)
+	if n := opened.Load(); n < 3 || n > 10 {
+		t.Errorf("three processes opened %d watches for 100 hand-overs", n)
+	}
 }
 
-func handOver(t *testing.T, a, b *recipes.Client, n int) {
+type countedWatcher struct {
+	clientv3.Watcher
+	opened *atomic.Int64
+}
+
+func (w countedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	w.opened.Add(1)
+	return w.Watcher.Watch(ctx, key, opts...)
+}
+
+// handOver passes a lock back and forth n times, and returns the sum of the times from a release to
+// the next grant.
+func handOver(t *testing.T, a, b *recipes.Client, n int) (took time.Duration) {
 	ctx := t.Context()
 	h := must(a.Mutex("x").Lock(ctx))
-	var took []time.Duration
 	for i := range n {
 		next := []*recipes.Client{b, a}[i%2]
-		type result struct {
-			h  *recipes.Held
-			at time.Time
-		}
-		got := make(chan result, 1)
-		ready := make(chan struct{})
-		go func() {
-			close(ready)
-			h := must(next.Mutex("x").Lock(ctx))
-			got <- result{h, time.Now()}
-		}()
-		<-ready
-		for end := time.Now().Add(10 * time.Second); len(under(t, a.Etcd(), "/quorate/v1/lock/x/")) < 2; {
+		got := make(chan *recipes.Held, 1)
+		go func() { got <- must(next.Mutex("x").Lock(ctx)) }()
+		for end := time.Now().Add(time.Minute); len(under(t, a.Etcd(), "/quorate/v1/lock/x/")) < 2; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatal("the waiter never stood in line")
 			}
@@ -106,18 +120,13 @@ func handOver(t *testing.T, a, b *recipes.Client, n int) {
 		if err := h.Release(ctx); err != nil {
 			t.Fatal(err)
 		}
-		r := <-got
-		took = append(took, r.at.Sub(began))
-		h = r.h
-	}
-	slices.Sort(took)
-	t.Logf("hand-over p50 %v, p95 %v, max %v", took[n/2], took[n*95/100], took[n-1])
-	if took[n/2] > 5*time.Millisecond {
-		t.Errorf("p50 of the hand-over is %v", took[n/2])
+		h = <-got
+		took += time.Since(began)
 	}
 	if err := h.Release(ctx); err != nil {
 		t.Fatal(err)
 	}
+	return took
 }
 
 func BenchmarkLockRelease(b *testing.B) {

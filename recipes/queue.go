@@ -2,17 +2,19 @@ package recipes
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"math"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/payload"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
 // QueueOptions are options for NewQueue. The zero value is ready to use. Consumers use
-// MaxAttempts, Backoff, TTL, AtOnce and PerSecond; enqueues use the other fields. All processes
-// should give a queue the same options.
+// MaxAttempts, Backoff, TTL, AtOnce, PerSecond and TimeLimit; enqueues use the other fields. All
+// processes should give a queue the same options.
 type QueueOptions struct {
 	// MaxAttempts is how often an item is handled before it goes to the dead letters. If zero,
 	// 10; if negative, there is no limit. If a process dies while it has an item, that counts
@@ -51,12 +53,18 @@ type QueueOptions struct {
 	// not lent to others, and a process remains a consumer for a minute after its last Receive.
 	// While consumers come and go, a limit can be exceeded for a moment. If that is not acceptable,
 	// use a Semaphore.
+	//
+	// Both limits bind only the consumers that give them. Queue.SetLimits binds all.
 	AtOnce int
 
 	// PerSecond is how many items all consumers together begin in any second. They may all begin
 	// at the same moment, and each attempt counts. 0.1 means one in ten seconds. If zero, there is
 	// no limit. With a limit, a new consumer takes its first item after a second. See AtOnce.
 	PerSecond float64
+
+	// TimeLimit is how long a handler, or a caller of Receive, may have an item. Then the item is
+	// taken from it as by Queue.Break, and comes again after the Backoff. If zero, there is no limit.
+	TimeLimit time.Duration
 }
 
 const (
@@ -93,7 +101,8 @@ type queue struct {
 // as in old file names, are lost from a string: use []byte. Fields that are not exported are left
 // out: export them, or give T the method MarshalJSON and its counterpart. A number in an any, as in
 // map[string]any, comes out as a float64, which rounds integers beyond 2^53: use map[string]int64
-// or a struct. A Queue[[]byte] keeps whatever you encode yourself.
+// or a struct. A Queue[[]byte] keeps whatever you encode yourself, and a Queue[json.RawMessage] keeps
+// the bytes of its JSON, with all white space.
 func NewQueue[T any](src Source, name string, opts ...QueueOptions) *Queue[T] {
 	return &Queue[T]{q: newQueue(src.Recipes(), line.Queue, name, opts...)}
 }
@@ -121,11 +130,21 @@ func newQueue(c *Client, kind *line.Kind, name string, opts ...QueueOptions) *qu
 		q.err = optionError(fmt.Sprintf("queue %q: a back-off, bound or window below its minimum", name),
 			fmt.Sprintf("a back-off or bound cannot be negative, and a window has at least %v", MinTTL), "leave them out, or give larger values")
 	}
-	if q.err == nil && (o.AtOnce < 0 || o.PerSecond < 0 || math.IsNaN(o.PerSecond)) {
-		q.err = optionError(fmt.Sprintf("queue %q: a limit of %d at once and %v a second", name, o.AtOnce, o.PerSecond),
-			"a limit is a number above 0, or 0 for none", "leave it out, or give a larger value")
+	if q.err == nil && o.TimeLimit < 0 {
+		q.err = optionError(fmt.Sprintf("queue %q: a time limit of %v", name, o.TimeLimit), "a time cannot be negative", "leave it out for none")
+	}
+	if q.err == nil {
+		q.err = QueueLimits{AtOnce: o.AtOnce, PerSecond: o.PerSecond}.check(name)
 	}
 	return q
+}
+
+// shown returns the queue's name in events and metrics.
+func (q *queue) shown() string {
+	if q.kind.Gated {
+		return "cond/" + q.name
+	}
+	return q.name
 }
 
 // ItemOptions are options for Enqueue. The zero value is ready to use.
@@ -152,11 +171,19 @@ type ItemOptions struct {
 	// or its ItemOptions.ID. While one of them is in the queue or a dead letter, this item waits.
 	// Priorities count among the items that can begin; they are not inherited.
 	//
-	// A Ref that the queue does not have counts as done. That includes the Ref of a removed item,
-	// or of an item of another queue. An ID must belong to an item, a dead letter, or an enqueue
-	// within QueueOptions.Window. Any other name is refused with ErrOption. So is After together
-	// with a Key, or in a strict queue.
+	// A Ref that the queue does not have counts as done. An ID must belong to an item, a dead letter,
+	// or an enqueue within QueueOptions.Window. Any other name is refused with ErrOption. So are the
+	// Ref of another queue, an item that was removed or dropped within the Window, and After together
+	// with a Key, or in a strict queue. A removal is not remembered if the store was full or busy.
 	After []string
+
+	// Guard is a Held, a Leadership, a Delivery or a Message. If that is lost, nothing is enqueued, and
+	// the error wraps ErrLost.
+	Guard interface{ Guard() clientv3.Cmp }
+
+	// Traceparent is a W3C traceparent, which goes with the item to its handler. If it is empty or not
+	// valid, the item gets that of the span in ctx, provided that the client has a TracerProvider.
+	Traceparent string
 }
 
 // A Receipt is what an enqueue returns.
@@ -172,6 +199,9 @@ type Receipt struct {
 // If the error wraps ErrUnknownOutcome, v may be in the queue, or may still get there. A second
 // enqueue may then duplicate it, unless it has an ItemOptions.ID. With an ID, Enqueue itself
 // repeats unanswered requests until ctx ends.
+//
+// If the error wraps ErrBusy, the cluster is overloaded, and v is not in the queue. That error comes
+// at once if v would have to wait behind other writes for half of the time of ctx, or for 3.5 s.
 func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...ItemOptions) (Receipt, error) {
 	rs, err := q.enqueue(ctx, []T{v}, false, opts)
 	if err != nil {
@@ -182,7 +212,7 @@ func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...ItemOptions) (Recei
 
 // EnqueueAll puts all vs into the queue, in this order and with the same options. It may fail half
 // way, for example if the queue is full. The first items are then in the queue, and EnqueueAll
-// returns their receipts.
+// returns their receipts. Once the first items are in, it waits for a busy cluster until ctx ends.
 func (q *Queue[T]) EnqueueAll(ctx context.Context, vs []T, opts ...ItemOptions) ([]Receipt, error) {
 	return q.enqueue(ctx, vs, true, opts)
 }
@@ -190,7 +220,7 @@ func (q *Queue[T]) EnqueueAll(ctx context.Context, vs []T, opts ...ItemOptions) 
 func (q *Queue[T]) enqueue(ctx context.Context, vs []T, many bool, opts []ItemOptions) ([]Receipt, error) {
 	payloads := make([][]byte, len(vs))
 	for i, v := range vs {
-		b, err := json.Marshal(v)
+		b, err := encodeValue(v)
 		if err != nil {
 			return nil, fmt.Errorf("encode an item for queue %q: %w", q.q.name, err)
 		}
@@ -201,4 +231,13 @@ func (q *Queue[T]) enqueue(ctx context.Context, vs []T, many bool, opts []ItemOp
 		o = opts[0]
 	}
 	return q.q.enqueue(ctx, payloads, o, many)
+}
+
+// encodeValue returns the stored form of an item's or a message's value.
+func encodeValue(v any) ([]byte, error) {
+	b, err := payload.Encode(v)
+	if err != nil {
+		return nil, err
+	}
+	return b, values.Check(b, ErrValue)
 }

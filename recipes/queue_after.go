@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -15,7 +16,9 @@ import (
 
 const (
 	mostWoken = 100 // followers that one transaction writes anew
-	mostNamed = 100 // dead letters in QueueInfo.WaitsFor
+	mostNamed = 100 // dead letters in QueueInfo.WaitsFor, and items in QueueInfo.Working
+
+	notePatience = time.Second // for the note that items were removed
 )
 
 // checkAfter refuses an ItemOptions.After that cannot work.
@@ -61,7 +64,8 @@ func (q *queue) refsOf(ctx context.Context, names []string) (refs []string, err 
 			refs = append(refs, string(kvs[j].Value))
 			continue
 		}
-		if backlog.IsRef(name) {
+		foreign := backlog.Foreign(q.prefix, name)
+		if backlog.IsRef(name) && !foreign {
 			refs = append(refs, name)
 			continue
 		}
@@ -69,6 +73,10 @@ func (q *queue) refsOf(ctx context.Context, names []string) (refs []string, err 
 			if labeled, err = q.labeled(ctx); err != nil {
 				return nil, err
 			}
+		}
+		if len(labeled[name]) == 0 && foreign {
+			return nil, optionError(fmt.Sprintf("queue %q: waiting for the item %q of another queue", q.name, name),
+				"an item can wait only for items of its own queue", "put both items into one queue, or let the handler of the first one enqueue the second")
 		}
 		if len(labeled[name]) == 0 {
 			return nil, optionError(fmt.Sprintf("queue %q: waiting for the unknown item %.300q", q.name, name),
@@ -81,18 +89,62 @@ func (q *queue) refsOf(ctx context.Context, names []string) (refs []string, err 
 	if refs = slices.Compact(refs); len(refs) > backlog.MostAfter {
 		return nil, q.tooManyError(len(refs))
 	}
-	return refs, nil
+	return refs, q.noneRemoved(ctx, refs)
 }
 
-// labeled returns the items and dead letters by their ItemOptions.ID. They may be older than the
-// window for which the ID is remembered.
+// noneRemoved refuses to wait for an item of which it is known that it will never be done.
+func (q *queue) noneRemoved(ctx context.Context, refs []string) error {
+	keys := make([]string, len(refs))
+	for i, ref := range refs {
+		keys[i] = q.prefix + removedPart + ref
+	}
+	var kvs []*mvccpb.KeyValue
+	if err := q.ask(ctx, func(ctx context.Context) (err error) {
+		kvs, err = q.c.engine.Values(ctx, keys, 0)
+		return err
+	}); err != nil || len(kvs) == 0 {
+		return err
+	}
+	return optionError(fmt.Sprintf("queue %q: waiting for the removed item %q", q.name, kvs[0].Value),
+		"that item was never done", "enqueue it again under another ID, and wait for that one; or leave it out")
+}
+
+// noteRemoved remembers for the window that the items of these edits were never done. That adds
+// keys, and a removal must work without space. So it is only tried, once and briefly.
+func (q *queue) noteRemoved(ctx context.Context, es []edit) {
+	if es = es[:min(len(es), mostRemembered)]; len(es) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, notePatience)
+	defer cancel()
+	lease, _, err := q.c.queueing.windowLease(ctx, q.opt.Window, len(es), 0)
+	for some := range slices.Chunk(es, mostWoken) {
+		ops := make([]clientv3.Op, len(some))
+		for i, e := range some {
+			ops[i] = clientv3.OpPut(q.prefix+removedPart+e.item.ID, e.item.Name(), clientv3.WithLease(lease))
+		}
+		if err == nil {
+			_, err = q.c.engine.Etcd.Txn(ctx).Then(ops...).Commit()
+		}
+	}
+	if err != nil {
+		q.c.engine.Log.Debug("removed items are not remembered", "queue", q.name, "error", err)
+	}
+}
+
+// labeled returns the items and dead letters by their ItemOptions.ID, which may be older than the
+// window for which it is remembered. It also has those whose keys were copied from another queue.
 func (q *queue) labeled(ctx context.Context) (refs map[string][]string, err error) {
 	err = q.ask(ctx, func(ctx context.Context) error {
 		refs = map[string][]string{}
 		note := func(root string, kvs []*mvccpb.KeyValue) {
 			for _, kv := range kvs {
+				ref := string(kv.Key[len(root):])
 				if _, l, _, ok := backlog.Decode(kv.Value); ok && l.ID != "" {
-					refs[string(l.ID)] = append(refs[string(l.ID)], string(kv.Key[len(root):]))
+					refs[string(l.ID)] = append(refs[string(l.ID)], ref)
+				}
+				if backlog.Foreign(q.prefix, ref) {
+					refs[ref] = append(refs[ref], ref)
 				}
 			}
 		}
@@ -146,8 +198,7 @@ func (q *queue) followers(ctx context.Context) (b *backlog.Backlog, err error) {
 // dependents returns the edits that remove all items that wait for the item id, in a safe order.
 func (q *queue) dependents(b *backlog.Backlog, id string) (es []edit) {
 	for _, it := range b.Dependents(id) {
-		s, l, _ := it.Read()
-		es = append(es, edit{key: q.itemKey(it.ID), made: it.Rev, ops: q.deletion(it.ID, s, l)})
+		es = append(es, q.removal(it))
 	}
 	return es
 }

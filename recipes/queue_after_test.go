@@ -253,7 +253,9 @@ func TestRemoveFollowers(t *testing.T) {
 				wantItems(t, "half way", handledWithin(w, "a", time.Second), "other")
 				f.heal()
 				must(0, cancelAll(w.ctx, "root"))
-				left := slices.DeleteFunc(under(t, w.m.Client(), queueKeys), func(key string) bool { return strings.Contains(key, "/id/") })
+				left := slices.DeleteFunc(under(t, w.m.Client(), queueKeys), func(key string) bool {
+					return strings.Contains(key, "/id/") || strings.Contains(key, "/removed/") // these end with the window
+				})
 				wantItems(t, "left", left)
 			})
 		})

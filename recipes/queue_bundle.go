@@ -12,17 +12,18 @@ type bundle []*write
 
 // bundled sorts a group into bundles.
 func bundled(group []*write) (bs []bundle) {
-	under := map[*Held]int{}
-	for _, w := range group {
+	bs, under := make([]bundle, 0, len(group)), map[*Held]int{}
+	for n, w := range group {
+		own := bundle(group[n : n+1 : n+1]) // an append copies it
 		i, found := under[w.under]
 		switch {
 		case w.under == nil:
-			bs = append(bs, bundle{w})
+			bs = append(bs, own)
 		case found:
 			bs[i] = append(bs[i], w)
 		default:
 			under[w.under] = len(bs)
-			bs = append(bs, bundle{w})
+			bs = append(bs, own)
 		}
 	}
 	return bs
@@ -37,6 +38,24 @@ func (b bundle) op() clientv3.Op {
 		bare[i] = *w.bare
 	}
 	return clientv3.OpTxn([]clientv3.Cmp{b[0].under.Guard()}, bare, nil)
+}
+
+// sendBundles sends the operations of bundles as one transaction, and returns the answer to each. A
+// bundle of acks that is alone becomes that transaction, since the server checks the keys of each level anew.
+func sendBundles(txn clientv3.Txn, bs []bundle, ops []clientv3.Op) (answers []*pb.ResponseOp, rev int64, err error) {
+	flat := len(bs) == 1 && len(bs[0]) > 1
+	if flat {
+		ifs, then, _ := ops[0].Txn()
+		txn, ops = txn.If(ifs...), then
+	}
+	r, err := txn.Then(ops...).Commit()
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case flat:
+		return []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponseTxn{ResponseTxn: (*pb.TxnResponse)(r)}}}, r.Header.Revision, nil
+	}
+	return r.Responses, r.Header.Revision, nil
 }
 
 // succeeded is the answer to a transaction whose condition was met.

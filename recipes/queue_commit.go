@@ -31,6 +31,11 @@ type write struct {
 	size  int  // approximate, in bytes
 	alone bool // to be sent alone: it may be refused, or touch the keys of other writes
 
+	// refusable says that done gets ErrBusy if the server has refused line.BusyTries tries as busy, and
+	// none can have taken effect. Other writes are sent again for as long as they are wanted.
+	refusable bool
+	refusals  int
+
 	// While under is held, bare has the same effect as op, without op's comparison. If under is
 	// nil, only op may be sent.
 	under *Held
@@ -48,30 +53,45 @@ type write struct {
 }
 
 // writes commits many writes in one transaction. While a transaction is under way, it collects the
-// next writes. All queues of a client share it.
+// next writes. A client has two, which all its queues and topics share: see queueing.
 type writes struct {
-	c *Client
+	c   *Client
+	ctx context.Context // of its transactions
 
 	mu      sync.Mutex
 	waiting []*write
-	groups  int  // under way
-	doubt   bool // the last group was not answered
-	before  int  // how many were waiting when the last group was answered
-	enough  int  // how many to gather
+	bytes   int           // of those
+	groups  int           // under way
+	doubt   bool          // the last group was not answered
+	busy    int           // groups in a row that the server refused as busy
+	round   time.Duration // how long groups take; recent ones count more
+	heard   line.Instant  // when the last group was answered
+	before  int           // how many were waiting then
+	enough  int           // how many to gather
 
 	gathered chan struct{} // signals that enough are waiting
+	lingers  bool          // a goroutine of run waits for wake
+	wake     chan struct{}
+}
+
+func newWrites(ctx context.Context, c *Client) *writes {
+	return &writes{c: c, ctx: ctx, gathered: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 }
 
 // add sends w. Two writes that are under way at the same time may take effect in either order.
 func (g *writes) add(w *write) {
 	g.mu.Lock()
-	g.waiting = append(g.waiting, w)
+	g.waiting, g.bytes = append(g.waiting, w), g.bytes+w.size
 	if len(g.waiting) == g.enough {
 		wait.Poke(g.gathered)
 	}
 	start := g.dueLocked()
 	if start {
 		g.groups++
+	}
+	if start && g.lingers {
+		start, g.lingers = false, false
+		wait.Poke(g.wake)
 	}
 	g.mu.Unlock()
 	if start && !g.c.engine.Go(g.run) {
@@ -80,20 +100,28 @@ func (g *writes) add(w *write) {
 }
 
 // dueLocked reports whether to send another group now: if none is under way, or if waiting
-// would not make it larger.
+// would not make it larger. A busy server gets one group at a time.
 func (g *writes) dueLocked() bool {
-	return len(g.waiting) > 0 && (g.groups == 0 || g.groups < mostGroups && (len(g.waiting) >= fullGroup || g.waiting[0].alone))
+	if len(g.waiting) == 0 || g.groups == 0 {
+		return len(g.waiting) > 0
+	}
+	return g.groups < mostGroups && g.busy == 0 && (len(g.waiting) >= fullGroup || g.bytes >= mostBytes || g.waiting[0].alone)
 }
 
 // drop takes w back. It returns false if w may have taken effect, or still may.
 func (g *writes) drop(w *write) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	return g.removeLocked(w) && w.sent == 0
+}
+
+// removeLocked reports whether w was waiting.
+func (g *writes) removeLocked(w *write) bool {
 	i := slices.Index(g.waiting, w)
 	if i >= 0 {
-		g.waiting = slices.Delete(g.waiting, i, i+1)
+		g.waiting, g.bytes = slices.Delete(g.waiting, i, i+1), g.bytes-w.size
 	}
-	return i >= 0 && w.sent == 0
+	return i >= 0
 }
 
 // run sends groups, one after the other, while one is due.
@@ -103,7 +131,12 @@ func (g *writes) run() {
 		g.mu.Lock()
 		g.groups--
 		if !g.dueLocked() {
+			lingers := open && g.groups == 0 && !g.lingers
+			g.lingers = g.lingers || lingers
 			g.mu.Unlock()
+			if lingers && g.linger() {
+				continue
+			}
 			return
 		}
 		g.groups++
@@ -117,12 +150,42 @@ func (g *writes) run() {
 		again := g.send(group)
 		took := time.Since(sent)
 		g.mu.Lock()
+		busy := g.busy
+		for _, w := range again {
+			if g.bytes += w.size; w.refusable && w.sent == 0 {
+				busy = min(busy, max(w.refusals, 1)) // its caller must hear of a refusal soon
+			}
+		}
 		g.waiting = slices.Insert(g.waiting, 0, again...)
-		enough := g.before + len(group)
+		enough, last := g.before+len(group), g.groups == 1
 		g.mu.Unlock()
-		if len(group) > 1 && len(again) == 0 {
+		switch {
+		case busy > 0 && last && len(again) > 0:
+			wait.Pause(g.ctx, busy)
+		case len(group) > 1 && len(again) == 0:
 			g.gather(enough, took/8)
 		}
+	}
+}
+
+// linger keeps the last goroutine of run for a moment, and reports whether add has given it a group.
+// A new goroutine would grow its stack through the whole server for each write of a single producer.
+func (g *writes) linger() bool {
+	t := time.NewTimer(longestMoment)
+	defer t.Stop()
+	select {
+	case <-g.wake:
+		return true
+	case <-t.C:
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	select {
+	case <-g.wake: // add signals while it holds the lock
+		return true
+	default:
+		g.lingers = false
+		return false
 	}
 }
 
@@ -186,38 +249,40 @@ func (g *writes) giveUp(err error) {
 			continue
 		}
 		g.mu.Lock()
-		i := slices.Index(g.waiting, w)
-		if i >= 0 {
-			g.waiting = slices.Delete(g.waiting, i, i+1)
-		}
+		waited := g.removeLocked(w)
 		g.mu.Unlock()
-		if i >= 0 {
+		if waited {
 			w.done(nil, 0, errors.Join(ErrUnknownOutcome, err))
 		}
 	}
 }
 
-// cutLocked takes as many writes as one transaction may hold.
+// cutLocked takes as many writes as one transaction may hold. Its cost does not depend on how many
+// wait behind them.
 func (g *writes) cutLocked() (group []*write) {
-	if g.waiting[0].alone {
-		group, g.waiting = g.waiting[:1:1], g.waiting[1:]
-		return group
-	}
-	width, size := 1, 0 // a bundle adds one level
-	var rest []*write
-	for i, w := range g.waiting {
-		if w.alone {
-			rest = append(rest, w)
-			continue
-		}
-		width, size = max(width, w.width), size+w.size
-		if len(group) > 0 && (len(group)+1+width > txnOps || size > mostBytes) {
-			rest = append(rest, g.waiting[i:]...)
+	n, width, size := 0, 1, 0 // a bundle adds one level
+	var passed []*write
+	group = make([]*write, 0, min(len(g.waiting), txnOps))
+	for _, w := range g.waiting {
+		if len(group) > 0 && group[0].alone {
 			break
 		}
-		group = append(group, w)
+		if w.alone && len(group) > 0 {
+			passed, n = append(passed, w), n+1
+			continue
+		}
+		if width = max(width, w.width); len(group) > 0 && (len(group)+1+width > txnOps || size+w.size > mostBytes) {
+			break
+		}
+		group, n, size = append(group, w), n+1, size+w.size
 	}
-	g.waiting = rest
+	copy(g.waiting[len(group):n], passed)
+	clear(g.waiting[:len(group)])
+	if g.bytes -= size; len(group) == len(g.waiting) {
+		g.waiting = g.waiting[:0] // keep the room
+	} else {
+		g.waiting = g.waiting[len(group):]
+	}
 	return group
 }
 
@@ -227,21 +292,21 @@ func (g *writes) send(group []*write) (again []*write) {
 	bs := bundled(group)
 	ops := make([]clientv3.Op, len(bs))
 	for i, b := range bs {
-		ops[i] = b.op()
+		ops[i] = b.op() // before this try counts as sent
 	}
 	for _, w := range group {
 		w.sent++
 	}
-	ctx, cancel := context.WithTimeout(g.c.engine.Context, line.TryTimeout)
-	r, err := g.c.engine.Etcd.Txn(ctx).Then(ops...).Commit()
+	sent := g.c.engine.Clock.Now()
+	ctx, cancel := context.WithTimeout(g.ctx, line.TryTimeout)
+	answers, rev, err := sendBundles(g.c.engine.Etcd.Txn(ctx), bs, ops)
 	cancel()
-	g.mu.Lock()
-	g.doubt, g.before = err != nil && !line.Refused(err), len(g.waiting)
-	g.mu.Unlock()
+	now := g.c.engine.Clock.Now()
+	only := g.note(err, sent, now)
 	if err == nil {
-		g.c.queueing.reached.note(r.Header.Revision, g.c.engine.Clock.Now())
+		g.c.queueing.reached.note(rev, now)
 		for i, b := range bs {
-			again = append(again, b.done(r.Responses[i], r.Header.Revision)...)
+			again = append(again, b.done(answers[i], rev)...)
 		}
 		return again
 	}
@@ -253,7 +318,7 @@ func (g *writes) send(group []*write) (again []*write) {
 	}
 	switch half := len(group) / 2; {
 	case line.Busy(err):
-		return group
+		return g.turnedAway(group, err, only)
 	case !line.Refused(err):
 		return g.doubtful(group, err)
 	case half > 0:
@@ -265,6 +330,47 @@ func (g *writes) send(group []*write) (again []*write) {
 	group[0].done(nil, 0, err)
 	return nil
 }
+
+// note records how a group has ended. It reports whether no other group is under way.
+func (g *writes) note(err error, sent, now line.Instant) (only bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	busy := line.Busy(err)
+	g.doubt, g.before = err != nil && !busy && !line.Refused(err), len(g.waiting)
+	if !g.doubt {
+		g.heard = now
+	}
+	if g.busy++; !busy {
+		g.busy = 0
+	}
+	if err == nil {
+		g.round += (time.Duration(now-sent) - g.round) / 2
+	}
+	return g.groups == 1
+}
+
+// turnedAway returns the writes to send again after a busy server refused them, and reports the error
+// to the others. While other groups of this client are under way, those may be the only cause. So
+// the refusal does not count then.
+func (g *writes) turnedAway(group []*write, err error, only bool) (again []*write) {
+	for _, w := range group {
+		if w.refusable && only {
+			w.refusals++
+		}
+		switch wanted := w.again == nil || w.again(); {
+		case w.sent == 0 && (!wanted || w.refusals >= line.BusyTries):
+			w.done(nil, 0, err)
+		case !wanted:
+			w.done(nil, 0, errors.Join(ErrUnknownOutcome, errEarlierTry))
+		default:
+			again = append(again, w)
+		}
+	}
+	return again
+}
+
+// errEarlierTry stands for ErrBusy where that would be untrue: ErrBusy promises no effect.
+var errEarlierTry = errors.New("an earlier try got no answer, and now the cluster is overloaded")
 
 // doubtful returns the writes that may be sent again after an unknown outcome, and reports the
 // error to the others.

@@ -116,7 +116,7 @@ func (k *consumer) openLocked(now line.Instant) (op *clientv3.Op, again line.Ins
 // another revision by then.
 func (k *consumer) open(op clientv3.Op) {
 	for try := 1; ; try++ {
-		ctx, cancel := context.WithTimeout(k.c.engine.Context, line.TryTimeout)
+		ctx, cancel := context.WithTimeout(k.c.queueing.settles.ctx, line.TryTimeout)
 		_, err := k.c.engine.Etcd.Do(ctx, op)
 		cancel()
 		if err == nil {

@@ -32,10 +32,15 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 		return optionError(fmt.Sprintf("queue %q: a concurrency of %d", q.name, n), "it is how many items are handled at the same time", "give 1 or more")
 	}
 	free := make(chan struct{}, n) // holds one value for each running handler
+	ctx, working, done := q.c.drained(ctx)
+	defer done()
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	for {
 		k, err := q.newConsumer(ctx)
+		if err != nil && errors.Is(context.Cause(ctx), ErrClosed) {
+			return line.ClosedError()
+		}
 		if err != nil {
 			return err
 		}
@@ -45,7 +50,7 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 		}
 		sctx := k.held.Context(ctx)
 		serving.Go(func() {
-			k.serve(sctx, n, free, handle)
+			k.serve(sctx, k.held.Context(working), n, free, handle)
 			k.leave()
 			q.c.leaveCallback(ctx, k.held)
 		})
@@ -60,31 +65,31 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 	}
 }
 
-// serve handles items with n goroutines until ctx ends.
-func (k *consumer) serve(ctx context.Context, n int, free chan struct{}, handle handler) {
+// serve handles items with n goroutines until ctx ends. The handlers run until working ends.
+func (k *consumer) serve(ctx, working context.Context, n int, free chan struct{}, handle handler) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	defer context.AfterFunc(ctx, k.close)()
 	p := &pace{n: n}
-	var worker func()
-	worker = func() {
-		more := true
+	var run func()
+	run = func() {
+		w, more := &handlerContext{parent: working}, true
 		defer func() {
 			if more { // a handler has ended this goroutine, as t.FailNow does
-				workers.Go(worker)
+				workers.Go(run)
 			}
 		}()
 		for more {
-			more = k.turn(ctx, p, free, handle)
+			more = k.turn(ctx, w, p, free, handle)
 		}
 	}
 	for range n {
-		workers.Go(worker)
+		workers.Go(run)
 	}
 }
 
 // turn waits for an item and handles it. It returns false if no other will come.
-func (k *consumer) turn(ctx context.Context, p *pace, free chan struct{}, handle handler) bool {
+func (k *consumer) turn(ctx context.Context, w *handlerContext, p *pace, free chan struct{}, handle handler) bool {
 	select {
 	case free <- struct{}{}:
 		defer func() { <-free }()
@@ -93,21 +98,23 @@ func (k *consumer) turn(ctx context.Context, p *pace, free chan struct{}, handle
 	}
 	ts := k.next(ctx, 1)
 	for _, t := range ts {
-		k.work(ctx, t, p, handle)
+		if k.fit(ctx, t) {
+			k.work(w, t, p, handle)
+		}
 	}
 	return len(ts) > 0
 }
 
-func (k *consumer) work(ctx context.Context, t *take, p *pace, handle handler) {
-	if !k.fit(ctx, t) {
-		return
-	}
+func (k *consumer) work(w *handlerContext, t *take, p *pace, handle handler) {
+	ctx := w.parent
+	k.seen.Begin(&t.work, t.label.Trace)
 	var more []clientv3.Op
 	began, err := time.Now(), errNoReturn
 	defer func() {
 		took := time.Since(began)
 		k.q.mu.Lock()
 		settled := t.settled // the handler has settled it by itself, and that counts
+		t.halt = nil
 		if !k.over {
 			k.ahead = p.ahead(took)
 		}
@@ -121,7 +128,7 @@ func (k *consumer) work(ctx context.Context, t *take, p *pace, handle handler) {
 		}
 		k.carryOut(t, v, more)
 	}()
-	more, err = handle(ctx, t)
+	more, err = handle(t.work.Context(w.contextFor(t)), t)
 }
 
 // fit reports whether to handle the item: its payload exists, and not too many consumers have died

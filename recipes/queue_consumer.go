@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
 	"github.com/quorate/quorate/recipes/internal/line"
@@ -32,6 +33,7 @@ type consumer struct {
 	q     *queueCopy
 	held  *Held // the presence
 	share *backlog.Share
+	seen  *observe.Handlers
 
 	ctx      context.Context // ends when the consumer takes no more items
 	stop     context.CancelFunc
@@ -65,6 +67,7 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 	}
 	k := &consumer{c: q.c, of: q, q: q.c.openQueue(q.kind, q.name), held: h}
 	k.share = backlog.NewShare(h.Key()[len(k.q.line.Root):])
+	k.seen = q.c.observer.Handlers(observe.Items, q.shown(), q.opt.TTL)
 	k.limiter = backlog.NewLimiter(backlog.Limits{PerSecond: q.opt.PerSecond, AtOnce: q.opt.AtOnce}, q.c.engine.Clock.Now())
 	k.ctx, k.stop = context.WithCancel(h.ctx)
 	k.q.mu.Lock()
@@ -75,10 +78,14 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 	return k, nil
 }
 
-// presence acquires the consumer's presence. If the server has no space, it waits.
+// presence acquires the consumer's presence. If the server has no space or is busy, it waits.
 func (q *queue) presence(ctx context.Context) (*Held, error) {
+	value := line.Value{Owner: q.opt.Owner, Obeys: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MostPerSecond)}
 	for try := 1; ; try++ {
-		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: line.Value{Owner: q.opt.Owner}, line: func() *line.Line { return q.c.openQueue(q.kind, q.name).line }})
+		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, line: func() *line.Line { return q.c.openQueue(q.kind, q.name).line }})
+		if line.Busy(err) && wait.Pause(ctx, try) {
+			continue
+		}
 		if !line.NoSpace(err) {
 			return h, err
 		}
@@ -100,6 +107,7 @@ func (k *consumer) leave() {
 	k.awaitAsked()
 	k.giveBack()
 	k.settling.Wait()
+	k.seen.Close()
 	k.q.mu.Lock()
 	delete(k.q.consumers, k.share.ID)
 	delete(k.q.backlog.Shares, k.share.ID)
@@ -200,36 +208,36 @@ func (k *consumer) needLocked() int {
 // An ask makes this consumer the owner of one item, if the item has not changed since.
 type ask struct {
 	unchanged  clientv3.Cmp
-	key, value string
+	key, value []byte
 	sure       bool // it suits this consumer best, so the others leave it alone
 
 	// Of a follower: the condition that it may begin, and its value if it may not.
 	after  []clientv3.Cmp
-	rested string
+	rested []byte
 }
 
 // op returns the operation for this ask alone. It changes the item if that is unchanged, so the
 // copy always shows that the ask is over.
 func (a ask) op() clientv3.Op {
-	put := clientv3.OpPut(a.key, a.value)
+	put := putOp(a.key, a.value)
 	if a.after != nil {
-		put = clientv3.OpTxn(a.after, []clientv3.Op{put}, []clientv3.Op{clientv3.OpPut(a.key, a.rested)})
+		put = clientv3.OpTxn(a.after, []clientv3.Op{put}, []clientv3.Op{putOp(a.key, a.rested)})
 	}
 	return clientv3.OpTxn([]clientv3.Cmp{a.unchanged}, []clientv3.Op{put}, nil)
 }
 
 func (k *consumer) askFor(it *backlog.Item) ask {
-	key := k.of.itemKey(it.ID)
+	key := k.of.itemBytes(it.ID)
 	was, _, _ := it.Read()
-	s := backlog.State{Version: backlog.Version, Owner: k.share.ID, Attempt: was.Attempt + 1, Slot: was.Slot, Why: was.Why}
-	after, rested := k.of.allDone(it.After()), ""
+	s := backlog.State{Version: backlog.Version, Owner: k.share.ID, Attempt: was.Attempt + 1, Taken: time.Now().UnixMilli(), Slot: was.Slot, Why: was.Why}
+	after, rested := k.of.allDone(it.After()), []byte(nil)
 	if after != nil {
-		s.Why, rested = "", backlog.WithState(it.Value, was.Rested())
+		s.Why, rested = "", backlog.Restated(it.Value, was.Rested())
 	}
 	return ask{
-		unchanged: clientv3.Compare(clientv3.ModRevision(key), "=", it.Mod),
+		unchanged: unchanged(key, it.Mod),
 		key:       key,
-		value:     backlog.WithState(it.Value, s),
+		value:     backlog.Restated(it.Value, s),
 		sure:      it.Sure && after == nil,
 		after:     after,
 		rested:    rested,
@@ -244,7 +252,7 @@ func (k *consumer) transaction(asks []ask, together bool) (ifs []clientv3.Cmp, t
 	then = make([]clientv3.Op, len(asks))
 	for i, a := range asks {
 		if together && a.sure {
-			ifs, then[i] = append(ifs, a.unchanged), clientv3.OpPut(a.key, a.value)
+			ifs, then[i] = append(ifs, a.unchanged), putOp(a.key, a.value)
 		} else {
 			then[i] = a.op()
 		}
@@ -257,7 +265,7 @@ func (k *consumer) ask(its []*backlog.Item, asks []ask) {
 	for together := true; ; {
 		ifs, then := k.transaction(asks, together)
 		sent := k.c.engine.Clock.Now()
-		tctx, cancel := context.WithTimeout(k.c.engine.Context, line.TryTimeout)
+		tctx, cancel := context.WithTimeout(k.c.queueing.settles.ctx, line.TryTimeout) // a take leads to an ack, so it may use the reserve
 		r, err := k.c.engine.Etcd.Txn(tctx).If(ifs...).Then(then...).Commit()
 		cancel()
 		k.round = min(time.Duration(k.c.engine.Clock.Now()-sent), time.Second)
@@ -283,12 +291,17 @@ func (k *consumer) ask(its []*backlog.Item, asks []ask) {
 // next waits for up to n items, and returns as soon as there is one. It returns none when ctx
 // or the consumer ends.
 func (k *consumer) next(ctx context.Context, n int) []*take {
-	c := &caller{max: n, got: make(chan []*take, 1)}
 	k.q.mu.Lock()
 	if k.over {
 		k.q.mu.Unlock()
 		return nil
 	}
+	if len(k.callers) == 0 && k.share.Idle.Len() > 0 { // a busy consumer has taken ahead
+		defer k.q.mu.Unlock()
+		defer k.feedLocked()
+		return k.beginLocked(n)
+	}
+	c := &caller{max: n, got: make(chan []*take, 1)}
 	k.callers = append(k.callers, c)
 	k.feedLocked()
 	if len(k.callers) > 0 {
@@ -314,19 +327,28 @@ func (k *consumer) feedLocked() {
 	for len(k.callers) > 0 && k.share.Idle.Len() > 0 {
 		c := k.callers[0]
 		k.callers = k.callers[1:]
-		ts := k.handOutLocked(c.max)
-		if k.of.opt.PerSecond > 0 {
-			k.limiter.Begin(len(ts), k.c.engine.Clock.Now())
-		}
-		c.got <- ts
-		k.idle = 0
+		c.got <- k.beginLocked(c.max)
 	}
+	k.obeyLocked()
 	switch {
 	case k.share.Idle.Len() == 0:
 		k.idle = 0
 	case k.idle == 0:
 		k.idle = k.c.engine.Clock.Now()
 	}
+}
+
+// beginLocked hands out up to n items for a caller to work on.
+func (k *consumer) beginLocked(n int) []*take {
+	ts := k.handOutLocked(n)
+	k.limiter.Begin(k.q.backlog, len(ts), k.c.engine.Clock.Now)
+	k.idle = 0
+	if limit := k.of.opt.TimeLimit; limit > 0 {
+		for _, t := range ts {
+			t.limitLocked(limit)
+		}
+	}
+	return ts
 }
 
 func (k *consumer) handOutLocked(n int) (ts []*take) {

@@ -35,6 +35,9 @@ type Delivery[T any] struct {
 // when all calls of handle have returned; Client.Close waits for them. A panic in handle ends the
 // program, as on any goroutine.
 //
+// Break and QueueOptions.TimeLimit end the context too. No result counts after that. Options.Drain
+// lets running handlers finish after ctx has ended.
+//
 // A single process with n = 1 gets the items in order: by priority, then by commit. With more,
 // they begin in about that order.
 func (q *Queue[T]) Consume(ctx context.Context, n int, handle func(ctx context.Context, d *Delivery[T]) error) error {
@@ -81,7 +84,8 @@ func delivery[T any](t *take) (*Delivery[T], error) {
 
 // OnAck adds operations to the transaction that settles the item as done. Either all take
 // effect, or none. If the server refuses them, the item has failed. There may be up to 100, and
-// none may touch a key twice.
+// none may touch a key twice. A full store has a reserve for acks, but not for what these operations
+// add: then Consume keeps the item until there is space, and Settle returns the refusal.
 func (d *Delivery[T]) OnAck(ops ...clientv3.Op) { d.ops = append(d.ops, ops...) }
 
 // Valid reports whether this process has the item now. It asks nobody.
@@ -99,8 +103,8 @@ func (d *Delivery[T]) Guard() clientv3.Cmp { return d.t.guard() }
 func (d *Delivery[T]) Context(parent context.Context) context.Context { return d.t.context(parent) }
 
 // Deadline returns until when this process has the item if the cluster stops answering. See
-// Held.Deadline, also for the side effects of the first call.
-func (d *Delivery[T]) Deadline() time.Time { return d.t.k.held.Deadline() }
+// Held.Deadline, also for the side effects of the first call. After a Break it does not move any more.
+func (d *Delivery[T]) Deadline() time.Time { return d.t.deadline() }
 
 // Settle ends a delivery of Receive. result means the same as the result of a handler; see
 // Consume. Settle returns when the outcome is on the disks of a majority, or when this process

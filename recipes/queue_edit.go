@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes/internal/backlog"
 	"github.com/quorate/quorate/recipes/internal/line"
 )
@@ -21,17 +22,19 @@ import (
 //
 // Remove also removes all items that wait for it, directly or through others (ItemOptions.After).
 // Those go first. So if it fails half way, some of them are gone, and the rest still wait. An item
-// that is enqueued meanwhile or later treats a removed item as done.
+// that is enqueued meanwhile treats a removed item as done; for later ones see ItemOptions.After.
 func (q *Queue[T]) Remove(ctx context.Context, id string) error {
-	return q.q.edit(ctx, "remove", id, func(ctx context.Context) ([]edit, error) {
+	return q.q.edit(ctx, "remove", id, removeFollowers, func(ctx context.Context) ([]edit, error) {
 		b, err := q.q.read(ctx)
 		if err != nil {
 			return nil, err
 		}
 		var es []edit
 		for _, it := range b.Next() {
-			if s, l, _ := it.Read(); it.ID == id || string(l.ID) == id {
-				es = append(es, edit{q.q.itemKey(it.ID), it.Rev, it.Mod, q.q.deletion(it.ID, s, l), q.q.dependents(b, it.ID)})
+			if it.ID == id || it.Name() == id {
+				e := q.q.removal(it)
+				e.first = q.q.dependents(b, it.ID)
+				es = append(es, e)
 			}
 		}
 		for _, it := range b.Items {
@@ -73,9 +76,17 @@ func (q *Queue[T]) DeadLetters(ctx context.Context, n int) ([]Item[T], error) {
 // several have that ItemOptions.ID, all go back. It works even if a bounded queue is full. The
 // error wraps ErrNoItem if there is none.
 func (q *Queue[T]) Requeue(ctx context.Context, id string) error {
-	return q.q.editDead(ctx, "requeue", id, keepFollowers, func(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
-		return []clientv3.Op{clientv3.OpDelete(string(kv.Key)), clientv3.OpPut(q.q.itemKey(it.ID), backlog.WithState(kv.Value, backlog.State{Version: backlog.Version, At: time.Now().UnixMilli()}))}
-	})
+	return q.q.editDead(ctx, "requeue", id, keepFollowers, q.q.revival)
+}
+
+func (q *queue) revival(kv *mvccpb.KeyValue, it *backlog.Item) []clientv3.Op {
+	return []clientv3.Op{clientv3.OpDelete(string(kv.Key)), clientv3.OpPut(q.itemKey(it.ID), backlog.WithState(kv.Value, backlog.State{Version: backlog.Version, At: time.Now().UnixMilli()}))}
+}
+
+// removal returns the edit that removes an item which nobody has.
+func (q *queue) removal(it *backlog.Item) edit {
+	s, l, _ := it.Read()
+	return edit{item: it, key: q.itemKey(it.ID), made: it.Rev, mod: it.Mod, ops: q.deletion(it.ID, s, l)}
 }
 
 // Drop deletes a dead letter for good. If several have that ItemOptions.ID, all are deleted.
@@ -151,31 +162,15 @@ const (
 	removeFollowers = true
 )
 
-func (q *queue) editDead(ctx context.Context, verb, id string, remove bool, ops func(*mvccpb.KeyValue, *backlog.Item) []clientv3.Op) error {
+// A deadEdit returns what to do to a dead letter.
+type deadEdit func(*mvccpb.KeyValue, *backlog.Item) []clientv3.Op
+
+func (q *queue) editDead(ctx context.Context, verb, id string, remove bool, ops deadEdit) error {
 	var found []string
-	err := q.edit(ctx, verb, id, func(ctx context.Context) (es []edit, err error) {
-		kvs, err := q.dead(ctx)
-		for _, kv := range kvs {
-			it := q.deadItem(kv)
-			if it == nil {
-				continue
-			}
-			if _, l, _ := it.Read(); it.ID == id || string(l.ID) == id {
-				es = append(es, edit{key: string(kv.Key), made: kv.CreateRevision, mod: kv.ModRevision, ops: ops(kv, it)})
-				found = append(found, it.ID)
-			}
-		}
-		if !remove || len(es) == 0 {
-			return es, err
-		}
-		b, err := q.followers(ctx)
-		if err != nil {
-			return nil, err
-		}
-		for i, e := range es {
-			es[i].first = q.dependents(b, e.key[len(q.deadKey("")):])
-		}
-		return es, nil
+	err := q.edit(ctx, verb, id, remove, func(ctx context.Context) ([]edit, error) {
+		es, err := q.deadEdits(ctx, remove, ops, func(it *backlog.Item) bool { return it.ID == id || it.Name() == id })
+		found = append(found, idsOf(es)...)
+		return es, err
 	})
 	if err == nil && !remove {
 		q.wake(ctx, found)
@@ -183,8 +178,38 @@ func (q *queue) editDead(ctx context.Context, verb, id string, remove bool, ops 
 	return err
 }
 
+// deadEdits returns the edits of the dead letters that are meant.
+func (q *queue) deadEdits(ctx context.Context, remove bool, ops deadEdit, meant func(*backlog.Item) bool) (es []edit, err error) {
+	kvs, err := q.dead(ctx)
+	for _, kv := range kvs {
+		if it := q.deadItem(kv); it != nil && meant(it) {
+			es = append(es, edit{item: it, key: string(kv.Key), made: kv.CreateRevision, mod: kv.ModRevision, ops: ops(kv, it)})
+		}
+	}
+	if !remove || len(es) == 0 {
+		return es, err
+	}
+	b, err := q.followers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i, e := range es {
+		es[i].first = q.dependents(b, e.item.ID)
+	}
+	return es, nil
+}
+
+func idsOf(es []edit) []string {
+	ids := make([]string, len(es))
+	for i, e := range es {
+		ids[i] = e.item.ID
+	}
+	return ids
+}
+
 // An edit says what to do to a key that has not changed since mod.
 type edit struct {
+	item  *backlog.Item
 	key   string
 	made  int64 // create revision
 	mod   int64
@@ -197,8 +222,8 @@ const mostRemoved = 40
 
 // apply carries out an edit. Each of its transactions demands that the key is unchanged: then
 // nobody can have taken an item that waits for it. apply stops at the first one that is refused,
-// so no item goes before its followers.
-func (q *queue) apply(ctx context.Context, what string, e edit) error {
+// so no item goes before its followers. It returns the edits that are known to have taken effect.
+func (q *queue) apply(ctx context.Context, what string, e edit) (done []edit, err error) {
 	for rest, ok := e.first, true; ok; {
 		some := rest[:min(len(rest), mostRemoved)]
 		rest = rest[len(some):]
@@ -211,26 +236,41 @@ func (q *queue) apply(ctx context.Context, what string, e edit) error {
 		if len(rest) == 0 {
 			ops = append(ops, e.ops...)
 		}
-		err := q.change(ctx, what, func(ctx context.Context) error {
-			r, err := q.c.engine.Etcd.Txn(ctx).If(ifs...).Then(ops...).Commit()
-			ok = err == nil && r.Succeeded && len(rest) > 0
-			return err
-		})
-		if err != nil {
-			return err
+		if ok, err = q.commit(ctx, what, ifs, ops); !ok {
+			break
+		}
+		if done, ok = append(done, some...), len(rest) > 0; !ok {
+			done = append(done, e)
 		}
 	}
-	return nil
+	return done, err
+}
+
+// commit sends a transaction until it is answered, and reports whether its last try succeeded.
+func (q *queue) commit(ctx context.Context, what string, ifs []clientv3.Cmp, ops []clientv3.Op) (ok bool, err error) {
+	if onlyDeletes(ops) {
+		ctx = space.Reserve(ctx) // so that it does not wait behind writes that add
+	}
+	err = q.change(ctx, what, func(ctx context.Context) error {
+		r, err := q.c.engine.Etcd.Txn(ctx).If(ifs...).Then(ops...).Commit()
+		ok = err == nil && r.Succeeded
+		return err
+	})
+	return ok, err
 }
 
 // edit applies the edits that find returns for an ID. If a key has changed meanwhile, it calls find
 // again, until all keys from the first call are dealt with. It ignores keys that came later: a
 // requeued dead letter may have died again already.
-func (q *queue) edit(ctx context.Context, verb, id string, find func(context.Context) ([]edit, error)) error {
+func (q *queue) edit(ctx context.Context, verb, id string, remove bool, find func(context.Context) ([]edit, error)) error {
 	if id == "" { // all items without an ItemOptions.ID have it
 		return optionError(fmt.Sprintf("queue %q: an empty ID of the item to %s", q.name, verb), "no item has an empty ID; an unset variable may be the cause", "give the ID of an item")
 	}
 	what := fmt.Sprintf("%s item %q of queue %q", verb, id, q.name)
+	var done []edit
+	if remove {
+		defer func() { q.noteRemoved(ctx, done) }()
+	}
 	meant := map[string]int64{}
 	for found := false; ; found = true {
 		es, err := find(ctx)
@@ -241,7 +281,8 @@ func (q *queue) edit(ctx context.Context, verb, id string, find func(context.Con
 		}
 		es = slices.DeleteFunc(es, func(e edit) bool { return meant[e.key] != e.made })
 		for _, e := range es {
-			if err := q.apply(ctx, what, e); err != nil {
+			some, err := q.apply(ctx, what, e)
+			if done = append(done, some...); err != nil {
 				return err
 			}
 		}
@@ -257,10 +298,10 @@ func (q *queue) edit(ctx context.Context, verb, id string, find func(context.Con
 }
 
 // write sends an operation until it is answered. The operation must do no harm if it is sent
-// twice.
+// twice. It may use the reserve, so it must store no data of users.
 func (q *queue) write(ctx context.Context, what string, op clientv3.Op) error {
 	return q.change(ctx, what, func(ctx context.Context) error {
-		_, err := q.c.engine.Etcd.Do(ctx, op)
+		_, err := q.c.engine.Etcd.Do(space.Reserve(ctx), op)
 		return err
 	})
 }
@@ -277,11 +318,18 @@ func (q *queue) change(ctx context.Context, what string, try func(context.Contex
 	doubt := false // whether a try got no answer
 	err := q.c.engine.Ask(ctx, what, line.Bounded(func(ctx context.Context) error {
 		err := try(ctx)
-		doubt = doubt || err != nil && !line.Refused(err)
+		doubt = doubt || err != nil && !line.Refused(err) && !line.Busy(err)
 		return err
 	}))
-	if err != nil && doubt {
-		err = errors.Join(err, ErrUnknownOutcome)
+	switch {
+	case err == nil || !doubt:
+		return line.Advised(err)
+	case line.Busy(err):
+		err = errors.Join(fmt.Errorf("%s: %w", what, errEarlierTry), ctx.Err())
 	}
-	return err
+	return errors.Join(err, ErrUnknownOutcome)
+}
+
+func onlyDeletes(ops []clientv3.Op) bool {
+	return !slices.ContainsFunc(ops, func(op clientv3.Op) bool { return !op.IsDelete() })
 }

@@ -30,6 +30,7 @@ const (
 	payloadPart = "payload/" // + <id>: a large payload
 	deadPart    = "dead/"    // + <id>
 	idPart      = "id/"      // + <escaped ItemOptions.ID>: enqueued within the window
+	removedPart = "removed/" // + <id>: removed within the window, so it was never done
 	slotPart    = "slot/"    // + <number>: taken places of a bounded queue
 )
 
@@ -42,14 +43,18 @@ func (q *queue) enqueue(ctx context.Context, payloads [][]byte, o ItemOptions, m
 		return nil, err
 	}
 	defer q.c.end()
+	if err := q.c.queueing.writes.admit(ctx); err != nil {
+		return nil, err
+	}
 	if len(o.After) > 0 {
 		if o.After, err = q.refsOf(ctx, o.After); err != nil {
 			return nil, err
 		}
 	}
+	o.Traceparent = q.c.observer.Carried(ctx, o.Traceparent)
 	after := afterSize(o)
 	for len(payloads) > 0 {
-		b := batch{q: q, o: o, began: q.c.engine.Clock.Now()}
+		b := batch{q: q, o: o, began: q.c.engine.Clock.Now(), later: len(rs) > 0}
 		size, since := 0, q.c.queueing.reached.revision(ctx, q.c.engine, b.began)
 		for n := 0; n < min(len(payloads), batchItems); n++ {
 			if size += len(payloads[n]) + after; n > 0 && size > mostBytes {
@@ -62,7 +67,7 @@ func (q *queue) enqueue(ctx context.Context, payloads [][]byte, o ItemOptions, m
 					id = fmt.Sprintf("%s/%d", o.ID, len(rs)+n)
 				}
 			}
-			b.items = append(b.items, newItem{uid: q.c.queueing.nextID(o, since), id: id, payload: payloads[n]})
+			b.items = append(b.items, newItem{uid: q.nextRef(o, since), id: id, payload: payloads[n]})
 		}
 		got, err := b.enqueue(ctx)
 		rs = append(rs, got...)
@@ -88,8 +93,8 @@ func (q *queue) checkItem(o ItemOptions) error {
 	return q.checkAfter(o)
 }
 
-// afterSize returns about how many bytes ItemOptions.After adds to an item.
-func afterSize(o ItemOptions) int { return 60 * len(o.After) }
+// afterSize returns about how many bytes ItemOptions.After and the trace add to an item.
+func afterSize(o ItemOptions) int { return 60*len(o.After) + len(o.Traceparent) }
 
 // A batch is what one write puts into a queue.
 type batch struct {
@@ -102,6 +107,7 @@ type batch struct {
 	fresh line.Instant     // until when lease may be used
 	slots []int            // of a bounded queue, one for each item
 	doubt bool             // the outcome of an earlier try is unknown
+	later bool             // other items of the same call are in the queue already
 }
 
 type newItem struct {
@@ -149,9 +155,12 @@ func (b *batch) try(ctx context.Context, s *slots) (rs []Receipt, err error) {
 	b.q.c.queueing.writes.add(w)
 	a := b.await(ctx, w, c)
 	b.doubt = b.doubt || a.err == nil && w.sent > 1
+	a = b.pastGuard(a)
 	switch {
 	case line.LeaseGone(a.err) && !errors.Is(a.err, ErrUnknownOutcome): // the machine slept, say; take another lease
 		b.gone = b.lease
+		return nil, nil
+	case line.Busy(a.err) && !w.refusable && ctx.Err() == nil: // it was sent until its lease was too old
 		return nil, nil
 	case b.outdated(ctx, a.err):
 		b.gone, b.doubt = b.lease, true
@@ -178,7 +187,7 @@ type answer struct {
 
 func (b *batch) write(ctx context.Context) (*write, <-chan answer) {
 	c := make(chan answer, 1)
-	w := &write{done: func(r *pb.ResponseOp, rev int64, err error) { c <- answer{r, rev, err} }}
+	w := &write{refusable: !b.later && !b.doubt, done: func(r *pb.ResponseOp, rev int64, err error) { c <- answer{r, rev, err} }}
 	ops := make([]clientv3.Op, len(b.items))
 	for i, it := range b.items {
 		ops[i] = b.put(it, i)
@@ -195,6 +204,11 @@ func (b *batch) write(ctx context.Context) (*write, <-chan answer) {
 		}
 		return clientv3.OpTxn(free, ops, nil)
 	}
+	if b.o.Guard != nil {
+		guard, inner := []clientv3.Cmp{b.o.Guard.Guard()}, w.op
+		w.width++
+		w.op = func() clientv3.Op { return clientv3.OpTxn(guard, []clientv3.Op{inner()}, nil) }
+	}
 	if b.o.ID != "" {
 		fresh := b.fresh
 		w.again = func() bool { return ctx.Err() == nil && b.q.c.engine.Clock.Now() <= fresh }
@@ -202,11 +216,23 @@ func (b *batch) write(ctx context.Context) (*write, <-chan answer) {
 	return w, c
 }
 
+// pastGuard returns the answer of the operation behind ItemOptions.Guard.
+func (b *batch) pastGuard(a answer) answer {
+	switch txn := a.r.GetResponseTxn(); {
+	case b.o.Guard == nil || a.err != nil:
+	case txn.GetSucceeded():
+		a.r = txn.Responses[0]
+	default:
+		a.err = ErrLost
+	}
+	return a
+}
+
 // put returns the operation that enqueues one item.
 func (b *batch) put(it newItem, i int) clientv3.Op {
 	s := backlog.State{Version: backlog.Version}
 	s.Lasting(b.o.Delay)
-	l := backlog.Label{ID: line.Text(it.id), Priority: b.o.Priority, Key: line.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > mostInline}
+	l := backlog.Label{ID: line.Text(it.id), Priority: b.o.Priority, Key: line.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > mostInline, Trace: b.o.Traceparent}
 	if len(b.o.After) > 0 {
 		s.Version, l.After = backlog.FollowerVersion, strings.Join(b.o.After, " ")
 	}
@@ -217,7 +243,7 @@ func (b *batch) put(it newItem, i int) clientv3.Op {
 	if len(b.slots) > 0 {
 		s.Slot = b.slots[i]
 	}
-	item := clientv3.OpPut(b.q.itemKey(it.uid), backlog.Encode(s, l, inline))
+	item := putOp(b.q.itemBytes(it.uid), backlog.Value(s, l, inline))
 	if s.Slot == 0 && !l.Large && it.id == "" {
 		return item
 	}
@@ -226,7 +252,7 @@ func (b *batch) put(it newItem, i int) clientv3.Op {
 		ops = append(ops, clientv3.OpPut(b.q.slotKey(s.Slot), it.uid))
 	}
 	if l.Large {
-		ops = append(ops, clientv3.OpPut(b.q.prefix+payloadPart+it.uid, string(it.payload)))
+		ops = append(ops, putOp([]byte(b.q.prefix+payloadPart+it.uid), it.payload))
 	}
 	if it.id == "" {
 		return clientv3.OpTxn(nil, ops, nil)
@@ -248,6 +274,9 @@ func (b *batch) await(ctx context.Context, w *write, c <-chan answer) answer {
 		err = ErrClosed
 	}
 	if b.q.c.queueing.writes.drop(w) {
+		if errors.Is(err, context.DeadlineExceeded) && b.q.c.queueing.writes.answering(b.began) {
+			err = errors.Join(ErrBusy, err) // it has waited behind other writes, or was turned away
+		}
 		return answer{err: err}
 	}
 	t := time.NewTimer(withdrawPatience)

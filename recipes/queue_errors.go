@@ -22,8 +22,8 @@ var (
 	// the database.
 	ErrFull = errors.New("queue full")
 
-	// ErrTaken: an item cannot be removed from its queue, or a subscriber from its topic.
-	// Why: a consumer is working on the item; a process runs as that subscriber.
+	// ErrTaken: an item, a queue or a subscriber cannot be removed.
+	// Why: a consumer is working on the item; the queue is in use; a process runs as that subscriber.
 	// Do: wait until the item is settled, or end that process.
 	ErrTaken = errors.New("item taken")
 
@@ -45,6 +45,10 @@ func takenError(queue, id, owner string) error {
 	}, Err: ErrTaken}
 }
 
+func inUseError(queue, why, do string) error {
+	return &problem.Error{Problem: problem.Problem{Code: "queue-in-use", What: fmt.Sprintf("queue %q was not removed", queue), Why: why, Do: do}, Err: ErrTaken}
+}
+
 func noItemError(what string) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "no-item", What: what + ": there is none", Why: "it was settled or removed, or there never was one", Do: "list the items with Peek or DeadLetters",
@@ -61,19 +65,46 @@ func (b *batch) failed(ctx context.Context, err error) error {
 		return line.ClosedError()
 	}
 	p := problem.Problem{Code: "not-enqueued", What: fmt.Sprintf("nothing was put into queue %q", b.q.name), Why: err.Error(), Do: "enqueue it again"}
-	switch {
-	case line.TooLarge(err):
-		p.Do = "store the data elsewhere, and enqueue its location"
-	case line.NoSpace(err):
-		p.Do = line.MakeSpace
+	if b.later {
+		p.What = fmt.Sprintf("only the first items were put into queue %q", b.q.name)
 	}
-	if errors.Is(err, ErrUnknownOutcome) {
+	unknown, busy := errors.Is(err, ErrUnknownOutcome), line.Busy(err)
+	switch {
+	case busy && (unknown || b.doubt):
+		err, unknown = errors.Join(ErrUnknownOutcome, errEarlierTry, ctx.Err()), true
+		p.Why = errEarlierTry.Error()
+	case busy:
+		p.Code, p.Why, p.Do = "busy", "the cluster is overloaded: more writes arrive than its members can apply", line.TryLater
+		err = errors.Join(ErrBusy, err)
+	case errors.Is(err, ErrLost):
+		p.Why, p.Do = "the lock or leadership of its guard is no longer held", "acquire that again first"
+	case line.TooLarge(err):
+		p.Why, p.Do = "an item may have 1 MiB, and the server has refused this one: "+p.Why, "store the data elsewhere, and enqueue its location"
+	case line.NoSpace(err):
+		p.Do, err = line.MakeSpace, line.Advised(err)
+	}
+	if unknown {
 		p.What = fmt.Sprintf("it is not known whether queue %q has got the item", b.q.name)
 		p.Do = "look into the queue first, or enqueue with an ItemOptions.ID, which is safe to repeat"
 	}
-	if ctx.Err() != nil && b.q.c.engine.Clock.Now()-b.began >= line.Instant(line.Silence) {
-		err = errors.Join(err, ErrNoQuorum)
-		p.Why += "; no majority of the members answers"
+	if !busy {
+		err = b.q.c.explainSilence(ctx, b.began, &p, err)
 	}
 	return &problem.Error{Problem: p, Err: err}
+}
+
+// explainSilence adds to p and to err why a write that began then had no answer when ctx ended.
+func (c *Client) explainSilence(ctx context.Context, began line.Instant, p *problem.Problem, err error) error {
+	switch {
+	case ctx.Err() == nil || c.engine.Clock.Now()-began < line.Instant(line.Silence):
+		return err
+	case !c.queueing.writes.answering(began) && !c.engine.Slow(began):
+		p.Why += "; no majority of the members answers" + c.engine.WhoIsMissing()
+		return errors.Join(err, ErrNoQuorum)
+	}
+	if p.Why += "; " + line.SlowToAnswer; errors.Is(err, ErrUnknownOutcome) {
+		return err
+	}
+	p.Do = line.TryLater
+	return errors.Join(err, ErrBusy)
 }

@@ -3,6 +3,7 @@ package recipes
 import (
 	"context"
 	"crypto/rand"
+	"encoding/binary"
 	"encoding/hex"
 	"sync"
 	"sync/atomic"
@@ -10,18 +11,24 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes/internal/backlog"
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
 // queueing is what all queues of a client share.
 type queueing struct {
-	c      *Client
-	writes writes
+	c *Client
+
+	// What adds data never shares a transaction or a line with what frees space. So a settlement does
+	// not wait behind a flood, and no new data gets into the reserve of a full store.
+	writes  *writes
+	settles *writes // may use the reserve
 
 	process string // random part of its items' IDs
 	reached reached
-	items   atomic.Uint64 // number of its items so far
+	items   atomic.Uint64 // counts its batches of messages
+	refs    atomic.Uint64 // counts its items, from a random number on
 
 	mu        sync.Mutex
 	windows   map[time.Duration]*window
@@ -29,15 +36,26 @@ type queueing struct {
 }
 
 func newQueueing(c *Client) *queueing {
-	b := make([]byte, 6)
+	b := make([]byte, 6+8)
 	rand.Read(b) // never fails
-	return &queueing{c: c, writes: writes{c: c, gathered: make(chan struct{}, 1)}, process: hex.EncodeToString(b), windows: map[time.Duration]*window{}, receivers: map[receiving]*receiver{}}
+	q := &queueing{
+		c: c, writes: newWrites(space.Named(c.engine.Context), c), settles: newWrites(space.Reserve(c.engine.Context), c),
+		process: hex.EncodeToString(b[:6]), windows: map[time.Duration]*window{}, receivers: map[receiving]*receiver{},
+	}
+	q.refs.Store(binary.BigEndian.Uint64(b[6:]) >> 28)
+	return q
 }
 
 // nextID returns an ID that no other item ever has. IDs with the same since and options are in
 // the order of the calls, which orders the items of one transaction.
 func (q *queueing) nextID(o ItemOptions, since int64) string {
 	return backlog.NewID(o.Priority, since, o.Delay > 0 || len(o.After) > 0, q.process, q.items.Add(1))
+}
+
+// nextRef is nextID for an item of this queue.
+func (q *queue) nextRef(o ItemOptions, since int64) string {
+	s := q.c.queueing
+	return backlog.NewRef(q.prefix, o.Priority, since, o.Delay > 0 || len(o.After) > 0, s.process, s.refs.Add(1))
 }
 
 // reached is a revision that the store has reached. An old revision is correct too, but a search
@@ -105,7 +123,7 @@ func (q *queueing) windowLease(ctx context.Context, d time.Duration, n int, gone
 		ttl := (d + d/4 + 2*time.Second - 1) / time.Second
 		err := q.c.engine.Ask(ctx, "take a lease to remember IDs on", line.Bounded(func(ctx context.Context) error {
 			now = q.c.engine.Clock.Now()
-			r, err := q.c.engine.Etcd.Grant(ctx, int64(ttl)) // if the answer is lost, the lease expires by itself
+			r, err := q.c.engine.Etcd.Grant(space.Named(ctx), int64(ttl)) // if the answer is lost, the lease expires by itself
 			if err == nil {
 				w.lease = r.ID
 			}

@@ -3,7 +3,6 @@ package recipes
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"iter"
 	"maps"
@@ -14,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/payload"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
 	"github.com/quorate/quorate/recipes/internal/line"
@@ -31,8 +31,37 @@ type QueueInfo struct {
 	Taken     int             `json:"taken"`               // items that a consumer has
 	Dead      int             `json:"dead"`                // dead letters
 	Paused    bool            `json:"paused"`
-	Oldest    time.Time       `json:"oldest,omitzero"` // when the longest-waiting ready item became ready, by its producer's clock; zero if there is none
-	Consumers []QueueConsumer `json:"consumers"`       // longest present first
+	Limits    QueueLimits     `json:"limits,omitzero"`   // that SetLimits has stored
+	Oldest    time.Time       `json:"oldest,omitzero"`   // when the longest-waiting ready item became ready, by its producer's clock; zero if there is none
+	Consumers []QueueConsumer `json:"consumers"`         // longest present first
+	Working   []TakenItem     `json:"working,omitempty"` // the items that consumers have, the longest taken first; up to 100
+}
+
+// A TakenItem is an item that a consumer has.
+type TakenItem struct {
+	ID        string    `json:"id"`
+	Owner     string    `json:"owner"` // as in its QueueConsumer
+	Attempt   int       `json:"attempt"`
+	Fence     int64     `json:"fence"`               // for Queue.Break
+	Since     time.Time `json:"since,omitzero"`      // when it was taken, by its consumer's clock; earlier versions do not say
+	Key       string    `json:"key,omitempty"`       // later items with this key wait for it
+	Followers []string  `json:"followers,omitempty"` // IDs of the items that name it in ItemOptions.After; up to 10
+	Broken    bool      `json:"broken,omitempty"`    // it was taken from its handler, which has not let go yet
+}
+
+const mostFollowers = 10 // in a TakenItem
+
+func takenItemOf(b *backlog.Backlog, it *backlog.Item) TakenItem {
+	s, l, _ := it.Read()
+	shown := TakenItem{ID: it.Name(), Owner: b.Consumers[it.Owner].Claim.Value.Owner, Attempt: s.Attempt, Fence: it.Mod, Key: string(l.Key), Broken: s.Broken}
+	if s.Taken != 0 {
+		shown.Since = time.UnixMilli(s.Taken)
+	}
+	fs := b.Followers(it.ID)
+	for _, f := range fs[:min(len(fs), mostFollowers)] {
+		shown.Followers = append(shown.Followers, f.Name())
+	}
+	return shown
 }
 
 // A QueueConsumer is a process that works on a queue's items.
@@ -41,6 +70,11 @@ type QueueConsumer struct {
 	Node  string    `json:"node,omitempty"` // ID of the node that it uses, if known
 	Taken int       `json:"taken"`
 	Since time.Time `json:"since,omitzero"` // by the clock of its own machine
+
+	// Limits are those of its QueueOptions. IgnoresLimits says that it does not keep a limit that is
+	// stored, because its version is too old; or that it lacks a limit which another consumer gives.
+	Limits        QueueLimits `json:"limits,omitzero"`
+	IgnoresLimits bool        `json:"ignores_limits,omitempty"`
 }
 
 // An Item is one value in a queue.
@@ -52,6 +86,8 @@ type Item[T any] struct {
 	Attempt  int       `json:"attempt"`           // how often it was taken, including this time
 	Enqueued time.Time `json:"enqueued,omitzero"` // by that process's clock
 	Why      string    `json:"why,omitempty"`     // why the last attempt failed, or the item died
+
+	Traceparent string `json:"traceparent,omitempty"` // see ItemOptions.Traceparent
 }
 
 // Len asks the server how many items there are, including taken, delayed and waiting ones,
@@ -136,33 +172,38 @@ func (q *Queue[T]) Peek(ctx context.Context, n int) ([]Item[T], error) {
 // itemsOf returns items as users see them.
 func itemsOf[T any](ctx context.Context, q *queue, its []*backlog.Item) ([]Item[T], error) {
 	shown := make([]Item[T], 0, len(its))
+	size, most := 0, payload.Budget(ctx)
 	for _, it := range its {
-		s, l, payload := it.Read()
+		s, l, value := it.Read()
 		if l.Large {
 			var err error
-			if payload, err = q.payload(ctx, it.ID); err != nil {
+			if value, err = q.payload(ctx, it.ID); err != nil {
 				return nil, err
 			}
-			if payload == nil {
+			if value == nil {
 				continue // it was removed meanwhile
 			}
 		}
-		v, _ := itemOf[T](it.ID, s, l, payload)
+		if size += len(value); size > most {
+			return nil, optionError(fmt.Sprintf("queue %q: a list of %d items", q.name, len(its)),
+				fmt.Sprintf("the values in one list may have %d bytes together", most), fmt.Sprintf("ask for at most %d", len(shown)))
+		}
+		v, _ := itemOf[T](it.ID, s, l, value)
 		shown = append(shown, v)
 	}
 	return shown, nil
 }
 
 // itemOf returns an item as users see it. The error says why its value is not a T.
-func itemOf[T any](id string, s backlog.State, l backlog.Label, payload []byte) (Item[T], error) {
-	it := Item[T]{ID: id, Priority: l.Priority, Key: string(l.Key), Attempt: s.Attempt, Why: s.Why}
+func itemOf[T any](id string, s backlog.State, l backlog.Label, value []byte) (Item[T], error) {
+	it := Item[T]{ID: id, Priority: l.Priority, Key: string(l.Key), Attempt: s.Attempt, Why: s.Why, Traceparent: l.Trace}
 	if l.ID != "" {
 		it.ID = string(l.ID)
 	}
 	if l.Since != 0 {
 		it.Enqueued = time.UnixMilli(l.Since)
 	}
-	if err := json.Unmarshal(payload, &it.Value); err != nil {
+	if err := payload.Decode(value, &it.Value); err != nil {
 		var none T
 		it.Value = none
 		return it, fmt.Errorf("not a %T: %w", none, err)
@@ -171,10 +212,17 @@ func itemOf[T any](id string, s backlog.State, l backlog.Label, payload []byte) 
 }
 
 // Queues asks the server for all queues that have an item, a dead letter or a consumer, or are
-// paused, sorted by name.
-func (c *Client) Queues(ctx context.Context) ([]QueueInfo, error) {
+// paused or limited, sorted by name.
+func (c *Client) Queues(ctx context.Context) ([]QueueInfo, error) { return c.queues(ctx, line.Queue) }
+
+// ConditionQueues is Queues for the condition queues.
+func (c *Client) ConditionQueues(ctx context.Context) ([]QueueInfo, error) {
+	return c.queues(ctx, line.Condition)
+}
+
+func (c *Client) queues(ctx context.Context, kind *line.Kind) ([]QueueInfo, error) {
 	qs := []QueueInfo{}
-	prefix := line.Queue.All()
+	prefix := kind.All()
 	for from, end := prefix, clientv3.GetPrefixRangeEnd(prefix); ; {
 		var kvs []*mvccpb.KeyValue
 		err := c.engine.Ask(ctx, "list the queues", func(ctx context.Context) error {
@@ -193,11 +241,11 @@ func (c *Client) Queues(ctx context.Context) ([]QueueInfo, error) {
 		if !ok {
 			continue // not one of our names
 		}
-		q, err := newQueue(c, line.Queue, name).info(ctx)
+		q, err := newQueue(c, kind, name).info(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if q.Ready+q.Delayed+q.Waiting+q.Taken+q.Dead+len(q.Consumers) > 0 || q.Paused {
+		if q.Ready+q.Delayed+q.Held+q.Waiting+q.Taken+q.Dead+len(q.Consumers) > 0 || q.Paused || q.Limits != (QueueLimits{}) {
 			qs = append(qs, q)
 		}
 	}
@@ -269,7 +317,7 @@ func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
 	}
 	i := QueueInfo{
 		Ready: n[backlog.Ready] + n[backlog.Behind] + n[backlog.Asked], Delayed: n[backlog.Delayed], Held: n[backlog.Held],
-		Waiting: n[backlog.Waiting], Taken: n[backlog.Taken], Paused: b.Paused,
+		Waiting: n[backlog.Waiting], Taken: n[backlog.Taken], Paused: b.Paused, Limits: QueueLimits(b.Limits),
 	}
 	for _, id := range dead {
 		if b.Awaited(id) {
@@ -281,8 +329,16 @@ func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
 	}
 	ps := slices.SortedFunc(maps.Values(b.Consumers), func(x, y *backlog.Presence) int { return line.ByRevision(x.Claim, y.Claim) })
 	i.Consumers = make([]QueueConsumer, 0, len(ps))
+	for _, it := range b.Working(mostNamed) {
+		i.Working = append(i.Working, takenItemOf(b, it))
+	}
+	lowest := b.Limits
 	for _, p := range ps {
-		i.Consumers = append(i.Consumers, QueueConsumer{Owner: p.Claim.Value.Owner, Node: p.Claim.Value.Node, Taken: p.Taken, Since: p.Claim.Value.Since})
+		lowest = lowest.Lower(p.Limits())
+	}
+	for _, p := range ps {
+		v := p.Claim.Value
+		i.Consumers = append(i.Consumers, QueueConsumer{Owner: v.Owner, Node: v.Node, Taken: p.Taken, Since: v.Since, Limits: QueueLimits(p.Limits()), IgnoresLimits: p.Ignores(b.Limits, lowest)})
 	}
 	return i
 }

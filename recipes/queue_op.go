@@ -1,7 +1,6 @@
 package recipes
 
 import (
-	"encoding/json"
 	"fmt"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -23,12 +22,12 @@ func (q *Queue[T]) Op(v T) (clientv3.Op, error) {
 		return clientv3.Op{}, optionError(fmt.Sprintf("an operation that enqueues into the bounded queue %q", q.q.name),
 			"the queue may be full when the transaction commits", "use Enqueue, or take Bound off the queue")
 	}
-	payload, err := json.Marshal(v)
+	value, err := encodeValue(v)
 	if err != nil {
 		return clientv3.Op{}, fmt.Errorf("encode an item for queue %q: %w", q.q.name, err)
 	}
 	s, b := q.q.c.queueing, batch{q: q.q}
-	it := newItem{uid: s.nextID(b.o, s.reached.rev.Load()), payload: payload}
+	it := newItem{uid: q.q.nextRef(b.o, s.reached.rev.Load()), payload: value}
 	// A second put would take the item from the consumer that has it.
 	return clientv3.OpTxn([]clientv3.Cmp{line.Absent(q.q.itemKey(it.uid))}, []clientv3.Op{b.put(it, 0)}, nil), nil
 }

@@ -89,7 +89,7 @@ func (q *queue) summary(ctx context.Context) (b *backlog.Backlog, untouched int,
 		}
 		untouched = 0
 		var oldest *mvccpb.KeyValue
-		single := []string{q.pausedKey()}
+		single := []string{q.pausedKey(), q.limitKey()}
 		err = q.c.engine.Stream(ctx, items, clientv3.GetPrefixRangeEnd(items), func(part []*mvccpb.KeyValue) bool {
 			for _, kv := range part {
 				o, known := backlog.OrderOf(string(kv.Key[len(items):]))

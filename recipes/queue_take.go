@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
 	"github.com/quorate/quorate/recipes/internal/line"
@@ -24,11 +26,20 @@ type take struct {
 	state   backlog.State
 	label   backlog.Label
 	payload []byte
+	work    observe.Work
+	quiet   bool // its failure has been told already
 
 	// Guarded by k.q.mu.
 	asked bool                      // a verdict has been sent
-	gone  bool                      // the copy shows another revision
+	gone  bool                      // the copy shows another revision, or the take is broken
 	ends  []context.CancelCauseFunc // of contexts that end with the take
+
+	// For a break; guarded by k.q.mu.
+	halt   context.CancelCauseFunc // ends the context of the handler, while that runs
+	limit  *time.Timer             // of QueueOptions.TimeLimit
+	told   time.Time               // the last deadline that was told
+	broken error                   // why the item was taken from the handler; set once
+	letGo  chan struct{}           // signals that the handler of a broken take has a result
 
 	// For Delivery.Settle; guarded by k.q.mu.
 	settling chan struct{} // closed when the Settle under way ends; nil if there is none
@@ -38,7 +49,8 @@ type take struct {
 
 func newTake(k *consumer, it *backlog.Item) *take {
 	s, l, payload := it.Read()
-	return &take{k: k, id: it.ID, mod: it.Mod, value: it.Value, state: s, label: l, payload: payload}
+	return &take{k: k, id: it.ID, mod: it.Mod, value: it.Value, state: s, label: l, payload: payload,
+		work: observe.Work{ID: it.ID, Attempt: s.Attempt, Fence: it.Mod}}
 }
 
 // guard is the condition that the take is not over.
@@ -56,7 +68,7 @@ func (t *take) valid() bool { return !t.isGone() && t.k.held.Valid() }
 
 // context returns a context that ends with the take at the latest.
 func (t *take) context(parent context.Context) context.Context {
-	parent, end := context.WithCancelCause(parent)
+	parent, end := context.WithCancelCause(t.work.Context(parent))
 	ctx := t.k.held.Context(parent)
 	context.AfterFunc(ctx, func() { end(nil) }) // so that parent does not keep it
 	t.k.q.mu.Lock()
@@ -69,9 +81,12 @@ func (t *take) context(parent context.Context) context.Context {
 
 // Over notes that the take is over. The caller holds k.q.mu.
 func (t *take) Over() {
-	why := ErrLost
+	why := cmp.Or(t.broken, ErrLost)
 	if t.asked {
 		why = ErrReleased
+	}
+	if t.limit != nil {
+		t.limit.Stop()
 	}
 	for _, end := range t.ends {
 		end(fmt.Errorf("item %s: %w", t.id, why))
@@ -101,7 +116,7 @@ func (t *take) ops(v backlog.Verdict) []clientv3.Op {
 
 // deletion returns the operations that remove an item and all that belongs to it.
 func (q *queue) deletion(id string, s backlog.State, l backlog.Label) []clientv3.Op {
-	ops := []clientv3.Op{clientv3.OpDelete(q.itemKey(id))}
+	ops := []clientv3.Op{deleteOp(q.itemBytes(id))}
 	if s.Slot != 0 {
 		ops = append(ops, clientv3.OpDelete(q.slotKey(s.Slot)))
 	}
@@ -117,9 +132,15 @@ func (q *queue) deletion(id string, s backlog.State, l backlog.Label) []clientv3
 func (t *take) end(v backlog.Verdict, more []clientv3.Op, done func(error)) {
 	k := t.k
 	k.q.mu.Lock()
-	first := !t.asked
-	t.asked = true
+	first, broken := !t.asked, t.broken
+	t.asked = broken == nil
 	k.q.mu.Unlock()
+	k.seen.End(&t.work, cmp.Or(broken, failureOf(v)))
+	if broken != nil {
+		wait.Poke(t.letGo)
+		done(fmt.Errorf("settle item %s of queue %q: %w", t.id, k.of.name, broken))
+		return
+	}
 	ops := append(t.ops(v), more...)
 	w := &write{width: len(ops), size: 100, alone: len(more) > 0}
 	if v.Fate != backlog.Done {
@@ -139,9 +160,29 @@ func (t *take) end(v backlog.Verdict, more []clientv3.Op, done func(error)) {
 		if err = t.outcome(w, r, err); err != nil {
 			err = fmt.Errorf("settle item %s of queue %q: %w", t.id, k.of.name, err)
 		}
+		t.tell(v, err)
 		done(err)
 	}
-	k.c.queueing.writes.add(w)
+	if !onlyDeletes(more) { // it may add anything
+		k.c.queueing.writes.add(w)
+	} else {
+		k.c.queueing.settles.add(w)
+	}
+}
+
+// tell counts a verdict that was stored, and tells of a failure. After an error that leaves the take
+// standing, the verdict is sent again and told then.
+func (t *take) tell(v backlog.Verdict, err error) {
+	seen, result := t.k.seen, resultOf(v)
+	if err == nil && (result != observe.Later || t.work.Begun()) { // items that were taken ahead go back too
+		seen.Count(result)
+	}
+	switch {
+	case result == observe.Dead && err == nil:
+		t.k.c.observer.Warn(seen.Event(&t.work, "dead", "is given up", v.Why))
+	case failureOf(v) != nil && !t.quiet && (err == nil || errors.Is(err, ErrLost)):
+		t.k.c.observer.Warn(seen.Event(&t.work, "failed", "has failed", v.Why))
+	}
 }
 
 // outcome interprets the answer to the last try of w.
@@ -150,8 +191,10 @@ func (t *take) outcome(w *write, r *pb.ResponseOp, err error) error {
 	switch {
 	case errors.Is(err, ErrUnknownOutcome):
 		return errors.Join(err, t.k.held.Err())
+	case line.Busy(err): // it was sent until the lease was lost
+		return errors.Join(err, t.k.held.Err())
 	case err != nil || txn.GetSucceeded():
-		return err
+		return line.Advised(err)
 	case w.sent == 1:
 		return fmt.Errorf("%w: another consumer has it, or it is gone", ErrLost)
 	case len(txn.GetResponses()[0].GetResponseRange().GetKvs()) > 0:
@@ -170,7 +213,7 @@ func (k *consumer) carryOut(t *take, v backlog.Verdict, more []clientv3.Op) {
 	var done func(error)
 	done = func(err error) {
 		switch try++; {
-		case err == nil:
+		case err == nil, errors.Is(err, errBroken), errors.Is(err, errOverTime): // takeBack tells of these
 		case errors.Is(err, ErrLost), errors.Is(err, ErrUnknownOutcome) && !line.Refused(err), errors.Is(err, ErrClosed):
 			k.c.engine.Log.Warn("an item may be delivered again", "queue", k.of.name, "item", t.id, "error", err)
 		case len(more) > 0 && !line.NoSpace(err):

@@ -298,7 +298,7 @@ func TestQueueDeadLetters(t *testing.T) {
 			t.Errorf("requeued: %v", got)
 		}
 		c.Close(w.ctx)
-		if ks := under(t, w.m.Client(), queueKeys); len(ks) != 0 {
+		if ks := under(t, w.m.Client(), queueKeys); len(ks) != 1 || !strings.Contains(ks[0], "/removed/") { // which ends with the window
 			t.Errorf("left: %v", ks)
 		}
 	})

@@ -1,9 +1,12 @@
 package recipes_test
 
 import (
+	"errors"
 	"reflect"
+	"strings"
 	"testing"
 
+	"github.com/quorate/quorate/internal/payload"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -25,6 +28,18 @@ func TestQueueValuesWhole(t *testing.T) {
 		must(raw.Enqueue(w.ctx, []byte("\x00\xff")))
 		if out := collect(w, raw, 1)[0].Value; string(out) != "\x00\xff" {
 			t.Errorf("00 ff went in, % x came out", out)
+		}
+	})
+}
+
+// A list ends at its budget, and says how many items fit.
+func TestQueueListBudget(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[string](w.any, "a")
+		must(q.EnqueueAll(w.ctx, []string{"x", strings.Repeat("x", 1998), "x"}))
+		must(q.Peek(payload.WithBudget(w.ctx, 2006), 9))
+		if _, err := q.Peek(payload.WithBudget(w.ctx, 2005), 9); !errors.Is(err, recipes.ErrOption) || !strings.Contains(err.Error(), "at most 2") {
+			t.Errorf("one byte too many: %v", err)
 		}
 	})
 }

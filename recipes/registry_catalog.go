@@ -54,7 +54,13 @@ type shown struct {
 	records []*record // one for each ID
 	serving group
 	zones   map[string]*group // those in the zones of readers
+	turn    uint64            // tells this state from all others
 }
+
+// Turn returns a number that changes whenever the copy shows something new, instances or their
+// Freshness. It takes a few nanoseconds. If you cache what you compute from [Service.List], compare
+// Turn to know whether to compute it again.
+func (s *Service) Turn() uint64 { return s.copy.Look().Data.turn }
 
 // newCatalog returns an empty catalog. After the cluster was set up anew, it keeps instances for
 // patience unless they register again.
@@ -202,7 +208,7 @@ func recordOf(service, prefix string, kv *mvccpb.KeyValue) *record {
 
 // Show shows what is known now. Instances that are awaited make it stale.
 func (c *catalog) Show(s *line.Shown[shown]) {
-	s.Data = shown{records: c.formers.among(newest(c.order)), zones: make(map[string]*group, len(c.zones))}
+	s.Data = shown{records: c.formers.among(newest(c.order)), zones: make(map[string]*group, len(c.zones)), turn: c.copy.View.Engine.Turns.Add(1)}
 	if len(c.formers.records) > 0 && s.Fresh.Err == nil {
 		s.Fresh.StaleSince, s.Fresh.Err = c.formers.since, errFormer
 	}

@@ -36,7 +36,9 @@ func noInstance(service, why string) error {
 // notRegistered is the error of a wait for a registration whose context has ended.
 func (c *Client) notRegistered(ctx context.Context, r *Registration, began line.Instant) error {
 	err, why, do := ctx.Err(), "the cluster is slow to answer", "wait longer"
-	if s, _ := r.k.Look(); (s == nil || !s.IsLive()) && c.engine.Clock.Now()-began >= line.Instant(line.Silence) {
+	if c.overloaded(r.k, began) {
+		why, do = "the cluster is overloaded: "+line.Overloaded, line.TryLater
+	} else if s, _ := r.k.Look(); (s == nil || !s.IsLive()) && !c.engine.Slow(began) && c.engine.Clock.Now()-began >= line.Instant(line.Silence) {
 		err, why, do = errors.Join(err, ErrNoQuorum), "no majority of the members answers"+c.engine.WhoIsMissing(), "see who is missing: peer status"
 	}
 	return &problem.Error{Problem: problem.Problem{

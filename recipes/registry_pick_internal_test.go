@@ -18,7 +18,7 @@ var policies = map[string]Policy{"round-robin": RoundRobin, "random": Random, "w
 
 // serviceOf reads these instances, as if a view had brought them.
 func serviceOf(zone string, all ...Instance) *Service {
-	v := &line.View{Prefix: line.Service.Prefix("mail")}
+	v := &line.View{Engine: &line.Engine{}, Prefix: line.Service.Prefix("mail")}
 	var kvs []*mvccpb.KeyValue
 	for i, in := range all {
 		kvs = append(kvs, &mvccpb.KeyValue{Key: fmt.Appendf(nil, "%s%x.1", v.Prefix, i), Value: []byte(in.encode()), CreateRevision: int64(i + 1)})

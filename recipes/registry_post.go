@@ -212,7 +212,7 @@ func (r *Registration) report(p post, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.standing, r.trouble = p.version, nil
-	if err != nil && line.Refused(err) {
+	if r.k.NoteBusy(err); err != nil && line.Refused(err) {
 		r.trouble = err
 	}
 	r.moved.Tell()

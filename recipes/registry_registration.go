@@ -210,7 +210,7 @@ func (r *Registration) setSick(sick bool, why error) {
 	case !changed:
 	case sick:
 		r.c.engine.Log.Warn("the health check fails, so nobody picks the instance", "instance", r.id, "error", why)
-		r.c.emit(Event{Type: "check_failed", Name: r.service, Text: r.id + ": " + text})
+		r.c.emit(Event{Type: "check_failed", Name: r.service, Text: r.id + ": " + text, Error: text})
 	default:
 		r.c.engine.Log.Info("the health check passes", "instance", r.id)
 		r.c.emit(Event{Type: "check_passed", Name: r.service, Text: r.id})
@@ -281,8 +281,9 @@ func (r *Registration) Wait(ctx context.Context) error {
 }
 
 // Close removes the instance for good, and returns when others can see that. If ctx ends first,
-// the error wraps ErrUnknownOutcome, and the removal goes on in the background. Another call
-// waits again and does nothing else.
+// the error wraps ErrUnknownOutcome, and the removal goes on in the background. The same happens
+// after a few seconds without a majority, as on the last machine that is switched off; the error then
+// wraps ErrNoQuorum too. Another call waits again and does nothing else.
 func (r *Registration) Close(ctx context.Context) error {
 	r.cancel()
 	select {
@@ -290,10 +291,18 @@ func (r *Registration) Close(ctx context.Context) error {
 		return r.err
 	default:
 	}
-	select {
-	case <-r.gone:
-		return r.err
-	case <-ctx.Done():
-		return fmt.Errorf("deregister %s, which goes on in the background: %w: %w", r.id, ErrUnknownOutcome, ctx.Err())
+	look := time.NewTicker(time.Second)
+	defer look.Stop()
+	var why error
+	for why == nil {
+		select {
+		case <-r.gone:
+			return r.err
+		case <-ctx.Done():
+			why = ctx.Err()
+		case <-look.C:
+			why = r.c.Majority().Err
+		}
 	}
+	return fmt.Errorf("deregister %s, which goes on in the background: %w: %w", r.id, ErrUnknownOutcome, why)
 }

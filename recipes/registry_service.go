@@ -50,8 +50,7 @@ type Freshness struct {
 	Revision int64
 
 	// StaleSince is the time from which the copy may be outdated; zero while it follows the
-	// cluster. A process that is cut off from the majority notices that within about three election
-	// timeouts.
+	// cluster. A copy is stale whenever [Client.Majority] has an error.
 	StaleSince time.Time
 
 	// Err says why the copy does not follow the cluster; nil while it does.

@@ -2,13 +2,13 @@ package recipes
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/url"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/payload"
 	"github.com/quorate/quorate/recipes/internal/line"
 	"github.com/quorate/quorate/recipes/internal/topiclog"
 )
@@ -17,11 +17,12 @@ import (
 // reached drops the oldest messages, also those that a subscriber has not read; see Message.Missed.
 //
 // Limits apply to all processes. A process stores its limits when it first publishes. A process
-// that gives no limits uses the stored ones. Only publishers drop messages, so a topic without new
-// messages keeps its old ones.
+// that gives no limits uses the stored ones.
 type TopicOptions struct {
 	// Keep is the age at which messages are dropped. Whole seconds, rounded up. If zero, 7 days; at
-	// least a minute.
+	// least a minute. No subscriber gets an older message. A process that opens the topic takes the age
+	// of its messages from Message.At, so the clocks of the machines must agree to well within Keep. A
+	// clock that jumps while the topic is open makes no message older.
 	Keep time.Duration
 
 	// Bound is how many messages are kept, or a few more. If zero, 10,000; at most 100,000.
@@ -112,6 +113,9 @@ type PublishOptions struct {
 
 	// Guard is a Held, a Leadership, a Delivery or a Message. If that is lost, nothing is published.
 	Guard interface{ Guard() clientv3.Cmp }
+
+	// Traceparent goes with the message to its handlers, as ItemOptions.Traceparent does with an item.
+	Traceparent string
 }
 
 // Publish adds v to the topic, and returns its Message.ID. Then v is on the disks of a majority.
@@ -121,10 +125,11 @@ type PublishOptions struct {
 // Publish repeats unanswered requests until ctx ends, and never publishes v twice. If the error wraps
 // ErrUnknownOutcome, v may be in the topic, or may still get there; after any other it never will. It
 // wraps ErrLost if PublishOptions.Guard does not hold. While three quarters of the database are in
-// use, Publish waits, and the error wraps ErrFull if ctx ends meanwhile.
+// use, Publish waits, and the error wraps ErrFull if ctx ends meanwhile. If more messages arrive than the
+// cluster can take, the error wraps ErrBusy at once.
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id string, err error) {
 	o := firstOption(opts)
-	e, err := t.t.entry(v, o)
+	e, err := t.t.entry(ctx, v, o)
 	if err != nil {
 		return "", err
 	}
@@ -137,7 +142,7 @@ func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id
 // the database, and refuses a PublishOptions.ID with ErrOption.
 func (t *Topic[T]) Op(v T, opts ...PublishOptions) (clientv3.Op, error) {
 	o := firstOption(opts)
-	e, err := t.t.entry(v, o)
+	e, err := t.t.entry(context.Background(), v, o)
 	if err != nil {
 		return clientv3.Op{}, err
 	}
@@ -155,7 +160,7 @@ func (t *Topic[T]) Op(v T, opts ...PublishOptions) (clientv3.Op, error) {
 }
 
 // entry checks a message and encodes it.
-func (t *topic) entry(v any, o PublishOptions) (topiclog.Entry, error) {
+func (t *topic) entry(ctx context.Context, v any, o PublishOptions) (topiclog.Entry, error) {
 	if t.err != nil {
 		return topiclog.Entry{}, t.err
 	}
@@ -165,9 +170,9 @@ func (t *topic) entry(v any, o PublishOptions) (topiclog.Entry, error) {
 	if len(o.ID) > line.MaxName {
 		return topiclog.Entry{}, optionError(fmt.Sprintf("a message's ID of more than %d bytes", line.MaxName), "it is part of a key", "give a shorter one, or a hash of it")
 	}
-	value, err := json.Marshal(v) // which leaves no line break, also not of a json.RawMessage
+	value, err := encodeValue(v)
 	if err != nil {
 		return topiclog.Entry{}, fmt.Errorf("encode a message for topic %q: %w", t.name, err)
 	}
-	return topiclog.Entry{Path: o.Path, Value: value}, nil
+	return topiclog.Entry{Path: o.Path, Value: payload.OneLine(value), Trace: t.c.observer.Carried(ctx, o.Traceparent)}, nil
 }

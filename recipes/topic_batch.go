@@ -18,7 +18,7 @@ import (
 //
 // Each try demands that the key is absent, and that the topic's key "turn" is unchanged since the
 // first try. No batch is dropped under the turn in which it was put. So no try succeeds after
-// another has.
+// another has. No try demands that "turn" is absent, since it is absent again once the topic is removed.
 type topicBatch struct {
 	p      *publisher
 	w      write
@@ -61,6 +61,7 @@ func (b *topicBatch) send() {
 	b.p.mu.Lock()
 	b.w.size = b.bytes + 4*len(b.p.t.prefix) + 200
 	b.p.mu.Unlock()
+	b.w.refusable = !b.doubt
 	b.p.t.c.queueing.writes.add(&b.w)
 }
 
@@ -93,16 +94,20 @@ func (b *topicBatch) seal() {
 }
 
 func (b *topicBatch) op() clientv3.Op {
-	if b.seal(); b.key == "" {
-		return clientv3.OpTxn(nil, nil, nil)
-	}
 	t := b.p.t
 	// Another batch may have learned of a newer turn. Under that one, this batch could have been
 	// dropped already, and would come again.
 	if b.w.sent == 0 {
 		b.turn, b.since = b.p.turn.Load(), t.c.queueing.reached.rev.Load()
 	}
-	key, turn := t.logKey(b.key), t.logKey(topiclog.TurnKey)
+	turn := t.logKey(topiclog.TurnKey)
+	if b.turn == 0 {
+		return b.learnTurn(turn)
+	}
+	if b.seal(); b.key == "" {
+		return clientv3.OpTxn(nil, nil, nil)
+	}
+	key := t.logKey(b.key)
 	ifs := append([]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(turn), "=", b.turn), line.Absent(key)}, b.guard...)
 	then := []clientv3.Op{clientv3.OpPut(key, b.value)}
 	instead := []clientv3.Op{clientv3.OpGet(turn), clientv3.OpGet(key, clientv3.WithKeysOnly())}
@@ -115,10 +120,30 @@ func (b *topicBatch) op() clientv3.Op {
 	return clientv3.OpTxn(ifs, then, instead)
 }
 
+// learnTurn is a try that only reads the turn. One batch at a time also makes the first turn, since a
+// transaction may put a key only once.
+func (b *topicBatch) learnTurn(key string) clientv3.Op {
+	get := clientv3.OpGet(key)
+	then := []clientv3.Op{get}
+	if b.p.opener.CompareAndSwap(nil, b); b.p.opener.Load() == b {
+		then = []clientv3.Op{clientv3.OpPut(key, ""), get}
+	}
+	return clientv3.OpTxn([]clientv3.Cmp{line.Absent(key)}, then, []clientv3.Op{get})
+}
+
 var errMayBeDropped = fmt.Errorf("%w: an answer was lost, and the topic has dropped messages since", ErrUnknownOutcome)
 
 func (b *topicBatch) answered(r *pb.ResponseOp, rev int64, err error) {
 	txn := r.GetResponseTxn()
+	b.p.opener.CompareAndSwap(b, nil)
+	if err == nil && b.turn == 0 {
+		b.p.turn.CompareAndSwap(0, rangedKey(txn, len(txn.GetResponses())-1).ModRevision)
+		if txn.GetSucceeded() {
+			b.p.begunAnew()
+		}
+		b.sendAnew()
+		return
+	}
 	if err != nil || txn.GetSucceeded() {
 		b.end(rev, err)
 		return
@@ -126,7 +151,7 @@ func (b *topicBatch) answered(r *pb.ResponseOp, rev int64, err error) {
 	turn, own, known := rangedKey(txn, 0).ModRevision, rangedKey(txn, 1), rangedKey(txn, 2)
 	b.p.turn.Store(turn)
 	// An earlier try can have arrived and been dropped only if the turn has changed since it was sent.
-	b.doubt = b.doubt || b.w.sent > 1 && turn != b.turn && turn > b.since
+	b.doubt = b.doubt || b.w.sent > 1 && turn != b.turn && (turn > b.since || turn == 0)
 	switch {
 	case own.CreateRevision != 0: // an earlier try has arrived
 		b.end(own.CreateRevision, nil)
@@ -140,9 +165,13 @@ func (b *topicBatch) answered(r *pb.ResponseOp, rev int64, err error) {
 	default:
 		// No earlier try can arrive any more, and none has. With an ID that is sure if the next try
 		// succeeds: then the lease still lives, and the ID's key would have been there.
-		b.w.sent = 0
-		b.p.t.c.queueing.writes.add(&b.w)
+		b.sendAnew()
 	}
+}
+
+func (b *topicBatch) sendAnew() {
+	b.w.sent = 0
+	b.send()
 }
 
 // rangedKey returns the key that operation i of a transaction has read; an empty one if there is none.
@@ -159,18 +188,21 @@ func (b *topicBatch) end(rev int64, err error) {
 	b.p.mu.Unlock()
 	unknown := errors.Is(err, ErrUnknownOutcome)
 	if err != nil && b.doubt && !unknown {
+		if line.Busy(err) { // that would promise that the message has not come
+			err = errEarlierTry
+		}
 		err, unknown = errors.Join(errMayBeDropped, err), true
 	}
 	var took time.Duration
 	switch {
+	case line.NoSpace(err) && !unknown:
+		b.p.trimSoon()
 	case !sealed || n == 0:
 	case err == nil:
 		took = time.Since(b.began)
 		b.p.count(n, len(b.value), rev) // before the callers go on, so that their Close waits for the trim
 	case unknown:
 		b.p.count(n, len(b.value), 0)
-	case line.NoSpace(err):
-		b.p.trimSoon()
 	}
 	b.rev, b.err = rev, err
 	if b.shared {

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wildcard"
 	"github.com/quorate/quorate/recipes/internal/line"
 	"github.com/quorate/quorate/recipes/internal/topiclog"
 )
@@ -16,7 +18,46 @@ var (
 	// Why: a subscriber is known from its first Subscribe until Forget.
 	// Do: list the subscribers with `peer topic show NAME`.
 	ErrNoSubscriber = errors.New("no such subscriber")
+
+	// ErrNoTopic: there is no topic of that name to purge or remove.
+	// Why: a topic exists from its first message or subscriber until it is removed.
+	// Do: list the topics with `peer topic ls`.
+	ErrNoTopic = errors.New("no such topic")
 )
+
+func isNoTopic(err error) bool { return errors.Is(err, ErrNoTopic) }
+
+func (t *topic) noTopicError() error {
+	why := "a topic exists from its first message or subscriber until it is removed"
+	if w := wildcard.Find(t.name); w != "" {
+		why = fmt.Sprintf("%q is not a wildcard in the name of a topic", w)
+	}
+	return &problem.Error{Problem: problem.Problem{Code: "no-topic", What: fmt.Sprintf("there is no topic %q", t.name), Why: why, Do: "list the topics: peer topic ls"}, Err: ErrNoTopic}
+}
+
+// checkMeant refuses to read an unused topic whose name looks like a pattern. The reader would wait for ever.
+func (t *topic) checkMeant(o topicOutline) error {
+	w := wildcard.Find(t.name)
+	if w == "" || !o.unused() {
+		return nil
+	}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "name", What: fmt.Sprintf("there is no topic %q", t.name), Why: fmt.Sprintf("%q is not a wildcard in the name of a topic", w),
+		Do: "name one topic, and choose among its messages by their paths, such as only web/+/errors; if this is the topic's name, publish in it first",
+	}, Err: ErrName}
+}
+
+func (t *topic) inUseError(who string) error {
+	return &problem.Error{Problem: problem.Problem{
+		Code: "topic-in-use", What: fmt.Sprintf("topic %q was not removed", t.name), Why: who,
+		Do: "stop that process first, or drop only the messages: peer topic purge " + problem.Name(t.name),
+	}, Err: ErrTaken}
+}
+
+// busyError is the error of a Publish that was refused because too many others wait.
+func (t *topic) busyError(why string) error {
+	return &problem.Error{Problem: problem.Problem{Code: "busy", What: fmt.Sprintf("nothing was published in topic %q", t.name), Why: why, Do: line.TryLater}, Err: ErrBusy}
+}
 
 func (t *topic) showCommand() string { return "peer topic show " + problem.Name(t.name) }
 
@@ -60,12 +101,14 @@ func (t *topic) notPublished(ctx context.Context, began line.Instant, err error)
 	case line.TooLarge(err):
 		p.Do = "store the data elsewhere, and publish its location"
 	case line.NoSpace(err):
-		p.Do = line.MakeSpace
+		p.Do, err = line.MakeSpace, errors.Join(space.Cause(err), err)
+	case line.Busy(err) && ctx.Err() == nil:
+		return t.busyError("more writes arrive than the members can apply")
+	case line.Busy(err):
+		p.Do = line.TryLater
+		return &problem.Error{Problem: p, Err: err}
 	}
-	if ctx.Err() != nil && t.c.engine.Clock.Now()-began >= line.Instant(line.Silence) {
-		err = errors.Join(err, ErrNoQuorum)
-		p.Why += "; no majority of the members answers" + t.c.engine.WhoIsMissing()
-	}
+	err = t.c.explainSilence(ctx, began, &p, err)
 	return &problem.Error{Problem: p, Err: err}
 }
 
@@ -73,8 +116,8 @@ func (t *topic) notPublished(ctx context.Context, began line.Instant, err error)
 func (t *topic) fullError(ctx context.Context, largest string) error {
 	p := problem.Problem{
 		Code: "topic-full", What: fmt.Sprintf("nothing was published in topic %q", t.name),
-		Why: "three quarters of the database are in use, history included, and topics leave the rest to locks and queues",
-		Do:  "publish less, or give topics lower limits: peer topic ls",
+		Why: "three quarters of the database are in use, or of the application's quota, history included, and topics leave the rest to locks and queues",
+		Do:  "publish less, give topics lower limits, or purge one: peer topic ls",
 	}
 	if largest != "" {
 		p.Why += "; the largest topics: " + largest

@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/payload"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/line"
 	"github.com/quorate/quorate/recipes/internal/topiclog"
@@ -19,7 +21,8 @@ import (
 // SubscribeOptions are options for Subscribe, Follow and Last. The zero value is ready to use.
 type SubscribeOptions struct {
 	// Only chooses messages by their path. "+" matches one part, and a final "/" matches everything
-	// below: web/+/errors, or web/. If empty, all messages are chosen, also those without a path.
+	// below: web/+/errors, or web/. If empty, all messages are chosen, also those without a path. The
+	// wildcards of other systems, such as "*", "#" and ">", are refused.
 	Only string
 
 	// Since begins with the first kept message that was published at this time or later, by its
@@ -43,14 +46,15 @@ type Message[T any] struct {
 	Value  T         `json:"value"`
 
 	// Missed is how many messages right before this one were dropped before this subscriber had
-	// them, whatever their paths. It is too low in two cases. If the message named by
-	// SubscribeOptions.After was dropped too, Missed is 1, however many were dropped. And a full
-	// database cannot count dropped messages; then later Numbers are too low as well.
+	// them, or became older than TopicOptions.Keep, whatever their paths. If the message named by
+	// SubscribeOptions.After was dropped too, Missed is 1, however many were dropped.
 	Missed int64 `json:"missed,omitempty"`
 
 	// Attempt is how often this process has called the handler for it, including this time. It is 0
 	// outside Subscribe.
 	Attempt int `json:"attempt,omitempty"`
+
+	Traceparent string `json:"traceparent,omitempty"` // see PublishOptions.Traceparent
 
 	held *Held // the subscriber's lock; nil outside Subscribe
 	ops  []clientv3.Op
@@ -58,8 +62,15 @@ type Message[T any] struct {
 
 // messageOf returns a message as users see it. The error says why its value is not a T.
 func messageOf[T any](m topiclog.Message) (*Message[T], error) {
-	out := &Message[T]{ID: m.Place.ID(), Number: m.Number, Path: m.Path, At: time.UnixMilli(m.At), Missed: m.Missed}
-	if err := json.Unmarshal(m.Value, &out.Value); err != nil {
+	out := &Message[T]{ID: m.Place.ID(), Number: m.Number, Path: m.Path, At: time.UnixMilli(m.At), Missed: m.Missed, Traceparent: m.Trace}
+	stored := payload.FromLine(m.Value)
+	if shared, ok := any(&out.Value).(*payload.Shared); ok {
+		if json.Valid(stored) { // else it was written by hand
+			*shared = stored
+		}
+		return out, nil
+	}
+	if err := payload.Decode(stored, &out.Value); err != nil {
 		var none T
 		out.Value = none
 		return out, fmt.Errorf("message %s is not a %T: %w", out.ID, none, err)
@@ -69,7 +80,7 @@ func messageOf[T any](m topiclog.Message) (*Message[T], error) {
 
 // start checks the options, and returns where they begin.
 func (t *topic) start(o SubscribeOptions) (topiclog.Start, error) {
-	after, ok := topiclog.ParseID(o.After)
+	start, ok := topiclog.ParseStart(o.After)
 	switch why := topiclog.CheckPattern(o.Only); {
 	case t.err != nil:
 		return topiclog.Start{}, t.err
@@ -78,7 +89,8 @@ func (t *topic) start(o SubscribeOptions) (topiclog.Start, error) {
 	case !ok:
 		return topiclog.Start{}, t.idError(o.After, "no message has an ID of that form")
 	}
-	return topiclog.Start{After: after, Since: o.Since}, nil
+	start.Since = o.Since
+	return start, nil
 }
 
 // ask reads something of the topic, and repeats that until the server answers.
@@ -130,15 +142,15 @@ func (t *Topic[T]) Follow(ctx context.Context, opts ...SubscribeOptions) iter.Se
 		}
 		ctx, cancel := wait.Either(ctx, t.t.c.engine.Open)
 		defer cancel()
-		var missed int64
+		choice := topiclog.Choice{Only: o.Only}
 		err := t.t.read(ctx, at, func(m topiclog.Message) error {
-			if missed += m.Missed; !topiclog.Matches(o.Only, m.Path) {
+			if !choice.Take(&m, time.Now()) {
 				return nil
 			}
 			if ctx.Err() != nil {
 				return t.t.ended(ctx, "follow")
 			}
-			if m.Missed, missed = missed, 0; !yield(messageOf[T](m)) {
+			if !yield(messageOf[T](m)) {
 				return errEnoughRead
 			}
 			return nil
@@ -156,42 +168,49 @@ func (t *topic) beginFollow(ctx context.Context, o SubscribeOptions) (topiclog.C
 	if err != nil {
 		return topiclog.Cursor{}, err
 	}
-	cut, rev, err := t.get(ctx, t.logKey(topiclog.CutKey))
-	if err == nil {
-		err = t.checkReached(start.After, rev)
-	}
+	now, err := t.outline(ctx)
 	if err != nil {
 		return topiclog.Cursor{}, err
 	}
 	if o.Since.IsZero() && o.After == "" {
-		start.Rev = rev
+		start.Rev = now.rev
 	}
-	return t.begin(ctx, start, cut)
+	return t.begin(ctx, start, now)
 }
 
-// begin returns a cursor at the start. The copy must contain the key "cut" as it was just read. So
-// messages that were dropped before the reader began do not count as missed.
-func (t *topic) begin(ctx context.Context, start topiclog.Start, cut *mvccpb.KeyValue) (topiclog.Cursor, error) {
-	ctx, cancel := wait.Either(ctx, t.c.engine.Open)
-	defer cancel()
-	log, err := t.current(ctx, cut.GetModRevision())
+// begin returns a cursor at the start, in a log that is not older than the outline. So messages that were
+// dropped before the reader began do not count as missed.
+func (t *topic) begin(ctx context.Context, start topiclog.Start, now topicOutline) (topiclog.Cursor, error) {
+	if err := cmp.Or(t.checkMeant(now), t.checkReached(start.After, now.rev)); err != nil {
+		return topiclog.Cursor{}, err
+	}
+	log, err := t.logAt(ctx, now)
+	start.Now = time.Now()
 	return log.Begin(start), err
 }
 
-// Last asks the server for the newest n messages that the options choose, and returns them in order.
-// It reads the whole topic. A value that is not a T is returned as the zero value.
+// Last returns the newest n messages that the options choose, in order. It sees all that was published
+// before the call. A value that is not a T is returned as the zero value.
 func (t *Topic[T]) Last(ctx context.Context, n int, opts ...SubscribeOptions) ([]*Message[T], error) {
 	o := firstOption(opts)
 	start, err := t.t.start(o)
 	if err != nil {
 		return nil, err
 	}
-	log, err := t.t.readLog(ctx)
+	now, err := t.t.outline(ctx)
+	if err == nil {
+		err = t.t.checkMeant(now)
+	}
+	if err != nil {
+		return nil, err
+	}
+	log, err := t.t.lookAt(ctx, now)
 	if err != nil {
 		return nil, err
 	}
 	var chosen, some []topiclog.Message
-	var missed int64
+	choice := topiclog.Choice{Only: o.Only}
+	start.Now = time.Now()
 	for at, newer := log.Begin(start), 0; ; {
 		if some, newer = at.Next(log, some[:0]); newer != 0 {
 			return nil, t.t.newerError(newer)
@@ -199,8 +218,7 @@ func (t *Topic[T]) Last(ctx context.Context, n int, opts ...SubscribeOptions) ([
 			break
 		}
 		for _, m := range some {
-			if missed += m.Missed; topiclog.Matches(o.Only, m.Path) {
-				m.Missed, missed = missed, 0
+			if choice.Take(&m, start.Now) {
 				chosen = append(chosen, m)
 				if len(chosen) > n {
 					chosen = chosen[1:]
@@ -213,14 +231,4 @@ func (t *Topic[T]) Last(ctx context.Context, n int, opts ...SubscribeOptions) ([
 		ms[i], _ = messageOf[T](m)
 	}
 	return ms, nil
-}
-
-// readLog returns the log as the server has it.
-func (t *topic) readLog(ctx context.Context) (log topiclog.Log, err error) {
-	err = t.ask(ctx, func(ctx context.Context) error {
-		kvs, _, err := t.c.engine.Snapshot(ctx, t.logKey(""))
-		log = topiclog.New(kvs, len(t.logKey("")))
-		return err
-	})
-	return log, err
 }

@@ -53,19 +53,45 @@ type TopicSubscriber struct {
 	Rejected int64  `json:"rejected"`          // messages that it has skipped, ever
 }
 
-// Info asks the server for the topic's state. It reads all messages; Watch reads them once.
-func (t *Topic[T]) Info(ctx context.Context) (TopicInfo, error) { return t.t.info(ctx) }
+// Info returns the topic's state, with all that was published before the call.
+func (t *Topic[T]) Info(ctx context.Context) (TopicInfo, error) {
+	return t.t.info(ctx, func(ctx context.Context) (topiclog.Log, error) {
+		now, err := t.t.outline(ctx)
+		if err != nil {
+			return topiclog.Log{}, err
+		}
+		return t.t.lookAt(ctx, now)
+	})
+}
 
-func (t *topic) info(ctx context.Context) (TopicInfo, error) {
+func (t *topic) info(ctx context.Context, read func(context.Context) (topiclog.Log, error)) (TopicInfo, error) {
 	marks, locks, err := t.subscribers(ctx) // first, so that no place is ahead of the log
 	if err != nil {
 		return TopicInfo{}, err
 	}
-	log, err := t.readLog(ctx)
+	log, err := read(ctx)
 	if err != nil {
 		return TopicInfo{}, err
 	}
 	return t.infoOf(log, marks, locks), nil
+}
+
+// readLog returns the log as the server has it. A list of all topics uses it, since it must not keep a copy
+// of each. A client reads one log at a time, so many lists cost no more memory than one.
+func (t *topic) readLog(ctx context.Context) (log topiclog.Log, err error) {
+	err = t.ask(ctx, func(ctx context.Context) error {
+		turn := t.c.publishing.listTurn()
+		select {
+		case turn <- struct{}{}:
+			defer func() { <-turn }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		kvs, _, err := t.c.engine.Snapshot(ctx, t.logKey(""))
+		log = topiclog.New(kvs, len(t.logKey("")), time.Now())
+		return err
+	})
+	return log, err
 }
 
 // lockPrefix is what the keys of all its subscribers' locks begin with. A long lock name keeps its first
@@ -142,7 +168,7 @@ func (t *topic) watch(ctx context.Context) iter.Seq2[TopicInfo, error] {
 		watching.Go(func() { pokeOnChange(open, &t.keysUnder(t.lockPrefix()).copy, moved) })
 		var was TopicInfo
 		for open.Err() == nil {
-			log, err := t.current(open, 0)
+			now, err := t.current(open, 0)
 			var marks, locks []*mvccpb.KeyValue
 			if err == nil {
 				marks, locks, err = t.subscribers(open)
@@ -151,7 +177,7 @@ func (t *topic) watch(ctx context.Context) iter.Seq2[TopicInfo, error] {
 				yield(TopicInfo{}, err)
 				return
 			}
-			if i := t.infoOf(log, marks, locks); !reflect.DeepEqual(i, was) {
+			if i := t.infoOf(now.Data, marks, locks); !reflect.DeepEqual(i, was) {
 				was = i
 				if was.Subscribers = slices.Clone(i.Subscribers); !yield(i, nil) {
 					return
@@ -177,20 +203,33 @@ func pokeOnChange[T any](ctx context.Context, r *line.Reader[T], c chan<- struct
 // name. It reads all their messages.
 func (c *Client) Topics(ctx context.Context) ([]TopicInfo, error) {
 	all := []TopicInfo{}
+	err := c.eachTopic(ctx, func(t *topic) error {
+		i, err := t.info(ctx, t.readLog)
+		if i.Published > 0 || len(i.Subscribers) > 0 {
+			all = append(all, i)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(all, func(a, b TopicInfo) int { return strings.Compare(a.Name, b.Name) }) // "a-b/" stands before "a/"
+	return all, nil
+}
+
+// eachTopic calls each for every topic that has keys, until it returns an error.
+func (c *Client) eachTopic(ctx context.Context, each func(*topic) error, how ...clientv3.OpOption) error {
+	how = append(how, clientv3.WithKeysOnly())
 	for from, end := topicRoot, clientv3.GetPrefixRangeEnd(topicRoot); ; {
 		var kvs []*mvccpb.KeyValue
 		err := c.engine.Ask(ctx, "list the topics", func(ctx context.Context) error {
 			return c.engine.Stream(ctx, from, end, func(part []*mvccpb.KeyValue) bool {
 				kvs = part
 				return false
-			}, clientv3.WithKeysOnly())
+			}, how...)
 		})
-		if err != nil {
-			return nil, err
-		}
-		if len(kvs) == 0 {
-			slices.SortFunc(all, func(a, b TopicInfo) int { return strings.Compare(a.Name, b.Name) }) // "a-b/" stands before "a/"
-			return all, nil
+		if err != nil || len(kvs) == 0 {
+			return err
 		}
 		escaped, _, below := strings.Cut(string(kvs[0].Key[len(topicRoot):]), "/")
 		if from = topicRoot + escaped + "0"; !below { // right after all that begins with "<escaped>/"
@@ -200,12 +239,8 @@ func (c *Client) Topics(ctx context.Context) ([]TopicInfo, error) {
 		if !ok || !below {
 			continue // not one of our keys
 		}
-		i, err := newTopic(c, name, TopicOptions{}).info(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if i.Published > 0 || len(i.Subscribers) > 0 {
-			all = append(all, i)
+		if err := each(newTopic(c, name, TopicOptions{})); err != nil {
+			return err
 		}
 	}
 }
@@ -286,7 +321,7 @@ func (t *topic) appendLate(late []string, key string, value []byte, p topiclog.P
 	return late
 }
 
-// Forget deletes a subscriber's position. Nothing else does. Handled no longer waits for the
+// Forget deletes a subscriber's position, as only Remove does too. Handled no longer waits for the
 // subscriber, and it counts as new if it comes again. The error wraps ErrTaken while a process has
 // the name, and ErrNoSubscriber if there is no such subscriber.
 func (t *Topic[T]) Forget(ctx context.Context, subscriber string) error {

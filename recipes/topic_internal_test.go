@@ -32,7 +32,7 @@ func TestTopicGolden(t *testing.T) {
 
 // A batch that may have arrived demands the turn of its first try, whatever other batches have learned.
 func TestTopicKeepsTurn(t *testing.T) {
-	c := &Client{}
+	c := &Client{engine: &line.Engine{Context: t.Context()}}
 	c.queueing = newQueueing(c)
 	p := c.publishing.of(newTopic(c, "t", TopicOptions{}))
 	b := p.newBatch()

@@ -193,7 +193,7 @@ func (k *marker) write(ctx context.Context, m topiclog.Mark, handled int, ops []
 		// which would move the position back, or carry out ops twice.
 		ifs := []clientv3.Cmp{k.held.Guard(), clientv3.Compare(clientv3.ModRevision(k.key), "=", k.rev)}
 		then := append(slices.Clip(ops), clientv3.OpPut(k.key, m.Encode()))
-		txn, rev, err := k.send(ctx, clientv3.OpTxn(ifs, then, []clientv3.Op{clientv3.OpGet(k.key), clientv3.OpGet(k.held.Key())}), len(ops))
+		txn, rev, err := k.send(ctx, clientv3.OpTxn(ifs, then, []clientv3.Op{clientv3.OpGet(k.key), clientv3.OpGet(k.held.Key())}), ops)
 		if err != nil {
 			return err
 		}
@@ -219,23 +219,27 @@ func (k *marker) write(ctx context.Context, m topiclog.Mark, handled int, ops []
 }
 
 // send commits op together with the other writes of the client. With operations of the user it goes
-// alone, since the server may refuse those.
-func (k *marker) send(ctx context.Context, op clientv3.Op, userOps int) (*pb.TxnResponse, int64, error) {
+// alone, since the server may refuse those. If they add data, it cannot use the reserve of a full store.
+func (k *marker) send(ctx context.Context, op clientv3.Op, userOps []clientv3.Op) (*pb.TxnResponse, int64, error) {
 	if ctx.Err() != nil {
 		return nil, 0, endCause(ctx)
 	}
 	answers := make(chan answer, 1)
 	w := &write{
-		op: func() clientv3.Op { return op }, width: userOps + 3, size: 4*len(k.key) + 300, alone: userOps > 0,
+		op: func() clientv3.Op { return op }, width: len(userOps) + 3, size: 4*len(k.key) + 300, alone: len(userOps) > 0,
 		again: func() bool { return ctx.Err() == nil },
 		done:  func(r *pb.ResponseOp, rev int64, err error) { answers <- answer{r, rev, err} },
 	}
-	k.t.c.queueing.writes.add(w)
+	writes := k.t.c.queueing.settles // a position is small, and must not wait behind a flood
+	if !onlyDeletes(userOps) {
+		writes = k.t.c.queueing.writes
+	}
+	writes.add(w)
 	select {
 	case a := <-answers:
 		return a.r.GetResponseTxn(), a.rev, a.err
 	case <-ctx.Done():
-		k.t.c.queueing.writes.drop(w)
+		writes.drop(w)
 		return nil, 0, endCause(ctx)
 	}
 }

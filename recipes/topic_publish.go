@@ -21,16 +21,29 @@ const (
 // publishing is what all topics of a client share.
 type publishing struct {
 	space topicSpace
+	load  publishLoad
 
-	mu     sync.Mutex
-	topics map[string]*publisher
+	mu      sync.Mutex
+	topics  map[string]*publisher
+	listing chan struct{} // see readLog
+}
+
+func (ps *publishing) listTurn() chan struct{} {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.listing == nil {
+		ps.listing = make(chan struct{}, 1)
+	}
+	return ps.listing
 }
 
 // A publisher is one client's state for a topic, shared by all its handles. It puts the messages
 // that come at the same time into one batch, and keeps the topic within its limits.
 type publisher struct {
 	t    *topic
-	turn atomic.Int64 // revision of the key turn, as the last refusal told it
+	turn atomic.Int64 // revision of the key turn, as the last refusal told it; 0 if it is not known
+
+	opener atomic.Pointer[topicBatch] // see learnTurn
 
 	mu       sync.Mutex
 	open     *topicBatch // takes more messages, and is not sent yet; or nil
@@ -65,11 +78,16 @@ type outgoing struct {
 	line int // in its batch, once that is sealed
 }
 
-func (t *topic) publish(ctx context.Context, e topiclog.Entry, o PublishOptions) (string, error) {
+func (t *topic) publish(ctx context.Context, e topiclog.Entry, o PublishOptions) (id string, _ error) {
 	if err := t.c.begin(); err != nil {
 		return "", err
 	}
 	defer t.c.end()
+	cost := e.Size() + publishCost
+	if why := t.c.publishing.load.enter(ctx, cost); why != "" {
+		return "", t.busyError(why)
+	}
+	defer func() { t.c.publishing.load.leave(cost, id != "") }()
 	began, p := t.c.engine.Clock.Now(), t.c.publishing.of(t)
 	if err := t.c.publishing.space.await(ctx, t); err != nil {
 		return "", err

@@ -17,6 +17,7 @@ import (
 const (
 	spaceAfter = 1 << 20                // bytes that a client publishes between two questions
 	spacePoll  = 100 * time.Millisecond // between two questions while publishers wait
+	spaceTrim  = 2 * time.Second        // between two looks for old messages while publishers wait
 	spaceBatch = 200                    // bytes that a batch takes beside its value
 )
 
@@ -49,8 +50,9 @@ func (s *topicSpace) count(c *Client, bytes int) {
 	}
 }
 
-// watch asks until the database has room.
+// watch asks until the database has room. Meanwhile it trims all topics, since no publish does.
 func (s *topicSpace) watch(c *Client) {
+	var trimmed time.Time
 	for ctx := c.engine.Open; ; wait.Sleep(ctx, spacePoll) {
 		full := c.databaseFull(ctx)
 		s.mu.Lock()
@@ -68,6 +70,12 @@ func (s *topicSpace) watch(c *Client) {
 			s.mu.Lock()
 			s.largest, s.listed = largest, time.Now()
 			s.mu.Unlock()
+		}
+		if time.Since(trimmed) >= spaceTrim {
+			tctx, cancel := context.WithTimeout(ctx, line.TryTimeout)
+			_ = c.TrimTopics(tctx) // it is tried again
+			cancel()
+			trimmed = time.Now()
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
 	"github.com/quorate/quorate/recipes/internal/line"
@@ -30,9 +31,11 @@ const longestTopicPause = time.Minute // between two calls of a handler that fai
 //   - RetryAfter(d): handle is called for it again after d;
 //   - any other error: again after a second, then later, up to a minute. Later messages wait.
 //
+// A message that has become older than TopicOptions.Keep is not handled, also not again. It counts as missed.
+//
 // The context of handle ends with ctx, and when this process may lose the name. Subscribe then stands in
 // line again. It also does so at a message of a newer format, so that a newer program can take
-// over.
+// over. Options.Drain lets a running handler finish after ctx has ended.
 //
 // The position is stored once a second, and before Subscribe returns; if that fails, the error also
 // wraps ErrUnknownOutcome. After a crash the next process repeats what was handled in the last two
@@ -95,6 +98,9 @@ type subscription struct {
 	start  topiclog.Start
 	handle topicHandler
 
+	working  context.Context // of the handler; see Client.drained
+	seen     *observe.Handlers
+	work     observe.Work
 	unstored error // why the position was not stored at the end of the last term
 }
 
@@ -106,8 +112,12 @@ func (t *topic) subscribe(ctx context.Context, name string, o SubscribeOptions, 
 	if err := checkName("subscriber", name); err != nil {
 		return err
 	}
-	s := &subscription{t: t, name: name, only: o.Only, start: start, handle: handle}
+	ctx, working, done := t.c.drained(ctx)
+	defer done()
+	s := &subscription{t: t, name: name, only: o.Only, start: start, handle: handle, working: working}
 	lock := t.c.Mutex(t.lockName(name), LockOptions{TTL: o.TTL, Owner: o.Owner})
+	s.seen = t.c.observer.Handlers(observe.Messages, t.name, lock.req.ttl)
+	defer s.seen.Close()
 	open, cancel := wait.Either(ctx, t.c.engine.Open)
 	defer cancel()
 	for stuck := 0; ; {
@@ -119,7 +129,7 @@ func (t *topic) subscribe(ctx context.Context, name string, o SubscribeOptions, 
 				return errors.Join(err, s.unstored)
 			}
 			return errors.Join(t.ended(ctx, "subscribe to"), s.unstored)
-		case lock.err != nil || errors.Is(err, ErrOption) || line.Denied(err):
+		case lock.err != nil || errors.Is(err, ErrOption) || errors.Is(err, ErrName) || line.Denied(err):
 			return err
 		case errors.Is(err, ErrLost):
 			stuck = 0
@@ -146,7 +156,8 @@ func (s *subscription) serve(ctx context.Context, h *Held) error {
 		return err
 	}
 	// What was handled is stored also after ctx has ended, unless the lock is lost.
-	storing, cancel := outlast(s.t.c.engine.Context, ctx, releaseTimeout)
+	working := h.Context(s.working)
+	storing, cancel := outlast(s.t.c.engine.Context, working, releaseTimeout)
 	defer cancel()
 	defer context.AfterFunc(h.ctx, func() {
 		if errors.Is(h.Err(), ErrLost) {
@@ -159,7 +170,7 @@ func (s *subscription) serve(ctx context.Context, h *Held) error {
 			s.unstored = fmt.Errorf("subscriber %q of topic %q may get its last messages again: %w: %v", s.name, s.t.name, ErrUnknownOutcome, err)
 		}
 	}()
-	return s.t.read(ctx, at, func(m topiclog.Message) error { return s.step(ctx, storing, k, m) })
+	return s.t.read(ctx, at, func(m topiclog.Message) error { return s.step(ctx, working, storing, k, m) })
 }
 
 // resume reads the subscriber's position. A new subscriber's position is stored first, so that
@@ -169,10 +180,17 @@ func (s *subscription) resume(ctx context.Context, k *marker) (topiclog.Cursor, 
 	if err != nil {
 		return topiclog.Cursor{}, err
 	}
+	now, err := s.t.outline(ctx)
+	if err != nil {
+		return topiclog.Cursor{}, err
+	}
 	if kv != nil {
 		mark, err := topiclog.DecodeMark(kv.Value)
 		if err != nil {
 			return topiclog.Cursor{}, s.t.unreadable(fmt.Sprintf("the position of subscriber %q", s.name), err.Error())
+		}
+		if _, err := s.t.logAt(ctx, now); err != nil { // else the copy may still show a topic that was removed
+			return topiclog.Cursor{}, err
 		}
 		if mark.Place.Rev > rev { // the key was copied from another cluster: all messages here are new
 			return topiclog.Cursor{}, k.begin(ctx, topiclog.Mark{}, kv.ModRevision)
@@ -180,29 +198,36 @@ func (s *subscription) resume(ctx context.Context, k *marker) (topiclog.Cursor, 
 		k.done, k.stored, k.rev = mark, mark, kv.ModRevision
 		return topiclog.Cursor{Place: mark.Place, Number: mark.Number}, nil
 	}
-	if err := s.t.checkReached(s.start.After, rev); err != nil {
-		return topiclog.Cursor{}, err
-	}
-	cut, _, err := s.t.get(ctx, s.t.logKey(topiclog.CutKey))
-	if err != nil {
-		return topiclog.Cursor{}, err
-	}
-	at, err := s.t.begin(ctx, s.start, cut)
+	at, err := s.t.begin(ctx, s.start, now)
 	if err != nil {
 		return at, err
 	}
 	return at, k.begin(ctx, topiclog.Mark{Place: at.Place, Number: at.Number}, 0)
 }
 
+// noteMissed logs a gap. Messages that are too old are passed one by one, so only the first of a row is logged.
+func (s *subscription) noteMissed(n int64, first bool) {
+	if n > 1 || n == 1 && first {
+		s.t.c.engine.Log.Warn("a subscriber has missed messages", "topic", s.t.name, "subscriber", s.name, "missed", n)
+	}
+}
+
+func (s *subscription) warn(m topiclog.Message, ending, text, why string, more ...any) {
+	e := s.seen.Event(&s.work, ending, fmt.Sprintf("%s at subscriber %q", text, s.name), why)
+	s.t.c.observer.Warn(e, append([]any{"topic", s.t.name, "subscriber", s.name, "id", m.Place.ID()}, more...)...)
+}
+
 // step moves the subscriber past one message.
-func (s *subscription) step(ctx, storing context.Context, k *marker, m topiclog.Message) error {
+func (s *subscription) step(ctx, working, storing context.Context, k *marker, m topiclog.Message) error {
 	mark := k.last()
 	mark.Place, mark.Number = m.Place, m.Number
-	mark.Missed, mark.Untold = mark.Missed+m.Missed, mark.Untold+m.Missed
-	if m.Missed > 0 {
-		s.t.c.engine.Log.Warn("a subscriber has missed messages", "topic", s.t.name, "subscriber", s.name, "missed", m.Missed)
+	gone := m.Gone(time.Now())
+	if gone {
+		m.Missed++
 	}
-	if !topiclog.Matches(s.only, m.Path) {
+	s.noteMissed(m.Missed, mark.Untold == 0)
+	mark.Missed, mark.Untold = mark.Missed+m.Missed, mark.Untold+m.Missed
+	if gone || !topiclog.Matches(s.only, m.Path) {
 		k.pass(mark, false)
 		return nil
 	}
@@ -211,18 +236,29 @@ func (s *subscription) step(ctx, storing context.Context, k *marker, m topiclog.
 		if err := k.room(ctx); err != nil {
 			return err
 		}
-		ops, err := s.handle(ctx, k.held, m, attempt)
+		if m.Gone(time.Now()) { // while its handler failed
+			s.noteMissed(1, true)
+			mark.Missed, mark.Untold = mark.Missed+1, m.Missed+1
+			k.pass(mark, false)
+			return nil
+		}
+		s.work = observe.Work{Number: m.Number, Attempt: attempt, Fence: k.held.fence}
+		s.seen.Begin(&s.work, m.Trace)
+		ops, err := s.handle(s.work.Context(working), k.held, m, attempt)
 		if err == nil && len(ops) > 0 {
 			if err = k.store(storing, mark, ops); err != nil && !line.Refused(err) {
+				s.seen.End(&s.work, err)
 				k.doubt(err)
 				return err
 			}
 		}
-		v := backlog.Judge(err, 1, ctx.Err() != nil, backlog.Retries{})
+		v := backlog.Judge(err, 1, working.Err() != nil, backlog.Retries{})
+		s.seen.End(&s.work, failureOf(v))
+		s.seen.Count(resultOf(v))
 		switch {
 		case v.Fate == backlog.Dead:
 			mark.Rejected++
-			s.t.c.engine.Log.Warn("a subscriber skips a message", "topic", s.t.name, "subscriber", s.name, "id", m.Place.ID(), "why", v.Why)
+			s.warn(m, "rejected", "is skipped", v.Why)
 			fallthrough
 		case v.Fate == backlog.Done:
 			k.pass(mark, true)
@@ -230,8 +266,10 @@ func (s *subscription) step(ctx, storing context.Context, k *marker, m topiclog.
 		case !v.Uncounted:
 			failures++
 			v.Delay = topicPause(failures)
-			s.t.c.engine.Log.Warn("a subscriber has failed", "topic", s.t.name, "subscriber", s.name, "id", m.Place.ID(), "error", v.Why, "pause", v.Delay)
+			s.warn(m, "failed", "has failed", v.Why, "pause", v.Delay)
 		}
-		wait.Sleep(ctx, v.Delay)
+		if wait.Sleep(ctx, v.Delay) {
+			m.Refresh(s.t.copy.Look().Data)
+		}
 	}
 }

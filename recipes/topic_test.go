@@ -313,30 +313,30 @@ func TestTopicLimits(t *testing.T) {
 	})
 }
 
-// A full database cannot count, but it gets room, and subscribers go on by IDs.
+// While every put is refused, no message is dropped, since it could not be counted.
 func TestTopicNoSpace(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, tp := t.Context(), recipes.NewTopic[string](v, "t", recipes.TopicOptions{Bound: 3})
-		publishAll(tp, "a b c d")
-		l := listen(v.Process("sub"), "s", nil, recipes.SubscribeOptions{TTL: time.Minute})
+		l := listen(v.Process("sub"), "s", nil)
+		publishAll(tp, "a")
+		v.Elapse(time.Second)
+		_ = l.stop()
+		publishAll(tp, "b c d")
 		v.Elapse(2 * time.Second)
 		for i := range 5 {
 			must(v.Server().Put(ctx, fmt.Sprint("/quorate/v1/topic/t/log/m", i), fmt.Sprintf("{\"v\":1,\"at\":%d}\n\"%d\"", time.Now().UnixMilli(), i)))
 		}
 		v.NoSpace(5 * time.Second)
-		if _, err := tp.Publish(ctx, "x"); err == nil || errors.Is(err, recipes.ErrUnknownOutcome) {
+		if _, err := tp.Publish(ctx, "x"); !errors.Is(err, recipes.ErrDatabaseFull) || errors.Is(err, recipes.ErrUnknownOutcome) {
 			t.Errorf("publish: %v", err)
 		}
+		v.Elapse(6 * time.Second)
+		publishAll(tp, "y")
 		v.Elapse(time.Second)
-		if got := textsOf(must(tp.Last(ctx, 100))); got != "0 1 2 3 4" { // these are younger than the turn
-			t.Errorf("kept %q", got)
-		}
-		v.Elapse(5 * time.Second)
-		if err := tp.Handled(ctx, publishAll(tp, "y")); err != nil {
-			t.Error(err)
-		}
-		if ms := l.messages(); !strings.HasSuffix(textsOf(ms), "d 0 1 2 3 4 y") || ms[len(ms)-1].Missed != 0 {
-			t.Errorf("handled %q, the last %+v", textsOf(ms), ms[len(ms)-1])
+		l = listen(v.Process("sub"), "s", nil)
+		v.Elapse(time.Second)
+		if ms := l.messages(); textsOf(ms) != "3 4 y" || ms[0].Missed != 6 || ms[2].Number != 10 {
+			t.Errorf("handled %q, the first %+v", textsOf(ms), ms[0])
 		}
 	})
 }

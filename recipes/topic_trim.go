@@ -5,9 +5,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/line"
 	"github.com/quorate/quorate/recipes/internal/topiclog"
@@ -41,6 +41,13 @@ func (p *publisher) want(l topiclog.Limits) {
 	if l = l.Or(p.given); l != p.given {
 		p.given, p.announced, p.limits = l, false, l.Or(p.limits)
 	}
+}
+
+// begunAnew notes that the topic is new. If it was removed, its limits went with it.
+func (p *publisher) begunAnew() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.announced, p.limits = false, p.given.Or(topiclog.Defaults())
 }
 
 // partLocked returns which part of the limits this process has published since its last trim.
@@ -106,8 +113,8 @@ func (p *publisher) trimOnce(ctx context.Context) (again bool) {
 	p.trimmed, p.newest = time.Now(), 0
 	p.mu.Unlock()
 
-	limits, stored, err := p.t.trim(ctx, rev, given, announced)
-	if err != nil && ctx.Err() == nil {
+	limits, stored, err := p.t.trim(ctx, trimJob{rev: rev, given: given, announced: announced})
+	if err != nil && ctx.Err() == nil && !line.NoSpace(err) { // a publisher hears of that itself
 		p.t.c.engine.Log.Warn("a topic could not be trimmed", "topic", p.t.name, "error", err)
 	}
 
@@ -148,14 +155,22 @@ func (p *publisher) awaitTrim(ctx context.Context, needed func() bool) error {
 	return endCause(ctx)
 }
 
-// trim drops the messages beyond the limits once the copy has revision rev, and returns those
-// limits. This client's limits replace the stored ones, unless they were announced before; stored
-// says that they are announced now. It repeats its requests until they are answered.
-func (t *topic) trim(ctx context.Context, rev int64, given topiclog.Limits, announced bool) (_ topiclog.Limits, stored bool, _ error) {
+// A trimJob says what one trim does.
+type trimJob struct {
+	rev       int64           // that the copy must have first; 0 or that of a change of the log
+	given     topiclog.Limits // of this client; they replace the stored ones, unless they were announced before
+	announced bool
+	all       int64 // if not 0, all batches up to this revision are dropped, whatever the limits
+}
+
+// trim drops the messages beyond the limits, and returns those limits. stored says that the given limits
+// are announced now. It repeats its requests until they are answered. If even the reserve of a full store
+// refuses it, the messages stay: none is dropped without being counted.
+func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored bool, _ error) {
 	upTo := int64(-1) // the newest batch to drop; fixed, so that the trim ends while others publish
-	for try := 1; ; {
+	for try, rev := 1, j.rev; ; {
 		tctx, cancel := context.WithTimeout(ctx, line.TryTimeout)
-		log, err := t.current(tctx, rev)
+		now, err := t.current(tctx, rev)
 		late := tctx.Err() != nil
 		cancel()
 		if rev = 0; late && ctx.Err() == nil {
@@ -163,33 +178,34 @@ func (t *topic) trim(ctx context.Context, rev int64, given topiclog.Limits, anno
 		} else if err != nil {
 			return topiclog.Limits{}, false, err
 		}
-		cut := log.Cut
+		log, cut := now.Data, now.Data.Cut
 		if cut.Version > topiclog.Version {
 			return topiclog.Limits{}, false, t.unreadable("the limits", "a newer version has written them")
 		}
-		if cut.Limits = given.Or(log.Cut.Limits); announced {
-			cut.Limits = log.Cut.Limits.Or(given)
+		if cut.Limits = j.given.Or(log.Cut.Limits); j.announced {
+			cut.Limits = log.Cut.Limits.Or(j.given)
 		}
 		limits := cut.Limits.Or(topiclog.Defaults())
+		if j.announced && log.CutRev == 0 && log.Born == 0 && len(log.Batches) == 0 {
+			return limits, false, nil // the topic was removed, and its limits must not bring it back
+		}
 		drop := log.Batches[:log.Excess(limits, time.Now())]
-		if upTo < 0 && len(drop) > 0 {
+		if j.all != 0 {
+			drop, upTo = log.Batches, j.all
+		} else if upTo < 0 && len(drop) > 0 {
 			upTo = drop[len(drop)-1].Rev
 		}
 		if drop = batchesBefore(drop, upTo+1); len(drop) == 0 && cut == log.Cut {
 			return limits, true, nil
 		}
 		rev, err = t.drop(ctx, log, cut, drop)
-		if line.NoSpace(err) {
-			// A full database refuses every put, so neither the count nor the turn can be written.
-			if drop = batchesBefore(drop, log.Turn); len(drop) == 0 {
-				return limits, announced, nil
-			}
-			rev, err = t.dropUncounted(ctx, drop)
-		}
-		if line.Refused(err) || err != nil && !wait.Pause(ctx, try) {
+		switch {
+		case line.Refused(err) || err != nil && !wait.Pause(ctx, try):
 			return topiclog.Limits{}, false, err
-		} else if err != nil {
+		case err != nil:
 			try++
+		case rev == 0: // so the log has changed since this state of the copy
+			rev = now.Fresh.Revision + 1
 		}
 	}
 }
@@ -203,43 +219,29 @@ func batchesBefore(bs []topiclog.Batch, rev int64) []topiclog.Batch {
 	return bs[:n]
 }
 
-// drop deletes the oldest batches and counts their messages, unless another process has changed the
-// key "cut". It returns the revision of its own change or of the other's.
+// drop deletes the oldest batches and counts their messages. It returns the revision of that change, or 0
+// if another process has trimmed or removed the topic first.
 func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs []topiclog.Batch) (int64, error) {
+	key, turn := t.logKey(topiclog.CutKey), t.logKey(topiclog.TurnKey)
+	ifs := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", log.CutRev), clientv3.Compare(clientv3.CreateRevision(turn), "=", log.Born)}
 	var ops []clientv3.Op
 	for _, b := range bs {
 		cut.Count, cut.Rev = cut.Count+int64(b.N), b.Rev
 		ops = append(ops, clientv3.OpDelete(t.logKey(b.Key)))
 	}
+	if len(bs) > 0 {
+		cut.ID = bs[len(bs)-1].End().ID()
+		ifs = append(ifs, clientv3.Compare(clientv3.CreateRevision(t.logKey(bs[0].Key)), "=", bs[0].Rev)) // a topic may have neither of the two keys
+		ctx = space.Reserve(ctx)
+	}
 	if len(bs) > 0 && cut.Rev >= log.Turn { // a late try of such a batch would put it again
-		ops = append(ops, clientv3.OpPut(t.logKey(topiclog.TurnKey), ""))
-	}
-	key := t.logKey(topiclog.CutKey)
-	ctx, cancel := context.WithTimeout(ctx, line.TryTimeout)
-	defer cancel()
-	r, err := t.c.engine.Etcd.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", log.CutRev)).
-		Then(append(ops, clientv3.OpPut(key, cut.Encode()))...).Else(clientv3.OpGet(key)).Commit()
-	switch {
-	case err != nil:
-		return 0, err
-	case r.Succeeded:
-		return r.Header.Revision, nil
-	}
-	return max(rangedKey((*pb.TxnResponse)(r), 0).ModRevision, log.CutRev+1), nil
-}
-
-// dropUncounted deletes batches, and returns a revision at which they are gone.
-func (t *topic) dropUncounted(ctx context.Context, bs []topiclog.Batch) (int64, error) {
-	var ops []clientv3.Op
-	for _, b := range bs {
-		ops = append(ops, clientv3.OpDelete(t.logKey(b.Key)))
+		ops = append(ops, clientv3.OpPut(turn, ""))
 	}
 	ctx, cancel := context.WithTimeout(ctx, line.TryTimeout)
 	defer cancel()
-	r, err := t.c.engine.Etcd.Txn(ctx).Then(ops...).Commit()
-	if err != nil {
+	r, err := t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(append(ops, clientv3.OpPut(key, cut.Encode()))...).Commit()
+	if err != nil || !r.Succeeded {
 		return 0, err
 	}
-	t.c.engine.Log.Warn("the database is full: messages were dropped without being counted", "topic", t.name, "batches", len(bs))
 	return r.Header.Revision, nil
 }

@@ -60,8 +60,11 @@ join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 # Answer DNS queries for NAME.service.peer and NAME.leader.peer at this address, over UDP and TCP; if not set, DNS is off.
 #dns: 127.0.0.1:8600
 
-# Other applications that use the cluster through this node, each with keys of its own; for each you may set port, listen, group, quota and files.
+# Other applications that use the cluster through this node, each with keys of its own; for each you may set port, listen, group, quota, files, ca_file, cert_file, key_file, password_file, plain and zookeeper.
 #apps: {patroni: {port: 2379, group: postgres}}
+
+# The most that the database may hold, up to 8GiB, the same on all nodes; if not set, 512MiB.
+#database: 2GiB
 
 # How long locks outlive a dead process, at least 2s and at least 1.5 times timing.election.
 #ttl: 10s
@@ -72,6 +75,7 @@ join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]
 
 #snapshots:
 #  every: 1h                            # take a snapshot of the data this often, if something was written; -1s means never
+#  copy: "rclone copy {} remote:backups" # copy each new snapshot into this directory, which must exist, or by this command, in which {} stands for the file; one machine does it
 
 #files:
 #  dir: /var/lib/peer-files             # the directory for peer files, which other users may read; if not set, the subdirectory files of data_dir

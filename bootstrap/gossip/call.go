@@ -64,8 +64,11 @@ func (g *Gossip) called(packet []byte) bool {
 	if !IsCall(packet) {
 		return false
 	}
-	for _, key := range g.cfg.keys() {
+	for _, key := range g.keyring.GetKeys() {
 		if at, ok := openCall(key, g.cfg.Cluster, packet); ok && at != g.cfg.Self.Gossip {
+			g.AddTargets(at)
+		}
+		if at, ok := openCall(key, g.cfg.Cluster+servedCall, packet); ok && g.member() != "" {
 			g.AddTargets(at)
 		}
 	}
@@ -86,12 +89,12 @@ func (g *Gossip) lostNodes() bool {
 }
 
 // call broadcasts this node's address on its own network, to the ports of the join list.
-func (g *Gossip) call() {
+func (g *Gossip) call(cluster string) {
 	own := g.cfg.Self.Gossip
 	if own.Addr().IsLoopback() {
 		return
 	}
-	packet := sealCall(g.cfg.Key, g.cfg.Cluster, own)
+	packet := sealCall(g.keyring.GetPrimaryKey(), cluster, own)
 	ports := slices.Compact(slices.Sorted(slices.Values(g.cfg.Named)))
 	for _, s := range g.cfg.Seeds {
 		if !slices.Contains(ports, s.Port()) {

@@ -33,7 +33,6 @@ func (d delegate) NodeMeta(limit int) []byte {
 	return b
 }
 
-func (delegate) NotifyMsg([]byte)                {} // nobody sends any
 func (delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
 // exchange is sent with the member list in a full exchange. It identifies the

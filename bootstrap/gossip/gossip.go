@@ -84,6 +84,7 @@ type Gossip struct {
 	log       *slog.Logger
 	transport *transport
 	list      *memberlist.Memberlist
+	keyring   *memberlist.Keyring // the keys in force; see Rekey
 	meta      atomic.Pointer[[]byte]
 	strangers atomic.Int64
 	joiner    joiner
@@ -117,6 +118,8 @@ func Start(cfg Config) (_ *Gossip, err error) {
 		return nil, fmt.Errorf("start gossip: %w", err)
 	}
 	g := &Gossip{cfg: cfg, log: cfg.Logger, self: cfg.Self, peers: map[string]Peer{}, dirty: make(chan struct{}, 1)}
+	// NewKeyring fails only if a key has the wrong length, and check has ruled that out.
+	g.keyring, _ = memberlist.NewKeyring(cfg.keys(), cfg.Key)
 	g.close = sync.OnceValue(g.shutdown)
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	b := encodeMeta(cfg.Cluster, cfg.Self)
@@ -156,8 +159,7 @@ func (g *Gossip) memberlistConfig() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = g.cfg.Self.ID
 	c.Label = g.cfg.Cluster // authenticated with each packet and stream
-	// NewKeyring fails only if a key has the wrong length, and check has ruled that out.
-	c.Keyring, _ = memberlist.NewKeyring(g.cfg.keys(), g.cfg.Key)
+	c.Keyring = g.keyring
 	c.SecretKey = g.cfg.Key
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = true, true // plaintext is neither heard nor spoken
 	c.Transport = g.transport
@@ -227,6 +229,11 @@ func (g *Gossip) SetPhase(phase, member string) {
 			g.peers[id] = p
 		}
 	}
+	g.publish()
+}
+
+// publish makes announce send g.self. The caller holds mu.
+func (g *Gossip) publish() {
 	b := encodeMeta(g.cfg.Cluster, g.self)
 	g.meta.Store(&b)
 	select {
@@ -259,6 +266,7 @@ func (g *Gossip) shutdown() error {
 	g.cancel()
 	g.joiner.stop()
 	g.wg.Wait()
+	g.sayGoodbye()
 	// Call Leave only once, and before Shutdown: memberlist panics on a Leave after Shutdown. Even if no
 	// peer is alive or reachable, Leave returns, at the latest after its timeout.
 	if err := g.list.Leave(leaveWait); err != nil {

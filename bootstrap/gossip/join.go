@@ -100,10 +100,12 @@ func (g *Gossip) join() {
 			g.try(a)
 		}
 		if g.lostNodes() {
-			g.call()
+			g.call(g.cfg.Cluster)
+		} else if g.lostMembers() {
+			g.call(g.cfg.Cluster + servedCall)
 		}
 		pause := wait + rand.N(wait)
-		if len(missing) == 0 || time.Since(start) > joinEarly {
+		if len(missing) == 0 && !g.lostMembers() || time.Since(start) > joinEarly {
 			pause = g.cfg.period + rand.N(g.cfg.period)
 		}
 		wait = min(2*wait, joinSlow)

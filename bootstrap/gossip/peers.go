@@ -22,6 +22,7 @@ func (g *Gossip) note(p Peer, alive bool) {
 		if alive && old.Boot == p.Boot {
 			p.UDP = old.UDP
 		}
+		p.Goodbye = old.Goodbye && old.Boot == p.Boot && (old.Alive || !alive)
 		if p == old {
 			return
 		}

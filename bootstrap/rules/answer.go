@@ -90,6 +90,9 @@ type Answer struct {
 	Yields   Hash       `json:"yields,omitzero"`     // it has stopped its member in favour of this cluster
 	End      uint64     `json:"end,omitempty"`       // index of its last log entry; set even while no member runs
 
+	// Database is the size limit of its database in bytes, if that is above [DefaultDatabase].
+	Database int64 `json:"database,omitempty"`
+
 	// What its member knows now; see [Raft].
 	Runs    RaftID      `json:"runs,omitempty"`
 	Leader  RaftID      `json:"leader,omitempty"`
@@ -111,6 +114,7 @@ type Own struct {
 	Join      []string // the machines of the join list in canonical form, or [OpenList] alone; empty for a single node
 	Is        string   // the host name in Join that stands for this machine; empty if there is none
 	JoinOnly  bool     // the node never forms a cluster, it only joins one
+	Database  int64    // see Answer.Database
 	Name      string   // for people
 	Version   string   // of the program
 	Advertise Founder  // its current addresses, and its node ID
@@ -124,7 +128,7 @@ func Attest(s State, o Own) Answer {
 		Cluster: o.Cluster, Voters: o.Voters, Seeds: HashSeeds(o.Join), Join: o.Join, Advertise: o.Advertise, JoinOnly: o.JoinOnly, Is: o.Is,
 		Attempt: s.Attempt, Pledge: s.Pledge, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Member: s.MemberOf(),
 		Home: s.Home, Applies: s.applies(), New: s.Born != "" && s.Born == o.Advertise.PeerURL, RaftID: s.RaftID, Leaving: s.Left,
-		TookOver: s.TookOver,
+		TookOver: s.TookOver, Database: o.Database,
 	}
 	if s.Yields != nil {
 		a.Yields = s.Yields.Home

@@ -59,6 +59,9 @@ func (d *decision) homeward() (Kind, []Reason) {
 	if s.Started && d.leader() != nil {
 		return Expel, []Reason{{Code: "id-spent", Roster: s.Home}}
 	}
+	if kind, r := d.adrift(); kind != "" {
+		return kind, r
+	}
 	return Join, d.joining()
 }
 
@@ -252,6 +255,9 @@ func (d *decision) place(lead *Answer) Reason {
 	}
 	if r.Code == "copy-taken" && r.Have < d.v.Voters { // that learner gets a vote in a moment
 		r.Code = "applies"
+	}
+	if r.Code == "applies" && d.v.Overdue {
+		return d.overdue(lead)
 	}
 	return r
 }

@@ -15,7 +15,10 @@ func (d *decision) overtaken() (Kind, []Reason) {
 		return "", nil
 	}
 	winner := d.winner()
-	switch {
+	switch by, out := d.shutOut(); {
+	case out && s.Yields == nil:
+		d.plan.Overtaken = true
+		return Blocked, []Reason{{Code: "taken-over-secret", Nodes: []NodeRef{by}}}
 	case s.Yields != nil && winner == nil && d.released():
 		d.plan.released = true
 		return "", nil
@@ -25,9 +28,38 @@ func (d *decision) overtaken() (Kind, []Reason) {
 		return "", nil
 	case !s.Member || d.covered(winner):
 		d.plan.Home, d.plan.Overtaken = winner.Member, true
+		d.plan.Unshared = d.unshared(winner)
 		return Expel, []Reason{{Code: "replaced", Nodes: []NodeRef{d.ref(winner.ID)}}}
 	}
 	return d.yield(&Yield{Home: winner.Member, By: winner.ID, Name: winner.Name})
+}
+
+// shutOut returns a node that took over from this node's cluster, and then gave up the secret that this
+// node still has. The two cannot compare their logs, so this node stops whatever it has written. A
+// changed secret alone stops nobody: without a take-over there is only one cluster. Only a holder of this
+// node's secret can make the proof, so a machine that was itself shut out cannot stop this one.
+func (d *decision) shutOut() (by NodeRef, ok bool) {
+	for _, n := range d.v.Nodes {
+		if d.s.Member && slices.Contains(n.Clash.TookOver, d.s.Cluster().Short()) {
+			by = NodeRef{ID: n.ID, Addr: n.Addr}
+			if at, known := Find(d.s.Peers, n.ID); known {
+				by.Name = d.s.Peers[at].Name
+			}
+			return by, true
+		}
+	}
+	return by, false
+}
+
+// unshared counts the entries of this node's log that the cluster of the answer a never had. Entries of
+// an earlier term than the take-over's were never committed.
+func (d *decision) unshared(a *Answer) uint64 {
+	x := d.side(a.Member)
+	at := x.record(d.home())
+	if !d.s.Member || at < 0 || d.v.End.Term < x.took[at].Term {
+		return 0
+	}
+	return d.v.End.Index - min(d.v.End.Index, x.took[at].Index)
 }
 
 func (d *decision) yield(y *Yield) (Kind, []Reason) {
@@ -182,6 +214,9 @@ func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {
 // clusters are related if a take-over links them.
 func Unheard(s State, v View, list []ListEntry) []NodeRef {
 	g := governing{decision: decision{s: &s, v: &v}}
+	if _, out := g.shutOut(); out {
+		return nil
+	}
 	for i := range v.Nodes {
 		if a := g.fresh(i); a != nil && a.goesOn() {
 			if related, _ := g.rival(a); related {

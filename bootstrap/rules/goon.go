@@ -21,6 +21,9 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 			}
 		}
 	}
+	if want > 0 && voters > want { // a voter is about to go, and is needed until then
+		return false
+	}
 	if !on || learner && grows(voters, want, false) {
 		return false
 	}

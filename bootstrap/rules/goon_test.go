@@ -63,6 +63,14 @@ func TestSafeToGoOnWithoutOne(t *testing.T) {
 	}
 }
 
+// Two machines with one vote form their cluster as two voters. Until one has given up its vote, both are needed.
+func TestSurplusVoterIsNotSettled(t *testing.T) {
+	l := []rules.ListEntry{{ID: 1, Near: true}, {ID: 2, Near: true}}
+	if rules.SafeToGoOn(l, 1, 1) || !rules.SafeToGoOn(l, 1, 2) {
+		t.Error("two voters are settled exactly if two are wanted")
+	}
+}
+
 // TestSafeToGoOn exchanges the machines of clusters of every size, in each order, while nodes and
 // leaders act in each order too. The quorum must never be lost for good, and in the end every member
 // must say that the next machine may go. Clusters with one or two voters only have to come to that

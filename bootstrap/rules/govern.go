@@ -16,6 +16,7 @@ const (
 	goneVoter    = 120 // 10 minutes: longer than a successful upgrade takes
 	goneLearner  = 60
 	goneStranger = 24      // if a new node with another name is at the member's address
+	briefLag     = 12      // a learner that has had the data needs no snapshot to catch up after so few rounds
 	lateLearner  = 120     // plus one round for each lateBytes of the database
 	lateBytes    = 5 << 20 //
 )
@@ -83,6 +84,11 @@ func (g *governing) choose() Step {
 			}
 			return Step{Kind: StepAdmit, ID: a.RaftID, Node: a.ID, URL: a.Advertise.PeerURL, Why: "applies"}
 		}
+	}
+	// A learner that was promoted for a voter that leaves has made the number of voters even. That voter
+	// need not wait for more machines: without it, the cluster survives as many failures as with it.
+	if goes && g.leaves(out) && n%2 == 0 && n < g.want && len(g.waiting) == 0 {
+		return g.remove(out, "leaves")
 	}
 	for _, e := range g.voters { // a successor has this voter's address or name, and etcd accepts neither twice
 		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
@@ -180,7 +186,7 @@ func (g *governing) useless(e ListEntry, needed bool) string {
 		return "leaves"
 	case e.Near:
 		return ""
-	case g.full(): // sending it a snapshot makes the leader's file grow, until nobody can write
+	case g.full() && (!e.WasNear || e.Late >= briefLag): // sending it a snapshot makes the leader's file grow, until nobody can write
 		return "copy-too-big"
 	case !g.alive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL): // the IDs tell a wiped node from one that was just admitted
 		return "id-spent"
@@ -302,6 +308,10 @@ func (g *governing) applicants() []*Answer {
 		a := g.fresh(i)
 		if a == nil || !g.v.Nodes[i].Stable || !a.Applies || a.Home != g.home || slices.Contains(g.l.Resting, a.ID) ||
 			slices.ContainsFunc(g.learners, func(e ListEntry) bool { return e.Node == a.ID }) {
+			continue
+		}
+		if g.small(a) {
+			g.why = append(g.why, Reason{Code: "database-small", Nodes: []NodeRef{g.ref(a.ID)}, Have: int(database(a.Database) >> 20), Want: int(g.v.Database >> 20)})
 			continue
 		}
 		l = append(l, a)

@@ -116,6 +116,9 @@ func TestGovern(t *testing.T) {
 			c.at('b', 'd').Name = "nb"
 			c.l.List[1].URL = rules.Respell(c.l.List[1].URL)
 		}, "remove b"},
+		{"the voter of a pair leaves, and its copy votes now", func(c *council) { c.l.List, c.s.Left = c.l.List[:2], true }, "hand-on b"},
+		{"and has handed the lead on", func(c *council) { c.l.List, c.v.Nodes[0].Answer.Leaving = c.l.List[:2], true }, "remove b"},
+		{"one of three leaves, and nobody takes its place", func(c *council) { c.v.Nodes[0].Answer.Leaving = true }, ""},
 		{"too many voters", func(c *council) { c.member('d', 'd') }, "remove d"},
 		{"too many, and one is not on the list", func(c *council) {
 			c.names()
@@ -136,6 +139,16 @@ func TestGovern(t *testing.T) {
 		{"a damaged learner", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{7} }, "remove d"},
 		{"a damaged voter", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{'b'} }, ""},
 		{"a copy that fills the leader's file", func(c *council) { c.learner('d', false); c.l.Used, c.l.Quota = 90, 100 }, "remove d"},
+		{"a copy that lags for a moment, and a full file", func(c *council) {
+			c.learner('d', false)
+			e := &c.l.List[len(c.l.List)-1]
+			c.l.Used, c.l.Quota, e.WasNear, e.Late = 90, 100, true, 1
+		}, ""},
+		{"a copy that lags for a minute, and a full file", func(c *council) {
+			c.learner('d', false)
+			e := &c.l.List[len(c.l.List)-1]
+			c.l.Used, c.l.Quota, e.WasNear, e.Late = 90, 100, true, 12
+		}, "remove d"},
 		{"a copy that is there, and a full file", func(c *council) { c.learner('d', true); c.l.Used, c.l.Quota = 90, 100 }, ""},
 		{"a slow learner, and nobody waits", func(c *council) { c.learner('d', false).Late = 10000 }, ""},
 		{"a slow learner, and one waits", func(c *council) { c.learner('d', false).Late = 120; c.applies('e') }, "remove d"},

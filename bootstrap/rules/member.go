@@ -26,9 +26,10 @@ type ListEntry struct {
 	// Near says that the member is up to date. That means: in each of the last two rounds
 	// the member ran, followed this leader, and had applied everything that was committed
 	// by the previous round.
-	Near   bool `json:"near,omitempty"`
-	Silent int  `json:"silent,omitempty"` // rounds of 5 s in a row without a sign that it runs, counted while most voters answer
-	Late   int  `json:"late,omitempty"`   // rounds in a row in which it was not Near, counted likewise
+	Near    bool `json:"near,omitempty"`
+	Silent  int  `json:"silent,omitempty"` // rounds of 5 s in a row without a sign that it runs, counted while most voters answer
+	Late    int  `json:"late,omitempty"`   // rounds in a row in which it was not Near, counted likewise
+	WasNear bool `json:"-"`                // it has been Near under this leader
 
 	RPC netip.AddrPort `json:"rpc,omitzero"` // its node's cluster RPC address, also from the leader; invalid if the node never answered
 }
@@ -58,6 +59,8 @@ type Leading struct {
 	Used    int64       // bytes of the database file
 	Quota   int64       // the file's size limit in bytes; 0 if there is no limit
 	Resting []string    // filled in by the Driver: node IDs that must wait, because their learners obstructed the cluster
+
+	Databases string // the value of /quorate/v1/members/database; see [Databases]
 }
 
 // StepKind is what a [Step] does.
@@ -81,6 +84,9 @@ const (
 	// StepReturned deletes the key below /quorate/v1/members/gone/ of a node that has
 	// returned. Otherwise its member could be removed at its next restart.
 	StepReturned StepKind = "returned"
+	// StepDatabases writes the step's Databases to /quorate/v1/members/database, or deletes that key if they
+	// are empty. The Driver takes this step before the one from Govern.
+	StepDatabases StepKind = "databases"
 )
 
 // A Step is one membership change.
@@ -91,4 +97,6 @@ type Step struct {
 	URL    string // its raft peer URL
 	Voters int    // of StepVoters
 	Why    string // a code, kebab-case
+
+	Databases string // of StepDatabases
 }

@@ -100,7 +100,15 @@ func (r Reason) logEnd() string {
 	return " (this one's: " + r.Ours + "; peer status shows the other's)"
 }
 
+// StartThem is the advice for machines that do not answer, if no better cause is known.
+const StartThem = startThem
+
 const startThem = "start the missing ones, or see why they cannot be reached: peer status there"
+
+// orTakeOver returns the way out for a cluster without a majority. The reason names its members that answer.
+func orTakeOver(r Reason) string {
+	return "; if they are lost for good, or have new disks, go on with the data that is left: peer take-over on " + Reason{Nodes: r.Nodes[:min(1, len(r.Nodes))]}.names()
+}
 
 // texts has every reason that Decide gives. A test requires an entry for each code in the source.
 var texts = map[string]func(Reason) problem.Problem{
@@ -153,6 +161,18 @@ var texts = map[string]func(Reason) problem.Problem{
 	"applies": func(r Reason) problem.Problem {
 		return problem.Problem{What: "waiting to be let into cluster " + r.Roster.Short(), Why: "nodes are admitted one at a time by the leader, " + r.who(), Do: "nothing: it takes seconds, or as long as the data takes to copy"}
 	},
+	"applies-long": func(r Reason) problem.Problem {
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " does not let this node in", Why: "its leader, " + r.who() + ", does not reach this node, or still copies the data to another one, or has too much data to send",
+			Do: "open the gossip and cluster RPC ports of this machine for all members; then see on " + r.names() + " what it waits for: peer status"}
+	},
+	"copy-silent": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the place for a copy of the data is not free yet", Why: "it belongs to " + r.who() + ", which does not answer; another node gets it after five minutes",
+			Do: "start that machine; if it is lost for good: peer member remove " + r.names()}
+	},
+	"cluster-replaced": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this node's cluster has no leader, and another one with its name and secret answers: " + r.Roster.Short() + " at " + r.who(),
+			Why: "the cluster was built anew; this node has no data, so it follows within a minute once the new one has a leader", Do: "nothing, if the old cluster is gone for good; otherwise start its voters"}
+	},
 	"copy-taken": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node has no member: the cluster needs no more members",
 			Why: fmt.Sprintf("%d nodes vote, and %s keeps a copy of the data so that it can replace a voter", r.Have, r.who()),
@@ -169,7 +189,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "waiting for a member of cluster " + r.Roster.Short(), Why: "this node wants to join that cluster, and none of its members answers", Do: startThem}
 	},
 	"leader-missing": func(r Reason) problem.Problem {
-		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no leader, so it lets nobody in", Why: "too few of its voters run or reach each other; these members answer: " + r.who(), Do: startThem}
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no leader, so it lets nobody in", Why: "too few of its voters run or reach each other; these members answer: " + r.who(), Do: startThem + orTakeOver(r)}
 	},
 	"leader-old": func(r Reason) problem.Problem {
 		return problem.Problem{What: "cluster " + r.Roster.Short() + " lets nobody in while an older version leads it", Why: "the older version runs on " + r.who(), Do: "update that node, or restart it, so that another one leads"}
@@ -179,10 +199,11 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "wait a moment; if this lasts, open the gossip, cluster RPC and raft ports between this node and all others"}
 	},
 	"cluster-lost": func(r Reason) problem.Problem {
-		do := "start its voters; if most of their disks are permanently lost, start over: peer reset here"
+		do := "start its voters; if most of their disks are permanently lost, run peer take-over on a machine that still has the data; if none has it, see \"All machines are lost\" in docs/operations.md, or start over with no data: stop the node and run peer reset --data-dir DIR, "
 		if r.Nodes != nil {
-			do = "start its voters; if most of their disks are permanently lost, start over: peer reset on " + r.who() + ", then here"
+			do += "on " + r.who() + ", then "
 		}
+		do += "here"
 		return problem.Problem{What: "cluster " + r.Roster.Short() + " has had no leader for 10 minutes", Why: "this node wants to join it, and forms no other cluster while any node remembers that one", Do: do}
 	},
 	"removed": func(r Reason) problem.Problem {
@@ -203,6 +224,14 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: r.who() + " is not let in", Why: "the database is near its limit, and copying it makes the file grow: all writes would stop", Do: "delete keys that nobody needs, or raise the limit"}
 	},
 	// Configuration.
+	"database-differs": func(r Reason) problem.Problem {
+		return problem.Problem{What: fmt.Sprintf("database is %d MiB here, and only %d MiB at %s", r.Have, r.Want, r.who()), Why: "each member has a copy of all data, so the smallest size counts",
+			Do: "set the same database on all nodes and restart them; update a node that does not know that key"}
+	},
+	"database-small": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.who() + " is not let in", Why: fmt.Sprintf("its database may hold only %d MiB, which is too little for the data: all writes would stop", r.Have),
+			Do: fmt.Sprintf("set database to %dMiB on that node and restart it; update it if it does not know that key", r.Want)}
+	},
 	"voters-differ": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("voters differs: %d here, %d at %s", r.Have, r.Want, r.who()), Why: "a cluster needs one number on all nodes",
 			Do: "set the same voters on all nodes and restart them"}
@@ -250,6 +279,10 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"seed-dates": func(r Reason) problem.Problem {
 		return problem.Problem{What: "a certificate is expired or not valid yet between this node and " + r.where(), Why: "a clock is wrong, or the certificate has expired" + r.because(), Do: "compare the clocks: date; then check the certificates with peer status on both nodes"}
+	},
+	"seed-large-packets": func(r Reason) problem.Problem {
+		return problem.Problem{What: "large packets do not pass between this node and " + r.where(), Why: "its port opens and answers small packets, but no large ones; a tunnel or a switch may have a smaller MTU than the machines",
+			Do: "find the largest size that passes: ping -M do -s 1472 " + r.Addr.Addr().String() + "; then lower the MTU on both machines, or let the tunnel clamp the MSS"}
 	},
 	"seed-not-own": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " answers at " + r.Addr.String() + " but calls " + r.Theirs + " its own address", Why: "a virtual address, a balancer or a NAT is not one node, so it is not counted",

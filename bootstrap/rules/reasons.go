@@ -219,6 +219,7 @@ func (d *decision) notice() {
 		}
 		if own != (Hash{}) {
 			d.plan.Notices = append(d.plan.Notices, d.differs(i, a)...)
+			d.plan.Notices = append(d.plan.Notices, d.smaller(a)...)
 		}
 	}
 }

@@ -32,6 +32,11 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 			Why: "one machine was told to go on alone while the other one still ran, so each may have changes that the other lacks; the changes cannot be merged",
 			Do:  "choose whose data to use; what was entered since then on the machine that you do not choose will no longer be used, and only a technician can get it back. To use the data of " + r.names() + ", which is in use now: peer join --give-up-data; to use this machine's instead: peer take-over"}
 	},
+	"taken-over-secret": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this machine has stopped, because " + r.names() + " went on without it and has a new secret",
+			Why: "a person said that this machine was lost; its data may be old",
+			Do:  "give it the new secret. If it is paired: peer invite on " + r.names() + ", then peer accept CODE here. Otherwise copy the secret file from there, and restart this node. If " + r.names() + " is lost for good, restart this node: it then works with its old data"}
+	},
 	"other-stopped": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.names() + " has different data, and has stopped", Why: "one machine was told to go on alone while the other one still ran; this machine keeps working",
 			Do: "go to " + r.names() + " and choose there whose data to use: peer status there"}
@@ -71,7 +76,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 		if r.Nodes != nil {
 			return problem.Problem{What: "this machine cannot go on alone", Why: "it has no full copy of the data; " + r.names() + " has one", Do: "do this on " + r.names()}
 		}
-		return problem.Problem{What: "this machine cannot go on alone", Why: "it has no full copy of the data", Do: "switch on a machine that has the data; if all are lost, restore a backup, as docs/operations.md says"}
+		return problem.Problem{What: "this machine cannot go on alone", Why: "it has no full copy of the data", Do: "switch on a machine that has the data; if all are lost, see \"All machines are lost\" in docs/operations.md"}
 	},
 	"take-over-blocked": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine cannot go on alone", Why: "its disk may be an old copy, or that of another machine", Do: "fix that first: peer status"}

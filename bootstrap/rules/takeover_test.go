@@ -136,6 +136,9 @@ func TestLostBoxReturns(t *testing.T) {
 		if p.Kind != tt.want || (p.Kind == rules.Restart) == (q.Kind == rules.Restart) {
 			t.Errorf("%s: the lost box does %s, want %s; the other one does %s", tt.name, p.Kind, tt.want, q.Kind)
 		}
+		if want := max(tt.end.Index, 500) - 500; p.Kind == rules.Expel && p.Unshared != want {
+			t.Errorf("%s: it sets %d entries aside that the other box lacks, and says %d", tt.name, want, p.Unshared)
+		}
 		after := rules.Apply(lost, p)
 		if p.Kind == rules.Expel && (after.Home != taker.Home || !slices.Equal(after.TookOver, taker.TookOver)) {
 			t.Errorf("%s: it joins %s with the list %v", tt.name, after.Home.Short(), after.TookOver)
@@ -159,5 +162,26 @@ func TestOffForTwoTakeOvers(t *testing.T) {
 	a := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}
 	if a = meets(a, rules.DataWhole, c); a.Member || a.Home != c.Home {
 		t.Errorf("box a goes on in %s, beside %s", a.Home.Short(), c.Home.Short())
+	}
+}
+
+// A voter stops only for a machine that has proven both a newer secret and a take-over from its cluster.
+func TestShutOut(t *testing.T) {
+	for name, tt := range map[string]struct {
+		clash rules.Clash
+		want  rules.Kind
+	}{
+		"an unknown secret":          {rules.Clash{}, rules.Restart},
+		"an older one":               {rules.Clash{Older: true}, rules.Restart},
+		"a newer one":                {rules.Clash{Newer: true}, rules.Restart},
+		"after an earlier take-over": {rules.Clash{Newer: true, TookOver: []string{rules.Hash{2}.Short()}}, rules.Restart},
+		"after a take-over from it":  {rules.Clash{Newer: true, TookOver: []string{oldHome.Short()}}, rules.Blocked},
+	} {
+		c := newScene()
+		c.v.Nodes[0].Fault, c.v.Nodes[0].Clash = rules.FaultSecret, tt.clash
+		p, stops := rules.Decide(c.s, c.v), tt.want == rules.Blocked
+		if waits := rules.Unheard(c.s, c.v, c.w.List) != nil; p.Kind != tt.want || p.Overtaken != stops || waits == stops {
+			t.Errorf("%s: the plan is %+v; it waits before its start: %v", name, p, waits)
+		}
 	}
 }

@@ -40,6 +40,9 @@ type View struct {
 	AtOnce  bool // an operator removes this node without waiting for a replacement
 	GiveUp  Hash // the cluster to join after an operator gave up this node's data. The caller has checked that no other node needs the data
 	Lonely  bool // for 10 minutes no member with a leader has answered
+	Overdue bool // this node has waited to be admitted for [AppliesFor]
+
+	Unled time.Duration // for how long no member of State.Home has known a leader; 0 while one does
 
 	// Blind says that the join list names no machine, and neither DNS nor Discover has answered
 	// yet.
@@ -70,12 +73,23 @@ type Fault string
 
 const (
 	FaultNone     Fault = ""
-	FaultSilent   Fault = "silent"       // no connection, or no answer in time
-	FaultSecret   Fault = "other-secret" // TLS says that it has another secret or cluster name
-	FaultStranger Fault = "stranger"     // something answers, but it is not a node of this cluster
-	FaultVersion  Fault = "version"      // a node whose answer this build does not understand
-	FaultDates    Fault = "dates"        // its certificate, or ours, is expired or not valid yet
+	FaultSilent   Fault = "silent"        // no connection, or no answer in time
+	FaultSecret   Fault = "other-secret"  // TLS says that it has another secret or cluster name
+	FaultStranger Fault = "stranger"      // something answers, but it is not a node of this cluster
+	FaultVersion  Fault = "version"       // a node whose answer this build does not understand
+	FaultDates    Fault = "dates"         // its certificate, or ours, is expired or not valid yet
+	FaultLarge    Fault = "large-packets" // its port answers, but large packets do not pass
 )
+
+// A Clash says which of two nodes with different secrets has the newer one. It is zero if that is not known.
+type Clash struct {
+	Older bool // the other node shows a secret that this node has given up
+	Newer bool // the other node has proven that it had this node's secret, and has given it up
+
+	// TookOver names, by [Hash.Short], the clusters from which the other node's cluster had taken over
+	// by then. It is set only with Newer.
+	TookOver []string
+}
 
 // SilentFor is how long a node must fail to answer before it counts as silent.
 const SilentFor = 60 * time.Second
@@ -97,6 +111,7 @@ type Seen struct {
 	Fault Fault         // why there is no fresh answer
 	Text  string        // the error of the request, for display
 	For   time.Duration // how long it has been silent; for display and for MayTakeOver
+	Clash Clash         // from the last handshake at Addr; it outlasts a silence
 }
 
 // Kind is what a [Plan] says to do.
@@ -152,6 +167,10 @@ type Plan struct {
 	// Overtaken says that Expel or Blocked follows from a take-over. Other processes may already
 	// hold the locks that this process holds, so the local holders must be told at once.
 	Overtaken bool
+
+	// Unshared is how many entries at the end of this node's log the cluster in Home lacks, if Expel follows
+	// from a take-over.
+	Unshared uint64
 
 	took     []TookOver // the take-overs of the node's cluster after this plan; nil if no answer has them
 	yields   *Yield     // Blocked

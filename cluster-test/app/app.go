@@ -21,6 +21,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/resource"
 	"github.com/quorate/quorate/cmd/peer/command"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node"
 )
 
@@ -37,7 +38,7 @@ type Config struct {
 	Life      int      // how often it was started; each life has its own history
 	Dir       string   // of its data and socket
 	Secret    string   // the file
-	Join      []string // gossip addresses
+	Join      []string // gossip addresses; none for a single box
 	BasePort  int
 	Voters    int
 	Machines  int    // that run from the start
@@ -46,6 +47,7 @@ type Config struct {
 	Recipes   []string
 	Seed      uint64
 	Pace      time.Duration // the longest time that a client rests between two operations
+	Watched   bool          // it has what a [Witness] needs: an application, and a database that is soon full
 }
 
 // Later lines of standard input are commands of one word. The program repeats the word when it is
@@ -110,13 +112,7 @@ func run(in io.Reader, out io.Writer) (err error) {
 		return err
 	}
 	defer a.resource.Close()
-	a.node, err = node.Start(context.Background(), node.Config{
-		Name: a.Node, Cluster: "rig", Join: a.Join, Secret: node.SecretFile(a.Secret), BasePort: a.BasePort, Voters: a.Voters,
-		Snapshots: node.Snapshots{Every: snapshotEvery}, Files: node.FilesConfig{Dir: a.FilesDir()},
-		DataDir: a.Data(), Socket: filepath.Join(a.Dir, "peer.sock"), TTL: TTL,
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
-	})
-	if err != nil {
+	if a.node, err = node.Start(context.Background(), a.nodeConfig()); err != nil {
 		return err
 	}
 	go func() { // as long as the program runs
@@ -128,6 +124,22 @@ func run(in io.Reader, out io.Writer) (err error) {
 	}()
 	err = a.serve(lines, out)
 	return errors.Join(err, a.node.Close(), a.rec.Close())
+}
+
+func (c Config) nodeConfig() node.Config {
+	cfg := node.Config{
+		Name: c.Node, Snapshots: node.Snapshots{Every: snapshotEvery}, Files: node.FilesConfig{Dir: c.FilesDir()},
+		DataDir: c.Data(), Socket: filepath.Join(c.Dir, "peer.sock"), TTL: TTL,
+		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
+	}
+	if len(c.Join) > 0 {
+		cfg.Cluster, cfg.Join, cfg.Secret, cfg.BasePort, cfg.Voters = "rig", c.Join, node.SecretFile(c.Secret), c.BasePort, c.Voters
+	}
+	if c.Watched {
+		cfg.Apps = []node.App{{Name: Guest, Quota: GuestQuota}}
+		cfg.EtcdConfig = func(e *embed.EtcdConfig) { e.QuotaBackendBytes = 24 << 20 }
+	}
+	return cfg
 }
 
 // patience bounds steps that take a second on an idle machine without faults.
@@ -212,7 +224,7 @@ func (a *app) watchAnswers(end <-chan struct{}) {
 func (a *app) watchStalls(end <-chan struct{}) {
 	const long = 100 * time.Millisecond
 	tick := long / 10
-	if a.Machines > 6 {
+	if a.Machines > 6 || a.Watched {
 		tick = long / 2 // the ticks of forty processes would fill a processor
 	}
 	t := time.NewTicker(tick)

@@ -78,7 +78,13 @@ type files struct {
 func newFiles(a *app) use { return &files{app: a, shared: a.node.Files("tree")} }
 
 // FilesDir is where the node keeps files. It is beside its data, whose disk may be too small for them.
-func (c Config) FilesDir() string { return filepath.Join(c.Dir, "files") }
+// A watched node has them on that disk, so that they meet its conditions.
+func (c Config) FilesDir() string {
+	if c.Watched {
+		return filepath.Join(c.Data(), "files")
+	}
+	return filepath.Join(c.Dir, "files")
+}
 
 func (f *files) work(ctx context.Context) {
 	var following sync.WaitGroup

@@ -100,6 +100,8 @@ func answered(err error) (history.Result, string) {
 	switch {
 	case err == nil:
 		return history.OK, ""
+	case refused && r.status == http.StatusServiceUnavailable && strings.Contains(r.text, `"code": "busy"`):
+		return history.No, err.Error()
 	case !refused, r.status == http.StatusServiceUnavailable, r.status == http.StatusInsufficientStorage:
 		return history.Unknown, err.Error()
 	case r.status == http.StatusConflict, r.status == http.StatusGone:

@@ -2,6 +2,7 @@ package app
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
+	"github.com/quorate/quorate/recipes"
 )
 
 const (
@@ -132,12 +134,12 @@ func (k *kv) swap(ctx context.Context, o history.Op, found string) {
 	k.done(o, err)
 }
 
-// done ends an operation. An error does not say whether a write took effect.
+// done ends an operation. No error but a refusal as busy says whether a write took effect.
 func (k *kv) done(o history.Op, err error) {
 	o.Result = history.OK
 	if err != nil {
 		o.Result, o.Error = history.Unknown, err.Error()
-		if o.Kind == judge.Get {
+		if o.Kind == judge.Get || errors.Is(err, recipes.ErrBusy) {
 			o.Result = history.No
 		}
 		switch status.Code(rpctypes.Error(err)) {

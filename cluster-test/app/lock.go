@@ -91,10 +91,11 @@ func (a *app) outcome(err error) (history.Result, string) {
 		return history.Unknown, err.Error()
 	case errors.Is(err, recipes.ErrClosed) && a.node.Err() != nil: // whether a fault may end the node is the rig's to say
 		return history.No, err.Error()
-	case errors.Is(err, rpctypes.ErrNoSpace), errors.Is(err, recipes.ErrLocked), errors.Is(err, recipes.ErrLost), errors.Is(err, recipes.ErrNoQuorum),
+	case errors.Is(err, recipes.ErrBusy), errors.Is(err, rpctypes.ErrNoSpace), errors.Is(err, recipes.ErrLocked), errors.Is(err, recipes.ErrLost), errors.Is(err, recipes.ErrNoQuorum),
 		errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return history.No, err.Error()
 	}
 	return history.Wrong, err.Error()
 }
+
 func upTo(r *rand.Rand, d time.Duration) time.Duration { return time.Duration(r.Int64N(int64(d))) }

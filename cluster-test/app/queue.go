@@ -123,6 +123,7 @@ func (q *queues) receive(ctx context.Context, queue *recipes.Queue[string], name
 			if result, text := q.outcome(err); result == history.Wrong {
 				q.rec.Note(history.Op{Kind: judge.Deliver, Name: name, Result: result, Error: text})
 			}
+			sleep(ctx, 20*time.Millisecond) // a refusal comes at once
 			continue
 		}
 		for _, d := range ds {

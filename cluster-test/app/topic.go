@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/cluster-test/history"
@@ -84,7 +83,7 @@ func (ts *topics) publish(ctx context.Context, t topic, withID, effect bool) {
 		if open = open || op.Result == history.Unknown; open && op.Result == history.No {
 			op.Result = history.Unknown
 		}
-		if errors.Is(err, rpctypes.ErrNoSpace) {
+		if errors.Is(err, recipes.ErrDatabaseFull) { // one machine's full disk excuses nothing
 			ts.rec.Note(history.Op{Kind: judge.NoRoom, Name: t.name, Call: op.Call})
 		}
 		if op.Items = []string{id}; !withID || op.Result != history.Unknown || ctx.Err() != nil {

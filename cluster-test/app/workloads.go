@@ -48,7 +48,7 @@ var special = []Workload{
 
 // workload returns the workload of that name.
 func workload(name string) (Workload, bool) {
-	for _, w := range slices.Concat(Workloads, special, []Workload{Members}) {
+	for _, w := range slices.Concat(Workloads, special, []Workload{Members, Witness}) {
 		if w.Name == name {
 			return w, true
 		}

@@ -26,6 +26,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/bench/formation"
 	"github.com/quorate/quorate/cluster-test/bench/holds"
 	"github.com/quorate/quorate/cluster-test/bench/member"
+	"github.com/quorate/quorate/cluster-test/bench/overload"
 	"github.com/quorate/quorate/cluster-test/bench/recipes"
 )
 
@@ -44,6 +45,8 @@ var (
 	services    recipes.Services
 	lifecycle   formation.Lifecycle
 	served      fleet.Bench
+	disks       recipes.Disks
+	overloaded  overload.Bench
 )
 
 var benches = []bench{
@@ -57,6 +60,8 @@ var benches = []bench{
 	{name: "repairs", about: "going on alone after a loss; a restore in a running cluster beside writes", run: formation.Repairs},
 	{name: "recipes", about: "locks, elections, queues and the registry, in turns with etcd's own recipes", run: sideBySide.Run, flags: sideBySide.Flags},
 	{name: "peers", about: "queues, in turns with NATS JetStream, embedded in the same way", run: peers.Run, flags: peers.Flags},
+	{name: "disks", about: "locks and queues where a sync takes 1 ms and 30 ms, in turns with etcd's own recipes and NATS", run: disks.Run, flags: disks.Flags},
+	{name: "overload", about: "floods, a slow disk and a stall, beside three stock etcd members under the same limits", run: overloaded.Run, flags: overloaded.Flags},
 	{name: "files", about: "a directory to all machines, beside rsync; locks meanwhile", run: directories.Run, flags: directories.Flags},
 	{name: "services", about: "settings, copies of keys and schedules, beside raw watches", run: services.Run, flags: services.Flags},
 }
@@ -65,7 +70,12 @@ var benches = []bench{
 var children = map[string]func(stdin io.Reader) error{
 	member.IdleArg: member.Idle, formation.BareArg: formation.Bare, formation.ReaderArg: formation.Reader, formation.AloneArg: formation.Alone,
 	holds.HolderArg: holds.Holder,
-	fleet.ChildArg:  fleet.Child,
+	fleet.ChildArg:  fleet.Child, overload.ChildArg: overload.Child,
+	recipes.DiskArg: func(stdin io.Reader) error {
+		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		return recipes.OnDisk(ctx, stdin)
+	},
 }
 
 func main() {

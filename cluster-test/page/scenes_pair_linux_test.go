@@ -1,8 +1,12 @@
 package page
 
 import (
+	"bytes"
+	"os"
 	"os/exec"
 	"strings"
+
+	"github.com/quorate/quorate/node"
 )
 
 func pairAndRestore(l *lab) {
@@ -14,6 +18,11 @@ func pairAndRestore(l *lab) {
 	b.write("a mistake")
 	a.restore(backup).says("The backup is restored")
 	b.holds(note)
+
+	file, _ := os.ReadFile(b.home().screen.save("Save a report for support"))
+	if r, err := node.ReadReport(bytes.NewReader(file), int64(len(file))); err != nil || len(r.Machines) != 2 {
+		l.t.Errorf("the report has %+v: %v", r.Machines, err)
+	}
 }
 
 // Codes that are mistyped, used twice or replaced; a stranger who was first; a box with data.

@@ -1,6 +1,7 @@
 package rig
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,16 +17,20 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/resource"
+	"github.com/quorate/quorate/cluster-test/slowsync"
 	"github.com/quorate/quorate/node"
 	"golang.org/x/sys/unix"
 )
 
 // A Plan says what a cluster is made of.
 type Plan struct {
-	Seed     uint64
-	Recipes  []string // that its nodes use from the start
-	Machines int      // that run from the start; 0 = the three voters. The fourth keeps a copy, and all further ones are served
-	Program  string   // that has the application; "" = this one
+	Seed      uint64
+	Recipes   []string // that its nodes use from the start
+	Machines  int      // that run from the start; 0 = the three voters. The fourth keeps a copy, and all further ones are served
+	Voters    int      // 0 = three. With one machine it is a single box. The faults of [Faults] are for three
+	Watched   bool     // see [app.Config]; each node then has a [Volume], and uses the recipes at a light pace
+	SlowSyncs bool     // the syncs of each node can be given a time
+	Program   string   // that has the application; "" = this one
 
 	SharedNetwork, SharedDisk bool // the nodes use those of this machine, although they could have their own
 }
@@ -39,6 +44,7 @@ type Cluster struct {
 	NoDisk    error  // why they share its disk; nil if each has one of its own
 
 	site     *Site
+	voters   int
 	all      []*Node          // Nodes, and last the machine that is off at first
 	loopback []netip.AddrPort // of gossip, by machine; nil if each has a network
 	net      *network
@@ -54,12 +60,13 @@ type Node struct {
 	cfg app.Config
 	bin string // has the application
 	*process
-	disk     *faultfs.Disk // nil if it is the machine's
-	files    unix.Rlimit   // of its process, while that can open no more
-	compacts func()        // ends the compactions, while there are any
-	client   func()        // ends the stock client on its socket, while there is one
-	dies     *Node         // leads raft, and is killed while this one leaves
-	left     chan error    // how that leaving went
+	disk     *faultfs.Disk  // nil if it is the machine's
+	syncs    *slowsync.Disk // nil without Plan.SlowSyncs
+	files    unix.Rlimit    // of its process, while that can open no more
+	compacts func()         // ends the compactions, while there are any
+	client   func()         // ends the stock client on its socket, while there is one
+	dies     *Node          // leads raft, and is killed while this one leaves
+	left     chan error     // how that leaving went
 }
 
 // Voters is how many nodes of a cluster vote.
@@ -81,7 +88,8 @@ func (s *Site) NewCluster(ctx context.Context, seed uint64, recipes ...string) (
 
 // Form forms a cluster, and waits until each machine has its place.
 func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
-	machines := max(p.Machines, Voters)
+	voters := cmp.Or(p.Voters, Voters)
+	machines := max(p.Machines, voters)
 	if p.Program == "" {
 		if p.Program, err = os.Executable(); err != nil {
 			return nil, err
@@ -91,7 +99,7 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 	if err != nil {
 		return nil, err
 	}
-	c = &Cluster{site: s, Histories: filepath.Join(dir, "histories"), NoNetwork: errShared, NoDisk: errShared}
+	c = &Cluster{site: s, voters: voters, Histories: filepath.Join(dir, "histories"), NoNetwork: errShared, NoDisk: errShared}
 	if err := os.Mkdir(c.Histories, 0o700); err != nil {
 		return nil, err
 	}
@@ -119,7 +127,7 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 			return nil, err
 		}
 	}
-	if !p.SharedDisk {
+	if !p.SharedDisk && !p.Watched {
 		c.NoDisk = noDisk()
 	}
 	secret, err := NewSecret(dir)
@@ -128,13 +136,22 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 	}
 	for i := range machines + 1 {
 		n := &Node{c: c, i: i, bin: p.Program, cfg: app.Config{
-			Node: nameOf(i), Dir: filepath.Join(dir, nameOf(i)), Secret: secret, Voters: Voters, Machines: machines, BasePort: int(c.gossip(i).Port()),
+			Node: nameOf(i), Dir: filepath.Join(dir, nameOf(i)), Secret: secret, Voters: voters, Watched: p.Watched, Machines: machines, BasePort: int(c.gossip(i).Port()),
 			Histories: c.Histories, Resource: filepath.Join(dir, "resource.sock"), Recipes: p.Recipes, Seed: p.Seed,
 			Pace: time.Duration(len(p.Recipes)*machines) * 10 * time.Millisecond / Voters, // together they load the machine as one recipe on three nodes does
 		}}
+		if p.SlowSyncs {
+			n.syncs = &slowsync.Disk{}
+		}
 		c.all = append(c.all, n)
 		if err := os.Mkdir(n.cfg.Dir, 0o700); err != nil {
 			return nil, err
+		}
+		if p.Watched {
+			n.cfg.Pace = 2 * time.Second
+			if err := Volume(n.cfg.Data()).Mount(); err != nil {
+				return nil, err
+			}
 		}
 		if c.NoDisk == nil {
 			if err := n.mount(); err != nil {
@@ -169,9 +186,15 @@ func (c *Cluster) gossip(i int) netip.AddrPort {
 	return netip.AddrPortFrom(c.net.addrs[i], gossipPort)
 }
 
+// alone reports whether the cluster is a single box.
+func (c *Cluster) alone() bool { return c.all[0].cfg.Machines == 1 }
+
 // join is the list in the configuration of whoever is started now.
 func (c *Cluster) join() (list []string) {
-	for i := range Voters {
+	if c.alone() {
+		return nil
+	}
+	for i := range min(Voters, c.all[0].cfg.Machines) {
 		list = append(list, c.gossip(i).String())
 	}
 	return list
@@ -216,7 +239,7 @@ func (n *Node) launch() error {
 		args = n.command(app.PeerArg, "guard", "--data-dir", n.cfg.Data(), "--", n.bin, program)
 	}
 	n.cfg.Life++
-	p, err := n.c.site.spawn(Launch{Args: args, Log: filepath.Join(n.cfg.Dir, "log"), guarded: guarded, nice: n.c.nice(n.i < together)})
+	p, err := n.c.site.spawn(Launch{Args: args, Log: filepath.Join(n.cfg.Dir, "log"), Disk: n.syncs, guarded: guarded, nice: n.c.nice(n.i < together)})
 	if err == nil && guarded {
 		err = p.under()
 	}
@@ -368,6 +391,9 @@ func (c *Cluster) Close() error {
 		return n.end(ctx)
 	})
 	for _, n := range c.all {
+		if n.syncs != nil {
+			n.syncs.Close()
+		}
 		if n.disk != nil {
 			all = errors.Join(all, n.disk.Close())
 		}

@@ -61,6 +61,8 @@ var Faults = []Fault{
 	{Kind: "compactions", From: time.Second, To: 4 * time.Second, begin: (*Node).compact, end: (*Node).keep},
 	{Kind: "slow reader of a snapshot", On: Member, Long: true, From: time.Second, To: 3 * time.Second, begin: (*Node).readSlowly, end: (*Node).dismiss},
 	{Kind: "kill and start amid odd requests", Long: true, From: time.Second, To: 3 * time.Second, begin: (*Node).startAmidRequests, end: (*Node).dismiss},
+	// All nodes share the processors that a flood takes. bench overload counts the leases that it costs.
+	{Kind: "flood", Long: true, From: 5 * time.Second, To: 10 * time.Second, begin: (*Node).flood, also: (*Node).others, end: (*Node).dismiss},
 
 	{Kind: "kill a member that serves", On: Serving, From: 0, To: 5 * time.Second, begin: (*Node).crash, end: (*Node).start},
 	{Kind: "pause a member that serves", On: Serving, From: 4 * time.Second, To: 5 * time.Second, begin: (*Node).pause, end: (*Node).resume},
@@ -70,7 +72,7 @@ var Faults = []Fault{
 	on(Served, link("isolate a machine without a member", 4*time.Second, 6*time.Second, around(wire.Link{Cut: true}, none))),
 
 	{Kind: "wipe", From: 0, To: 3 * time.Second, begin: (*Node).wipe, end: (*Node).start},
-	{Kind: "wipe one after another by exit codes", From: 0, To: time.Second, begin: (*Node).exchangeAll, also: (*Node).others, end: (*Node).stay},
+	{Kind: "wipe one after another by exit codes", Long: true, From: 0, To: time.Second, begin: (*Node).exchangeAll, also: (*Node).others, end: (*Node).stay},
 	{Kind: "wipe and remove a voter", On: Voter, From: 0, To: 3 * time.Second, begin: (*Node).replace, end: (*Node).start, spare: true},
 	{Kind: "leave", From: 0, To: 3 * time.Second, begin: (*Node).leave, end: (*Node).comeBack},
 	{Kind: "leave while the leader dies", On: Member, From: 0, To: 3 * time.Second, begin: (*Node).leaveMidst, also: (*Node).leads, end: (*Node).comeBackMidst},
@@ -90,6 +92,7 @@ var Faults = []Fault{
 	disk("stall disk", time.Second, 5*time.Second, faultfs.Trouble{Stall: true}),
 	leader(disk("stall disk leader", 4*time.Second, 6*time.Second, faultfs.Trouble{Stall: true})),
 	disk("slow disk", 2*time.Second, 6*time.Second, faultfs.Trouble{Delay: 100 * time.Millisecond}),
+	{Kind: "all disks slow for a minute", All: true, Long: true, From: time.Minute, To: time.Minute + time.Second, begin: (*Node).slowEverywhere, also: (*Node).others, end: (*Node).mend, disk: true},
 	{Kind: "disk nearly full", On: Member, From: time.Second, To: 4 * time.Second, begin: (*Node).nearlyFull, end: (*Node).mend, disk: true},
 	{Kind: "broken disk", On: Member, From: 0, To: 3 * time.Second, begin: (*Node).breakDisk, end: (*Node).replug, disk: true},
 

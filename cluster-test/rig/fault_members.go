@@ -19,7 +19,7 @@ import (
 )
 
 // members is how many of the nodes have a member: the voters, and one with a copy.
-func (c *Cluster) members() int { return min(len(c.Nodes), Voters+1) }
+func (c *Cluster) members() int { return min(len(c.Nodes), c.voters+1) }
 
 // isMember reports whether the node with that status has a member.
 func isMember(s node.Status) bool { return s.Etcd.MemberID != "" }
@@ -77,14 +77,14 @@ func (c *Cluster) lacks(ctx context.Context) error {
 		if at < 0 {
 			return fmt.Errorf("%s (%s) is still a %s", m.ID, m.PeerURL, m.Role)
 		}
-		if c.net != nil && !slices.ContainsFunc(c.Nodes, func(n *Node) bool { return m.PeerURL == fmt.Sprintf("https://%s:%d", c.net.addrs[n.i], raftPort) }) {
+		if c.net != nil && !c.alone() && !slices.ContainsFunc(c.Nodes, func(n *Node) bool { return m.PeerURL == fmt.Sprintf("https://%s:%d", c.net.addrs[n.i], raftPort) }) {
 			return fmt.Errorf("%s is listed at %s", m.ID, m.PeerURL)
 		}
 		if ids = slices.Delete(ids, at, at+1); m.Role == "voter" {
 			votes++
 		}
 	}
-	if len(ids) > 0 || votes != Voters {
+	if len(ids) > 0 || votes != c.voters {
 		return fmt.Errorf("%d vote, and %v are no members; the leader shows %+v", votes, ids, seen.Members)
 	}
 	c.rec.Note(calm)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"os/exec"
 
 	"github.com/quorate/quorate/cluster-test/wire"
 )
@@ -41,6 +43,24 @@ func (m *Machines) On(i int) []string { return m.net.on(i) }
 // Dial connects from one machine to a port of another.
 func (m *Machines) Dial(from, to int, port uint16) (net.Conn, error) {
 	return m.net.dial(from, netip.AddrPortFrom(m.net.addrs[to], port).String(), probeTime)
+}
+
+// Listen opens a TCP port of a machine for this process.
+func (m *Machines) Listen(i int, addr string) (l net.Listener, err error) {
+	if nerr := m.net.in(i, func() { l, err = net.Listen("tcp4", addr) }); nerr != nil {
+		return nil, nerr
+	}
+	return l, err
+}
+
+// Equipped says why machines cannot have networks and volumes of their own here, or returns nil.
+func Equipped() error {
+	if os.Getuid() != 0 {
+		return errors.New("networks and volumes take root")
+	}
+	_, tun := os.Stat("/dev/net/tun")
+	_, tool := exec.LookPath("ip")
+	return errors.Join(tun, tool)
 }
 
 // Close takes the machines off. Their programs must have ended.

@@ -56,7 +56,11 @@ func (s *Site) spawn(l Launch) (*process, error) {
 	} else if out, err = p.cmd.StdoutPipe(); err != nil {
 		return nil, err
 	}
-	if err := p.cmd.Start(); err != nil {
+	start := (*exec.Cmd).Start
+	if l.Disk != nil {
+		start = l.Disk.Start
+	}
+	if err := start(p.cmd); err != nil {
 		return nil, fmt.Errorf("start %s: %w", filepath.Base(l.Args[0]), err)
 	}
 	p.renice(l.nice)

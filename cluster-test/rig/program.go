@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"syscall"
+
+	"github.com/quorate/quorate/cluster-test/slowsync"
 )
 
 // A Launch says how a program is started. It gets a process group of its own. From the caller's
@@ -15,6 +17,8 @@ type Launch struct {
 	Log    string // the file to which its standard error is added
 	Mute   bool   // it gives no answers: its standard output goes to Log too
 	Hidden bool   // it has an empty network of its own, which takes no root where user namespaces work
+
+	Disk *slowsync.Disk // answers its syncs; nil: the machine's disk does
 
 	guarded bool // Args are peer guard, and process.under must follow
 	nice    int  // its priority, as for nice(1)

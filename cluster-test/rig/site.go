@@ -135,7 +135,7 @@ func (s *Site) Mark() string { return idVar + "=" + s.ID }
 // clear kills the processes of a run, stopped ones too, and removes its control
 // groups, disks and networks.
 func clear(id string) error {
-	if err := errors.Join(killGroups(id), killAll(id), unmountAll(id)); err != nil {
+	if err := errors.Join(killGroups(id), killAll(id), removeLimits(id), unmountAll(id)); err != nil {
 		return err
 	}
 	names, err := os.ReadDir(netnsDir)

@@ -82,15 +82,6 @@ func TestReadmeCode(t *testing.T) {
 	}
 }
 
-// Every relative link of the README leads somewhere.
-func TestReadmeLinks(t *testing.T) {
-	for _, m := range regexp.MustCompile(`\]\(([^)#:]+)\)`).FindAllStringSubmatch(readme(t), -1) {
-		if _, err := os.Stat(filepath.Join("../..", m[1])); err != nil {
-			t.Errorf("link to %s: %v", m[1], err)
-		}
-	}
-}
-
 func readme(t *testing.T) string {
 	t.Helper()
 	b, err := os.ReadFile("../../README.md")

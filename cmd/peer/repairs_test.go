@@ -45,11 +45,11 @@ func TestRepairs(t *testing.T) {
 		{"Set a whole cluster back to a snapshot", func() {}},
 		{"Begin anew with damaged data", func() {}},
 	} {
-		_, section, found := strings.Cut(string(page), "\n## "+step.title+"\n")
+		_, section, found := strings.Cut(string(page), "## "+step.title+"\n")
 		if !found {
 			t.Fatalf("the page has no section %q", step.title)
 		}
-		section, _, _ = strings.Cut(section, "\n## ")
+		section, _, _ = strings.Cut(section, "\n##")
 		step.before()
 		for _, b := range shellBlock.FindAllStringSubmatch(section, -1) {
 			s.run(b[1])

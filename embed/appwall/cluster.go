@@ -1,19 +1,32 @@
 package appwall
 
 import (
+	"cmp"
 	"context"
 	"hash/fnv"
-	"strings"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/peer"
 )
 
 // header returns the header for an answer that this package builds itself.
 func (w *World) header(ctx context.Context) (*pb.ResponseHeader, error) {
 	a, err := w.kv.Range(ctx, &pb.RangeRequest{Key: w.wall.prefix, CountOnly: true, Serializable: true})
-	return a.GetHeader(), err
+	if err != nil {
+		return nil, err
+	}
+	a.Header.MemberId = w.memberID()
+	return a.Header, nil
+}
+
+// memberID is the ID of this node's port. A node without a member must not take that of the member which
+// serves it, or a list would have one ID twice.
+func (w *World) memberID() uint64 { return cmp.Or(w.cfg.MemberID(), standIn(w.cfg.NodeID)) }
+
+func standIn(node string) uint64 {
+	id := fnv.New64a()
+	id.Write([]byte(node))
+	return id.Sum64()
 }
 
 type clusterService struct {
@@ -22,32 +35,30 @@ type clusterService struct {
 }
 
 // MemberList lists only addresses that the caller can reach, since some clients connect to them next.
-// It lists the caller's own endpoint and, for a caller on the network, the ports of the other nodes.
+// It lists the caller's own endpoint and, for a caller on the network, the like ports of the other nodes.
 func (s clusterService) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	header, err := s.header(ctx)
 	if err != nil {
 		return nil, err
 	}
-	url := s.cfg.SocketURL
-	if p, ok := peer.FromContext(ctx); ok && p.LocalAddr.Network() != "unix" && s.cfg.PortURL != nil {
-		url = s.cfg.PortURL()
+	url, public := s.cfg.SocketURL, false
+	if wayIn(ctx) != "unix" && s.cfg.PortURL != nil {
+		url, public = s.cfg.PortURL(), s.cfg.Public
 	}
 	list := &pb.MemberListResponse{Header: header, Members: []*pb.Member{{ID: header.MemberId, Name: s.cfg.NodeName, ClientURLs: []string{url}}}}
-	if !strings.HasPrefix(url, "https:") {
+	if !public {
 		return list, nil
 	}
-	ports := s.part.note("port/")
-	all, err := s.kv.Range(ctx, &pb.RangeRequest{Key: ports, RangeEnd: after(ports), Serializable: true})
+	ports, err := s.part.Ports(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, kv := range all.Kvs {
-		if node := string(kv.Key[len(ports):]); node != s.cfg.NodeID && string(kv.Value) != url {
-			id := fnv.New64a()
-			id.Write([]byte(node))
-			list.Members = append(list.Members, &pb.Member{ID: id.Sum64(), Name: node, ClientURLs: []string{string(kv.Value)}})
+	for _, p := range ports {
+		if p.Node != s.cfg.NodeID && p.URL != "" && p.URL != url && p.Kind == s.kind() {
+			list.Members = append(list.Members, &pb.Member{ID: p.MemberID, Name: p.Name, ClientURLs: []string{p.URL}})
 		}
 	}
+	slices.SortFunc(list.Members[1:], func(a, b *pb.Member) int { return cmp.Compare(a.ID, b.ID) })
 	return list, nil
 }
 
@@ -66,6 +77,7 @@ func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	if err != nil {
 		return nil, err
 	}
+	a.Header.MemberId, used = s.memberID(), max(used, 1) // etcdctl divides by the size
 	return &pb.StatusResponse{
 		Header: a.Header, Version: a.Version, StorageVersion: a.StorageVersion, DowngradeInfo: a.DowngradeInfo,
 		Leader: a.Leader, RaftIndex: a.RaftIndex, RaftTerm: a.RaftTerm, RaftAppliedIndex: a.RaftAppliedIndex,
@@ -88,20 +100,4 @@ func (s maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 		a.Alarms = []*pb.AlarmMember{{MemberID: header.MemberId, Alarm: pb.AlarmType_NOSPACE}}
 	}
 	return a, nil
-}
-
-// authService answers like an etcd server that has no users. Clients that have a password then continue
-// without authentication.
-type authService struct {
-	pb.UnimplementedAuthServer
-	*World
-}
-
-func (s authService) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
-	header, err := s.header(ctx)
-	return &pb.AuthStatusResponse{Header: header}, err
-}
-
-func (authService) Authenticate(context.Context, *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	return nil, rpctypes.ErrGRPCAuthNotEnabled
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
@@ -12,6 +13,7 @@ import (
 	electiongw "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb/gw"
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protojson"
 )
 
@@ -19,12 +21,12 @@ import (
 const maxJSON = 4 << 20
 
 // RouteJSON adds etcd's JSON API to mux: /v3/ and /version. The handler is etcd's own gateway,
-// which calls the world's gRPC server.
+// which calls the world's gRPC server. The mux must be behind [World.AdmitHTTP].
 func (w *World) RouteJSON(mux *http.ServeMux) error {
 	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
 		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-	}}))
+	}}), runtime.WithMetadata(func(_ context.Context, r *http.Request) metadata.MD { return metadata.Pairs(callerKey, r.RemoteAddr) }))
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler, gw.RegisterClusterHandler,
 		gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler,
@@ -33,11 +35,24 @@ func (w *World) RouteJSON(mux *http.ServeMux) error {
 			return fmt.Errorf("route etcd's JSON API: %w", err)
 		}
 	}
-	bounded := http.MaxBytesHandler(gateway, maxJSON)
-	mux.HandleFunc("/v3/", func(out http.ResponseWriter, r *http.Request) {
+	bounded := http.MaxBytesHandler(w.memory.counted(gateway), maxJSON)
+	serve := func(out http.ResponseWriter, r *http.Request) {
+		if rest, old := strings.CutPrefix(r.URL.Path, "/v3beta/"); old { // etcd serves that path too
+			r = r.Clone(r.Context())
+			r.URL.Path, r.URL.RawPath = "/v3/"+rest, ""
+		}
 		http.NewResponseController(out).SetReadDeadline(time.Time{}) // watches and locks outlast a server's read timeout
+		if r.URL.Path == "/v3/kv/range" {                            // the gateway holds the whole answer until the caller has read it
+			free, err := hold(r.Context(), &w.memory.json, w.mayRead(everything()))
+			if err != nil {
+				return
+			}
+			defer free()
+		}
 		bounded.ServeHTTP(out, r)
-	})
+	}
+	mux.HandleFunc("/v3/", serve)
+	mux.HandleFunc("/v3beta/", serve)
 	mux.HandleFunc("GET /version", func(out http.ResponseWriter, _ *http.Request) {
 		out.Header().Set("Content-Type", "application/json")
 		fmt.Fprintf(out, `{"etcdserver":%q,"etcdcluster":"%s.0"}`, version.Version, version.Cluster(version.Version))

@@ -11,6 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/internal/bounds"
+	"github.com/quorate/quorate/internal/space"
 )
 
 type kvService struct {
@@ -40,6 +43,11 @@ func (s kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServe
 			return err
 		}
 	}
+	free, err := hold(ctx, &s.memory.streamed, min(s.mayRead(r), 2*maxRequest)) // one part at a time
+	if err != nil {
+		return err
+	}
+	defer free()
 	return stream(ctx, s.kv, r, func(a *pb.RangeStreamResponse) error {
 		s.wall.strip(a.GetRangeResponse().GetKvs()...)
 		return out.Send(a)
@@ -95,6 +103,9 @@ func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	var puts []*pb.PutRequest
 	err := s.wall.txn(r, &puts)
 	if err != nil {
+		return nil, err
+	}
+	if err := bounds.Txn(ctx, s.kv, r); err != nil {
 		return nil, err
 	}
 	costs := make(map[*pb.PutRequest]int64, len(puts))
@@ -176,7 +187,7 @@ func refused(err error) bool {
 	case codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.ResourceExhausted:
 		return true
 	}
-	return false
+	return space.Cause(err) != nil
 }
 
 // Compact does nothing: the whole cluster shares one history, and the node compacts it automatically.

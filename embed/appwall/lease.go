@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/internal/space"
 )
 
 // noSuchLease stands in for a lease that is not the application's. etcd gives out positive IDs only, so
@@ -28,6 +30,33 @@ type leases struct {
 
 	mu    sync.Mutex
 	known map[int64]bool
+	left  int64 // grants until the leases are counted again
+}
+
+// leaseStep is how many leases a node grants between two counts. Workers may have as many beyond the limit.
+const leaseStep = 1000
+
+var errLeases = status.Errorf(codes.ResourceExhausted, "the application has %d leases, which is the limit: revoke some, or let keys share a lease", mostLeases)
+
+// admit refuses a grant past the limit on leases.
+func (l *leases) admit(ctx context.Context) error {
+	l.mu.Lock()
+	l.left--
+	counted := l.left >= 0
+	l.mu.Unlock()
+	if counted {
+		return nil
+	}
+	n, err := l.part.countLeases(ctx)
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.left = min(mostLeases-n, leaseStep) - 1; l.left < 0 && (!space.MayUseReserve(ctx) || n >= mostLeases+leaseStep) {
+		return errLeases
+	}
+	return nil
 }
 
 func (l *leases) note(id int64) {
@@ -72,6 +101,9 @@ func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	if r.ID != 0 {
 		return nil, status.Error(codes.InvalidArgument, "an application cannot choose the ID of a lease, since all applications share one set of IDs: leave it 0")
 	}
+	if err := s.leases.admit(ctx); err != nil {
+		return nil, err
+	}
 	if err := s.quota.take(ctx, leaseCost); err != nil {
 		return nil, err
 	}
@@ -84,7 +116,7 @@ func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.kv.Put(ctx, &pb.PutRequest{Key: s.part.mark(a.ID), Lease: a.ID}); err != nil {
+	if _, err := s.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: s.part.mark(a.ID), Lease: a.ID}); err != nil {
 		s.work.Go(func() { s.discard(a.ID) })
 		return nil, err
 	}

@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/internal/space"
 )
 
 // A Part is one application's part of the store, as the node and its administrator see it.
@@ -30,7 +31,7 @@ func (p Part) note(rest string) []byte { return []byte(notesRoot + p.name + "/" 
 
 func (p Part) mark(lease int64) []byte { return fmt.Appendf(p.note("lease/"), "%x", lease) }
 
-// Names returns the applications that have keys, leases or a network port, sorted.
+// Names returns the applications that have keys, leases or a published port, sorted.
 func Names(ctx context.Context, store grpc.ClientConnInterface) ([]string, error) {
 	kv := pb.NewKVClient(store)
 	var names []string
@@ -61,6 +62,8 @@ func Names(ctx context.Context, store grpc.ClientConnInterface) ([]string, error
 type Usage struct {
 	Keys, Leases int64
 	Bytes        int64 // counted in the same way as for the quota
+
+	largest int64 // of the bytes of one key
 }
 
 // Usage adds up the application's keys and leases, from the local copy of the serving member.
@@ -70,17 +73,22 @@ func (p Part) Usage(ctx context.Context) (u Usage, err error) {
 		for _, kv := range a.GetRangeResponse().GetKvs() {
 			u.Keys++
 			u.Bytes += keyCost(kv.Key, kv.Value)
+			u.largest = max(u.largest, keyCost(kv.Key, kv.Value))
 		}
 		return nil
 	})
 	if err != nil {
 		return u, err
 	}
-	marks := p.note("lease/")
-	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: marks, RangeEnd: after(marks), CountOnly: true, Serializable: true})
-	u.Leases = a.GetCount()
+	u.Leases, err = p.countLeases(ctx)
 	u.Bytes += u.Leases * leaseCost
 	return u, err
+}
+
+func (p Part) countLeases(ctx context.Context) (int64, error) {
+	marks := p.note("lease/")
+	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: marks, RangeEnd: after(marks), CountOnly: true, Serializable: true})
+	return a.GetCount(), err
 }
 
 func (p Part) leases(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
@@ -127,6 +135,9 @@ func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 		remove.Compare = []*pb.Compare{{Key: marks, RangeEnd: after(marks), Target: pb.Compare_VERSION, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Version{}}}
 	}
 	a, err := p.kv.Txn(ctx, remove)
+	if a.GetSucceeded() { // without this key, the history goes an hour or two later
+		_, _ = p.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: []byte(removedKey)})
+	}
 	return a.GetSucceeded(), err
 }
 
@@ -142,66 +153,6 @@ func (p Part) Revocations(ctx context.Context, local bool) (int64, error) {
 
 // RevokeCertificates adds one to the count of certificate revocations.
 func (p Part) RevokeCertificates(ctx context.Context) error {
-	_, err := p.kv.Put(ctx, &pb.PutRequest{Key: p.note("certs")})
+	_, err := p.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: p.note("certs")}) // also when that application has filled the store
 	return err
-}
-
-// portTTL is how long other nodes still list the port of a node that is down. A restart takes less
-// time than that.
-const portTTL = time.Minute
-
-// Announce publishes this node's network port to the other nodes, until the world is closed.
-func (w *World) Announce() {
-	w.work.Go(func() {
-		var lease int64
-		var told string
-		for {
-			pause := portTTL / 4
-			if err := w.announce(&lease, &told); err != nil {
-				pause = time.Second
-			}
-			select {
-			case <-w.life.Done():
-				return
-			case <-time.After(pause):
-			}
-		}
-	})
-}
-
-// announce renews the lease or gets a new one. It writes the port's URL under that lease, unless
-// that URL is already written.
-func (w *World) announce(lease *int64, told *string) error {
-	ctx, cancel := context.WithTimeout(w.life, answerTimeout)
-	defer cancel()
-	if *lease != 0 {
-		in, err := w.lease.LeaseKeepAlive(ctx)
-		if err != nil {
-			return err
-		}
-		if err := in.Send(&pb.LeaseKeepAliveRequest{ID: *lease}); err != nil {
-			return err
-		}
-		a, err := in.Recv()
-		if err != nil {
-			return err
-		}
-		if a.TTL <= 0 {
-			*lease = 0
-		}
-	}
-	if *lease == 0 {
-		a, err := w.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(portTTL.Seconds())})
-		if err != nil {
-			return err
-		}
-		*lease, *told = a.ID, ""
-	}
-	if url := w.cfg.PortURL(); url != *told {
-		if _, err := w.kv.Put(ctx, &pb.PutRequest{Key: w.part.note("port/" + w.cfg.NodeID), Value: []byte(url), Lease: *lease}); err != nil {
-			return err
-		}
-		*told = url
-	}
-	return nil
 }

@@ -7,12 +7,20 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quorate/quorate/internal/space"
 )
 
 const (
-	history   = 30 * time.Second       // how long the store keeps what was overwritten or deleted
-	fillEvery = 100 * time.Millisecond // how often writes check how full the database is
-	leaseCost = 256                    // bytes; a lease takes memory and space, also without keys
+	history                   = 30 * time.Second       // how long the store keeps what was overwritten or deleted
+	fillEvery                 = 100 * time.Millisecond // how often writes check how full the database is
+	leastReserve, mostReserve = 1 << 20, 16 << 20      // bytes; see reserve
+
+	countPerSecond = 4 << 20         // limit on the average read rate of counts, in bytes
+	countAtLeast   = 5 * time.Minute // however large the data is
+	quickCount     = 32 << 20        // bytes in use up to which a count takes only moments
+
+	leaseCost = 256 // bytes; a lease takes memory and space, also without keys
 )
 
 // keyCost returns the bytes that one version of a key takes, including its revision numbers.
@@ -28,23 +36,34 @@ const (
 )
 
 // quota bounds what an application stores, history included: writing one key again and again fills the
-// store as well. While clients write, quota counts the stored bytes every 30 s. In between it adds up
-// the writes of this node.
+// store as well. While clients write, quota counts the stored bytes every 30 s, or less often if they are
+// many. In between it adds up the writes of this node. A count reads all values, so it runs in the background.
 type quota struct {
 	most  int64
 	count func(context.Context) (int64, error)                 // returns the application's current bytes, without history
 	fill  func(context.Context) (inUse, most int64, err error) // measures the database; most is 0 if it has no quota
 	now   func() time.Time
+	apart func(func(context.Context)) // runs a count in the background
+	often bool                        // see Config.CountOften
 
 	mu       sync.Mutex
-	counting bool
+	counting *count // nil while none runs
 	counted  time.Time
-	size     int64 // bytes without history, at the last count
-	past     int64 // upper bound for the bytes of history, at the last count
-	written  int64 // bytes written since the last count
+	wrote    time.Time // when the last write was charged
+	size     int64     // bytes without history, at the last count
+	past     int64     // upper bound for the bytes of history, at the last count
+	written  int64     // bytes written since the last count
+
+	// What writes that free space have taken beyond the quota.
+	borrowed int64 // since the last count
+	kept     int64 // before that, as far as it is still stored
+
+	largest int64     // the largest key with its value that was counted or written
+	asked   time.Time // when a read last had the bytes counted
 
 	filling bool
 	filled  time.Time
+	inUse   int64 // bytes of the whole database
 	room    int64 // bytes that applications may still add to the database
 	bounded bool  // the database has a quota
 
@@ -52,27 +71,82 @@ type quota struct {
 	shortAt time.Time
 }
 
-// take charges a write to the quota, or refuses it with etcd's own error.
+// A count is one reading of the application's bytes.
+type count struct {
+	done chan struct{}
+	err  error // valid once done is closed
+}
+
+// reserve returns the bytes that writes which free space may take beyond the quota between two counts. A
+// worker writes about as much to drain a queue as the queue has, and all that is history at first. It does
+// not depend on what is stored: that may be far above a quota that was lowered.
+func (q *quota) reserve() int64 { return max(leastReserve, 2*min(q.most, mostReserve/2)) }
+
+// take charges a write to the quota, or refuses it with an error that wraps etcd's own.
 func (q *quota) take(ctx context.Context, cost int64) error {
 	if cost == 0 {
 		return nil
 	}
-	if err := q.refresh(ctx); err != nil {
+	if err := q.refresh(ctx, cost); err != nil {
 		return err
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	short := NoShortage
 	switch {
-	case q.size+q.past+q.written+cost > q.most:
-		q.short, q.shortAt = OverQuota, q.now()
+	case q.over(cost):
+		short = OverQuota
 	case q.bounded && cost > q.room:
-		q.short, q.shortAt = StoreFull, q.now()
-	default:
+		short = StoreFull
+	}
+	// The caller sets the mark, so it proves nothing. The reserve closes once as much has stayed of such writes.
+	if short != NoShortage && space.MayUseReserve(ctx) && q.borrowed+cost <= q.reserve() && q.kept <= q.reserve() {
+		q.borrowed += cost
+		short = NoShortage
+	}
+	if short == NoShortage {
 		q.written += cost
 		q.room -= cost
+		q.wrote = q.now()
+		q.largest = max(q.largest, min(cost, maxRequest))
 		return nil
 	}
+	if q.short, q.shortAt = short, q.now(); short == OverQuota {
+		return space.ErrQuotaFull
+	}
 	return rpctypes.ErrGRPCNoSpace
+}
+
+func (q *quota) over(cost int64) bool { return q.size+q.past+q.written+cost > q.most }
+
+// every is the usual time between two counts.
+func (q *quota) every() time.Duration {
+	if q.often {
+		return history
+	}
+	return min(countAtLeast, max(history, time.Duration(q.size/countPerSecond)*time.Second))
+}
+
+// due reports whether the bytes must be counted before a write of that cost. Only a count finds out that history
+// is gone, so it comes early when writes have taken half of what was free.
+func (q *quota) due(cost int64) bool {
+	age, tight := q.now().Sub(q.counted), 2*(q.past+q.written+cost) >= q.most-q.size || q.borrowed > 0
+	return q.counted.IsZero() || age >= q.every() || age >= history && tight
+}
+
+// sizes returns upper bounds for the bytes of all keys, and of the largest one. They lack what other nodes
+// have written since the last count. count says that the caller should refresh them, in the background.
+func (q *quota) sizes() (all, largest int64, count bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := q.now()
+	if count = now.Sub(q.counted) >= q.every() && now.Sub(q.asked) >= history; count {
+		q.asked = now
+	}
+	if now.Sub(q.counted) >= q.every()+history {
+		return max(q.most, q.size), maxRequest, count
+	}
+	return q.size + q.written, q.largest, count
 }
 
 // refund returns the cost of a write to the quota if the write did not happen.
@@ -82,44 +156,67 @@ func (q *quota) refund(cost int64) {
 	q.written = max(0, q.written-cost)
 }
 
-// refresh reloads the figures that are out of date. One caller asks the store, and the others use
-// the old figures meanwhile. If there are no figures yet, each caller asks.
-func (q *quota) refresh(ctx context.Context) error {
+// refresh reloads the figures that are out of date, before a write of that cost. The write waits for a count only
+// if the old figures would refuse it, or if they say nothing any more and a count takes only moments.
+func (q *quota) refresh(ctx context.Context, cost int64) error {
 	q.mu.Lock()
-	defer q.mu.Unlock()
-	if now := q.now(); q.counted.IsZero() || !q.counting && now.Sub(q.counted) >= history {
-		before, last := q.written, q.counted
-		q.counting = true
-		q.mu.Unlock()
-		size, err := q.count(ctx)
-		q.mu.Lock()
-		if q.counting = false; err != nil {
-			return err
-		}
-		if q.counted.Equal(last) {
-			q.past = 0
-			if now.Sub(last) < 2*history { // otherwise the history of the last write is already gone
-				q.past = max(0, q.size+before-size)
-			}
-			q.size, q.written, q.counted = size, max(0, q.written-before), now
-		}
-	}
-	if now := q.now(); q.filled.IsZero() || !q.filling && now.Sub(q.filled) >= fillEvery {
+	if now := q.now(); q.filled.IsZero() || !q.filling && now.Sub(q.filled) >= fillEvery { // the others use the old figures meanwhile
 		q.filling = true
 		q.mu.Unlock()
 		inUse, most, err := q.fill(ctx)
 		q.mu.Lock()
 		if q.filling = false; err != nil {
+			q.mu.Unlock()
 			return err
 		}
-		q.room, q.bounded, q.filled = most/4*3-inUse, most > 0, now
+		q.inUse, q.room, q.bounded, q.filled = inUse, most/4*3-inUse, most > 0, now
 	}
-	return nil
+	if q.counting == nil && q.due(cost) {
+		q.begin()
+	}
+	c, unknown := q.counting, q.counted.IsZero() || q.now().Sub(q.counted) >= q.every()+history
+	waits := q.over(cost) || unknown && (q.inUse <= quickCount || cost == 0)
+	q.mu.Unlock()
+	if c == nil || !waits {
+		return nil
+	}
+	select {
+	case <-c.done:
+		return c.err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// begin starts a count. The caller holds q.mu.
+func (q *quota) begin() {
+	c, now, before, last, wrote := &count{done: make(chan struct{})}, q.now(), q.written, q.counted, q.wrote
+	q.counting = c
+	q.apart(func(ctx context.Context) {
+		defer close(c.done)
+		ctx, cancel := context.WithTimeout(ctx, countAtLeast)
+		defer cancel()
+		size, err := q.count(ctx)
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if q.counting, c.err = nil, err; err != nil {
+			return
+		}
+		q.past = 0
+		if now.Sub(last) < 2*history || now.Sub(wrote) < history { // otherwise the history of the last write is already gone
+			q.past = max(0, q.size+before-size)
+		}
+		if q.kept = max(0, q.kept+min(q.borrowed, size-q.size)); size <= q.most && q.room > 0 {
+			q.kept = 0
+		}
+		q.borrowed = 0
+		q.size, q.written, q.counted = size, max(0, q.written-before), now
+	})
 }
 
 // used returns the bytes that currently count against the quota.
 func (q *quota) used(ctx context.Context) (int64, error) {
-	if err := q.refresh(ctx); err != nil {
+	if err := q.refresh(ctx, 0); err != nil {
 		return 0, err
 	}
 	q.mu.Lock()
@@ -140,6 +237,11 @@ func (w *World) Shortage() Shortage {
 
 func (w *World) count(ctx context.Context) (int64, error) {
 	u, err := w.part.Usage(ctx)
+	if q := &w.quota; err == nil {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.largest = u.largest
+	}
 	return u.Bytes, err
 }
 

@@ -2,10 +2,14 @@ package appwall
 
 import (
 	"context"
+	"net/netip"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 )
@@ -13,7 +17,7 @@ import (
 // What was written counts for as long as it may be history, and what other nodes wrote is found.
 func TestQuotaInTime(t *testing.T) {
 	now, stored, inUse := time.Unix(1, 0), int64(0), int64(0)
-	q := quota{most: 100, now: func() time.Time { return now },
+	q := quota{most: 100, apart: inBackground, now: func() time.Time { return now },
 		count: func(context.Context) (int64, error) { return stored, nil },
 		fill:  func(context.Context) (int64, int64, error) { return inUse, 1000, nil }}
 	for i, step := range []struct {
@@ -38,6 +42,70 @@ func TestQuotaInTime(t *testing.T) {
 			t.Errorf("step %d, %+v: %v", i, step, err)
 		}
 	}
+}
+
+func inBackground(do func(context.Context)) { go do(context.Background()) }
+
+// In a large store no write that fits waits for a count, and counts are rare until the quota gets near.
+func TestCountInBackground(t *testing.T) {
+	const stored = 1 << 30
+	now := time.Unix(1, 0)
+	var counts []func(context.Context) // they run when the test says so
+	q := quota{most: stored + 1000, now: func() time.Time { return now }, apart: func(do func(context.Context)) { counts = append(counts, do) },
+		count: func(context.Context) (int64, error) { return stored, nil },
+		fill:  func(context.Context) (int64, int64, error) { return stored, 4 * stored, nil }}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel() // so a write that waits fails
+	for i, step := range []struct {
+		after         time.Duration
+		cost          int64
+		counts, waits bool
+	}{
+		{0, 1, true, false},
+		{history, 1, false, false},
+		{countAtLeast, 1, true, false},
+		{time.Second, 600, false, false},
+		{history, 1, true, false},  // half of what was free is used
+		{history, 500, true, true}, // the old figures would refuse it
+	} {
+		now, counts = now.Add(step.after), nil
+		if err := q.take(ended, step.cost); (err == context.Canceled) != step.waits || (len(counts) == 1) != step.counts {
+			t.Fatalf("step %d, %+v: %v, %d counts", i, step, err, len(counts))
+		}
+		for _, count := range counts {
+			count(t.Context())
+		}
+	}
+}
+
+// A wrong password holds up the tries from its address, also right ones, and also if its caller has left.
+func TestTriesWaitInLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		line, ctx := tries{lines: map[netip.Prefix]*tryLine{}}, t.Context()
+		guesser, other := netip.MustParsePrefix("192.0.2.1/32"), netip.MustParsePrefix("192.0.2.2/32")
+		began := time.Now()
+		left, leave := context.WithCancel(ctx)
+		go line.try(left, ctx, guesser, false)
+		synctest.Wait()
+		leave()
+		if err := line.try(ctx, ctx, other, true); err != nil || time.Since(began) != 0 {
+			t.Errorf("another address: %v after %v", err, time.Since(began))
+		}
+		if err := line.try(ctx, ctx, guesser, true); err != nil || time.Since(began) != wrongPause {
+			t.Errorf("the same address: %v after %v", err, time.Since(began))
+		}
+		var all sync.WaitGroup
+		for range mostTries {
+			all.Go(func() { line.try(ctx, ctx, guesser, false) })
+		}
+		synctest.Wait()
+		if err := line.try(ctx, ctx, guesser, true); err != rpctypes.ErrGRPCRequestTooManyRequests {
+			t.Errorf("past the limit: %v", err)
+		}
+		if all.Wait(); len(line.lines) > 0 {
+			t.Errorf("%d lines are left", len(line.lines))
+		}
+	})
 }
 
 func TestUnknownFieldsAreDropped(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/url"
 	"slices"
+	"sync"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -81,16 +82,25 @@ func TestAsAStockEtcd(t *testing.T) {
 }
 
 func startStock(t *testing.T) *grpc.ClientConn {
+	conn, _ := startStockIn(t, t.TempDir(), nil)
+	return conn
+}
+
+func startStockIn(t *testing.T, dir string, configure func(*etcd.Config)) (_ *grpc.ClientConn, stop func()) {
 	cfg := etcd.NewConfig()
 	any := []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
 	cfg.ListenClientUrls, cfg.AdvertiseClientUrls, cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = any, any, any, any
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
-	cfg.Dir, cfg.UnsafeNoFsync, cfg.TickMs, cfg.ElectionMs, cfg.EnableGRPCGateway = t.TempDir(), true, 20, 100, false
+	cfg.Dir, cfg.UnsafeNoFsync, cfg.TickMs, cfg.ElectionMs, cfg.EnableGRPCGateway = dir, true, 20, 100, false
 	cfg.ZapLoggerBuilder = etcd.NewZapLoggerBuilder(zap.NewNop())
+	if configure != nil {
+		configure(cfg)
+	}
 	e := must(etcd.StartEtcd(cfg))
-	t.Cleanup(e.Close)
+	stop = sync.OnceFunc(e.Close)
+	t.Cleanup(stop)
 	<-e.Server.ReadyNotify()
-	return dial(t, e.Clients[0].Addr().String())
+	return dial(t, e.Clients[0].Addr().String()), stop
 }
 
 // A caller makes up requests, on few keys, so that they meet.

@@ -13,6 +13,8 @@ const (
 	keysRoot  = "/quorate/app/"    // prefix of the keys that applications store
 	notesRoot = "/quorate/v1/app/" // prefix of the keys that nodes store about applications
 
+	removedKey = notesRoot + "removed" // put when an application is removed; the members then compact its history
+
 	maxOps = 128 // operations in one part of a transaction, as in a standard etcd
 )
 

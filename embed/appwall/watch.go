@@ -8,8 +8,10 @@ import (
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 )
 
 type watchService struct {
@@ -22,14 +24,15 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 	// A request for progress reaches all watches with the same metadata, so each stream gets unique
 	// metadata.
 	ctx := metadata.AppendToOutgoingContext(passed(out.Context()), "quorate-app-stream", s.cfg.Name+"/"+strconv.FormatInt(s.streams.Add(1), 10))
-	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, cancel := context.WithCancelCause(s.memory.events.In(ctx)) // strip changes no bytes
 	defer cancel(nil)
 	in, err := s.watch.Watch(ctx)
 	if err != nil {
 		return err
 	}
-	s.work.Go(func() { // this goroutine ends at the latest when the handler returns
-		if err := s.ask(out, in); !errors.Is(err, io.EOF) { // JSON clients send once, then only read
+	var fragments atomic.Bool // a watch of this stream has asked for them
+	s.work.Go(func() {        // this goroutine ends at the latest when the handler returns
+		if err := s.ask(out, in, &fragments); !errors.Is(err, io.EOF) { // JSON clients send once, then only read
 			cancel(err)
 		}
 	})
@@ -48,14 +51,34 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 		for _, e := range a.Events {
 			s.wall.strip(e.Kv, e.PrevKv)
 		}
+		for fragments.Load() {
+			n := fitting(a.Events)
+			if n == len(a.Events) {
+				break
+			}
+			if err := out.Send(&pb.WatchResponse{Header: a.Header, WatchId: a.WatchId, Events: a.Events[:n], Fragment: true}); err != nil {
+				return err
+			}
+			a.Events = a.Events[n:]
+		}
 		if err := out.Send(a); err != nil {
 			return err
 		}
 	}
 }
 
+// fitting returns how many events fit into one fragment: at least one, if there are any.
+func fitting(events []*mvccpb.Event) (n int) {
+	for size := 0; n < len(events); n++ {
+		if size += proto.Size(events[n]); size > maxRequest && n > 0 {
+			break
+		}
+	}
+	return n
+}
+
 // ask forwards the caller's requests to the store.
-func (s *watchService) ask(from pb.Watch_WatchServer, to pb.Watch_WatchClient) error {
+func (s *watchService) ask(from pb.Watch_WatchServer, to pb.Watch_WatchClient, fragments *atomic.Bool) error {
 	for {
 		r, err := from.Recv()
 		if err != nil {
@@ -63,6 +86,7 @@ func (s *watchService) ask(from pb.Watch_WatchServer, to pb.Watch_WatchClient) e
 		}
 		switch r := r.RequestUnion.(type) {
 		case *pb.WatchRequest_CreateRequest:
+			fragments.CompareAndSwap(false, r.CreateRequest.Fragment)
 			err = s.wall.watch(r.CreateRequest)
 		case *pb.WatchRequest_CancelRequest, *pb.WatchRequest_ProgressRequest:
 		default:

@@ -7,8 +7,11 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"net/netip"
+	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -35,6 +38,8 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/bounds"
+	"github.com/quorate/quorate/internal/space"
 )
 
 const (
@@ -42,6 +47,7 @@ const (
 	maxRequest    = 1536 << 10      // bytes, as in a standard etcd
 	maxStreams    = 4096            // concurrent calls on one connection
 	workers       = 32              // goroutines that keep their stacks from call to call
+	frozenAfter   = 5 * time.Minute // of silence, and again without an answer to a ping; then a caller's memory is freed
 	window        = 256 << 10       // a fixed window avoids the pings that gRPC sends to size it
 )
 
@@ -51,11 +57,27 @@ type Config struct {
 	Quota int64                    // bytes
 	Store grpc.ClientConnInterface // reaches the whole store; this package modifies its answers in place
 	Log   *slog.Logger
+	Gate  *Gate // holds back all calls while it is shut; may be nil
+
+	// CountOften has the bytes counted every 30 s, however many they are.
+	CountOften bool
+
+	// Scratch creates the temporary file of a snapshot. KeepFree is how many bytes must stay free on its disk.
+	Scratch  func() (*os.File, error)
+	KeepFree int64
+
+	// Password, if set, is what callers of the port must give. TokenKeys returns the key that signs their
+	// tokens, and any others whose tokens are valid too.
+	Password  string
+	TokenKeys func() [][]byte
 
 	// MemberList uses the fields below.
 	NodeID, NodeName string
+	MemberID         func() uint64 // of this node's own member; 0 while it has none
 	SocketURL        string
-	PortURL          func() string // nil if there is no port; an https URL is reachable from other machines
+	PortURL          func() string // nil if there is no port
+	Public           bool          // other machines reach the port
+	Guard            Guard         // of the port
 }
 
 // A World is the store as one application sees it.
@@ -65,6 +87,12 @@ type World struct {
 	part   Part
 	leases leases
 	quota  quota
+	memory memory
+	calls  calls
+	tries  tries
+
+	exporting chan struct{}          // the turn to take a snapshot
+	unlike    atomic.Pointer[[]Port] // see Unlike
 
 	kv          pb.KVClient
 	watch       pb.WatchClient
@@ -88,7 +116,10 @@ func New(cfg Config) (*World, error) {
 		kv: pb.NewKVClient(cfg.Store), watch: pb.NewWatchClient(cfg.Store), lease: pb.NewLeaseClient(cfg.Store), maintenance: pb.NewMaintenanceClient(cfg.Store),
 	}
 	w.leases.part = w.part
-	w.quota = quota{most: cfg.Quota, count: w.count, fill: w.fill, now: time.Now}
+	w.quota = quota{most: cfg.Quota, count: w.count, fill: w.fill, now: time.Now, often: cfg.CountOften, apart: w.apart}
+	w.tries.lines, w.exporting = map[netip.Prefix]*tryLine{}, make(chan struct{}, 1)
+	w.memory.streams = bounds.Streams{Who: "application " + cfg.Name, MostStreams: mostOpenStreams, MostWatches: mostWatches}
+	w.calls = newCalls()
 	dial := []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return w.pipe.DialContext(ctx) }),
@@ -97,7 +128,7 @@ func New(cfg Config) (*World, error) {
 	if w.json, err = grpc.NewClient("passthrough:///app", append(dial, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))...); err != nil {
 		return nil, fmt.Errorf("connect the gateway: %w", err)
 	}
-	if w.own, err = clientv3.New(clientv3.Config{Endpoints: []string{"in-process"}, DialOptions: dial, Logger: zap.NewNop()}); err != nil {
+	if w.own, err = clientv3.New(clientv3.Config{Endpoints: []string{"in-process"}, DialOptions: append(dial, nameRefusals(func(context.Context) bool { return true })), Logger: zap.NewNop()}); err != nil {
 		w.json.Close()
 		return nil, fmt.Errorf("connect the application's own client: %w", err)
 	}
@@ -107,7 +138,8 @@ func New(cfg Config) (*World, error) {
 		grpc.MaxRecvMsgSize(maxRequest+512<<10), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
 		grpc.NumStreamWorkers(workers), grpc.StaticStreamWindowSize(window), grpc.StaticConnWindowSize(4*window), grpc.WaitForHandlers(true),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
-		grpc.UnaryInterceptor(unary), grpc.StreamInterceptor(streaming),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: frozenAfter, Timeout: frozenAfter}),
+		grpc.UnaryInterceptor(w.unary), grpc.ChainStreamInterceptor(w.streaming, w.memory.streams.Intercept),
 	)
 	pb.RegisterKVServer(w.server, kvService{World: w})
 	pb.RegisterWatchServer(w.server, &watchService{World: w})
@@ -118,12 +150,14 @@ func New(cfg Config) (*World, error) {
 	v3lockpb.RegisterLockServer(w.server, v3lock.NewLockServer(w.own))
 	v3electionpb.RegisterElectionServer(w.server, v3election.NewElectionServer(w.own))
 	healthpb.RegisterHealthServer(w.server, health.NewServer())
-	w.Serve(w.pipe)
+	w.work.Go(func() { w.server.Serve(w.pipe) })
 	return w, nil
 }
 
 // Serve answers gRPC on l, until l or the world is closed.
-func (w *World) Serve(l net.Listener) { w.work.Go(func() { w.server.Serve(l) }) }
+func (w *World) Serve(l net.Listener) {
+	w.work.Go(func() { w.server.Serve(countingListener{l, &w.memory.arriving}) })
+}
 
 // Client returns an etcd client that sees only the application's keys. It ends when the world is closed.
 func (w *World) Client() *clientv3.Client { return w.own }
@@ -152,33 +186,66 @@ func (c knownFields) Unmarshal(data mem.BufferSlice, v any) error {
 
 // unary gives a call the same timeout as etcd does. Without that timeout, the node's own client would wait
 // for a majority for ever.
-func unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+func (w *World) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (_ any, err error) {
+	ended := w.calls.begin("unary", info.FullMethod)
+	defer func() { ended(err) }()
+	if err := w.enter(ctx, info.FullMethod); err != nil {
+		return nil, err
+	}
 	bound := passed(ctx)
 	if strings.HasPrefix(info.FullMethod, "/etcdserverpb.") { // the other services may wait for locks
 		var cancel context.CancelFunc
 		bound, cancel = context.WithTimeout(bound, answerTimeout)
 		defer cancel()
 	}
-	answer, err := next(bound, req)
+	answer, err := w.bounded(bound, req, next)
 	switch {
 	case err == nil:
 		return answer, nil
 	case bound.Err() != nil && ctx.Err() == nil:
 		return nil, rpctypes.ErrGRPCTimeout
+	case space.Cause(err) != nil:
+		tellCause(ctx, err)
 	}
 	return nil, onWire(ctx, info.FullMethod, err)
 }
 
-func streaming(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	if err := next(srv, s); err != nil {
+func (w *World) streaming(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) (err error) {
+	kind := "server_stream"
+	if info.IsClientStream {
+		kind = "bidi_stream"
+	}
+	ended := w.calls.begin(kind, info.FullMethod)
+	defer func() { ended(err) }()
+	if err := w.enter(s.Context(), info.FullMethod); err != nil {
+		return err
+	}
+	if err := next(srv, boundedStream{s, w}); err != nil {
 		return onWire(s.Context(), info.FullMethod, err)
 	}
 	return nil
 }
 
-// passed returns the context for a call to the store. It keeps only the require-leader flag of the caller's
-// metadata.
+// enter lets a call in if it has the token, and the gate is open.
+func (w *World) enter(ctx context.Context, method string) error {
+	if err := w.admitCall(ctx, method); err != nil {
+		return err
+	}
+	if err := w.cfg.Gate.pass(ctx); err != nil {
+		return onWire(ctx, method, err)
+	}
+	return nil
+}
+
+// apart runs do on a goroutine of its own, which ends with the world.
+func (w *World) apart(do func(context.Context)) { w.work.Go(func() { do(w.life) }) }
+
+// passed returns the context for a call to the store. Of the caller's metadata it keeps only the require-leader
+// flag, and the mark of a write that frees space.
 func passed(ctx context.Context) context.Context {
+	if space.MayUseReserve(ctx) {
+		ctx = space.Reserve(ctx)
+	}
 	if !inprocess.IncomingRequiresLeader(ctx) {
 		return ctx
 	}
@@ -192,10 +259,10 @@ func onWire(ctx context.Context, method string, err error) error {
 	switch {
 	case status.Code(err) == codes.Unimplemented:
 		return refusal(method)
-	case coded:
-		return err
 	case errors.As(err, &known):
 		return status.Error(known.Code(), known.Error())
+	case coded:
+		return err
 	case errors.Is(err, failure.ErrStopped):
 		return rpctypes.ErrGRPCStopped
 	case ctx.Err() == nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)):
@@ -209,14 +276,12 @@ func refusal(method string) error {
 	name := method[strings.LastIndexByte(method, '/')+1:]
 	do := "the node does that automatically"
 	switch {
-	case name == "Snapshot":
-		do = "the cluster's administrator can use peer snapshot save"
 	case strings.HasPrefix(name, "Member"), name == "MoveLeader":
 		do = "the cluster's administrator can use peer member"
 	case name == "Hash", name == "HashKV", name == "Alarm", name == "Downgrade":
 		do = "the cluster's administrator can check the cluster with peer status"
 	case strings.Contains(method, ".Auth/"):
-		do = "there are no users or roles; control who may connect with the setting group in peer.yaml, or with peer app cert"
+		do = "there are no users or roles; control who may connect with group or password_file in peer.yaml, or with peer app cert"
 	}
 	return status.Errorf(codes.PermissionDenied, "an application may not call %s, which concerns the whole cluster: %s", name, do)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,6 +23,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/appwall"
 	"github.com/quorate/quorate/node"
 )
 
@@ -47,14 +49,16 @@ func start(t *testing.T, apps ...node.App) *node.Node { return startWith(t, 0, a
 
 // startWith gives the database a quota, unless that is 0.
 func startWith(t *testing.T, database int64, apps ...node.App) *node.Node {
-	dir := must(os.MkdirTemp("", "q"))
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	n := must(node.Start(t.Context(), node.Config{DataDir: dir, Apps: apps, EtcdConfig: func(c *embed.EtcdConfig) {
+	return startOn(t, node.Config{DataDir: shortDir(t), Apps: apps, EtcdConfig: func(c *embed.EtcdConfig) {
 		c.UnsafeNoFsync = true
 		if database != 0 {
 			c.QuotaBackendBytes = database
 		}
-	}}))
+	}})
+}
+
+func startOn(t *testing.T, cfg node.Config) *node.Node {
+	n := must(node.Start(t.Context(), cfg))
 	t.Cleanup(func() { n.Close() })
 	check(n.Ready(bounded(t)))
 	return n
@@ -95,7 +99,7 @@ func TestOtherCalls(t *testing.T) {
 	t.Parallel()
 	ctx, n := bounded(t), start(t, node.App{Name: "a"}, node.App{Name: "b"})
 	a, b := connect(t, n, "a"), connect(t, n, "b")
-	served := []string{"MemberList", "Status", "Alarm", "AuthStatus", "Authenticate"}
+	served := []string{"MemberList", "Status", "Alarm", "AuthStatus", "Authenticate", "Defragment"}
 	for _, service := range []grpc.ServiceDesc{pb.Cluster_ServiceDesc, pb.Maintenance_ServiceDesc, pb.Auth_ServiceDesc} {
 		for _, m := range service.Methods {
 			err := a.Invoke(ctx, "/"+service.ServiceName+"/"+m.MethodName, &pb.StatusRequest{}, &pb.AuthStatusResponse{})
@@ -105,9 +109,6 @@ func TestOtherCalls(t *testing.T) {
 		}
 	}
 	maintenance, kv := pb.NewMaintenanceClient(a), pb.NewKVClient(a)
-	if _, err := must(maintenance.Snapshot(ctx, &pb.SnapshotRequest{})).Recv(); !strings.Contains(fmt.Sprint(err), "peer snapshot save") {
-		t.Errorf("a snapshot: %v", err)
-	}
 	if _, err := maintenance.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("an alarm for all: %v", err)
 	}
@@ -200,5 +201,23 @@ func TestRoomForTheCluster(t *testing.T) {
 	}
 	if _, err := pb.NewKVClient(connect(t, n, "a")).Put(ctx, &pb.PutRequest{Key: []byte("k")}); !errors.Is(err, rpctypes.ErrGRPCNoSpace) {
 		t.Errorf("a write of the application: %v", err)
+	}
+}
+
+// A snapshot that would take the disk's reserve is refused, and leaves no file.
+func TestSnapshotWithoutRoom(t *testing.T) {
+	dir := t.TempDir()
+	w := must(appwall.New(appwall.Config{
+		Name: "shop", Quota: 1 << 20, Store: start(t).Etcd().ActiveConnection(), Log: slog.New(slog.DiscardHandler),
+		MemberID: func() uint64 { return 1 },
+		Scratch:  func() (*os.File, error) { return os.CreateTemp(dir, "") }, KeepFree: 1 << 60,
+	}))
+	defer w.Close()
+	in := must(pb.NewMaintenanceClient(w.Client().ActiveConnection()).Snapshot(bounded(t), &pb.SnapshotRequest{}))
+	if _, err := in.Recv(); err == nil || !strings.Contains(err.Error(), "no room for a snapshot") {
+		t.Errorf("the snapshot ends with %v", err)
+	}
+	if left := must(os.ReadDir(dir)); len(left) > 0 {
+		t.Errorf("files are left: %v", left)
 	}
 }

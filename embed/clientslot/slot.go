@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // ErrNoMember means that the context of a call ended while the call waited for a
@@ -30,12 +33,16 @@ type Slot struct {
 	life    context.Context
 	end     context.CancelCauseFunc
 	seen    revisions
+	era     era
 
 	mu     sync.Mutex
 	client *clientv3.Client
 	served *occupant
 	taken  chan struct{} // closed while the slot has an occupant
+	proven time.Time     // the last proof of a majority that an earlier occupant had
+	news   wait.News     // of that proof
 
+	dismissed       chan struct{} // closed at the next Dismiss
 	namespaceClosed chan struct{} // closed at the next Close of a namespace's watcher
 }
 
@@ -43,11 +50,14 @@ type Slot struct {
 type occupant struct {
 	calls *inprocess.Calls
 	far   bool // the occupant is an Uplink, whose watches resume on the next occupant
+
+	uplink *Uplink          // if far
+	proof  *majority.Record // if not far
 }
 
 // New returns an empty slot. The caller closes it.
 func New() *Slot {
-	s := &Slot{taken: make(chan struct{}), namespaceClosed: make(chan struct{})}
+	s := &Slot{taken: make(chan struct{}), dismissed: make(chan struct{}), namespaceClosed: make(chan struct{})}
 	s.life, s.end = context.WithCancelCause(context.Background())
 	s.watcher = &slotWatcher{slot: s, closing: make(chan struct{})}
 	s.client = s.newClient()
@@ -103,7 +113,14 @@ func (s *Slot) tell() {
 type LocalMember interface{ Calls() *inprocess.Calls }
 
 // Put makes m the slot's occupant. Waiting calls then proceed.
-func (s *Slot) Put(m LocalMember) { s.put(&occupant{calls: m.Calls()}) }
+func (s *Slot) Put(m LocalMember) {
+	o := &occupant{calls: m.Calls(), proof: new(majority.Record)}
+	if p, ok := m.(interface{ Proof() *majority.Record }); ok {
+		o.proof = p.Proof()
+	}
+	o.proof.OnChange(s.factChanged)
+	s.put(o)
+}
 
 func (s *Slot) put(o *occupant) {
 	s.mu.Lock()
@@ -111,7 +128,9 @@ func (s *Slot) put(o *occupant) {
 	if s.served == nil {
 		close(s.taken)
 	}
+	s.proven = s.factLocked().Proven
 	s.served = o
+	s.news.Tell()
 	s.tell()
 }
 
@@ -121,7 +140,9 @@ func (s *Slot) Clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.served != nil {
+		s.proven = s.factLocked().Proven
 		s.served, s.taken = nil, make(chan struct{})
+		s.news.Tell()
 	}
 }
 
@@ -176,4 +197,23 @@ func on[T any](ctx context.Context, s *Slot, f func(m *occupant) (T, error)) (T,
 func (s *Slot) Remote() bool {
 	o := s.now()
 	return o != nil && o.far
+}
+
+// Dismiss makes the watches that are open on the member m go on at the slot's occupant. Call it when an
+// [Uplink] has taken the slot because m does not hear of new writes in time.
+func (s *Slot) Dismiss(m LocalMember) {
+	s.mu.Lock()
+	close(s.dismissed)
+	s.dismissed = make(chan struct{})
+	s.mu.Unlock()
+	if w, ok := m.Calls().Watcher.(mover); ok {
+		w.Move()
+	}
+}
+
+// Dismissed returns a channel that the next Dismiss closes, for the streams on the member's socket.
+func (s *Slot) Dismissed() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.dismissed
 }

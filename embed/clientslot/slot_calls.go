@@ -30,7 +30,13 @@ func reread[T answer](ctx context.Context, s *Slot, serializable bool, read func
 		if serializable {
 			v, err = forward(ctx, s, read)
 		} else {
-			v, err = noted(ctx, s, read)
+			v, err = noted(ctx, s, func(by *occupant) (T, error) {
+				v, err := read(by)
+				if err == nil {
+					by.answered()
+				}
+				return v, err
+			})
 		}
 		if !errors.Is(err, failure.ErrRemoved) || s.life.Err() != nil {
 			return v, err

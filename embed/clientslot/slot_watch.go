@@ -6,19 +6,32 @@ import (
 	"sync"
 	"sync/atomic"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // slotWatcher opens each watch on the slot's current occupant. If the slot is empty, the
 // watch is registered once there is an occupant. A watch on the local member ends with
-// that member. A watch on an [Uplink] resumes on the next occupant, after its last
+// that member, unless [Slot.Dismiss] has moved it. A watch on an [Uplink] resumes on the next occupant, after its last
 // delivered event.
 type slotWatcher struct {
 	slot     *Slot
 	closing  chan struct{}
-	once     sync.Once
+	mu       sync.Mutex     // orders the start of goroutines and Close
 	waiting  sync.WaitGroup // goroutines of watches that are not on this process's own member
 	progress atomic.Bool    // RequestProgress has been called
+}
+
+// A mover is a member's watcher whose watches can go on elsewhere. After Move, each watch of
+// WatchMovable calls its heir. The heir gets the watch's channel, and the first revision that was not
+// delivered.
+type mover interface {
+	WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, heir func(out chan clientv3.WatchResponse, next int64)) clientv3.WatchChan
+	Move()
 }
 
 // Watch implements clientv3.Watcher.
@@ -28,32 +41,29 @@ func (w *slotWatcher) Watch(ctx context.Context, key string, opts ...clientv3.Op
 	}
 	o := w.slot.now()
 	if o != nil && !o.far {
-		return o.calls.Watcher.Watch(ctx, key, opts...)
+		return w.watchLocal(ctx, o, key, opts)
 	}
 	op := clientv3.OpWatch(key, opts...)
-	f := &following{w: w, out: make(chan clientv3.WatchResponse), next: op.Rev(), created: op.IsCreatedNotify(), progress: op.IsProgressNotify()}
-	opts = append(slices.Clip(opts), clientv3.WithCreatedNotify())
-	var in clientv3.WatchChan
+	f := &following{w: w, key: key, opts: opts, out: make(chan clientv3.WatchResponse), next: op.Rev(), created: op.IsCreatedNotify(), progress: op.IsProgressNotify()}
+	var in *leg
 	if o != nil {
-		in = o.calls.Watcher.Watch(ctx, key, opts...) // the watch is registered when this call returns
+		in = f.open(ctx, o) // the watch is registered when this call returns
 	}
-	w.waiting.Go(func() {
-		defer close(f.out)
-		for {
-			if in == nil {
-				var err error
-				if o, err = w.slot.wait(ctx); err != nil || w.isClosing() {
-					return
-				}
-				in = o.calls.Watcher.Watch(ctx, key, append(slices.Clip(opts), clientv3.WithRev(f.next))...)
-			}
-			if !f.follow(ctx, o, in) || !o.far || o.calls.Life.Err() == nil {
-				return
-			}
-			in = nil
-		}
-	})
+	f.start(ctx, in)
 	return f.out
+}
+
+// watchLocal opens a watch on this process's member. Until Dismiss, no goroutine stands in between.
+func (w *slotWatcher) watchLocal(ctx context.Context, o *occupant, key string, opts []clientv3.OpOption) clientv3.WatchChan {
+	m, ok := o.calls.Watcher.(mover)
+	if !ok {
+		return o.calls.Watcher.Watch(ctx, key, opts...)
+	}
+	opts = slices.Clone(opts)
+	return m.WatchMovable(ctx, key, opts, func(out chan clientv3.WatchResponse, next int64) {
+		f := &following{w: w, key: key, opts: opts, out: out, next: next, progress: clientv3.OpWatch(key, opts...).IsProgressNotify()}
+		f.start(ctx, nil)
+	})
 }
 
 func (w *slotWatcher) isClosing() bool {
@@ -68,27 +78,110 @@ func (w *slotWatcher) isClosing() bool {
 // following is a watch that may resume on another occupant.
 type following struct {
 	w        *slotWatcher
+	key      string
+	opts     []clientv3.OpOption
 	out      chan clientv3.WatchResponse
 	next     int64 // the first revision that was not delivered; 0 means only future events
 	created  bool  // the caller still waits for the created response
 	progress bool  // the caller wants progress responses
+
+	era context.Context // ends with the data that next refers to; nil before the first uplink
+}
+
+// A leg is the part of a watch's life on one occupant.
+type leg struct {
+	by  *occupant
+	in  clientv3.WatchChan
+	ctx context.Context // also ends with the era, and with the uplink's proof if the watch requires a leader
+	end func()
+
+	moved chan int64 // gets the next revision when the local member has let the watch go
+}
+
+// open opens the watch on an occupant, after its last delivered event.
+func (f *following) open(ctx context.Context, o *occupant) *leg {
+	l := &leg{by: o, ctx: ctx, end: func() {}}
+	opts := append(slices.Clip(f.opts), clientv3.WithCreatedNotify(), clientv3.WithRev(f.next))
+	if m, ok := o.calls.Watcher.(mover); ok {
+		l.moved = make(chan int64, 1)
+		l.in = m.WatchMovable(ctx, f.key, opts, func(out chan clientv3.WatchResponse, next int64) {
+			l.moved <- next
+			close(out)
+		})
+		return l
+	}
+	if o.far {
+		if f.era == nil {
+			f.era = f.w.slot.era.now()
+		}
+		current, end := ctx, l.end
+		if inprocess.RequiresLeader(ctx) {
+			current, end = o.uplink.whileCurrent(ctx)
+		}
+		both, endBoth := wait.Either(current, f.era)
+		l.ctx, l.end = both, func() { endBoth(); end() }
+	}
+	l.in = o.calls.Watcher.Watch(l.ctx, f.key, opts...)
+	return l
+}
+
+// start delivers the watch's responses from one occupant after the other, beginning with l unless that
+// is nil.
+func (f *following) start(ctx context.Context, l *leg) {
+	f.w.mu.Lock()
+	defer f.w.mu.Unlock()
+	if f.w.isClosing() {
+		close(f.out)
+		return
+	}
+	f.w.waiting.Go(func() {
+		defer close(f.out)
+		for ; ; l = nil {
+			if l == nil {
+				o, err := f.w.slot.wait(ctx)
+				if err != nil || f.w.isClosing() {
+					return
+				}
+				l = f.open(ctx, o)
+			}
+			resumes := f.follow(ctx, l)
+			if l.end(); !resumes {
+				return
+			}
+		}
+	})
 }
 
 // follow delivers the responses from one occupant until they end, and reports whether the watch
-// may resume.
-func (f *following) follow(ctx context.Context, by *occupant, in clientv3.WatchChan) bool {
+// resumes on the next one.
+func (f *following) follow(ctx context.Context, l *leg) bool {
 	for {
 		var r clientv3.WatchResponse
 		var open bool
 		select {
-		case r, open = <-in:
+		case r, open = <-l.in:
 		case <-f.w.closing:
 			return false
 		}
-		if !open || by.far && r.Err() != nil && by.calls.Life.Err() != nil { // the uplink was closed
-			return ctx.Err() == nil
+		switch ended := !open || r.Err() != nil; {
+		case ctx.Err() != nil:
+			return false
+		case f.era != nil && f.era.Err() != nil:
+			r = clientv3.WatchResponse{Header: &pb.ResponseHeader{}, Canceled: true, CompactRevision: 1}
+		case !ended:
+		case l.by.far && l.by.calls.Life.Err() != nil: // the uplink was closed
+			return true
+		case l.ctx.Err() != nil && f.w.slot.now() != l.by: // the uplink has left the slot, so its proof does not count
+			return true
+		case l.ctx.Err() != nil:
+			r = clientv3.WatchResponse{Header: &pb.ResponseHeader{}, Canceled: true, CancelReason: rpctypes.ErrNoLeader.Error()}
+		case !open && len(l.moved) > 0:
+			f.next = max(f.next, <-l.moved)
+			return true
+		case !open:
+			return false
 		}
-		f.w.slot.seen.note(by, r.Header.GetRevision())
+		f.w.slot.seen.note(l.by, r.Header.GetRevision())
 		if !f.wanted(&r) {
 			continue
 		}
@@ -145,7 +238,11 @@ func (w *slotWatcher) RequestProgress(ctx context.Context) error {
 // Close waits for the watches that are not on the local member. The member ends
 // its own watches, so it must stop first.
 func (w *slotWatcher) Close() error {
-	w.once.Do(func() { close(w.closing) })
+	w.mu.Lock()
+	if !w.isClosing() {
+		close(w.closing)
+	}
+	w.mu.Unlock()
 	w.waiting.Wait()
 	return nil
 }

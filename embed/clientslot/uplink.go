@@ -23,6 +23,7 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/majority"
 )
 
 // Members is how an [Uplink] reaches the members of other processes. Each returned connection
@@ -60,8 +61,18 @@ type Uplink struct {
 	lead  *grpc.ClientConn // writes
 	tasks sync.WaitGroup
 
-	watches *countingWatcher
-	renewer renewer
+	watches  *countingWatcher
+	renewer  renewer
+	leases   *farLease
+	refusals refusals
+
+	reads, writes majority.Record // see uplink_proof.go
+	current       current
+	late, wayLate chan struct{} // a read is late; the leader is
+	wanted        chan struct{} // somebody wants a new proof
+
+	slot     atomic.Pointer[Slot] // nil before PutUplink
+	revision atomic.Int64         // of the newest linearizable read
 
 	began   time.Time
 	dialed  atomic.Int64 // how often the leader was dialed
@@ -88,8 +99,11 @@ const Window = 4 << 20
 
 // NewUplink returns an Uplink to these members. The caller closes it.
 func NewUplink(to Members) (*Uplink, error) {
-	u := &Uplink{to: to, began: time.Now()}
+	u := &Uplink{to: to, began: time.Now(), late: make(chan struct{}, 1), wayLate: make(chan struct{}, 1), wanted: make(chan struct{}, 1)}
 	u.life, u.end = context.WithCancelCause(context.Background())
+	u.current.ctx, u.current.end = context.WithCancel(u.life)
+	u.reads.OnChange(u.factChanged)
+	u.writes.OnChange(u.factChanged)
 	options := []grpc.DialOption{
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: redialFirst, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMost}, MinConnectTimeout: dialPatience}),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)),
@@ -104,7 +118,7 @@ func NewUplink(to Members) (*Uplink, error) {
 	}
 	lead := func(ctx context.Context) (net.Conn, error) {
 		u.dialed.Add(1)
-		return to.Lead(ctx, u.askLeader)
+		return to.Lead(ctx, u.Leader)
 	}
 	u.lead, err = grpc.NewClient("passthrough:///leader", append(by(lead), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leadIdle))...)
 	if err != nil {
@@ -113,12 +127,15 @@ func NewUplink(to Members) (*Uplink, error) {
 	conn := u.far.ActiveConnection()
 	conn.Connect() // even an idle process needs to know whether a member serves it
 	u.watches = &countingWatcher{Watcher: u.far.Watcher}
+	u.leases = &farLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.lead), u}
 	u.calls = &inprocess.Calls{
 		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.watches, Auth: conn, Cluster: pb.NewClusterClient(conn), Maintenance: pb.NewMaintenanceClient(conn),
-		KV: &farKV{pb.NewKVClient(conn), pb.NewKVClient(u.lead), u}, Lease: &farLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.lead), u},
+		KV: &farKV{pb.NewKVClient(conn), pb.NewKVClient(u.lead), u}, Lease: u.leases,
 	}
 	u.calls.Client(zap.NewNop()) // for etcd's lock and election services
 	u.tasks.Go(u.tend)
+	u.tasks.Go(u.proveMajority)
+	u.tasks.Go(u.proveWay)
 	u.tasks.Go(u.goBack)
 	return u, nil
 }
@@ -136,11 +153,14 @@ func (u *Uplink) Close() error {
 
 // PutUplink sends calls through u until another occupant takes the slot. Once u is closed,
 // watches resume on the next occupant.
-func (s *Slot) PutUplink(u *Uplink) { s.put(&occupant{calls: u.calls, far: true}) }
+func (s *Slot) PutUplink(u *Uplink) {
+	u.slot.Store(s)
+	s.put(&occupant{calls: u.calls, far: true, uplink: u})
+}
 
 // repeated makes one read. After a broken connection or a temporary error, it retries until ctx ends.
 func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
-	defer u.whenLate(u.compare)()
+	defer u.whenLate(u.readIsLate)()
 	for pause := time.Millisecond; ; pause = min(2*pause, inprocess.MaxPause) {
 		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.life}, f)
 		if err == nil {
@@ -171,6 +191,11 @@ func led[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, erro
 		}
 		dialed := u.dialed.Load()
 		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.life}, f)
+		if err == nil {
+			u.writes.Proved()
+		} else {
+			u.refusals.note(err)
+		}
 		if !isNotLeading(err) || ctx.Err() != nil {
 			return v, err
 		}
@@ -189,15 +214,23 @@ func (u *Uplink) leaveFollower(ctx context.Context) {
 	u.lead.WaitForStateChange(ctx, connectivity.Ready)
 }
 
-// askLeader returns the raft ID of the leader as the serving member knows it, or 0 if there is no
+// Leader returns the raft ID of the leader as the serving member knows it, or 0 if there is no
 // leader.
-func (u *Uplink) askLeader(ctx context.Context) (uint64, error) {
+func (u *Uplink) Leader(ctx context.Context) (uint64, error) {
 	defer u.whenLate(u.compare)() // the serving member may itself be a hung leader
 	s, err := u.calls.Maintenance.Status(ctx, &pb.StatusRequest{})
 	return s.GetLeader(), err
 }
 
-func (u *Uplink) lookForLeader(time.Time) { u.to.Look(u.life, false) }
+func (u *Uplink) readIsLate(since time.Time) {
+	u.doubtReads()
+	u.compare(since)
+}
+
+func (u *Uplink) lookForLeader(time.Time) {
+	u.DoubtWay()
+	u.to.Look(u.life, false)
+}
 
 // awaitLeader waits until there is a connection to the leader. If awaitLeader fails, nothing has been
 // sent.

@@ -17,7 +17,11 @@ type farKV struct {
 }
 
 func (k *farKV) Range(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOption) (*pb.RangeResponse, error) {
-	return repeated(ctx, k.u, func(ctx context.Context) (*pb.RangeResponse, error) { return k.KVClient.Range(ctx, in) })
+	read := func(ctx context.Context) (*pb.RangeResponse, error) { return k.KVClient.Range(ctx, in) }
+	if in.Serializable {
+		return repeated(ctx, k.u, read)
+	}
+	return linearizable(ctx, k.u, read)
 }
 
 // RangeStream is not retried once it has begun.
@@ -35,7 +39,11 @@ func (k *farKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, _ ..
 
 func (k *farKV) Txn(ctx context.Context, in *pb.TxnRequest, _ ...grpc.CallOption) (*pb.TxnResponse, error) {
 	if inprocess.OnlyReads(in) {
-		return repeated(ctx, k.u, func(ctx context.Context) (*pb.TxnResponse, error) { return k.KVClient.Txn(ctx, in) })
+		read := func(ctx context.Context) (*pb.TxnResponse, error) { return k.KVClient.Txn(ctx, in) }
+		if isSerializable(in) {
+			return repeated(ctx, k.u, read)
+		}
+		return linearizable(ctx, k.u, read)
 	}
 	return led(ctx, k.u, func(ctx context.Context) (*pb.TxnResponse, error) { return k.leader.Txn(ctx, in) })
 }

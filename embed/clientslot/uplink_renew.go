@@ -53,6 +53,9 @@ func (s *leadStream) Send(in *pb.LeaseKeepAliveRequest) error {
 func (s *leadStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	r, err := s.LivingStream.Recv()
 	s.answered()
+	if err == nil {
+		s.u.writes.Proved()
+	}
 	if isNotLeading(err) {
 		if s.u.dialed.Load() == s.dialed {
 			s.u.leaveFollower(s.Ctx)

@@ -127,23 +127,25 @@ func TestIdleUplink(t *testing.T) {
 // Renewals share one stream, but none gets the answer to another. They follow the leader.
 func TestRenewalsShareStream(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		renew := func(what string, m *fakeMember, streams int64) {
+		renew := func(what string, m *fakeMember, streams ...int64) {
 			t.Helper()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			want := m.renewals.Load() + 1
+			want, before := m.renewals.Load()+1, m.streams.Load()
 			if r, err := etcd.KeepAliveOnce(ctx, 7); err != nil || r.TTL != want {
 				t.Fatalf("%s: renewal %d is answered by %v, %v", what, want, r, err)
 			}
-			if n := m.streams.Load(); n != streams {
-				t.Errorf("%s: the member has seen %d streams, want %d", what, n, streams)
+			if n := m.streams.Load() - before; !slices.Contains(streams, n) {
+				t.Errorf("%s: the member has seen %d new streams, want one of %v", what, n, streams)
 			}
 		}
 		first, second := c.members[0], c.members[1]
-		for range 5 {
-			renew("one after the other", first, 1)
+		renew("the first", first, 1)
+		for range 4 {
 			time.Sleep(3 * time.Second)
+			renew("one after the other", first, 0)
 		}
+		time.Sleep(3 * time.Second)
 
 		first.slow.Store(int64(time.Second))
 		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
@@ -152,18 +154,18 @@ func TestRenewalsShareStream(t *testing.T) {
 			t.Errorf("a renewal that was given up: %v", err)
 		}
 		synctest.Wait()
-		renew("after one that was given up", first, 2)
+		renew("after one that was given up", first, 1)
 
 		c.end(&c.write)
 		synctest.Wait()
-		renew("after the connection broke", first, 3)
+		renew("after the connection broke", first, 1, 2) // the first new stream may go with its connection
 
 		first.follows.Store(true)
 		c.leads.Store(1)
 		renew("another member leads", second, 1)
 
 		time.Sleep(leadIdle)
-		renew("after a long time", second, 2)
+		renew("after a long time", second, 1)
 	})
 }
 

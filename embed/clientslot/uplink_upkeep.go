@@ -7,28 +7,17 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// proofKey is the key for test reads. It is never written: a linearizable read needs a majority even
-// if the key is absent.
-var proofKey = []byte("/quorate/v1/sys/proof")
-
-// tend makes a read now and then, unless other reads were answered. Otherwise a process that only
-// watches would not notice that its member hangs. tend also requests progress for each watch, so that
-// the watch can resume after older history is compacted.
+// tend requests progress for each watch now and then, so that the watch can resume after older history
+// is compacted.
 func (u *Uplink) tend() {
-	for heard := u.heard.Load(); wait.Sleep(u.life, askEvery); heard = u.heard.Load() {
+	for wait.Sleep(u.life, askEvery) {
 		u.renewer.expire()
-		if u.heard.Load() == heard {
-			if _, err := u.calls.KV.Range(u.life, &pb.RangeRequest{Key: proofKey, CountOnly: true}); err != nil {
-				continue
-			}
-		}
 		u.watches.askProgress(u.life)
 	}
 }

@@ -109,6 +109,9 @@ func readDB(path string) (*dbFacts, error) {
 	return facts, nil
 }
 
+// ViewDB calls look with a database that no member has open. It changes nothing, and damage becomes an error.
+func ViewDB(path string, look func(*bolt.Tx) error) error { return viewDB(path, look) }
+
 // viewDB reads the file of a database without changing it. A missing page causes a memory
 // fault, and a damaged page causes a panic. On this goroutine both become errors. viewDB
 // holds no lock afterwards, whatever happens.

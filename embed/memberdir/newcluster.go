@@ -50,6 +50,7 @@ type Founder struct{ Name, PeerURL, Token string }
 // NewCluster turns the database in the directory data into a new cluster whose only member is f.
 // No member may be running on that database. The cluster continues at the revision given by at;
 // watches from older revisions get a compaction error. All leases and their keys are deleted.
+// If at is 0, the revisions and the leases stay as they are.
 // NewCluster creates the log in the directory log. The caller must move the log to the member's
 // log directory before the start.
 //
@@ -71,7 +72,7 @@ func NewCluster(data string, f Founder, log string, at int64) (clusterID, member
 		return 0, 0, fmt.Errorf("open database: %w", err)
 	}
 	err = db.Update(func(tx *bolt.Tx) error {
-		if err := foundAlone(tx, self); err != nil {
+		if err := foundAlone(tx, self); err != nil || at == 0 {
 			return err
 		}
 		if err := dropLeased(tx, at); err != nil {

@@ -10,6 +10,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"regexp"
+	"slices"
 
 	bolt "go.etcd.io/bbolt"
 	"go.etcd.io/etcd/server/v3/storage/schema"
@@ -26,9 +28,17 @@ type SnapshotFacts struct {
 	Size     int64  // bytes, with the checksum
 	Version  string // the source cluster's version, such as "3.7.0"; empty if it had no version yet
 	Auth     bool   // the snapshot has etcd's authentication turned on, which our members refuse
+	App      string // the application whose port wrote it, without the rest of the cluster; else empty
+	Foreign  bool   // it has keys, none below /quorate/, and none of its members has a node's name
 
 	content Content
 }
+
+// AppMark is the key in etcd's bucket meta that holds [SnapshotFacts.App].
+const AppMark = "quorateApplication"
+
+// nodeName matches the names of our members, which are node IDs.
+var nodeName = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
 // Content is a checksum over all key-value pairs. It does not depend on the pages that
 // hold them.
@@ -49,14 +59,22 @@ func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
 	}
 	facts := SnapshotFacts{Size: size}
 	db := &dbFacts{names: map[string]string{}}
+	keys, ours := false, false
 	err = viewDB(path, func(tx *bolt.Tx) error {
 		if tx.Bucket(schema.Key.Name()) == nil || tx.Bucket(schema.Meta.Name()) == nil {
 			return errors.New("it is not an etcd database")
 		}
 		var err error
-		if facts.content, err = readContent(tx, func(_, _, _ []byte) error { return p.rest() }); err != nil {
+		if facts.content, err = readContent(tx, func(bucket, _, v []byte) error {
+			if !ours && v != nil && bytes.Equal(bucket, schema.Key.Name()) {
+				key, _, _ := keyAndLease(v)
+				keys, ours = true, bytes.HasPrefix(key, []byte("/quorate/"))
+			}
+			return p.rest()
+		}); err != nil {
 			return err
 		}
+		facts.App = string(tx.Bucket(schema.Meta.Name()).Get([]byte(AppMark)))
 		facts.Revision = knownRevision(tx)
 		if b := tx.Bucket(schema.Auth.Name()); b != nil {
 			facts.Auth = bytes.Equal(b.Get(schema.AuthEnabledKeyName), []byte{1})
@@ -70,6 +88,7 @@ func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
 		return facts, badSnapshot(path, err.Error(), err)
 	}
 	facts.Version = db.cluster
+	facts.Foreign = keys && !ours && !slices.ContainsFunc(db.members, func(m Listed) bool { return nodeName.MatchString(m.Name) })
 	return facts, db.checkVersion()
 }
 

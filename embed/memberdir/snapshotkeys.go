@@ -58,3 +58,15 @@ func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[stri
 	}
 	return keys, nil
 }
+
+// SnapshotMembers returns the IDs of the members that the cluster of a snapshot had.
+func SnapshotMembers(path string) (ids []uint64, err error) {
+	db := dbFacts{names: map[string]string{}}
+	if err := viewDB(path, db.read); err != nil {
+		return nil, badSnapshot(path, err.Error(), err)
+	}
+	for _, m := range db.members {
+		ids = append(ids, m.ID)
+	}
+	return ids, nil
+}

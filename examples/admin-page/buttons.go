@@ -144,6 +144,15 @@ func (a *admin) backup(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// report also works while this machine does not: it needs no majority.
+func (a *admin) report(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Disposition", `attachment; filename="acme-report-`+time.Now().Format("2006-01-02-1504")+`.zip"`)
+	if err := a.n.Report(r.Context(), w); err != nil {
+		log.Print("report: ", err)
+		panic(http.ErrAbortHandler)
+	}
+}
+
 func (a *admin) restore(ctx context.Context, r *http.Request, v *view) error {
 	backup, _, err := r.FormFile("backup")
 	if err != nil {

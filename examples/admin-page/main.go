@@ -1,5 +1,6 @@
 // Admin-page is a product for customers without a shell. On its own web page they pair two or three
-// machines, go on after the loss of one, make and restore backups, and change the secret.
+// machines, go on after the loss of one, make and restore backups, change the secret, and save a
+// report for support.
 //
 //	go run ./examples/admin-page /tmp/acme    # and open http://localhost:8080
 //
@@ -87,6 +88,7 @@ func routes(n *node.Node) http.Handler {
 	mux.Handle("POST /secret", a.page("secret", a.changeSecret))
 	mux.Handle("GET /secret/next", a.page("secret", a.awaitSecret))
 	mux.HandleFunc("GET /backup", a.backup)
+	mux.HandleFunc("GET /report", a.report)
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 

@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -32,7 +33,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	c, err := node.Dial(ctx, "")
+	c, err := node.Dial(ctx, "", recipes.Options{Drain: 5 * time.Second, Logger: slog.Default()}) // after SIGTERM, running handlers may finish
 	if err != nil {
 		return err
 	}

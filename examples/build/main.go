@@ -13,6 +13,7 @@ import (
 	"context"
 	"flag"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -90,7 +91,7 @@ func main() {
 }
 
 func run(ctx context.Context, builds []string) error {
-	c, err := node.Dial(ctx, "")
+	c, err := node.Dial(ctx, "", recipes.Options{Drain: 5 * time.Second, Logger: slog.Default()}) // after SIGTERM, running handlers may finish
 	if err != nil {
 		return err
 	}

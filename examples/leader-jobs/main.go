@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 )
 
@@ -31,12 +32,12 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	c, err := node.Dial(ctx, "")
+	c, err := node.Dial(ctx, "", recipes.Options{Drain: 5 * time.Second, Logger: slog.Default()}) // after SIGTERM, running handlers may finish
 	if err != nil {
 		return err
 	}
 	defer c.Close(context.Background())
-	return schedule.Run(ctx, c, "report", schedule.Every(5*time.Second), report, schedule.Options{Logger: slog.Default()})
+	return schedule.Run(ctx, c, "report", schedule.Every(5*time.Second), report)
 }
 
 // report may be called again for a slot if its machine failed in the middle of it.

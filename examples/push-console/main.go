@@ -18,6 +18,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"slices"
@@ -48,7 +49,7 @@ func run(ctx context.Context, worker, text string) error {
 	if (worker == "") == (text == "") {
 		return errors.New("give either -worker NAME or a message")
 	}
-	c, err := node.Dial(ctx, "")
+	c, err := node.Dial(ctx, "", recipes.Options{Drain: 5 * time.Second, Logger: slog.Default()}) // after SIGTERM, running handlers may finish
 	if err != nil {
 		return err
 	}

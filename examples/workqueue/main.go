@@ -10,6 +10,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"log/slog"
 	"os/signal"
 	"syscall"
 	"time"
@@ -63,7 +64,7 @@ func main() {
 }
 
 func run(ctx context.Context, socket string, urls []string) error {
-	client, err := node.Dial(ctx, socket)
+	client, err := node.Dial(ctx, socket, recipes.Options{Drain: 5 * time.Second, Logger: slog.Default()}) // after SIGTERM, running handlers may finish
 	if err != nil {
 		return err
 	}

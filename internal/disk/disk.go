@@ -16,7 +16,9 @@ import (
 type Free struct {
 	Bytes int64
 	Files int64 // Unlimited where new files take nothing but bytes
-	total int64 // inodes
+
+	Size   int64 // of the whole disk, in bytes; 0 if it is not known
+	Inodes int64 // of the whole disk; 0 if it has no fixed number
 }
 
 // Unlimited is more files than any disk has.
@@ -32,8 +34,9 @@ func Look(dir string) (Free, error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return Free{}, fmt.Errorf("read free space of %s: %w", dir, err)
 	}
-	f := Free{Bytes: int64(st.Bavail) * int64(st.Bsize), Files: int64(st.Ffree), total: int64(st.Files)} // their types differ between systems
-	if f.total <= 0 {
+	f := Free{Bytes: int64(st.Bavail) * int64(st.Bsize), Files: int64(st.Ffree), Inodes: int64(st.Files)} // their types differ between systems
+	f.Size = int64(st.Blocks) * int64(st.Bsize)
+	if f.Inodes <= 0 {
 		f.Files = Unlimited
 	}
 	return f, nil
@@ -42,7 +45,7 @@ func Look(dir string) (Free, error) {
 // FewFiles reports whether inodes are nearly used up. was is the previous result. If it is true,
 // twice as many inodes must be free to end the condition.
 func (f Free) FewFiles(was bool) bool {
-	few := min(fewFiles, f.total/8)
+	few := min(fewFiles, f.Inodes/8)
 	if was {
 		few *= 2
 	}

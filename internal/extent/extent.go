@@ -2,8 +2,8 @@
 // after each change, so the variable QUORATE_TESTS chooses between three extents:
 //
 //	unset  the short tests, and long ones that -run names; each with a part of its cases
-//	each   each test, with a part of its cases; .ci/run does this under the race detector
-//	all    each test, with all its cases; .ci/run and the mutants do this otherwise
+//	each   each test, with a part of its cases; .ci/run does this
+//	all    each test, with all its cases; .ci/long and the mutants do this
 package extent
 
 import (

@@ -5,7 +5,6 @@ import (
 	"net"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/quorate/quorate/internal/listen"
 )
@@ -37,8 +36,8 @@ func TestOpen(t *testing.T) {
 	}
 	again.Close()
 	other := errors.New("no right to")
-	began := time.Now()
-	if err := listen.Retry(func() error { return other }); err != other || time.Since(began) > time.Second {
-		t.Errorf("%v after %v", err, time.Since(began))
+	tries = 0
+	if err := listen.Retry(func() error { tries++; return other }); err != other || tries != 1 {
+		t.Errorf("%v after %d tries", err, tries)
 	}
 }

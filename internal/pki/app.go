@@ -12,6 +12,15 @@ func AppRole(name string, revocations int64) Role {
 	return Role(fmt.Sprintf("app %s %d", name, revocations))
 }
 
+// TokenKeys returns the key that signs the tokens of applications. If a second secret is trusted, its key follows.
+func (k *Keys) TokenKeys() (keys [][]byte) {
+	for ; k != nil; k = k.also {
+		key := k.token.reveal()
+		keys = append(keys, key[:])
+	}
+	return keys
+}
+
 // rolePort is the common name of the ports that serve applications.
 const rolePort Role = "apps"
 

@@ -24,6 +24,7 @@ const (
 	labelFormation = "formation"
 	labelSeed      = "ca-ed25519"
 	labelSerial    = "ca-serial"
+	labelToken     = "app-token"
 )
 
 // Keys has the keys that are derived from a secret and a cluster name. It does not print its keys.
@@ -31,6 +32,7 @@ type Keys struct {
 	cluster   string
 	gossip    hidden
 	formation hidden
+	token     hidden
 	seed      hidden // of the CA's Ed25519 key
 	ca        *x509.Certificate
 	secret    string // the fingerprint of the secret
@@ -83,7 +85,7 @@ func Derive(s Secret, cluster string) (*Keys, error) {
 	for _, d := range []struct {
 		label string
 		to    *hidden
-	}{{labelGossip, &k.gossip}, {labelFormation, &k.formation}, {labelSeed, &k.seed}} {
+	}{{labelGossip, &k.gossip}, {labelFormation, &k.formation}, {labelSeed, &k.seed}, {labelToken, &k.token}} {
 		b, err := hkdf.Expand(sha256.New, prk, d.label, 32)
 		if err != nil {
 			return nil, broken("derive the key "+d.label, err)

@@ -18,8 +18,9 @@ func TestPieces(t *testing.T) {
 		"start one with peer dev or peer run (systemctl start peer, where systemd runs it)": "start one with <peer dev> or <peer run> (<systemctl start peer>, where systemd runs it)",
 		"take others': peer join --give-up-data; see docs/operations.md":                    "take others': <peer join --give-up-data>; see docs/operations.md",
 		"open the raft port for TCP between the peers":                                      "open the raft port for TCP between the peers",
-		"run `this":                         "run `this",
-		"compare the clocks: date; then go": "compare the clocks: <date>; then go",
+		"run `this": "run `this",
+		"on n2, then peer accept CODE here. Otherwise wait": "on n2, then <peer accept CODE> here. Otherwise wait",
+		"compare the clocks: date; then go":                 "compare the clocks: <date>; then go",
 	} {
 		if got := marked(text); got != want {
 			t.Errorf("%q became\n%q, want\n%q", text, got, want)

@@ -17,6 +17,9 @@ const (
 	NowRoot = "/quorate/v1/set/" // <name>/now is the present version
 	WasRoot = "/quorate/v1/was/" // <name>/<version> is a former one
 
+	// Refusers is the service in which a process is registered while it refuses a version.
+	Refusers = "refused-settings"
+
 	Format = 1
 	Kept   = 20 // former versions
 )

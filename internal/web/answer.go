@@ -3,24 +3,32 @@
 package web
 
 import (
-	"encoding/json"
 	"net/http"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/values"
 )
 
 // Answer writes v as JSON, as the commands of peer print it.
-func Answer(w http.ResponseWriter, code int, v any) { write(w, code, v, "  ") }
+func Answer(w http.ResponseWriter, code int, v any) { write(w, code, v, true) }
 
 // AnswerLine writes v as JSON in one line.
-func AnswerLine(w http.ResponseWriter, code int, v any) { write(w, code, v, "") }
+func AnswerLine(w http.ResponseWriter, code int, v any) { write(w, code, v, false) }
 
-func write(w http.ResponseWriter, code int, v any, indent string) {
+func write(w http.ResponseWriter, code int, v any, indent bool) {
+	text, err := values.Line(v)
+	if err != nil {
+		write(w, http.StatusInternalServerError, problem.Problem{Code: "unreadable", What: "the answer cannot be written as JSON", Why: err.Error(),
+			Do: "remove what was asked for, or set it anew"}, indent)
+		return
+	}
+	if indent {
+		text = values.Indent(text)
+	}
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff") // names may be markup
 	w.WriteHeader(code)
-	enc := json.NewEncoder(w)
-	enc.SetEscapeHTML(false)
-	enc.SetIndent("", indent)
-	enc.Encode(v)
+	w.Write(append(text, '\n'))
 }

@@ -108,8 +108,27 @@ func TestClusterSnapshotOfMemberBehind(t *testing.T) {
 		t.Errorf("Snapshot: %v", err)
 	}
 
-	c.wire.cut(i, false)
+	// Members that answer no read, as under overload, still have the writes.
+	var stalled []sync.Locker
+	for _, other := range []int{(i + 1) % 3, (i + 2) % 3} {
+		m, _ := c.at(other).hook.Member()
+		tx := m.Server().Backend().BatchTx()
+		tx.Lock()
+		stalled = append(stalled, tx)
+	}
+	short, stop := context.WithTimeout(ctx, time.Second)
+	c.Node((i+1)%3).Etcd().Put(short, "k", "reads wait until this is applied")
+	stop()
 	in, err := n.SaveSnapshot(ctx)
+	for _, tx := range stalled {
+		tx.Unlock()
+	}
+	if !refused(err) {
+		t.Errorf("SaveSnapshot while the others do not answer: revision %d of %d, %v", in.Revision, written, err)
+	}
+
+	c.wire.cut(i, false)
+	in, err = n.SaveSnapshot(ctx)
 	for refused(err) { // a busy machine
 		in, err = n.SaveSnapshot(ctx)
 	}
@@ -119,7 +138,11 @@ func TestClusterSnapshotOfMemberBehind(t *testing.T) {
 
 	writeThroughOthers(t, ctx, c, i)
 	c.Kill((i+1)%3, (i+2)%3)
-	if in, err := n.SaveSnapshot(ctx); err != nil || in.Revision < written {
+	in, err = n.SaveSnapshot(ctx)
+	for refused(err) { // until it has missed the others
+		in, err = n.SaveSnapshot(ctx)
+	}
+	if err != nil || in.Revision < written {
 		t.Errorf("the last member: revision %d of at least %d, %v", in.Revision, written, err)
 	}
 }

@@ -40,13 +40,20 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	if err == nil && len(job.ops) > 0 {
 		with := *d
 		with.OnAck(append(notes(), job.ops...)...)
-		if err = with.Settle(nil); err == nil || errors.Is(err, recipes.ErrLost) || errors.Is(err, recipes.ErrUnknownOutcome) {
+		err = with.Settle(nil)
+		switch lost := errors.Is(err, recipes.ErrLost) || errors.Is(err, recipes.ErrUnknownOutcome); {
+		case lost && r.opt.Once:
+			// The lease may still live on the server. Any other error would give the item back without
+			// counting this attempt, and the run would begin again.
+			return recipes.Reject(err.Error())
+		case lost || err == nil:
 			return err
 		}
 	}
 	if err != nil {
 		last.Error = shorten(err.Error())
 		r.opt.Logger.Warn("a scheduled job failed", "schedule", r.name, "slot", slot, "error", err)
+		r.c.Warn(recipes.Event{Type: "run_failed", Name: r.name, Text: "the run of " + slot.Format(time.RFC3339) + " has failed", Fence: d.Fence(), Error: last.Error})
 	}
 	d.OnAck(notes()...)
 	return nil

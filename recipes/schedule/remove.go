@@ -49,38 +49,9 @@ func (r *runner) remove(ctx context.Context) error {
 		}
 		return fmt.Errorf("%w by %d processes: %s", ErrRunning, len(info.Consumers), strings.Join(who, ", "))
 	}
-	if err := r.empty(ctx, q); err != nil {
+	if err := q.Delete(ctx); err != nil {
 		return err
-	}
-	if info.Paused {
-		if err := q.Resume(ctx); err != nil {
-			return err
-		}
 	}
 	_, err = r.c.Etcd().Delete(ctx, prefix, clientv3.WithPrefix()) // last, so that a removal that was cut short can be repeated
 	return err
-}
-
-// empty removes all runs that wait in the queue, and the dead letters.
-func (r *runner) empty(ctx context.Context, q *recipes.Queue[task]) error {
-	for _, part := range []struct {
-		list   func(context.Context, int) ([]recipes.Item[task], error)
-		remove func(context.Context, string) error
-	}{{q.Peek, q.Remove}, {q.DeadLetters, q.Drop}} {
-		for {
-			its, err := part.list(ctx, mostDead)
-			if err != nil {
-				return err
-			}
-			if len(its) == 0 {
-				break
-			}
-			for _, it := range its {
-				if err := part.remove(ctx, it.ID); err != nil && !errors.Is(err, recipes.ErrNoItem) {
-					return err
-				}
-			}
-		}
-	}
-	return nil
 }

@@ -50,7 +50,7 @@ func TestRemove(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, kv := range got.Kvs {
-			if key := string(kv.Key); strings.Contains(key, "report/") && !strings.Contains(key, "/id/") { // the IDs of slots have a lease
+			if key := string(kv.Key); strings.Contains(key, "report/") {
 				t.Errorf("left: %s", kv.Key)
 			}
 		}

@@ -46,7 +46,7 @@ type Options struct {
 	// client's.
 	TTL time.Duration
 
-	// Logger is told of runs that failed; if nil, nothing is logged.
+	// Logger is told of each run that failed, beside the logger of the node or client. It may be nil.
 	Logger *slog.Logger
 
 	now func() time.Time
@@ -92,7 +92,8 @@ const mostStarts = 3 // of one slot, by processes that died in its run
 //
 // The context of do ends with ctx, and when this process may lose the run. An error of do is
 // logged and noted, and the slot is over: a job that wants another try has to do that itself.
-// Only if ctx had ended by then does the slot go to another process.
+// Only if the context of do had ended by then does the slot go to another process.
+// recipes.Options.Drain lets a run finish after ctx has ended.
 //
 // src is a node or a *recipes.Client. The error wraps recipes.ErrOption if the times of when
 // depend on the moment of asking, or come more often than once a second.

@@ -258,7 +258,7 @@ func (a *workers) idle() {
 
 func (a *workers) keys() []standing { return append(a.w.keys(queueKeys), a.w.keys(conditionKeys)...) }
 
-// left: the IDs of a window stay for its time, and a cut for ever.
+// left: IDs and the notes of removals stay for their window, and a cut for ever.
 func (a *workers) left(key string) bool {
-	return strings.Contains(key, "/id/") || key == conditionKeys+"cond/q/cut"
+	return strings.Contains(key, "/id/") || strings.Contains(key, "/removed/") || key == conditionKeys+"cond/q/cut"
 }

@@ -67,7 +67,13 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 					return ctx.Err()
 				}
 				fails, why = fails+1, err
+				if now.err == nil {
+					s.c.NoteSetting(s.label(), reportOf(now.newest, err))
+				}
 			} else {
+				if fails > 0 && now.err == nil {
+					s.c.NoteSetting(s.label(), recipes.Applied{}) // f may have refused this version before
+				}
 				fails, done = 0, now.Number
 			}
 		}
@@ -112,9 +118,19 @@ func (s *Setting[T]) say(me *recipes.Registration, v stamp, why error) error {
 	if me == nil {
 		return nil
 	}
+	a := reportOf(v, why)
+	err := me.SetApplied(s.label(), a)
+	if why != nil && errors.Is(err, recipes.ErrInstance) { // too many settings with long errors
+		a.Error = "failed"
+		err = me.SetApplied(s.label(), a)
+	}
+	return err
+}
+
+func reportOf(v stamp, why error) recipes.Applied {
 	a := recipes.Applied{Version: v.version, Write: v.write}
 	if why == nil {
-		return me.SetApplied(s.label(), a)
+		return a
 	}
 	a.Refused = errors.Is(why, ErrRefused)
 	a.Error = strings.ToValidUTF8(why.Error(), "\uFFFD")
@@ -122,12 +138,7 @@ func (s *Setting[T]) say(me *recipes.Registration, v stamp, why error) error {
 	if a.Error == "" {
 		a.Error = "failed"
 	}
-	err := me.SetApplied(s.label(), a)
-	if errors.Is(err, recipes.ErrInstance) { // too many settings with long errors
-		a.Error = "failed"
-		err = me.SetApplied(s.label(), a)
-	}
-	return err
+	return a
 }
 
 // label is the setting's name as text.
@@ -325,7 +336,7 @@ func absent(service *recipes.Service, all []recipes.Instance) (who []string) {
 // error if the setting has not come to version least.
 func (s *Setting[T]) written(ctx context.Context, version, least int64) (stamp, error) {
 	var newest, that stamp
-	err := ask(ctx, fmt.Sprintf("read setting %q", s.name), func(ctx context.Context) error {
+	err := ask(ctx, s.c, fmt.Sprintf("read setting %q", s.name), func(ctx context.Context) error {
 		now, was, err := s.stands(ctx, version)
 		if now != nil {
 			newest = stampOf(now.Value)

@@ -8,16 +8,20 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes"
 )
 
 const tryTimeout = 5 * time.Second // of one request
 
 // ask repeats a read until it succeeds, ctx ends, or asking again is useless.
-func ask(ctx context.Context, what string, read func(context.Context) error) error {
+func ask(ctx context.Context, src recipes.Source, what string, read func(context.Context) error) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%s: %w", what, err) // nobody was asked, so that says nothing of the cluster
 	}
+	began := time.Now()
 	for try := 1; ; try++ {
 		tctx, cancel := context.WithTimeout(ctx, tryTimeout)
 		err := read(tctx)
@@ -26,22 +30,33 @@ func ask(ctx context.Context, what string, read func(context.Context) error) err
 		case err == nil:
 			return nil
 		case isFinal(err) || !pause(ctx, try):
-			return fmt.Errorf("%s: %w", what, unanswered(ctx, err))
+			return fmt.Errorf("%s: %w", what, unanswered(ctx, src, began, err))
 		}
 	}
 }
 
 // unanswered adds to the error of a last try that the cluster did not answer, if that is so.
-func unanswered(ctx context.Context, last error) error {
-	if ctx.Err() == nil {
+func unanswered(ctx context.Context, src recipes.Source, began time.Time, last error) error {
+	switch {
+	case ctx.Err() == nil:
 		return last
+	case refusal.Busy(last): // that is an answer
+		return fmt.Errorf("%w: %w", ctx.Err(), last)
+	}
+	if m := src.Recipes().Majority(); m.Err == nil && m.Proven.After(began) && time.Since(m.Proven) < majority.Patience {
+		return fmt.Errorf("the cluster has a majority, but is slow to answer: %w", ctx.Err())
 	}
 	return fmt.Errorf("%w: %w: %w", recipes.ErrNoQuorum, ctx.Err(), last)
 }
 
 // isFinal reports whether asking again is useless.
 func isFinal(err error) bool {
-	return errors.Is(err, rpctypes.ErrNoSpace) || errors.Is(err, rpctypes.ErrPermissionDenied) || errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, recipes.ErrClosed)
+	return space.Cause(err) != nil || refusal.TooLarge(err) || errors.Is(err, rpctypes.ErrPermissionDenied) || errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, recipes.ErrClosed)
+}
+
+// noEffect reports whether a write with that error was surely not made.
+func noEffect(err error) bool {
+	return refusal.Busy(err) || isFinal(err) && !errors.Is(err, recipes.ErrClosed)
 }
 
 func pause(ctx context.Context, try int) bool {

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/recipes"
 )
 
 // patience is how long a process that starts with a bad version looks for a good one.
@@ -26,6 +28,12 @@ func (s *Setting[T]) look() *shown[T] {
 
 // take shows the newest version if it is good, else the last good one.
 func (s *Setting[T]) take() *shown[T] {
+	var report *recipes.Applied
+	defer func() { // without the lock, since the program's logger may read this setting
+		if report != nil {
+			s.c.NoteSetting(s.label(), *report)
+		}
+	}()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	turn := s.keys.Turn()
@@ -43,6 +51,7 @@ func (s *Setting[T]) take() *shown[T] {
 		next.raw, next.newest = b, stampOf(b)
 		next.change++
 		v, err := s.read(b)
+		report = new(reportOf(next.newest, err))
 		if next.err = err; err == nil {
 			next.Version = v
 		} else if last.Number == 0 {

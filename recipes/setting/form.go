@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/internal/values"
 )
 
 const largest = 700 << 10 // bytes of a value: two of them share a transaction
@@ -125,6 +126,9 @@ func (f form[T]) encode(v T) ([]byte, error) {
 	}
 	if len(b) > largest {
 		return nil, fmt.Errorf("it takes %d bytes, and the limit is %d", len(b), largest)
+	}
+	if d := values.Depth(b); d > values.MaxDepth {
+		return nil, fmt.Errorf("it has %d levels of lists and objects, and the limit is %d", d, values.MaxDepth)
 	}
 	back, err := f.decode(b)
 	if err != nil {

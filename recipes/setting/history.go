@@ -30,7 +30,7 @@ func (s *Setting[T]) stored(ctx context.Context) (all []*mvccpb.KeyValue, err er
 	if s.err != nil {
 		return nil, s.err
 	}
-	err = ask(ctx, fmt.Sprintf("read the versions of setting %q", s.name), func(ctx context.Context) error {
+	err = ask(ctx, s.c, fmt.Sprintf("read the versions of setting %q", s.name), func(ctx context.Context) error {
 		r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key),
 			clientv3.OpGet(s.was, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend))).Commit()
 		if err == nil {

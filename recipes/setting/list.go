@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -20,6 +21,40 @@ const page = 50
 type Info struct {
 	Name string `json:"name"`
 	Version[json.RawMessage]
+
+	// Stale says that no majority has confirmed it, so there may be a newer version. Get and List never
+	// set it.
+	Stale bool `json:"stale,omitempty"`
+
+	// RefusedBy lists the live processes that refuse this version, and keep an earlier one. A process
+	// notices a version when it reads the setting. Only Get fills it.
+	RefusedBy []Refusal `json:"refused_by,omitempty"`
+}
+
+// A Refusal says which process does not use a version, and why.
+type Refusal struct {
+	Owner string `json:"owner"`          // Options.Owner of its client
+	Node  string `json:"node,omitempty"` // ID of the node that it uses, if known
+	Why   string `json:"why"`
+}
+
+// refusals asks the cluster who refuses that very write.
+func (s *Setting[T]) refusals(ctx context.Context, v stamp) (all []Refusal, err error) {
+	refusers, err := s.c.Service(settingform.Refusers).Info(ctx)
+	for _, in := range refusers.All {
+		if a := in.Applied[s.label()]; a.Refused && v == (stamp{a.Version, a.Write}) {
+			all = append(all, Refusal{Owner: in.Metadata["owner"], Node: in.Node, Why: a.Error})
+		}
+	}
+	slices.SortFunc(all, func(a, b Refusal) int { return strings.Compare(a.Owner, b.Owner) })
+	return all, err
+}
+
+// infoOf reads a key below nowRoot. It returns false unless that has a valid present version.
+func infoOf(key string, value []byte) (Info, bool) {
+	name, ok := nameOf(key)
+	v, err := (&Setting[json.RawMessage]{name: name}).read(value)
+	return Info{Name: name, Version: v}, ok && err == nil
 }
 
 // Get asks the cluster for one setting, whatever its type. Its Number is 0 if it was never set.
@@ -30,7 +65,7 @@ func Get(ctx context.Context, src recipes.Source, name string) (Info, error) {
 		return all, s.err
 	}
 	var value []byte
-	err := ask(ctx, fmt.Sprintf("read setting %q", name), func(ctx context.Context) error {
+	err := ask(ctx, src, fmt.Sprintf("read setting %q", name), func(ctx context.Context) error {
 		now, _, err := s.stands(ctx, 0)
 		if now != nil {
 			value = now.Value
@@ -40,6 +75,9 @@ func Get(ctx context.Context, src recipes.Source, name string) (Info, error) {
 	if err == nil && value != nil {
 		all.Version, err = s.read(value)
 	}
+	if err == nil && value != nil {
+		all.RefusedBy, err = s.refusals(ctx, stampOf(value))
+	}
 	return all, err
 }
 
@@ -48,18 +86,15 @@ func List(ctx context.Context, src recipes.Source, prefix string) ([]Info, error
 	root := nowRoot + url.PathEscape(prefix)
 	key, end, all := root, clientv3.GetPrefixRangeEnd(root), []Info{}
 	for more := true; more; {
-		err := ask(ctx, "list the settings", func(ctx context.Context) error {
+		err := ask(ctx, src, "list the settings", func(ctx context.Context) error {
 			r, err := src.Recipes().Etcd().Get(ctx, key, clientv3.WithRange(end), clientv3.WithLimit(page))
 			if err != nil {
 				return err
 			}
 			for _, kv := range r.Kvs {
 				key = string(kv.Key) + "\x00"
-				if name, ok := nameOf(string(kv.Key)); ok {
-					s := Setting[json.RawMessage]{name: name}
-					if v, err := s.read(kv.Value); err == nil {
-						all = append(all, Info{name, v})
-					}
+				if one, ok := infoOf(string(kv.Key), kv.Value); ok {
+					all = append(all, one)
 				}
 			}
 			more = r.More && len(r.Kvs) > 0

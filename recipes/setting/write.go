@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -78,7 +80,11 @@ func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOp
 	})
 }
 
-// Delete makes the default apply again. That is a version too, and can be rolled back.
+// keptWhenFull is the size in bytes up to which a deleted version is kept while the store is full.
+const keptWhenFull = 4 << 10
+
+// Delete makes the default apply again. That is a version too, and can be rolled back. It also works
+// while the store is full, but then a value of more than 4 KiB is not kept. To free space, use Purge.
 func (s *Setting[T]) Delete(ctx context.Context, opts ...SetOptions) (int64, error) {
 	return s.write(ctx, opts, func(*mvccpb.KeyValue, head, []byte) ([]byte, bool, error) { return nil, true, nil })
 }
@@ -125,13 +131,15 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		o = opts[0]
 	}
 	id, doubt, doubtMod := rand.Text(), int64(0), int64(0) // the version that a lost write may have become, and what it demanded
-	var last error
+	var last, busy error                                   // of the last request, and of the last write if it was refused for overload
+	began := time.Now()
 	fail := func(err error) (int64, error) {
 		if doubt != 0 {
 			err = fmt.Errorf("%w: %w", recipes.ErrUnknownOutcome, err)
 		}
-		if errors.Is(err, rpctypes.ErrNoSpace) {
-			return 0, fmt.Errorf("write setting %q: %w; make room first: peer status says what is full, and how much to delete", s.name, err)
+		if full, p := refusal.Full(err); full != "" {
+			p.What = fmt.Sprintf("there is no space to write setting %q", s.name)
+			return 0, &problem.Error{Problem: p, Err: errors.Join(space.Cause(err), err)}
 		}
 		return 0, fmt.Errorf("write setting %q: %w", s.name, err)
 	}
@@ -140,8 +148,11 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 	}
 	for try := 1; ; try++ {
 		if try > 1 && !pause(ctx, try) {
+			if busy != nil && s.c.Majority().Err == nil {
+				last = busy
+			}
 			if last != nil {
-				return fail(unanswered(ctx, last))
+				return fail(unanswered(ctx, s.c, began, last))
 			}
 			return fail(ctx.Err())
 		}
@@ -193,9 +204,19 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 			line.As = h.As
 		}
 		rev, guarded, err := s.put(ctx, o, now, mod, h.Version, line.Encode(value))
+		if deleted && space.Cause(err) != nil {
+			// A deletion may use the reserve of a full store. A large value has no room there, and is not kept.
+			if len(now.GetValue()) > keptWhenFull {
+				now = nil
+			}
+			rev, guarded, err = s.put(space.Reserve(ctx), o, now, mod, h.Version, line.Encode(value))
+		}
+		busy = nil
 		switch {
 		case isFinal(err):
 			return fail(err)
+		case refusal.Busy(err):
+			busy, last = err, err
 		case err != nil:
 			doubt, doubtMod, last = n, mod, err
 		case guarded:

@@ -41,18 +41,23 @@ func OwnProcessorTime() time.Duration {
 }
 
 // ResidentMiB is the resident memory of a process, from /proc/PID/status.
-func ResidentMiB(pid int) (float64, error) {
+func ResidentMiB(pid int) (float64, error) { return statusMiB(pid, "VmRSS:") }
+
+// AnonymousMiB is the part of the resident memory that no file backs.
+func AnonymousMiB(pid int) (float64, error) { return statusMiB(pid, "RssAnon:") }
+
+func statusMiB(pid int, field string) (float64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
 	for line := range strings.Lines(string(b)) {
-		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
+		if rest, ok := strings.CutPrefix(line, field); ok {
 			kib, err := strconv.ParseFloat(strings.Fields(rest)[0], 64)
 			return kib / 1024, err
 		}
 	}
-	return 0, fmt.Errorf("read /proc/%d/status: no VmRSS", pid)
+	return 0, fmt.Errorf("read /proc/%d/status: no %s", pid, field)
 }
 
 // Load is how busy the machine has been in the last minute: figures of a busy one

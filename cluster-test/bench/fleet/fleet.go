@@ -240,3 +240,11 @@ func (b *Bench) crowd(ctx context.Context, c *cluster) (rows []figure.Row, err e
 	}
 	return rows, nil
 }
+
+// Crowds measures the parts cost and crowd, as the bench does without flags.
+func Crowds(ctx context.Context, say func(format string, args ...any)) ([]figure.Row, error) {
+	var b Bench
+	b.Flags(flag.NewFlagSet("", flag.ContinueOnError))
+	b.only = "cost,crowd"
+	return b.Run(ctx, say)
+}

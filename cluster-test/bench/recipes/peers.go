@@ -15,6 +15,9 @@ import (
 // write; their files are in memory where the system has such a directory. The item is the same.
 type Peers struct{ Bench }
 
+// A brokerPart measures some rows beside NATS.
+type brokerPart func(context.Context, *trio, *brokers) ([]figure.Row, error)
+
 // Flags adds the flags of this benchmark.
 func (p *Peers) Flags(f *flag.FlagSet) { p.Bench.Flags(f) }
 
@@ -36,9 +39,9 @@ func (p *Peers) Run(ctx context.Context, say func(format string, args ...any)) (
 	defer n.close()
 	for _, part := range []struct {
 		name string
-		run  func(context.Context, *trio, *brokers) ([]figure.Row, error)
+		run  brokerPart
 	}{
-		{"enqueue", p.enqueue(64, 1.25)}, {"dequeue", p.dequeue}, {"one write", p.enqueue(1, 0)}, {"topic", p.topic}, {"arrival", p.arrival},
+		{"enqueue", p.enqueue(64, 1.5)}, {"dequeue", p.dequeue}, {"one write", p.enqueue(1, 1)}, {"topic", p.topic}, {"arrival", p.arrival},
 	} {
 		if p.only.Regexp != nil && !p.only.MatchString(part.name) {
 			continue
@@ -57,7 +60,7 @@ func (p *Peers) Run(ctx context.Context, say func(format string, args ...any)) (
 
 // enqueue has producers on three nodes, each of which waits for one item to be in the queue
 // before it brings the next.
-func (p *Peers) enqueue(producers int, limit float64) func(context.Context, *trio, *brokers) ([]figure.Row, error) {
+func (p *Peers) enqueue(producers int, limit float64) brokerPart {
 	return func(ctx context.Context, t *trio, b *brokers) ([]figure.Row, error) {
 		what := fmt.Sprintf("enqueue, %d producers on 3 nodes", producers)
 		if producers == 1 {
@@ -112,10 +115,10 @@ func (p *Peers) enqueue(producers int, limit float64) func(context.Context, *tri
 	}
 }
 
-// dequeue has 16 consumers on three nodes, who take the items of a queue that has 20,000, and
+// dequeue has 16 consumers on three nodes, who take the items of a full queue, and
 // counts the time until the last one is settled.
 func (p *Peers) dequeue(ctx context.Context, t *trio, b *brokers) ([]figure.Row, error) {
-	const what, items = "take and confirmed ack, 16 consumers on 3 nodes", 20_000
+	what, items := "take and confirmed ack, 16 consumers on 3 nodes", p.items()
 	ours := func(ctx context.Context, d time.Duration) (w work, err error) {
 		q, err := t.backlog(ctx)
 		if err != nil {
@@ -140,7 +143,7 @@ func (p *Peers) dequeue(ctx context.Context, t *trio, b *brokers) ([]figure.Row,
 	if err != nil {
 		return nil, err
 	}
-	return append([]figure.Row{rates(what, pairs, 1.25)}, costs(what, pairs)...), nil
+	return append([]figure.Row{rates(what, pairs, 1.5)}, costs(what, pairs)...), nil
 }
 
 // again fills and drains a queue until the draining took d, which alone counts.

@@ -178,7 +178,10 @@ func (q *backlog) end(ctx context.Context) error {
 // several concurrent takes succeeds. So, as an informed user would do it, one goroutine takes the
 // items and hands them to 16 others. MaxTxnOps is etcd's default for both: 128.
 func dequeues(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
-	const what, items = "dequeue and ack, 16 consumers on 3 nodes, backlog 20,000", 20_000
+	what, items := "dequeue and ack, 16 consumers on 3 nodes, backlog 20,000", b.items()
+	if b.syncs > 0 {
+		what = fmt.Sprint("dequeue and ack, 16 consumers on 3 nodes, backlog ", items)
+	}
 	ours := func(ctx context.Context, d time.Duration) (w work, err error) {
 		q, err := t.backlog(ctx)
 		if err != nil {
@@ -205,6 +208,7 @@ func dequeues(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 		if err := t.fillTheirs(ctx, prefix, items); err != nil {
 			return w, err
 		}
+		all := items // an empty queue would block
 		err = w.cost.add(ctx, func() error {
 			items := make(chan string)
 			var workers sync.WaitGroup
@@ -217,7 +221,7 @@ func dequeues(ctx context.Context, b *Bench, t *trio) ([]figure.Row, error) {
 			defer workers.Wait()
 			defer close(items)
 			q := recipe.NewQueue(t.etcd(0), prefix)
-			for begin := time.Now(); w.took < d; w.took = time.Since(begin) {
+			for begin := time.Now(); w.took < d && w.n < all; w.took = time.Since(begin) {
 				item, err := q.Dequeue()
 				if err != nil {
 					return err

@@ -27,6 +27,7 @@ type Bench struct {
 	turns int           // of each side
 	dir   string        // for profiles; empty for none
 	other string        // who the other side is
+	syncs time.Duration // that the disk of this process takes, see [Disks]; 0: no disk is waited for
 	say   func(format string, args ...any)
 }
 
@@ -93,6 +94,9 @@ func (b *Bench) measureAll(ctx context.Context, say func(format string, args ...
 		}
 		start := time.Now()
 		got, err := b.measure(ctx, p)
+		if b.syncs > 0 {
+			got = b.onDisk(p.name, got)
+		}
 		if ctx.Err() != nil {
 			return rows, context.Cause(ctx)
 		}
@@ -120,7 +124,7 @@ func partNames(parts []part) (all []string) {
 // measure runs one part on a new cluster: what others left in a store, and in
 // the process, would slow it down.
 func (b *Bench) measure(ctx context.Context, p part) (rows []figure.Row, err error) {
-	t, err := startTrio(ctx)
+	t, err := newTrio(ctx, b.syncs > 0)
 	if err != nil {
 		return nil, fmt.Errorf("start three nodes: %w", err)
 	}

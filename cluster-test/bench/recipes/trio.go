@@ -27,8 +27,6 @@ type trio struct {
 	close func() error
 }
 
-func startTrio(ctx context.Context) (*trio, error) { return newTrio(ctx, false) }
-
 func startSyncing(ctx context.Context) (*trio, error) { return newTrio(ctx, true) }
 
 // newTrio has every write synced, as in a product, if syncs is set.
@@ -64,12 +62,17 @@ func (t *trio) etcd(i int) *clientv3.Client { return t.nodes[i%len(t.nodes)].Etc
 func (t *trio) round(ctx context.Context) (time.Duration, error) {
 	const samples, warm = 900, 90
 	var took []time.Duration
+	began := time.Now()
 	for i := range samples + warm {
 		start := time.Now()
+		late := start.Sub(began) > time.Second // on a slow disk
+		if late && len(took) >= 9 {
+			break
+		}
 		if _, err := t.etcd(i).Put(ctx, "/bench/round", "v"); err != nil {
 			return 0, fmt.Errorf("put: %w", err)
 		}
-		if i >= warm {
+		if i >= warm || late {
 			took = append(took, time.Since(start))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/quorate/quorate/cluster-test/report"
+	"github.com/quorate/quorate/internal/problem"
 )
 
 // runReplay does the same again until something is found. The schedule and the
@@ -73,6 +74,9 @@ func again(ctx context.Context, settings report.Settings, dir string) (*report.R
 	if settings.Command == "boots" {
 		r := &report.Report{Settings: settings}
 		return r, newBootRuns().run(ctx, r, dir)
+	}
+	if plays(settings.Command) != nil {
+		return nil, fmt.Errorf("to play scenes again: ctrun %s --seed %d --only %s", settings.Command, settings.Seed, problem.Word(settings.Only))
 	}
 	s, err := shapeOf(settings.Command)
 	if err != nil {

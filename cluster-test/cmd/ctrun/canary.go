@@ -28,10 +28,10 @@ import (
 // The rig runs it, and the judges of the sound build must find out.
 type canary struct {
 	mutant.Entry
-	recipe   string // or firstBoots, or restoresName
+	recipe   string // or firstBoots, restoresName, or a command that has scenes
 	machines string // that run from the start
 	lasts    string // how long it is under load
-	faults   string // with commas between them; of first boots, their kind
+	faults   string // with commas between them; of first boots, their kind; or the scene
 }
 
 const (
@@ -109,7 +109,8 @@ func runCanary(ctx context.Context, args []string) error {
 }
 
 // canaries reads the list. What must notice is a run: `run RECIPE TIME FAULT, FAULT`, with
-// `on N` before the faults for more than three machines; or `run boots KIND`; or `run restores`.
+// `on N` before the faults for more than three machines; or `run boots KIND`; or `run restores`;
+// or `run truth SCENE`, or `run advice SCENE`.
 func canaries(file string) (all []canary, err error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -127,6 +128,13 @@ func canaries(file string) (all []canary, err error) {
 				return nil, fmt.Errorf("%s line %d: %w", file, e.Line, err)
 			}
 			all = append(all, canary{Entry: e, recipe: firstBoots, faults: words[1]})
+			continue
+		}
+		if command, scene, _ := strings.Cut(e.By, " "); plays(command) != nil {
+			if _, err := choosePlays(command, scene, false); err != nil {
+				return nil, fmt.Errorf("%s line %d: %w", file, e.Line, err)
+			}
+			all = append(all, canary{Entry: e, recipe: command, faults: scene})
 			continue
 		}
 		if e.By == restoresName {
@@ -215,6 +223,9 @@ func (f *flight) once(ctx context.Context, bin, dir string) error {
 	args := []string{"soak", "--only", f.recipe, "--machines", f.machines, "--faults", f.faults, "--for", f.lasts, "--settle", settling.String(), "--seed", fmt.Sprint(f.seeds)}
 	if f.recipe == restoresName {
 		args = []string{restoresName, "--times", "2"}
+	}
+	if plays(f.recipe) != nil {
+		args = []string{f.recipe, "--only", f.faults, "--recipes", "lock", "--seed", fmt.Sprint(f.seeds)}
 	}
 	cmd := exec.CommandContext(ctx, bin, append(args, "--report", dir, "--keep")...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for this process, which ends the other in order

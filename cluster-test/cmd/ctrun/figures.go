@@ -56,6 +56,10 @@ var scenes = []scene{
 		rows, err := formation.Written(ctx, time.Minute, 3*time.Minute, st.say)
 		return report.Run{}, rows, err
 	}},
+	{"wear", 10 * time.Minute, func(ctx context.Context, st *stage) (report.Run, []figure.Row, error) {
+		rows, err := formation.Wear(ctx, time.Minute, st.say)
+		return report.Run{}, rows, err
+	}},
 	{"busy-host", 15 * time.Minute, busyHost},
 }
 

@@ -55,7 +55,7 @@ func judged(dir string) (runs []report.Run, err error) {
 		if len(h) > 0 {
 			run.Took = time.Duration(h[len(h)-1].Call - h[0].Call)
 		}
-		for _, p := range append(slices.Clone(app.Workloads), app.Members) {
+		for _, p := range append(slices.Clone(app.Workloads), app.Members, app.Witness, adviceJudge) {
 			if used(h, p.Name) {
 				run.Parts = append(run.Parts, load{lenient: true}.judge(p, h, nil, 0))
 			}

@@ -94,9 +94,10 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 		return err
 	}
 	schedule := rand.New(rand.NewPCG(l.seed, 1))
-	for err == nil {
+	for round, looked := 0, false; err == nil; round++ {
 		err = c.Trouble(ctx, faults, schedule, func(f rig.Fault, n *rig.Node, lasts time.Duration) bool {
-			if time.Since(began) > l.most {
+			// Each kind of fault has had its turn after the first round, so the least time may be enough.
+			if time.Since(began) > l.most || round > 0 && !looked && time.Since(began) > l.least {
 				return false
 			}
 			say("%s: %s for %.1f s", f.Kind, n.Name(), lasts.Seconds())
@@ -108,7 +109,7 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 		if time.Since(began) < l.least {
 			continue
 		}
-		err = look()
+		err, looked = look(), true
 		say("%d operations", operations(r))
 		// The members' data is compared only in the end.
 		if void(r.Parts[:len(l.recipes)]) == 0 {

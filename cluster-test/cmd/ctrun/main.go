@@ -41,6 +41,8 @@ var commands = []command{
 	{"full", "the same with each recipe alone, and every fault", runShape("full")},
 	{fleetName, "have forty machines with one configuration served while their voters are killed, paused, cut off and replaced", runShape(fleetName)},
 	{restoresName, "set a node back to a snapshot while a lock is held, and judge the holders", runRestores},
+	{"truth", "let a power cut, a cut link, a slow disk or a lack of space befall each shape of cluster, and judge what the nodes say", runScenes("truth")},
+	{"advice", "provoke problems, run the commands that they print, and see them go", runScenes("advice")},
 	{"replay", "do the same as a run before, with its seed", runReplay},
 	{"verify", "do the same as a run before, and compare what came of it with its report", runVerify},
 	{"judge", "judge the histories that a run has left again", runJudge},

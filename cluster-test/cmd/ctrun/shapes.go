@@ -30,7 +30,7 @@ var shapes = []shape{
 		return []load{{name: "smoke", recipes: chosen, most: lasts, enough: 10, lenient: true}}
 	}},
 	{"soak", 10 * time.Minute, 0, func(chosen []app.Workload, lasts time.Duration) []load {
-		return []load{{name: "soak", recipes: chosen, least: lasts, most: lasts, enough: 5000, deaths: true}}
+		return []load{{name: "soak", recipes: chosen, least: lasts, most: 2 * lasts, enough: 5000, deaths: true}}
 	}},
 	{"full", 45 * time.Second, rig.Voters, func(chosen []app.Workload, lasts time.Duration) (all []load) {
 		for _, r := range chosen {
@@ -174,13 +174,12 @@ func kindsOf(inflict string) (kinds []string, err error) {
 // five seconds.
 func choices(named []string, all []rig.Fault) (chosen []rig.Fault) {
 	for _, name := range named {
-		kind, lasts, fixed := strings.Cut(name, " for ")
-		i := slices.IndexFunc(all, func(f rig.Fault) bool { return f.Kind == kind })
+		i := slices.IndexFunc(all, func(f rig.Fault) bool { return f.Kind == name || strings.HasPrefix(name, f.Kind+" for ") })
 		if i < 0 {
 			continue
 		}
 		f := all[i]
-		if fixed {
+		if lasts, fixed := strings.CutPrefix(name, f.Kind+" for "); fixed {
 			d, err := time.ParseDuration(lasts)
 			if err != nil {
 				continue

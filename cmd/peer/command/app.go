@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -34,7 +36,8 @@ func appCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "cert", Usage: "make a certificate for the network ports of an application", ArgsUsage: "NAME DIR",
 			Description: "Writes ca.pem, NAME.pem and NAME.key into DIR, and replaces existing files with these\n" +
-				"names. Only the owner of the key file can read it. If root runs this command, the\n" +
+				"names. NAME.keystore.pem has the key and the certificate in one file, as Java needs them.\n" +
+				"Only their owner can read the files with the key. If root runs this command, the\n" +
 				"files will belong to the owner of DIR. Earlier certificates stay valid.",
 			Flags: askFlags(o, &cli.DurationFlag{Name: "for", Usage: "let the certificate expire after `D`", DefaultText: "when it is revoked"}),
 		}, runAppCert),
@@ -44,6 +47,7 @@ func appCommand(o Options) *cli.Command {
 				"with app cert.",
 			Flags: askFlags(o),
 		}, runAppRevoke),
+		appImportCommand(o),
 		command(&cli.Command{
 			Name: "rm", Usage: "delete all data of an application", ArgsUsage: "NAME",
 			Description: "Refuses while the application has leases, since one of its programs may hold a lock.\n" +
@@ -86,23 +90,44 @@ func appsTable(w io.Writer, all []node.AppInfo) {
 	t := newTable(w)
 	fmt.Fprintln(t, "NAME\tKEYS\tLEASES\tSTORED\tQUOTA\tPORT\tOPEN TO")
 	for _, a := range all {
-		quota, who := roundBytes(a.Quota), "the node's user"
-		if a.Group != "" {
-			who = "group " + plain(a.Group)
+		quota, ports := roundBytes(a.Quota), a.Port
+		if a.Socket == "" {
+			quota = "-"
 		}
-		switch {
-		case a.Socket == "":
-			quota, who = "-", "nobody on this node"
-		case a.TLS && a.Group != "":
-			who = "certificates, " + who
-		case a.TLS:
-			who = "certificates"
-		case a.Port != "" && a.Group == "":
-			who = "all users"
+		if a.ZooKeeper != "" {
+			ports = strings.TrimPrefix(ports+", zookeeper "+a.ZooKeeper, ", ")
 		}
-		fmt.Fprintf(t, "%s\t%d\t%d\t%s\t%s\t%s\t%s\n", a.Name, a.Keys, a.Leases, roundBytes(a.Bytes), quota, orDash(a.Port), who)
+		fmt.Fprintf(t, "%s\t%d\t%d\t%s\t%s\t%s\t%s\n", a.Name, a.Keys, a.Leases, roundBytes(a.Bytes), quota, orDash(ports), openTo(a))
 	}
 	t.Flush()
+}
+
+// openTo says who may use an application through this node.
+func openTo(a node.AppInfo) string {
+	var port []string
+	switch {
+	case a.Socket == "":
+		return "nobody on this node"
+	case a.OwnCA:
+		port = append(port, "certificates of ca_file")
+	case a.TLS:
+		port = append(port, "certificates")
+	case a.Plain != "" && a.Group == "":
+		port = append(port, "all users and "+plain(a.Plain)+" (plain)")
+	case a.Plain != "":
+		port = append(port, plain(a.Plain)+" (plain)")
+	}
+	if a.Password {
+		port = append(port, "the password")
+	}
+	who := strings.Join(port, " with ")
+	switch {
+	case a.Group != "":
+		return strings.TrimPrefix(who+", group "+plain(a.Group), ", ")
+	case who == "" && a.Port+a.ZooKeeper != "":
+		return "all users"
+	}
+	return cmp.Or(who, "the node's user")
 }
 
 // roundBytes formats a size in KiB or MiB, rounded up.
@@ -136,7 +161,7 @@ func runAppCert(c *call) error {
 	for _, f := range []struct {
 		name, text string
 		mode       fs.FileMode
-	}{{"ca.pem", made.CA, 0o644}, {name + ".key", made.Key, 0o600}, {name + ".pem", made.Cert, 0o644}} {
+	}{{"ca.pem", made.CA, 0o644}, {name + ".key", made.Key, 0o600}, {name + ".pem", made.Cert, 0o644}, {name + ".keystore.pem", made.Key + made.Cert, 0o600}} {
 		if err == nil {
 			err = durable.WriteOwned(filepath.Join(dir, f.name), []byte(f.text), f.mode)
 		}

@@ -22,7 +22,7 @@ const envApp = "PEER_APP"
 
 // wholeNode lists the commands that act on the whole node or cluster. They have no --app, and ignore
 // PEER_APP.
-var wholeNode = []string{"dev", "events", "page", "member", "leave", "join", "take-over", "reset", "snapshot", "app"}
+var wholeNode = []string{"dev", "events", "report", "page", "member", "leave", "join", "take-over", "reset", "snapshot", "app"}
 
 var appName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"strings"
 	"syscall"
 	"time"
 
@@ -35,7 +36,10 @@ type job struct {
 // stopped because the lease was running out, the error wraps recipes.ErrLost.
 func (c *call) runJob(ctx context.Context, j job) error {
 	cmd := c.child(j.path)
-	cmd.Stdin, cmd.Env = j.stdin, append(cmd.Env, j.env...)
+	cmd.Stdin = j.stdin
+	for _, v := range j.env { // names and IDs may have any bytes, but no program starts with a zero byte in its environment
+		cmd.Env = append(cmd.Env, strings.ReplaceAll(v, "\x00", "%00"))
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	code, err := lockexec.RunUntil(ctx, j.deadline, cmd, lockexec.Options{Grace: j.ttl / 4, StopGrace: graceful, Unwatched: c.unwatched})
 	switch {

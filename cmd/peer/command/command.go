@@ -44,11 +44,12 @@ func Commands(opts ...Options) []*cli.Command {
 	if o.Socket == "" {
 		o.Socket = DefaultSocket
 	}
-	return []*cli.Command{
+	return withJournal("", []*cli.Command{
 		devCommand(),
 		statusCommand(o),
 		waitReadyCommand(o),
 		eventsCommand(o),
+		reportCommand(o),
 		pageCommand(o),
 		memberCommand(o),
 		leaveCommand(o),
@@ -74,7 +75,7 @@ func Commands(opts ...Options) []*cli.Command {
 		secretCommand(o),
 		completionCommand(),
 		versionCommand(),
-	}
+	})
 }
 
 // App returns the command line of the peer binary.

@@ -39,6 +39,7 @@ func configCommand() *cli.Command {
 				"as the node's user. Exits with 78 if you must fix something.",
 			Flags: configFlags(),
 		}, runConfigCheck),
+		configFromEtcdCommand(),
 	)
 }
 

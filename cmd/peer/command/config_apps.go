@@ -16,11 +16,12 @@ import (
 )
 
 // appFields are the keys of one application.
-var appFields = []string{"port", "listen", "group", "quota", "files"}
+var appFields = []string{"port", "listen", "group", "quota", "files", "ca_file", "cert_file", "key_file", "password_file", "plain", "zookeeper"}
 
 const (
 	defaultAppQuota = 64 << 20
-	roomForApps     = 384 << 20 // three quarters of the database
+	defaultDatabase = 512 << 20
+	mostDatabase    = 8 << 30
 )
 
 // setApps reads the applications from a YAML mapping whose keys are their names. The function at
@@ -104,6 +105,17 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 		if a.Port, err = strconv.Atoi(text); err != nil || a.Port == 0 {
 			return bad("the port "+shown(text), "it takes a number from 1 to 65535; an address belongs in listen")
 		}
+	case "zookeeper":
+		if a.ZooKeeper, err = strconv.Atoi(text); err != nil || a.ZooKeeper == 0 {
+			return bad("the port "+shown(text), "zookeeper takes a number from 1 to 65535; an address belongs in listen")
+		}
+	case "ca_file", "cert_file", "key_file", "password_file":
+		to := map[string]*string{"ca_file": &a.CAFile, "cert_file": &a.CertFile, "key_file": &a.KeyFile, "password_file": &a.PasswordFile}[field]
+		if *to, err = pathOf(text); err != nil || *to == "" {
+			return bad(field+" "+shown(text), "it takes the path of a file")
+		}
+	case "plain":
+		a.Plain = text
 	case "listen":
 		a.Listen = unbracketed(text)
 	case "group":
@@ -133,15 +145,19 @@ var bracketed = regexp.MustCompile(`^\[([0-9a-fA-F:.]+)\]$`)
 
 func (s *settings) takeApps(origin string, apps []node.App) {
 	s.Apps, s.origins["apps"] = apps, origin
-	s.remarks = slices.DeleteFunc(s.remarks, func(r remark) bool { return r.path == "apps" })
+}
+
+// quotasNote returns a warning if the applications' quotas do not fit into the database, or "".
+func (s *settings) quotasNote() string {
 	var sum float64
-	for _, a := range apps {
+	for _, a := range s.Apps {
 		sum += float64(cmp.Or(a.Quota, defaultAppQuota))
 	}
-	if sum > roomForApps {
-		s.remarks = append(s.remarks, remark{path: "apps", text: fmt.Sprintf(
-			"%s: the quotas of apps add up to %.0f MiB, and the database has %d MiB for applications; once that space is full, no application can write", origin, sum/(1<<20), roomForApps>>20)})
+	if room := cmp.Or(s.Database, defaultDatabase) / 4 * 3; sum > float64(room) && s.origins["apps"] != "" {
+		return fmt.Sprintf("%s: the quotas of apps add up to %.0f MiB, and the database has %d MiB for applications; once that space is full, no application can write, unless you raise database",
+			s.origins["apps"], sum/(1<<20), room>>20)
 	}
+	return ""
 }
 
 // appsText formats the applications as one line of YAML, for the configuration file.
@@ -163,6 +179,14 @@ func appsText(apps []node.App) string {
 		}
 		if a.Files != 0 {
 			fields = append(fields, "files: "+byteSize(a.Files).String())
+		}
+		for _, f := range [][2]string{{"ca_file", a.CAFile}, {"cert_file", a.CertFile}, {"key_file", a.KeyFile}, {"password_file", a.PasswordFile}, {"plain", a.Plain}} {
+			if f[1] != "" {
+				fields = append(fields, f[0]+": "+scalar(f[1]))
+			}
+		}
+		if a.ZooKeeper != 0 {
+			fields = append(fields, "zookeeper: "+strconv.Itoa(a.ZooKeeper))
 		}
 		all = append(all, scalar(a.Name)+": {"+strings.Join(fields, ", ")+"}")
 	}

@@ -96,6 +96,23 @@ func commandWords(line string) ([]string, error) {
 // machinesBy runs a command and returns the first word of each line that it prints. The output is
 // used even if the command fails: getent fails when one of its names is missing.
 func machinesBy(ctx context.Context, argv []string) ([]string, error) {
+	printed, err := runConfigured(ctx, argv)
+	out := bytes.TrimPrefix(printed, []byte("\ufeff"))
+	if len(printed) == outputMost || ctx.Err() != nil { // a cut-off address could be a different valid address
+		out = out[:bytes.LastIndexByte(out, '\n')+1]
+	}
+	var found []string
+	for line := range strings.Lines(string(out)) {
+		if words := strings.Fields(line); len(words) > 0 && words[0][0] != '#' {
+			found = append(found, trimmed(words[0]))
+		}
+	}
+	return found, err
+}
+
+// runConfigured runs a command of the configuration, and returns the beginning of what it prints. An error
+// names the program, but not its arguments, which may hold a password.
+func runConfigured(ctx context.Context, argv []string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	var stdout, stderr outputHead
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
@@ -106,25 +123,15 @@ func machinesBy(ctx context.Context, argv []string) ([]string, error) {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second
 	err := cmd.Run()
-	out := bytes.TrimPrefix(stdout.kept, []byte("\ufeff"))
-	if len(stdout.kept) == outputMost || ctx.Err() != nil { // a cut-off address could be a different valid address
-		out = out[:bytes.LastIndexByte(out, '\n')+1]
-	}
-	var found []string
-	for line := range strings.Lines(string(out)) {
-		if words := strings.Fields(line); len(words) > 0 && words[0][0] != '#' {
-			found = append(found, trimmed(words[0]))
-		}
-	}
 	switch said := strings.Join(strings.Fields(string(stderr.kept)), " "); {
 	case err == nil:
-		return found, nil
+		return stdout.kept, nil
 	case ctx.Err() != nil:
-		return found, fmt.Errorf("%s did not end in time", argv[0])
+		return stdout.kept, fmt.Errorf("%s did not end in time", argv[0])
 	case said != "":
-		return found, fmt.Errorf("%s: %w: %s", argv[0], err, said)
+		return stdout.kept, fmt.Errorf("%s: %w: %.1000s", argv[0], err, said)
 	}
-	return found, fmt.Errorf("%s: %w", argv[0], err)
+	return stdout.kept, fmt.Errorf("%s: %w", argv[0], err)
 }
 
 // outputHead keeps the first outputMost bytes that are written to it.

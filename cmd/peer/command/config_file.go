@@ -20,7 +20,7 @@ func (s *settings) readFile(file string, text []byte) error {
 	if err != nil {
 		return err
 	}
-	r := fileReader{s: s, file: file}
+	r := fileReader{s: s, file: file, lines: map[string]int{}}
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	for first := true; ; first = false {
 		var doc yaml.Node
@@ -53,8 +53,9 @@ func checkOf(file string) string {
 }
 
 type fileReader struct {
-	s    *settings
-	file string
+	s     *settings
+	file  string
+	lines map[string]int // where each key is, by its path
 }
 
 func (r fileReader) at(n *yaml.Node) string { return fmt.Sprintf("%s:%d", r.file, n.Line) }
@@ -69,13 +70,12 @@ func (r fileReader) group(prefix string, n *yaml.Node) error {
 		}
 		return mend(fmt.Sprintf("%s: %s has the wrong shape", r.at(n), name), "it takes the keys "+strings.Join(names(prefix), ", "), fmt.Sprintf("write it as in %s: {%s: …}", name, names(prefix)[0]))
 	}
-	lines := map[string]int{}
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		word, value := n.Content[i], n.Content[i+1]
-		if before := lines[word.Value]; before > 0 {
+		if before := r.lines[prefix+word.Value]; before > 0 {
 			return mend(fmt.Sprintf("%s: the key %s is there twice", r.at(word), shown(prefix+word.Value)), fmt.Sprintf("it was set in line %d already", before), "remove one of the two")
 		}
-		lines[word.Value] = word.Line
+		r.lines[prefix+word.Value] = word.Line
 		if err := r.key(prefix, word, value); err != nil {
 			return err
 		}
@@ -85,10 +85,10 @@ func (r fileReader) group(prefix string, n *yaml.Node) error {
 
 func (r fileReader) key(prefix string, word, value *yaml.Node) error {
 	path := prefix + word.Value
-	if word.Kind != yaml.ScalarNode || !slices.Contains(names(prefix), word.Value) {
+	i := slices.IndexFunc(keys, func(k key) bool { return k.path == path }) // also finds files.space, as messages spell it
+	if word.Kind != yaml.ScalarNode || i < 0 && !slices.Contains(names(prefix), word.Value) {
 		return r.unknown(prefix, word)
 	}
-	i := slices.IndexFunc(keys, func(k key) bool { return k.path == path })
 	if i < 0 {
 		return r.group(path+".", value)
 	}
@@ -120,7 +120,13 @@ func (r fileReader) key(prefix string, word, value *yaml.Node) error {
 }
 
 func (r fileReader) unknown(prefix string, word *yaml.Node) error {
-	why := "the nearest is " + cmdline.Nearest(word.Value, names(prefix))
+	near := names(prefix)
+	for _, k := range keys {
+		if prefix == "" && strings.Contains(k.path, ".") {
+			near = append(near, k.path)
+		}
+	}
+	why := "the nearest is " + cmdline.Nearest(word.Value, near)
 	if text, ok := notKeys[prefix+word.Value]; ok {
 		why = text
 	}

@@ -29,6 +29,7 @@ type settings struct {
 	secretFile string
 	alsoFile   string
 	dns        string
+	copyTo     string            // snapshots.copy
 	typedJoin  []string          // join as the user wrote it; set if discovery has removed exec: entries from Join
 	base       string            // the configuration file, or "" if there is none
 	origins    map[string]string // where each key was set, by path; only keys that were set
@@ -67,11 +68,13 @@ var keys = []key{
 	{"socket", "PATH", "the control socket, in a directory of its own", DefaultSocket, DefaultSocket, func(s *settings) any { return &s.Socket }},
 	{"socket_group", "GROUP", "a group whose members may use the socket", "peer", "", func(s *settings) any { return &s.SocketGroup }},
 	{"dns", "IP:PORT", "answer DNS queries for NAME.service.peer and NAME.leader.peer at this address, over UDP and TCP; if not set, DNS is off", "127.0.0.1:8600", "", func(s *settings) any { return &s.dns }},
-	{"apps", "APP,…", "other applications that use the cluster through this node, each with keys of its own; for each you may set port, listen, group, quota and files", "{patroni: {port: 2379, group: postgres}}", "", func(s *settings) any { return &s.Apps }},
+	{"apps", "APP,…", "other applications that use the cluster through this node, each with keys of its own; for each you may set port, listen, group, quota, files, ca_file, cert_file, key_file, password_file, plain and zookeeper", "{patroni: {port: 2379, group: postgres}}", "", func(s *settings) any { return &s.Apps }},
+	{"database", "SIZE", "the most that the database may hold, up to 8GiB, the same on all nodes; if not set, 512MiB", "2GiB", "", func(s *settings) any { return (*byteSize)(&s.Database) }},
 	{"ttl", "D", "how long locks outlive a dead process, at least 2s and at least 1.5 times timing.election", "10s", "", func(s *settings) any { return &s.TTL }},
 	{"timing.tick", "D", "raft's heartbeat interval, the same on all nodes", "100ms", "", func(s *settings) any { return &s.Timing.Tick }},
 	{"timing.election", "D", "how long the leader may be silent before an election starts, the same on all nodes", "1s", "", func(s *settings) any { return &s.Timing.Election }},
 	{"snapshots.every", "D", "take a snapshot of the data this often, if something was written; -1s means never", "1h", "", func(s *settings) any { return &s.Snapshots.Every }},
+	{"snapshots.copy", "TARGET", "copy each new snapshot into this directory, which must exist, or by this command, in which {} stands for the file; one machine does it", "\"rclone copy {} remote:backups\"", "", func(s *settings) any { return &s.copyTo }},
 	{"files.dir", "DIR", "the directory for peer files, which other users may read; if not set, the subdirectory files of data_dir", "/var/lib/peer-files", "", func(s *settings) any { return &s.Files.Dir }},
 	{"files.space", "SIZE", "how much disk space all versions of files may use, or none to store no files here; 1 GiB of the disk always stays free", "20GiB", "", func(s *settings) any { return (*byteSize)(&s.Files.Space) }},
 	{"files.rate", "SIZE", "the most file data that a member writes per second while clients write to the store, or none for no limit", "40MiB", "", func(s *settings) any { return (*byteSize)(&s.Files.Rate) }},

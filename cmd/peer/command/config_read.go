@@ -19,6 +19,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/zookeeper"
 )
 
 // fromCredential is the origin of a secret that systemd handed over.
@@ -56,8 +57,8 @@ func (f keyFlag) String() string {
 }
 
 // settings reads the configuration: the file, then the environment, then the flags. Later sources
-// override earlier ones.
-func (c *call) settings() (*settings, error) {
+// override earlier ones. The flags in others mean something else in this command.
+func (c *call) settings(others ...string) (*settings, error) {
 	s := &settings{origins: map[string]string{}}
 	file, chosen := defaultConfig, c.flags.IsSet("config")
 	if chosen {
@@ -79,7 +80,7 @@ func (c *call) settings() (*settings, error) {
 	}
 	moved := s.origins["socket"] == envSocket && s.Socket != before
 	for _, k := range keys {
-		if !c.flags.IsSet(k.flag()) {
+		if !c.flags.IsSet(k.flag()) || slices.Contains(others, k.flag()) {
 			continue
 		}
 		text := c.flags.String(k.flag())
@@ -125,7 +126,7 @@ func (s *settings) readEnv(environ []string) error {
 			env[name] = value
 		}
 	}
-	for _, own := range []string{envKey, envItem, envSlot, envVersion, envFiles, envFilesVersion, envMessage, envMessagePath, envMessageMissed} {
+	for _, own := range []string{envKey, envItem, envSlot, envVersion, envStale, envFiles, envFilesVersion, envMessage, envMessagePath, envMessageMissed} {
 		if env[own] != "" { // then PEER_SOCKET names the node with that lock, item, run or setting, not this one
 			delete(env, envSocket)
 		}
@@ -232,12 +233,16 @@ func (s *settings) complete() error {
 	if err := s.discovery(); err != nil {
 		return err
 	}
+	if err := s.copying(); err != nil {
+		return err
+	}
+	s.ZooKeeper = zookeeper.Serve
 	filled, err := s.Config.Check()
 	if err != nil {
 		return s.explain(err)
 	}
 	s.Config = filled
-	return nil
+	return s.checkDNSPort()
 }
 
 // secret finds the cluster secret: in the configured file, else in systemd's

@@ -42,6 +42,9 @@ func (s *settings) notes() (texts []string) {
 			texts = append(texts, r.text)
 		}
 	}
+	if note := s.quotasNote(); note != "" {
+		texts = append(texts, note)
+	}
 	return texts
 }
 

@@ -12,6 +12,7 @@ const (
 	envItem    = "PEER_ITEM"
 	envSlot    = "PEER_SLOT"
 	envVersion = "PEER_SETTING_VERSION"
+	envStale   = "PEER_SETTING_STALE"
 
 	envMessage       = "PEER_MESSAGE"
 	envMessagePath   = "PEER_MESSAGE_PATH"

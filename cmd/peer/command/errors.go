@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,6 +17,8 @@ import (
 
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -40,7 +43,13 @@ type coded struct {
 	err  error
 }
 
-func (e *coded) Error() string { return e.err.Error() }
+func (e *coded) Error() string {
+	if e.err == nil {
+		return "exit code " + strconv.Itoa(e.code)
+	}
+	return e.err.Error()
+}
+
 func (e *coded) Unwrap() error { return e.err }
 
 // failure returns an error with an exit code: what is wrong, why, and what to do.
@@ -125,6 +134,23 @@ func codeOf(err error) int {
 	return codeError
 }
 
+// refused reports whether the cluster refused a write for overload or for lack of space.
+func refused(err error) bool {
+	return space.Cause(err) != nil || refusal.Busy(err) && !errors.Is(err, recipes.ErrUnknownOutcome)
+}
+
+// explainRefusal gives such an error of any command the words that HTTP has for it.
+func explainRefusal(err error) error {
+	if own := (*coded)(nil); errors.As(err, &own) || !refused(err) {
+		return err
+	}
+	full, p := refusal.Full(err)
+	if full == "" {
+		p = refusal.Overloaded()
+	}
+	return &problem.Error{Problem: p, Err: err}
+}
+
 // report prints err for the user.
 func report(w io.Writer, program string, err error) {
 	var (
@@ -166,11 +192,17 @@ func inProduct(app *cli.App, err error) error {
 	return failure(codeOf(err), p.What, p.Why, "make sure that "+app.Name+" runs, or name its socket with --socket or PEER_SOCKET")
 }
 
-// say writes to stderr, and begins every line with the program's name.
+// say writes to stderr, and begins every line with the program's name. Messages quote names and
+// owners that other processes chose, so it escapes what a terminal or a log would obey.
 func say(w io.Writer, program, format string, args ...any) {
-	text := strings.TrimRight(fmt.Sprintf(format, args...), "\n")
+	text := controls.ReplaceAllStringFunc(strings.TrimRight(fmt.Sprintf(format, args...), "\n"), func(c string) string {
+		return strings.Trim(strconv.Quote(c), `"`)
+	})
 	fmt.Fprintf(w, "%s: %s\n", program, strings.ReplaceAll(text, "\n", "\n"+program+": "))
 }
+
+// controls matches a control character other than a tab or a line feed.
+var controls = regexp.MustCompile(`[\x00-\x08\x0b-\x1f\x7f-\x9f]`)
 
 func quote(s string) string { return strconv.Quote(s) }
 

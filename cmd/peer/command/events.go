@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -17,16 +18,27 @@ func eventsCommand(o Options) *cli.Command {
 		Usage: "print the node's events",
 		Description: "Prints the last events that the node remembers: up to 1,024 about acquired and\n" +
 			"released locks, and up to 1,024 other events. With -f it then prints each new event.\n" +
-			"--after resumes after an event that you have seen.",
+			"--after resumes after an event that you have seen.\n\n" +
+			"With --since, --all or --data-dir it reads the journal instead. The journal has the\n" +
+			"events of earlier starts too, but not those of acquired and released locks. It needs\n" +
+			"no majority, and can be read beside a stopped node. --all names the machines that\n" +
+			"are missing on stderr.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new events", DisableDefaultText: true},
 			&cli.StringFlag{Name: "after", Usage: "start after the event `ID`"},
+			&cli.DurationFlag{Name: "since", Usage: "print the journal of the last `D`, such as 12h", DefaultText: "none"},
+			&cli.BoolFlag{Name: "all", Usage: "print the journals of all machines, merged by time", DisableDefaultText: true},
+			&cli.StringFlag{Name: "data-dir", Usage: "read the journal in `DIR`, and ask no node", TakesFile: true},
+			timeoutFlag("give up reading the journal after `D`", journalTimeout),
 			outputFlag("table", "json"), socketFlag(o),
 		},
 	}, heard(runEvents))
 }
 
 func runEvents(c *call) error {
+	if c.flags.IsSet("since") || c.flags.Bool("all") || c.flags.IsSet("data-dir") {
+		return runJournal(c)
+	}
 	last := c.flags.String("after")
 	opts := node.EventOptions{After: last, Backlog: !c.flags.Bool("follow")}
 	for e, err := range c.remote().Events(c.ctx, opts) {
@@ -56,13 +68,23 @@ func runEvents(c *call) error {
 
 // eventLine formats an event for people, with the local time to the millisecond.
 func eventLine(e node.Event) string {
-	line := fmt.Sprintf("%s  %-16s  ", e.Time.Local().Format(time.StampMilli), e.Type)
+	return e.Time.Local().Format(time.StampMilli) + "  " + eventText(e)
+}
+
+func eventText(e node.Event) string {
+	line := fmt.Sprintf("%-16s  ", plain(e.Type))
 	if e.Name != "" {
 		line += plain(e.Name) + ": "
 	}
 	line += plain(e.Text)
+	if !strings.HasSuffix(e.Text, e.Error) {
+		line += ": " + plain(e.Error)
+	}
 	if e.Fence != 0 {
 		line += fmt.Sprintf(" (fence %d)", e.Fence)
+	}
+	if e.By != "" {
+		line += ", by " + plain(e.By)
 	}
 	return line
 }

@@ -15,7 +15,7 @@ import (
 
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/helper"
-	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -31,7 +31,7 @@ func filesCommand(o Options) *cli.Command {
 	}
 	changing := func() []cli.Flag {
 		return []cli.Flag{
-			&cli.IntFlag{Name: "copies", Usage: "make the version current once `N` machines have it, or all machines that have enough disk space", Value: 2},
+			&cli.IntFlag{Name: "copies", Usage: "make the version current once `N` machines have it, or all that run and have room; 1 accepts a single copy while the others are down", Value: 2},
 			guarded(), outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`; 0 means no limit", 0), socketFlag(o),
 		}
 	}
@@ -65,8 +65,8 @@ func filesCommand(o Options) *cli.Command {
 		}, runFilesFollow),
 		command(&cli.Command{
 			Name: "back", Usage: "make the previous version current again", ArgsUsage: "NAME",
-			Description: "The restored version gets the next version number. Running back a second time undoes\n" +
-				"the first run.",
+			Description: "The restored version gets the next version number, and the files that change get later\n" +
+				"times. Running back a second time undoes the first run.",
 			Flags: changing(),
 		}, func(c *call) error {
 			return c.changeFiles("set back", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {

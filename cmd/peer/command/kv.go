@@ -74,6 +74,7 @@ func runKVGet(c *call) error {
 			return err
 		}
 		if len(resp.Kvs) == 0 {
+			c.noteWildcard(key, byPrefix)
 			return failure(codeFalse, "no key "+quote(key), "", c.self("kv ls")+" lists the existing ones")
 		}
 		switch c.format() {
@@ -132,6 +133,9 @@ func runKVDel(c *call) error {
 		if err != nil {
 			return err
 		}
+		if resp.Deleted == 0 {
+			c.noteWildcard(key, byPrefix)
+		}
 		return c.printf("%d\n", resp.Deleted)
 	})
 }
@@ -142,6 +146,9 @@ func runKVLs(c *call) error {
 		for kvs, err := range pages(ask, kv, c.arg(0), c.format() != "json") {
 			if err != nil {
 				return err
+			}
+			if len(kvs) == 0 {
+				c.noteWildcard(c.arg(0), byPrefix)
 			}
 			for _, e := range kvs {
 				if c.format() == "json" {

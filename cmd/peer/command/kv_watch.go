@@ -18,6 +18,7 @@ func runKVWatch(c *call) error {
 	if key == "" && !prefix {
 		return c.usage("KEY is empty", "leave it out to watch all keys")
 	}
+	c.noteWildcard(key, byPrefix)
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
 		return err

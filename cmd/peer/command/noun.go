@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -30,19 +32,28 @@ type noun[T any] struct {
 	list  func(context.Context, *recipes.Client) ([]T, error)
 	get   func(ctx context.Context, c *recipes.Client, name string) (T, error)
 	watch func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[T, error]
+
+	// stale is the noun for --stale, which answers without a majority too. It may be nil.
+	stale *noun[T]
 }
 
 // commands returns the subcommands ls, show and watch.
 func (n noun[T]) commands(o Options) []*cli.Command {
 	formats := func() cli.Flag { return outputFlag("table", "json", "yaml") }
+	asking := func() []cli.Flag {
+		if n.stale == nil {
+			return askFlags(o, formats())
+		}
+		return askFlags(o, formats(), &cli.BoolFlag{Name: "stale", Usage: "without a majority, show what this machine knew last, marked as stale", DisableDefaultText: true})
+	}
 	return []*cli.Command{
 		command(&cli.Command{
 			Name: "ls", Usage: "list the " + n.about,
-			Flags: askFlags(o, formats()),
+			Flags: asking(),
 		}, n.runLs),
 		command(&cli.Command{
 			Name: "show", Usage: "show one " + n.name, ArgsUsage: "NAME",
-			Flags: askFlags(o, formats()),
+			Flags: asking(),
 		}, n.runShow),
 		command(&cli.Command{
 			Name: "watch", Usage: "show one " + n.name + " now and after each change", ArgsUsage: "NAME",
@@ -53,8 +64,20 @@ func (n noun[T]) commands(o Options) []*cli.Command {
 	}
 }
 
+// read calls do with the noun that --stale chooses. An error names that flag where it helps.
+func (n noun[T]) read(c *call, what string, do func(context.Context, *recipes.Client, noun[T]) error) error {
+	if n.stale != nil && c.flags.Bool("stale") {
+		n.list, n.get, n.stale = n.stale.list, n.stale.get, nil
+	}
+	err := c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(ctx, client, n) })
+	if p := (*problem.Error)(nil); n.stale != nil && codeOf(err) == codeNoQuorum && errors.As(err, &p) {
+		return failure(codeNoQuorum, p.What, p.Why, "add --stale to get what this machine knew last, or "+p.Do)
+	}
+	return err
+}
+
 func (n noun[T]) runLs(c *call) error {
-	return c.withClient("list the "+n.about, func(ctx context.Context, client *recipes.Client) error {
+	return n.read(c, "list the "+n.about, func(ctx context.Context, client *recipes.Client, n noun[T]) error {
 		all, err := n.list(ctx, client)
 		if err != nil {
 			return err
@@ -81,7 +104,8 @@ func (n noun[T]) runShow(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.withClient("show the "+n.name+" "+quote(name), func(ctx context.Context, client *recipes.Client) error {
+	c.noteWildcard(name, "ls lists all")
+	return n.read(c, "show the "+n.name+" "+quote(name), func(ctx context.Context, client *recipes.Client, n noun[T]) error {
 		one, err := n.get(ctx, client, name)
 		if err != nil {
 			return err
@@ -95,6 +119,7 @@ func (n noun[T]) runWatch(c *call) error {
 	if err != nil {
 		return err
 	}
+	c.noteWildcard(name, "ls lists all")
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
 		return err

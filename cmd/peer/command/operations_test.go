@@ -18,19 +18,25 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// TestOperations runs the commands of docs/operations.md, from top to bottom. What systemd does is
-// done by nodetest. The sections about a machine that was alone have a cluster of their own.
+// TestOperations runs the commands of docs/upgrading.md and docs/operations.md, from top to bottom. What
+// systemd does is done by nodetest. The sections about a machine that was alone have a cluster of their own.
 func TestOperations(t *testing.T) {
 	extent.Long(t)
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(docs, "operations.md"))
-	if err != nil {
-		t.Fatal(err)
+	sectionsOf := func(name string) []string {
+		page, err := os.ReadFile(filepath.Join(docs, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return regexp.MustCompile(`\n###? `).Split(string(page), -1)[1:]
 	}
-	sections := strings.Split(string(page), "\n## ")[1:]
+	sections := slices.Concat(sectionsOf("upgrading.md")[:1], sectionsOf("operations.md"))
 	find := func(title string) int {
 		return slices.IndexFunc(sections, func(s string) bool { return strings.HasPrefix(s, title) })
 	}
+	// The restore in a running cluster comes last, where it has three voters.
+	running := find("Set keys and settings")
+	sections = slices.Concat(sections[:running], sections[running+1:], sections[running:running+1])
 	from, to := find("Make a cluster of one machine"), find("Work on machines")
 	if from < 0 || to < from {
 		t.Fatalf("the sections from %d to %d are about a machine that was alone", from, to)
@@ -53,12 +59,13 @@ func (h *hosts) follow(sections []string) {
 		"Replace a machine, or its disk": func() { h.c.Wipe(1) },
 		"A machine is lost":              func() { h.c.Kill(2) },
 		"Move the site":                  func() { h.c.Readdress(0, 1, 2, 3) },
-		"Go from three machines to two": func() {
+		"Two machines": func() {
 			for i := range 2 {
 				h.c.Configure(i, func(c *node.Config) { c.Voters = 1 })
 			}
 		},
 		"Most machines are lost": h.loseTheVoter,
+		"All machines are lost":  h.loseAll,
 		"Set a whole cluster":    func() { h.spoil(0) },
 		"Set keys and settings":  func() { h.spoil(1) },
 	}
@@ -70,8 +77,9 @@ func (h *hosts) follow(sections []string) {
 		"A machine is lost":     "n1 voter, n2 voter, n3 learner, n4 voter",
 		"Exchange a machine":    "n2 voter, n3 voter, n4 voter",
 		"Make a cluster of one": "n1 voter, n2 voter, n3 voter",
-		"Go from three":         "n1 voter, n2 learner|n1 learner, n2 voter",
+		"Two machines":          "n1 voter, n2 learner|n1 learner, n2 voter",
 		"Most machines are":     "n1 learner, n2 voter",
+		"All machines are":      "n1 voter, n2 learner",
 		"Set a whole cluster":   "n1 voter, n2 learner",
 		"Begin anew":            "n2 voter, n3 voter, n4 voter",
 		"Move the site":         "n2 voter, n3 voter, n4 voter",
@@ -84,8 +92,8 @@ func (h *hosts) follow(sections []string) {
 			}
 		}
 		blocks := shBlock.FindAllStringSubmatch(s, -1)
-		// Two of these sections are configurations. Pairing broadcasts, so cluster-test runs it in namespaces.
-		exempt := []string{"Have two machines", "Use the cluster from", "Pair machines"}
+		// These sections have no commands for hosts. Pairing broadcasts, so cluster-test runs it in namespaces.
+		exempt := []string{"Restore", "Use the cluster from", "Pair machines"}
 		if len(blocks) == 0 && !slices.ContainsFunc(exempt, func(p string) bool { return strings.HasPrefix(title, p) }) {
 			h.Errorf("%q has no commands", title)
 		}
@@ -120,6 +128,22 @@ func (h *hosts) loseTheVoter() {
 	}
 	h.run("# on n2\npeer wait-ready --quorum")
 	h.c.Kill(0)
+}
+
+// loseAll leaves nothing of two machines but a snapshot.
+func (h *hosts) loseAll() {
+	h.spoil(0)
+	backup := filepath.Join(h.TempDir(), "backup.db")
+	if err := os.Rename(h.saved, backup); err != nil {
+		h.Fatal(err)
+	}
+	h.saved = backup
+	for i := range 2 {
+		h.c.Stop(i)
+		if dir := h.c.Config(i).DataDir; errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)) != nil {
+			h.Fatalf("%s cannot be emptied", dir)
+		}
+	}
 }
 
 // bringBack starts a machine that was called lost. On a busy host it may hear the others too late, and
@@ -194,6 +218,8 @@ func (h *hosts) peer(words []string) string {
 		switch w {
 		case "kept-…":
 			words[i] = filepath.Base(h.kept)
+		case "FILE":
+			words[i] = h.saved
 		case "NAME":
 			words[i] = filepath.Base(h.saved)
 		}

@@ -20,6 +20,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
+	jsonvalues "github.com/quorate/quorate/internal/values"
 )
 
 // outputFlag returns the flag -o, which accepts the given formats. The first format is the default.
@@ -91,10 +92,14 @@ func (c *call) json(v any) error { return writeJSON(c.app.Writer, v, "  ") }
 func (c *call) jsonLine(v any) error { return writeJSON(c.app.Writer, v, "") }
 
 func writeJSON(w io.Writer, v any, indent string) error {
-	enc := json.NewEncoder(w)
-	enc.SetEscapeHTML(false)
-	enc.SetIndent("", indent)
-	if err := enc.Encode(v); err != nil {
+	text, err := jsonvalues.Line(v)
+	if err != nil {
+		return printError(err)
+	}
+	if indent != "" {
+		text = jsonvalues.Indent(text)
+	}
+	if _, err := w.Write(append(text, '\n')); err != nil {
 		return printError(err)
 	}
 	return nil
@@ -110,12 +115,12 @@ func (c *call) yaml(v any) error {
 }
 
 func toYAML(v any) ([]byte, error) {
-	text, err := json.Marshal(v)
+	text, err := jsonvalues.Line(v)
 	if err != nil {
 		return nil, err
 	}
 	// The YAML parser rejects some valid JSON, so the JSON decoder builds the tree.
-	d := json.NewDecoder(bytes.NewReader(text))
+	d := json.NewDecoder(bytes.NewReader(jsonvalues.Fold(text)))
 	d.UseNumber()
 	var tree any
 	if err := d.Decode(&tree); err != nil {
@@ -125,25 +130,29 @@ func toYAML(v any) ([]byte, error) {
 	enc := yaml.NewEncoder(&b)
 	enc.SetIndent(2)
 	enc.CompactSeqIndent()
-	if err := enc.Encode(yamlNode(tree)); err != nil {
+	if err := enc.Encode(yamlNode(tree, 0)); err != nil {
 		return nil, err
 	}
 	return b.Bytes(), enc.Close()
 }
 
+// yamlLevels is how many levels of YAML are indented. Deeper ones share a line, since indenting costs
+// the size times the depth.
+const yamlLevels = 16
+
 // yamlNode converts a decoded JSON value to a YAML node. Numbers keep their original text.
-func yamlNode(v any) *yaml.Node {
+func yamlNode(v any, depth int) *yaml.Node {
 	n := &yaml.Node{}
 	switch v := v.(type) {
 	case map[string]any:
 		n.Kind = yaml.MappingNode
 		for _, k := range slices.Sorted(maps.Keys(v)) {
-			n.Content = append(n.Content, yamlNode(k), yamlNode(v[k]))
+			n.Content = append(n.Content, yamlNode(k, 0), yamlNode(v[k], depth+1))
 		}
 	case []any:
 		n.Kind = yaml.SequenceNode
 		for _, one := range v {
-			n.Content = append(n.Content, yamlNode(one))
+			n.Content = append(n.Content, yamlNode(one, depth+1))
 		}
 	case json.Number:
 		n.Kind, n.Value = yaml.ScalarNode, v.String()
@@ -156,6 +165,9 @@ func yamlNode(v any) *yaml.Node {
 		}
 	default: // true, false and null
 		n.Encode(v)
+	}
+	if depth == yamlLevels && n.Kind != yaml.ScalarNode {
+		n.Style = yaml.FlowStyle
 	}
 	return n
 }

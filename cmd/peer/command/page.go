@@ -15,9 +15,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/quorate/quorate/internal/page"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds/page"
 )
 
 func pageCommand(o Options) *cli.Command {

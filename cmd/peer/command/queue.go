@@ -2,17 +2,19 @@ package command
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wildcard"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -20,7 +22,22 @@ func queueCommand(o Options) *cli.Command {
 	most := &cli.IntFlag{Name: "max", Usage: "print at most `N` items", Value: 20}
 	simple := func(name, usage, takes string, do func(context.Context, *values, string) error) *cli.Command {
 		return command(&cli.Command{Name: name, Usage: usage, ArgsUsage: takes, Flags: askFlags(o)}, func(c *call) error {
-			return c.withQueue(name, func(ctx context.Context, q *values) error { return do(ctx, q, c.arg(1)) })
+			return c.withQueue(name, func(ctx context.Context, q *values) error { return do(ctx, q, idOf(c.arg(1))) })
+		})
+	}
+	// oneOrAll is a command for the item ID, or with --all for all of them.
+	oneOrAll := func(name, usage, allUsage string, one func(*values, context.Context, string) error, all func(context.Context, *call, *values) error) *cli.Command {
+		flags := askFlags(o, &cli.BoolFlag{Name: "all", Usage: allUsage, DisableDefaultText: true})
+		return command(&cli.Command{Name: name, Usage: usage, ArgsUsage: "NAME [ID]", Flags: flags}, func(c *call) error {
+			switch given := len(c.line.Operands) > 1; {
+			case given && c.flags.Bool("all"):
+				return c.usage("both ID and --all are given", "give only one of them")
+			case !given && !c.flags.Bool("all"):
+				return c.usage("ID is missing", "give it, or add --all to "+allUsage)
+			case given:
+				return c.withQueue(name, func(ctx context.Context, q *values) error { return one(q, ctx, idOf(c.arg(1))) })
+			}
+			return c.withQueue(name, func(ctx context.Context, q *values) error { return all(ctx, c, q) })
 		})
 	}
 	return group(&cli.Command{
@@ -32,12 +49,13 @@ func queueCommand(o Options) *cli.Command {
 	}, append([]*cli.Command{
 		command(&cli.Command{
 			Name: "enqueue", Usage: "put an item into a queue", ArgsUsage: "NAME VALUE",
-			Description: "VALUE is JSON. Anything else is stored as a string. If VALUE is -, each line of stdin\n" +
-				"is an item. Prints the item's ID.\n\n" +
+			Description: pastedHelp + "\nPrints the ID of each item.\n\n" +
 				"With --after, the item waits while any of the named items is still in the queue or is\n" +
 				"a dead letter. --after takes at most 50 IDs, which enqueue must have printed for this\n" +
-				"queue. Repeat --after, or separate the IDs by commas or line breaks.",
-			Flags: askFlags(o,
+				"queue. Repeat --after, or separate the IDs by commas or line breaks. An item of\n" +
+				"another queue is refused, and so is one that was removed in the last ten minutes. Any\n" +
+				"other generated ID that the queue does not have counts as done.",
+			Flags: askFlags(o, textFlag(),
 				&cli.StringFlag{Name: "id", Usage: "enqueue nothing if `ID` was enqueued in the last ten minutes"},
 				&cli.IntFlag{Name: "priority", Usage: "deliver items with the highest `N` first"},
 				&cli.StringFlag{Name: "key", Usage: "deliver all items with this `KEY` in order"},
@@ -66,7 +84,21 @@ func queueCommand(o Options) *cli.Command {
 				return c.printf("%d\n", n)
 			})
 		}),
-		simple("remove", "remove an item that is not being handled, and all items that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Remove(ctx, id) }),
+		oneOrAll("remove", "remove an item that is not being handled, and all items that wait for it", "remove the whole queue, which must have no consumer",
+			(*values).Remove, func(ctx context.Context, _ *call, q *values) error { return q.Delete(ctx) }),
+		command(&cli.Command{
+			Name: "purge", Usage: "remove all items that are not being handled, and print how many", ArgsUsage: "NAME",
+			Description: "Dead letters stay. Consumers may go on running.", Flags: askFlags(o),
+		}, func(c *call) error {
+			return c.withQueue("purge", func(ctx context.Context, q *values) error { return c.printCount(q.Purge(ctx)) })
+		}),
+		command(&cli.Command{
+			Name: "break", Usage: "take an item away from a handler that hangs", ArgsUsage: "NAME ID FENCE",
+			Description: "queue show prints ID and FENCE. The handler is told to stop, and its result does not\n" +
+				"count. The attempt has failed. The item is delivered again as soon as the handler has\n" +
+				"ended, or else after its consumer's TTL.", Flags: askFlags(o),
+		}, runQueueBreak),
+		queueLimitCommand(o),
 		simple("pause", "make all consumers stop taking items", "NAME", func(ctx context.Context, q *values, _ string) error { return q.Pause(ctx) }),
 		simple("resume", "end a pause", "NAME", func(ctx context.Context, q *values, _ string) error { return q.Resume(ctx) }),
 		group(&cli.Command{Name: "dead", Usage: "see and change the dead letters"},
@@ -78,9 +110,11 @@ func queueCommand(o Options) *cli.Command {
 					return q.DeadLetters(ctx, c.flags.Int("max"))
 				})
 			}),
-			simple("requeue", "put a dead letter back into the queue", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Requeue(ctx, id) }),
+			oneOrAll("requeue", "put a dead letter back into the queue", "requeue all dead letters, and print how many",
+				(*values).Requeue, func(ctx context.Context, c *call, q *values) error { return c.printCount(q.RequeueAll(ctx)) }),
 			simple("waive", "delete a dead letter, and release the items that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Waive(ctx, id) }),
-			simple("drop", "delete a dead letter, and all items that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Drop(ctx, id) })),
+			oneOrAll("drop", "delete a dead letter, and all items that wait for it", "drop all dead letters, and print how many items are gone",
+				(*values).Drop, func(ctx context.Context, c *call, q *values) error { return c.printCount(q.DropAll(ctx)) })),
 	}, queueNoun.commands(o)...)...)
 }
 
@@ -93,6 +127,9 @@ func (c *call) withQueue(verb string, do func(context.Context, *values) error) e
 	if err != nil {
 		return err
 	}
+	if verb != "enqueue into" {
+		c.notePattern(name)
+	}
 	return c.withClient(verb+" queue "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 		err := do(ctx, recipes.NewQueue[json.RawMessage](client, name))
 		var p *problem.Error
@@ -101,6 +138,8 @@ func (c *call) withQueue(verb string, do func(context.Context, *values) error) e
 			return err
 		case errors.Is(err, recipes.ErrOption):
 			return c.usage(p.What, p.Why)
+		case p.Code == "queue-in-use", p.Code == "not-broken":
+			return failure(codeFalse, p.What, p.Why, p.Do)
 		case errors.Is(err, recipes.ErrNoItem), errors.Is(err, recipes.ErrTaken):
 			return failure(codeFalse, p.What, p.Why, c.self("queue show "+problem.Name(name))+" shows the queue's state")
 		case errors.Is(err, recipes.ErrUnknownOutcome): // repeating the command could enqueue the item twice
@@ -116,15 +155,40 @@ func (c *call) withQueue(verb string, do func(context.Context, *values) error) e
 	})
 }
 
+// notePattern warns of a name that other systems would take for a pattern. It is a valid name, but
+// hardly the one that is meant.
+func (c *call) notePattern(name string) {
+	if wildcard.Find(name) != "" {
+		c.note("warning: %s is the name of one queue, and matches no others; %s lists the queues", quote(name), c.self("queue ls"))
+	}
+}
+
+// printCount prints how many items a command has changed, also if it has failed half way.
+func (c *call) printCount(n int, err error) error {
+	if err != nil && n == 0 {
+		return err
+	}
+	return cmp.Or(err, c.printf("%d\n", n))
+}
+
+func runQueueBreak(c *call) error {
+	fence, err := strconv.ParseInt(strings.TrimSpace(c.arg(2)), 10, 64)
+	if err != nil || fence <= 0 {
+		return c.usage("FENCE is "+quote(c.arg(2)), "it is the number that "+c.self("queue show "+problem.Name(c.arg(0)))+" prints beside the item")
+	}
+	return c.withQueue("break an item of", func(ctx context.Context, q *values) error { return q.Break(ctx, idOf(c.arg(1)), fence) })
+}
+
 func runEnqueue(c *call) error {
-	o := recipes.ItemOptions{ID: c.flags.String("id"), Priority: c.flags.Int("priority"), Key: c.flags.String("key"), Delay: c.flags.Duration("delay")}
+	o := recipes.ItemOptions{ID: idOf(c.flags.String("id")), Priority: c.flags.Int("priority"), Key: c.flags.String("key"), Delay: c.flags.Duration("delay")}
 	for _, ids := range c.flags.StringSlice("after") {
 		for id := range strings.SplitSeq(ids, "\n") { // enqueue prints one ID per line
-			o.After = append(o.After, strings.TrimSpace(id))
+			o.After = append(o.After, idOf(strings.TrimSpace(id)))
 		}
 	}
+	in := c.pasted("item")
 	if c.arg(1) != "-" {
-		v, err := valueOf(c.arg(1))
+		v, err := in.word(c.arg(1))
 		if err != nil {
 			return err
 		}
@@ -137,20 +201,15 @@ func runEnqueue(c *call) error {
 		return err
 	}
 	var vs []json.RawMessage // read all items first, so that a slow writer of stdin does not use up --timeout
-	lines := bufio.NewScanner(c.app.Reader)
-	lines.Buffer(nil, maxValue)
-	for lines.Scan() {
-		v, err := valueOf(lines.Text())
-		if err != nil {
+	for v, err := range in.lines(c.app.Reader) {
+		var at *lineError
+		if errors.Is(err, bufio.ErrTooLong) && errors.As(err, &at) {
+			return failure(codeError, fmt.Sprintf("line %d is too large for an item, and nothing was enqueued", at.line), fmt.Sprintf("each line is an item, which may have at most %d bytes", maxValue),
+				"keep it in a file, and enqueue its name")
+		} else if err != nil {
 			return err
 		}
 		vs = append(vs, v)
-	}
-	if err := lines.Err(); errors.Is(err, bufio.ErrTooLong) {
-		return failure(codeError, fmt.Sprintf("line %d is too large for an item, and nothing was enqueued", len(vs)+1), fmt.Sprintf("each line is an item, which may have at most %d bytes", maxValue),
-			"keep it in a file, and enqueue its name")
-	} else if err != nil {
-		return fmt.Errorf("read items from stdin: %w", err)
 	}
 	return c.withQueue("enqueue into", func(ctx context.Context, q *values) error {
 		rs, err := q.EnqueueAll(ctx, vs, o)
@@ -158,20 +217,13 @@ func runEnqueue(c *call) error {
 	})
 }
 
-// valueOf converts a text to the JSON value of an item. It refuses text that is not UTF-8. JSON
-// encoding would replace the invalid bytes, and so corrupt a file name, for example.
-func valueOf(word string) (json.RawMessage, error) {
-	if !utf8.ValidString(word) {
-		return nil, failure(codeError, "the item "+quote(word[:min(len(word), 100)])+" is not UTF-8", "items are JSON, which allows only UTF-8", "convert it with iconv, or enqueue it as base64")
+// idOf returns the ID that a word names. This program prints an ID with unprintable bytes in quotes,
+// and no command line can hold a zero byte. So such an ID is given as it was printed.
+func idOf(word string) string {
+	if id, err := strconv.Unquote(word); err == nil && plain(id) == word {
+		return id
 	}
-	if json.Valid([]byte(word)) {
-		return json.RawMessage(word), nil
-	}
-	b, err := json.Marshal(word)
-	if err != nil {
-		panic(fmt.Sprintf("encode a string: %v", err)) // cannot fail
-	}
-	return b, nil
+	return word
 }
 
 func (c *call) printReceipts(some bool, err error, rs ...recipes.Receipt) error {
@@ -195,6 +247,14 @@ func (c *call) printItems(verb string, read func(context.Context, *values) ([]re
 		if err != nil {
 			return err
 		}
-		return c.print(its, func(w io.Writer) { itemTable(w, its) })
+		type rawItem struct { // as over HTTP
+			recipes.Item[json.RawMessage]
+			Raw string `json:"raw"`
+		}
+		shown := make([]rawItem, len(its))
+		for i, it := range its {
+			shown[i] = rawItem{it, string(it.Value)}
+		}
+		return c.print(shown, func(w io.Writer) { itemTable(w, its) })
 	})
 }

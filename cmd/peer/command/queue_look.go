@@ -1,14 +1,16 @@
 package command
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -43,6 +45,9 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 	if q.Paused {
 		b.WriteString(", paused")
 	}
+	if q.Limits != (recipes.QueueLimits{}) {
+		b.WriteString("\nlimits: " + queueLimitsText(q.Limits, ""))
+	}
 	if len(q.WaitsFor) > 0 {
 		b.WriteString(waitsText(q.WaitsFor))
 	}
@@ -52,11 +57,49 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 	b.WriteString("\n\n")
 	t := newTable(&b)
 	fmt.Fprint(t, "CONSUMER\tTAKEN\tSINCE")
+	ignored := slices.ContainsFunc(q.Consumers, func(k recipes.QueueConsumer) bool { return k.IgnoresLimits })
+	limited := ignored || slices.ContainsFunc(q.Consumers, func(k recipes.QueueConsumer) bool { return k.Limits != recipes.QueueLimits{} })
+	if limited {
+		fmt.Fprint(t, "\tOWN LIMITS")
+	}
 	for _, k := range q.Consumers {
 		fmt.Fprintf(t, "\n%s\t%d\t%s", plain(k.Owner), k.Taken, since(k.Since, now))
+		if limited {
+			fmt.Fprint(t, "\t"+queueLimitsText(k.Limits, "none"))
+		}
+		if k.IgnoresLimits {
+			fmt.Fprint(t, " (ignores a limit)")
+		}
 	}
 	t.Flush()
+	if ignored {
+		b.WriteString("\n\na consumer's own limits do not bind the others; queue limit binds all, except those of older versions")
+	}
+	if len(q.Working) > 0 {
+		workingTable(&b, q.Working, now)
+	}
 	return b.String()
+}
+
+// workingTable lists the taken items, and what waits for each.
+func workingTable(w io.Writer, its []recipes.TakenItem, now time.Time) {
+	t := newTable(w)
+	fmt.Fprint(t, "\n\nTAKEN ITEM\tFENCE\tCONSUMER\tAGE\tATTEMPT\tHOLDS UP")
+	for _, it := range its {
+		var waiting []string
+		if it.Key != "" {
+			waiting = append(waiting, "key "+plain(it.Key))
+		}
+		for _, id := range it.Followers {
+			waiting = append(waiting, plain(id))
+		}
+		id := plain(it.ID)
+		if it.Broken {
+			id += " (broken)"
+		}
+		fmt.Fprintf(t, "\n%s\t%d\t%s\t%s\t%d\t%s", id, it.Fence, plain(it.Owner), since(it.Since, now), it.Attempt, cmp.Or(strings.Join(waiting, ", "), "-"))
+	}
+	t.Flush()
 }
 
 // waitsText names the dead letters for which items wait, and the commands that unblock those items.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os/exec"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -20,9 +19,10 @@ func receiveCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "receive", Usage: "run a command on the next item", ArgsUsage: "NAME -- CMD [ARG…]",
 		Description: "Waits for an item and runs CMD, with the item's value on stdin and its ID in\n" +
-			"PEER_ITEM. PEER_FENCE is a number that grows with every delivery. If CMD exits with 0,\n" +
-			"the item is done. Otherwise the item has failed, and is delivered again later. Exits\n" +
-			"with CMD's code, or with 3 if no item came in time.\n\n" +
+			"PEER_ITEM. The value has the bytes that were enqueued, and a final line break. A zero\n" +
+			"byte in the ID is written as %00. PEER_FENCE is a number that grows with every\n" +
+			"delivery. If CMD exits with 0, the item is done. Otherwise the item has failed, and is\n" +
+			"delivered again later. Exits with CMD's code, or with 3 if no item came in time.\n\n" +
 			"The item is done only when all processes that CMD started have ended; daemons do not\n" +
 			"count. If this process is about to lose its lease, CMD and all processes that it\n" +
 			"started get TERM and then KILL, before another consumer can get the item. The same\n" +
@@ -32,11 +32,13 @@ func receiveCommand(o Options) *cli.Command {
 			"consumer the same values. Each consumer has an equal share of the limit, even while it\n" +
 			"is idle. While consumers come and go, a limit can be exceeded for a moment. With\n" +
 			"--per-second, a consumer takes its first item after a second; a limit below 1 needs\n" +
-			"--loop.",
+			"--loop. queue limit stores limits that bind every consumer.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "loop", Usage: "handle item after item, until this command is stopped", DisableDefaultText: true},
 			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` items at a time", DefaultText: "no limit"},
 			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items per second", DefaultText: "no limit"},
+			&cli.DurationFlag{Name: "time-limit", Usage: "stop CMD after `D`, and count the item as failed", DefaultText: "no limit"},
+			exactFlag(),
 			timeoutFlag("exit with 3 after waiting for `D`; 0 means no limit", 0),
 			ttlFlag("if this process dies, another consumer gets the item after `D` (at least 2s)"),
 			socketFlag(o),
@@ -49,10 +51,11 @@ func runReceive(c *call) error {
 	if err != nil {
 		return err
 	}
-	o := recipes.QueueOptions{TTL: ttl, AtOnce: c.flags.Int("at-once"), PerSecond: c.flags.Float64("per-second")}
+	o := recipes.QueueOptions{TTL: ttl, AtOnce: c.flags.Int("at-once"), PerSecond: c.flags.Float64("per-second"), TimeLimit: c.flags.Duration("time-limit")}
 	if o.PerSecond > 0 && o.PerSecond < 1 && !c.flags.Bool("loop") {
 		return c.usage("--per-second below 1 needs --loop", "a new process does not know when work on the previous item began")
 	}
+	c.notePattern(name)
 	defer helper.ReapOrphans()()
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
@@ -94,7 +97,7 @@ func (c *call) nextItem(q *values, name string) (*recipes.Delivery[json.RawMessa
 // non-nil result ends the command, even with --loop.
 func (c *call) handle(d *recipes.Delivery[json.RawMessage], path string, ttl time.Duration) error {
 	ctx := d.Context(c.ctx)
-	err := c.runJob(ctx, job{path: path, env: []string{envItem + "=" + d.ID, envFence + "=" + strconv.FormatInt(d.Fence(), 10)}, stdin: strings.NewReader(string(d.Value) + "\n"), deadline: d.Deadline, ttl: ttl})
+	err := c.runJob(ctx, job{path: path, env: []string{envItem + "=" + d.ID, envFence + "=" + strconv.FormatInt(d.Fence(), 10)}, stdin: c.stdinOf(d.Value), deadline: d.Deadline, ttl: ttl})
 	var ended *exec.ExitError
 	switch {
 	case err == nil:

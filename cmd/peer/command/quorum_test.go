@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/cmd/peer/command"
 	"github.com/quorate/quorate/node"
 )
 
@@ -64,25 +63,24 @@ func TestNoAnswer(t *testing.T) {
 		code   int
 		err    string
 	}{
-		{"kv get k --timeout 500ms", false, 4, "gw-b is down"},
-		{"kv put k v --timeout 500ms", false, 4, "gw-b is down"},
-		{"kv ls --timeout 500ms", false, 4, "gw-b is down"},
-		{"kv get k --timeout 500ms", true, 3, "no answer within 500ms"},
-		{"queue enqueue q 1 --timeout 500ms", false, 4, "or enqueue with --id"}, // again without it, there may be two
+		{"kv get k --timeout LIMIT", false, 4, "gw-b is down"},
+		{"kv put k v --timeout LIMIT", false, 4, "gw-b is down"},
+		{"kv ls --timeout LIMIT", false, 4, "gw-b is down"},
+		{"kv get k --timeout LIMIT", true, 3, "the node has quorum, so it may be slow or busy"},
+		{"queue enqueue q 1 --timeout LIMIT", false, 4, "or enqueue with --id"}, // again without it, there may be two
 		{"wait-ready", false, 0, ""},
-		{"wait-ready --quorum --timeout 500ms", false, 4, "gw-b is down"},
-		{"lock x --timeout 500ms -- true", false, 4, `lock "x" was not acquired`},
-		{"lock x --try --timeout 500ms -- true", false, 4, `lock "x" was not acquired`},
+		{"wait-ready --quorum --timeout LIMIT", false, 4, "gw-b is down"},
+		{"lock x --timeout LIMIT -- true", false, 4, `lock "x" was not acquired`},
+		{"lock x --try --timeout LIMIT -- true", false, 4, `lock "x" was not acquired`},
 	} {
 		t.Run(tt.args, func(t *testing.T) {
 			t.Parallel()
-			app, _, errs := acme()
-			args := append([]string{"acme", "--socket", silent(t, tt.quorum), "cluster"}, strings.Fields(tt.args)...)
-			if code := command.Run(t.Context(), app, args); code != tt.code {
-				t.Errorf("code is %d, want %d; stderr: %s", code, tt.code, errs)
-			}
-			if !strings.Contains(errs.String(), tt.err) || tt.err == "" && errs.Len() > 0 {
-				t.Errorf("stderr is %q, want %q", errs, tt.err)
+			o, ok := timedOut(t, "acme --socket "+silent(t, tt.quorum)+" cluster "+tt.args, func(o outcome) bool {
+				named := o.code != 3 || strings.Contains(o.errs, "no answer within "+o.timeout)
+				return o.code == tt.code && named && strings.Contains(o.errs, tt.err) && (tt.err != "" || o.errs == "")
+			})
+			if !ok {
+				t.Errorf("code is %d, want %d; stderr is %q, want %q", o.code, tt.code, o.errs, tt.err)
 			}
 		})
 	}
@@ -93,11 +91,11 @@ func TestWaitReadySaysWhy(t *testing.T) {
 	t.Parallel()
 	for quorum, why := range map[bool]string{false: "no raft leader is known: gw-b is down", true: "no majority of the members answers"} {
 		socket := silent(t, quorum)
-		app, _, errs := acme()
-		command.Run(t.Context(), app, strings.Fields("acme cluster wait-ready --quorum --timeout 500ms --socket "+socket))
-		want := "acme: the node had no quorum within 500ms\nacme: why: " + why + "\nacme: do: acme cluster status --socket " + socket + " shows its problems\n"
-		if errs.String() != want {
-			t.Errorf("got\n%s\nwant\n%s", errs, want)
+		want := func(o outcome) string {
+			return "acme: the node had no quorum within " + o.timeout + "\nacme: why: " + why + "\nacme: do: acme cluster status --socket " + socket + " shows its problems\n"
+		}
+		if o, ok := timedOut(t, "acme cluster wait-ready --quorum --timeout LIMIT --socket "+socket, func(o outcome) bool { return o.errs == want(o) }); !ok {
+			t.Errorf("got\n%s\nwant\n%s", o.errs, want(o))
 		}
 	}
 }
@@ -108,14 +106,15 @@ func TestCommandsToPaste(t *testing.T) {
 	t.Parallel()
 	socket := silent(t, false)
 	for _, tt := range []struct{ args, want string }{
-		{"lock x --timeout 500ms -- true", "acme: do: see who is missing: acme cluster --socket " + socket + " status\n"},
-		{"kv get k --timeout 500ms", "acme: do: see which members are down: acme cluster status --socket " + socket + "\n"},
+		{"lock x --timeout LIMIT -- true", "acme: do: see who is missing: acme cluster --socket " + socket + " status\n"},
+		{"kv get k --timeout LIMIT", "acme: do: see which members are down: acme cluster status --socket " + socket + "\n"},
 		{"status", "  do:  start it, or see acme cluster status there\n"},
 	} {
-		app, out, errs := acme()
-		command.Run(t.Context(), app, append([]string{"acme", "cluster", "--socket", socket}, strings.Fields(tt.args)...))
-		if said := out.String() + errs.String(); !strings.Contains(said, tt.want) || strings.Contains(said, "peer status") {
-			t.Errorf("%s said\n%s\nwant %s", tt.args, said, tt.want)
+		o, ok := timedOut(t, "acme cluster --socket "+socket+" "+tt.args, func(o outcome) bool {
+			return strings.Contains(o.out+o.errs, tt.want) && !strings.Contains(o.out+o.errs, "peer status")
+		})
+		if !ok {
+			t.Errorf("%s said\n%s\nwant %s", tt.args, o.out+o.errs, tt.want)
 		}
 	}
 }

@@ -16,8 +16,9 @@ import (
 func registryCommand(o Options) *cli.Command {
 	zone := func(usage string) cli.Flag { return &cli.StringFlag{Name: "zone", Usage: usage} }
 	return group(&cli.Command{
-		Name:  "registry",
-		Usage: "register services and find them",
+		Name:    "registry",
+		Aliases: []string{"service"},
+		Usage:   "register services and find them",
 	}, append([]*cli.Command{
 		command(&cli.Command{
 			Name: "register", Usage: "register an instance of a service", ArgsUsage: "NAME ADDR",

@@ -100,7 +100,7 @@ func run(ctx context.Context, app *cli.App, args []string, r *relay) error {
 	if err != nil && errors.As(context.Cause(ctx), &sig) && !errors.As(err, &own) {
 		return sig // the signal ended the command, whatever its error says
 	}
-	return l.withAdvice(err)
+	return l.withAdvice(explainRefusal(err))
 }
 
 // relay forwards signals to a command that handles them itself, such as peer lock.

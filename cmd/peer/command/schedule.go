@@ -13,7 +13,7 @@ import (
 
 	"github.com/quorate/quorate/internal/duration"
 	"github.com/quorate/quorate/internal/helper"
-	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 )

@@ -28,7 +28,7 @@ func secretCommand(o Options) *cli.Command {
 	}), command(&cli.Command{
 		Name:  "change",
 		Usage: "give all paired machines a new secret, while the cluster keeps running",
-		Description: "The change has three rounds. In each round the nodes restart, one after the other.\n" +
+		Description: "The change has three rounds. No node restarts.\n" +
 			"Locks stay held. If the command is interrupted, the machines keep working together:\n" +
 			"run the command again, on any of them. A machine that is left out keeps its data, and\n" +
 			"can join again with a code from invite. For machines with a secret file, see the key\n" +

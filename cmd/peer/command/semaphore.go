@@ -10,7 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -31,6 +31,16 @@ func semaphoreCommand(o Options) *cli.Command {
 				"nothing away from current holders. A limit of 0 admits no new holder.",
 			Flags: askFlags(o),
 		}, runSemaphoreLimit),
+		command(&cli.Command{
+			Name: "rm", Usage: "delete the stored limit of a semaphore that nobody uses", ArgsUsage: "NAME",
+			Description: "Then --limit applies again. Exits with 3 while somebody holds the semaphore or waits\n" +
+				"for it.",
+			Flags: askFlags(o),
+		}, func(c *call) error {
+			return c.withClient("remove semaphore "+quote(c.arg(0)), func(ctx context.Context, client *recipes.Client) error {
+				return client.Semaphore(c.arg(0), 1).Remove(ctx)
+			})
+		}),
 		breakCommand(o, semaphoreNoun,
 			func(s recipes.SemaphoreInfo) []recipes.Contender { return slices.Concat(s.Holders, s.Waiters) },
 			func(ctx context.Context, c *recipes.Client, name string, fence int64) error {

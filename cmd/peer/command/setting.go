@@ -40,9 +40,16 @@ func settingCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "delete", Usage: "delete the value, so that each program uses its default", ArgsUsage: "NAME",
 			Description: "The deletion is a version too, and can be rolled back. Prints the number of that\n" +
-				"version.", Flags: askFlags(o, ifVersion),
+				"version.\n\n" +
+				"--purge removes the setting with all its versions instead, and frees their space. That\n" +
+				"cannot be undone. Programs that run keep the value that they have, so delete it first\n" +
+				"if they should use their default.",
+			Flags: askFlags(o, ifVersion, &cli.BoolFlag{Name: "purge", Usage: "remove all versions, as if it had never been set", DisableDefaultText: true}),
 		}, func(c *call) error {
 			return c.changeSetting("delete", func(ctx context.Context, s *anySetting, o setting.SetOptions) (int64, error) {
+				if c.flags.Bool("purge") {
+					return 0, s.Purge(ctx, o)
+				}
 				return s.Delete(ctx, o)
 			})
 		}),

@@ -1,10 +1,8 @@
 package command
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"iter"
 	"strconv"
@@ -12,7 +10,8 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/quorate/quorate/internal/kinds"
+	jsonvalues "github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
@@ -23,42 +22,53 @@ var settingNoun = noun[setting.Info]{
 	about: "settings",
 	heads: []string{"NAME", "VERSION", "SET", "BY", "VALUE"},
 	cells: func(s setting.Info, now time.Time) []string {
-		return []string{plain(s.Name), strconv.FormatInt(s.Number, 10), since(s.At, now), orDash(plain(s.By)), valueCell(s.Version)}
+		return []string{plain(s.Name), strconv.FormatInt(s.Number, 10) + staleMark(s), since(s.At, now), orDash(plain(s.By)), valueCell(s.Version)}
 	},
 	text: settingText,
 	list: kinds.Settings.List,
 	get:  kinds.Settings.Get,
 	watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[setting.Info, error] {
 		return func(yield func(setting.Info, error) bool) {
-			told := int64(-1)
-			for now, err := range setting.New[json.RawMessage](c, name, nil).Watch(ctx) {
-				switch {
-				case errors.Is(err, recipes.ErrName):
-					yield(setting.Info{}, err)
-					return
-				case err != nil && now.Number == 0, now.Number == told: // the value is not known yet, or only whether it is stale has changed
+			had := false
+			for now, err := range setting.Follow(ctx, c, name) {
+				if err == nil && had && now.Number == 0 { // the store was emptied, which is no deletion
 					continue
 				}
-				if told = now.Number; !yield(setting.Info{Name: name, Version: now}, nil) {
+				if had = now.Number > 0; !yield(now, err) {
 					return
 				}
-			}
-			if err := ctx.Err(); err != nil {
-				yield(setting.Info{}, err)
 			}
 		}
 	},
+	stale: &noun[setting.Info]{
+		list: func(ctx context.Context, c *recipes.Client) ([]setting.Info, error) { return setting.KnownAll(ctx, c) },
+		get: func(ctx context.Context, c *recipes.Client, name string) (setting.Info, error) {
+			return setting.Known(ctx, c, name)
+		},
+	},
+}
+
+// staleMark follows the version of a setting that no majority has confirmed.
+func staleMark(s setting.Info) string {
+	if s.Stale {
+		return " (stale)"
+	}
+	return ""
 }
 
 func settingText(s setting.Info, now time.Time) string {
 	switch {
 	case s.Number == 0:
-		return plain(s.Name) + " was never set"
+		return plain(s.Name) + " was never set" + staleMark(s)
 	case s.Deleted:
-		return fmt.Sprintf("%s was deleted by version %d, %s ago", plain(s.Name), s.Number, since(s.At, now))
+		return fmt.Sprintf("%s was deleted by version %d%s, %s ago", plain(s.Name), s.Number, staleMark(s), since(s.At, now))
 	}
-	text := fmt.Sprintf("%s is at version %d: %s", plain(s.Name), s.Number, valueCell(s.Version))
-	text += fmt.Sprintf("\n\nset %s ago by %s\n\n%s", since(s.At, now), orDash(plain(s.By)), valueText(s.Value))
+	text := fmt.Sprintf("%s is at version %d%s: %s", plain(s.Name), s.Number, staleMark(s), valueCell(s.Version))
+	text += fmt.Sprintf("\n\nset %s ago by %s\n", since(s.At, now), orDash(plain(s.By)))
+	for _, r := range s.RefusedBy {
+		text += fmt.Sprintf("refused by %s: %s\n", plain(r.Owner), plain(r.Why))
+	}
+	text += "\n" + valueText(s.Value)
 	return strings.TrimSuffix(text, "\n")
 }
 
@@ -87,9 +97,7 @@ func contentOf(v json.RawMessage) string {
 	if json.Unmarshal(v, &text) == nil && string(v) != "null" {
 		return text
 	}
-	var b bytes.Buffer
-	json.Indent(&b, v, "", "  ") // cannot fail: v is valid JSON
-	return unescaped.Replace(b.String()) + "\n"
+	return unescaped.Replace(string(jsonvalues.Indent(v))) + "\n"
 }
 
 // valueText formats a value for a terminal. If the value has control characters, it returns the

@@ -13,6 +13,9 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	jsonvalues "github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/recipes"
 )
 
 // settingValue reads VALUE, stdin or --file.
@@ -55,6 +58,8 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 		return nil, failure(codeError, "the value is empty", "an unset variable or a failed command may be the cause", `for an empty text, give '""' without --text`)
 	case !utf8.Valid(b):
 		return nil, failure(codeError, "the value is not UTF-8", "settings are JSON, which allows only UTF-8", "convert it with iconv, or set it as base64")
+	case !text && (bare[0] == '{' || bare[0] == '[') && jsonvalues.Depth(bare) > jsonvalues.MaxDepth:
+		return nil, jsonvalues.Check(bare, recipes.ErrValue)
 	case err == nil && !text:
 		return bare, nil
 	case !text && (bare[0] == '{' || bare[0] == '['):

@@ -10,10 +10,12 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/internal/helper"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
@@ -27,12 +29,16 @@ func settingWatchCommand(o Options, look *cli.Command) *cli.Command {
 			"the version in PEER_SETTING_VERSION. This also happens once at the start, for the\n" +
 			"current value. If the write or CMD fails, the failure is reported and the version is\n" +
 			"tried again, after 1s, 2s, 4s, up to 30s, or when there is a newer version.\n\n" +
-			"FILE stays as it is, and CMD does not run, in three cases: the cluster is unreachable,\n" +
-			"its store was emptied, or the setting is deleted. With neither --file nor CMD, the\n" +
-			"command prints the changes.\n\n" +
+			"FILE stays as it is, and CMD does not run, in three cases: the cluster becomes\n" +
+			"unreachable, its store was emptied, or the setting is deleted. With neither --file nor\n" +
+			"CMD, the command prints the changes.\n\n" +
+			"Without a majority at the start, the command uses the version that this machine knew\n" +
+			"last, and CMD gets PEER_SETTING_STALE=true. CMD runs again when the majority is back.\n" +
+			"A FILE that has content may be newer, so only --stale replaces it then.\n\n" +
 			"Runs until it is stopped. CMD then gets TERM, and KILL five seconds later.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "write the value into `FILE`", TakesFile: true},
+			&cli.BoolFlag{Name: "stale", Usage: "without a majority at the start, also replace a FILE that has content", DisableDefaultText: true},
 			&cli.StringFlag{Name: "service", Usage: "register as an instance of `SERVICE`, and report there what was applied"},
 			&cli.StringFlag{Name: "id", Usage: "the `ID` of that instance", DefaultText: "the host's name, with the node's ID if another node has the same host name"},
 			outputFlag("table", "json", "yaml"), socketFlag(o),
@@ -57,6 +63,8 @@ type applier struct {
 	name string
 	file string // "" for none
 	cmd  string // path of CMD, "" for none
+
+	stale bool // no majority has confirmed the version
 }
 
 func (c *call) applySetting() error {
@@ -91,10 +99,33 @@ func (c *call) applySetting() error {
 		return c.usage("NAME is refused", err.Error())
 	case err != nil:
 		c.note("waiting: %v", err)
+		a.applyStale(client)
 	case now.Number == 0:
 		c.note("waiting: setting %s was never set", plain(a.name))
 	}
 	return s.Apply(c.ctx, me, a.apply)
+}
+
+// applyStale applies the version that this machine knew last, unless a majority answers first. It
+// reports nothing to the service, since that version may be outdated.
+func (a applier) applyStale(client *recipes.Client) {
+	if in, err := os.Stat(a.file); err == nil && in.Size() > 0 && !a.c.flags.Bool("stale") {
+		return
+	}
+	a.stale = true
+	for pause := time.Second; ; pause = min(2*pause, 30*time.Second) {
+		var known setting.Info
+		for known = range setting.Follow(a.c.ctx, client, a.name) {
+			break
+		}
+		if !known.Stale || known.Number == 0 {
+			return
+		}
+		a.c.note("no majority answers: version %d of setting %s is used, which may be stale", known.Number, plain(a.name))
+		if a.apply(a.c.ctx, known.Version) == nil || !wait.Sleep(a.c.ctx, pause) {
+			return
+		}
+	}
 }
 
 // registerAgent registers this process as an instance of the service that --service names.
@@ -158,5 +189,9 @@ func (a applier) apply(ctx context.Context, v setting.Version[json.RawMessage]) 
 
 // run runs CMD for one version of the setting.
 func (a applier) run(ctx context.Context, v setting.Version[json.RawMessage]) error {
-	return a.c.runJob(ctx, job{path: a.cmd, env: []string{envVersion + "=" + strconv.FormatInt(v.Number, 10)}, stdin: strings.NewReader(contentOf(v.Value))})
+	env := []string{envVersion + "=" + strconv.FormatInt(v.Number, 10)}
+	if a.stale {
+		env = append(env, envStale+"=true")
+	}
+	return a.c.runJob(ctx, job{path: a.cmd, env: env, stdin: strings.NewReader(contentOf(v.Value))})
 }

@@ -132,7 +132,11 @@ func runSnapshotLs(c *call) error {
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 		fmt.Fprintln(t, "NAME\tTAKEN\tREVISION\tSIZE")
 		for _, in := range all {
-			fmt.Fprintf(t, "%s\t%s\t%d\t%s\n", in.Name, in.Time.Local().Format(time.DateTime), in.Revision, mib(in.Size))
+			fmt.Fprintf(t, "%s\t%s\t%d\t%s", in.Name, in.Time.Local().Format(time.DateTime), in.Revision, mib(in.Size))
+			if in.Former {
+				fmt.Fprint(t, "  (of former data)")
+			}
+			fmt.Fprintln(t)
 		}
 		t.Flush()
 	})

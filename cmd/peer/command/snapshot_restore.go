@@ -57,6 +57,9 @@ func runSnapshotRestore(c *call) error {
 	if err != nil {
 		return err
 	}
+	if did.Warning != "" {
+		c.note("%s", did.Warning)
+	}
 	if !dry {
 		if did.Wait > 0 {
 			c.note("waiting %v, until all locks that programs may still hold are free; use --no-wait if all those programs have ended", did.Wait.Round(time.Second))

@@ -95,7 +95,7 @@ func (c *call) dial(ctx context.Context, opts ...recipes.Options) (*recipes.Clie
 func (c *call) explain(ctx context.Context, what string, err error) error {
 	do := c.self("status") + " --socket " + problem.Word(c.socket())
 	switch {
-	case c.ctx.Err() != nil:
+	case c.ctx.Err() != nil, refused(err):
 		return err
 	case ctx.Err() == nil && !unanswered(err):
 		return failure(codeError, what, err.Error(), "see "+do)
@@ -179,7 +179,9 @@ func (c *call) withClient(what string, do func(context.Context, *recipes.Client)
 		if errors.As(err, &p) {
 			return c.usage(p.What, p.Why)
 		}
-	case errors.Is(err, rpctypes.ErrNoSpace), errors.Is(err, rpctypes.ErrCorrupt):
+	case refused(err):
+		return err // see explainRefusal
+	case errors.Is(err, rpctypes.ErrCorrupt):
 		return failure(codeError, what+": the cluster refuses", err.Error(), c.self("status")+" says what to do")
 	case ctx.Err() == nil && errors.As(err, &p):
 		return err

@@ -18,7 +18,7 @@ func takeOverCommand(o Options) *cli.Command {
 		Description: "Without --lost the command changes nothing: it says what would happen, and what to\n" +
 			"type next. With --lost you confirm that the named machines are switched off. If one of\n" +
 			"them still runs, there will be two clusters with different data.\n\n" +
-			"The node continues with its own data, which may lack the latest writes. If a lock was\n" +
+			"The node continues with its own data, and says how old that may be. If a lock was\n" +
 			"held, the node serves no requests until that lock's TTL has passed. A lost machine\n" +
 			"that returns joins automatically.\n\n" +
 			"On a node that shows the problem taken-over, the command keeps this node's data, and\n" +

@@ -28,6 +28,18 @@ func topicCommand(o Options) *cli.Command {
 				"subscriber, or if a process is using its name.",
 			Flags: askFlags(o),
 		}, runForget),
+		command(&cli.Command{
+			Name: "purge", Usage: "drop all messages of a topic", ArgsUsage: "NAME",
+			Description: "The limits and the subscribers stay. A subscriber is told how many messages it had not\n" +
+				"read. Exits with 3 if there is no such topic.",
+			Flags: askFlags(o),
+		}, onTopic("purge topic ", (*messages).Purge)),
+		command(&cli.Command{
+			Name: "rm", Usage: "remove a topic with its messages, limits and subscribers", ArgsUsage: "NAME",
+			Description: "The next publish begins a new topic of that name. Exits with 3 if there is no such\n" +
+				"topic, or if a process is using the name of a subscriber.",
+			Flags: askFlags(o),
+		}, onTopic("remove topic ", (*messages).Remove)),
 	}, topicNoun.commands(o)...)...)
 }
 
@@ -35,13 +47,20 @@ func topicCommand(o Options) *cli.Command {
 type messages = recipes.Topic[json.RawMessage]
 
 func runForget(c *call) error {
-	name, err := c.name()
-	if err != nil {
-		return err
+	return onTopic("forget a subscriber of topic ", func(t *messages, ctx context.Context) error { return t.Forget(ctx, c.arg(1)) })(c)
+}
+
+// onTopic returns the action of a command that makes one call on the topic NAME.
+func onTopic(purpose string, do func(*messages, context.Context) error) func(*call) error {
+	return func(c *call) error {
+		name, err := c.name()
+		if err != nil {
+			return err
+		}
+		return c.withClient(purpose+quote(name), func(ctx context.Context, client *recipes.Client) error {
+			return c.topicError(name, do(recipes.NewTopic[json.RawMessage](client, name), ctx))
+		})
 	}
-	return c.withClient("forget a subscriber of topic "+quote(name), func(ctx context.Context, client *recipes.Client) error {
-		return c.topicError(name, recipes.NewTopic[json.RawMessage](client, name).Forget(ctx, c.arg(1)))
-	})
 }
 
 // topicError adds an exit code, and advice for the command line, to the errors of a topic.
@@ -54,10 +73,14 @@ func (c *call) topicError(name string, err error) error {
 		return c.usage(p.What, p.Why+"; "+p.Do)
 	case errors.Is(err, recipes.ErrNoSubscriber):
 		return failure(codeFalse, p.What, p.Why, "list the subscribers: "+c.self("topic show "+problem.Name(name)))
+	case errors.Is(err, recipes.ErrNoTopic):
+		return failure(codeFalse, p.What, p.Why, "list the topics: "+c.self("topic ls"))
+	case p.Code == "topic-in-use":
+		return failure(codeFalse, p.What, p.Why, "stop that process first, or drop only the messages: "+c.self("topic purge "+problem.Name(name)))
 	case errors.Is(err, recipes.ErrTaken):
 		return failure(codeFalse, p.What, p.Why, p.Do)
 	case errors.Is(err, recipes.ErrFull):
-		return failure(codeError, p.What, p.Why, "publish less, or give topics lower limits: "+c.self("topic ls"))
+		return failure(codeError, p.What, p.Why, "publish less, give topics lower limits, or purge one: "+c.self("topic ls"))
 	}
 	return err
 }

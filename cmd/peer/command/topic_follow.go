@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -93,7 +94,11 @@ func (c *call) printMessage(m *recipes.Message[json.RawMessage]) error {
 	if c.format() != "table" {
 		return c.printNext(m, nil)
 	}
-	text := plain(string(m.Value))
+	var value bytes.Buffer
+	if err := json.Compact(&value, m.Value); err != nil { // one line for each message
+		return err
+	}
+	text := plain(value.String())
 	if m.Path != "" {
 		text = plain(m.Path) + "  " + text
 	}
@@ -115,6 +120,7 @@ func topicReceiveCommand(o Options) *cli.Command {
 		Flags: choiceFlags(
 			&cli.StringFlag{Name: "as", Usage: "act as the subscriber with the name `SUBSCRIBER`"},
 			&cli.BoolFlag{Name: "loop", Usage: "handle message after message, until this command is stopped", DisableDefaultText: true},
+			exactFlag(),
 			timeoutFlag("exit with 3 after waiting for `D`; 0 means no limit", 0),
 			ttlFlag("if this process dies, another process gets the name after `D` (at least 2s)"),
 			socketFlag(o)),
@@ -158,8 +164,8 @@ func runTopicReceive(c *call) error {
 		if !idle.Stop() && context.Cause(ctx) == errNoMessage {
 			return errNoMessage
 		}
-		err := c.runJob(held, job{path: path, stdin: strings.NewReader(string(m.Value) + "\n"), deadline: m.Deadline, ttl: ttl, env: []string{
-			envMessage + "=" + m.ID, envMessagePath + "=" + strings.ReplaceAll(m.Path, "\x00", "%00"),
+		err := c.runJob(held, job{path: path, stdin: c.stdinOf(m.Value), deadline: m.Deadline, ttl: ttl, env: []string{
+			envMessage + "=" + m.ID, envMessagePath + "=" + m.Path,
 			envMessageMissed + "=" + strconv.FormatInt(m.Missed, 10), envFence + "=" + strconv.FormatInt(m.Fence(), 10),
 		}})
 		var ended *exec.ExitError

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
@@ -19,14 +18,13 @@ import (
 func publishCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "publish", Usage: "add a message to a topic", ArgsUsage: "NAME VALUE",
-		Description: "VALUE is JSON. Anything else is stored as a string. If VALUE is -, each line of stdin\n" +
-			"is a message, and is published as soon as it is read. Prints the message's ID.\n\n" +
+		Description: pastedHelp + "\nA line is published as soon as it is read. Prints the ID of each message.\n\n" +
 			"--keep, --bound and --bytes are stored, and apply to all publishers from then on.",
-		Flags: askFlags(o,
+		Flags: askFlags(o, textFlag(),
 			&cli.StringFlag{Name: "path", Usage: "publish the message under `PATH` within the topic, such as web/box1/errors"},
 			&cli.StringFlag{Name: "id", Usage: "publish nothing if `ID` was published in the last ten minutes"},
 			&cli.BoolFlag{Name: "wait", Usage: "wait until all named subscribers have handled the message; else exit with 3", DisableDefaultText: true},
-			&cli.DurationFlag{Name: "keep", Usage: "the topic drops messages that are older than `D`, at least 1m"},
+			&cli.DurationFlag{Name: "keep", Usage: "no subscriber gets a message that is older than `D`, at least 1m"},
 			&cli.IntFlag{Name: "bound", Usage: "the topic keeps up to `N` messages; the maximum is 100000"},
 			&cli.StringFlag{Name: "bytes", Usage: "the topic keeps up to `SIZE` of messages in total, such as 512KiB; the maximum is 64MiB"}),
 	}, runPublish)
@@ -62,7 +60,10 @@ func runPublish(c *call) error {
 	if c.arg(1) == "-" {
 		id, err = c.publishLines(t, o)
 	} else {
-		id, err = c.publish(t, c.arg(1), o)
+		var v json.RawMessage
+		if v, err = c.pasted("message").word(c.arg(1)); err == nil {
+			id, err = c.publish(t, v, o)
+		}
 	}
 	if err != nil || id == "" || !c.flags.Bool("wait") {
 		return err
@@ -85,15 +86,8 @@ func byteCount(text string) int {
 	return int(min(n*uint64(unit), 1<<31-1))
 }
 
-// publish publishes word as one message within --timeout, and prints the message's ID.
-func (c *call) publish(t *messages, word string, o recipes.PublishOptions) (string, error) {
-	if !utf8.ValidString(word) {
-		return "", failure(codeError, "the message "+quote(word[:min(len(word), 100)])+" is not UTF-8", "messages are JSON, which allows only UTF-8", "convert it with iconv, or publish it as base64")
-	}
-	v, err := valueOf(word)
-	if err != nil {
-		return "", err
-	}
+// publish publishes v as one message within --timeout, and prints the message's ID.
+func (c *call) publish(t *messages, v json.RawMessage, o recipes.PublishOptions) (string, error) {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
 		return "", err
@@ -112,42 +106,48 @@ func (c *call) publish(t *messages, word string, o recipes.PublishOptions) (stri
 
 // publishLines publishes each line of stdin, one after the other, and returns the last ID.
 func (c *call) publishLines(t *messages, o recipes.PublishOptions) (id string, err error) {
-	lines := bufio.NewScanner(c.app.Reader)
-	lines.Buffer(nil, maxValue)
+	type line struct {
+		value json.RawMessage
+		err   error
+	}
+	lines, ended := make(chan line), make(chan struct{})
+	defer close(ended)
+	go func() { // a read of stdin cannot be interrupted; this goroutine may end only with the process
+		defer close(lines)
+		for v, err := range c.pasted("message").lines(c.app.Reader) {
+			select {
+			case lines <- line{v, err}:
+			case <-ended:
+				return
+			}
+		}
+	}()
 	for n, given := 0, o.ID; ; n++ {
-		read := make(chan bool, 1)
-		go func() { read <- lines.Scan() }() // a read of stdin cannot be interrupted; this goroutine ends with the process
 		select {
 		case <-c.ctx.Done():
 			return "", context.Cause(c.ctx)
-		case more := <-read:
-			if !more {
-				return id, linesError(lines.Err(), n)
+		case l, more := <-lines:
+			if !more || l.err != nil {
+				return id, linesError(l.err)
 			}
-		}
-		if given != "" {
-			o.ID = fmt.Sprint(given, "/", n)
-		}
-		text := lines.Text()
-		if n == 0 {
-			text = strings.TrimPrefix(text, "\ufeff")
-		}
-		if id, err = c.publish(t, text, o); err != nil {
-			return "", err
+			if given != "" {
+				o.ID = fmt.Sprint(given, "/", n)
+			}
+			if id, err = c.publish(t, l.value, o); err != nil {
+				return "", err
+			}
 		}
 	}
 }
 
-// linesError explains why reading stdin stopped after the given number of lines. It returns nil at
-// the end of the input.
-func linesError(err error, lines int) error {
-	if errors.Is(err, bufio.ErrTooLong) {
-		return failure(codeError, fmt.Sprintf("line %d is too large for a message; the lines before it were published", lines+1),
+// linesError explains why reading stdin stopped. It returns nil at the end of the input.
+func linesError(err error) error {
+	var at *lineError
+	if errors.Is(err, bufio.ErrTooLong) && errors.As(err, &at) {
+		return failure(codeError, fmt.Sprintf("line %d is too large for a message; the lines before it were published", at.line),
 			fmt.Sprintf("each line is a message, which may have at most %d bytes", maxValue), "keep the data in a file, and publish the file's name")
-	} else if err != nil {
-		return fmt.Errorf("read messages from stdin: %w", err)
 	}
-	return nil
+	return err
 }
 
 func (c *call) awaitHandled(t *messages, id string) error {

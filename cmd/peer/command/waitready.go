@@ -20,9 +20,9 @@ func waitReadyCommand(o Options) *cli.Command {
 		Description: "Waits until a node runs on the socket and does not hang. The node may be started after\n" +
 			"this command. With --usable the command also waits for a majority of the voters: then\n" +
 			"programs on this machine can use the cluster. With --quorum it also waits until this\n" +
-			"node has its final role in the cluster, such as voter. A new machine gets that role a\n" +
-			"few seconds after it is usable. After that you may replace or upgrade the next\n" +
-			"machine.\n\n" +
+			"node has its final role in the cluster, such as voter, and its copy of the files. A new\n" +
+			"machine gets that role a few seconds after it is usable. After that you may replace or\n" +
+			"upgrade the next machine.\n\n" +
 			"--live is for probes that restart a node which hangs. It needs no majority, and also\n" +
 			"succeeds while the node is starting.\n\n" +
 			"Exits with 3 when the timeout expires, or with 4 if only quorum was missing.",
@@ -69,11 +69,22 @@ func runWaitReady(c *call) error {
 		return &coded{codeFalse, serr}
 	case hangs:
 		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not answer within %v", limit), err.Error(), "if this continues, restart the node, and look for disk errors: dmesg")
+	case s.Phase == node.Running && s.Quorum && lacks(s) != "":
+		return failure(codeFalse, fmt.Sprintf("do not go on with the next machine: this one did not get its files within %v", limit), plain(lacks(s)),
+			"wait again, with a longer --timeout; "+c.self("files ls")+" shows which machines have them")
 	case s.Phase == node.Running && s.Quorum:
 		return failure(codeFalse, fmt.Sprintf("do not go on with the next machine: this node did not get its place in the cluster within %v", limit), whyUnsettled(s),
 			"wait again, with a longer --timeout; "+c.self("member ls")+" shows which members may be switched off")
 	}
 	return failure(codeFalse, fmt.Sprintf("the node was not ready within %v", limit), fmt.Sprintf("it is %s, quorum %v", s.Phase, s.Quorum), do)
+}
+
+// lacks says which files the node still must get.
+func lacks(s node.Status) (all string) {
+	for _, m := range s.Members {
+		all += m.Lacks
+	}
+	return all
 }
 
 // whyUnsettled says why it is not yet safe to stop the next machine, although the node has quorum.

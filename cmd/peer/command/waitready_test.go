@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/cmd/peer/command"
 	"github.com/quorate/quorate/node"
 )
 
@@ -76,10 +75,11 @@ func TestWaitReadyNoticesAHang(t *testing.T) {
 		{"--live", node.Running, 503, 3},
 		{"--live", node.Starting, 200, 0},
 	} {
-		app, _, errs := acme()
-		code := command.Run(t.Context(), app, strings.Fields("acme cluster wait-ready --timeout 300ms --socket "+hanging(t, tt.phase, tt.live)+" "+tt.args))
-		if code != tt.code || tt.live == 503 && !strings.Contains(errs.String(), "the state loop has been stuck") {
-			t.Errorf("wait-ready %s of a node that is %s, and answers /livez with %d: code %d, want %d; %s", tt.args, tt.phase, tt.live, code, tt.code, errs)
+		o, ok := timedOut(t, "acme cluster wait-ready --timeout LIMIT --socket "+hanging(t, tt.phase, tt.live)+" "+tt.args, func(o outcome) bool {
+			return o.code == tt.code && (tt.live != 503 || strings.Contains(o.errs, "the state loop has been stuck"))
+		})
+		if !ok {
+			t.Errorf("wait-ready %s of a node that is %s, and answers /livez with %d: code %d, want %d; %s", tt.args, tt.phase, tt.live, o.code, tt.code, o.errs)
 		}
 	}
 }
@@ -103,13 +103,14 @@ func TestWaitReadyForTheNextMachine(t *testing.T) {
 	} {
 		t.Run(tt.flag, func(t *testing.T) {
 			t.Parallel()
-			app, _, errs := acme()
-			code := command.Run(t.Context(), app, strings.Fields("acme cluster wait-ready --timeout 500ms --socket "+answering(t, tt.members...)+" "+tt.flag))
-			if code != tt.code || !strings.Contains(errs.String(), tt.why) || tt.why == "" && errs.Len() > 0 {
-				t.Errorf("code is %d, want %d; stderr: %s, want %q", code, tt.code, errs, tt.why)
+			o, ok := timedOut(t, "acme cluster wait-ready --timeout LIMIT --socket "+answering(t, tt.members...)+" "+tt.flag, func(o outcome) bool {
+				return o.code == tt.code && strings.Contains(o.errs, tt.why) && (tt.why != "" || o.errs == "")
+			})
+			if !ok {
+				t.Errorf("code is %d, want %d; stderr: %s, want %q", o.code, tt.code, o.errs, tt.why)
 			}
-			if tt.code == 3 && !strings.HasPrefix(errs.String(), "acme: do not go on with the next machine: ") {
-				t.Errorf("it does not say first what to do: %s", errs)
+			if tt.code == 3 && !strings.HasPrefix(o.errs, "acme: do not go on with the next machine: ") {
+				t.Errorf("it does not say first what to do: %s", o.errs)
 			}
 		})
 	}

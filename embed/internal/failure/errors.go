@@ -2,11 +2,9 @@ package failure
 
 import (
 	"errors"
-	"fmt"
-
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/space"
 )
 
 // The sentinel errors of package embed, for errors.Is. Each comes in a
@@ -28,9 +26,5 @@ var (
 	ErrNoAnswer       = errors.New("no member of the cluster answers")
 	ErrGoverned       = errors.New("etcd clients may not change the member list")
 	ErrSnapshot       = errors.New("snapshot cannot be used")
-
-	// ErrNoSpace means that a disk is full or nearly so. It wraps etcd's own
-	// error for a full database, so code that handles etcd's error also handles
-	// this one.
-	ErrNoSpace = fmt.Errorf("no space: %w", rpctypes.ErrNoSpace)
+	ErrNoSpace        = space.ErrDiskFull
 )

@@ -48,6 +48,7 @@ type Gates struct {
 func NewGates(life context.Context) *Gates {
 	g := &Gates{Leaderships: newLeaderships(life)}
 	g.Absences.next(life)
+	g.Quota.Door.leaderships, g.Quota.Door.abandoned = g.Leaderships, make(chan struct{}, 1)
 	return g
 }
 
@@ -62,7 +63,7 @@ type ServerConfig struct {
 	Virtual  bool   // the member runs in virtual time
 
 	// Space returns the refusal of a write that needs space on the disk, or nil.
-	Space func() error
+	Space func(ctx context.Context, req any) error
 	// Cluster, if not nil, wraps etcd's cluster service.
 	Cluster func(pb.ClusterClient) pb.ClusterClient
 }
@@ -142,12 +143,12 @@ func (v *Server) calls(seam Seam) *Calls {
 		Life:     v.Life,
 		Health:   v.health,
 		Endpoint: v.endpoint,
-		KV:       &retryKV{KVClient: kv, Caller: v.Caller},
+		KV:       &retryKV{KVClient: kv, Caller: v.Caller, door: &v.Quota.Door},
 		Lease:    &retryLease{LeaseClient: lease, Caller: v.Caller, absences: &v.Absences},
 		Cluster:  cluster,
 		Maintenance: &maintenance{
 			MaintenanceClient: pb.NewMaintenanceClient(service{v.Caller, &v.Store, v.s, &pb.Maintenance_ServiceDesc, m}),
-			Caller:            v.Caller, store: &v.Store, s: v.s, rewrites: &v.Rewrites, server: m,
+			Caller:            v.Caller, store: &v.Store, s: v.s, rewrites: &v.Rewrites, quota: &v.Quota, server: m,
 		},
 		Auth: service{v.Caller, &v.Store, v.s, &pb.Auth_ServiceDesc, v3rpc.NewAuthServer(v.s)},
 	}

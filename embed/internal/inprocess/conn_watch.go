@@ -1,6 +1,8 @@
 package inprocess
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,6 +20,8 @@ type watches struct {
 	local
 	to  clientv3.Watcher
 	out chan watched
+
+	header *pb.ResponseHeader // of the last answer; owned by the one goroutine that receives
 
 	// Owned by the one goroutine that sends.
 	open    map[int64]context.CancelFunc
@@ -61,7 +65,13 @@ func (w *watches) RecvMsg(m any) error {
 		if r.err != nil {
 			return r.err
 		}
-		return Hand(m, r.answer)
+		// etcd sends no answer without a header. The events are the consumer's already, and need no copy.
+		a, events := m.(*pb.WatchResponse), r.answer.Events
+		w.header = cmp.Or(r.answer.Header, w.header, &pb.ResponseHeader{})
+		r.answer.Header, r.answer.Events = w.header, nil
+		err := Hand(a, r.answer)
+		a.Events = events
+		return err
 	case <-w.ctx.Done():
 		return status.FromContextError(w.ctx.Err()).Err()
 	}
@@ -69,17 +79,25 @@ func (w *watches) RecvMsg(m any) error {
 
 func (w *watches) create(r *pb.WatchCreateRequest) {
 	id := r.WatchId
-	if id == clientv3.AutoWatchID {
-		for w.nextID++; w.open[w.nextID] != nil; w.nextID++ {
+	var refusal error
+	switch {
+	case len(r.RangeEnd) > 0 && string(r.RangeEnd) != "\x00" && bytes.Compare(r.Key, r.RangeEnd) >= 0: // it takes no ID
+		refusal = mvcc.ErrEmptyWatcherRange
+	case id != clientv3.AutoWatchID && w.open[id] != nil:
+		refusal = mvcc.ErrWatcherDuplicateID
+	case id == clientv3.AutoWatchID:
+		for w.open[w.nextID] != nil {
+			w.nextID++
 		}
-		id = w.nextID
+		id = w.nextID // the first is 0, as with etcd; some clients assume that
+		w.nextID++
 	}
 	after, created := w.created, make(chan struct{})
 	w.created = created
-	if w.open[id] != nil {
+	if refusal != nil {
 		go func() {
 			<-after
-			w.say(&pb.WatchResponse{WatchId: clientv3.InvalidWatchID, Created: true, Canceled: true, CancelReason: mvcc.ErrWatcherDuplicateID.Error()})
+			w.say(&pb.WatchResponse{WatchId: clientv3.InvalidWatchID, Created: true, Canceled: true, CancelReason: refusal.Error()})
 			close(created)
 		}()
 		return
@@ -90,9 +108,10 @@ func (w *watches) create(r *pb.WatchCreateRequest) {
 	go func() {
 		defer end()
 		<-after
-		w.begin(id, from)
-		close(created)
-		w.follow(id, from)
+		begun := w.begin(id, from)
+		if close(created); begun {
+			w.follow(id, from)
+		}
 	}()
 }
 
@@ -116,7 +135,7 @@ func (w *watches) follow(id int64, from clientv3.WatchChan) {
 
 // begin sends a watch's created response, or its refusal. Clients match these responses to
 // their requests by order.
-func (w *watches) begin(id int64, from clientv3.WatchChan) {
+func (w *watches) begin(id int64, from clientv3.WatchChan) (begun bool) {
 	first, ok := <-from
 	switch {
 	case !ok: // the watch's client is closed
@@ -128,6 +147,7 @@ func (w *watches) begin(id int64, from clientv3.WatchChan) {
 	a := answerOf(id, first)
 	a.Created = true
 	w.say(a)
+	return !first.Canceled
 }
 
 func (w *watches) say(r *pb.WatchResponse) { w.send(watched{answer: r}) }

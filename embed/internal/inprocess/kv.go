@@ -21,6 +21,7 @@ import (
 type retryKV struct {
 	pb.KVClient
 	Caller
+	door *door
 }
 
 func (r *retryKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
@@ -41,6 +42,9 @@ func (r *retryKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...grp
 }
 
 func (r *retryKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
+	if err := r.door.TurnsAway(ctx, in); err != nil {
+		return nil, err
+	}
 	return Write(ctx, r.Caller, func(ctx context.Context) (*pb.PutResponse, error) { return r.KVClient.Put(ctx, in, o...) })
 }
 
@@ -54,6 +58,9 @@ func (r *retryKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpti
 	f := func(ctx context.Context) (*pb.TxnResponse, error) { return r.KVClient.Txn(ctx, in, o...) }
 	if OnlyReads(in) {
 		return read(ctx, r.Caller, f)
+	}
+	if err := r.door.TurnsAway(ctx, in); err != nil {
+		return nil, err
 	}
 	return Write(ctx, r.Caller, f)
 }
@@ -194,7 +201,7 @@ func NeedsSpace(t *pb.TxnRequest) bool {
 // that read the store keep the store open while they run.
 type guardKV struct {
 	pb.KVClient
-	space func() error
+	space func(context.Context, any) error
 	quota *quotaGate
 	store *store
 }
@@ -208,14 +215,20 @@ func (g *guardKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...gr
 }
 
 func (g *guardKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
-	if err := g.space(); err != nil {
+	if err := g.space(ctx, in); err != nil {
 		return nil, err
 	}
 	return Spend(ctx, g.quota, in, func(ctx context.Context) (*pb.PutResponse, error) { return g.KVClient.Put(ctx, in, o...) })
 }
 
+func (g *guardKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
+	return Spend(ctx, g.quota, in, func(ctx context.Context) (*pb.DeleteRangeResponse, error) {
+		return g.KVClient.DeleteRange(ctx, in, o...)
+	})
+}
+
 func (g *guardKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
-	if err := g.space(); err != nil && NeedsSpace(in) {
+	if err := g.space(ctx, in); err != nil && NeedsSpace(in) {
 		return nil, err
 	}
 	return Spend(ctx, g.quota, in, func(ctx context.Context) (*pb.TxnResponse, error) {

@@ -94,13 +94,13 @@ func (s *LivingStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 type directLease struct {
 	pb.LeaseClient
 	s     *etcdserver.EtcdServer
-	space func() error
+	space func(context.Context, any) error
 	quota *quotaGate
 	*revocations
 }
 
 func (l *directLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-	if err := l.space(); err != nil {
+	if err := l.space(ctx, in); err != nil {
 		return nil, err
 	}
 	return Spend(ctx, l.quota, in, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {

@@ -1,6 +1,7 @@
 package inprocess
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -23,27 +24,67 @@ import (
 type quotaGate struct {
 	Srv     atomic.Pointer[etcdserver.EtcdServer] // nil until the member runs
 	Reached atomic.Bool                           // the quota was reached at some time, so check the alarms
+	Common  atomic.Int64                          // the smallest quota of all members; 0 if this member's own counts
+	Door    door
+	ledger  ledger
 }
+
+// Bound returns the quota that counts for a member with that quota of its own.
+func (g *quotaGate) Bound(own int64) int64 { return cmp.Or(g.Common.Load(), own) }
 
 var errQuotaReached = status.Error(codes.Unavailable, "the database reached its quota during this write, and it is unknown whether the write took effect")
 
-// Spend makes a call that may need space. It returns "no space" only for a write
-// that was not sent.
+// Spend makes a call that may need space, or a place in the log. All writes of clients pass
+// it. It returns "no space" and "too many requests" only for a write that was not sent.
 func Spend[T any](ctx context.Context, g *quotaGate, req any, next func(context.Context) (T, error)) (T, error) {
-	if g.isFull(ctx, req) {
-		var zero T
-		return zero, rpctypes.ErrGRPCNoSpace
-	}
-	v, err := next(ctx)
-	if takesSpace(req) && errors.Is(err, rpctypes.ErrGRPCNoSpace) {
-		g.Reached.Store(true)
-		err = errQuotaReached
-	}
-	return v, err
+	l, places := classify(ctx, req)
+	return through(ctx, &g.Door, l, places, func(ctx context.Context) (v T, err error) {
+		// Space counts after the wait at the door, since others have written meanwhile.
+		if err := g.keepReserve(ctx, req); err != nil {
+			return v, err
+		}
+		if g.isFull(ctx, req) {
+			return v, rpctypes.ErrGRPCNoSpace
+		}
+		v, err = next(ctx)
+		if takesSpace(req) && errors.Is(err, rpctypes.ErrGRPCNoSpace) {
+			g.Reached.Store(true)
+			err = errQuotaReached
+		}
+		return v, err
+	})
 }
 
-// isFull reports whether the cluster has no space for req. If so, it raises the
-// alarm for all members.
+// LogOf describes the log of s for the door. Asking for the alarms is a proposal without effect.
+func LogOf(s *etcdserver.EtcdServer) Log {
+	return Log{
+		Election: s.Cfg.ElectionTimeout(), Timeout: s.Cfg.ReqTimeout(),
+		Led: func() bool { return s.Leader() != 0 },
+		Barrier: func(ctx context.Context) error {
+			_, err := s.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
+			return err
+		},
+	}
+}
+
+// keepReserve refuses a write for which only the reserve has room, unless the write may use it.
+func (g *quotaGate) keepReserve(ctx context.Context, req any) error {
+	s := g.Srv.Load()
+	if s == nil || s.Cfg.QuotaBackendBytes <= 0 || !takesSpace(req) {
+		return nil
+	}
+	fits, err := g.ledger.admit(ctx, req, int64(new(storage.BackendQuota).Cost(req)), func() Sizes {
+		be := s.Backend()
+		return Sizes{File: be.Size(), InUse: be.SizeInUse(), Quota: g.Bound(s.Cfg.QuotaBackendBytes)}
+	})
+	if err == nil && !fits {
+		return rpctypes.ErrGRPCNoSpace
+	}
+	return err
+}
+
+// isFull reports whether the cluster has no space for req. If the file itself has
+// reached the quota, isFull raises the alarm for all members.
 func (g *quotaGate) isFull(ctx context.Context, req any) bool {
 	s := g.Srv.Load()
 	if s == nil || !takesSpace(req) {

@@ -47,5 +47,7 @@ func (r *revocations) IsAsked(lease int64) bool {
 
 func (l *directLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
 	defer l.revocations.Ask(in.ID)()
-	return l.LeaseClient.LeaseRevoke(ctx, in, o...)
+	return Spend(ctx, l.quota, in, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
+		return l.LeaseClient.LeaseRevoke(ctx, in, o...)
+	})
 }

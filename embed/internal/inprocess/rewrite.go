@@ -191,5 +191,8 @@ func (s takenParts) Send(r *pb.SnapshotResponse) error {
 	return s.ServerStreamingServer.Send(r)
 }
 
+// Running reports whether the file is being rewritten.
+func (r *Rewrites) Running() bool { return r.ended.Load() < r.begun.Load() }
+
 // Count returns how many rewrites have ended.
 func (r *Rewrites) Count() int64 { return r.ended.Load() }

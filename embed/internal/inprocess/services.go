@@ -64,6 +64,7 @@ type maintenance struct {
 	store    *store
 	s        *etcdserver.EtcdServer
 	rewrites *Rewrites
+	quota    *quotaGate
 	server   pb.MaintenanceServer
 }
 
@@ -74,7 +75,11 @@ func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grp
 		if !m.s.IsMemberExist(m.s.MemberID()) {
 			return nil, rpctypes.ErrGRPCNoLeader
 		}
-		return m.MaintenanceClient.Status(ctx, in, o...)
+		s, err := m.MaintenanceClient.Status(ctx, in, o...)
+		if err == nil {
+			s.DbSizeQuota = m.quota.Bound(s.DbSizeQuota)
+		}
+		return s, err
 	})
 }
 

@@ -89,6 +89,10 @@ func startWatcher(s *etcdserver.EtcdServer, life <-chan struct{}, election time.
 
 // Watch implements clientv3.Watcher. The watch is registered when Watch returns.
 func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	return w.watch(ctx, key, opts, nil)
+}
+
+func (w *watcher) watch(ctx context.Context, key string, opts []clientv3.OpOption, to heir) clientv3.WatchChan {
 	op := clientv3.OpWatch(key, opts...)
 	if ctx.Err() != nil {
 		return refused(nil)
@@ -101,6 +105,7 @@ func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 		return refused(w.failure(rpctypes.ErrCompacted.Error())) // a remote client gets the same error
 	}
 	h := newWatch(ctx, w, op, scope, requires)
+	h.heir = to
 	if ended := w.add(h); ended != 0 {
 		return refused(w.final(ended))
 	}

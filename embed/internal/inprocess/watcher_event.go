@@ -7,6 +7,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"github.com/quorate/quorate/internal/bounds"
 )
 
 // response returns the consumer's own copy of r. The store gives the same KeyValue
@@ -18,7 +20,12 @@ func (h *watch) response(r mvcc.WatchResponse) clientv3.WatchResponse {
 		return out
 	}
 	out.Events = make([]*clientv3.Event, len(r.Events))
+	shared := bounds.SharedIn(h.ctx)
 	for i, e := range r.Events {
+		if shared != nil {
+			out.Events[i] = shared.Event(e, h.prevKV && !v3rpc.IsCreateEvent(e), h.previous)
+			continue
+		}
 		c := copyEvent(e)
 		if h.prevKV && !v3rpc.IsCreateEvent(e) {
 			c.PrevKv = h.previous(e.Kv)

@@ -1,6 +1,7 @@
 package inprocess
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -17,6 +18,7 @@ const (
 	causeClosed cause = iota + 1
 	causeStopped
 	causeNoLeader
+	causeMoved // see Move
 )
 
 // The store drops a request for progress while it has events for the watch, or
@@ -47,6 +49,10 @@ type watch struct {
 	cause    atomic.Uint32
 	requests atomic.Bool // somebody called RequestProgress
 
+	heir    heir  // nil if the watch cannot move
+	next    int64 // for the heir: the first revision that was not delivered
+	dropped bool  // events were taken from the stream, and not delivered
+
 	asked int64 // revision that a progress response is owed for; 0 = none
 	retry *time.Timer
 	pause time.Duration
@@ -73,12 +79,16 @@ func (h *watch) open(op clientv3.Op) (err error) {
 	// Do not pass the user's context: on cancel, the store would end the user's
 	// trace span.
 	h.id, err = h.stream.Watch(context.Background(), clientv3.AutoWatchID, key, end, op.Rev(), filters(op)...)
-	if err == nil && op.IsCreatedNotify() {
-		// The revision is read after the watch was registered, so the watch sees all
-		// later revisions.
-		h.out <- clientv3.WatchResponse{Header: h.w.header(h.stream.Rev()), Created: true}
+	if err != nil || h.heir == nil && !op.IsCreatedNotify() {
+		return err
 	}
-	return err
+	// The revision is read after the watch was registered, so the watch sees all
+	// later revisions.
+	rev := h.stream.Rev()
+	if h.next = cmp.Or(op.Rev(), rev+1); op.IsCreatedNotify() {
+		h.out <- clientv3.WatchResponse{Header: h.w.header(rev), Created: true}
+	}
+	return nil
 }
 
 // abandon undoes add and open.
@@ -116,6 +126,10 @@ func (h *watch) run() {
 	defer h.w.pumps.Done()
 	final := h.pump()
 	told := cause(h.cause.Load()) == causeStopped && h.tell(final)
+	if cause(h.cause.Load()) == causeMoved && final == nil {
+		h.move()
+		told = true
+	}
 	h.stream.Cancel(h.id)
 	h.w.giveBack(h.stream)
 	h.w.forget(h)
@@ -181,7 +195,7 @@ func (h *watch) pump() *clientv3.WatchResponse {
 			} else if r.Revision >= h.asked {
 				h.progressSeen()
 			}
-			if !h.send(h.response(r)) {
+			if !h.deliver(h.response(r)) {
 				return h.final()
 			}
 		case <-h.ctx.Done():

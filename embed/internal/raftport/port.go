@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -31,6 +30,7 @@ type Port struct {
 	conns     sync.WaitGroup
 	Failed    chan error // gets the error of a listener that ended without Close
 	founding  *founding  // nil unless the member founds its cluster
+	trust     trust
 }
 
 // founding answers for a member that founds its cluster with others, until it has started. Each
@@ -80,6 +80,7 @@ const (
 // wait until Serve is called; for the exception, see founding.
 func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds bool) (*Port, error) {
 	p := &Port{log: log, Failed: make(chan error, len(ec.ListenPeerUrls))}
+	p.trust.info, p.trust.conns = ec.PeerTLSInfo, map[*ownConn]struct{}{}
 	p.srv = &http.Server{
 		ReadHeaderTimeout: handshakeWait, // bounds the handshake too; a body may be a whole database and has no bound
 		IdleTimeout:       rafthttp.ConnReadTimeout,
@@ -106,14 +107,12 @@ func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds
 		if u.Scheme != "https" {
 			continue
 		}
-		t, err := ec.PeerTLSInfo.ServerConfig()
+		t, err := serverConfig(ec.PeerTLSInfo)
 		if err != nil {
 			p.Close()
-			return nil, fmt.Errorf("read peer certificates: %w", err)
+			return nil, err
 		}
-		ec.PeerTLSInfo.ConfigureCRLVerification(t)
-		t.NextProtos = nil // members speak HTTP/1 to each other
-		p.listeners[len(p.listeners)-1] = tls.NewListener(l, t)
+		p.listeners[len(p.listeners)-1] = listen.NewTLS(l, t)
 	}
 	ec.ListenPeerUrls = nil
 	if founds {
@@ -154,6 +153,11 @@ func (p *Port) connState(c net.Conn, s http.ConnState) {
 		}
 		c.(*raftConn).leave()
 	case http.StateClosed:
+		for _, l := range p.listeners {
+			if secure, ok := l.(*listen.TLS); ok {
+				secure.Forget(c)
+			}
+		}
 		p.conns.Done()
 	}
 }
@@ -173,6 +177,7 @@ func (p *Port) Cut() {
 // Close calls Cut, and waits until all handlers have ended.
 func (p *Port) Close() {
 	p.Cut()
+	p.trust.close()
 	p.conns.Wait()
 }
 

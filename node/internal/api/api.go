@@ -1,8 +1,8 @@
 // Package api serves the recipes over HTTP, with the same JSON as `peer … ls` and `show -o json`.
 // It also reports the leader in the forms that load balancers expect.
 //
-// Every answer, except in a stream, is read from a majority, and not from a copy that could be stale. The
-// routes that change something are separate from those that read. Package node mounts both sets.
+// Every answer, except in a stream or with ?stale=true, is read from a majority, and not from a copy.
+// The routes that change something are separate from those that read. Package node mounts both sets.
 package api
 
 import (
@@ -13,9 +13,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/node/internal/api/openapi"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -61,7 +62,7 @@ type Mux interface {
 // Route adds the routes that read to mux. /v1/openapi.json describes them all.
 func (a API) Route(mux Mux) {
 	mux.HandleFunc("GET /v1/openapi.json", func(w http.ResponseWriter, _ *http.Request) {
-		doc, err := description()
+		doc, err := openapi.Document()
 		if err != nil {
 			refuse(w, err)
 			return
@@ -101,8 +102,11 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 	return do(ctx, c)
 }
 
-// Exact refuses a path with an empty segment, which usually comes from an unset variable in a
+// Exact stands before all routes, and sees that a request is read as its sender meant it.
+//
+// It refuses a path with an empty segment, which usually comes from an unset variable in a
 // script. A mux would redirect such a path, and load balancers count a redirect as success.
+// parameters.go and connection.go have its other rules.
 func Exact(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.URL.Path, "/") { // http.StripPrefix removed "/cluster/" instead of "/cluster"
@@ -118,6 +122,21 @@ func Exact(next http.Handler) http.Handler {
 				refuse(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable may be the cause", "give a name, or write a / in it as %2F"))
 				return
 			}
+		}
+		query, err := honoured(r)
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		ctx, done := patient(r)
+		defer done()
+		r = r.WithContext(ctx)
+		if u := *r.URL; query != u.RawQuery {
+			u.RawQuery = query
+			r.URL = &u
+		}
+		if isEventSource(r) {
+			w = &reconnecting{ResponseWriter: w}
 		}
 		next.ServeHTTP(w, r)
 	})

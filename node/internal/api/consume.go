@@ -50,8 +50,8 @@ func itemLine(it recipes.Item[json.RawMessage], fence int64) func(hold string) a
 	return func(hold string) any {
 		return struct {
 			event
-			recipes.Item[json.RawMessage]
-		}{event{Event: "item", Hold: hold, Fence: fence}, it}
+			rawItem
+		}{event{Event: "item", Hold: hold, Fence: fence}, rawItem{it, string(it.Value)}}
 	}
 }
 
@@ -93,20 +93,22 @@ type consumer struct {
 }
 
 func (hs *Holds) serveConsumer(w http.ResponseWriter, r *http.Request) {
-	most := 1
-	err := parameters(r, "?max=5", map[string]func(string) error{"max": func(v string) (err error) {
+	most, o := 1, recipes.QueueOptions{Owner: hs.Caller(r)}
+	read := readLimits(&o.AtOnce, &o.PerSecond)
+	read["time_limit"] = func(v string) (err error) { o.TimeLimit, err = notNegative(v); return err }
+	read["max"] = func(v string) (err error) {
 		if most, err = strconv.Atoi(v); err == nil && (most < 1 || most > mostItems) {
 			err = fmt.Errorf("a caller may hold from 1 to %d items at a time", mostItems)
 		}
 		return err
-	}})
+	}
+	err := parameters(r, "?max=5&at_once=10&per_second=2.5&time_limit=10m", read)
 	if err != nil {
 		refuse(w, err)
 		return
 	}
 	hs.consume(w, r, func(ctx context.Context, c *recipes.Client, k *consumer) error {
-		q := recipes.NewQueue[json.RawMessage](c, r.PathValue("name"), recipes.QueueOptions{Owner: hs.Caller(r)})
-		return q.Consume(ctx, most, k.handle)
+		return recipes.NewQueue[json.RawMessage](c, r.PathValue("name"), o).Consume(ctx, most, k.handle)
 	})
 }
 

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -111,6 +111,7 @@ type event struct {
 	// with a different clock will find its own time outside that interval.
 	From  float64 `json:"from,omitempty"`
 	Until float64 `json:"until,omitempty"`
+	Stale bool    `json:"stale,omitempty"` // the node has no proof of a majority
 }
 
 // ending is the line that tells the caller to stop, or that it has lost a hold.
@@ -298,6 +299,10 @@ func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 		serveItem(w, what)
 		return
 	case *listed:
+		if err := hs.Client().Majority().Err; err != nil {
+			refuse(w, problem.Refuse(err, "no-quorum", "others may no longer see the instance", whyOf(err), "keep the connection open: the node lists it again when it reaches a majority"))
+			return
+		}
 		web.AnswerLine(w, http.StatusOK, struct{}{})
 		return
 	}

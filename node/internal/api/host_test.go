@@ -43,7 +43,7 @@ func serve(t *testing.T, client func() *recipes.Client, room int, options ...fun
 	mux := http.NewServeMux()
 	a := api.API{Name: "box1", Client: client, Streams: api.AtMost(10)}
 	a.Route(mux)
-	a.RouteRemovals(mux)
+	a.RouteOperations(mux)
 	holds := &api.Holds{Client: client, API: api.API{Client: client}, Caller: func(*http.Request) string { return "box1:4711" }, Room: api.AtMost(room), Uptime: h.uptime}
 	for _, set := range options {
 		set(holds)

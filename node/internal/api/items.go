@@ -6,28 +6,67 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/quorate/quorate/internal/payload"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
 )
 
-// serveItems answers with the same JSON as `peer queue peek -o json`.
+// mostListed bounds the bytes of the values in one list of items. The default of 20 items always fits.
+const mostListed = 32 << 20
+
+// A rawItem also has the exact bytes of its value, since encoders and parsers change the white space of JSON.
+type rawItem struct {
+	recipes.Item[json.RawMessage]
+	Raw string `json:"raw"`
+}
+
+func queueOf(c *recipes.Client, r *http.Request) *recipes.Queue[json.RawMessage] {
+	return recipes.NewQueue[json.RawMessage](c, r.PathValue("name"))
+}
+
+// deadMeant reads ?dead=, which turns a request to the dead letters.
+func deadMeant(r *http.Request) (bool, error) {
+	vs := r.URL.Query()["dead"]
+	if len(vs) == 0 {
+		return false, nil
+	}
+	dead, err := strconv.ParseBool(vs[0])
+	if err != nil || len(vs) > 1 {
+		return false, requestError("?dead="+vs[0]+" is not valid", "it is given once, as true or false", "write ?dead=true for the dead letters, or leave it out")
+	}
+	return dead, nil
+}
+
+// serveItems answers with the same JSON as `peer queue peek -o json`, or as `peer queue dead ls -o json`.
 func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
+	dead, err := deadMeant(r)
+	if err != nil {
+		refuse(w, err)
+		return
+	}
 	most := 20
 	if q := r.URL.Query(); q.Has("max") {
-		var err error
 		if most, err = strconv.Atoi(q.Get("max")); err != nil || most < 1 {
 			refuse(w, requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1", "leave it out to get at most 20"))
 			return
 		}
 	}
 	var items []recipes.Item[json.RawMessage]
-	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
-		items, err = recipes.NewQueue[json.RawMessage](c, r.PathValue("name")).Peek(ctx, most)
+	err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+		list := queueOf(c, r).Peek
+		if dead {
+			list = queueOf(c, r).DeadLetters
+		}
+		items, err = list(payload.WithBudget(ctx, mostListed), most)
 		return err
 	})
 	if err != nil {
 		refuse(w, err)
 		return
 	}
-	web.Answer(w, http.StatusOK, items)
+	shown := make([]rawItem, len(items))
+	for i, it := range items {
+		shown[i] = rawItem{it, string(it.Value)}
+	}
+	web.Answer(w, http.StatusOK, shown)
 }

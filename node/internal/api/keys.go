@@ -12,13 +12,13 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/duration"
-	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
@@ -27,8 +27,13 @@ import (
 // be held twice.
 const ownKeys = "/quorate/"
 
-// maxKeyValue is etcd's limit for a request, minus some room for the key.
-const maxKeyValue = 3<<19 - 4<<10
+const (
+	maxWrite    = 3 << 19          // etcd's limit for a request
+	maxKeyValue = maxWrite - 4<<10 // leaves some room for the key
+)
+
+// maxKeyTTL is below etcd's limit for a lease.
+const maxKeyTTL = 100 * 365 * 24 * time.Hour
 
 // RouteKeys adds the routes for plain keys, whose values are any bytes.
 func (a API) RouteKeys(mux Mux) {
@@ -133,6 +138,8 @@ func (a API) putKey(w http.ResponseWriter, r *http.Request, key string) error {
 	err := parameters(r, "?ttl=30s", map[string]func(string) error{"ttl": func(v string) (err error) {
 		if ttl, err = duration.Parse(v); err == nil && ttl < recipes.MinTTL {
 			err = fmt.Errorf("a ttl must be at least %v", recipes.MinTTL)
+		} else if ttl > maxKeyTTL {
+			err = errors.New("a ttl may be at most 100 years")
 		}
 		return err
 	}})
@@ -194,22 +201,30 @@ func (a API) writeKey(w http.ResponseWriter, r *http.Request, key string, make f
 			return err
 		}
 		sent = true
-		got, err := c.Etcd().Txn(ctx).If(versionIs(key, o)...).Then(op).Commit()
+		got, err := c.Etcd().Txn(ctx).If(versionIs(key, o)...).Then(op, mark(key, lease)).Commit()
 		if err == nil {
 			done, version = got.Succeeded, got.Header.Revision
 			if done && op.IsDelete() {
 				removed = got.Responses[0].GetResponseDeleteRange().Deleted
 			}
 		}
-		if lease != 0 && err == nil && !done {
+		switch {
+		case done:
+			lease = formerLease(got.Responses[1])
+		case err != nil && !noEffect(err):
+			lease = 0 // the key may have it
+		}
+		if lease != 0 {
+			ctx, cancel := context.WithTimeout(ctx, lastWord)
+			defer cancel()
 			c.Etcd().Revoke(ctx, lease) // if this fails, the lease expires after its TTL
 		}
 		return err
 	})
 	switch {
-	case errors.Is(err, rpctypes.ErrRequestTooLarge):
+	case refusal.TooLarge(err):
 		return 0, errKeyLarge
-	case err != nil && sent && o.IfVersion != 0 && !errors.Is(err, rpctypes.ErrNoSpace):
+	case err != nil && sent && o.IfVersion != 0 && !noEffect(err):
 		return 0, once(fmt.Errorf("%w: %w", recipes.ErrUnknownOutcome, err), "read the key: if it has your value, the write succeeded")
 	case err != nil:
 		return 0, err

@@ -7,6 +7,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/recipes"
 )
 
 const (
@@ -20,6 +23,8 @@ type lines struct {
 	w    http.ResponseWriter
 	turn chan struct{} // a lock: holds a token during a write, which blocks if nobody reads
 	last time.Time     // when the last line was written; guarded by turn
+
+	client *recipes.Client // says whether the node has proof of a majority; may be nil
 
 	begun atomic.Bool
 	stuck atomic.Bool // a write timed out, since the caller did not read
@@ -50,7 +55,7 @@ func (l *lines) say(v any) error {
 
 // write is like say, but its caller already holds the lock l.turn.
 func (l *lines) write(v any) error {
-	text, err := line(v)
+	text, err := values.Line(v)
 	if err != nil {
 		return err
 	}
@@ -75,7 +80,7 @@ func (l *lines) write(v any) error {
 
 // repeat writes v until stop is called. The argument first is the delay before the first write.
 // After that, repeat writes v whenever no line was written for one beat.
-func (l *lines) repeat(first time.Duration, v any) (stop func()) {
+func (l *lines) repeat(first time.Duration, v event) (stop func()) {
 	var t *time.Timer
 	over := false // guarded by turn
 	l.turn <- struct{}{}
@@ -87,7 +92,7 @@ func (l *lines) repeat(first time.Duration, v any) (stop func()) {
 		case over:
 		case silent < beat:
 			t.Reset(beat - silent)
-		case l.write(v) == nil:
+		case l.write(l.checked(v)) == nil:
 			t.Reset(beat)
 		}
 	})
@@ -98,6 +103,15 @@ func (l *lines) repeat(first time.Duration, v any) (stop func()) {
 		over = true
 		<-l.turn
 	}
+}
+
+// checked returns e, or a line that says stale while the node has no proof of a majority. Then nothing
+// comes to a caller that waits, and others may no longer see an instance.
+func (l *lines) checked(e event) event {
+	if l.client != nil && l.client.Majority().Err != nil {
+		e.Event, e.Stale = "waiting", true
+	}
+	return e
 }
 
 // hurry sets a write timeout, so that a line which nobody reads cannot block the writer for long. The

@@ -4,10 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
@@ -42,20 +46,44 @@ func once(err error, do string) error {
 // refuse answers with err as a problem.
 func refuse(w http.ResponseWriter, err error) { refuseWith(w, statusOf(err), err) }
 
+// Refused answers a write that was refused for overload or for lack of space. It returns false, and
+// sends nothing, for all other errors.
+func Refused(w http.ResponseWriter, err error) bool {
+	if !busy(err) && space.Cause(err) == nil || errors.Is(err, recipes.ErrUnknownOutcome) {
+		return false
+	}
+	refuse(w, err)
+	return true
+}
+
+// busy reports whether an overloaded cluster refused the request, and no earlier try may have had an effect.
+func busy(err error) bool { return refusal.Busy(err) && !errors.Is(err, recipes.ErrUnknownOutcome) }
+
+// noEffect reports whether one write of etcd was surely not made.
+func noEffect(err error) bool {
+	return refusal.Busy(err) || refusal.TooLarge(err) || space.Cause(err) != nil || errors.Is(err, rpctypes.ErrPermissionDenied)
+}
+
 func refuseWith(w http.ResponseWriter, code int, err error) {
 	if code == http.StatusServiceUnavailable && !errors.Is(err, errOnce) {
 		w.Header().Set("Retry-After", "1")
 	}
-	web.Answer(w, code, problemOf(err))
+	full, _ := refusal.Full(err)
+	web.Answer(w, code, struct {
+		problem.Problem
+		Full string `json:"full,omitempty"`
+	}{problemOf(err), full})
 }
 
+// statusOf returns 503 only if the same request may succeed later: clients and proxies repeat it then.
 func statusOf(err error) int {
+	var p *problem.Error
 	switch {
 	case err == errTooLarge, err == errKeyLarge:
 		return http.StatusRequestEntityTooLarge
 	case err == errNeverSet, err == errNoKey:
 		return http.StatusNotFound
-	case err == errOwnKeys:
+	case err == errOwnKeys, errors.Is(err, rpctypes.ErrPermissionDenied):
 		return http.StatusForbidden
 	case err == errKeyMoved:
 		return http.StatusPreconditionFailed
@@ -65,21 +93,32 @@ func statusOf(err error) int {
 		return http.StatusConflict
 	case errors.Is(err, recipes.ErrLost):
 		return http.StatusGone
-	case errors.Is(err, recipes.ErrName), errors.Is(err, recipes.ErrOption), errors.Is(err, recipes.ErrValue), errors.Is(err, recipes.ErrInstance), errors.Is(err, recipes.ErrWeight), errors.Is(err, setting.ErrRefused), errors.Is(err, errRequest):
+	case errors.Is(err, recipes.ErrName), errors.Is(err, recipes.ErrOption), errors.Is(err, recipes.ErrValue), errors.Is(err, recipes.ErrInstance), errors.Is(err, recipes.ErrWeight), errors.Is(err, recipes.ErrTTL), errors.Is(err, setting.ErrRefused), errors.Is(err, errRequest):
 		return http.StatusBadRequest
-	case errors.Is(err, schedule.ErrNotFound), errors.Is(err, recipes.ErrNoSubscriber):
+	case errors.Is(err, schedule.ErrNotFound), errors.Is(err, recipes.ErrNoSubscriber), errors.Is(err, recipes.ErrNoItem):
 		return http.StatusNotFound
 	case errors.Is(err, setting.ErrChanged), errors.Is(err, schedule.ErrRunning), errors.Is(err, recipes.ErrTaken):
 		return http.StatusConflict
-	case errors.Is(err, rpctypes.ErrNoSpace):
+	case errors.Is(err, settingform.ErrNewer), errors.As(err, &p) && strings.HasSuffix(p.Code, "-format"): // only an update or a removal helps
+		return http.StatusConflict
+	case space.Cause(err) != nil:
 		return http.StatusInsufficientStorage
+	case refusal.TooLarge(err):
+		return http.StatusRequestEntityTooLarge
 	}
 	return http.StatusServiceUnavailable
 }
 
 func problemOf(err error) problem.Problem {
+	if full, p := refusal.Full(err); full != "" {
+		return p
+	}
 	var p *problem.Error
 	switch {
+	case busy(err):
+		return refusal.Overloaded()
+	case refusal.TooLarge(err):
+		return problem.Problem{Code: "too-large", What: "the value is too large", Why: fmt.Sprintf("one write may have at most %d bytes, names included", maxWrite), Do: errTooLarge.Do}
 	case errors.As(err, &p):
 		return p.Problem
 	case errors.Is(err, schedule.ErrNotFound):
@@ -88,8 +127,10 @@ func problemOf(err error) problem.Problem {
 		return problem.Problem{Code: "running", What: "the schedule was not removed", Why: err.Error(), Do: "stop these processes, which would create it again, and try again"}
 	case errors.Is(err, setting.ErrChanged):
 		return problem.Problem{Code: "changed", What: "the setting has another version", Why: err.Error(), Do: "read it again, decide again, and send its new ETag"}
-	case errors.Is(err, rpctypes.ErrNoSpace):
-		return problem.Problem{Code: "no-space", What: "the cluster refuses writes", Why: err.Error(), Do: "peer status says what to do"}
+	case errors.Is(err, settingform.ErrNewer):
+		return problem.Problem{Code: "setting-format", What: "the setting was left as it is", Why: err.Error(), Do: "ask a node that has the newest version"}
+	case errors.Is(err, rpctypes.ErrPermissionDenied):
+		return problem.Problem{Code: "denied", What: "the request is not allowed", Why: err.Error(), Do: "ask on the node's own socket"}
 	}
 	return problem.Problem{Code: "no-answer", What: "the cluster gave no answer", Why: err.Error(), Do: "ask again; peer status shows the node's state"}
 }

@@ -53,9 +53,9 @@ func (p *presence) note(more int) {
 // forgotten).
 func (hs *Holds) lasting(serve http.HandlerFunc) http.HandlerFunc {
 	if !hs.Remote {
-		return serve
+		return whileSending(serve)
 	}
-	return func(w http.ResponseWriter, r *http.Request) {
+	return whileSending(func(w http.ResponseWriter, r *http.Request) {
 		if !flushes(w) {
 			refuseWith(w, http.StatusNotImplemented, errNoFlush)
 			return
@@ -76,7 +76,7 @@ func (hs *Holds) lasting(serve http.HandlerFunc) http.HandlerFunc {
 			}
 		})
 		serve(w, r.WithContext(context.WithValue(ctx, presenceKey{}, p)))
-	}
+	})
 }
 
 // endedByNode returns why the node has ended a request, or nil if it has not.

@@ -2,14 +2,16 @@ package api
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 
-	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
@@ -23,10 +25,12 @@ type resource struct {
 
 // extra has the HTTP features that only some kinds have.
 type extra struct {
-	as      map[string]func(any) any // other output formats of one thing, by the value of ?as=
+	as      map[string]func(any) any                // other output formats of one thing, by the value of ?as=
+	choose  func(url.Values) (func(any) any, error) // keeps the parts of one thing that the query asks for
 	etag    func(any) string
-	changes string // the requests that change things of this kind, for messages
-	held    bool   // callers can hold such a thing while their connection is open: see Holds
+	stale   *kinds.Kind // the kind for ?stale=true, which answers without a majority too
+	changes string      // the requests that change things of this kind, for messages
+	held    bool        // callers can hold such a thing while their connection is open: see Holds
 }
 
 // extras maps the plural of a kind to its extra features. A kind without extra features needs no entry.
@@ -34,12 +38,44 @@ var extras = map[string]extra{
 	"elections":  {held: true},
 	"locks":      {held: true},
 	"semaphores": {held: true},
-	"queues":     {changes: "POST /v1/queues/NAME/items"},
+	"queues":     {changes: "POST /v1/queues/NAME/items, and on the control socket by DELETE /v1/queues/NAME/items and DELETE /v1/queues/NAME"},
 	"topics":     {changes: "POST /v1/topics/NAME/messages, and POST and DELETE /v1/topics/NAME/subscribers/SUBSCRIBER"},
-	"services":   {held: true, as: map[string]func(any) any{"prometheus": func(s any) any { return targets(s.(recipes.ServiceInfo)) }}},
-	"settings":   {changes: "PUT and DELETE /v1/settings/NAME", etag: func(s any) string { return etag(s.(setting.Info).Number) }},
+	"services":   {held: true, choose: chooseInstances, as: map[string]func(any) any{"prometheus": func(s any) any { return targets(s.(recipes.ServiceInfo)) }}},
+	"settings":   {stale: &staleSettings, changes: "PUT and DELETE /v1/settings/NAME", etag: func(s any) string { return etag(s.(setting.Info).Number) }},
 	"files":      {changes: "PUT and DELETE /v1/files/NAME"},
 	"schedules":  {changes: "POST /v1/schedules/NAME/runs, and on the control socket by DELETE /v1/schedules/NAME"},
+}
+
+// staleSettings are the settings as this machine knew them last, if no majority answers.
+var staleSettings = kinds.Of[setting.Info]{
+	About: kinds.Settings.About, Watch: kinds.Settings.Watch,
+	List: func(ctx context.Context, c *recipes.Client) ([]setting.Info, error) { return setting.KnownAll(ctx, c) },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (setting.Info, error) {
+		return setting.Known(ctx, c, name)
+	},
+}.Any()
+
+// allowsStale reports whether the request has ?stale=true, and the resource honours that.
+func (res resource) allowsStale(r *http.Request) bool {
+	return res.stale != nil && r.URL.Query().Get("stale") == "true"
+}
+
+// reads returns the kind that answers r.
+func (res resource) reads(r *http.Request) kinds.Kind {
+	if res.allowsStale(r) {
+		return *res.stale
+	}
+	return res.Kind
+}
+
+// refuseRead refuses a read, and names ?stale=true where that helps.
+func (res resource) refuseRead(w http.ResponseWriter, r *http.Request, err error) {
+	if res.stale != nil && !res.allowsStale(r) && err != errStarting && errors.Is(err, recipes.ErrNoQuorum) {
+		p := problemOf(err)
+		p.Do += "; with ?stale=true you get what this machine knew last"
+		err = &problem.Error{Problem: p, Err: err}
+	}
+	refuse(w, err)
 }
 
 // asItIs is the default output format: it returns v unchanged.
@@ -58,17 +94,23 @@ func (res resource) serveList(a API, w http.ResponseWriter, r *http.Request) {
 		refuse(w, requestError("?as= does not apply to a list", "a list has only one format", "ask for /v1/"+res.Plural+"/NAME"))
 		return
 	}
-	if wantsStream(r) {
+	switch {
+	case wantsStream(r) && res.allowsStale(r):
+		serveStream(a, w, r, func(ctx context.Context, c *recipes.Client) iter.Seq2[[]setting.Info, error] {
+			return setting.FollowAll(ctx, c)
+		}, func(all []setting.Info) any { return all })
+		return
+	case wantsStream(r):
 		serveStream(a, w, r, res.WatchAll, asItIs)
 		return
 	}
 	var all any
 	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
-		all, err = res.List(ctx, c)
+		all, err = res.reads(r).List(ctx, c)
 		return err
 	})
 	if err != nil {
-		refuse(w, err)
+		res.refuseRead(w, r, err)
 		return
 	}
 	web.Answer(w, http.StatusOK, all)
@@ -81,6 +123,15 @@ func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
 			refuse(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a form of "+res.Plural, "only services have another form, which is prometheus", "leave it out"))
 			return
 		}
+	}
+	if res.choose != nil {
+		chosen, err := res.choose(r.URL.Query())
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		all := form
+		form = func(v any) any { return all(chosen(v)) }
 	}
 	name := r.PathValue("name")
 	if wantsStream(r) {
@@ -95,11 +146,11 @@ func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
 	}
 	var one any
 	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
-		one, err = res.Get(ctx, c, name)
+		one, err = res.reads(r).Get(ctx, c, name)
 		return err
 	})
 	if err != nil {
-		refuse(w, err)
+		res.refuseRead(w, r, err)
 		return
 	}
 	if res.etag != nil {

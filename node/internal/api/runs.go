@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/duration"
-	"github.com/quorate/quorate/internal/kinds"
 	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 )

@@ -1,9 +1,7 @@
 package api
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,6 +9,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 const heartbeat = 15 * time.Second
@@ -36,16 +36,24 @@ func (s Slots) Serve(serve func()) error {
 }
 
 // A Stream writes server-sent events. mu guards the response writer, which is shared with the
-// goroutine that keeps the stream alive.
+// stream's own goroutines.
 type Stream struct {
-	mu   sync.Mutex
-	w    http.ResponseWriter
-	rc   *http.ResponseController
-	stop func()
+	mu sync.Mutex
+	w  http.ResponseWriter
+	rc *http.ResponseController
+
+	open    context.Context
+	close   context.CancelFunc
+	running sync.WaitGroup
 }
 
-// NewStream begins the answer. The caller must call Close.
+// NewStream begins the answer. The caller must call Close. After an error there is nothing left to
+// answer.
 func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
+	if !flushes(w) {
+		refuseWith(w, http.StatusNotImplemented, errNoFlush)
+		return nil, errNoFlush
+	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx would buffer the events
@@ -60,17 +68,24 @@ func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
 	if err := s.rc.Flush(); err != nil {
 		return nil, err
 	}
-	s.keepAlive(r.Context())
+	s.open, s.close = context.WithCancel(r.Context())
+	s.run(s.keepAlive)
 	return s, nil
 }
 
-// Close stops the keep-alive goroutine, and waits until it has ended.
-func (s *Stream) Close() { s.stop() }
+// Close stops the stream's goroutines, and waits until they have ended.
+func (s *Stream) Close() {
+	s.close()
+	s.running.Wait()
+}
+
+// run runs f beside the stream. Its context ends with the stream.
+func (s *Stream) run(f func(context.Context)) { s.running.Go(func() { f(s.open) }) }
 
 // Event writes an event with v as JSON. id is the ID after which a client can resume, and kind is
 // the event's type. Each is left out if it is empty.
 func (s *Stream) Event(id, kind string, v any) error {
-	data, err := line(v)
+	data, err := values.Line(v)
 	if err != nil {
 		return err
 	}
@@ -82,15 +97,6 @@ func (s *Stream) Event(id, kind string, v any) error {
 		head += "event: " + kind + "\n"
 	}
 	return s.write(head + "data: " + string(data) + "\n\n")
-}
-
-// line encodes v as one line. It does not escape HTML, since an event is not part of a page.
-func line(v any) ([]byte, error) {
-	var b bytes.Buffer
-	enc := json.NewEncoder(&b)
-	enc.SetEscapeHTML(false)
-	err := enc.Encode(v)
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
 }
 
 func (s *Stream) write(text string) error {
@@ -105,22 +111,6 @@ func (s *Stream) write(text string) error {
 // keepAlive writes a comment at intervals, to notice a reader that went away without closing the
 // connection.
 func (s *Stream) keepAlive(ctx context.Context) {
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	s.stop = func() { cancel(); <-done }
-	go func() {
-		defer close(done)
-		t := time.NewTicker(heartbeat)
-		defer t.Stop()
-		for {
-			select {
-			case <-t.C:
-				if s.write(":\n\n") != nil {
-					return
-				}
-			case <-ctx.Done():
-				return
-			}
-		}
-	}()
+	for wait.Sleep(ctx, heartbeat) && s.write(":\n\n") == nil {
+	}
 }

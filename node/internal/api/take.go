@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/duration"
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -34,6 +36,7 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 	}
 	err := hs.Room.Serve(func() {
 		l := newLines(w)
+		l.client = c
 		defer l.end()
 		if hs.Remote {
 			defer context.AfterFunc(r.Context(), l.hurry)() // a write to an unresponsive caller may block for ever
@@ -58,7 +61,8 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 		}
 	})
 	if err != nil {
-		refuse(w, errNoRoom)
+		refuse(w, problem.Refuse(errNoRoom, "holds", "there is no room for another hold", fmt.Sprintf("%d holds are open already, waiting ones included, which is the limit", cap(hs.Room)),
+			"end some of them, or ask the node of another machine"))
 	}
 }
 
@@ -69,7 +73,7 @@ func (hs *Holds) hold(w http.ResponseWriter, r *http.Request, first time.Duratio
 	hs.stream(w, r, first, func(c *recipes.Client, l *lines, quiet func()) error {
 		// A closed connection cancels only the wait for the hold. Once the hold is acquired,
 		// hold.serve decides when it ends.
-		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+		ctx, cancel := context.WithCancel(observe.Continue(context.WithoutCancel(r.Context()), r.Header.Get(observe.Header)))
 		defer cancel()
 		held := context.AfterFunc(r.Context(), cancel)
 		var h *hold
@@ -204,6 +208,8 @@ func (p patience) take(ctx context.Context, take func(context.Context) (*recipes
 	switch {
 	case err == nil:
 		return h, nil
+	case refusal.Busy(err): // nobody else need hold it; a claim that may still arrive is withdrawn
+		return nil, recipes.ErrBusy
 	case late && errors.Is(err, recipes.ErrNoQuorum):
 		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not say in time whether the hold is available", Why: whyOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
 	case late, errors.Is(err, recipes.ErrLocked):
@@ -222,8 +228,7 @@ func whyOf(err error) string {
 }
 
 var (
-	errNoRoom = &problem.Error{Problem: problem.Problem{Code: "holds", What: "there is no room for another hold", Why: "this node has reached its limit of holds, waiting ones included",
-		Do: "end some of them, or ask the node of another machine"}, Err: errRequest}
+	errNoRoom  = errors.New("no room for a hold")
 	errClosing = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is closing", Why: "it is being stopped or restarted", Do: "ask again in a moment"}, Err: recipes.ErrClosed}
 )
 

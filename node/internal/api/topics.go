@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,14 +11,26 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/payload"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
 )
 
-const mostMessages = 10_000 // in one answer
+const (
+	mostMessages = 10_000  // in one answer
+	longAnswer   = 1 << 20 // bytes from which a list of messages counts as a stream
+)
 
-// beforeAll is the ID at which a stream of an empty topic begins. No message has it.
+// beforeAll is the ID at which a stream of a new topic begins. No message has it. If the topic has
+// had N messages and has none left, the ID is "0.N".
 const beforeAll = "0"
+
+// sharedTopic is topicOf for readers. Its values are those of the node's one copy of the topic.
+func sharedTopic(c *recipes.Client, r *http.Request) *recipes.Topic[payload.Shared] {
+	return recipes.NewTopic[payload.Shared](c, r.PathValue("name"))
+}
 
 func topicOf(c *recipes.Client, r *http.Request) *recipes.Topic[json.RawMessage] {
 	return recipes.NewTopic[json.RawMessage](c, r.PathValue("name"))
@@ -72,40 +85,79 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 		a.followMessages(w, r, o)
 		return
 	}
-	var last []*recipes.Message[json.RawMessage]
+	var last []*recipes.Message[payload.Shared]
 	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
-		last, err = topicOf(c, r).Last(ctx, most, o)
+		last, err = sharedTopic(c, r).Last(ctx, most, o)
 		return err
 	})
 	if err != nil {
 		refuse(w, err)
 		return
 	}
-	web.Answer(w, http.StatusOK, last)
+	size := 0
+	for _, m := range last {
+		size += len(m.Value) + 500
+	}
+	if size < longAnswer {
+		writeMessages(w, last)
+	} else if err := a.Streams.Serve(func() { writeMessages(w, last) }); err != nil { // a slow reader keeps them in memory
+		refuse(w, err)
+	}
 }
+
+// writeMessages answers as web.Answer does, but encodes one message at a time.
+func writeMessages(w http.ResponseWriter, all []*recipes.Message[payload.Shared]) {
+	if len(all) == 0 {
+		web.Answer(w, http.StatusOK, all)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	before := "[\n  "
+	for _, m := range all {
+		text, _ := values.Line(shownMessage(m)) // its value is valid JSON
+		if _, err := fmt.Fprintf(w, "%s%s", before, bytes.ReplaceAll(values.Indent(text), []byte("\n"), []byte("\n  "))); err != nil {
+			return
+		}
+		before = ",\n  "
+	}
+	fmt.Fprint(w, "\n]\n")
+}
+
+func shownMessage(m *recipes.Message[payload.Shared]) rawMessage {
+	return withRaw(&recipes.Message[json.RawMessage]{ID: m.ID, Number: m.Number, Path: m.Path, At: m.At, Value: json.RawMessage(m.Value), Missed: m.Missed})
+}
+
+// A rawMessage also has the exact bytes of its value, since encoders and parsers change the white space of JSON.
+type rawMessage struct {
+	*recipes.Message[json.RawMessage]
+	Raw string `json:"raw"`
+}
+
+func withRaw(m *recipes.Message[json.RawMessage]) rawMessage { return rawMessage{m, string(m.Value)} }
 
 // followMessages sends each message as an event with its ID. First it sends the ID after which the stream
 // starts. So a browser that reconnects misses nothing, even if it had not received a message yet.
 func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.SubscribeOptions) {
-	if id := strings.TrimSpace(r.Header.Get("Last-Event-ID")); id != "" { // overrides the URL, which a reconnect repeats unchanged
-		o.After, o.Since = id, time.Time{}
+	returns := strings.TrimSpace(r.Header.Get("Last-Event-ID"))
+	if returns != "" { // overrides the URL, which a reconnect repeats unchanged
+		o.After, o.Since = returns, time.Time{}
 	}
-	var t *recipes.Topic[json.RawMessage]
-	from := ""
-	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error {
-		if t = topicOf(c, r); o.After == "" && o.Since.IsZero() {
-			newest, err := t.Last(ctx, 1)
-			if err != nil {
+	var t *recipes.Topic[payload.Shared]
+	var missed int64 // the least that the first message tells
+	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+		if t = sharedTopic(c, r); o.After == "" && o.Since.IsZero() {
+			if o.After, err = endOf(ctx, t); err != nil {
 				return err
 			}
-			if o.After = beforeAll; len(newest) > 0 {
-				o.After = newest[0].ID
-			}
 		}
-		if from = o.After; from == beforeAll {
-			o.After, o.Since = "", time.UnixMilli(0)
+		// A browser gives up for good at a refusal. If its ID means nothing here, all that is kept is new to it.
+		if err = canFollow(ctx, t, o); returns != "" && errors.Is(err, recipes.ErrOption) {
+			o.After, missed = beforeAll, 1
+			err = canFollow(ctx, t, o)
 		}
-		return canFollow(ctx, t, o)
+		return err
 	})
 	if err == nil {
 		err = a.Streams.Serve(func() {
@@ -114,12 +166,20 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 				return
 			}
 			defer s.Close()
+			s.SayStale(a.Client())
+			from := o.After
+			if missed > 0 {
+				from = "" // the browser keeps its ID until it has been told
+			}
 			if from != "" && s.write("id: "+from+"\n\n") != nil {
 				return
 			}
 			for m, err := range t.Follow(r.Context(), o) {
-				if err != nil || s.Event(m.ID, "", m) != nil {
+				if err != nil {
 					return // the caller or the node has gone
+				}
+				if m.Missed, missed = max(m.Missed, missed), 0; s.Event(m.ID, "", shownMessage(m)) != nil {
+					return
 				}
 			}
 		})
@@ -129,9 +189,25 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 	}
 }
 
+// endOf returns the ID after which the next message of a topic will come.
+func endOf(ctx context.Context, t *recipes.Topic[payload.Shared]) (string, error) {
+	info, err := t.Info(ctx) // first: if Last finds none, all that were published until now are gone
+	if err != nil {
+		return "", err
+	}
+	newest, err := t.Last(ctx, 1)
+	switch {
+	case len(newest) > 0:
+		return newest[0].ID, nil
+	case info.Published > 0:
+		return fmt.Sprint(beforeAll, ".", info.Published), err
+	}
+	return beforeAll, err
+}
+
 // canFollow returns the error with which Follow would fail to start. It runs before the stream
 // begins, while a refusal can still be sent as an HTTP status.
-func canFollow(ctx context.Context, t *recipes.Topic[json.RawMessage], o recipes.SubscribeOptions) error {
+func canFollow(ctx context.Context, t *recipes.Topic[payload.Shared], o recipes.SubscribeOptions) error {
 	ctx, cancel := context.WithCancel(ctx)
 	all := t.Follow(ctx, o) // this call already asks the cluster and checks the options
 	cancel()
@@ -144,7 +220,7 @@ func canFollow(ctx context.Context, t *recipes.Topic[json.RawMessage], o recipes
 }
 
 func (a API) servePublish(w http.ResponseWriter, r *http.Request) {
-	var o recipes.PublishOptions
+	o := recipes.PublishOptions{Traceparent: r.Header.Get(observe.Header)}
 	err := parameters(r, "?path=web/box1/errors", map[string]func(string) error{"path": func(v string) error { o.Path = v; return notEmpty(v) }})
 	if err == nil {
 		o.ID, err = idempotencyKey(r)
@@ -171,20 +247,38 @@ func (a API) servePublish(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a API) serveForget(w http.ResponseWriter, r *http.Request) {
-	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error {
-		return topicOf(c, r).Forget(ctx, r.PathValue("subscriber"))
+	a.removeFromTopic(w, r, func(t *recipes.Topic[json.RawMessage], ctx context.Context) error {
+		return t.Forget(ctx, r.PathValue("subscriber"))
 	})
-	if err != nil {
+}
+
+func (a API) serveRemoveTopic(w http.ResponseWriter, r *http.Request) {
+	a.removeFromTopic(w, r, (*recipes.Topic[json.RawMessage]).Remove)
+}
+
+func (a API) servePurgeTopic(w http.ResponseWriter, r *http.Request) {
+	if err := parameters(r, "/v1/topics/NAME/messages, which drops all messages", nil); err != nil { // a filter that is ignored would drop too much
 		refuse(w, err)
 		return
 	}
-	w.WriteHeader(http.StatusNoContent)
+	a.removeFromTopic(w, r, (*recipes.Topic[json.RawMessage]).Purge)
+}
+
+func (a API) removeFromTopic(w http.ResponseWriter, r *http.Request, remove func(*recipes.Topic[json.RawMessage], context.Context) error) {
+	switch err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error { return remove(topicOf(c, r), ctx) }); {
+	case errors.Is(err, recipes.ErrNoTopic):
+		refuseWith(w, http.StatusNotFound, err)
+	case err != nil:
+		refuse(w, err)
+	default:
+		w.WriteHeader(http.StatusNoContent)
+	}
 }
 
 // messageLine is the line that delivers a message to a subscriber.
 type messageLine struct {
 	event
-	*recipes.Message[json.RawMessage]
+	rawMessage
 }
 
 // serveSubscriber makes the caller a named subscriber while its connection is open. The caller's
@@ -206,7 +300,9 @@ func (hs *Holds) serveSubscriber(w http.ResponseWriter, r *http.Request) {
 			var result error // guarded by the lock item.turn
 			valid := func() bool { return ctx.Err() == nil && time.Now().Before(m.Deadline()) }
 			err := k.offer(ctx, &item{
-				line:  func(hold string) any { return messageLine{event{Event: "message", Hold: hold, Fence: m.Fence()}, m} },
+				line: func(hold string) any {
+					return messageLine{event{Event: "message", Hold: hold, Fence: m.Fence()}, withRaw(m)}
+				},
 				fence: m.Fence(), guard: m, valid: valid,
 				finish: func(verdict error) error {
 					if errors.Is(context.Cause(ctx), recipes.ErrLost) {

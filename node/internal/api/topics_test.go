@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -249,6 +250,51 @@ func TestSubscribersThroughFaults(t *testing.T) {
 		v.Heal()
 		if busy.Wait(); note(0) {
 			t.Errorf("only %d messages were done", done)
+		}
+	})
+}
+
+// A browser that returns with an ID from long ago gets what is kept, and is told of the gap.
+func TestMessagesLongAgo(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		defer v.Elapse(time.Minute) // until the answers have ended
+		h := serve(t, v.Recipes, 10)
+		defer h.stop()
+		const path = "/v1/topics/logs/messages"
+		purge := func() {
+			if code, text := h.ask("DELETE", path); code != 204 {
+				t.Fatalf("purge: %d %s", code, text)
+			}
+		}
+		_, beforeFirst := h.events(path, "", func() {})
+		first := publish(t, v, "", 1)
+		purge()
+		_, afterFirst := h.events(path, "", func() {})
+		publish(t, v, "", 2)
+		third := publish(t, v, "", 3)
+		purge()
+		publish(t, v, "", 4)
+		for id, missed := range map[string]int{beforeFirst: 3, afterFirst: 2, first: 1, third: 0, "f" + third[1:]: 3, "42": 3} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			w, r, mux := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", path, nil), http.NewServeMux()
+			r.Header = http.Header{"Accept": {"text/event-stream"}, "Last-Event-Id": {id}}
+			api.API{Client: v.Recipes, Streams: api.AtMost(1)}.Route(mux)
+			mux.ServeHTTP(w, r)
+			cancel()
+			var m struct{ Value, Missed int }
+			_, data, _ := strings.Cut(w.Body.String(), "data: ")
+			if json.Unmarshal([]byte(data), &m); w.Code != 200 || m.Value != 4 || m.Missed != missed {
+				t.Errorf("after %s: %d %s, want %d missed", id, w.Code, w.Body, missed)
+			}
+		}
+		for _, c := range []struct {
+			path string
+			want int
+		}{{path + "?only=web/", 400}, {"/v1/topics/logs", 204}, {"/v1/topics/logs", 404}, {path, 404}} {
+			if code, text := h.ask("DELETE", c.path); code != c.want {
+				t.Errorf("DELETE %s: %d %s, want %d", c.path, code, text, c.want)
+			}
 		}
 	})
 }

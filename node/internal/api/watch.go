@@ -3,11 +3,12 @@ package api
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"iter"
 	"net/http"
 	"strings"
+	"sync"
 
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -31,22 +32,76 @@ func serveStream[T any](a API, w http.ResponseWriter, r *http.Request, states fu
 			return
 		}
 		defer s.Close()
-		var last []byte
-		for state, err := range states(r.Context(), c) {
-			if err != nil {
-				return // the caller or the node has gone
+		told := &stateStream{s: s, again: func() {}}
+		s.onMajority(c, told.majority)
+		for again := true; again && r.Context().Err() == nil; {
+			ctx, cancel := told.begin(r.Context())
+			for state, err := range states(ctx, c) {
+				if err != nil || told.state(form(state)) != nil {
+					break // the caller or the node has gone, or the majority is back
+				}
 			}
-			now, err := line(form(state))
-			if err != nil || bytes.Equal(now, last) {
-				continue
-			}
-			if s.Event("", "", json.RawMessage(now)) != nil {
-				return
-			}
-			last = now
+			again = ctx.Err() != nil
+			cancel()
 		}
 	})
 	if err != nil {
 		refuse(w, err)
 	}
+}
+
+// A stateStream sends each state once. While the node has no proof of a majority, the state is marked
+// as stale. The mark stays until the states are read anew, since the last one may be old by then.
+type stateStream struct {
+	s *Stream
+
+	mu         sync.Mutex
+	last, sent []byte // the last state, and how it was sent
+	lost       bool   // there is no proof now
+	stale      bool   // there was a time without proof since begin
+	again      context.CancelFunc
+}
+
+// begin returns the context of one reading of the states. It ends when the majority is back.
+func (t *stateStream) begin(ctx context.Context) (context.Context, context.CancelFunc) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	ctx, t.again = context.WithCancel(ctx)
+	t.stale = t.lost
+	return ctx, t.again
+}
+
+func (t *stateStream) majority(lost bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.lost = lost; !lost {
+		t.again()
+		return
+	}
+	t.stale = true
+	t.send()
+}
+
+func (t *stateStream) state(v any) error {
+	now, err := values.Line(v)
+	if err != nil {
+		return nil // a later state may be readable
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.last = now
+	return t.send()
+}
+
+// send is called with mu held.
+func (t *stateStream) send() error {
+	now := t.last
+	if t.stale && now != nil {
+		now = markStale(now)
+	}
+	if bytes.Equal(now, t.sent) {
+		return nil
+	}
+	t.sent = now
+	return t.s.write("data: " + string(now) + "\n\n")
 }

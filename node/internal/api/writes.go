@@ -14,8 +14,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/internal/duration"
-	"github.com/quorate/quorate/internal/kinds"
+	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 	"github.com/quorate/quorate/recipes/setting"
@@ -49,13 +51,6 @@ func (a API) RouteWrites(mux Mux) {
 	if a.shows(kinds.Topics.Plural) {
 		mux.HandleFunc("POST /v1/topics/{name}/messages", a.servePublish)
 	}
-}
-
-// RouteRemovals adds the routes that remove what others may still use. They are separate from
-// RouteWrites, since a program that mounts RouteWrites has not agreed to removals.
-func (a API) RouteRemovals(mux Mux) {
-	mux.HandleFunc("DELETE /v1/schedules/{name}", a.serveRemoveSchedule)
-	mux.HandleFunc("DELETE /v1/topics/{name}/subscribers/{subscriber}", a.serveForget)
 }
 
 // settingWritten is the answer to a change of a setting.
@@ -149,6 +144,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 	if o.ID, err = idempotencyKey(r); err != nil {
 		return o, err
 	}
+	o.Traceparent = r.Header.Get(observe.Header)
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return o, requestError("the query of the URL cannot be read", err.Error(), "write each special character as %XX")
@@ -225,11 +221,45 @@ func (a API) serveRemoveSchedule(w http.ResponseWriter, r *http.Request) {
 	}{name})
 }
 
+// servePurge removes a setting with all its versions.
+func (a API) servePurge(w http.ResponseWriter, r *http.Request) {
+	o, err := condition(r.Header)
+	if err == nil {
+		err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error {
+			if now, err := setting.Get(ctx, c, r.PathValue("name")); err == nil && now.Number == 0 {
+				return errNeverSet
+			}
+			return setting.New[json.RawMessage](c, r.PathValue("name"), nil).Purge(ctx, o)
+		})
+	}
+	switch {
+	case err == nil:
+		w.WriteHeader(http.StatusNoContent)
+	case errors.Is(err, setting.ErrChanged):
+		refuseWith(w, http.StatusPreconditionFailed, err)
+	default:
+		refuse(w, err)
+	}
+}
+
+func (a API) serveRemoveSemaphore(w http.ResponseWriter, r *http.Request) {
+	if err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error {
+		return c.Semaphore(r.PathValue("name"), 1).Remove(ctx)
+	}); err != nil {
+		refuse(w, err)
+		return
+	}
+	w.WriteHeader(http.StatusNoContent)
+}
+
 // readValue reads the body, which is a value in JSON.
 func readValue(w http.ResponseWriter, r *http.Request) (json.RawMessage, error) {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+	if b = bytes.TrimPrefix(b, []byte("\ufeff")); !json.Valid(b) { // JSON keeps the white space around it, which a signature covers
+		b = bytes.TrimSpace(b)
+	}
 	var large *http.MaxBytesError
-	switch b = bytes.TrimSpace(bytes.TrimPrefix(b, []byte("\ufeff"))); {
+	switch {
 	case errors.As(err, &large):
 		return nil, errTooLarge
 	case err != nil:
@@ -238,6 +268,9 @@ func readValue(w http.ResponseWriter, r *http.Request) (json.RawMessage, error) 
 		return nil, requestError("the body is empty", "an unset variable or an empty file, perhaps", "send the value as JSON")
 	case !utf8.Valid(b):
 		return nil, requestError("the body is not UTF-8", "a value is JSON, which allows only UTF-8", "convert it with iconv")
+	}
+	if err := values.Check(b, errRequest); err != nil {
+		return nil, err
 	}
 	var any json.RawMessage
 	if err := json.Unmarshal(b, &any); err != nil {

@@ -16,8 +16,8 @@ import (
 	"strings"
 )
 
-// A Group says who may use a port on loopback: the members of a Unix group, root, and the user of this
-// process. It works on Linux only.
+// A Group says which users of this machine may use a port: the members of a Unix group, root, and the user of
+// this process. It works on Linux only.
 type Group struct {
 	Name string
 	ID   int
@@ -53,14 +53,27 @@ func (g *Group) admits(c net.Conn) error {
 	return nil
 }
 
+// onThisMachine reports whether a caller has one of this machine's addresses. A local user can choose any of
+// them. In doubt it returns true, so that the kernel must name the user.
+func onThisMachine(from netip.Addr) bool {
+	if from.IsLoopback() {
+		return true
+	}
+	own, err := net.InterfaceAddrs()
+	return err != nil || slices.ContainsFunc(own, func(a net.Addr) bool {
+		n, ok := a.(*net.IPNet)
+		return ok && n.IP.Equal(from.AsSlice())
+	})
+}
+
 func unmapped(a net.Addr) netip.AddrPort {
 	at := a.(*net.TCPAddr).AddrPort()
-	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
+	return netip.AddrPortFrom(at.Addr().Unmap().WithZone(""), at.Port())
 }
 
 var errNoOwner = errors.New("the kernel knows no process for this connection")
 
-// ownerOf asks the kernel which user has the other end of a loopback connection.
+// ownerOf asks the kernel which user has the other end of a local connection.
 func ownerOf(from, to netip.AddrPort) (int, error) {
 	for range 3 { // a read may miss a line if the table changes meanwhile
 		for _, path := range []string{"/proc/self/net/tcp", "/proc/self/net/tcp6"} {

@@ -1,14 +1,15 @@
 // Package appport is the TCP port of an application. It decides who may connect, and sorts the
 // connections into gRPC and HTTP/1.
 //
-// Nothing that a caller sends is read before the caller is admitted. On loopback the kernel identifies
-// the caller. Over the network a certificate identifies it.
+// Nothing that a caller sends is read before the caller is admitted. The kernel identifies a caller on this
+// machine. Over the network a certificate identifies it, or its address admits it.
 package appport
 
 import (
 	"bufio"
 	"context"
 	"crypto/x509"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -26,22 +27,29 @@ const (
 	speakWithin  = time.Minute     // timeout for the first bytes after the handshake
 )
 
-// Config says where a port listens, and who may connect. With neither Group nor TLS, everybody is admitted.
+// Config says where a port listens, and who may connect. A caller must pass each check that is set.
 type Config struct {
 	App   string // the application's name
 	Addr  netip.AddrPort
-	Group *Group // on loopback
-	TLS   *TLS   // over the network
+	From  netip.Prefix // admits only callers from this network, and from loopback
+	Group *Group       // applies to the callers on this machine
+	TLS   *TLS
 	Log   *slog.Logger
+
+	// Unsorted is for another protocol than etcd's. The listener All then gets the admitted connections,
+	// and nothing is read from them.
+	Unsorted bool
 }
 
-// A Port hands the connections that it admits to the listeners GRPC and HTTP. Both exist even while the
-// port is not open.
+// A Port hands the connections that it admits to the listeners GRPC and HTTP, or to All. They exist even
+// while the port is not open.
 type Port struct {
 	GRPC, HTTP net.Listener
+	All        net.Listener // see Config.Unsorted
 
 	cfg        Config
 	grpc, http *queue
+	all        *queue
 	refusals   *refusals
 	arriving   listen.Places
 	inside     listen.Places
@@ -60,15 +68,15 @@ type Port struct {
 func New(cfg Config) *Port {
 	addr := net.TCPAddrFromAddrPort(cfg.Addr)
 	p := &Port{
-		cfg: cfg, grpc: newQueue(addr), http: newQueue(addr), conns: map[*conn]bool{},
+		cfg: cfg, grpc: newQueue(addr), http: newQueue(addr), all: newQueue(addr), conns: map[*conn]bool{},
 		arriving: listen.Places{Total: maxArriving, PerHost: perHost}, inside: listen.Places{Total: maxConns, PerHost: maxConns},
 	}
-	p.GRPC, p.HTTP = p.grpc, p.http
+	p.GRPC, p.HTTP, p.All = p.grpc, p.http, p.all
 	p.life, p.end = context.WithCancel(context.Background())
-	if cfg.Group != nil {
+	if cfg.Group != nil && cfg.TLS == nil && !cfg.Unsorted { // others could not read the refusal
 		p.refusals = newRefusals(addr, &p.work)
 	}
-	if cfg.TLS != nil {
+	if cfg.TLS != nil && cfg.TLS.Revocations != nil {
 		p.work.Go(p.closeRevoked)
 	}
 	return p
@@ -104,6 +112,19 @@ func (p *Port) Open() error {
 	return nil
 }
 
+// Shut stops listening and closes the admitted connections, until the next Open.
+func (p *Port) Shut() {
+	p.mu.Lock()
+	if p.listener != nil {
+		p.listener.Close()
+		p.listener = nil
+	}
+	p.mu.Unlock()
+	for _, c := range p.open() {
+		c.raw.Close()
+	}
+}
+
 // Close closes the port and all its connections.
 func (p *Port) Close() {
 	p.end()
@@ -114,6 +135,7 @@ func (p *Port) Close() {
 	p.mu.Unlock()
 	p.grpc.Close()
 	p.http.Close()
+	p.all.Close()
 	if p.refusals != nil {
 		p.refusals.close()
 	}
@@ -137,9 +159,19 @@ func (p *Port) receive(raw net.Conn, arrived func()) {
 	defer arrived()
 	defer context.AfterFunc(p.life, func() { raw.Close() })()
 	c := &conn{Conn: raw, raw: raw}
-	if g := p.cfg.Group; g != nil {
+	from := unmapped(raw.RemoteAddr()).Addr()
+	if p.cfg.From.IsValid() && !p.cfg.From.Contains(from) && !from.IsLoopback() {
+		p.logRefusal(raw, fmt.Errorf("it is not from %s, the network in plain", p.cfg.From))
+		raw.Close()
+		return
+	}
+	if g := p.cfg.Group; g != nil && onThisMachine(from) {
 		if why := g.admits(raw); why != nil {
 			p.logRefusal(raw, why)
+			if p.refusals == nil {
+				raw.Close()
+				return
+			}
 			p.refusals.tell(raw, p.cfg.App, why)
 			return
 		}
@@ -168,8 +200,12 @@ func (p *Port) receive(raw net.Conn, arrived func()) {
 	p.conns[c] = true
 	p.mu.Unlock()
 
-	const preface = "PRI " // the beginning of HTTP/2
 	c.in = bufio.NewReaderSize(c.Conn, 16)
+	if p.cfg.Unsorted {
+		p.all.hand(c)
+		return
+	}
+	const preface = "PRI " // the beginning of HTTP/2
 	c.SetReadDeadline(time.Now().Add(speakWithin))
 	first, err := c.in.Peek(len(preface))
 	c.SetReadDeadline(time.Time{})

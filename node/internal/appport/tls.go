@@ -15,15 +15,16 @@ const (
 	revokedEvery   = 500 * time.Millisecond // how often open connections are checked for revoked certificates
 )
 
-// TLS says who may use a port over the network: callers whose certificate was issued for this
-// application after the last revocation.
+// TLS says which certificate a port shows, and which certificates it admits.
 type TLS struct {
 	// Certificate returns the port's server certificate.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
-	// CAs returns the current authorities for the callers' certificates, in PEM.
+	// CAs returns the current authorities for the callers' certificates, in PEM. If it is nil, callers
+	// show no certificate, so the server behind the port must ask them for a password.
 	CAs func() []byte
 	// Revocations returns how many times the application's certificates were revoked. If local is set,
-	// it asks no other member.
+	// it asks no other member. Only certificates that were issued for this application after the last
+	// revocation are admitted. If it is nil, each certificate of the CAs is admitted, as with etcd.
 	Revocations func(ctx context.Context, local bool) (int64, error)
 }
 
@@ -31,13 +32,17 @@ type TLS struct {
 func (p *Port) handshake(c *conn) error {
 	ctx, cancel := context.WithTimeout(p.life, arriveWithin)
 	defer cancel()
-	secure := tls.Server(c.raw, &tls.Config{
-		MinVersion: tls.VersionTLS12, GetCertificate: p.cfg.TLS.Certificate,
-		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: p.authorities(), SessionTicketsDisabled: true,
+	cfg := &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: p.cfg.TLS.Certificate, SessionTicketsDisabled: true}
+	if !p.cfg.Unsorted {
 		// With this order, a client that knows both protocols gets HTTP/1. gRPC knows only h2, and
 		// gets h2.
-		NextProtos: []string{"http/1.1", "h2"},
-		VerifyConnection: func(s tls.ConnectionState) (err error) {
+		cfg.NextProtos = []string{"http/1.1", "h2"}
+	}
+	if p.cfg.TLS.CAs != nil {
+		cfg.ClientAuth, cfg.ClientCAs = tls.RequireAndVerifyClientCert, p.authorities()
+	}
+	if p.cfg.TLS.Revocations != nil {
+		cfg.VerifyConnection = func(s tls.ConnectionState) (err error) {
 			c.authority = s.VerifiedChains[0][len(s.VerifiedChains[0])-1]
 			if c.round, err = p.revocations(ctx); err != nil {
 				return fmt.Errorf("read whether the certificate was revoked: %w", err)
@@ -46,8 +51,9 @@ func (p *Port) handshake(c *conn) error {
 				return fmt.Errorf("its certificate is for %q, but this port requires %q; run peer app cert to get such a certificate", has, want)
 			}
 			return nil
-		},
-	})
+		}
+	}
+	secure := tls.Server(c.raw, cfg)
 	c.Conn = secure
 	return secure.HandshakeContext(ctx)
 }

@@ -11,9 +11,13 @@
 //	tls/                derived certificates
 //	cluster.secret      the secret of a single node
 //	paired.json         the cluster and secret that the node got by pairing
+//	retired.pem         notices about the secrets that the node has had; see package pki
 //	leases.json         leases that the next start may end
+//	journal, ….repeats  the events of this machine; see package events
 //	lock, alive, guard  files that are locked by the node, its process, and its guard
 //	peer.sock           the control socket, unless it is elsewhere
+//
+// names.go says what happens to each name when the node gives up its data.
 package datadir
 
 import (
@@ -47,12 +51,21 @@ const (
 	leaseName     = "leases.json"
 	aliveName     = "alive"
 	guardName     = "guard"
+	lockName      = "lock"
+	filesName     = "files"
+	pairedName    = "paired.json"
+	retiredName   = "retired.pem"
+	damagedEnd    = ".damaged"
 )
 
 // A Dir is where a node keeps its data.
 type Dir struct {
 	Path string // the data directory
 	WAL  string // the directory for the member's log; empty if the log is in Path
+
+	// FilesAt is the directory for files, if it is configured. Only giving up data, bringing it back and
+	// removing kept data need it.
+	FilesAt string
 }
 
 func (d Dir) join(names ...string) string {
@@ -77,13 +90,16 @@ func (d Dir) TLS() string { return d.join(tlsName) }
 func (d Dir) Secret() string { return d.join(secretName) }
 
 // Paired is the file with the cluster and secret that the node got by pairing.
-func (d Dir) Paired() string { return d.join("paired.json") }
+func (d Dir) Paired() string { return d.join(pairedName) }
+
+// Retired is the file with the notices about the secrets that the node has had.
+func (d Dir) Retired() string { return d.join(retiredName) }
 
 // Socket is the default place of the control socket.
 func (d Dir) Socket() string { return d.join("peer.sock") }
 
 // LockFile is the file that Lock locks.
-func (d Dir) LockFile() string { return d.join("lock") }
+func (d Dir) LockFile() string { return d.join(lockName) }
 
 // HasState reports whether a node has run in this directory.
 func (d Dir) HasState() bool { return there(d.join(stateName)) }
@@ -109,7 +125,7 @@ func (d Dir) SaveState(s bootstrap.State) error { return bootstrap.SaveState(d.P
 
 // SetStateAside renames a damaged state file. The file stays for diagnosis.
 func (d Dir) SetStateAside() error {
-	return os.Rename(d.join(stateName), d.join(stateName+".damaged"))
+	return os.Rename(d.join(stateName), d.join(stateName+damagedEnd))
 }
 
 // Create makes the directory if it is missing.

@@ -1,18 +1,21 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
 )
 
 // Files is the default directory for files. Package files owns all that is in it.
-func (d Dir) Files() string { return d.join("files") }
+func (d Dir) Files() string { return d.join(filesName) }
 
 // LockFiles locks a configured directory for files, and creates it if it is missing. Without the lock, a
 // second node there would remove the first node's versions. The error wraps ErrInUse if another node has
@@ -38,4 +41,30 @@ func LockFiles(dir string) (unlock func(), err error) {
 		unix.Flock(int(d.Fd()), unix.LOCK_UN) // a child between fork and exec has a copy of d
 		d.Close()
 	}, nil
+}
+
+// keptFiles returns the directory for files, and the place in it for the files of the kept data of that
+// name. They stay there because the directory may be a disk of its own.
+func (d Dir) keptFiles(kept string) (current, aside string) {
+	current = cmp.Or(d.FilesAt, d.Files())
+	return current, filepath.Join(current, "."+kept)
+}
+
+// moveFiles moves the names of files from one directory to another. The directory of an application,
+// @NAME, stays, since it has that application's group and mode.
+func moveFiles(from, to string) error {
+	entries, _ := os.ReadDir(from) // a machine may have no files
+	var names []string
+	for _, e := range entries {
+		switch {
+		case !e.IsDir():
+		case strings.HasPrefix(e.Name(), "@"):
+			if err := moveFiles(filepath.Join(from, e.Name()), filepath.Join(to, e.Name())); err != nil {
+				return err
+			}
+		case filekeys.ValidName(e.Name()):
+			names = append(names, e.Name())
+		}
+	}
+	return moveAll(from, to, names)
 }

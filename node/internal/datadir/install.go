@@ -147,7 +147,7 @@ func (d Dir) NextReady() bool { return there(filepath.Join(d.Next(), noteName)) 
 
 // Order commits a restore: it makes the new data the node's own. cluster and member are the new etcd
 // IDs. From then on the old data must not be used, and Install does the rest. Order returns the name
-// under which the old data will be kept.
+// under which the old data will be kept, or "" if there is none.
 func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time) (kept string, err error) {
 	kept = d.unusedKept(state.EtcdCluster, now)
 	note, err := json.Marshal(nextNote{Format: noteFormat, Cluster: strconv.FormatUint(cluster, 16), Kept: kept})
@@ -165,6 +165,9 @@ func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time
 	}
 	state.EtcdCluster, state.EtcdMember, state.Started, state.Member = cluster, member, true, true
 	state.Starts++
+	if missing(d.Member()) {
+		kept = ""
+	}
 	return kept, d.SaveState(*state)
 }
 

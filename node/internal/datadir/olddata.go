@@ -106,10 +106,14 @@ func (d Dir) ForgetKept(cluster uint64) error {
 	return errors.Join(errs...)
 }
 
-// RemoveKept removes kept data, and its log if that is elsewhere. The error is fs.ErrNotExist if
-// no kept data has that name.
+// RemoveKept removes kept data, with its files, and its log if that is elsewhere. The error is
+// fs.ErrNotExist if no kept data has that name.
 func (d Dir) RemoveKept(name string) error {
 	if _, err := os.Lstat(d.path(dataKept, name)); errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	_, files := d.keptFiles(name)
+	if err := os.RemoveAll(files); err != nil {
 		return err
 	}
 	if d.WAL != "" {

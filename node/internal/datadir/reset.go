@@ -9,17 +9,21 @@ import (
 	"github.com/quorate/quorate/internal/durable"
 )
 
-// ownFiles are the files that a node keeps in its data directory, in the order in which Reset moves
-// them. The state file goes last, since it says which node the other files belong to.
-var ownFiles = []string{memberName, memberName + discardedEnd, leaseName, tlsName, secretName, stateName}
-
 // Reset moves the node's identity and data into a directory kept-…, and returns its path, or "" if
 // there was nothing to move. The caller holds the lock. After an interrupted Reset, the next one
 // continues under the same name.
 func (d Dir) Reset(now time.Time) (kept string, err error) {
-	files := slices.DeleteFunc(slices.Clone(ownFiles), func(f string) bool { return missing(d.join(f)) })
+	return d.setAside(namesOf(comesBack, madeAnew), now)
+}
+
+// GiveUp is Reset for a node that goes on with other data. It moves the snapshots and the files too.
+func (d Dir) GiveUp(now time.Time) (kept string, err error) {
+	return d.setAside(namesOf(comesBack, madeAnew, copies), now)
+}
+
+func (d Dir) setAside(files []string, now time.Time) (kept string, err error) {
 	hasLog := d.WAL != "" && there(d.Log())
-	if len(files) == 0 && !hasLog {
+	if !hasLog && !slices.ContainsFunc(namesOf(comesBack, madeAnew), func(f string) bool { return there(d.join(f)) }) {
 		return "", nil
 	}
 	name := d.halfReset()
@@ -39,11 +43,29 @@ func (d Dir) Reset(now time.Time) (kept string, err error) {
 		}
 	}
 	for _, f := range files {
-		if err := moveTo(d.join(f), d.join(name, f)); err != nil {
+		if err := d.moveName(f, name, false); err != nil {
 			return "", err
 		}
 	}
 	return kept, durable.SyncDir(d.Path)
+}
+
+// moveName moves one name of the table to the kept data of that name, or back.
+func (d Dir) moveName(name, kept string, back bool) error {
+	from, to := d, Dir{Path: d.join(kept)}
+	files, aside := d.keptFiles(kept)
+	if back {
+		from, to, files, aside = to, from, aside, files
+	}
+	switch {
+	case name == snapshotsName:
+		return moveSnapshots(from, to)
+	case name == filesName:
+		return moveFiles(files, aside)
+	case missing(from.join(name)):
+		return nil
+	}
+	return moveTo(from.join(name), to.join(name))
 }
 
 // halfReset returns the name under which an interrupted Reset has kept some files, or "".
@@ -97,7 +119,7 @@ func (d Dir) WALBeforeReset() string {
 	return s.WALDir
 }
 
-// BringBack undoes an earlier Reset: it moves the files back from the directory named kept. The data
+// BringBack undoes an earlier GiveUp: it moves the files back from the directory named kept. The data
 // directory must have just been reset. BringBack does nothing if kept is "" or the directory is gone,
 // and may be repeated after a crash. The list of leases and the certificates do not come back: the node
 // creates them again.
@@ -110,10 +132,10 @@ func (d Dir) BringBack(kept string) error {
 			return err
 		}
 	}
-	for _, f := range []string{memberName, secretName, stateName} {
-		if err := moveTo(d.join(kept, f), d.join(f)); err != nil {
+	for _, f := range namesOf(comesBack, copies) {
+		if err := d.moveName(f, kept, true); err != nil {
 			return err
 		}
 	}
-	return os.RemoveAll(d.path(dataKept, kept))
+	return d.RemoveKept(kept)
 }

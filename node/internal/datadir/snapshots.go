@@ -145,7 +145,7 @@ func (d Dir) Snapshot(name string) string { return d.join(snapshotsName, name) }
 // Named returns the path for a name that a user gave. The name refers to a snapshot, or to kept data.
 func (d Dir) Named(name string) string {
 	if _, ok := ParseSnapshot(name); ok {
-		return d.Snapshot(name)
+		return d.FindSnapshot(name)
 	}
 	return d.join(name)
 }
@@ -160,6 +160,15 @@ func (d Dir) TempSnapshot() (*os.File, error) {
 	return os.CreateTemp(d.Snapshots(), "sent*"+snapshotTmp)
 }
 
+// Scratch creates a temporary file for a snapshot. If the process ends before it has removed the file,
+// SweepSnapshots does.
+func (d Dir) Scratch() (*os.File, error) {
+	if err := os.MkdirAll(d.Snapshots(), 0o700); err != nil {
+		return nil, err
+	}
+	return os.CreateTemp(d.Snapshots(), "app-*"+snapshotTmp)
+}
+
 // SweepSnapshots removes the temporary files of a process that ended while it wrote a snapshot.
 func (d Dir) SweepSnapshots() {
 	for _, name := range named(d.Snapshots(), "") {
@@ -170,8 +179,10 @@ func (d Dir) SweepSnapshots() {
 }
 
 // ListSnapshots returns the snapshots, newest first.
-func (d Dir) ListSnapshots() ([]Snapshot, error) {
-	entries, err := os.ReadDir(d.Snapshots())
+func (d Dir) ListSnapshots() ([]Snapshot, error) { return listSnapshots(d.Snapshots()) }
+
+func listSnapshots(dir string) ([]Snapshot, error) {
+	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}

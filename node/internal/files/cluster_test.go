@@ -4,12 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http/httptest"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/extent"
@@ -59,6 +63,14 @@ func TestFilesCluster(t *testing.T) {
 		return hasProblem(n3, "files-behind") && len(in.Machines) == 3 && strings.Contains(in.Machines[2].Why, "no room") && in.Machines[2].Number == 4 && in.Machines[0].Current
 	})
 	allSay(t, "small", n3)
+	for name, n := range map[string]*node.Node{"version": n1, "size_bytes": n1, "sent_bytes_total": n1, "received_bytes_total": n2, "behind": n3} {
+		scraped, registry := httptest.NewRecorder(), prometheus.NewRegistry()
+		registry.MustRegister(n.Collector())
+		promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(scraped, httptest.NewRequest("GET", "http://localhost/metrics", nil))
+		if !regexp.MustCompile(`\nquorate_files_` + name + `\S* [1-9]`).Match(scraped.Body.Bytes()) {
+			t.Errorf("quorate_files_%s has not moved", name)
+		}
+	}
 
 	// A newcomer gets the files with their source dead. A client gets them once it follows, and puts.
 	m.Kill(0)
@@ -111,6 +123,10 @@ func TestFilesOfApplications(t *testing.T) {
 		}
 	}
 	allSay(t, "of the node", n1, n2)
+	n3 := m.Node(m.Add(cfg))
+	if must(t, n3.Settled(ctx)); says(filepath.Join(n3.DataDir(), "files/@blog/x/current")) != "blog" {
+		t.Error("a new machine is settled without the files of an application")
+	}
 	shop := as(n1, "shop")
 	if _, err := shop.Files("x").Put(ctx, saying(t, strings.Repeat("x", 2<<20))); !errors.Is(err, recipes.ErrNoRoom) {
 		t.Errorf("more than its files may take: %v", err)

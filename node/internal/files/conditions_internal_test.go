@@ -1,6 +1,8 @@
 package files
 
 import (
+	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/node/internal/files/store"
+	"github.com/quorate/quorate/recipes"
 )
 
 // NewEtcd is set by the external tests, which may import nodetest.
@@ -56,7 +59,7 @@ func TestCommitConditions(t *testing.T) {
 			s.view.machines[node] = filekeys.Machine{}
 			s.view.has["x"][node] = has{filekeys.Has{Sums: []string{p.record.Sum}}, s.set(filekeys.HasKey(node, "x"), "")}
 		}
-		_, copies, _ := p.count(nil)
+		_, copies, _ := p.count(nil, nil)
 		s.set(changed, "")
 		if _, ok, err := p.commit(t.Context(), now, next, copies); p.unsure == 0 && (err != nil || ok != (changed == "nothing")) {
 			t.Errorf("%s has changed, and the version counts: %t (%v)", changed, ok, err)
@@ -68,7 +71,7 @@ func TestCensusIsAwaited(t *testing.T) {
 	t.Parallel()
 	p := &put{Keeper: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", census: census{taken: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}}}
 	p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]has{"self": {Has: filekeys.Has{Sums: []string{""}}}}
-	if got, _, _ := p.count(map[string]string{"slow": "address"}); got != (tally{whole: 1, coming: 1}) {
+	if got, _, _ := p.count(map[string]string{"slow": "address"}, nil); got != (tally{whole: 1, coming: 1}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -83,14 +86,14 @@ func TestWithdrawalConditions(t *testing.T) {
 		s.must(os.WriteFile(filepath.Join(dir, "f"), []byte(text), 0o600))
 		src, err := store.Walk(t.Context(), dir)
 		s.must(err)
-		taken, err := s.store.TakeDir(t.Context(), "x", src, nil)
+		taken, err := s.store.TakeDir(t.Context(), "x", src, store.Base{})
 		s.must(err)
 		taken.Release()
 		sums = append(sums, taken.Sum)
 	}
 	lease, err := s.etcd.Grant(t.Context(), 3600)
 	s.must(err)
-	r := round{Keeper: s.Keeper, lease: lease.ID, written: map[string]written{}}
+	r := round{Keeper: s.Keeper, during: s.tenure, lease: lease.ID, written: map[string]written{}}
 	seen := keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sums[1]}, s.set(filekeys.Now("x"), "")}}
 	r.link("x", seen.now)
 	if r.link("x", record{Record: filekeys.Record{V: 1, Number: 2, Sum: strings.Repeat("a", 64)}}); s.store.Current("x").Number != 1 {
@@ -104,5 +107,66 @@ func TestWithdrawalConditions(t *testing.T) {
 	}
 	if s.work.Wait(); s.store.Whole("x", sums[0]) {
 		t.Error("it keeps a version that nobody needs")
+	}
+}
+
+// A machine that gets no lease, since its disk is full, still frees the space of a removed name.
+func TestRemovalNeedsNoLease(t *testing.T) {
+	t.Parallel()
+	s := newStanding(t)
+	s.RPC = func() string { return "" }
+	dir := t.TempDir()
+	s.must(os.WriteFile(filepath.Join(dir, "f"), []byte("large"), 0o600))
+	src, err := store.Walk(t.Context(), dir)
+	s.must(err)
+	taken, err := s.store.TakeDir(t.Context(), "x", src, store.Base{})
+	s.must(err)
+	taken.Release()
+	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 2, Deleted: true}, s.set(filekeys.Now("x"), "")}}
+	s.view.filesAt, s.view.hasAt = 1, 1
+	r := round{Keeper: s.Keeper}
+	r.look()
+	if s.work.Wait(); len(s.store.Names()) > 0 {
+		t.Error("the files are still there")
+	}
+}
+
+// Exchange ends a put, and the keys of the former cluster do not change the files that it has brought.
+func TestExchange(t *testing.T) {
+	t.Parallel()
+	s := newStanding(t)
+	s.RPC = func() string { return "" }
+	close(s.started)
+	dir, other := t.TempDir(), store.New(store.Config{Dir: t.TempDir()})
+	s.must(os.WriteFile(filepath.Join(dir, "f"), []byte("brought"), 0o600))
+	src, err := store.Walk(t.Context(), dir)
+	s.must(err)
+	taken, err := other.TakeDir(t.Context(), "x", src, store.Base{})
+	s.must(err)
+	ended := make(chan error, 1)
+	go func() { _, err := s.Put(t.Context(), "y", dir, filekeys.Terms{}); ended <- err }()
+	<-s.needed
+	s.must(s.Exchange(func() error { return os.Rename(filepath.Dir(other.Dir("x", taken.Sum)), filepath.Join(s.cfg.Dir, "x")) }))
+	if err := <-ended; !errors.Is(err, recipes.ErrClosed) {
+		t.Errorf("the put: %v", err)
+	}
+	s.view.names["x"] = keys{now: record{Record: filekeys.Record{V: 1, Number: 2, Deleted: true, Put: "of the former cluster"}}}
+	s.view.filesAt, s.view.hasAt = 1, 1
+	r := round{Keeper: s.Keeper}
+	if r.look(); !s.store.Whole("x", taken.Sum) {
+		t.Error("the files are unknown, or were removed")
+	}
+}
+
+func TestOneTakeTooManyWaits(t *testing.T) {
+	t.Parallel()
+	p := &put{Keeper: New(t.Context(), Config{})}
+	for range mostTakes {
+		p.taking <- struct{}{}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := p.explain(ctx, p.take(ctx, record{}, nil)); err == nil || !strings.Contains(err.Error(), "16 other puts") {
+		t.Errorf("%v", err)
 	}
 }

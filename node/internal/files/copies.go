@@ -20,14 +20,17 @@ import (
 
 const (
 	helloTimeout = 5 * time.Second
-	// joinTimeout is how long a put waits until a node that takes files has written its machine key. That
-	// node may be cut off from the store, or may have left the cluster.
+	// joinTimeout is how long a put waits until a node that may take files has written its machine key. That
+	// node may be restarting, be cut off from the store, or have left the cluster.
 	joinTimeout = 30 * time.Second
 	mostNamed   = 5 // the most machines that one message names
+
+	isAway = ": it is down, or cannot write to the cluster"
 )
 
 // A tally counts the machines that take files: how many have a version, are getting it, or have failed to get it.
-type tally struct{ whole, coming, failed int }
+// away counts the nodes that may take files, and have no machine key.
+type tally struct{ whole, coming, failed, away int }
 
 type verdict int
 
@@ -45,7 +48,11 @@ func (t tally) decide(copies int) verdict {
 		return counts
 	case t.coming > 0:
 		return waits
-	case t.whole >= 2, t.whole == 1 && t.failed == 0: // no more copies will come; one suffices on a lone machine
+	case t.whole >= 2: // no more copies will come soon
+		return counts
+	case t.away > 0:
+		return waits
+	case t.whole == 1 && t.failed == 0: // no other machine takes files
 		return counts
 	}
 	return fails
@@ -54,13 +61,14 @@ func (t tally) decide(copies int) verdict {
 // A census lists the nodes that take files and have no machine key yet. Nodes write their keys only once
 // files are used, so the first put must ask the nodes directly.
 type census struct {
-	taken   time.Time
-	awaited []string // their IDs
+	taken, renewed time.Time
+	awaited        []string // their IDs
 }
 
 // count tallies the machines. It also returns transaction conditions, which check that two of the copies
-// still exist. lacking has the reason for each machine that has no copy. The caller holds mu.
-func (p *put) count(running map[string]string) (t tally, copies []clientv3.Cmp, lacking []string) {
+// still exist. lacking has the reason for each machine that has no copy. running and others are the results
+// of Nodes and Known. The caller holds mu.
+func (p *put) count(running, others map[string]string) (t tally, copies []clientv3.Cmp, lacking []string) {
 	for node, m := range p.view.machines {
 		h := p.view.has[p.name][node]
 		switch wrong, failed := h.Wrong[p.record.Sum]; {
@@ -70,6 +78,8 @@ func (p *put) count(running map[string]string) (t tally, copies []clientv3.Cmp, 
 			}
 		case failed && wrong.Put == p.record.Put:
 			t.failed, lacking = t.failed+1, append(lacking, m.Name+": "+wrong.Why)
+		case p.mute[node]:
+			t.failed, lacking = t.failed+1, append(lacking, m.Name+isMute)
 		default:
 			t.coming, lacking = t.coming+1, append(lacking, m.Name+": not yet")
 		}
@@ -80,6 +90,16 @@ func (p *put) count(running map[string]string) (t tally, copies []clientv3.Cmp, 
 	for _, node := range p.census.awaited {
 		if _, known := p.view.machines[node]; !known && running[node] != "" && time.Since(p.census.taken) < joinTimeout {
 			t.coming++
+		}
+	}
+	for node, name := range others {
+		if _, known := p.view.machines[node]; known || p.takeNone[node] || p.terms.Copies == 1 {
+			continue
+		}
+		if lacking = append(lacking, name+isAway); time.Since(p.census.taken) < joinTimeout {
+			t.away++
+		} else {
+			t.failed++
 		}
 	}
 	slices.Sort(lacking)
@@ -93,14 +113,14 @@ func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, err
 	defer look.Stop()
 	for {
 		here := p.store.Whole(p.name, p.record.Sum)
-		var running map[string]string
-		if len(p.census.awaited) > 0 {
-			running = p.Nodes()
+		var running, others map[string]string
+		if !p.census.taken.IsZero() {
+			running, others = p.Nodes(), p.Known()
 		}
 		p.mu.Lock()
 		news, seen := p.news.Next(), p.view.fresh() && p.view.filesAt >= next.revision
 		stands := p.view.names[p.name].next.revision == next.revision
-		t, copies, lacking := p.count(running)
+		t, copies, lacking := p.count(running, others)
 		p.mu.Unlock()
 		p.stage = fmt.Sprintf("%d machines had the new version; %s", t.whole, some(lacking))
 		switch v := t.decide(p.terms.Copies); {
@@ -108,17 +128,23 @@ func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, err
 			p.stage = unanswered
 		case !stands:
 			return nil, nil
-		case t.whole == 0 && !here && (p.back == 0 || time.Since(p.record.At) > patience):
-			return nil, problem.Refuse(filekeys.ErrRefused, "files-gone", "the files "+p.name+" stay as they are", "no machine has an undamaged copy of the new version",
-				"put the directory again: peer files put "+p.name+" DIR")
-		case v != waits && t.whole < max(p.terms.Copies, 2) && p.census.taken.IsZero():
+		case t.whole == 0 && !here:
+			return nil, p.errGone()
+		case v != waits && t.whole < max(p.terms.Copies, 2) && p.census.taken.IsZero(),
+			v == waits && t.away > 0 && t.whole < 2 && time.Since(p.census.renewed) > time.Second: // a node that comes back may take no files
 			p.takeCensus(ctx)
+			continue
+		case v == waits && t.coming <= mostMute && time.Since(p.record.At) > muteAfter && time.Since(p.muteAsked) > 2*time.Second:
+			p.findMute(ctx)
 			continue
 		case v == counts:
 			return copies, nil
 		case v == fails:
-			return nil, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "the files "+p.name+" stay as they are", "no second machine can take the new version; "+some(lacking),
-				"fix the problem on one of those machines, and put the files again")
+			do := "fix the problem on one of those machines, and put the files again"
+			if !slices.ContainsFunc(lacking, func(why string) bool { return !strings.HasSuffix(why, isAway) }) {
+				do = "start one of those machines; or accept a single copy, with --copies 1 or PutOptions.Copies; if a member is lost for good: peer member remove NAME"
+			}
+			return nil, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "the files "+p.name+" stay as they are", "no second machine can take the new version; "+some(lacking), do)
 		}
 		select {
 		case <-news:
@@ -140,47 +166,65 @@ func some(texts []string) string {
 // takeCensus asks the nodes without a machine key whether they take files. A node that runs an older release
 // refuses the connection. A node that answers too slowly is assumed to take files, so the put waits for it.
 func (p *put) takeCensus(ctx context.Context) {
-	var nodes map[string]string
-	if p.Nodes != nil {
-		nodes = p.Nodes()
-	}
+	nodes, others := p.Nodes(), p.Known()
+	p.census.awaited = nil
 	p.mu.Lock()
+	maps.DeleteFunc(p.takeNone, func(id string, _ bool) bool { return others[id] == "" })
 	maps.DeleteFunc(nodes, func(id, _ string) bool { _, known := p.view.machines[id]; return known })
 	p.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
-	var mu sync.Mutex
 	var asking sync.WaitGroup
 	slots := make(chan struct{}, 30)
 	for id, addr := range nodes {
 		slots <- struct{}{}
 		asking.Go(func() {
 			defer func() { <-slots }()
-			if err := p.hello(ctx, addr); err == nil || ctx.Err() != nil || os.IsTimeout(err) {
-				mu.Lock()
-				defer mu.Unlock()
+			err := p.hello(ctx, addr)
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			switch {
+			case errors.Is(err, errNoFiles):
+				p.takeNone[id] = true
+			case err == nil:
+				delete(p.takeNone, id)
+				fallthrough
+			case (ctx.Err() != nil || os.IsTimeout(err)) && !p.takeNone[id]:
 				p.census.awaited = append(p.census.awaited, id)
 			}
 		})
 	}
 	asking.Wait()
-	p.census.taken = time.Now()
+	if p.census.renewed = time.Now(); p.census.taken.IsZero() {
+		p.census.taken = p.census.renewed
+	}
 }
+
+var errNoFiles = errors.New("it takes no files")
 
 // hello returns nil if the node at addr takes files.
 func (k *Keeper) hello(ctx context.Context, addr string) error {
+	_, err := k.greet(ctx, addr)
+	return err
+}
+
+// greet is like hello, and also reports whether that node is mute.
+func (k *Keeper) greet(ctx context.Context, addr string) (mute bool, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/hello", nil)
 	if err != nil {
-		return err
+		return false, err
 	}
 	resp, err := k.web.RoundTrip(req)
+	if err != nil && strings.Contains(err.Error(), "tls: no application protocol") { // crypto/tls has no value for this alert
+		return false, fmt.Errorf("%w: it runs an older release", errNoFiles)
+	}
 	if err != nil {
-		return err
+		return false, err
 	}
 	if resp.Body.Close(); resp.StatusCode != http.StatusNoContent {
-		return errors.New("it takes no files")
+		return false, errNoFiles
 	}
-	return nil
+	return resp.Header.Get(muteHeader) != "", nil
 }
 
 // forward asks another node to make a change, since no machine could fetch the files from this one.

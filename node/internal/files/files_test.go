@@ -366,6 +366,9 @@ func TestFilesCopies(t *testing.T) {
 	if err := <-result; !errors.Is(err, recipes.ErrNoRoom) || !strings.Contains(err.Error(), "other: no room") || says(current(n)) != "one" {
 		t.Fatalf("%v; current says %q", err, says(current(n)))
 	}
+	if !hasProblem(n, "files-copies") {
+		t.Error("the put has failed, and the node does not say why")
+	}
 	eventually(t, "next goes", func() bool { return record(t, n, filekeys.Next("x")).Sum == "" })
 
 	// The failure of an earlier put does not count. And if another machine has the turn, this one waits.

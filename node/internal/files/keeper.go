@@ -10,6 +10,8 @@
 //   - A machine removes a version from its key "has" before it deletes the files. That write requires
 //     that "now" and "next" have not changed since the machine read them.
 //
+// If another machine takes files or may do so, one copy is not enough, even while that machine is down.
+//
 // Until somebody puts files, a Keeper has one idle watch. It writes nothing and holds no lease.
 package files
 
@@ -44,9 +46,10 @@ type Config struct {
 	ID     func() string // it changes when the node gives up its data for another cluster
 	Name   string
 	Dir    string
-	Space  int64 // bytes; 0 for no limit, negative if this machine takes no files
-	Rate   int64 // the most bytes per second written to disk while others write to the store; 0 for no limit
-	Client bool  // the node has no port
+	LogDir string // a directory on the disk of raft's log
+	Space  int64  // bytes; 0 for no limit, negative if this machine takes no files
+	Rate   int64  // the most bytes per second written to disk while others write to the store; 0 for no limit
+	Client bool   // the node has no port
 	TTL    time.Duration
 	Log    *slog.Logger
 
@@ -67,6 +70,8 @@ type Cluster struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Nodes returns the RPC addresses of the other nodes that seem to run, by their IDs.
 	Nodes func() map[string]string
+	// Known returns the names of the other members and of the served nodes by their IDs, also if they are down.
+	Known func() map[string]string
 }
 
 // A Keeper keeps the files of one node. It implements filekeys.Node.
@@ -79,24 +84,32 @@ type Keeper struct {
 	end   context.CancelCauseFunc
 	work  sync.WaitGroup
 
-	Cluster               // written before started is closed
-	started chan struct{} // closed by Start
-	etcd    *clientv3.Client
-	web     inApp
-	needed  chan struct{} // signals that somebody on this machine uses files
-	due     chan struct{} // wakes the loop for another round
-	moved   chan struct{} // signals that the lease may belong to another cluster
-	busy    *busy
-	lease   atomic.Int64 // 0 while there is none
+	Cluster                    // written before started is closed
+	started      chan struct{} // closed by Start
+	etcd         *clientv3.Client
+	web          inApp
+	needed       chan struct{} // signals that somebody on this machine uses files
+	due          chan struct{} // wakes the loop for another round
+	moved        chan struct{} // signals that the lease may belong to another cluster
+	taking       chan struct{} // holds one value for each put that copies files
+	busy         *busy
+	doubt        atomic.Bool                // see confirm
+	settled      atomic.Bool                // see Settled
+	refusedSince atomic.Pointer[time.Time]  // see noteWrite
+	uncopied     atomic.Pointer[refusedPut] // see Uncopied
+	lease        atomic.Int64               // 0 while there is none
 
 	mu       sync.Mutex
 	closed   bool
+	tenure   *tenure
 	view     view
 	attempts map[version]*attempt
 	stuck    map[string]error // by name: why the link could not be changed
 	puts     map[string]bool  // the IDs (Record.Put) of the puts in progress
 	follows  map[string]int   // the number of watchers, by name
-	news     wait.News        // signals a change of these fields, or of a link
+	takeNone map[string]bool  // the nodes that have said that they take no files, and have had no machine key since
+	stock    stock
+	news     wait.News // signals a change of these fields, or of a link
 }
 
 // New returns a Keeper that ends when the context life ends. It does nothing before Start.
@@ -107,14 +120,16 @@ func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
 		attempts: map[version]*attempt{}, stuck: map[string]error{}, puts: map[string]bool{}, follows: map[string]int{},
+		takeNone: map[string]bool{}, taking: make(chan struct{}, mostTakes),
 	}
 	k.life, k.end = context.WithCancelCause(life)
+	k.tenure = newTenure(k.life)
 	k.busy = &busy{revision: cfg.Revision}
 	var beside *store.Store
 	if own != nil {
 		k.busy, beside = own.busy, own.store
 	}
-	k.store = store.New(store.Config{Beside: beside, Dir: cfg.Dir, Space: cfg.Space, Rate: cfg.Rate, Busy: k.busy.now, Damaged: k.poke, Look: cfg.Look, Log: cfg.Log})
+	k.store = store.New(store.Config{Beside: beside, Dir: cfg.Dir, LogDir: cfg.LogDir, Space: cfg.Space, Rate: cfg.Rate, Busy: k.busy.now, Damaged: k.poke, Look: cfg.Look, Log: cfg.Log})
 	return k
 }
 
@@ -122,6 +137,10 @@ func (k *Keeper) poke() { wait.Poke(k.due) }
 
 // Moved tells the Keeper, and those of the applications, that the node may have a new ID or address.
 func (k *Keeper) Moved() {
+	k.settled.Store(false)
+	k.mu.Lock()
+	k.stock.at = 0 // the revisions of another cluster say nothing
+	k.mu.Unlock()
 	k.poke()
 	wait.Poke(k.moved)
 	for _, app := range k.Apps() {
@@ -154,7 +173,7 @@ func (k *Keeper) Start(c Cluster) {
 		DisableCompression: true, MaxIdleConns: 30, MaxIdleConnsPerHost: 2, IdleConnTimeout: peerIdle / 2,
 	}
 	close(k.started)
-	if k.takes() {
+	if k.takes() || k.app == "" && !k.cfg.Client { // a node without files still tells which machines may be stopped
 		k.work.Go(k.run)
 	}
 }
@@ -214,7 +233,9 @@ func (k *Keeper) run() {
 	if k.serves() {
 		k.work.Go(k.keepLease)
 	}
-	k.loop()
+	if k.takes() {
+		k.loop()
+	}
 }
 
 // awaitUse waits until the store has a key for files, or somebody uses files on this node. A client node

@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -51,7 +52,7 @@ func (k *Keeper) renewLease() error {
 			return err
 		}
 	}
-	granted, err := k.etcd.Grant(ctx, int64(k.cfg.TTL/time.Second))
+	granted, err := k.etcd.Grant(space.Reserve(ctx), int64(k.cfg.TTL/time.Second))
 	if err != nil {
 		return err
 	}

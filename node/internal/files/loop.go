@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/node/internal/files/store"
 )
 
@@ -40,9 +41,11 @@ type attempt struct {
 type round struct {
 	*Keeper
 	lease   clientv3.LeaseID
+	during  *tenure
 	written map[string]written // the last write of each key under this lease
 	verify  bool
 	again   bool // something has failed, or is to be tried later
+	silent  bool // the last write has failed
 }
 
 // written is the last write of one of this node's keys.
@@ -74,13 +77,23 @@ func (k *Keeper) loop() {
 }
 
 func (r *round) look() {
+	var err error
+	if r.during, err = r.useDisk(); err != nil {
+		return
+	}
+	defer r.during.work.Done()
 	onDisk := r.store.Names()
 	r.mu.Lock()
-	fresh, names := r.view.fresh(), maps.Clone(r.view.names)
+	fresh, names, at := r.view.fresh(), maps.Clone(r.view.names), r.view.filesAt
 	r.mu.Unlock()
 	if !fresh {
 		return // an outdated copy of the keys could lead back to an older version
 	}
+	if !r.confirm(r.during.ctx, names) {
+		r.again = true
+		return
+	}
+	defer r.takeStock(names, at)
 	if lease := clientv3.LeaseID(r.Keeper.lease.Load()); lease != r.lease {
 		r.lease, r.written = lease, map[string]written{}
 	}
@@ -106,12 +119,23 @@ func (r *round) look() {
 		}
 	}
 	r.endAttempts(wanted)
-	if r.serves() && (len(names) == 0 || !r.write(filekeys.MachineKey(r.cfg.ID()), filekeys.Encode(filekeys.Machine{V: filekeys.Format, Name: r.cfg.Name, RPC: r.RPC()}))) {
+	if r.verify { // a container may have mounted the directory of a removed name, but an application must not leave any number of them
+		r.store.Tidy(func(name string) bool { return names[name].now.Sum != "" || r.app == "" && names[name].now.Deleted })
+	}
+	if len(names) == 0 {
 		return
 	}
+	// A machine that cannot write its keys still deletes them, and so frees the space of removed names.
+	writes := !r.serves() || r.write(filekeys.MachineKey(r.cfg.ID()), filekeys.Encode(filekeys.Machine{V: filekeys.Format, Name: r.cfg.Name, RPC: r.RPC()}))
 	for name, ks := range names {
+		if !writes && ks.named() {
+			continue
+		}
 		r.dropOrphan(name, ks.next)
-		if !r.tell(name, ks) {
+		if r.tell(name, ks) {
+			continue
+		}
+		if writes = false; !ks.named() && r.silent { // even a delete has failed, so the next one would too
 			return
 		}
 	}
@@ -178,10 +202,14 @@ func (r *round) want(of version, put string, counts bool) bool {
 			*a = attempt{put: put}
 		}
 		var ctx context.Context
-		ctx, a.cancel = context.WithCancel(r.life)
+		ctx, a.cancel = context.WithCancel(r.during.ctx)
 		a.source = source
-		k, try := r.Keeper, a.tries
-		r.work.Go(func() { k.fetch(ctx, of, a, try) })
+		k, try, t := r.Keeper, a.tries, r.during
+		t.work.Add(1)
+		r.work.Go(func() {
+			defer t.work.Done()
+			k.fetch(ctx, of, a, try)
+		})
 	}
 	if !source && counts && a.since.IsZero() {
 		a.since = time.Now()
@@ -242,10 +270,14 @@ func (r *round) endAttempts(wanted map[version]bool) {
 // tell publishes which versions of name this machine has, and then removes the versions that it no
 // longer offers. It returns false if the write to the store did not succeed.
 func (r *round) tell(name string, ks keys) bool {
-	whole, drop := r.store.Plan(name, []string{ks.now.Sum, ks.next.Sum}, time.Now())
+	now := time.Now()
+	if ks.now.Deleted { // keep no leftovers for a retry
+		now = now.Add(store.LeftoverLife)
+	}
+	whole, drop := r.store.Plan(name, []string{ks.now.Sum, ks.next.Sum}, now)
 	if r.serves() {
 		value := ""
-		if ks.now.Sum != "" || ks.next.Sum != "" {
+		if ks.named() {
 			value = filekeys.Encode(r.has(name, whole, ks))
 		}
 		var unchanged []clientv3.Cmp
@@ -294,7 +326,7 @@ func (a *attempt) failed() bool {
 // write sets one of this node's keys to value, unless the key has that value already. The value ""
 // deletes the key. write reports whether the key has the value now.
 func (r *round) write(key, value string, conditions ...clientv3.Cmp) bool {
-	if r.lease == 0 {
+	if r.lease == 0 && value != "" {
 		return false
 	}
 	r.mu.Lock()
@@ -308,10 +340,12 @@ func (r *round) write(key, value string, conditions ...clientv3.Cmp) bool {
 	if value != "" {
 		op = clientv3.OpPut(key, value, clientv3.WithLease(r.lease))
 	}
-	ctx, cancel := context.WithTimeout(r.life, tryTimeout)
+	ctx, cancel := context.WithTimeout(r.during.ctx, tryTimeout)
 	defer cancel()
-	resp, err := r.etcd.Txn(ctx).If(conditions...).Then(op).Commit()
-	switch {
+	// These keys are few and small. A machine whose disk is full needs them to say so, and to drop versions.
+	resp, err := r.etcd.Txn(space.Reserve(ctx)).If(conditions...).Then(op).Commit()
+	r.noteWrite(err)
+	switch r.silent = err != nil; {
 	case err != nil:
 		r.written[key] = written{}
 		r.cfg.Log.Debug("tell what files this machine has", "err", err)
@@ -331,7 +365,7 @@ func (r *round) dropOrphan(name string, next record) {
 	if !orphan {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.life, tryTimeout)
+	ctx, cancel := context.WithTimeout(r.during.ctx, tryTimeout)
 	defer cancel()
 	key := filekeys.Next(name)
 	if _, err := r.etcd.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", next.revision)).Then(clientv3.OpDelete(key)).Commit(); err != nil {

@@ -51,7 +51,7 @@ func (k *Keeper) Serve(c net.Conn) {
 func (k *Keeper) peerRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
 	if k.serves() {
-		mux.HandleFunc("GET /hello", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
+		mux.HandleFunc("GET /hello", k.serveHello)
 		k.store.Route(mux)
 		Routes{Keeper: k, forwarded: true}.routeChanges(mux)
 	}

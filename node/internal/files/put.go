@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/files/store"
 	"github.com/quorate/quorate/recipes"
@@ -21,6 +22,10 @@ import (
 
 // unanswered is the stage of a put that waits for the store.
 const unanswered = "the cluster did not answer"
+
+// mostTakes is how many puts of one Keeper may copy files at a time; more wait. Each has buffers, and an
+// index of the versions of its name.
+const mostTakes = 16
 
 // A put is one attempt to make a version the cluster's current one.
 type put struct {
@@ -32,6 +37,12 @@ type put struct {
 	stage  string          // what the put waits for, for error messages
 	unsure int64           // the version number of a commit that got no answer; else 0
 	census census
+
+	mute      map[string]bool // by node; see findMute
+	muteAsked time.Time
+
+	basedOn int64  // the revision of the key "now" for which the times of the files were chosen
+	release func() // lets the version go from the disk
 }
 
 // Put implements filekeys.Node.
@@ -45,7 +56,7 @@ func (k *Keeper) Put(ctx context.Context, name, dir string, t filekeys.Terms) (f
 			return to.putSource(ctx, name, src, t, k.cfg.Name)
 		})
 	}
-	return k.put(ctx, name, k.cfg.Name, t, func(ctx context.Context, base store.List) (store.Taken, error) {
+	return k.put(ctx, name, k.cfg.Name, t, func(ctx context.Context, base store.Base) (store.Taken, error) {
 		return k.store.TakeDir(ctx, name, src, base)
 	})
 }
@@ -57,54 +68,64 @@ func (k *Keeper) putTar(ctx context.Context, name, by string, in io.Reader, t fi
 			return to.change(ctx, "PUT", name, t, by, io.NopCloser(in))
 		})
 	}
-	return k.put(ctx, name, by, t, func(ctx context.Context, base store.List) (store.Taken, error) {
+	return k.put(ctx, name, by, t, func(ctx context.Context, base store.Base) (store.Taken, error) {
 		return k.store.TakeTar(ctx, name, in, base)
 	})
 }
 
-func (k *Keeper) put(ctx context.Context, name, by string, t filekeys.Terms, take func(context.Context, store.List) (store.Taken, error)) (filekeys.Version, error) {
-	return k.change(ctx, name, by, t, func(ctx context.Context, p *put, now record) (func(), error) {
+// A maker makes a version on this machine.
+type maker func(context.Context, store.Base) (store.Taken, error)
+
+func (k *Keeper) put(ctx context.Context, name, by string, t filekeys.Terms, build maker) (filekeys.Version, error) {
+	return k.change(ctx, name, by, t, func(ctx context.Context, p *put, now record) error {
 		if err := p.roomForName(now); err != nil {
-			return nil, err
+			return err
 		}
-		p.stage = "the files were being copied"
-		taken, err := take(ctx, p.base(ctx, now))
-		p.record.Sum, p.record.Size, p.record.Files = taken.Sum, taken.Size, taken.Files
-		return taken.Release, err
+		return p.take(ctx, now, build)
 	})
 }
 
-// Back implements filekeys.Node.
-func (k *Keeper) Back(ctx context.Context, name string, t filekeys.Terms) (filekeys.Version, error) {
-	return k.back(ctx, name, k.cfg.Name, t)
-}
-
-func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (filekeys.Version, error) {
-	if !k.serves() {
-		return k.forward(ctx, func(ctx context.Context, to Remote) (filekeys.Version, error) {
-			return to.change(ctx, "POST", name+"/back", t, by, nil)
-		})
+// take makes the put's version, as a successor of now.
+func (p *put) take(ctx context.Context, now record, build maker) error {
+	p.stage = fmt.Sprintf("%d other puts were copying their files, which is the limit", mostTakes)
+	select {
+	case p.taking <- struct{}{}:
+		defer func() { <-p.taking }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
-	return k.change(ctx, name, by, t, func(_ context.Context, p *put, now record) (func(), error) {
-		if now.Former == nil {
-			return nil, problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no former version", "they were never put, were put only once, or were removed",
-				"put the directory that you want: peer files put "+name+" DIR")
-		}
-		p.back = now.revision
-		p.record.Sum, p.record.Size, p.record.Files = now.Former.Sum, now.Former.Size, now.Former.Files
-		return func() {}, nil
-	})
+	p.stage = "the files were being copied"
+	base := store.Base{Times: now.Times}
+	if now.Sum != "" {
+		base.List, _ = p.store.List(ctx, p.name, now.Sum, p.others(version{p.name, now.Sum}, 0)) // without it, all files count as changed
+	}
+	taken, err := build(ctx, base)
+	if err != nil {
+		return err
+	}
+	p.release()
+	p.record.Sum, p.record.Size, p.record.Files, p.record.Times = taken.Sum, taken.Size, taken.Files, taken.Times
+	p.basedOn, p.release, p.stage = now.revision, taken.Release, unanswered
+	return nil
 }
 
 // change runs a put. The function prepare chooses its version.
-func (k *Keeper) change(ctx context.Context, name, by string, t filekeys.Terms, prepare func(context.Context, *put, record) (release func(), err error)) (v filekeys.Version, err error) {
+func (k *Keeper) change(ctx context.Context, name, by string, t filekeys.Terms, prepare func(context.Context, *put, record) error) (v filekeys.Version, err error) {
 	ctx, leave, err := k.enter(ctx)
 	if err != nil {
 		return v, err
 	}
 	defer leave()
-	p := &put{Keeper: k, name: name, terms: t, stage: unanswered, record: filekeys.Record{V: filekeys.Format, By: by, Node: k.cfg.ID(), Put: rand.Text()}}
-	defer func() { err = p.explain(ctx, err) }()
+	during, err := k.useDisk()
+	if err != nil {
+		return v, err
+	}
+	defer during.work.Done()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(during.ctx, func() { cancel(errExchanged()) })()
+	p := &put{Keeper: k, name: name, terms: t, stage: unanswered, release: func() {}, record: filekeys.Record{V: filekeys.Format, By: by, Node: k.cfg.ID(), Put: rand.Text()}}
+	defer func() { err = p.explain(ctx, err); k.notePut(err) }()
 	k.mu.Lock()
 	k.puts[p.record.Put] = true
 	k.mu.Unlock()
@@ -122,11 +143,10 @@ func (k *Keeper) change(ctx context.Context, name, by string, t filekeys.Terms, 
 	if err := p.await(ctx, func() bool { return k.view.fresh() && k.lease.Load() != 0 }); err != nil {
 		return v, err
 	}
-	release, err := prepare(ctx, p, now)
-	if err != nil {
+	defer func() { p.release() }()
+	if err := prepare(ctx, p, now); err != nil {
 		return v, err
 	}
-	defer release()
 	counts, err := p.publish(ctx)
 	if err != nil {
 		return v, err
@@ -135,11 +155,11 @@ func (k *Keeper) change(ctx context.Context, name, by string, t filekeys.Terms, 
 }
 
 // await waits until ready returns true. It holds mu while it calls ready.
-func (p *put) await(ctx context.Context, ready func() bool) error {
+func (k *Keeper) await(ctx context.Context, ready func() bool) error {
 	for {
-		p.mu.Lock()
-		news, ok := p.news.Next(), ready()
-		p.mu.Unlock()
+		k.mu.Lock()
+		news, ok := k.news.Next(), ready()
+		k.mu.Unlock()
 		if ok {
 			return nil
 		}
@@ -165,12 +185,12 @@ func ask[T any](ctx context.Context, send func(context.Context) (T, error)) (T, 
 
 // refused reports whether the cluster has refused a request, so that a retry would not help.
 func refused(err error) bool {
-	for _, no := range []error{rpctypes.ErrNoSpace, rpctypes.ErrCorrupt, rpctypes.ErrEmptyKey, rpctypes.ErrRequestTooLarge, rpctypes.ErrPermissionDenied} {
+	for _, no := range []error{rpctypes.ErrCorrupt, rpctypes.ErrEmptyKey, rpctypes.ErrRequestTooLarge, rpctypes.ErrPermissionDenied} {
 		if errors.Is(err, no) {
 			return true
 		}
 	}
-	return false
+	return space.Cause(err) != nil
 }
 
 func (p *put) guard() []clientv3.Cmp {
@@ -222,7 +242,7 @@ func (p *put) roomForName(now record) error {
 	defer p.mu.Unlock()
 	used := 0
 	for name, ks := range p.view.names {
-		if name != p.name && (ks.now.Sum != "" || ks.next.Sum != "") {
+		if name != p.name && ks.named() {
 			used++
 		}
 	}
@@ -231,16 +251,6 @@ func (p *put) roomForName(now record) error {
 			"remove one: peer files rm NAME")
 	}
 	return nil
-}
-
-// base returns the file list of the cluster's current version, or nil if no machine supplies it. Unchanged
-// files keep their modification times from that list.
-func (p *put) base(ctx context.Context, now record) store.List {
-	if now.Sum == "" {
-		return nil
-	}
-	l, _ := p.store.List(ctx, p.name, now.Sum, p.others(version{p.name, now.Sum}, 0))
-	return l
 }
 
 // publish writes the key "next", waits for the copies, and then writes the key "now". After each step it
@@ -262,7 +272,12 @@ func (p *put) publish(ctx context.Context) (filekeys.Record, error) {
 				return filekeys.Record{}, recipes.ErrUnknownOutcome
 			}
 			p.unsure = 0
-			if err := p.takeTurn(ctx, now, next); err != nil {
+			if next.revision == 0 && now.revision != p.basedOn { // the times must follow those of the put that came between
+				err = p.retime(ctx, now, p.record.Sum)
+			} else {
+				err = p.takeTurn(ctx, now, next)
+			}
+			if err != nil {
 				return filekeys.Record{}, err
 			}
 			continue
@@ -297,7 +312,8 @@ func (p *put) takeTurn(ctx context.Context, now, next record) error {
 	lease := clientv3.LeaseID(p.lease.Load())
 	var err error = rpctypes.ErrLeaseNotFound
 	if lease != 0 {
-		_, err = p.etcd.Txn(tctx).If(append(p.guard(), clientv3.Compare(clientv3.CreateRevision(key), "=", 0))...).
+		free, based := clientv3.Compare(clientv3.CreateRevision(key), "=", 0), clientv3.Compare(clientv3.ModRevision(filekeys.Now(p.name)), "=", p.basedOn)
+		_, err = p.etcd.Txn(tctx).If(append(p.guard(), free, based)...).
 			Then(clientv3.OpPut(key, filekeys.Encode(p.record), clientv3.WithLease(lease))).Commit()
 	}
 	if refused(err) {
@@ -334,6 +350,7 @@ func (p *put) commit(ctx context.Context, now, next record, copies []clientv3.Cm
 	switch {
 	case refused(err):
 		return counts, false, err
+	case errors.Is(err, recipes.ErrBusy): // it had no effect
 	case err != nil && counts.Put == p.record.Put:
 		p.unsure = counts.Number
 	case err == nil && r.Succeeded:

@@ -70,7 +70,13 @@ func (rs Routes) handle(serve handler) http.HandlerFunc {
 		rc.SetReadDeadline(time.Time{})
 		rc.SetWriteDeadline(time.Time{})
 		cut := make(chan struct{})
-		stop := context.AfterFunc(rs.Keeper.life, func() {
+		until := rs.Keeper.life
+		if r.Method == http.MethodPut { // nor from changing to another cluster
+			rs.Keeper.mu.Lock()
+			until = rs.Keeper.tenure.ctx
+			rs.Keeper.mu.Unlock()
+		}
+		stop := context.AfterFunc(until, func() {
 			defer close(cut)
 			rc.SetReadDeadline(time.Now())
 			rc.SetWriteDeadline(time.Now().Add(time.Second))
@@ -184,6 +190,7 @@ func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name strin
 	return rs.Streams.Serve(func() {
 		if s, err := api.NewStream(w, r); err == nil {
 			defer s.Close()
+			s.SayStale(rs.Keeper.Recipes)
 			rs.Keeper.Watch(r.Context(), name, func(v filekeys.Version) { s.Event("", "", v) })
 		}
 	})
@@ -233,10 +240,14 @@ var kinds = []struct {
 	{filekeys.ErrRefused, http.StatusBadRequest, []string{"files-refused", "files-former", "files-format", "files-names", "files-gone"}},
 	{filekeys.ErrNoRoom, http.StatusInsufficientStorage, []string{"files-room", "files-copies", "files-none"}},
 	{rpctypes.ErrNoSpace, http.StatusInsufficientStorage, []string{"no-space"}},
+	{recipes.ErrBusy, http.StatusServiceUnavailable, []string{"busy"}},
 	{errAbsent, http.StatusNotFound, []string{"not-found"}},
 }
 
 func refuse(w http.ResponseWriter, err error) {
+	if api.Refused(w, err) {
+		return
+	}
 	p := problem.Problem{Code: "failed", What: "the request for files has failed", Why: err.Error(), Do: "try again; peer status shows the node's state"}
 	status := http.StatusServiceUnavailable
 	for _, k := range kinds {

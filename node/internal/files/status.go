@@ -51,6 +51,36 @@ func (k *Keeper) Lags() (all []Lag) {
 	return all
 }
 
+// A refusedPut is a put that found no second machine.
+type refusedPut struct {
+	problem.Problem
+	at time.Time
+}
+
+// refusalLasts is how long such a put counts. Only a put can tell whether the cause is still there.
+const refusalLasts = 20 * time.Second
+
+// notePut records how a put has ended.
+func (k *Keeper) notePut(err error) {
+	if p, ok := errors.AsType[*problem.Error](err); ok && p.Code == "files-copies" {
+		k.uncopied.Store(&refusedPut{p.Problem, time.Now()})
+	} else if err == nil {
+		k.uncopied.Store(nil)
+	}
+}
+
+// Uncopied returns the refusal of the last put, if that has lately found no second machine. The cause is
+// on other machines, so nothing else on this one would show it. It may be called on a nil Keeper.
+func (k *Keeper) Uncopied() []problem.Problem {
+	if k == nil {
+		return nil
+	}
+	if r := k.uncopied.Load(); r != nil && time.Since(r.at) < refusalLasts {
+		return []problem.Problem{r.Problem}
+	}
+	return nil
+}
+
 // A State is what the metrics report about one name.
 type State struct {
 	Name         string
@@ -62,7 +92,7 @@ type State struct {
 func (k *Keeper) States() (all []State, counts store.Counts) {
 	k.mu.Lock()
 	for name, ks := range k.view.names {
-		if ks.now.Sum != "" && (!k.cfg.Client || k.follows[name] > 0) {
+		if ks.now.Sum != "" && k.takes() && (!k.cfg.Client || k.follows[name] > 0) {
 			all = append(all, State{Name: name, Newest: ks.now.Number})
 		}
 	}

@@ -24,6 +24,9 @@ type view struct {
 // keys holds the keys "now" and "next" of one name.
 type keys struct{ now, next record }
 
+// named reports whether one of the keys names a version.
+func (ks keys) named() bool { return ks.now.Sum != "" || ks.next.Sum != "" }
+
 // A record is the decoded value of a key "now" or "next". If the value is unreadable, only revision is set.
 type record struct {
 	filekeys.Record
@@ -51,6 +54,9 @@ func (k *Keeper) follow(prefix string, at *int64, take func(self string, c recip
 		k.mu.Lock()
 		for _, c := range changes {
 			take(k.cfg.ID(), c)
+			if node, _, ok := filekeys.SplitHas(c.Key); ok && !c.Gone {
+				delete(k.takeNone, node)
+			}
 		}
 		if *at = fresh.Revision; !fresh.StaleSince.IsZero() {
 			*at = 0
@@ -119,7 +125,7 @@ func (v *view) source(self string, of version) bool {
 func (k *Keeper) others(of version, try int) store.Others {
 	return store.Others{Self: k.cfg.ID(), Try: uint64(try), Web: k.web, Peers: func() (peers []store.Peer) {
 		var addrs map[string]string
-		if k.app != "" && k.Nodes != nil {
+		if k.app != "" {
 			addrs = k.Nodes()
 		}
 		k.mu.Lock()

@@ -3,14 +3,13 @@ package meter
 import (
 	"cmp"
 	"context"
-	"net/url"
 	"slices"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 )
@@ -26,7 +25,7 @@ const (
 var (
 	lockWaiters = desc("lock_waiters", "Waiters of a lock. Only the locks with the most waiters are reported.", "lock")
 	lockWaiting = desc("lock_waiting_since_timestamp_seconds", "When the first waiter of a lock began to wait, by the waiter's clock.", "lock")
-	queueItems  = desc("queue_items", "Items of a queue that are ready, delayed, held back by a condition, taken, and dead letters.", "queue", "state")
+	queueItems  = desc("queue_items", "Items of a queue that are ready, delayed, held back by a condition, waiting for other items, taken, and dead letters.", "queue", "state")
 	queueOldest = desc("queue_oldest_timestamp_seconds", "When the longest-waiting ready item became ready.", "queue")
 	nextRun     = desc("schedule_next_timestamp_seconds", "When the schedule is due. A time in the past means that it is late.", "schedule")
 	lastFailed  = desc("schedule_failed", "1 if the last run returned an error.", "schedule")
@@ -80,8 +79,13 @@ func read(client *recipes.Client) (all []prometheus.Metric) {
 		}
 	}
 	if queues, err := client.Queues(ctx); err == nil {
+		gated, _ := client.ConditionQueues(ctx)
+		for _, q := range gated {
+			q.Name = "cond/" + q.Name // a queue of the same name is another queue
+			queues = append(queues, q)
+		}
 		for name, q := range named(queues, func(q recipes.QueueInfo) (string, int) { return q.Name, q.Ready + q.Dead }) {
-			for state, n := range map[string]int{"ready": q.Ready, "delayed": q.Delayed, "held": q.Held, "taken": q.Taken, "dead": q.Dead} {
+			for state, n := range map[string]int{"ready": q.Ready, "delayed": q.Delayed, "held": q.Held, "waiting": q.Waiting, "taken": q.Taken, "dead": q.Dead} {
 				gauge(queueItems, float64(n), name, state)
 			}
 			if !q.Oldest.IsZero() {
@@ -146,10 +150,7 @@ func named[T any](all []T, of func(T) (name string, weight int)) map[string]T {
 	by := map[string]T{}
 	for _, one := range all[:min(len(all), mostNames)] {
 		name, _ := of(one)
-		if !utf8.ValidString(name) {
-			name = url.PathEscape(name) // labels must be UTF-8
-		}
-		by[name] = one
+		by[observe.Label(name)] = one
 	}
 	return by
 }

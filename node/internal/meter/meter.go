@@ -3,10 +3,14 @@
 package meter
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/recipes"
 )
@@ -17,7 +21,10 @@ type State struct {
 	Leads    bool              // this member leads raft
 	Problems []string          // their codes
 	Events   map[string]uint64 // the number of events so far, by type
+	Work     []observe.Row
+	Load     embed.Load // of the member; zero if there is none
 
+	Proven         time.Time // the last proof of a majority; zero if there was none
 	CertificateEnd time.Time // zero if there is none
 
 	// These sizes are in bytes. A quota of 0 means that there is no member yet.
@@ -41,10 +48,15 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	quorum      = desc("quorum", "1 if this member knows a raft leader. A leader steps down when it has no majority.")
+	quorum      = desc("quorum", "1 if this node reaches a majority of the voters, by the way that its writes take.")
+	proven      = desc("quorum_proven_timestamp_seconds", "When this node last had proof of that majority.")
 	leads       = desc("leads", "1 if this member is the raft leader. Only the leader reports locks, queues, topics and schedules.")
 	trouble     = desc("problem", "1 for each problem that peer status shows, by its code.", "code")
 	events      = desc("events_total", "Events at this node since it started, by type.", "type")
+	places      = desc("write_places", "How many writes of each lane the member lets into its log at a time. A large write takes several places.")
+	taken       = desc("write_places_taken", "The places of writes that are in the log and not yet applied.", "lane")
+	waiting     = desc("writes_waiting", "Writes that wait for a place.", "lane")
+	refused     = desc("writes_refused_total", "Writes that the member has refused because it was overloaded.", "lane")
 	certificate = desc("certificate_end_timestamp_seconds", "When this node's certificates expire. They are renewed long before that time.")
 	dbSize      = desc("database_size_bytes", "The size of the database file on this node.")
 	dbInUse     = desc("database_in_use_bytes", "The part of the database file that is in use.")
@@ -54,15 +66,16 @@ var (
 
 // counted lists the event types whose counters are reported from the start, with the value 0. An
 // alert would see no increase if a counter's first value were 1.
-var counted = []string{"leader_changed", "quorum_lost", "session_lost", "lock_lost", "semaphore_lost", "election_lost"}
+var counted = slices.AppendSeq([]string{"leader_changed", "quorum_lost", "session_lost", "lock_lost", "semaphore_lost", "leadership_lost", "check_failed"}, maps.Keys(observe.Failures))
 
 // Describe implements [prometheus.Collector].
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{quorum, leads, trouble, events, certificate, dbSize, dbInUse, dbQuota, disk} {
+	for _, d := range []*prometheus.Desc{quorum, proven, leads, trouble, events, places, taken, waiting, refused, certificate, dbSize, dbInUse, dbQuota, disk} {
 		ch <- d
 	}
 	describeCluster(ch)
 	describeFiles(ch)
+	describeWork(ch)
 }
 
 // Collect implements [prometheus.Collector]. Without a majority it waits up to two seconds, and
@@ -73,6 +86,9 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
 	gauge(quorum, one(now.Quorum))
+	if !now.Proven.IsZero() {
+		gauge(proven, seconds(now.Proven))
+	}
 	gauge(leads, one(now.Leads))
 	codes := map[string]bool{}
 	for _, code := range now.Problems {
@@ -87,6 +103,14 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	for t, n := range now.Events {
 		ch <- prometheus.MustNewConstMetric(events, prometheus.CounterValue, float64(n), t)
 	}
+	if len(now.Load.Lanes) > 0 {
+		gauge(places, float64(now.Load.Places))
+	}
+	for _, l := range now.Load.Lanes {
+		gauge(taken, float64(l.Taken), l.Name)
+		gauge(waiting, float64(l.Waiting), l.Name)
+		ch <- prometheus.MustNewConstMetric(refused, prometheus.CounterValue, float64(l.Refused), l.Name)
+	}
 	if !now.CertificateEnd.IsZero() {
 		gauge(certificate, seconds(now.CertificateEnd))
 	}
@@ -97,6 +121,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(disk, float64(now.DiskFree))
 	}
 	collectFiles(ch, c.Files)
+	collectWork(ch, now.Work)
 	if client := c.Client(); now.Leads && client != nil {
 		for _, m := range c.cluster.metrics(client) {
 			ch <- m

@@ -2,6 +2,7 @@ package meter_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http/httptest"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node/internal/meter"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -31,16 +33,36 @@ func scrape(t *testing.T, c *meter.Collector) string {
 	return w.Body.String()
 }
 
+var metric = regexp.MustCompile(`quorate_[a-z_]*[a-z]`)
+
+// described returns the names of all metrics.
+func described() map[string]bool {
+	ch, names := make(chan *prometheus.Desc, 100), map[string]bool{}
+	(&meter.Collector{}).Describe(ch)
+	close(ch)
+	for d := range ch {
+		names[metric.FindString(d.String())] = true
+	}
+	return names
+}
+
+// TestMetrics moves each metric.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		began := time.Now()
-		state := meter.State{Quorum: true, Leads: true, Problems: []string{"space-low", "space-low"}, CertificateEnd: began.Add(time.Hour), DatabaseQuota: 512 << 20, DatabaseInUse: 5}
+		work := &observe.Meter{}
+		p := v.Process("p", recipes.Options{Meter: work})
+		var state meter.State
 		c := &meter.Collector{Client: v.Recipes, Now: func() meter.State {
 			s := state
-			s.Events = map[string]uint64{"leader_changed": 2}
+			s.Events, s.Work = map[string]uint64{"leader_changed": uint64(len(s.Problems))}, work.Rows()
 			return s
 		}}
+		atFirst := scrape(t, c)
+		state = meter.State{Quorum: true, Leads: true, Problems: []string{"space-low", "space-low"}, Proven: began, CertificateEnd: began.Add(time.Hour),
+			DatabaseQuota: 512 << 20, DatabaseSize: 9, DatabaseInUse: 5, DiskFree: 7}
+		json.Unmarshal([]byte(`{"Places": 8, "Lanes": [{"Name": "bulk", "Taken": 1, "Waiting": 2, "Refused": 3}]}`), &state.Load)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		must := func(err error) {
@@ -59,7 +81,7 @@ func TestMetrics(t *testing.T) {
 			defer close(waits)
 			v.Recipes().Mutex("a\xff").Lock(ctx)
 		}()
-		q := recipes.NewQueue[int](v, "mail", recipes.QueueOptions{MaxAttempts: 1})
+		q := recipes.NewQueue[int](p, "mail", recipes.QueueOptions{MaxAttempts: 1})
 		_, err = q.Enqueue(ctx, 1)
 		must(err)
 		ds, err := q.Receive(ctx, 1)
@@ -67,13 +89,25 @@ func TestMetrics(t *testing.T) {
 		must(ds[0].Settle(errors.New("no such address")))
 		_, err = q.Enqueue(ctx, 2, recipes.ItemOptions{Delay: time.Minute})
 		must(err)
+		// The other states of an item.
+		jobs := recipes.NewQueue[int](p, "jobs")
+		first, err := jobs.Enqueue(ctx, 1)
+		must(err)
+		_, err = jobs.Receive(ctx, 1)
+		must(err)
+		for _, o := range []recipes.ItemOptions{{After: []string{first.Ref}}, {Delay: time.Hour}} {
+			_, err = jobs.Enqueue(ctx, 2, o)
+			must(err)
+		}
+		_, err = recipes.NewConditionQueue[int](p, "jobs", recipes.Condition{Size: 2}).Enqueue(ctx, 1)
+		must(err)
 		ran := make(chan struct{})
 		go func() {
 			defer close(ran)
 			schedule.Run(ctx, v, "report", schedule.Every(2*time.Minute), func(context.Context, *schedule.Job) error { return errors.New("no paper") })
 		}()
 		// A subscriber has skipped one message and gone, and its topic has dropped one that it has not had.
-		topic := recipes.NewTopic[int](v, "news", recipes.TopicOptions{Bound: 2})
+		topic := recipes.NewTopic[int](p, "news", recipes.TopicOptions{Bound: 2})
 		_, err = topic.Publish(ctx, 0)
 		must(err)
 		once, stop := context.WithCancel(ctx)
@@ -91,9 +125,18 @@ func TestMetrics(t *testing.T) {
 			`quorate_schedule_failed{schedule="report"} 1`, `quorate_topic_messages{topic="news"} 2`, `quorate_topic_filled_ratio{topic="news"} 1`,
 			`quorate_topic_behind{subscriber="desk",topic="news"} 2`, `quorate_topic_missed_total{subscriber="desk",topic="news"} 1`,
 			`quorate_topic_rejected_total{subscriber="desk",topic="news"} 1`,
+			`quorate_queue_items{queue="jobs",state="taken"} 1`, `quorate_queue_items{queue="jobs",state="waiting"} 1`, `quorate_queue_items{queue="jobs",state="delayed"} 1`,
+			`quorate_queue_items{queue="cond/jobs",state="held"} 1`, `quorate_queue_handled_total{queue="mail",result="dead"} 1`, `quorate_queue_handled_total{queue="mail",result="done"} 0`,
+			`quorate_topic_handled_total{result="rejected",topic="news"} 1`, `quorate_queue_handler_seconds_count{queue="mail"} 1`, `quorate_hold_seconds_bucket{kind="lock",le="1"} 1`,
 		} {
 			if !strings.Contains(text, "\n"+want+"\n") {
 				t.Errorf("%s is not in\n%s", want, text)
+			}
+		}
+		for name := range described() { // the tests of package files move theirs
+			above0 := regexp.MustCompile(`(?m)^` + name + `(_count)?(\{.*\})? [1-9]`)
+			if !strings.HasPrefix(name, "quorate_files_") && (above0.MatchString(atFirst) || !above0.MatchString(text)) {
+				t.Errorf("%s has not moved", name)
 			}
 		}
 		if !strings.Contains(text, `quorate_queue_oldest_timestamp_seconds{queue="mail"} 9.4668486`) { // one minute after the start of virtual time
@@ -129,13 +172,9 @@ func TestAlertsPage(t *testing.T) {
 		}
 		text += string(b)
 	}
-	metric, served := regexp.MustCompile(`quorate_[a-z_]*[a-z]`), map[string]bool{}
-	ch := make(chan *prometheus.Desc, 100)
-	(&meter.Collector{}).Describe(ch)
-	close(ch)
-	for d := range ch {
-		name := metric.FindString(d.String())
-		if served[name] = true; !strings.Contains(text, name) {
+	served := described()
+	for name := range served {
+		if !strings.Contains(text, name) {
 			t.Errorf("nothing is said of %s", name)
 		}
 	}

@@ -52,8 +52,9 @@ type Grant struct {
 	Name    string   `json:"name,omitempty"` // of the inviter
 	Cluster string   `json:"cluster,omitempty"`
 	Secret  string   `json:"secret,omitempty"`
-	Trust   string   `json:"trust,omitempty"` // the second secret, while the secret changes
-	Join    []string `json:"join,omitempty"`  // gossip addresses; the inviter's is first
+	Trust   string   `json:"trust,omitempty"`   // the second secret, while the secret changes
+	Join    []string `json:"join,omitempty"`    // gossip addresses; the inviter's is first
+	Retired string   `json:"retired,omitempty"` // the notices about the cluster's former secrets, in PEM
 }
 
 type reply struct {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/btree"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/recipes/internal/line"
 	"github.com/quorate/quorate/recipes/internal/rendezvous"
@@ -23,6 +24,8 @@ type Backlog struct {
 	hashes    []uint64             // of the consumers' IDs
 	Shares    map[string]*Share    // of this process's consumers, by their ID
 	Paused    bool
+	Limits    Limits // that are stored
+	Breaks    []Break
 
 	ready   *btree.BTreeG[*Item] // in the order of delivery
 	Delayed *btree.BTreeG[*Item] // the next due first
@@ -49,14 +52,15 @@ type Item struct {
 	hash     uint64
 	after    *following // nil unless it is a follower
 
-	since int64        // when it could be taken, in Unix ms
-	seen  line.Instant // when it was enqueued, as far as this process knows
-	Due   line.Instant // cannot be taken before
-	Place place
-	Sure  bool         // Choose found that it suits the consumer best
-	share *Share       // of our consumer that asked for the item or has it; else nil
-	left  line.Instant // since when we leave it to the consumer that it suits best; 0 if we do not
-	out   Handed       // who works on it; nil if nobody of ours
+	since  int64        // when it could be taken, in Unix ms
+	seen   line.Instant // when it was enqueued, as far as this process knows
+	Due    line.Instant // cannot be taken before
+	Place  place
+	Broken bool         // see State.Broken; it is not handed out
+	Sure   bool         // Choose found that it suits the consumer best
+	share  *Share       // of our consumer that asked for the item or has it; else nil
+	left   line.Instant // since when we leave it to the consumer that it suits best; 0 if we do not
+	out    Handed       // who works on it; nil if nobody of ours
 }
 
 // Read decodes the item's value.
@@ -92,6 +96,7 @@ type Presence struct {
 	id    string
 	Taken int // items that it has
 	Claim line.Entry
+	Lease clientv3.LeaseID
 }
 
 // A Share is what one consumer of this process has of the backlog.
@@ -175,7 +180,7 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now line.Instant, since fu
 	}
 	b.lift(it)
 	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+line.Instant(s.rest(since(s.At)))
-	it.since = max(l.Since, s.At+s.Delay)
+	it.since, it.Broken = max(l.Since, s.At+s.Delay), s.Broken
 	b.follow(it, s, l)
 	if p := b.Consumers[s.Owner]; p != nil {
 		it.Owner = p.id // one text for all that it has
@@ -216,7 +221,7 @@ func (b *Backlog) forget(it *Item) {
 // vanished one are free for good.
 func (b *Backlog) appear(id string, kv *mvccpb.KeyValue) {
 	if b.Consumers[id] == nil {
-		b.Consumers[id] = &Presence{id: id, Claim: line.EntryOf(kv)}
+		b.Consumers[id] = &Presence{id: id, Claim: line.EntryOf(kv), Lease: clientv3.LeaseID(kv.Lease)}
 		b.hashes = append(b.hashes, rendezvous.Hash(id))
 	}
 }
@@ -299,7 +304,7 @@ func (b *Backlog) lay(it *Item, now line.Instant) {
 		it.share.Asked++
 	case Taken:
 		b.Consumers[it.Owner].Taken++
-		if s := b.Shares[it.Owner]; s != nil {
+		if s := b.Shares[it.Owner]; s != nil && !it.Broken {
 			it.share = s
 			s.Idle.ReplaceOrInsert(it)
 		}

@@ -1,6 +1,7 @@
 package backlog
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -49,6 +50,9 @@ func (it *Item) name() string {
 	_, l, _ := it.Read()
 	return string(l.ID)
 }
+
+// Name returns the ID by which users know the item.
+func (it *Item) Name() string { return cmp.Or(it.name(), it.ID) }
 
 func (c *Cut) hold(it *Item) {
 	c.Waiting.ReplaceOrInsert(it)

@@ -15,7 +15,9 @@ import (
 const (
 	ItemPart     = "i/" // + <id>
 	ConsumerPart = "c/" // + <lease-hex>.<n>
+	BreakPart    = "b/" // + <fence>/<id>
 	PausedPart   = "paused"
+	LimitPart    = "limit"
 	CutPart      = "cut"
 )
 
@@ -24,7 +26,7 @@ const (
 func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now line.Instant, wall time.Time) (claims []*mvccpb.KeyValue) {
 	since := func(at int64) time.Duration { return max(wall.Sub(time.UnixMilli(at)), 0) }
 	var cut *mvccpb.KeyValue
-	b.Paused = false
+	b.Paused, b.Limits, b.Breaks = false, Limits{}, nil
 	items, consumers := map[string]bool{}, map[string]bool{}
 	for _, kv := range kvs {
 		if id, ok := bytes.CutPrefix(kv.Key[skip:], []byte(ItemPart)); ok {
@@ -39,8 +41,12 @@ func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now line.Instant, wall
 			consumers[id] = true
 			b.appear(id, kv)
 			claims = append(claims, kv)
+		} else if request, ok := strings.CutPrefix(part, BreakPart); ok {
+			b.noteBreak(request, false)
 		} else if part == PausedPart {
 			b.Paused = true
+		} else if part == LimitPart {
+			b.Limits = LimitsOf(kv.Value)
 		} else if part == CutPart {
 			cut = kv
 		}
@@ -81,8 +87,12 @@ func (b *Backlog) Apply(events []*clientv3.Event, skip int, now line.Instant) (c
 			} else {
 				b.appear(id, e.Kv)
 			}
+		} else if request, ok := strings.CutPrefix(part, BreakPart); ok {
+			b.noteBreak(request, gone)
 		} else if part == PausedPart {
 			b.Paused = !gone
+		} else if part == LimitPart {
+			b.Limits = LimitsOf(e.Kv.Value) // a deletion has no value
 		} else if part == CutPart && gone {
 			b.setCut(nil)
 		} else if part == CutPart {

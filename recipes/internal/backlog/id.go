@@ -4,6 +4,8 @@ import (
 	"math/bits"
 	"strconv"
 	"strings"
+
+	"github.com/quorate/quorate/recipes/internal/rendezvous"
 )
 
 // An item's ID is the last part of its key, so the store has the items in the order of their
@@ -37,6 +39,28 @@ func NewID(priority int, since int64, delayed bool, process string, n uint64) st
 	}
 	b = append(append(append(b, '-'), process...), '-')
 	return string(appendHex(b, n, 10))
+}
+
+// tagged is added to the counter of an ID whose process ends with the tag of its queue. The counters
+// of earlier builds begin at 1, and stay far below it.
+const tagged = 1 << 39
+
+func appendTag(b []byte, queue string) []byte {
+	return appendHex(b, rendezvous.Weight(rendezvous.Hash(queue), 0)&0xffff, 4)
+}
+
+// NewRef is NewID for an item of the queue with that prefix. The queue's tag replaces four digits of
+// the process, so n must begin at a random number, below 2^36.
+func NewRef(queue string, priority int, since int64, delayed bool, process string, n uint64) string {
+	var room [12]byte
+	return NewID(priority, since, delayed, string(appendTag(append(room[:0], process[:8]...), queue)), tagged+n)
+}
+
+// Foreign reports whether ref was surely made for another queue. It misses the IDs of earlier builds,
+// and one pair of queues in 65,536.
+func Foreign(queue, ref string) bool {
+	parts := strings.Split(ref, "-")
+	return IsRef(ref) && len(parts) == 3 && parts[2][0] >= '8' && parts[1][8:] != string(appendTag(nil, queue))
 }
 
 // appendHex appends n with that many digits, or more if it needs them.

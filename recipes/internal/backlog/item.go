@@ -22,10 +22,12 @@ type State struct {
 	Version int    `json:"v"`
 	Owner   string `json:"owner,omitempty"`   // ID of the consumer that has it
 	Attempt int    `json:"attempt,omitempty"` // how often it was taken, including this time
+	Taken   int64  `json:"taken,omitempty"`   // when its owner took it, in Unix ms, by the owner's clock; for people
 	Delay   int64  `json:"delay,omitempty"`   // in ms, from the moment at which this state was written
 	At      int64  `json:"at,omitempty"`      // that moment in Unix ms, by the writer's clock
 	Slot    int    `json:"slot,omitempty"`    // of a bounded queue, from 1
 	Why     string `json:"why,omitempty"`     // why it came back or died
+	Broken  bool   `json:"broken,omitempty"`  // its owner has taken it from the handler, and waits for that to let go
 	Rests   int    `json:"rests,omitempty"`   // of a follower: how often in a row its take was refused
 }
 
@@ -38,6 +40,7 @@ type Label struct {
 	Since    int64     `json:"since,omitempty"`  // when it was enqueued, in Unix ms, by that process's clock
 	Large    bool      `json:"large,omitempty"`  // the payload has a key of its own
 	After    string    `json:"after,omitempty"`  // IDs of the items that must be done before, with spaces between them
+	Trace    string    `json:"trace,omitempty"`  // the W3C traceparent of the enqueue
 }
 
 // jsonLine returns v as one line of JSON, without the line break.
@@ -49,61 +52,54 @@ func jsonLine(v any) []byte {
 	return b
 }
 
-func Encode(s State, l Label, payload []byte) string {
-	var b strings.Builder
-	b.Grow(len(payload) + 64)
-	s.write(&b)
-	b.WriteByte('\n')
-	l.write(&b)
-	b.WriteByte('\n')
-	b.Write(payload)
-	return b.String()
+// Encode returns the value of an item.
+func Encode(s State, l Label, payload []byte) string { return string(Value(s, l, payload)) }
+
+// Value is Encode with bytes as its result.
+func Value(s State, l Label, payload []byte) []byte {
+	b := append(s.appendTo(make([]byte, 0, len(payload)+48)), '\n')
+	return append(append(l.appendTo(b), '\n'), payload...)
 }
 
 // WithState replaces the first line of an item's value.
-func WithState(value []byte, s State) string {
+func WithState(value []byte, s State) string { return string(Restated(value, s)) }
+
+// Restated is WithState with bytes as its result.
+func Restated(value []byte, s State) []byte {
 	rest := value[min(bytes.IndexByte(value, '\n')+1, len(value)):]
-	var b strings.Builder
-	b.Grow(len(rest) + len(s.Owner) + 48)
-	s.write(&b)
-	b.WriteByte('\n')
-	b.Write(rest)
-	return b.String()
+	return append(append(s.appendTo(make([]byte, 0, len(rest)+len(s.Owner)+64)), '\n'), rest...)
 }
 
-// write writes a state as JSON. Every take has one, so the usual forms, {"v":1} and
-// {"v":1,"owner":"1f.1","attempt":1}, have a fast path.
-func (s State) write(b *strings.Builder) {
-	switch usual := (State{Version: Version, Owner: s.Owner, Attempt: s.Attempt}); {
+// appendTo writes a state as JSON. Every take has one, so the usual forms, {"v":1} and
+// {"v":1,"owner":"1f.1","attempt":1,"taken":1766400000000}, have a fast path.
+func (s State) appendTo(b []byte) []byte {
+	switch usual := (State{Version: Version, Owner: s.Owner, Attempt: s.Attempt, Taken: s.Taken}); {
 	case s == State{Version: Version}:
-		b.WriteString(unowned)
-	case s == usual && s.Attempt > 0 && s.Owner != "" && strings.Trim(s.Owner, "0123456789abcdef.") == "":
-		b.WriteString(ownerBegins)
-		b.WriteString(s.Owner)
-		b.WriteString(attemptBegins)
-		b.WriteString(strconv.Itoa(s.Attempt))
-		b.WriteByte('}')
-	default:
-		b.Write(jsonLine(s))
+		return append(b, unowned...)
+	case s != usual || s.Attempt <= 0 || s.Owner == "" || strings.Trim(s.Owner, "0123456789abcdef.") != "":
+		return append(b, jsonLine(s)...)
 	}
+	b = strconv.AppendInt(append(append(append(b, ownerBegins...), s.Owner...), attemptBegins...), int64(s.Attempt), 10)
+	if s.Taken != 0 {
+		b = strconv.AppendInt(append(b, takenBegins...), s.Taken, 10)
+	}
+	return append(b, '}')
 }
 
 const (
 	unowned       = `{"v":1}`
 	ownerBegins   = `{"v":1,"owner":"`
 	attemptBegins = `","attempt":`
+	takenBegins   = `,"taken":`
 	sinceBegins   = `{"since":`
 )
 
-// write writes a label as JSON, with a fast path for {"since":1766400000000}.
-func (l Label) write(b *strings.Builder) {
+// appendTo writes a label as JSON, with a fast path for {"since":1766400000000}.
+func (l Label) appendTo(b []byte) []byte {
 	if l != (Label{Since: l.Since}) || l.Since == 0 {
-		b.Write(jsonLine(l))
-		return
+		return append(b, jsonLine(l)...)
 	}
-	b.WriteString(sinceBegins)
-	b.WriteString(strconv.FormatInt(l.Since, 10))
-	b.WriteByte('}')
+	return append(strconv.AppendInt(append(b, sinceBegins...), l.Since, 10), '}')
 }
 
 // readLabel reads the second line of a value.
@@ -144,8 +140,15 @@ func readState(line []byte) (s State, ok bool) {
 	if rest, ok := bytes.CutPrefix(line, []byte(ownerBegins)); ok {
 		owner, rest, _ := bytes.Cut(rest, []byte(attemptBegins))
 		number, rest, ok := bytes.Cut(rest, []byte("}"))
+		number, when, dated := bytes.Cut(number, []byte(takenBegins))
+		var taken int64
+		if dated {
+			var err error
+			taken, err = strconv.ParseInt(string(when), 10, 64)
+			ok = ok && err == nil
+		}
 		if n, err := strconv.Atoi(string(number)); ok && err == nil && len(rest) == 0 && !bytes.ContainsAny(owner, `"\`) {
-			return State{Version: 1, Owner: string(owner), Attempt: n}, true
+			return State{Version: 1, Owner: string(owner), Attempt: n, Taken: taken}, true
 		}
 	}
 	s, ok = readJSON[State](line)

@@ -9,8 +9,39 @@ import (
 
 // Limits hold for all consumers of a queue together. 0 means none.
 type Limits struct {
-	PerSecond float64
-	AtOnce    int
+	AtOnce    int     `json:"at_once,omitempty"`
+	PerSecond float64 `json:"per_second,omitempty"`
+}
+
+// MostPerSecond is as good as no limit. JSON has no infinity.
+const MostPerSecond = math.MaxInt32
+
+// Encode returns the value of the key LimitPart.
+func (l Limits) Encode() string {
+	l.PerSecond = min(l.PerSecond, MostPerSecond)
+	return string(jsonLine(struct {
+		Version int `json:"v"`
+		Limits
+	}{1, l}))
+}
+
+// LimitsOf reads the value of that key. Later versions may add limits, so it takes the fields that
+// it knows from any version.
+func LimitsOf(value []byte) Limits {
+	l, _ := readJSON[Limits](value) // what cannot be read is no limit
+	return Limits{AtOnce: max(l.AtOnce, 0), PerSecond: max(l.PerSecond, 0)}
+}
+
+// Lower returns the lower one of each limit.
+func (l Limits) Lower(o Limits) Limits {
+	return Limits{AtOnce: lower(l.AtOnce, o.AtOnce), PerSecond: lower(l.PerSecond, o.PerSecond)}
+}
+
+func lower[N int | float64](a, b N) N {
+	if a == 0 || b != 0 && b < a {
+		return b
+	}
+	return a
 }
 
 // part returns the limits of one of n consumers. rank is the number of older consumers. The parts
@@ -20,7 +51,7 @@ func (l Limits) part(rank, n int) (p Limits, ok bool) {
 	if l.AtOnce > 0 {
 		n = min(n, l.AtOnce)
 	}
-	whole := int(min(l.PerSecond, math.MaxInt32))
+	whole := int(min(l.PerSecond, MostPerSecond))
 	if l.PerSecond > 0 {
 		n = min(n, max(whole, 1))
 	}
@@ -35,7 +66,7 @@ func (l Limits) part(rank, n int) (p Limits, ok bool) {
 	}
 	p = Limits{PerSecond: float64(divide(whole)), AtOnce: divide(l.AtOnce)}
 	if rank == 0 {
-		p.PerSecond += min(l.PerSecond, math.MaxInt32) - float64(whole)
+		p.PerSecond += min(l.PerSecond, MostPerSecond) - float64(whole)
 	}
 	return p, true
 }
@@ -43,22 +74,34 @@ func (l Limits) part(rank, n int) (p Limits, ok bool) {
 // A Limiter keeps one consumer within its part of the limits. Every process has the same list of
 // consumers, so the parts need no write.
 type Limiter struct {
-	limits Limits
-	from   line.Instant   // it takes nothing before
-	begun  []line.Instant // when it handed out the items that still count, the oldest first
+	own   Limits         // of its options; the stored ones are in the backlog
+	born  line.Instant   // when the consumer began
+	begun []line.Instant // when it handed out the items that still count, the oldest first
 }
 
-// NewLimiter returns the limiter of a consumer that begins now. With PerSecond it waits for a
-// second: the others may just have used the part that is now its own.
-func NewLimiter(l Limits, now line.Instant) Limiter {
-	if l.PerSecond > 0 {
-		return Limiter{limits: l, from: now + line.Instant(time.Second)}
+// NewLimiter returns the limiter of a consumer that begins now.
+func NewLimiter(own Limits, now line.Instant) Limiter { return Limiter{own: own, born: now} }
+
+// from returns before when the consumer takes nothing. With PerSecond it waits for a second: the
+// others may just have used the part that is now its own. A stored limit below 1 also binds processes
+// that take one item and end, so it makes a new consumer wait for its whole period.
+func (l *Limiter) from(stored Limits) line.Instant {
+	switch {
+	case stored.PerSecond > 0:
+		return l.born + line.Instant(min(max(1/stored.PerSecond, 1)*float64(time.Second), float64(line.Longest)))
+	case l.own.PerSecond > 0:
+		return l.born + line.Instant(time.Second)
 	}
-	return Limiter{limits: l}
+	return l.born
 }
 
 // Begin notes that n items are handed out now. Only PerSecond needs that.
-func (l *Limiter) Begin(n int, now line.Instant) {
+func (l *Limiter) Begin(b *Backlog, n int, clock func() line.Instant) {
+	if l.own.PerSecond == 0 && b.Limits.PerSecond == 0 {
+		l.begun = nil
+		return
+	}
+	now := clock()
 	for range n {
 		l.begun = append(l.begun, now)
 	}
@@ -66,11 +109,12 @@ func (l *Limiter) Begin(n int, now line.Instant) {
 
 // Room returns how many more items s may ask for. again is when time alone makes more room, or 0.
 func (l *Limiter) Room(b *Backlog, s *Share, now line.Instant) (n int, again line.Instant) {
-	if l.limits == (Limits{}) {
+	limits := l.own.Lower(b.Limits)
+	if limits == (Limits{}) {
 		return math.MaxInt, 0
 	}
-	if now < l.from {
-		return 0, l.from
+	if from := l.from(b.Limits); now < from {
+		return 0, from
 	}
 	me, rank := b.Consumers[s.ID], 0
 	if me == nil {
@@ -81,14 +125,17 @@ func (l *Limiter) Room(b *Backlog, s *Share, now line.Instant) (n int, again lin
 			rank++
 		}
 	}
-	part, ok := l.limits.part(rank, len(b.Consumers))
-	if !ok {
+	// Each kind of limits is divided by itself. Else a consumer's own options could give it a larger
+	// part of a stored limit than the others leave to it.
+	part, ok := l.own.part(rank, len(b.Consumers))
+	stored, some := b.Limits.part(rank, len(b.Consumers))
+	if part = part.Lower(stored); !ok || !some {
 		return 0, 0
 	}
 	n = math.MaxInt
 	if part.AtOnce > 0 {
 		// The second bound is for a new consumer, while older ones still work on a larger part.
-		n = min(part.AtOnce-me.Taken-s.Asked, l.limits.AtOnce-b.Count[Taken]-b.Count[Asked])
+		n = min(part.AtOnce-me.Taken-s.Asked, limits.AtOnce-b.Count[Taken]-b.Count[Asked])
 	}
 	if part.PerSecond > 0 {
 		most := math.Ceil(part.PerSecond)
@@ -103,4 +150,17 @@ func (l *Limiter) Room(b *Backlog, s *Share, now line.Instant) (n int, again lin
 		}
 	}
 	return n, again
+}
+
+// Limits returns those of the consumer's options. Earlier builds do not tell them.
+func (p *Presence) Limits() Limits {
+	return Limits{AtOnce: p.Claim.Value.AtOnce, PerSecond: p.Claim.Value.PerSecond}
+}
+
+// Ignores reports whether the consumer is known not to keep the lowest limits that anybody gives.
+func (p *Presence) Ignores(stored, lowest Limits) bool {
+	if !p.Claim.Value.Obeys {
+		return stored != Limits{}
+	}
+	return p.Limits().Lower(stored) != lowest
 }

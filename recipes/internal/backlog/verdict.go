@@ -37,11 +37,12 @@ type Retries struct {
 // Judge turns the result of a handler into a verdict. attempt counts from 1. stopped says that
 // the handler's context had ended by then: an error says nothing about the item in that case.
 func Judge(err error, attempt int, stopped bool, o Retries) Verdict {
+	if err == nil {
+		return Verdict{Fate: Done} // before the variables below are put on the heap
+	}
 	var again *later
 	var dead *never
 	switch {
-	case err == nil:
-		return Verdict{Fate: Done}
 	case errors.As(err, &dead):
 		return Verdict{Fate: Dead, Why: shorten(err.Error())}
 	case errors.As(err, &again):

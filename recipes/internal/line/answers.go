@@ -5,20 +5,26 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
 )
 
 // Sentinel errors, for errors.Is. Package recipes exports these, with their documentation.
 var (
 	ErrLocked         = errors.New("locked")
-	ErrClosed         = errors.New("client closed")
+	ErrClosed         = errors.New("closed")
 	ErrNoQuorum       = errors.New("no quorum")
 	ErrUnknownOutcome = errors.New("outcome not known")
+
+	// ErrBusy is etcd's own error, so an error that wraps the server's answer matches it.
+	ErrBusy = rpctypes.ErrTooManyRequests
 )
 
 // ClosedError says that the client was closed.
@@ -28,8 +34,27 @@ func ClosedError() error {
 	}, Err: ErrClosed}
 }
 
+// LostMajority reports whether this process has had proof of a majority, and has lost it.
+func (e *Engine) LostMajority() bool {
+	f, _ := e.Majority()
+	return f.Lost != nil && !f.Proven.IsZero()
+}
+
+// Slow reports whether a majority has answered other requests since then, and still does. A call that
+// began then and has no answer must not blame the majority.
+func (e *Engine) Slow(began Instant) bool {
+	f, _ := e.Majority()
+	return f.Lost == nil && time.Since(f.Proven) < min(time.Duration(e.Clock.Now()-began), majority.Patience)
+}
+
+// SlowToAnswer is the cause of a call that has no answer while Slow holds.
+const SlowToAnswer = "the cluster has a majority, but is slow to answer"
+
 // silentError says that the cluster did not answer before ctx ended.
-func (e *Engine) silentError(ctx context.Context, what string) error {
+func (e *Engine) silentError(ctx context.Context, what string, began Instant) error {
+	if e.Slow(began) {
+		return problem.Refuse(ctx.Err(), "busy", fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()), SlowToAnswer, TryLater)
+	}
 	return &problem.Error{Problem: problem.Problem{
 		Code: "no-quorum",
 		What: fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()),
@@ -62,12 +87,26 @@ func NoSpace(err error) bool {
 // MakeSpace is the advice for a lack of space, where a retry does not help.
 const MakeSpace = "make room first: peer status says what is full, and how much to delete"
 
-// Advised adds advice to err if a retry is not enough.
+// Overloaded and TryLater are the cause and the advice for a refusal by an overloaded cluster.
+const (
+	Overloaded = "more writes arrive than the members can apply"
+	TryLater   = "try again after a pause, or write less; peer status says what is slow"
+)
+
+// Advised adds advice to a refusal for lack of space or for overload. The result also wraps the
+// sentinel that says what is full.
 func Advised(err error) error {
-	if !NoSpace(err) {
-		return err
+	switch {
+	case Busy(err):
+		return &problem.Error{Problem: problem.Problem{
+			Code: "busy", What: "the cluster is overloaded, and the request had no effect", Why: Overloaded, Do: TryLater,
+		}, Err: errors.Join(ErrBusy, err)}
+	case NoSpace(err):
+		return &problem.Error{Problem: problem.Problem{
+			Code: "no-space", What: "the cluster has no space for it", Why: err.Error(), Do: MakeSpace,
+		}, Err: errors.Join(space.Cause(err), err)}
 	}
-	return &problem.Error{Problem: problem.Problem{Code: "no-space", What: "the cluster has no space for it", Why: err.Error(), Do: MakeSpace}, Err: err}
+	return err
 }
 
 // TooLarge reports whether the server or gRPC refused a write for its size.
@@ -92,6 +131,10 @@ func code(err error) codes.Code {
 	}
 	return status.Code(err)
 }
+
+// BusyTries is how often a call that does not wait lets the server refuse it as too busy. A single
+// refusal says little, and callers should not have to handle it.
+const BusyTries = 4
 
 // Busy reports whether the server refused a write because it is behind with its work.
 func Busy(err error) bool {

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -191,7 +192,7 @@ func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, along ...
 	if onlyFree {
 		free = Absent(cl.Line.View.Prefix).WithPrefix()
 	}
-	txn := cl.Line.View.Engine.Etcd.Txn(tctx).
+	txn := cl.Line.View.Engine.Etcd.Txn(reserveFor(tctx, value)).
 		If(free, Absent(cl.void)).
 		Then(append(along, clientv3.OpPut(cl.Key, value, clientv3.WithLease(cl.Session.ID)))...)
 	if cl.tries > 1 { // else there is nothing of ours to find
@@ -199,7 +200,7 @@ func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, along ...
 	}
 	r, err := txn.Commit()
 	if err != nil {
-		if Refused(err) {
+		if Refused(err) || Busy(err) {
 			cl.tries--
 		}
 		return err
@@ -217,6 +218,21 @@ func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, along ...
 	}
 	return nil
 }
+
+// smallClaim is the size in bytes up to which a claim's value may use the reserve of a full store.
+const smallClaim = 4 << 10
+
+// reserveFor lets a small claim pass when the store is full. Workers and subscribers need a claim
+// before they can free space, and a claim ends with its lease.
+func reserveFor(ctx context.Context, value string) context.Context {
+	if len(value) > smallClaim {
+		return ctx
+	}
+	return space.Reserve(ctx)
+}
+
+// WasSent reports whether a put of the claim was sent and not refused.
+func (cl *Claim) WasSent() bool { return cl.tries > 0 }
 
 // Rewrite replaces the value whose revision is mod. It returns the revision of the value that
 // stands there now, and whether that is the new value. A late request finds another revision

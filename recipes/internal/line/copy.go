@@ -76,7 +76,9 @@ func (c *Copy[T]) Glimpse(kvs []*mvccpb.KeyValue, rev int64) {
 	defer c.mu.Unlock()
 	if rev > c.fresh.Revision {
 		c.Contents.Replace(kvs, false)
-		c.fresh.Revision = rev
+		if c.fresh.Revision = rev; c.now.Load() != nil { // readers have stopped waiting, and were shown nothing
+			c.showLocked()
+		}
 	}
 }
 
@@ -165,9 +167,35 @@ func (c *Copy[T]) inherit(old *Copy[T]) {
 	}
 }
 
+// freshLocked returns the freshness that readers see. An open watch does not prove that the copy is
+// current: a watch that is cut off is just quiet.
+func (c *Copy[T]) freshLocked() Freshness {
+	fresh := c.fresh
+	fact, _ := c.View.Engine.Majority()
+	if fact.Lost == nil || fact.Proven.IsZero() {
+		return fresh
+	}
+	if fresh.StaleSince.IsZero() || fact.Proven.Before(fresh.StaleSince) {
+		fresh.StaleSince = fact.Proven
+	}
+	if fresh.Err == nil {
+		fresh.Err = Unproven(fact.Lost)
+	}
+	return fresh
+}
+
+// Reconsider shows the copy again if the proof of a majority has made it stale or current.
+func (c *Copy[T]) Reconsider() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if now := c.now.Load(); now != nil && (now.Fresh.Err == nil) != (c.freshLocked().Err == nil) {
+		c.showLocked()
+	}
+}
+
 func (c *Copy[T]) showLocked() {
 	c.shown, c.later = time.Now(), false
-	s := &Shown[T]{Fresh: c.fresh, next: make(chan struct{})}
+	s := &Shown[T]{Fresh: c.freshLocked(), next: make(chan struct{})}
 	c.Contents.Show(s)
 	if old := c.now.Swap(s); old != nil {
 		close(old.next)

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -43,6 +44,7 @@ type Engine struct {
 	Turns atomic.Uint64 // counts what copies of keys have shown
 
 	source atomic.Pointer[pb.ResponseHeader] // the newest answer that heard has seen
+	proof  majorityProof
 
 	leasesMu sync.Mutex
 	leases   map[clientv3.LeaseID]bool // leases that may be ours; true if the next start may end them early
@@ -55,6 +57,7 @@ type Hooks struct {
 	Record  func(leases []int64) error // stores the leases that the next start may revoke; nil if nobody does
 	Missing func() string              // Options.Missing, or nil
 	Lost    func(why error)            // called when a session is lost
+	Source  majority.Source            // Options.Majority, or nil
 
 	// Returned waits until nothing runs under that lease any more, and says whether it may then
 	// end early.
@@ -70,6 +73,13 @@ func New(c *clientv3.Client, h Hooks) *Engine {
 	e.Context, e.stopWorking = context.WithCancel(context.Background())
 	e.keep, e.endKeeping = context.WithCancel(e.Context)
 	e.Open, e.Shut = context.WithCancel(e.Context)
+	e.proof.own.OnChange(e.proof.changed)
+	if h.Source != nil {
+		context.AfterFunc(e.Context, h.Source.OnOtherData(func() {
+			e.source.Store(nil) // so that the next answer does not end the next sessions
+			e.forgetData()
+		}))
+	}
 	return e
 }
 

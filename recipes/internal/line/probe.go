@@ -20,12 +20,14 @@ import (
 // probeEvery is how often a client without leases looks for other data.
 const probeEvery = 10 * time.Second
 
-var errOtherData = errors.New("the cluster has other data than before: it was recreated, or restored from a snapshot")
+var errOtherData = errors.New("the cluster has other data than before: it was recreated, or restored from a snapshot; fences may begin anew")
 
 // Probe sends an empty linearizable read, and checks whose data the answer comes from.
 func (e *Engine) Probe(ctx context.Context) (*pb.ResponseHeader, error) {
 	before := e.source.Load()
+	answered := e.asking()
 	r, err := e.Etcd.Get(ctx, ProofKey, clientv3.WithKeysOnly())
+	answered(err)
 	if err != nil {
 		return nil, err
 	}
@@ -50,6 +52,11 @@ func (e *Engine) heard(before, now *pb.ResponseHeader) {
 	if !e.source.CompareAndSwap(before, now) || before == nil || now.ClusterId == before.ClusterId && now.Revision >= before.Revision {
 		return
 	}
+	e.forgetData()
+}
+
+// forgetData ends all sessions and renews all copies, because the cluster has other data.
+func (e *Engine) forgetData() {
 	e.Log.Warn("all that was held is lost", "why", errOtherData)
 	e.mu.Lock()
 	keepers, views := slices.Collect(maps.Values(e.keepers)), slices.Collect(maps.Values(e.views))

@@ -3,6 +3,7 @@ package line
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -160,10 +161,12 @@ func (e *Engine) Ask(ctx context.Context, what string, read func(context.Context
 			continue
 		case e.Open.Err() != nil:
 			return ClosedError()
+		case Busy(err): // the server has answered
+			return fmt.Errorf("%s: %w", what, Advised(errors.Join(err, ctx.Err())))
 		case e.Clock.Now()-began < Instant(Silence):
 			return fmt.Errorf("%s: %w", what, ctx.Err())
 		}
-		return e.silentError(ctx, what)
+		return e.silentError(ctx, what, began)
 	}
 }
 

@@ -13,17 +13,20 @@ const Version = 1
 // Value is the JSON in a claim's key. A foreign claim (etcd's own Mutex, etcdctl lock) has
 // none: it is exclusive, and wants all of a semaphore.
 type Value struct {
-	Asked    string    `json:"asked,omitempty"`    // of a leader: who asked it to give way
-	Heir     int64     `json:"heir,omitempty"`     // of a candidate: a leader named it its successor; the highest is the latest
-	Limit    int       `json:"limit,omitempty"`    // of a semaphore: how much there is, while no limit is set
-	Node     string    `json:"node,omitempty"`     // ID of the node that its owner uses, if known
-	Owner    string    `json:"owner"`              // for people
-	Priority int       `json:"priority,omitempty"` // of a candidate: more is preferred
-	Shared   bool      `json:"shared,omitempty"`   // of a lock: held together with other shared claims
-	Since    time.Time `json:"since,omitzero"`     // when it was made, by its owner's clock, for people
-	Version  int       `json:"v"`                  // of the format, 1; a newer one is still a claim
-	Value    Text      `json:"value,omitempty"`    // of a candidate: what it tells observers
-	Weight   int       `json:"weight,omitempty"`   // of a semaphore: how much of it; 0 is 1
+	Asked     string    `json:"asked,omitempty"`      // of a leader: who asked it to give way
+	AtOnce    int       `json:"at_once,omitempty"`    // of a consumer: its QueueOptions.AtOnce, for people
+	Heir      int64     `json:"heir,omitempty"`       // of a candidate: a leader named it its successor; the highest is the latest
+	Limit     int       `json:"limit,omitempty"`      // of a semaphore: how much there is, while no limit is set
+	Node      string    `json:"node,omitempty"`       // ID of the node that its owner uses, if known
+	Obeys     bool      `json:"obeys,omitempty"`      // of a consumer: it obeys stored limits and breaks
+	Owner     string    `json:"owner"`                // for people
+	PerSecond float64   `json:"per_second,omitempty"` // of a consumer: its QueueOptions.PerSecond, for people
+	Priority  int       `json:"priority,omitempty"`   // of a candidate: more is preferred
+	Shared    bool      `json:"shared,omitempty"`     // of a lock: held together with other shared claims
+	Since     time.Time `json:"since,omitzero"`       // when it was made, by its owner's clock, for people
+	Version   int       `json:"v"`                    // of the format, 1; a newer one is still a claim
+	Value     Text      `json:"value,omitempty"`      // of a candidate: what it tells observers
+	Weight    int       `json:"weight,omitempty"`     // of a semaphore: how much of it; 0 is 1
 
 	read []byte // the JSON it was read from, with fields of newer builds
 }

@@ -26,6 +26,8 @@ func TestPlainValues(t *testing.T) {
 			f.SetString("more")
 		case f.Kind() == reflect.Bool:
 			f.SetBool(true)
+		case f.CanFloat():
+			f.SetFloat(7)
 		default:
 			f.SetInt(7)
 		}

@@ -96,6 +96,9 @@ func OpenView[R Replica](e *Engine, prefix string, fresh func(*View) R) R {
 		if !e.probing {
 			e.probing = e.goLocked(e.probeAlways)
 		}
+		if _, shows := v.copy.(reconsidering); shows && !e.proof.told {
+			e.proof.told = e.goLocked(e.tellCopies)
+		}
 	}
 	v.joinLocked()
 	return v.copy.(R)
@@ -178,7 +181,7 @@ func (v *View) run(ctx context.Context) {
 	l, lasts := v.copy.(Lasting)
 	for try, seen := 1, !lasts; ; try++ {
 		began := v.Engine.Clock.Now()
-		seen = seen || v.rev > 0 || v.glimpse(ctx, l)
+		seen = seen || v.rev > 0 || v.glimpse(ctx, l, try)
 		fctx, cancel := context.WithCancel(ctx)
 		v.mu.Lock()
 		anew := v.anew
@@ -250,6 +253,7 @@ func (v *View) follow(ctx context.Context) error {
 		return fmt.Errorf("read %s: at revision %d, below %d", v.Prefix, rev, max(created, v.rev))
 	}
 	v.rev = rev
+	v.Engine.proof.own.Proved()
 	v.copy.Reset(kvs, rev)
 	v.setSynced(true, nil)
 	for r := range ch {
@@ -300,9 +304,10 @@ func watchError(err error) error {
 }
 
 // glimpse reads the keys from the disk of the member that is asked, without a quorum: a member that
-// is cut off still has its last state. It returns false if the member does not answer.
-func (v *View) glimpse(ctx context.Context, l Lasting) bool {
-	ctx, cancel := context.WithTimeout(ctx, glimpseTimeout)
+// is cut off still has its last state. It returns false if the member does not answer. Later tries
+// wait longer, since the member may be slow.
+func (v *View) glimpse(ctx context.Context, l Lasting, try int) bool {
+	ctx, cancel := context.WithTimeout(ctx, min(glimpseTimeout*time.Duration(try), TryTimeout))
 	defer cancel()
 	kvs, rev, err := v.Engine.Snapshot(ctx, v.Prefix, clientv3.WithSerializable())
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -180,7 +181,7 @@ func (e *Engine) withdrawOnce(ctx context.Context, cl *Claim, void bool, patienc
 	defer cancel()
 	var n, rev int64
 	if void {
-		r, err := e.Etcd.Txn(tctx).Then(cl.removal(true)...).Commit()
+		r, err := e.Etcd.Txn(space.Reserve(tctx)).Then(cl.removal(true)...).Commit()
 		if err != nil {
 			return false, err
 		}

@@ -36,14 +36,14 @@ func (cl *Claim) Yield(ctx context.Context, value string, to Entry) (behind *Cla
 		Then(append(cl.removal(cl.mayArrive(rev)), clientv3.OpPut(next.Key, value, clientv3.WithLease(cl.Session.ID)))...).
 		Else(clientv3.OpGet(cl.Key, clientv3.WithKeysOnly())).
 		Commit()
-	if err == nil && !t.Succeeded || Refused(err) {
+	if err == nil && !t.Succeeded || Refused(err) || Busy(err) {
 		next.tries = 0
 	}
 	switch {
 	case LeaseGone(err):
 		cl.Session.End(ErrLeaseGone)
 		return nil, ErrAgain
-	case Refused(err): // for want of space, say: this claim holds then, rather than none
+	case Refused(err), Busy(err): // for want of space, say: this claim holds then, rather than none
 		return nil, nil
 	case err != nil:
 		return nil, ErrAgain

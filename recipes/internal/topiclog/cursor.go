@@ -2,6 +2,8 @@ package topiclog
 
 import (
 	"bytes"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -12,13 +14,47 @@ type Message struct {
 	At     int64 // Unix ms
 	Number int64
 	Missed int64 // messages right before it that were dropped before this reader had them
+
+	// Until is when it becomes older than Keep, on the log's clock. It is negative for a message that was
+	// dropped: that only tells a reader at the end of the log how far the topic has come.
+	Until int64
+
+	since int64 // from when its age counts
+	clock clock
 }
+
+// Refresh applies the Keep that the log has now. A publisher stores its limits after its first message.
+func (m *Message) Refresh(l Log) { m.Until = l.until(m.since) }
+
+// Gone reports whether it is too late to deliver the message. The reader then counts it as missed.
+func (m Message) Gone(now time.Time) bool { return m.clock.at(now) >= m.Until }
 
 // A Start says where a reader without a stored place begins. The zero value is the oldest message.
 type Start struct {
 	After Place     // behind this message
 	Rev   int64     // behind all that was committed up to this revision
 	Since time.Time // with the first batch that was sent at this time or later
+
+	// Counted begins behind the message with that Number. No message up to it may be deliverable.
+	Counted bool
+	Number  int64
+
+	// Now is when the reader begins. What is too old by then is not its concern, unless it comes After.
+	Now time.Time
+}
+
+// ParseStart reads the ID of a message, or "0.N". That form stands for the end of a topic which has had
+// N messages and has none to deliver, so that no ID is at hand. "0" is "0.0".
+func ParseStart(id string) (s Start, ok bool) {
+	if id == "0" {
+		return Start{Counted: true}, true
+	}
+	if text, found := strings.CutPrefix(id, "0."); found {
+		n, err := strconv.ParseUint(text, 10, 63)
+		return Start{Counted: true, Number: int64(n)}, err == nil
+	}
+	s.After, ok = ParseID(id)
+	return s, ok
 }
 
 // A Cursor is a reader's position in a log. It stays valid as the log changes.
@@ -27,15 +63,26 @@ type Cursor struct {
 	Number int64 // of that message
 
 	start Start // until the first message, since a copy can get batches from before the start later
+
+	born, newest int64 // of the log, when the cursor last saw it
+	removed      int64 // messages that went with a removed topic, and that no message has reported yet
 }
 
 // Begin returns a cursor that stands at the start.
 func (l Log) Begin(s Start) Cursor {
-	c := Cursor{Place: s.After, Number: l.Newest() - int64(l.Behind(s.After)), start: s}
-	if s.After.Rev != 0 && l.Cut.Rev > s.After.Rev {
+	c := Cursor{Place: s.After, Number: l.Newest() - int64(l.Behind(s.After)), start: s, born: l.Born, newest: l.Newest()}
+	switch last := l.Cut.Last(); {
+	case s.After.Rev == 0:
+		c.Place = last
+	case l.Cut.Rev > s.After.Rev || last.Compare(s.After) > 0:
 		c.Number-- // a later message was dropped; an ID does not tell how many
 	}
-	c.skip(l)
+	if c.skip(l); s.Counted {
+		if s.Number > c.Number { // a number of a topic that was removed since
+			s.Number = 0
+		}
+		c.Number = s.Number
+	}
 	return c
 }
 
@@ -43,21 +90,30 @@ func (l Log) Begin(s Start) Cursor {
 func (c *Cursor) skip(l Log) int {
 	i := l.search(c.Place)
 	for ; i < len(l.Batches); i++ {
-		b := l.Batches[i]
-		if b.N > 0 && b.Rev > c.start.Rev && (c.start.Since.IsZero() || b.At >= c.start.Since.UnixMilli()) {
+		b, s := l.Batches[i], c.start
+		old := s.After.Rev == 0 && !s.Now.IsZero() && l.clock.at(s.Now) >= l.until(b.since)
+		if b.N > 0 && !old && b.Rev > s.Rev && (s.Since.IsZero() || b.At >= s.Since.UnixMilli()) {
 			break
 		}
 		rest, _ := l.from(i + 1)
 		c.Place, c.Number = b.End(), l.Newest()-int64(rest)
 	}
+	c.start.Now = time.Time{} // a message that comes later and is old already counts as missed
 	return i
 }
 
 // Next appends the messages of the next batch to room, and passes them. It appends none at the end of
 // the log. If the next batch has a newer format, Next returns that version, and stays before it.
 func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
+	if c.born != 0 && c.born != l.Born { // the topic was removed, so its numbers begin anew
+		c.removed, c.Number = c.removed+max(c.newest-c.Number, 0), 0
+	}
+	c.born, c.newest = l.Born, l.Newest()
 	i := c.skip(l)
 	if i == len(l.Batches) {
+		if last := l.Cut.Last(); c.Number < l.Cut.Count && last.Rev != 0 && last.Compare(c.Place) >= 0 {
+			room = append(room, c.pass(Message{Place: last, Number: l.Cut.Count, Until: -1, clock: l.clock}))
+		}
 		return room, 0
 	}
 	b := l.Batches[i]
@@ -66,18 +122,45 @@ func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
 	}
 	c.start = Start{}
 	rest, _ := l.from(i)
-	first, lines := l.Newest()-int64(rest)+1, b.lines
+	first, lines, until := l.Newest()-int64(rest)+1, b.lines, l.until(b.since)
 	for line := range b.N {
 		var text []byte
 		text, lines, _ = bytes.Cut(lines, newline)
-		m := Message{Place: Place{b.Rev, b.Key, line}, At: b.At, Number: first + int64(line)}
+		m := Message{Place: Place{b.Rev, b.Key, line}, At: b.At, Number: first + int64(line), Until: until, since: b.since, clock: l.clock}
 		if m.Place.Compare(c.Place) <= 0 {
 			continue
 		}
-		// Numbers go back when a full database had batches dropped without a count.
-		m.Entry, m.Missed = decodeEntry(text), max(m.Number-c.Number-1, 0)
-		c.Place, c.Number = m.Place, m.Number
-		room = append(room, m)
+		if m.Entry = decodeEntry(text); line < len(b.traces) {
+			m.Trace = b.traces[line]
+		}
+		room = append(room, c.pass(m))
 	}
 	return room, 0
+}
+
+// pass moves the cursor behind m, and returns m with the count of what lay between.
+func (c *Cursor) pass(m Message) Message {
+	// Numbers go back when an earlier version has dropped batches without a count.
+	m.Missed = max(m.Number-c.Number-1, 0) + c.removed
+	c.Place, c.Number, c.removed = m.Place, m.Number, 0
+	return m
+}
+
+// A Choice decides which messages a reader without a name gets.
+type Choice struct {
+	Only   string
+	missed int64 // since the last message that was taken
+}
+
+// Take reports whether the reader gets m. If so, m also tells what the messages before it would have told.
+func (c *Choice) Take(m *Message, now time.Time) bool {
+	c.missed += m.Missed
+	switch {
+	case m.Gone(now):
+		c.missed++
+	case Matches(c.Only, m.Path):
+		m.Missed, c.missed = c.missed, 0
+		return true
+	}
+	return false
 }

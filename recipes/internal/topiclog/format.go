@@ -8,9 +8,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 )
 
 // Version is the version of all formats of a topic.
@@ -22,18 +24,23 @@ const (
 	TurnKey = "turn"
 )
 
+// BatchKeys is what the keys of batches begin with, below topic/<name>/log/.
+const BatchKeys = "m"
+
 var newline = []byte("\n")
 
 // An Entry is one message in a batch.
 type Entry struct {
 	Path  string
 	Value []byte // JSON without line breaks
+	Trace string // a W3C traceparent, or empty
 }
 
 // Size is about what the entry adds to a batch, in bytes.
-func (e Entry) Size() int { return len(e.Path) + len(e.Value) + 3 }
+func (e Entry) Size() int { return len(e.Path) + len(e.Value) + len(e.Trace) + 3 }
 
-// Encode returns the value of a batch: a line about all messages, then one line for each.
+// Encode returns the value of a batch: a line about all messages, then one line for each. If any
+// message has a trace, the first line has "traces", with one text for each message.
 //
 //	{"v":1,"at":1766465696123}
 //	/web/box1/errors {"disk":"full"}
@@ -45,7 +52,16 @@ func Encode(at time.Time, entries ...Entry) string {
 	}
 	var b strings.Builder
 	b.Grow(size)
-	b.WriteString(`{"v":` + strconv.Itoa(Version) + `,"at":` + strconv.FormatInt(at.UnixMilli(), 10) + "}")
+	b.WriteString(`{"v":` + strconv.Itoa(Version) + `,"at":` + strconv.FormatInt(at.UnixMilli(), 10))
+	if slices.ContainsFunc(entries, func(e Entry) bool { return e.Trace != "" }) {
+		traces := make([]string, len(entries))
+		for i, e := range entries {
+			traces[i] = e.Trace
+		}
+		list, _ := json.Marshal(traces) // texts cannot fail
+		b.WriteString(`,"traces":` + string(list))
+	}
+	b.WriteByte('}')
 	for _, e := range entries {
 		b.WriteByte('\n')
 		if e.Path != "" { // JSON never begins with a slash
@@ -66,12 +82,13 @@ func decodeEntry(text []byte) Entry {
 	if err != nil { // written by hand
 		path = string(escaped)
 	}
-	return Entry{path, value}
+	return Entry{Path: path, Value: value}
 }
 
 type head struct {
-	Version int   `json:"v"`
-	At      int64 `json:"at"`
+	Version int      `json:"v"`
+	At      int64    `json:"at"`
+	Traces  []string `json:"traces"`
 }
 
 // A Place names a message. The zero value stands before all messages.
@@ -116,14 +133,14 @@ func ParseID(id string) (p Place, ok bool) {
 	}
 	rev, _ := strconv.ParseUint(id[:first], 16, 63)
 	line, _ := strconv.ParseUint(id[last+1:], 10, 31)
-	if p = (Place{int64(rev), id[first+1 : last], int(line)}); p.ID() != id || !isBatch(p.Key) {
+	if p = (Place{int64(rev), id[first+1 : last], int(line)}); p.ID() != id || !isBatch(p.Key) || strings.ContainsFunc(id, unicode.IsControl) { // an ID is written into event streams
 		return Place{}, false
 	}
 	return p, true
 }
 
 // isBatch reports whether a key below log/ is a batch. Later versions may add other keys.
-func isBatch(key string) bool { return strings.HasPrefix(key, "m") }
+func isBatch(key string) bool { return strings.HasPrefix(key, BatchKeys) }
 
 // Limits say how much a topic keeps. Zero stands for "not given".
 type Limits struct {
@@ -145,7 +162,15 @@ type Cut struct {
 	Version int   `json:"v"`
 	Count   int64 `json:"count"` // messages
 	Rev     int64 `json:"rev"`   // create revision of the last batch that was dropped
+	// ID is that of the last message that was dropped. Earlier versions leave it out when they write the key.
+	ID string `json:"id,omitempty"`
 	Limits
+}
+
+// Last returns the place of the last message that was dropped; the zero value if that is not known.
+func (c Cut) Last() Place {
+	p, _ := ParseID(c.ID)
+	return p
 }
 
 // Encode returns the value of the key.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"math"
 	"slices"
 	"sort"
 	"time"
@@ -20,8 +21,11 @@ type Batch struct {
 	Version int
 	N       int // messages
 
-	size  int    // of its value
-	lines []byte // the value behind its first line
+	since int64 // from when its age counts, on the log's clock; 0 if it was written by hand
+
+	size   int      // of its value
+	lines  []byte   // the value behind its first line
+	traces []string // of its messages; nil if none has one
 
 	// Sums over the batches before it. They begin anywhere: only differences count.
 	messagesBefore, bytesBefore int64
@@ -31,7 +35,7 @@ func newBatch(key string, kv *mvccpb.KeyValue) Batch {
 	first, lines, _ := bytes.Cut(kv.Value, newline)
 	var h head
 	_ = json.Unmarshal(first, &h) // without a time, the batch counts as old
-	return Batch{Rev: kv.CreateRevision, Key: key, At: h.At, Version: h.Version, N: bytes.Count(kv.Value, newline), size: len(kv.Value), lines: lines}
+	return Batch{Rev: kv.CreateRevision, Key: key, At: h.At, Version: h.Version, N: bytes.Count(kv.Value, newline), size: len(kv.Value), lines: lines, traces: h.Traces}
 }
 
 // End is the place of its last message.
@@ -45,31 +49,50 @@ type Log struct {
 	Cut     Cut
 	CutRev  int64 // mod revision of the key cut; 0 if there is none
 	Turn    int64 // likewise of the key turn
+	Born    int64 // create revision of the key turn, which ends only with the topic
+
+	clock clock // on which ages are measured
 
 	loose int // bytes of dropped batches that the array behind Batches still holds
 }
 
-// New builds a log from these keys. They are in their order, and skip is the length of the prefix
-// up to and including log/.
-func New(kvs []*mvccpb.KeyValue, skip int) Log {
-	var l Log
+// A clock reads the wall clock once, and runs on by the monotonic one. So a wall clock that jumps makes
+// no message older, and no subscriber loses its backlog to it.
+type clock struct{ set time.Time }
+
+// at returns the clock's time in Unix ms.
+func (c clock) at(now time.Time) int64 {
+	if c.set.IsZero() {
+		return now.UnixMilli()
+	}
+	return c.set.Add(now.Sub(c.set)).UnixMilli()
+}
+
+// New builds a log from these keys, as they are now. They are in their order, and skip is the length of the
+// prefix up to and including log/.
+func New(kvs []*mvccpb.KeyValue, skip int, now time.Time) Log {
+	l := Log{clock: clock{now}}
 	kvs = slices.Clone(kvs)
 	slices.SortStableFunc(kvs, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	for _, kv := range kvs {
-		l.put(string(kv.Key[skip:]), kv)
+		l.put(string(kv.Key[skip:]), kv, 0)
 	}
 	return l
 }
 
-func (l *Log) put(key string, kv *mvccpb.KeyValue) {
+// put takes one key. arrived is when this process saw it come, or 0 if it was there before. The age of a
+// batch that came does not depend on its publisher's clock, which may be late.
+func (l *Log) put(key string, kv *mvccpb.KeyValue, arrived int64) {
 	switch {
 	case key == CutKey:
 		l.Cut, l.CutRev = Cut{}, kv.ModRevision
 		_ = json.Unmarshal(kv.Value, &l.Cut) // the next cut replaces what cannot be read
 	case key == TurnKey:
-		l.Turn = kv.ModRevision
+		l.Turn, l.Born = kv.ModRevision, kv.CreateRevision
 	case isBatch(key):
-		l.add(newBatch(key, kv))
+		b := newBatch(key, kv)
+		b.since = cmp.Or(arrived, min(b.At, l.clock.set.UnixMilli()))
+		l.add(b)
 	}
 }
 
@@ -82,7 +105,7 @@ func (l *Log) add(b Batch) {
 }
 
 // Apply takes the events of whole revisions.
-func (l *Log) Apply(events []*clientv3.Event, skip int) {
+func (l *Log) Apply(events []*clientv3.Event, skip int, now time.Time) {
 	// Within a transaction the keys decide, as in New. Else two processes would count differently.
 	events = slices.Clone(events)
 	slices.SortStableFunc(events, func(a, b *clientv3.Event) int {
@@ -98,13 +121,13 @@ func (l *Log) Apply(events []*clientv3.Event, skip int) {
 			}
 			gone[key] = true
 		case e.Type == mvccpb.Event_DELETE: // by hand
-			l.put(key, &mvccpb.KeyValue{})
+			l.put(key, &mvccpb.KeyValue{}, 0)
 		case isBatch(key) && !e.IsCreate(): // a user's transaction has put it twice
 		default:
 			if gone[key] { // or has put it again after it was dropped
 				l.remove(gone)
 			}
-			l.put(key, e.Kv)
+			l.put(key, e.Kv, l.clock.at(now))
 		}
 	}
 	l.remove(gone)
@@ -169,12 +192,21 @@ func (l Log) Behind(p Place) int {
 // Newest returns the number of the newest message, or 0.
 func (l Log) Newest() int64 { return l.Cut.Count + int64(l.Messages()) }
 
+// until returns when a batch of that time becomes older than Keep.
+func (l Log) until(since int64) int64 {
+	const longest = math.MaxInt64 / 4000 // seconds, so that the sum cannot overflow
+	if since == 0 {                      // written by hand
+		return math.MaxInt64
+	}
+	return min(since, longest*1000) + min(l.Cut.Limits.Or(Defaults()).Keep, longest)*1000
+}
+
 // Excess returns how many of the oldest batches are beyond the limits. The remaining batches exceed
 // Bound and Bytes by less than one batch.
 func (l Log) Excess(limits Limits, now time.Time) int {
 	for i, b := range l.Batches {
 		messages, size := l.from(i + 1)
-		if messages < limits.Bound && size < limits.Bytes && (now.UnixMilli()-b.At)/1000 < limits.Keep {
+		if messages < limits.Bound && size < limits.Bytes && (l.clock.at(now)-b.since)/1000 < limits.Keep {
 			return i
 		}
 	}

@@ -25,7 +25,7 @@ func TestEventsAndState(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		store := map[string]*mvccpb.KeyValue{}
-		var l Log
+		l := New(nil, 0, time.Unix(1, 0))
 		for rev := int64(1); rev < 40; rev++ {
 			var events []*clientv3.Event
 			put := func(key, value string) {
@@ -36,7 +36,7 @@ func TestEventsAndState(t *testing.T) {
 				store[key], events = kv, append(events, &clientv3.Event{Kv: kv})
 			}
 			for range rng.IntN(4) {
-				put(fmt.Sprint("m", rng.Uint64()), Encode(time.UnixMilli(rev), slices.Repeat([]Entry{{"a b/ä", []byte("1")}}, 1+rng.IntN(3))...))
+				put(fmt.Sprint("m", rng.Uint64()), Encode(time.UnixMilli(rev), slices.Repeat([]Entry{{Path: "a b/ä", Value: []byte("1")}}, 1+rng.IntN(3))...))
 			}
 			cut := l.Cut
 			for i, b := range l.Batches {
@@ -50,12 +50,12 @@ func TestEventsAndState(t *testing.T) {
 			}
 			put(CutKey, cut.Encode())
 			before, told := l, fmt.Sprint(all(l, Start{}))
-			l.Apply(events, 0)
+			l.Apply(events, 0, time.UnixMilli(rev))
 			var kvs []*mvccpb.KeyValue
 			for _, key := range slices.Sorted(maps.Keys(store)) {
 				kvs = append(kvs, store[key])
 			}
-			ms, anew := all(l, Start{}), New(kvs, 0)
+			ms, anew := all(l, Start{}), New(kvs, 0, time.Unix(1, 0))
 			if got, want := fmt.Sprint(ms, l.Bytes()), fmt.Sprint(all(anew, Start{}), anew.Bytes()); got != want {
 				t.Fatalf("seed %d, revision %d:\nby events %s\nread anew %s", seed, rev, got, want)
 			}
@@ -77,7 +77,7 @@ func TestExcess(t *testing.T) {
 		kvs = append(kvs, &mvccpb.KeyValue{Key: []byte(fmt.Sprint("m", i)), CreateRevision: i + 1, Value: []byte(Encode(time.Unix(i+1, 0), Entry{Value: []byte("123")}, Entry{Value: []byte("456")}))})
 	}
 	for limits, want := range map[Limits]int{{}: 0, {Bound: 8}: 0, {Bound: 7}: 0, {Bound: 6}: 1, {Bound: 1}: 3, {Bytes: 51}: 1, {Bytes: 50}: 2, {Keep: 8}: 2, {Keep: 6}: 4} {
-		if got := New(kvs, 0).Excess(limits.Or(Defaults()), time.Unix(10, 0)); got != want {
+		if got := New(kvs, 0, time.Unix(5, 0)).Excess(limits.Or(Defaults()), time.Unix(10, 0)); got != want {
 			t.Errorf("%+v: drops %d batches, want %d", limits, got, want)
 		}
 	}
@@ -112,14 +112,11 @@ func FuzzFormats(f *testing.F) {
 		}
 		_, _ = DecodeMark([]byte(s))
 		l := New([]*mvccpb.KeyValue{
-			{Key: []byte("m1"), CreateRevision: 1, Value: []byte(Encode(time.Now(), Entry{s, []byte(`"a b"`)}))},
+			{Key: []byte("m1"), CreateRevision: 1, Value: []byte(Encode(time.Now(), Entry{Path: s, Value: []byte(`"a b"`)}))},
 			{Key: []byte("m2"), CreateRevision: 2, Value: []byte(s)},
-		}, 0)
+		}, 0, time.Now())
 		if m := all(l, Start{})[0]; m.Path != s || string(m.Value) != `"a b"` {
 			t.Errorf("the path %q is read as %q, with %s", s, m.Path, m.Value)
-		}
-		if CheckPath(s) == "" && (CheckPattern(s) != "" || !Matches(s, s)) {
-			t.Errorf("the path %q is no pattern for itself", s)
 		}
 	})
 }

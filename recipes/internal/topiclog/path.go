@@ -3,13 +3,14 @@ package topiclog
 import (
 	"fmt"
 	"strings"
+
+	"github.com/quorate/quorate/internal/wildcard"
 )
 
 // MaxPath is the longest path or pattern, in bytes.
 const MaxPath = 1024
 
-// CheckPath returns why a message cannot have that path, or "". Each path that it allows can be
-// written as a pattern.
+// CheckPath returns why a message cannot have that path, or "".
 func CheckPath(path string) string {
 	if path == "" {
 		return ""
@@ -17,7 +18,8 @@ func CheckPath(path string) string {
 	return check(path, false)
 }
 
-// CheckPattern returns why the text is not a pattern, or "".
+// CheckPattern returns why the text is not a pattern, or "". It refuses the wildcards of other systems,
+// also within a part. If a path really has such a part, "+" matches it.
 func CheckPattern(pattern string) string {
 	if pattern == "" {
 		return ""
@@ -36,8 +38,8 @@ func check(text string, pattern bool) string {
 			return "one of its parts is empty"
 		case strings.TrimSpace(part) != part:
 			return fmt.Sprintf("the part %q begins or ends with white space", part)
-		case foreign && pattern:
-			return fmt.Sprintf("%q is not a wildcard here", part)
+		case pattern && part != "+" && wildcard.Find(part) != "":
+			return fmt.Sprintf("%q is not a wildcard here", wildcard.Find(part))
 		case !pattern && (foreign || part == "+"):
 			return fmt.Sprintf("the part %q looks like a wildcard, and a message has one path", part)
 		}

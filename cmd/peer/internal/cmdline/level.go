@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -40,8 +41,16 @@ func (l Level) command(word string) *cli.Command {
 			return c
 		}
 	}
+	// Any word for deleting finds our command for it. If there are two, they do different things, and a
+	// guess could delete the wrong one.
+	same := slices.DeleteFunc(slices.Clone(l.Commands), func(c *cli.Command) bool { return !slices.Contains(deleting, c.Name) })
+	if l.ours && slices.Contains(deleting, word) && len(same) == 1 {
+		return same[0]
+	}
 	return nil
 }
+
+var deleting = []string{"rm", "remove", "del", "delete"}
 
 // leads reports whether the level is, or contains, a command of ours.
 func (l Level) leads() bool {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -20,10 +21,10 @@ const (
 
 // found is the result of looking up a service or an election.
 type found struct {
-	endpoints []endpoint // the endpoints that may appear in an answer
-	exists    bool       // an instance is registered, or the election has a leader
-	stale     bool       // the result may be outdated
-	err       error      // why the lookup failed
+	table        // the endpoints that may appear in an answer
+	exists bool  // an instance is registered, or the election has a leader
+	stale  bool  // the result may be outdated
+	err    error // why the lookup failed
 }
 
 // cluster reads services and elections.
@@ -36,10 +37,32 @@ type cluster struct {
 	copies map[string]*serviceCopy // keyed by the name in the query
 }
 
+// instances is what a serviceCopy uses of a recipes.Service.
+type instances interface {
+	Turn() uint64
+	List() ([]recipes.Instance, recipes.Freshness)
+}
+
 type serviceCopy struct {
 	name    string
-	service *recipes.Service
-	read    time.Time
+	service instances
+	read    time.Time // guarded by cluster.mu
+
+	mu    sync.Mutex
+	turn  uint64 // the state of the service that found shows; 0 before the first query
+	found found
+}
+
+// look returns the instances. It reads them only if they have changed, since a service may have thousands.
+func (s *serviceCopy) look() found {
+	turn := s.service.Turn() // before List, so that a change in between is read again
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if turn != s.turn || turn == 0 {
+		all, fresh := s.service.List()
+		s.turn, s.found = turn, found{table: tableOf(all), exists: len(all) > 0, stale: !fresh.StaleSince.IsZero()}
+	}
+	return s.found
 }
 
 func newCluster(n Node) *cluster {
@@ -49,23 +72,15 @@ func newCluster(n Node) *cluster {
 // service returns the instances of a service. It reads them from a local copy, which also works
 // without a majority. If the limit of copies is reached, it reads from the cluster instead.
 func (c *cluster) service(ctx context.Context, asked, name string) (f found) {
-	var all []recipes.Instance
 	if s := c.copyOf(asked, name); s != nil {
-		var fresh recipes.Freshness
-		all, fresh = s.List()
-		f.stale = !fresh.StaleSince.IsZero()
-	} else if name != "" {
+		return s.look()
+	}
+	if name != "" {
 		f.err = c.ask(ctx, func() error {
 			info, err := c.node.Recipes().Service(name).Info(ctx)
-			all = info.Instances
+			f.table, f.exists = tableOf(info.Instances), len(info.Instances) > 0
 			return err
 		})
-	}
-	f.exists = len(all) > 0
-	for _, in := range all {
-		if e, ok := endpointOf(in); ok && in.Serves() {
-			f.endpoints = append(f.endpoints, e)
-		}
 	}
 	return f
 }
@@ -74,7 +89,7 @@ func (c *cluster) service(ctx context.Context, asked, name string) (f found) {
 // the matching service, or "" if there is none. A new copy is made only for a service that exists.
 // An existing copy is still used after the service's keys have gone: after a restore, the copy
 // keeps the instances until they have registered again.
-func (c *cluster) copyOf(asked, name string) *recipes.Service {
+func (c *cluster) copyOf(asked, name string) *serviceCopy {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
@@ -93,7 +108,7 @@ func (c *cluster) copyOf(asked, name string) *recipes.Service {
 		c.copies[asked] = s
 	}
 	s.read = now
-	return s.service
+	return s
 }
 
 // leader returns the leader of an election. It asks a majority each time, because a node that is
@@ -112,17 +127,27 @@ func (c *cluster) leader(ctx context.Context, _, name string) (f found) {
 	}
 	e := endpointIn(info.Leader.Value)
 	if !e.hasHost() {
-		e.ip = c.addressOf(info.Leader.Node)
+		e.ip, e.machine = addressOf(c.node.Status(), info.Leader.Node), true
 	}
 	if e.hasHost() {
-		f.endpoints = []endpoint{e}
+		f.table = newTable([]endpoint{e})
 	}
 	return f
+}
+
+// cutOff reports whether the node has lost its proof of a majority. Asking also renews that proof, so a node that
+// is otherwise idle notices a cut sooner.
+func (c *cluster) cutOff() bool {
+	m := c.node.Recipes().Majority()
+	return m.Err != nil && !m.Proven.IsZero() // before the first proof, reads wait for it
 }
 
 // ask runs a read that needs a majority. Such reads block while there is no majority. So ask limits
 // their number, to leave capacity for the queries that a local copy can answer.
 func (c *cluster) ask(ctx context.Context, read func() error) error {
+	if c.cutOff() {
+		return errors.New(noMajority)
+	}
 	select {
 	case c.asks <- struct{}{}:
 		defer func() { <-c.asks }()
@@ -138,9 +163,15 @@ func (c *cluster) ask(ctx context.Context, read func() error) error {
 	return errors.New("the cluster cannot be read; see peer status")
 }
 
+// ownAddress returns the address at which the other nodes reach this one, if it is known.
+func (c *cluster) ownAddress() netip.Addr {
+	s := c.node.Status()
+	return addressOf(s, s.ID)
+}
+
 // addressOf returns the address at which the other nodes reach a node, if it is known.
-func (c *cluster) addressOf(id string) netip.Addr {
-	for _, m := range c.node.Status().Members {
+func addressOf(s node.Status, id string) netip.Addr {
+	for _, m := range s.Members {
 		if m.ID != id || id == "" {
 			continue
 		}

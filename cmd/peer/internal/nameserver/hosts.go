@@ -11,11 +11,13 @@ import (
 )
 
 const (
-	hostLasts    = 5 * time.Second // how long the result of a lookup is cached
-	hostTimeout  = 5 * time.Second
-	hostPatience = time.Second // how long a query waits for lookups
-	mostHosts    = 1024        // how many host names may be cached or being looked up
-	hostsAnswer  = 64          // how many host names one answer may use
+	hostLasts      = 5 * time.Second // how long the result of a lookup is cached
+	hostSpare      = time.Minute     // how long that result stands in for later lookups that are slow, or fail
+	hostTimeout    = 5 * time.Second
+	hostPatience   = time.Second            // how long a query for addresses waits for lookups
+	targetPatience = 200 * time.Millisecond // how long a query for SRV records does
+	mostHosts      = 4096                   // how many host names may be cached or being looked up
+	mostLookups    = 64                     // how many lookups may ask the resolver at once; more wait
 )
 
 // hosts resolves the host names with which instances are registered. Answering with a CNAME would
@@ -28,9 +30,11 @@ type hosts struct {
 	ctx      context.Context
 	resolver *net.Resolver
 	running  *sync.WaitGroup
+	asking   chan struct{} // holds one value for each lookup that asks the resolver
 
 	mu    sync.Mutex
 	known map[string]*host
+	swept time.Time // when outdated lookups were last removed
 }
 
 // A host is the lookup of one host name. The result fields are valid once the channel done is
@@ -40,10 +44,13 @@ type host struct {
 	ips    []netip.Addr
 	failed bool // the resolver did not say whether the name exists
 	ended  time.Time
+
+	spare   []netip.Addr // the last result before this lookup; never changes
+	spareAt time.Time
 }
 
 func newHosts(ctx context.Context, r *net.Resolver, running *sync.WaitGroup) *hosts {
-	return &hosts{ctx: ctx, resolver: r, running: running, known: map[string]*host{}}
+	return &hosts{ctx: ctx, resolver: r, running: running, asking: make(chan struct{}, mostLookups), known: map[string]*host{}}
 }
 
 func (h *host) isDone() bool {
@@ -57,37 +64,40 @@ func (h *host) isDone() bool {
 
 func (h *host) outdated() bool { return h.isDone() && time.Since(h.ended) > hostLasts }
 
-// addresses returns the IP addresses of the endpoints, in their order. The result whole is false if
-// a lookup has failed or is still running.
-func (hs *hosts) addresses(ctx context.Context, es []endpoint) (ips []netip.Addr, whole bool) {
+// addresses returns the IP addresses of the endpoints' host names. The result whole is false if
+// a lookup has failed, or has not ended within patience.
+func (hs *hosts) addresses(ctx context.Context, es []endpoint, patience time.Duration) (named map[string][]netip.Addr, whole bool) {
 	lookups := map[string]*host{}
 	for _, e := range es {
-		if e.host != "" && len(lookups) < hostsAnswer {
+		if e.host != "" {
 			lookups[e.host] = hs.lookUp(e.host)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, hostPatience)
+	if len(lookups) == 0 {
+		return nil, true
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	whole = true
-	for _, e := range es {
-		if e.host == "" {
-			ips = append(ips, e.ip)
-			continue
-		}
-		h := lookups[e.host]
-		if h != nil {
-			select {
-			case <-h.done:
-			case <-ctx.Done():
-			}
-		}
-		if h == nil || !h.isDone() || h.failed {
+	named, whole = make(map[string][]netip.Addr, len(lookups)), true
+	for name, h := range lookups {
+		if h == nil {
 			whole = false
 			continue
 		}
-		ips = append(ips, h.ips...)
+		select {
+		case <-h.done:
+		case <-ctx.Done():
+		}
+		switch {
+		case h.isDone() && !h.failed:
+			named[name] = h.ips
+		case time.Since(h.spareAt) < hostSpare:
+			named[name] = h.spare
+		default:
+			whole = false
+		}
 	}
-	return ips, whole
+	return named, whole
 }
 
 // lookUp returns a running or recent lookup of the name, or starts a new one. It returns nil if the
@@ -95,20 +105,37 @@ func (hs *hosts) addresses(ctx context.Context, es []endpoint) (ips []netip.Addr
 func (hs *hosts) lookUp(name string) *host {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	if h := hs.known[name]; h != nil && !h.outdated() {
-		return h
+	was := hs.known[name]
+	if was != nil && !was.outdated() {
+		return was
 	}
-	if len(hs.known) >= mostHosts {
-		if maps.DeleteFunc(hs.known, func(_ string, h *host) bool { return h.outdated() }); len(hs.known) >= mostHosts {
+	if was == nil && len(hs.known) >= mostHosts {
+		if time.Since(hs.swept) > time.Second {
+			hs.swept = time.Now()
+			maps.DeleteFunc(hs.known, func(_ string, h *host) bool { return h.outdated() })
+		}
+		if len(hs.known) >= mostHosts {
 			return nil
 		}
 	}
 	h := &host{done: make(chan struct{})}
+	if was != nil && was.failed {
+		h.spare, h.spareAt = was.spare, was.spareAt
+	} else if was != nil {
+		h.spare, h.spareAt = was.ips, was.ended
+	}
 	hs.known[name] = h
 	hs.running.Go(func() {
 		defer close(h.done)
 		ctx, cancel := context.WithTimeout(hs.ctx, hostTimeout)
 		defer cancel()
+		select {
+		case hs.asking <- struct{}{}:
+			defer func() { <-hs.asking }()
+		case <-ctx.Done():
+			h.failed, h.ended = true, time.Now()
+			return
+		}
 		ips, err := hs.resolver.LookupNetIP(ctx, "ip", name)
 		for _, ip := range ips {
 			h.ips = append(h.ips, ip.Unmap())

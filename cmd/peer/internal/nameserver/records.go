@@ -4,55 +4,80 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"hash/fnv"
 	"math"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"sort"
 
 	"github.com/miekg/dns"
 )
 
-// mostTold is the maximum number of endpoints in one answer. That many endpoints fit into a DNS
-// message over TCP.
-const mostTold = 500
+const (
+	// mostTold is the maximum number of endpoints in one answer. That many endpoints fit into a DNS
+	// message over TCP.
+	mostTold = 500
 
-// records answers q with the endpoints es, which must not be empty.
-func (z *zone) records(ctx context.Context, q dns.Question, es []endpoint) answer {
+	smallestRecord = 16 // bytes of an A record in a message
+
+	// A name can be compressed only if its first use is within this many bytes. systemd-resolved 252 drops an
+	// answer that repeats a later name, so a longer answer has no addresses beside its SRV records.
+	compressible = 1<<14 - 1
+)
+
+// records answers q from the table t, which must not be empty.
+func (z *zone) records(ctx context.Context, q dns.Question, from asker, t table) answer {
 	switch q.Qtype {
 	case dns.TypeSRV:
-		return serviceRecords(q, shuffled(es))
-	case dns.TypeA, dns.TypeAAAA, dns.TypeANY:
-		ips, whole := z.hosts.addresses(ctx, shuffled(es))
-		if rs := addressRecords(q, ips); len(rs) > 0 || whole {
-			return answer{records: rs}
+		n := mostTold
+		if len(t.ports) > n { // the selection is random anyway
+			n = from.enough()
 		}
-		return cannotKnow("this node's resolver does not answer for the host names of the instances")
+		return z.serviceAnswer(ctx, q, from, draw(t.ports, n))
+	case dns.TypeA, dns.TypeAAAA, dns.TypeANY:
+		return z.addressAnswer(ctx, q, from, t)
 	}
 	return answer{}
 }
 
-// shuffled returns the endpoints in a random order. An endpoint's chance to come first is
-// proportional to its weight, since most programs take the first address.
-func shuffled(es []endpoint) []endpoint {
-	type drawn struct {
-		endpoint
-		lot float64
+// enough returns how many endpoints to draw: more than fit, so that the answer is still marked as truncated.
+func (a asker) enough() int { return min(mostTold, 2*a.room/smallestRecord) }
+
+func (z *zone) addressAnswer(ctx context.Context, q dns.Question, from asker, t table) answer {
+	n := mostTold
+	if !t.named {
+		n = from.enough()
 	}
-	ds := make([]drawn, len(es))
-	for i, e := range es {
-		ds[i] = drawn{e, rand.ExpFloat64() / float64(e.weight)}
+	es := draw(t.hosts(q.Qtype), n)
+	named, whole := z.hosts.addresses(ctx, es, hostPatience)
+	view := z.viewpointOf(from)
+	var ips []netip.Addr
+	hidden := false
+	for _, e := range es {
+		for _, ip := range e.addresses(named) {
+			if told, ok := view.tell(e, ip); ok {
+				ips = append(ips, told)
+			} else {
+				hidden = true
+			}
+		}
 	}
-	slices.SortFunc(ds, func(a, b drawn) int { return cmp.Compare(a.lot, b.lot) })
-	out := make([]endpoint, len(ds))
-	for i, d := range ds {
-		out[i] = d.endpoint
+	a := answer{records: addressRecords(q, ips)}
+	switch {
+	case len(a.records) > 0:
+	case hidden:
+		a.note = &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeOther, ExtraText: "the instances are registered with loopback addresses, which only this machine reaches"}
+	case !whole && len(ips) == 0 && len(t.hosts(q.Qtype)) == len(t.all):
+		// If the service has addresses of the other type, the answer is empty instead. musl and nginx
+		// ask for both types, and use neither if one query fails.
+		return cannotKnow("this node's resolver does not answer for the host names of the instances")
 	}
-	return out
+	return a
 }
 
 // addressRecords returns a record for each distinct address that has the queried type.
 func addressRecords(q dns.Question, ips []netip.Addr) (rs []dns.RR) {
-	told := map[netip.Addr]bool{}
+	told := make(map[netip.Addr]bool, len(ips))
 	for _, ip := range ips {
 		if told[ip] || len(rs) == mostTold {
 			continue
@@ -72,27 +97,91 @@ func addressRecord(name string, ip netip.Addr) dns.RR {
 	return &dns.AAAA{Hdr: header(name, dns.TypeAAAA), AAAA: ip.AsSlice()}
 }
 
-// serviceRecords returns SRV records, and the addresses of their targets.
-func serviceRecords(q dns.Question, es []endpoint) (a answer) {
-	// An SRV weight has 16 bits. If a weight is larger, all weights are scaled down proportionally.
-	heaviest := slices.MaxFunc(es, func(x, y endpoint) int { return cmp.Compare(x.weight, y.weight) }).weight
-	scale := min(1, math.MaxUint16/float64(heaviest))
-	told, named := map[endpoint]bool{}, map[netip.Addr]bool{}
+// serviceAnswer returns SRV records, with the addresses of their targets. The addresses of host names must
+// fit too: HAProxy would ask this server for them, which answers only for its zone.
+func (z *zone) serviceAnswer(ctx context.Context, q dns.Question, from asker, es []endpoint) answer {
+	view := z.viewpointOf(from)
+	named, _ := z.hosts.addresses(ctx, es, targetPatience)
+	reached := es[:0]
+	targets := map[string][]netip.Addr{}
 	for _, e := range es {
-		same := endpoint{ip: e.ip, host: e.host, port: e.port}
-		if e.port == 0 || told[same] || len(a.records) == mostTold {
-			continue
-		}
-		told[same] = true
-		r := &dns.SRV{Hdr: header(q.Name, dns.TypeSRV), Priority: 1, Weight: uint16(max(1, math.Round(float64(e.weight)*scale))), Port: e.port, Target: dns.Fqdn(e.host)}
-		if e.ip.IsValid() {
-			if r.Target = nameOf(e.ip); !named[e.ip] {
-				named[e.ip] = true
-				a.extra = append(a.extra, addressRecord(r.Target, e.ip))
+		if e.host == "" {
+			var ok bool
+			if e.ip, ok = view.tell(e, e.ip); !ok {
+				continue
+			}
+		} else if targets[e.host] == nil {
+			for _, ip := range named[e.host] {
+				if ip, ok := view.tell(e, ip); ok {
+					targets[e.host] = append(targets[e.host], ip)
+				}
 			}
 		}
-		a.records = append(a.records, r)
+		reached = append(reached, e)
 	}
+	es = reached
+	if !from.udp {
+		a := serviceRecords(q, es, targets)
+		if !(answer{records: a.records}).fits(q, compressible) {
+			a.extra, a.needed = nil, 0
+		}
+		return a
+	}
+	if len(es)*smallestRecord < from.room {
+		if a := serviceRecords(q, es, targets); a.fits(q, from.room) {
+			return a
+		}
+	}
+	// HAProxy uses a truncated answer as it is, and drops the servers that it misses. So each asker
+	// gets the same instances each time.
+	for i := range es {
+		es[i].rank = rank(from.addr, es[i])
+	}
+	slices.SortFunc(es, func(x, y endpoint) int { return cmp.Compare(x.rank, y.rank) })
+	n := sort.Search(min(len(es), from.room/smallestRecord), func(n int) bool { return !serviceRecords(q, es[:n+1], targets).fits(q, from.room) })
+	a := serviceRecords(q, draw(es[:n], mostTold), targets)
+	a.cut = true
+	return a
+}
+
+func rank(asker netip.Addr, e endpoint) uint64 {
+	h := fnv.New64a()
+	h.Write(slices.Concat(e.ip.AsSlice(), []byte(e.host), []byte{byte(e.port >> 8), byte(e.port)}, asker.AsSlice()))
+	return h.Sum64()
+}
+
+// fits reports whether a message with all that the answer needs has at most room bytes. It leaves room for
+// EDNS with the note on a stale answer.
+func (a answer) fits(q dns.Question, room int) bool {
+	const edns = 17 + len(staleNote)
+	m := dns.Msg{Compress: true, Question: []dns.Question{q}, Answer: a.records, Extra: a.extra[:a.needed]}
+	return m.Len()+edns <= room
+}
+
+// serviceRecords returns SRV records, and the addresses of their targets. targets has those of host names.
+func serviceRecords(q dns.Question, es []endpoint, targets map[string][]netip.Addr) (a answer) {
+	// An SRV weight has 16 bits. If a weight is larger, all weights are scaled down proportionally.
+	scale := 1.0
+	for _, e := range es {
+		scale = min(scale, math.MaxUint16/float64(e.weight))
+	}
+	named := make(map[string]bool, len(es))
+	var optional []dns.RR
+	for _, e := range es {
+		r := &dns.SRV{Hdr: header(q.Name, dns.TypeSRV), Priority: 1, Weight: uint16(max(1, math.Round(float64(e.weight)*scale))), Port: e.port, Target: dns.Fqdn(e.host)}
+		if e.ip.IsValid() {
+			r.Target = nameOf(e.ip)
+		}
+		if a.records = append(a.records, r); named[r.Target] {
+			continue
+		}
+		if named[r.Target] = true; e.ip.IsValid() {
+			optional = append(optional, addressRecord(r.Target, e.ip))
+		} else {
+			a.extra = append(a.extra, addressRecords(dns.Question{Name: r.Target, Qtype: dns.TypeANY}, targets[e.host])...)
+		}
+	}
+	a.needed, a.extra = len(a.extra), append(a.extra, optional...)
 	return a
 }
 

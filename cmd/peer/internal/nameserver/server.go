@@ -111,16 +111,15 @@ func (s *Server) Close() {
 }
 
 func (s *Server) handle(w dns.ResponseWriter, r *dns.Msg) {
-	_, udp := w.LocalAddr().(*net.UDPAddr)
-	if err := w.WriteMsg(s.reply(r, udp)); err != nil {
+	if err := w.WriteMsg(s.reply(r, askerOf(w.RemoteAddr(), r))); err != nil {
 		s.log.Debug("DNS answer not sent", "to", w.RemoteAddr().String(), "error", err)
 		w.Close() // a partial answer may have been written to the connection
 	}
 }
 
 // reply returns the message that answers r.
-func (s *Server) reply(r *dns.Msg, udp bool) *dns.Msg {
-	a := s.answer(r)
+func (s *Server) reply(r *dns.Msg, from asker) *dns.Msg {
+	a := s.answer(r, from)
 	m := new(dns.Msg).SetRcode(r, a.code)
 	m.Answer, m.Extra = a.records, a.extra
 	m.Authoritative = a.code == dns.RcodeSuccess || a.code == dns.RcodeNameError
@@ -132,18 +131,14 @@ func (s *Server) reply(r *dns.Msg, udp bool) *dns.Msg {
 			m.IsEdns0().Option = []dns.EDNS0{a.note}
 		}
 	}
-	if udp {
-		// EDNS would allow larger answers. But the sender address of a datagram may be forged, so
-		// answers stay small, which limits amplification attacks.
-		m.Truncate(dns.MinMsgSize)
-		return m
-	}
-	m.Truncate(dns.MaxMsgSize)
-	m.Truncated = false // a retry would get no more records, and the records are a random sample
+	m.Truncate(from.room)
+	// A retry over TCP must bring more than addresses that the asker can also get by their names. After
+	// TCP a retry would get no more records, and the records are a random sample.
+	m.Truncated = from.udp && (a.cut || len(m.Answer) < len(a.records))
 	return m
 }
 
-func (s *Server) answer(r *dns.Msg) answer {
+func (s *Server) answer(r *dns.Msg, from asker) answer {
 	switch opt := r.IsEdns0(); {
 	case r.Opcode != dns.OpcodeQuery:
 		return answer{code: dns.RcodeNotImplemented}
@@ -160,7 +155,7 @@ func (s *Server) answer(r *dns.Msg) answer {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, patience)
 	defer cancel()
-	a := s.zone.answer(ctx, r.Question[0])
+	a := s.zone.answer(ctx, r.Question[0], from)
 	if a.code == dns.RcodeServerFailure {
 		s.log.Debug("DNS question not answered", "name", r.Question[0].Name, "why", a.note.ExtraText)
 	}

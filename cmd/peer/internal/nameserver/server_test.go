@@ -37,7 +37,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// What does not fit into 512 bytes is cut, and a resolver gets all of it by TCP.
+// What does not fit into the datagram that the asker accepts is cut, and a resolver gets all of it by TCP.
 func TestLargeAnswers(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
@@ -55,7 +55,7 @@ func TestLargeAnswers(t *testing.T) {
 		}
 		return nil
 	})
-	for _, q := range []*dns.Msg{question("web.service.peer", dns.TypeA), question("web.service.peer", dns.TypeSRV).SetEdns0(4096, true)} {
+	for _, q := range []*dns.Msg{question("web.service.peer", dns.TypeA), question("web.service.peer", dns.TypeSRV).SetEdns0(512, true)} {
 		r := c.exchange("udp", q)
 		if r.Compress = true; !r.Truncated || r.Len() > 512 || len(r.Answer) == 0 {
 			t.Errorf("%d bytes by UDP: %v", r.Len(), r)
@@ -176,7 +176,7 @@ func FuzzReply(f *testing.F) {
 		if q.Unpack(b) != nil {
 			return
 		}
-		if out, err := s.reply(&q, true).Pack(); err != nil || len(out) > 512 {
+		if out, err := s.reply(&q, asker{addr: loopback, udp: true, room: 512}).Pack(); err != nil || len(out) > 512 {
 			t.Errorf("%v: %d bytes, %v", &q, len(out), err)
 		}
 	})
@@ -189,7 +189,7 @@ func FuzzLeaderValue(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, value string) {
 		if e := endpointIn(value); e.hasHost() {
-			a := serviceRecords(dns.Question{Name: "a.leader.peer."}, []endpoint{e})
+			a := serviceRecords(dns.Question{Name: "a.leader.peer."}, []endpoint{e}, nil)
 			if _, err := (&dns.Msg{Answer: a.records, Extra: a.extra}).Pack(); err != nil {
 				t.Errorf("%q: %v", value, err)
 			}

@@ -28,6 +28,8 @@ type answer struct {
 	code    int
 	records []dns.RR
 	extra   []dns.RR
+	needed  int            // how many of the first extra records the asker cannot do without
+	cut     bool           // records were left out, since they do not fit
 	note    *dns.EDNS0_EDE // an explanation for humans; dig shows it
 }
 
@@ -40,7 +42,10 @@ func cannotKnow(why string) answer {
 	return answer{code: dns.RcodeServerFailure, note: &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeOther, ExtraText: why}}
 }
 
-const noMajority = "this node reaches no majority; see peer status"
+const (
+	noMajority = "this node reaches no majority; see peer status"
+	staleNote  = "the last known instances"
+)
 
 // A zone answers questions.
 type zone struct {
@@ -48,23 +53,24 @@ type zone struct {
 	services, elections *names
 	cluster             *cluster
 	hosts               *hosts
+	facing              func(netip.Addr) netip.Addr
 }
 
 // newZone returns a zone that works until ctx ends. The zone's goroutines are added to running.
 func newZone(ctx context.Context, n Node, self netip.Addr, r *net.Resolver, running *sync.WaitGroup) *zone {
-	z := &zone{self: self, services: newNames(), elections: newNames(), cluster: newCluster(n), hosts: newHosts(ctx, r, running)}
+	z := &zone{self: self, services: newNames(), elections: newNames(), cluster: newCluster(n), hosts: newHosts(ctx, r, running), facing: facing}
 	running.Go(func() { z.services.follow(ctx, n.Recipes(), serviceKeys) })
 	running.Go(func() { z.elections.follow(ctx, n.Recipes(), electionKeys) })
 	return z
 }
 
-func (z *zone) answer(ctx context.Context, q dns.Question) answer {
+func (z *zone) answer(ctx context.Context, q dns.Question, from asker) answer {
 	labels := labelsOf(q.Name)
 	n := len(labels)
 	if n == 0 || labels[n-1]+"." != origin {
 		return answer{code: dns.RcodeRefused, note: &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeNotAuthoritative, ExtraText: "only names that end in .peer are answered"}}
 	}
-	if q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
+	if q.Qclass != dns.ClassINET && q.Qclass != dns.ClassANY || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
 		return answer{code: dns.RcodeRefused}
 	}
 	if n == 1 {
@@ -77,9 +83,9 @@ func (z *zone) answer(ctx context.Context, q dns.Question) answer {
 	case n == 2:
 		return answer{}
 	case kind == "service":
-		return z.named(ctx, q, z.services, asked, z.cluster.service)
+		return z.named(ctx, q, from, z.services, asked, z.cluster.service)
 	case kind == "leader":
-		return z.named(ctx, q, z.elections, asked, z.cluster.leader)
+		return z.named(ctx, q, from, z.elections, asked, z.cluster.leader)
 	}
 	b, err := hex.DecodeString(asked)
 	ip, ok := netip.AddrFromSlice(b)
@@ -121,7 +127,7 @@ func (z *zone) soa() dns.RR {
 type lookup func(ctx context.Context, asked, name string) found
 
 // named answers for a service or an election.
-func (z *zone) named(ctx context.Context, q dns.Question, ns *names, asked string, look lookup) answer {
+func (z *zone) named(ctx context.Context, q dns.Question, from asker, ns *names, asked string, look lookup) answer {
 	m := ns.find(asked)
 	if len(m.names) == 0 && !m.parent {
 		if asked == "_tcp" || asked == "_udp" {
@@ -139,10 +145,11 @@ func (z *zone) named(ctx context.Context, q dns.Question, ns *names, asked strin
 		name = m.names[0]
 	}
 	f := look(ctx, asked, name)
+	f.stale = f.stale || z.cluster.cutOff()
 	switch {
 	case f.err != nil:
 		return cannotKnow(f.err.Error())
-	case len(f.endpoints) > 0:
+	case len(f.all) > 0:
 	case f.stale || !f.exists && !m.current:
 		return cannotKnow(noMajority)
 	case f.exists || m.parent: // NXDOMAIN would also deny that names below this one exist
@@ -150,9 +157,9 @@ func (z *zone) named(ctx context.Context, q dns.Question, ns *names, asked strin
 	default:
 		return noName
 	}
-	a := z.records(ctx, q, f.endpoints)
-	if f.stale && a.note == nil {
-		a.note = &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeStaleAnswer, ExtraText: "the last known instances"}
+	a := z.records(ctx, q, from, f.table)
+	if f.stale && a.code == dns.RcodeSuccess {
+		a.note = &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeStaleAnswer, ExtraText: staleNote}
 	}
 	return a
 }

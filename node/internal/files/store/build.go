@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -34,6 +35,9 @@ type builder struct {
 	wary  bool               // a whole version is damaged, so files are verified before they are linked
 	kept  bool               // what was written stays on the disk
 
+	firsts map[identity]string // the paths of the files that this builder writes
+	twins  []*entry            // equal to one of those; finish links them
+
 	mu      sync.Mutex
 	written []string // files that need a sync
 }
@@ -47,10 +51,16 @@ func (k known) path() string { return filepath.Join(k.t.dir, k.e.Path) }
 
 // build begins a version of name. hidden is the name of the directory in which it is built. The caller
 // must close the builder. sum is "" if it is not known yet.
-func (s *Store) build(name, sum, hidden string) (*builder, error) {
-	b := &builder{s: s, name: name, dir: s.path(name, hidden), known: map[identity]known{}}
+func (s *Store) build(name, sum, hidden string) (_ *builder, err error) {
+	b := &builder{s: s, name: name, dir: s.path(name, hidden), known: map[identity]known{}, firsts: map[identity]string{}}
+	defer func() {
+		if err != nil {
+			b.leave()
+		}
+	}()
 	var whole []*tree
 	sh := s.lock(name, true)
+	sh.builders++
 	for _, t := range sh.whole {
 		whole, b.wary = append(whole, t), b.wary || t.damaged
 	}
@@ -69,7 +79,6 @@ func (s *Store) build(name, sum, hidden string) (*builder, error) {
 	if err := makeDir(b.dir, true); err != nil {
 		return nil, err
 	}
-	var err error
 	if b.top, err = os.Open(b.dir); err != nil {
 		return nil, err
 	}
@@ -80,6 +89,22 @@ func (s *Store) build(name, sum, hidden string) (*builder, error) {
 func (b *builder) close() {
 	b.room.end(b.kept)
 	b.top.Close()
+	b.leave()
+}
+
+// leave lets Tidy remove the directory of the name again.
+func (b *builder) leave() {
+	sh := b.s.lock(b.name, false)
+	defer b.s.mu.Unlock()
+	sh.builders--
+}
+
+// makeDir makes the directory of e, for which space is reserved.
+func (b *builder) makeDir(e *entry, mayExist bool) error {
+	if err := b.room.spend(block); err != nil {
+		return err
+	}
+	return makeDir(b.path(e), mayExist)
 }
 
 func (b *builder) path(e *entry) string { return filepath.Join(b.dir, e.Path) }
@@ -134,32 +159,34 @@ func verifyFile(path string, e *entry) error {
 }
 
 // layOut makes the directories of the list, and hard-links the files that other versions already have.
-// It returns the indexes of the remaining files, and reserves disk space for them. resumed says that an
-// earlier try may have left some of these directories and files.
+// It returns the indexes of the remaining files, one of each group of equal ones, and reserves disk space for
+// them. resumed says that an earlier try may have left some of these directories and files.
 func (b *builder) layOut(l List, resumed bool) (rest []int, err error) {
-	if err := b.room.add(0, 0, int64(len(l))); err != nil {
+	if err := b.room.addNames(l); err != nil {
 		return nil, err
 	}
 	var bytes, there int64
 	for i := range l {
 		e := &l[i]
 		if e.Dir {
-			if err := makeDir(b.path(e), resumed); err != nil {
+			if err := b.makeDir(e, resumed); err != nil {
 				return nil, err
 			}
 		}
 		if !e.isFile() {
 			continue
 		}
-		if k, ok := b.linkable(e); ok {
-			if resumed {
+		if _, twin := b.firsts[e.identity()]; twin {
+			if b.twins = append(b.twins, e); resumed {
 				os.Remove(b.path(e))
 			}
-			if os.Link(k.path(), b.path(e)) == nil { // it fails if the version is gone by now, or the file has too many links
-				continue
-			}
+			continue
 		}
-		rest, bytes = append(rest, i), bytes+blocks(e.Size)
+		if b.share(e) {
+			continue
+		}
+		b.firsts[e.identity()] = b.path(e)
+		rest, bytes, there = append(rest, i), bytes+e.fileCost(), there+e.fileCost()-blocks(e.Size)
 		if resumed {
 			there += min(allocated(b.path(e)), blocks(e.Size))
 		}
@@ -186,10 +213,15 @@ func (b *builder) seal(e *entry) error {
 	return os.Chtimes(b.path(e), time.Time{}, time.Unix(e.Time, 0))
 }
 
-// finish makes the symbolic links, syncs everything to disk, and then renames the directory to sum. The
+// finish makes the links, syncs everything to disk, and then renames the directory to sum. The
 // caller has pinned sum.
-func (b *builder) finish(sum string, l List, text []byte) error {
+func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) error {
 	s := b.s
+	for _, e := range b.twins {
+		if err := b.shareOrCopy(ctx, e, b.firsts[e.identity()]); err != nil {
+			return err
+		}
+	}
 	for i := range l {
 		if e := &l[i]; e.Link != "" {
 			if to, _ := os.Readlink(b.path(e)); to == e.Link { // an earlier try made it
@@ -282,16 +314,19 @@ func (b *builder) sync(dir string, l List, files []string) error {
 // explain turns an error of the disk into one that says what to do.
 func (s *Store) explain(err error) error {
 	var p *problem.Error
+	var op *fs.PathError
 	switch {
 	case errors.As(err, &p):
 		return err
-	case disk.IsFull(err):
-		return noRoom(err.Error(), disk.Room(s.cfg.Dir, err))
+	case disk.IsFull(err) && !(errors.As(err, &op) && op.Op == "sync"): // in a sync, the file system had room, and the device below it had none
+		return noRoom(legible(err.Error()), disk.Room(s.cfg.Dir, err))
 	case errors.Is(err, fs.ErrExist):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the file system cannot tell two file names apart", "they differ only in case: "+err.Error(),
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the file system cannot tell two file names apart", "they differ only in case: "+legible(err.Error()),
 			"rename one of them, or set files.dir to another disk")
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written", err.Error(), problem.Writable(s.cfg.Dir, err))
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written", legible(err.Error()), problem.Writable(s.cfg.Dir, err))
+	case errors.As(err, &op), errors.As(err, new(*os.LinkError)), errors.Is(err, syscall.EIO):
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk reports an error", legible(err.Error()), "look for errors of the disk with dmesg, or set files.dir to another disk")
 	}
 	return err
 }

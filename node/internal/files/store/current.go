@@ -21,8 +21,8 @@ const (
 	putPrefix   = ".put-"
 	gonePrefix  = ".gone-"
 
-	// leftoverLife is how long the store keeps a version that never became current. A retry may reuse its parts.
-	leftoverLife = time.Hour
+	// LeftoverLife is how long the store keeps a version that never became current. A retry may reuse its parts.
+	LeftoverLife = time.Hour
 )
 
 // A note is the content of the file SUM.now. It is written before the link points to SUM, so a node that
@@ -137,7 +137,7 @@ func (s *Store) Plan(name string, named []string, now time.Time) (whole, drop []
 	}
 	var leftover *tree
 	for _, t := range sh.trees() {
-		if !stays(t.sum) && t.wanted.After(sh.switched) && now.Sub(t.wanted) < leftoverLife && (leftover == nil || t.wanted.After(leftover.wanted)) {
+		if !stays(t.sum) && t.wanted.After(sh.switched) && now.Sub(t.wanted) < LeftoverLife && (leftover == nil || t.wanted.After(leftover.wanted)) {
 			leftover = t
 		}
 	}

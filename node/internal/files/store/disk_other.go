@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func writeOut(*os.File, int64, int, bool) {}
+func writeOut(*os.File, int64, int, bool) error { return nil }
 
 func syncDisk(*os.File) (done bool, err error) { return false, nil }
 

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -69,6 +70,10 @@ func (s *Store) getList(ctx context.Context, name, sum string, o Others) ([]byte
 	answers, why := make(chan answer, len(peers)), ErrNoSource
 	var flowing link // when any peer last sent data, so that a long list is not fetched several times
 	clock := shares{began: time.Now().Add(-2 * lag)}
+	most := int64(maxList)
+	if s.cfg.Space > 0 { // a version counts more than its list
+		most = min(most, s.cfg.Space)
+	}
 	for open := 0; len(peers) > 0 || open > 0; {
 		if len(peers) > 0 && (open == 0 || clock.late(&flowing)) {
 			p := peers[0]
@@ -76,7 +81,11 @@ func (s *Store) getList(ctx context.Context, name, sum string, o Others) ([]byte
 			asking.Go(func() {
 				var a answer
 				a.err = request(ctx, o.Web, http.MethodGet, "http://"+p.Addr+"/list/"+name+"/"+sum, nil, func(body io.Reader, _ func()) (err error) {
-					if a.text, err = io.ReadAll(io.LimitReader(notifying{body, func() { clock.hear(&flowing) }}, maxList)); err == nil && sumOf(a.text) != sum {
+					switch a.text, err = io.ReadAll(io.LimitReader(notifying{body, func() { clock.hear(&flowing) }}, most)); {
+					case err != nil, sumOf(a.text) == sum:
+					case int64(len(a.text)) == s.cfg.Space && s.cfg.Space > 0:
+						err = overLimit("the list of the files alone is too large", s.cfg.Space)
+					default:
 						err = fmt.Errorf("the list from %s: %w", p.Addr, errDiffers)
 					}
 					return err
@@ -86,8 +95,8 @@ func (s *Store) getList(ctx context.Context, name, sum string, o Others) ([]byte
 		}
 		select {
 		case a := <-answers:
-			if open--; a.err == nil {
-				return a.text, nil
+			if open--; a.err == nil || errors.Is(a.err, filekeys.ErrNoRoom) {
+				return a.text, a.err
 			}
 			why = fmt.Errorf("%w: %v", ErrNoSource, a.err)
 		case <-time.After(hedge):
@@ -161,6 +170,10 @@ type fetch struct {
 	silent  error // the last error of a request to a peer
 }
 
+func newFetch(b *builder, t *tree, o Others) *fetch {
+	return &fetch{builder: b, t: t, web: o.Web, moved: make(chan struct{}, 1), shares: shares{self: o.Self}, left: make([]int, len(t.list))}
+}
+
 // Fetch gets a version. It asks other machines only for the parts that this machine does not have.
 func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
 	defer s.pin(name, sum)()
@@ -183,12 +196,11 @@ func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
 	sh := s.lock(name, true)
 	sh.partial[sum] = t
 	s.mu.Unlock()
-	f := &fetch{builder: b, t: t, web: o.Web, moved: make(chan struct{}, 1), shares: shares{self: o.Self}, left: make([]int, len(l))}
-	err = f.run(ctx, text, resumed, o)
+	err = newFetch(b, t, o).run(ctx, text, resumed, o)
 	s.mu.Lock()
 	t.coming = false
 	s.mu.Unlock()
-	if err != nil && (ctx.Err() != nil || errors.Is(err, ErrNoSource)) {
+	if err != nil && (ctx.Err() != nil || errors.Is(err, ErrNoSource)) && !b.room.failed.Load() {
 		b.kept = true
 		return err
 	}
@@ -209,10 +221,8 @@ func (f *fetch) run(ctx context.Context, text []byte, resumed bool, o Others) er
 	if err != nil {
 		return err
 	}
-	if old, _ := f.t.text(); old == nil {
-		if err := os.WriteFile(f.t.dir+listSuffix, text, 0o600); err != nil {
-			return err
-		}
+	if err := f.keepList(text); err != nil {
+		return err
 	}
 	buf, giveBack := buffer()
 	defer giveBack()
@@ -225,7 +235,18 @@ func (f *fetch) run(ctx context.Context, text []byte, resumed bool, o Others) er
 	if err := f.askAll(ctx, o); err != nil {
 		return err
 	}
-	return f.finish(f.t.sum, f.t.list, text)
+	return f.finish(ctx, f.t.sum, f.t.list, text)
+}
+
+// keepList stores the list of a partial version, for other machines and for the next try.
+func (f *fetch) keepList(text []byte) error {
+	if f.t.dir == "" { // see Retime
+		return nil
+	}
+	if old, _ := f.t.text(); old != nil {
+		return nil
+	}
+	return os.WriteFile(f.t.dir+listSuffix, text, 0o600)
 }
 
 // prepare creates file i from the parts that this machine has, and records the other parts as wanted. It
@@ -270,6 +291,9 @@ func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[has
 		}
 		w.places = append(w.places, at)
 		f.left[i]++
+	}
+	if err := to.Close(); err != nil {
+		return err
 	}
 	if f.left[i] == 0 {
 		return f.seal(e)

@@ -26,7 +26,7 @@ func TestFilesRotten(t *testing.T) {
 	spoil(t, filepath.Join(dir, "d/b"), true)
 
 	// A machine sends no damaged part, and knows then that it has no copy.
-	e := good.base().find("a")
+	e := good.base().List.find("a")
 	resp, err := bad.server.Client().Post(bad.server.URL+"/parts/x", "", bytes.NewReader(e.Parts[32:]))
 	must(t, err)
 	resp.Body.Close()

@@ -57,7 +57,7 @@ func TestFilesRefused(t *testing.T) {
 		"cut between two":  stream(file("a"), file("b"))[:1024],
 		"compressed":       []byte("\x1f\x8b" + noise(1, 2000)),
 	} {
-		if _, err := m.TakeTar(t.Context(), "x", bytes.NewReader(in), nil); !errors.Is(err, filekeys.ErrRefused) {
+		if _, err := m.TakeTar(t.Context(), "x", bytes.NewReader(in), Base{}); !errors.Is(err, filekeys.ErrRefused) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -81,7 +81,7 @@ func TestFilesRefused(t *testing.T) {
 		}
 	}
 	// What tar makes of a directory with hard links, and without the names of its directories.
-	taken, err := m.TakeTar(t.Context(), "x", bytes.NewReader(stream(file("./d/a"), tar.Header{Name: "./b", Typeflag: tar.TypeLink, Linkname: "./d/a"})), nil)
+	taken, err := m.TakeTar(t.Context(), "x", bytes.NewReader(stream(file("./d/a"), tar.Header{Name: "./b", Typeflag: tar.TypeLink, Linkname: "./d/a"})), Base{})
 	must(t, err)
 	m.has(taken.Sum, content{"d/a": "\x00", "b": "\x00"})
 }

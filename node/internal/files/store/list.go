@@ -11,7 +11,9 @@ import (
 	"io/fs"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/internal/filekeys"
@@ -80,9 +82,9 @@ func (l List) encode() ([]byte, error) {
 		if err := enc.Encode(&l[i]); err != nil {
 			return nil, err
 		}
-	}
-	if b.Len() > maxList {
-		return nil, refuse("the list of these files is too long", "it has more than "+filekeys.Bytes(maxList), "divide the files among several names")
+		if b.Len() > maxList {
+			return nil, errListTooLong()
+		}
 	}
 	return b.Bytes(), nil
 }
@@ -147,7 +149,7 @@ func (l List) check() error {
 		}
 		switch {
 		case e.Link != "" && (e.Dir || !staysInside(e.Path, e.Link)):
-			return refuseEntry(e.Path, fmt.Sprintf("it is a link to %q; a link must stay inside the directory, and may have .. only at the beginning of its target", e.Link))
+			return errLink(e)
 		case !e.isFile() && (e.Size != 0 || len(e.Parts) != 0),
 			e.Size < 0 || len(e.Parts)%sha256.Size != 0 || int64(e.parts()) != e.Size/partSize+min(e.Size%partSize, 1):
 			return refuseEntry(e.Path, "its number of hashes does not match its size")
@@ -165,7 +167,7 @@ func checkPath(p string) error {
 	case !fs.ValidPath(p) || p == "." || strings.Contains(p, "\x00"):
 		return refuseEntry(p, "its path leads out of the directory")
 	case len(p) > maxPath || slices.ContainsFunc(strings.Split(p, "/"), func(s string) bool { return len(s) > maxElement }):
-		return refuseEntry(p[:maxElement], "its name is too long")
+		return refuseEntry(p, fmt.Sprintf("its name is too long: a path has at most %d bytes, and each part of it %d", maxPath, maxElement))
 	}
 	return nil
 }
@@ -194,44 +196,33 @@ func staysInside(at, to string) bool {
 // clampTime limits a time to the years 1970 to 2106, which common file systems can store.
 func clampTime(t int64) int64 { return min(max(t, 0), 1<<32-1) }
 
-// times chooses the modification times of a new version's files, from the list of the cluster's current version.
-type times struct {
-	base      List
-	byContent map[string]int64
-}
-
-func timesOf(base List) times {
-	t := times{base, map[string]int64{}}
-	for i := range base {
-		if e := &base[i]; e.Size > 0 {
-			t.byContent[string(e.Parts)] = e.Time
-		}
-	}
-	return t
-}
-
-// settle adjusts the modification time that e has from its source. A file keeps its time while its
-// content is the same, even under a new name. Changed content gets a later time, since web servers use
-// the time to detect changes.
-func (t times) settle(e *entry) {
-	old := t.base.find(e.Path)
-	switch moved, known := t.byContent[string(e.Parts)]; {
-	case old != nil && old.isFile() && bytes.Equal(old.Parts, e.Parts):
-		e.Time = old.Time
-	case old != nil && old.isFile():
-		e.Time = max(e.Time, old.Time+1)
-	case known:
-		e.Time = moved
-	}
-	e.Time = clampTime(e.Time)
-}
-
 func refuse(what, why, do string) error {
 	return problem.Refuse(filekeys.ErrRefused, "files-refused", what, why, do)
 }
 
 func refuseEntry(path, why string) error {
-	return refuse(fmt.Sprintf("%q cannot be given to other machines", path), why, "fix it or leave it out, and put the directory again")
+	return refuse(fmt.Sprintf("%.255q cannot be given to other machines", path), why, "fix it or leave it out, and put the directory again")
+}
+
+func errLink(e *entry) error {
+	if len(e.Link) > maxPath {
+		return refuseEntry(e.Path, fmt.Sprintf("it is a link whose target has more than %d bytes", maxPath))
+	}
+	return refuseEntry(e.Path, fmt.Sprintf("it is a link to %.255q; a link must stay inside the directory, and may have .. only at the beginning of its target", e.Link))
+}
+
+func errListTooLong() error {
+	return refuse("the list of these files is too long", "their names and hashes take more than "+filekeys.Bytes(maxList), "divide the files among several names")
+}
+
+// legible escapes what a terminal or a log would not show as text. Errors of the disk have the names of files
+// in them, and a name may have any character.
+func legible(text string) string {
+	if utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) }) {
+		return text
+	}
+	quoted := strconv.QuoteToGraphic(text)
+	return quoted[1 : len(quoted)-1]
 }
 
 func errSpecial(path string) error {

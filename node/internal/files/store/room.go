@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/internal/disk"
@@ -13,15 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-const (
-	// This much disk space and this many inodes must stay free. Raft's log may be on the same disk,
-	// and a member stops if it cannot write its log.
-	freeBytes  = 1 << 30
-	freeInodes = 1024
-
-	block = 4096      // the disk space of the smallest file
-	slice = 128 << 10 // the size of one write while others need the disk
-)
+const slice = 128 << 10 // the size of one write while others need the disk
 
 // room is the disk space that all builders have reserved, and have not written yet.
 type room struct {
@@ -37,14 +30,15 @@ type claim struct {
 	total   int64 // reserved so far
 	coming  int64 // the part of total that is not written yet
 	written int64 // bytes written since the last check of the free space
-}
+	hasLog  bool  // raft's log may be on the same disk
 
-func blocks(size int64) int64 { return (size + block - 1) / block * block }
+	failed atomic.Bool // a write has failed, so the disk may not have what a read returns
+}
 
 // claim starts an empty reservation for a builder. The partial version with this name and sum does not
 // count as used space, since the builder continues it and reserves its space again.
 func (s *Store) claim(name, sum string) *claim {
-	c := &claim{s: s}
+	c := &claim{s: s, hasLog: s.sharesDisk()}
 	if s.cfg.Space > 0 {
 		c.used = s.used(name, sum)
 	}
@@ -57,38 +51,8 @@ func (s *Store) claim(name, sum string) *claim {
 	return c
 }
 
-// used returns the bytes of all versions that are not being built, without the partial version butSum
-// of butName. Equal files of one name count once.
-func (s *Store) used(butName, butSum string) (bytes int64) {
-	lists := map[string][]List{}
-	s.lock("", false)
-	for name, sh := range s.names {
-		for _, t := range sh.trees() {
-			if t.whole || sh.pins[t.sum] == 0 && (name != butName || t.sum != butSum) {
-				lists[name] = append(lists[name], t.list)
-			}
-		}
-	}
-	s.mu.Unlock()
-	for _, all := range lists {
-		seen := map[identity]bool{}
-		for _, l := range all {
-			var own []identity
-			for i := range l {
-				if id := l[i].identity(); l[i].Size > 0 && !seen[id] {
-					bytes, own = bytes+blocks(l[i].Size), append(own, id)
-				}
-			}
-			for _, id := range own {
-				seen[id] = true
-			}
-		}
-	}
-	return bytes
-}
-
 // add reserves more bytes and inodes for the builder, or returns an error if they do not fit. The
-// argument there says how many of these bytes are on the disk already.
+// argument there says how many of these bytes need no further space on the disk.
 func (c *claim) add(bytes, there, inodes int64) error {
 	r := c.s.room
 	r.mu.Lock()
@@ -101,8 +65,7 @@ func (c *claim) add(bytes, there, inodes int64) error {
 			}
 		}
 		if bytes > 0 && bytes > limit-used {
-			return noRoom(fmt.Sprintf("%s are needed, %s are in use, and the limit is %s", filekeys.Bytes(bytes), filekeys.Bytes(used), filekeys.Bytes(limit)),
-				"raise files.space, or the application's setting files; or remove a name: peer files rm NAME")
+			return overLimit(fmt.Sprintf("at least %s are needed, %s are in use", filekeys.Bytes(c.total+bytes), filekeys.Bytes(used-c.total)), limit)
 		}
 	}
 	if err := c.look(bytes-there, inodes); err != nil {
@@ -112,6 +75,13 @@ func (c *claim) add(bytes, there, inodes int64) error {
 	return nil
 }
 
+// giveBack takes back the reservation for a file that was written, and then replaced by a hard link.
+func (c *claim) giveBack(bytes int64) {
+	c.s.room.mu.Lock()
+	defer c.s.room.mu.Unlock()
+	c.total -= bytes
+}
+
 // look returns an error if too little disk space or too few inodes would stay free. The caller holds room.mu.
 func (c *claim) look(bytes, inodes int64) error {
 	dir := c.s.cfg.Dir
@@ -119,11 +89,13 @@ func (c *claim) look(bytes, inodes int64) error {
 	if err != nil {
 		return err
 	}
-	if bytes > free.Bytes-c.s.room.bytes-freeBytes {
-		return noRoom(fmt.Sprintf("%s are needed, %s are free, and 1 GiB must stay free", filekeys.Bytes(max(bytes, bytes+c.s.room.bytes)), filekeys.Bytes(free.Bytes)), disk.Room(dir, nil))
+	keepBytes, keepInodes := keepFree(free, c.hasLog)
+	if bytes > free.Bytes-c.s.room.bytes-keepBytes {
+		return noRoom(fmt.Sprintf("%s are needed, %s are free, and %s must stay free", filekeys.Bytes(max(bytes, bytes+c.s.room.bytes)), filekeys.Bytes(free.Bytes), filekeys.Bytes(keepBytes)),
+			disk.Room(dir, nil))
 	}
-	if free.Files-inodes < freeInodes {
-		return noRoom(fmt.Sprintf("%d files are needed, the disk has inodes for %d, and %d must stay free", inodes, free.Files, freeInodes),
+	if free.Files-inodes < keepInodes {
+		return noRoom(fmt.Sprintf("%d files are needed, the disk has inodes for %d, and %d must stay free", inodes, free.Files, keepInodes),
 			"remove files on that disk, however small (see: df -i "+problem.Word(dir)+")")
 	}
 	return nil
@@ -180,8 +152,8 @@ func (c *claim) write(ctx context.Context, f *os.File, b []byte, off int64) erro
 	s := c.s
 	if s.cfg.Rate <= 0 || s.cfg.Busy == nil || !s.cfg.Busy() {
 		_, err := f.WriteAt(b, off)
-		if len(b) >= slice {
-			writeOut(f, off, len(b), false)
+		if err == nil && len(b) >= slice {
+			err = c.writeOut(f, off, len(b), false)
 		}
 		return err
 	}
@@ -193,8 +165,20 @@ func (c *claim) write(ctx context.Context, f *os.File, b []byte, off int64) erro
 		if _, err := f.WriteAt(b[:n], off); err != nil {
 			return err
 		}
-		writeOut(f, off, n, true)
+		if err := c.writeOut(f, off, n, true); err != nil {
+			return err
+		}
 		b, off = b[n:], off+int64(n)
+	}
+	return nil
+}
+
+// writeOut hands a range of f to the disk. Linux reports a write error only once, so a later sync would not
+// repeat the error that writeOut returns.
+func (c *claim) writeOut(f *os.File, off int64, n int, wait bool) error {
+	if err := c.s.writeOut(f, off, n, wait); err != nil {
+		c.failed.Store(true)
+		return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
 	}
 	return nil
 }

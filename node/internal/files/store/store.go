@@ -39,6 +39,9 @@ type Config struct {
 	Space int64 // bytes that all versions together may take; 0 for no limit
 	Rate  int64 // the most bytes per second that are written while Busy returns true
 
+	// LogDir is a directory on the disk of raft's log. If it is empty, that is taken to be the disk of Dir.
+	LogDir string
+
 	// Busy reports whether others need the disk. It is asked before each write, and may be nil.
 	Busy func() bool
 	// Damaged is called when a whole version turns out to be damaged. It must not block, and may be nil.
@@ -58,6 +61,7 @@ type Store struct {
 	room      *room
 	pace      *pace
 	scanned   scanned
+	writeOut  func(f *os.File, off int64, n int, wait bool) error
 
 	mu     sync.Mutex
 	names  map[string]*shelf
@@ -73,6 +77,7 @@ type shelf struct {
 	whole    map[string]*tree // by sum; damaged ones too
 	partial  map[string]*tree
 	pins     map[string]int // versions that are being put or fetched
+	builders int
 	current  note
 	switched time.Time // when current last changed
 }
@@ -101,7 +106,7 @@ func New(cfg Config) *Store {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	s := &Store{cfg: cfg, names: map[string]*shelf{}, room: &room{}, pace: &pace{}}
+	s := &Store{cfg: cfg, names: map[string]*shelf{}, room: &room{}, pace: &pace{}, writeOut: writeOut}
 	if cfg.Beside != nil {
 		s.room, s.pace = cfg.Beside.room, cfg.Beside.pace
 	}
@@ -134,6 +139,14 @@ func newShelf() *shelf {
 	return &shelf{whole: map[string]*tree{}, partial: map[string]*tree{}, pins: map[string]int{}}
 }
 
+// Reload forgets what the store knows, and reads the disk again. No put or fetch may be running.
+func (s *Store) Reload() {
+	s.lock("", false)
+	clear(s.names)
+	s.mu.Unlock()
+	s.loadAll()
+}
+
 func (s *Store) loadAll() {
 	names, err := os.ReadDir(s.cfg.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -141,11 +154,10 @@ func (s *Store) loadAll() {
 	}
 	for _, d := range names {
 		if d.IsDir() && filekeys.ValidName(d.Name()) {
-			if sh := s.loadShelf(d.Name()); len(sh.whole)+len(sh.partial) > 0 || sh.current.Version.Sum != "" {
-				s.mu.Lock()
-				s.names[d.Name()] = sh
-				s.mu.Unlock()
-			}
+			sh := s.loadShelf(d.Name())
+			s.mu.Lock()
+			s.names[d.Name()] = sh
+			s.mu.Unlock()
 		}
 	}
 }
@@ -259,12 +271,35 @@ func (sh *shelf) trees() (all []*tree) {
 	return all
 }
 
+func (sh *shelf) empty() bool {
+	return len(sh.whole)+len(sh.partial) == 0 && sh.current.Version.Sum == ""
+}
+
+// Tidy forgets the names that have nothing on disk and are not in use, and removes their directories. It
+// leaves the names for which keep returns true.
+func (s *Store) Tidy(keep func(name string) bool) {
+	s.lock("", false)
+	defer s.mu.Unlock()
+	for name, sh := range s.names {
+		if !sh.empty() || len(sh.pins) > 0 || sh.builders > 0 {
+			continue
+		}
+		s.scanned.forget(name)
+		if keep(name) {
+			continue
+		}
+		if err := syscall.Rmdir(s.path(name)); err == nil || errors.Is(err, fs.ErrNotExist) {
+			delete(s.names, name)
+		}
+	}
+}
+
 // Names returns the names that have something on disk.
 func (s *Store) Names() (names []string) {
 	s.lock("", false)
 	defer s.mu.Unlock()
 	for name, sh := range s.names {
-		if len(sh.whole)+len(sh.partial) > 0 || sh.current.Version.Sum != "" {
+		if !sh.empty() {
 			names = append(names, name)
 		}
 	}

@@ -104,10 +104,12 @@ func (m *machine) peer(whole bool) Peer {
 	return Peer{ID: addr, Addr: addr, Whole: whole}
 }
 
-func (m *machine) base() List {
-	l, _ := m.List(m.t.Context(), "x", m.Current("x").Sum, Others{Peers: func() []Peer { return nil }})
-	return l
+func (m *machine) base() Base {
+	l, _ := m.List(m.t.Context(), "x", m.Current("x").Sum, nobody)
+	return Base{List: l}
 }
+
+var nobody = Others{Peers: func() []Peer { return nil }}
 
 func (m *machine) takeDir(dir string) (string, error) {
 	src, err := Walk(m.t.Context(), dir)
@@ -330,7 +332,7 @@ func TestFilesReader(t *testing.T) {
 	}
 	release()
 	m = newMachine(t, m.cfg.Dir) // it still knows which is the former one
-	m.sweep(time.Now().Add(2 * leftoverLife))
+	m.sweep(time.Now().Add(2 * LeftoverLife))
 	m.has(third, content{"f": "3"})
 	if m.Whole("x", first) || m.Current("x").Sum != fourth || m.Current("x").Number != 4 {
 		t.Errorf("the first is whole: %t; current is %v", m.Whole("x", first), m.Current("x"))
@@ -377,7 +379,7 @@ func TestFilesLeftovers(t *testing.T) {
 	if !m.Whole("x", a) || m.Whole("x", b) || !m.Whole("x", c) {
 		t.Error("not the named one and the newest one have stayed")
 	}
-	m.sweep(time.Now().Add(leftoverLife), a)
+	m.sweep(time.Now().Add(LeftoverLife), a)
 	if !m.Whole("x", a) || m.Whole("x", c) {
 		t.Error("after an hour not only the named one has stayed")
 	}

@@ -7,9 +7,11 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -24,6 +26,7 @@ type Taken struct {
 	Sum     string
 	Size    int64
 	Files   int
+	Times   filekeys.Times
 	Release func()
 }
 
@@ -56,11 +59,18 @@ type scanned struct {
 	parts map[string]map[stamp][]byte
 }
 
+func (s *scanned) forget(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.parts, name)
+}
+
 // A Source is a directory that is being put.
 type Source struct {
 	dir    string
 	list   List // without hashes at first
 	stamps map[string]stamp
+	firsts map[string]string // for a file with several names: the first of them, by each of the others
 }
 
 // Walk lists dir, and refuses what cannot be put. It reads no file.
@@ -72,17 +82,17 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 	if err != nil {
 		return nil, unreadable(err)
 	}
-	src := &Source{dir: resolved, stamps: map[string]stamp{}}
+	src := &Source{dir: resolved, stamps: map[string]stamp{}, firsts: map[string]string{}}
+	linked := map[string]bool{}
+	var m meter
 	err = filepath.WalkDir(resolved, func(at string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return unreadable(err)
 		case at == resolved && !d.IsDir():
-			return refuse(dir+" is no directory", "a version must be a directory, even if it has only one file", "put the directory that the file is in")
+			return refuse(legible(dir)+" is no directory", "a version must be a directory, even if it has only one file", "put the directory that the file is in")
 		case at == resolved:
 			return nil
-		case len(src.list) == maxEntries:
-			return errTooMany()
 		}
 		e := entry{Dir: d.IsDir()}
 		if e.Path, err = filepath.Rel(resolved, at); err != nil {
@@ -95,13 +105,21 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 			e.Link, err = os.Readlink(at)
 		case d.Type().IsRegular():
 			e.Size, e.Exec, e.Time = fi.Size(), fi.Mode()&0o111 != 0, clampTime(fi.ModTime().Unix())
-			e.Parts = make([]byte, (e.Size+partSize-1)/partSize*sha256.Size)
 			src.stamps[e.Path] = stampOf(fi)
+			if names(fi) > 1 { // inode numbers alone are not unique on all file systems
+				linked[e.Path] = true
+			}
 		default:
 			return errSpecial(e.Path)
 		}
 		if err != nil {
 			return unreadable(err)
+		}
+		if err := m.add(&e); err != nil {
+			return err
+		}
+		if e.isFile() {
+			e.Parts = make([]byte, (e.Size+partSize-1)/partSize*sha256.Size)
 		}
 		src.list = append(src.list, e)
 		return context.Cause(ctx)
@@ -110,11 +128,19 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 		return nil, err
 	}
 	src.list.sort()
+	seen := map[stamp]string{}
+	for _, path := range slices.Sorted(maps.Keys(linked)) {
+		if st := src.stamps[path]; seen[st] != "" {
+			src.firsts[path] = seen[st]
+		} else {
+			seen[st] = path
+		}
+	}
 	return src, src.list.check()
 }
 
 func unreadable(err error) error {
-	return problem.RefuseCause(filekeys.ErrRefused, err, "files-refused", "the directory cannot be read", err.Error(), "name a directory that this user can read")
+	return problem.RefuseCause(filekeys.ErrRefused, err, "files-refused", "the directory cannot be read", legible(err.Error()), "name a directory that this user can read")
 }
 
 // read calls use with a file of the source. It returns an error if the file was written since Walk.
@@ -132,7 +158,7 @@ func (src *Source) read(e *entry, use func(f *os.File) error) error {
 	now, was := stampOf(fi), src.stamps[e.Path]
 	now.changed = was.changed // ignore ctime: a new hard link changes it too, and this store may be making one
 	if now != was || err == io.EOF {
-		return refuse(filepath.Join(src.dir, e.Path)+" was changed while it was being put", "a version must be a consistent copy of the directory", "put the directory when nobody writes to it")
+		return refuse(legible(filepath.Join(src.dir, e.Path))+" was changed while it was being put", "a version must be a consistent copy of the directory", "put the directory when nobody writes to it")
 	}
 	return err
 }
@@ -158,7 +184,8 @@ func each(ctx context.Context, n int, do func(i int, buf []byte) error) error {
 	return context.Cause(ctx)
 }
 
-// hashAll fills in the hashes of the source. It skips files that have not changed since the previous put.
+// hashAll fills in the hashes of the source. It skips files that have not changed since the previous put, and
+// reads a file with several names once.
 func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
 	s.scanned.mu.Lock()
 	before := s.scanned.parts[name]
@@ -173,6 +200,8 @@ func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
 		st := src.stamps[e.Path]
 		if parts, ok := before[st]; ok {
 			e.Parts = parts
+		} else if first := src.firsts[e.Path]; first != "" {
+			e.Parts = src.list.find(first).Parts
 		} else {
 			for p := range e.parts() {
 				todo = append(todo, place{int32(i), int32(p)})
@@ -204,18 +233,17 @@ func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
 	return nil
 }
 
-// TakeDir makes a version from a directory. base is the list of the cluster's current version, or nil.
-func (s *Store) TakeDir(ctx context.Context, name string, src *Source, base List) (Taken, error) {
+// TakeDir makes a version from a directory.
+func (s *Store) TakeDir(ctx context.Context, name string, src *Source, base Base) (Taken, error) {
+	if err := s.mayFit(src.list); err != nil {
+		return Taken{}, err
+	}
 	if err := s.hashAll(ctx, name, src); err != nil {
 		return Taken{}, err
 	}
 	l, times := src.list, timesOf(base)
-	for i := range l {
-		if l[i].isFile() {
-			times.settle(&l[i])
-		}
-	}
-	return s.take(name, l, func(sum string, text []byte) error {
+	times.settleAll(l)
+	return s.take(name, l, times, func(sum string, text []byte) error {
 		b, err := s.build(name, "", putPrefix+rand.Text())
 		if err != nil {
 			return err
@@ -233,17 +261,17 @@ func (s *Store) TakeDir(ctx context.Context, name string, src *Source, base List
 		if err != nil {
 			return err
 		}
-		return b.finish(sum, l, text)
+		return b.finish(ctx, sum, l, text)
 	})
 }
 
 // take pins the version with the list l. It calls finish to make that version, unless it is here already.
-func (s *Store) take(name string, l List, finish func(sum string, text []byte) error) (Taken, error) {
+func (s *Store) take(name string, l List, times times, finish func(sum string, text []byte) error) (Taken, error) {
 	text, err := l.encode()
 	if err != nil {
 		return Taken{}, err
 	}
-	t := Taken{Sum: sumOf(text)}
+	t := Taken{Sum: sumOf(text), Times: times.after(l)}
 	t.Size, t.Files = l.totals()
 	t.Release = s.pin(name, t.Sum)
 	sh := s.lock(name, false)
@@ -277,6 +305,9 @@ func (b *builder) copyFile(ctx context.Context, e *entry, from *os.File, buf []b
 		if err := errors.Join(b.room.write(ctx, to, part, off), context.Cause(ctx)); err != nil {
 			return err
 		}
+	}
+	if err := to.Close(); err != nil { // a network disk reports write errors here
+		return err
 	}
 	return b.seal(e)
 }

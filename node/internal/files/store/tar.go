@@ -12,6 +12,7 @@ import (
 	"io"
 	"os"
 	"path"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/internal/filekeys"
@@ -20,7 +21,7 @@ import (
 // Pack writes the source as a tar stream. After an error the stream has no end marker, so no reader takes it
 // for complete.
 func (src *Source) Pack(w io.Writer) error {
-	return pack(w, src.list, func(to io.Writer, e *entry, buf []byte) error {
+	return pack(w, src.list, src.firsts, func(to io.Writer, e *entry, buf []byte) error {
 		return src.read(e, func(f *os.File) error {
 			_, err := io.CopyBuffer(to, io.LimitReader(f, e.Size), buf)
 			return err
@@ -36,7 +37,7 @@ func (s *Store) Pack(name, sum string, w io.Writer) error {
 	if t == nil || t.list == nil {
 		return filekeys.ErrGone
 	}
-	return pack(w, t.list, func(to io.Writer, e *entry, buf []byte) error {
+	return pack(w, t.list, nil, func(to io.Writer, e *entry, buf []byte) error {
 		for p := range e.parts() {
 			part, ok := s.readPart(name, e.part(p), buf)
 			if !ok {
@@ -50,7 +51,8 @@ func (s *Store) Pack(name, sum string, w io.Writer) error {
 	})
 }
 
-func pack(w io.Writer, l List, content func(to io.Writer, e *entry, buf []byte) error) error {
+// pack writes a tar stream. firsts has, for each hard link, the earlier path of its file.
+func pack(w io.Writer, l List, firsts map[string]string, content func(to io.Writer, e *entry, buf []byte) error) error {
 	out := bufio.NewWriterSize(w, 256<<10)
 	t := tar.NewWriter(out)
 	buf, giveBack := buffer()
@@ -66,8 +68,11 @@ func pack(w io.Writer, l List, content func(to io.Writer, e *entry, buf []byte) 
 		case e.Exec:
 			h.Mode = 0o755
 		}
+		if first := firsts[e.Path]; first != "" {
+			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, first, 0
+		}
 		err := t.WriteHeader(h)
-		if err == nil && e.isFile() {
+		if err == nil && h.Typeflag == tar.TypeReg {
 			err = content(t, e, buf)
 		}
 		if err != nil {
@@ -84,13 +89,15 @@ func pack(w io.Writer, l List, content func(to io.Writer, e *entry, buf []byte) 
 type unpacker struct {
 	*builder
 	times times
+	in    *countingReader
+	meter meter
 	list  List
 	at    map[string]int // the index in list, by path
 	buf   []byte
 }
 
-// TakeTar makes a version from a tar stream. base is the list of the cluster's current version, or nil.
-func (s *Store) TakeTar(ctx context.Context, name string, in io.Reader, base List) (Taken, error) {
+// TakeTar makes a version from a tar stream.
+func (s *Store) TakeTar(ctx context.Context, name string, in io.Reader, base Base) (Taken, error) {
 	b, err := s.build(name, "", putPrefix+rand.Text())
 	if err != nil {
 		return Taken{}, s.explain(err)
@@ -99,15 +106,15 @@ func (s *Store) TakeTar(ctx context.Context, name string, in io.Reader, base Lis
 	defer os.RemoveAll(b.dir)
 	buf, giveBack := buffer()
 	defer giveBack()
-	u := &unpacker{builder: b, times: timesOf(base), at: map[string]int{}, buf: buf}
-	if err := u.unpack(ctx, in); err != nil {
+	u := &unpacker{builder: b, times: timesOf(base), in: &countingReader{Reader: bufio.NewReaderSize(in, 64<<10)}, at: map[string]int{}, buf: buf}
+	if err := u.unpack(ctx); err != nil {
 		return Taken{}, s.explain(err)
 	}
 	u.list.sort()
 	if err := u.list.check(); err != nil {
 		return Taken{}, err
 	}
-	return s.take(name, u.list, func(sum string, text []byte) error { return b.finish(sum, u.list, text) })
+	return s.take(name, u.list, u.times, func(sum string, text []byte) error { return b.finish(ctx, sum, u.list, text) })
 }
 
 type countingReader struct {
@@ -122,11 +129,11 @@ func (c *countingReader) Read(p []byte) (int, error) {
 }
 
 func notTar(err error) error {
-	return refuse("the files did not arrive as a complete tar stream", err.Error(), "send the whole output of tar c -C DIR ., without compression")
+	return refuse("the files did not arrive as a complete tar stream", legible(err.Error()), "send the whole output of tar c -C DIR ., without compression")
 }
 
-func (u *unpacker) unpack(ctx context.Context, in io.Reader) error {
-	counted := &countingReader{Reader: bufio.NewReaderSize(in, 64<<10)}
+func (u *unpacker) unpack(ctx context.Context) error {
+	counted := u.in
 	t := tar.NewReader(counted)
 	for ctx.Err() == nil {
 		before := counted.n
@@ -155,7 +162,7 @@ func (u *unpacker) unpack(ctx context.Context, in io.Reader) error {
 }
 
 func (u *unpacker) add(ctx context.Context, h *tar.Header, content io.Reader) error {
-	e := entry{Path: path.Clean(h.Name)}
+	e := entry{Path: strings.Clone(path.Clean(h.Name))} // the name may be a part of a header of 1 MiB
 	if h.Typeflag == tar.TypeXGlobalHeader || h.Typeflag == tar.TypeDir && e.Path == "." {
 		return nil
 	}
@@ -171,33 +178,48 @@ func (u *unpacker) add(ctx context.Context, h *tar.Header, content io.Reader) er
 	if _, twice := u.at[e.Path]; twice {
 		return refuseEntry(e.Path, "the archive contains it twice")
 	}
-	var err error
+	var first *entry
 	switch h.Typeflag {
 	case tar.TypeSymlink:
-		if e.Link = h.Linkname; e.Link == "" {
-			err = refuseEntry(e.Path, "it is a link with an empty target")
+		if e.Link = strings.Clone(h.Linkname); e.Link == "" {
+			return refuseEntry(e.Path, "it is a link with an empty target")
+		} else if !staysInside(e.Path, e.Link) {
+			return errLink(&e)
 		}
 	case tar.TypeReg, tar.TypeGNUSparse:
 		e.Size, e.Exec, e.Time = h.Size, h.Mode&0o111 != 0, h.ModTime.Unix()
-		err = u.file(ctx, &e, content)
 	case tar.TypeLink:
-		err = u.hardLink(ctx, &e, h)
+		i, ok := u.at[path.Clean(h.Linkname)]
+		if !ok || !u.list[i].isFile() {
+			return refuseEntry(e.Path, fmt.Sprintf("it is a hard link to %.255q, which is not an earlier file in the stream", h.Linkname))
+		}
+		first = &u.list[i]
+		e.Size, e.Exec, e.Time, e.Parts = first.Size, first.Exec, h.ModTime.Unix(), first.Parts
 	default:
-		err = errSpecial(e.Path)
+		return errSpecial(e.Path)
 	}
-	if err != nil {
+	noted, err := u.note(e)
+	switch {
+	case err != nil || !e.isFile():
 		return err
+	case first != nil:
+		u.times.settle(noted)
+		return u.shareOrCopy(ctx, noted, u.path(first))
 	}
-	return u.note(e)
+	return u.file(ctx, noted, content)
 }
 
-func (u *unpacker) note(e entry) error {
-	if len(u.list) == maxEntries {
-		return errTooMany()
+// note adds an entry to the list if the limits allow it. It is called before anything is made for the entry.
+func (u *unpacker) note(e entry) (*entry, error) {
+	if err := u.meter.add(&e); err != nil {
+		return nil, err
+	}
+	if err := u.room.addNames(List{e}); err != nil {
+		return nil, err
 	}
 	u.at[e.Path] = len(u.list)
 	u.list = append(u.list, e)
-	return nil
+	return &u.list[len(u.list)-1], nil
 }
 
 // directory makes dir and its parents, which a stream need not name.
@@ -210,30 +232,11 @@ func (u *unpacker) directory(dir string) error {
 	if err := u.directory(path.Dir(dir)); err != nil {
 		return err
 	}
-	e := entry{Path: dir, Dir: true}
-	if err := u.room.add(0, 0, 1); err != nil {
-		return err
-	}
-	if err := makeDir(u.path(&e), false); err != nil {
-		return err
-	}
-	return u.note(e)
-}
-
-// hardLink makes e a file with the content of an earlier one.
-func (u *unpacker) hardLink(ctx context.Context, e *entry, h *tar.Header) error {
-	i, ok := u.at[path.Clean(h.Linkname)]
-	if !ok || !u.list[i].isFile() {
-		return refuseEntry(e.Path, fmt.Sprintf("it is a hard link to %q, which is not an earlier file in the stream", h.Linkname))
-	}
-	first := &u.list[i]
-	f, err := os.Open(u.path(first))
+	e, err := u.note(entry{Path: dir, Dir: true})
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	e.Size, e.Exec, e.Time = first.Size, first.Exec, h.ModTime.Unix()
-	return u.file(ctx, e, f)
+	return u.makeDir(e, false)
 }
 
 // file reads the content of e, and fills in its hashes and time. It writes nothing as long as the content
@@ -241,6 +244,7 @@ func (u *unpacker) hardLink(ctx context.Context, e *entry, h *tar.Header) error 
 func (u *unpacker) file(ctx context.Context, e *entry, content io.Reader) error {
 	old, oldFile := u.former(e)
 	defer oldFile.Close()
+	began := u.in.n
 	var to *os.File
 	defer func() { to.Close() }()
 	for p := 0; int64(p)*partSize < e.Size; p++ {
@@ -264,12 +268,12 @@ func (u *unpacker) file(ctx context.Context, e *entry, content io.Reader) error 
 		}
 	}
 	u.times.settle(e)
-	if k, ok := u.linkable(e); ok {
-		link := u.dir + ".link"
-		if os.Link(k.path(), link) == nil {
-			defer os.Remove(link)
-			return os.Rename(link, u.path(e))
+	if u.share(e) {
+		// A sparse file keeps its reservation. Otherwise a short stream could make the node write without end.
+		if to != nil && u.in.n-began >= e.Size {
+			u.room.giveBack(e.fileCost())
 		}
+		return nil
 	}
 	if to == nil {
 		var err error
@@ -277,12 +281,16 @@ func (u *unpacker) file(ctx context.Context, e *entry, content io.Reader) error 
 			return err
 		}
 	}
+	if err := to.Close(); err != nil {
+		return err
+	}
+	u.firsts[e.identity()] = u.path(e)
 	return u.seal(e)
 }
 
 // former opens the file that e replaces, if that file has the same size and is unmodified.
 func (u *unpacker) former(e *entry) (known, *os.File) {
-	was := u.times.base.find(e.Path)
+	was := u.times.List.find(e.Path)
 	if was == nil || was.Size != e.Size || e.Size == 0 {
 		return known{}, nil
 	}
@@ -296,7 +304,7 @@ func (u *unpacker) former(e *entry) (known, *os.File) {
 
 // begin creates the file of e, and copies the given number of leading parts from the former file.
 func (u *unpacker) begin(ctx context.Context, e *entry, old known, oldFile *os.File, parts int) (*os.File, error) {
-	if err := u.room.add(blocks(min(e.Size, 1<<62)), 0, 1); err != nil {
+	if err := u.room.addFile(e); err != nil {
 		return nil, err
 	}
 	to, err := u.create(e)

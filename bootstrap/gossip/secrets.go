@@ -1,0 +1,32 @@
+package gossip
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// Rekey replaces Config.Key and Config.Secrets while gossip runs, and announces the new fingerprints. One
+// caller at a time.
+func (g *Gossip) Rekey(key []byte, s Secrets) error {
+	keys := (&Config{Key: key, Secrets: s}).keys()
+	err := errors.Join(g.keyring.AddKey(key), g.keyring.UseKey(key))
+	// memberlist removes a key by moving the later ones, while others read them. So the last goes first.
+	for _, old := range slices.Backward(g.keyring.GetKeys()[1:]) {
+		if !bytes.Equal(old, s.AlsoKey) {
+			err = errors.Join(err, g.keyring.RemoveKey(old))
+		}
+	}
+	for _, k := range keys {
+		err = errors.Join(err, g.keyring.AddKey(k))
+	}
+	if err != nil {
+		return fmt.Errorf("change the keys of gossip: %w", err)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.self.Shows, g.self.AlsoTrusts = s.Shows, s.AlsoTrusts
+	g.publish()
+	return nil
+}

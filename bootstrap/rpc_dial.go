@@ -1,0 +1,200 @@
+package bootstrap
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// This file has the Asker's connections, and what their handshakes reveal about a peer that gives no answer.
+
+// errLargePackets is wrapped together with ErrUnreachable; see onlySmallPasses.
+var errLargePackets = errors.New("its port answers small packets, and no large ones")
+
+// A clashError is ErrOtherSecret, with what the peer's certificates say about the two secrets.
+type clashError struct{ rules.Clash }
+
+func (e clashError) Unwrap() error { return ErrOtherSecret }
+
+func (e clashError) Error() string {
+	if e.Newer {
+		return ErrOtherSecret.Error() + ": it has replaced the secret that this node still has"
+	}
+	return ErrOtherSecret.Error() + ": it still has a secret that this node has replaced"
+}
+
+func clashOf(err error) rules.Clash {
+	var e clashError
+	errors.As(err, &e)
+	return e.Clash
+}
+
+// Retrust replaces AskConfig.TLS for all later connections. With cut, it closes all earlier ones.
+func (a *Asker) Retrust(c *tls.Config, cut bool) {
+	a.mu.Lock()
+	a.tls = c
+	earlier := slices.Collect(maps.Keys(a.conns))
+	a.mu.Unlock()
+	if cut {
+		for _, c := range earlier {
+			c.Close()
+		}
+	}
+}
+
+// config returns the configuration for a connection that dial has returned. dial has recorded that
+// connection, so it either gets the configuration of the last Retrust, or is closed by it.
+func (a *Asker) config(proto string) *tls.Config {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := a.tls.Clone()
+	c.MinVersion, c.NextProtos = tls.VersionTLS13, []string{proto}
+	return c
+}
+
+// dialTLS opens a connection for requests. It goes on after the request has given up.
+func (a *Asker) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
+	raw, err := a.dial(ctx, network, addr)
+	if err != nil {
+		a.noteHole(addr, false)
+		return nil, err
+	}
+	raw.SetDeadline(time.Now().Add(rpcWait))
+	config := a.config("http/1.1")
+	host, _, _ := net.SplitHostPort(addr)
+	config.ServerName = cmp.Or(config.ServerName, host)
+	c := tls.Client(raw, config)
+	err = c.HandshakeContext(ctx)
+	chain := c.ConnectionState().PeerCertificates
+	if refused := (*tls.CertificateVerificationError)(nil); errors.As(err, &refused) {
+		chain = refused.UnverifiedCertificates
+	}
+	if clash := a.compare(chain); clash.Newer || clash.Older {
+		err = clashError{clash}
+	}
+	if err != nil {
+		raw.Close()
+	}
+	a.noteHole(addr, errors.Is(err, os.ErrDeadlineExceeded) && a.onlySmallPasses(ctx, addr))
+	if err != nil {
+		return nil, err
+	}
+	raw.SetDeadline(time.Time{})
+	return c, nil
+}
+
+func (a *Asker) compare(chain []*x509.Certificate) rules.Clash {
+	if a.cfg.Compare == nil || len(chain) == 0 {
+		return rules.Clash{}
+	}
+	return a.cfg.Compare(chain)
+}
+
+// onlySmallPasses reports whether the process at addr answers a small request, and not a large one that was
+// sent before it. A handshake also hangs at a process that is frozen, or has too little processor time.
+// But Go's HTTPS server refuses a request in plain text after its first bytes, at no cost. So such a
+// process treats both requests alike.
+func (a *Asker) onlySmallPasses(ctx context.Context, addr string) bool {
+	var conns []net.Conn
+	for _, padding := range []int{3000, 0} {
+		c, err := a.dial(ctx, "tcp", addr)
+		if err != nil {
+			return false
+		}
+		defer c.Close()
+		c.SetWriteDeadline(time.Now().Add(probeWait))
+		if _, err := io.WriteString(c, "GET /"+strings.Repeat("x", padding)+" HTTP/1.0\r\n\r\n"); err != nil {
+			return false
+		}
+		conns = append(conns, c)
+	}
+	large, small := conns[0], conns[1]
+	read := func(c net.Conn) error {
+		c.SetReadDeadline(time.Now().Add(probeWait))
+		_, err := c.Read(make([]byte, 1))
+		return err
+	}
+	if read(small) != nil {
+		return false
+	}
+	for range 2 { // this process may have been held up for the whole of one wait
+		if !errors.Is(read(large), os.ErrDeadlineExceeded) {
+			return false
+		}
+	}
+	return true
+}
+
+const probeWait = time.Second
+
+// noteHole records whether the way to addr drops large packets.
+func (a *Asker) noteHole(addr string, is bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !is {
+		delete(a.holes, addr)
+	} else if len(a.holes) < nodesMax {
+		a.holes[addr] = true
+	}
+}
+
+// failure classifies the error of a request to addr. A request gives up before its handshake does, so
+// failure also uses what an earlier handshake has found.
+func (a *Asker) failure(addr string, err error) error {
+	err = classify(err)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.holes[addr] && errors.Is(err, ErrUnreachable) {
+		return fmt.Errorf("%w: %w", ErrUnreachable, errLargePackets)
+	}
+	return err
+}
+
+func (a *Asker) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	if a.cfg.Gate.IsShut() {
+		return nil, gossip.ErrCut
+	}
+	d := net.Dialer{Timeout: rpcWait, KeepAlive: 15 * time.Second}
+	c, err := d.DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	ac := &askConn{Conn: c, a: a}
+	a.mu.Lock()
+	ok := !a.done
+	if ok {
+		a.conns[ac] = struct{}{}
+	}
+	a.mu.Unlock()
+	if !ok || !a.cfg.Gate.Add(c) {
+		ac.Close()
+		return nil, net.ErrClosed
+	}
+	return ac, nil
+}
+
+type askConn struct {
+	net.Conn
+	a *Asker
+}
+
+func (c *askConn) Close() error {
+	c.a.cfg.Gate.Forget(c.Conn)
+	c.a.mu.Lock()
+	delete(c.a.conns, c)
+	c.a.mu.Unlock()
+	return c.Conn.Close()
+}

@@ -1,0 +1,82 @@
+package bootstrap
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"time"
+)
+
+// recordsPath is where a node is asked for its journal, or for its part of a report. Older versions answer 404.
+const recordsPath = "/v1/records"
+
+const (
+	recordsMost = 16 << 20 // the most bytes in an answer
+	recordsWait = time.Minute
+)
+
+type recordsRequest struct {
+	Format  int             `json:"format"`
+	Since   int             `json:"since"`
+	Cluster string          `json:"cluster"`
+	Node    string          `json:"node"` // the ID of the node that is meant; another one may have its address
+	Ask     json.RawMessage `json:"ask"`
+}
+
+func (r *RPC) routeRecords(mux *http.ServeMux) {
+	if r.cfg.Records == nil {
+		return
+	}
+	mux.HandleFunc("POST "+recordsPath, func(w http.ResponseWriter, q *http.Request) {
+		var s recordsRequest
+		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, rpcBody)).Decode(&s); {
+		case err != nil || s.Format < 1 || s.Since < 1 || s.Since > s.Format:
+			w.WriteHeader(http.StatusBadRequest)
+		case s.Since > RPCFormat:
+			w.WriteHeader(http.StatusUpgradeRequired)
+		case s.Cluster != r.cfg.Cluster || s.Node != r.cfg.Answer().ID:
+			w.WriteHeader(http.StatusForbidden)
+		default:
+			// The answer may take longer than the usual time-outs of both sides allow.
+			c := http.NewResponseController(w)
+			c.SetReadDeadline(time.Time{})
+			c.SetWriteDeadline(time.Now().Add(recordsWait))
+			c.Flush()
+			w.Write(r.cfg.Records(q.Context(), s.Ask))
+		}
+	})
+}
+
+// Records sends the JSON ask to the node with that ID at addr, and returns what [RPCConfig].Records answers
+// there. The errors are those of [Asker.Ask].
+func (a *Asker) Records(ctx context.Context, addr netip.AddrPort, node string, ask []byte) ([]byte, error) {
+	fail := func(err error) ([]byte, error) { return nil, fmt.Errorf("ask %s: %w", addr, err) }
+	body, err := json.Marshal(recordsRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Ask: ask})
+	if err != nil {
+		return fail(err)
+	}
+	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+addr.String()+recordsPath, bytes.NewReader(body))
+	if err != nil {
+		return fail(err)
+	}
+	q.Header.Set("Content-Type", "application/json")
+	resp, err := a.t.RoundTrip(q)
+	if err != nil {
+		return fail(classify(err))
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(resp.Body, recordsMost+1))
+	switch {
+	case err != nil:
+		return fail(classify(err))
+	case resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusUpgradeRequired:
+		return fail(fmt.Errorf("%w: it keeps no journal", ErrVersion))
+	case resp.StatusCode != http.StatusOK || len(b) > recordsMost:
+		return fail(fmt.Errorf("%w: it answers with status %d and %d bytes", ErrStranger, resp.StatusCode, len(b)))
+	}
+	return b, nil
+}

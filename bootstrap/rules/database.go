@@ -1,0 +1,60 @@
+package rules
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// DefaultDatabase is the size limit of a database whose node names none, in bytes. Older builds name none.
+const DefaultDatabase = 512 << 20
+
+// MostDatabase is the highest size limit that a node may have.
+const MostDatabase = 8 << 30
+
+func database(told int64) int64 { return cmp.Or(told, DefaultDatabase) }
+
+// Databases returns what the key /quorate/v1/members/database must hold: a line "NODE BYTES" for each member. The
+// members bound their writes by the smallest size. A member that is silent keeps its line, since it needs a copy
+// of all data when it returns. If no member has more than the default, the result is empty.
+func Databases(s State, v View, l Leading) string {
+	g, known := governing{decision: decision{s: &s, v: &v}}, map[string]int64{}
+	for line := range strings.Lines(l.Databases) {
+		var node string
+		var bytes int64
+		fmt.Sscan(line, &node, &bytes) // what cannot be read counts as the default
+		known[node] = bytes
+	}
+	var lines []string
+	raised := false
+	for _, e := range l.List {
+		size := known[e.Node]
+		if a := g.of(e.Node); a != nil {
+			size = a.Database
+		} else if e.Node == s.ID {
+			size = v.Database
+		}
+		raised = raised || size > DefaultDatabase
+		lines = append(lines, fmt.Sprintln(e.Node, database(size)))
+	}
+	if !raised {
+		return ""
+	}
+	slices.Sort(lines)
+	return strings.Join(lines, "")
+}
+
+// small reports whether the leader's file is too large for that node. Its member would stop all writes.
+func (g *governing) small(a *Answer) bool {
+	size := database(a.Database)
+	return size < database(g.v.Database) && g.l.Used > size/8*7
+}
+
+// smaller returns a notice if another member keeps this node's larger database from counting.
+func (d *decision) smaller(a *Answer) []Reason {
+	if a.Member != d.s.MemberOf() || database(a.Database) >= database(d.v.Database) {
+		return nil
+	}
+	return []Reason{{Code: "database-differs", Nodes: []NodeRef{d.ref(a.ID)}, Have: int(d.v.Database >> 20), Want: int(database(a.Database) >> 20)}}
+}

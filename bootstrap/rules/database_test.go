@@ -1,0 +1,88 @@
+package rules_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// The leader publishes each member's size, and remembers that of a silent one.
+func TestDatabases(t *testing.T) {
+	const large, usual = 2 << 30, rules.DefaultDatabase
+	lines := func(a, b, c int64) string {
+		return fmt.Sprintf("%s %d\n%s %d\n%s %d\n", nodeID('a'), a, nodeID('b'), b, nodeID('c'), c)
+	}
+	c := newCouncil()
+	for i, step := range []struct {
+		do   func()
+		want string
+	}{
+		{func() {}, ""},
+		{func() { c.v.Database, c.v.Nodes[0].Answer.Database = large, large }, lines(large, large, usual)},
+		{func() { c.v.Nodes[1].Answer.Database = large }, lines(large, large, large)},
+		{func() { c.silent(1) }, lines(large, large, large)},
+		{func() { c.l.Databases = "" }, lines(large, usual, large)},
+		{func() { c.v.Database, c.v.Nodes[1].Answer.Database = 0, 0 }, ""},
+	} {
+		step.do()
+		if c.l.Databases = rules.Databases(c.s, c.v, c.l); c.l.Databases != step.want {
+			t.Errorf("step %d: %q, want %q", i, c.l.Databases, step.want)
+		}
+	}
+}
+
+// A node whose database is too small for the data is not admitted, and keeps nobody else out.
+func TestSmallDatabaseStaysOut(t *testing.T) {
+	c := newCouncil()
+	c.v.Database, c.l.Quota, c.l.Used = 2<<30, 2<<30, 100<<20
+	c.applies('d')
+	if step, _ := rules.Govern(c.s, c.v, c.l); step.Kind != rules.StepAdmit {
+		t.Errorf("with little data: %+v", step)
+	}
+	c.l.Used = 1 << 30
+	if step, why := rules.Govern(c.s, c.v, c.l); step.Kind != rules.StepNone || len(why) != 1 || why[0].Problem().Code != "database-small" {
+		t.Errorf("with much data: %+v, %+v", step, why)
+	}
+	c.applies('e').Database = 2 << 30
+	if step, _ := rules.Govern(c.s, c.v, c.l); step.Kind != rules.StepAdmit || step.Node != nodeID('e') {
+		t.Errorf("with a second node: %+v", step)
+	}
+}
+
+// A node with a larger database names the members that lack it.
+func TestDatabaseDiffers(t *testing.T) {
+	c := newCouncil()
+	c.v.Data, c.v.Database, c.v.Nodes[0].Answer.Database = rules.DataWhole, 2<<30, 2<<30
+	notices := slices.DeleteFunc(rules.Decide(c.s, c.v).Notices, func(r rules.Reason) bool { return r.Code != "database-differs" })
+	if len(notices) != 1 || notices[0].Nodes[0].ID != nodeID('c') {
+		t.Errorf("notices: %+v", notices)
+	}
+}
+
+// Of five listed machines, only three in one cluster are a majority.
+func TestGathered(t *testing.T) {
+	for _, tt := range []struct {
+		name       string
+		do         func(c *council)
+		have, want int
+	}{
+		{"three members", func(*council) {}, 3, 3},
+		{"one is silent", func(c *council) { c.silent(1) }, 2, 3},
+		{"one is of another cluster", func(c *council) { c.v.Nodes[0].Answer.Member = rules.Hash{1} }, 2, 3},
+		{"a member is not listed", func(c *council) { c.member('f', 9) }, 3, 3},
+		{"one waits for its place", func(c *council) { c.applies('d') }, 3, 3},
+		{"one waits, and there are few places", func(c *council) { c.applies('d'); c.v.Voters = 1 }, 4, 3},
+		{"an open list", func(c *council) { c.v.Join = []string{rules.OpenList} }, 3, 2},
+	} {
+		c := newCouncil()
+		for _, n := range "abcde" {
+			c.v.Seeds = append(c.v.Seeds, rules.Seed{Addr: founder("", hostOf(byte(n))).Gossip, By: nodeID(byte(n))})
+		}
+		tt.do(c)
+		if have, want := rules.Gathered(c.s, c.v); have != tt.have || want != tt.want {
+			t.Errorf("%s: %d of %d", tt.name, have, want)
+		}
+	}
+}

@@ -1,0 +1,72 @@
+package rules
+
+import (
+	"slices"
+	"time"
+)
+
+// A node without data has nothing to lose. If its cluster is gone and another one of the same name and
+// secret has taken its place, the node follows that one.
+
+const (
+	// adriftListed is how long the node's cluster must have been without a leader, if the other cluster runs
+	// on a majority of the join list. Otherwise SilentFor applies, so that a restart sends nobody away.
+	adriftListed = 10 * time.Second
+	// AppliesFor is how long an admission may take before the node says why it waits.
+	AppliesFor = 30 * time.Second
+)
+
+// adrift decides for a node that has a cluster but no data, and that hears no leader of that cluster.
+// It returns an empty Kind if no other cluster answers.
+func (d *decision) adrift() (Kind, []Reason) {
+	if d.s.Started || d.v.Unled == 0 {
+		return "", nil
+	}
+	var homes []Hash
+	var by []NodeRef
+	listed, led := 0, false
+	for i := range d.v.Nodes {
+		a := d.fresh(i)
+		if a == nil || !a.goesOn() || a.Member == d.s.Home {
+			continue
+		}
+		if related, _ := d.rival(a); related {
+			return "", nil // the rules of a take-over decide
+		}
+		if !slices.Contains(homes, a.Member) {
+			homes, by = append(homes, a.Member), append(by, d.ref(a.ID))
+		}
+		if led = led || a.Led(); d.listedAs(a.Advertise, a.Is) {
+			listed++
+		}
+	}
+	switch {
+	case homes == nil:
+		return "", nil
+	case len(homes) > 1:
+		return Join, []Reason{{Code: "two-clusters", Roster: homes[0], Nodes: by}}
+	case !led || d.v.Unled < adriftListed || d.v.Unled < SilentFor && listed <= len(d.v.Seeds)/2:
+		return Join, []Reason{{Code: "cluster-replaced", Roster: homes[0], Nodes: by}}
+	}
+	d.plan.Home, d.plan.Overtaken = homes[0], true
+	return Expel, []Reason{{Code: "cluster-replaced", Roster: homes[0], Nodes: by}}
+}
+
+// hearsay reports whether the answer comes from a machine that has no data and is not on the join list.
+// Such a machine remembers its cluster for ever. If that counted as evidence, one served machine would
+// keep the machines of the list from forming a cluster after all data was lost. Safety does not rest on
+// it: two rosters share a machine of the list. An open list has no such machines, so all evidence counts.
+func (d *decision) hearsay(a *Answer) bool {
+	listed := a.Is != "" || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Addr == a.Advertise.Gossip })
+	return !d.v.Open() && !listed && a.Home != (Hash{}) && !a.Started
+}
+
+// overdue returns why the leader has not admitted this node for AppliesFor.
+func (d *decision) overdue(lead *Answer) Reason {
+	for _, e := range lead.List {
+		if e.Learner && e.Node != d.s.ID && e.Silent > 0 {
+			return Reason{Code: "copy-silent", Roster: d.plan.Home, Nodes: []NodeRef{(&governing{decision: *d}).known(e.Node)}}
+		}
+	}
+	return Reason{Code: "applies-long", Roster: d.plan.Home, Nodes: []NodeRef{d.ref(lead.ID)}}
+}

@@ -1,0 +1,26 @@
+package rules
+
+// Gathered returns how many machines of the join list are in this node's cluster, and how many are a majority of
+// that list. Two clusters cannot both have such a majority. A list that names no machine has none, and a
+// majority of the voters stands in for it.
+//
+// Members count. Machines that only wait for a place count too, if the cluster wants too few voters for a majority.
+func Gathered(s State, v View) (have, want int) {
+	d, own := decision{s: &s, v: &v}, s.MemberOf()
+	if want = Quorum(len(v.Seeds)); v.Open() || len(v.Seeds) == 0 {
+		want = Quorum(v.Voters)
+	}
+	if own == (Hash{}) {
+		return 0, want
+	}
+	listed := func(f Founder, is string) bool { return v.Open() || len(v.Seeds) == 0 || d.listedAs(f, is) }
+	if listed(v.Advertise, v.Is) {
+		have++
+	}
+	for i := range v.Nodes {
+		if a := d.fresh(i); a != nil && listed(a.Advertise, a.Is) && (a.Member == own || v.Voters < want && a.Applies && a.Home == own) {
+			have++
+		}
+	}
+	return have, want
+}

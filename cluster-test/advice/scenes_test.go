@@ -1,0 +1,53 @@
+package advice
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// Each code whose advice has a command has a scene, or a reason in unplayed.txt.
+func TestEachAdviceHasAScene(t *testing.T) {
+	commands := map[string]bool{} // by code
+	for line := range strings.Lines(read(t, "../../docs/problems.md")) {
+		if cells := strings.Split(line, " | "); len(cells) == 3 && strings.HasPrefix(line, "| `") {
+			code := strings.Trim(cells[0], "| `")
+			commands[code] = commands[code] || strings.Contains(cells[2], "`")
+		}
+	}
+	if !commands["left"] {
+		t.Fatal("the table of docs/problems.md has another form")
+	}
+	var known []string
+	for _, s := range Scenes {
+		known = append(known, s.Codes...)
+	}
+	for line := range strings.Lines(read(t, "unplayed.txt")) {
+		words := strings.Fields(line)
+		switch {
+		case len(words) == 0 || words[0] == "#":
+			continue
+		case len(words) < 4:
+			t.Errorf("unplayed.txt gives no reason for %s", words[0])
+		case slices.Contains(known, words[0]):
+			t.Errorf("%s has a scene or another line: take it out of unplayed.txt", words[0])
+		case !commands[words[0]]:
+			t.Errorf("the advice for %s has no command: take it out of unplayed.txt", words[0])
+		}
+		known = append(known, words[0])
+	}
+	for code, has := range commands {
+		if has && !slices.Contains(known, code) {
+			t.Errorf("the advice for %s has a command: give it a scene in scenes.go, or a line in unplayed.txt", code)
+		}
+	}
+}
+
+func read(t *testing.T, file string) string {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}

@@ -1,0 +1,135 @@
+package command
+
+import (
+	"fmt"
+	"os"
+	"os/user"
+	"strconv"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/node"
+)
+
+// serviceUser runs the node of the package's systemd unit.
+const serviceUser = "peer"
+
+func appImportCommand(o Options) *cli.Command {
+	return command(&cli.Command{
+		Name: "import", Usage: "give an application the data of an etcd, or of a ZooKeeper", ArgsUsage: "NAME [FROM]",
+		Description: "FROM is the data directory of an etcd, and is only read. Stop that etcd on all hosts,\n" +
+			"the leader last. Run this command on that last host only, as root, before the node's\n" +
+			"first start. NAME must be in apps of the node's configuration. Keys, revisions and leases\n" +
+			"are kept; users and roles are not.\n\n" +
+			"FROM may also be a snapshot. That is treated as a restore: the revision jumps, leases are\n" +
+			"dropped with their keys, and the command waits for the longest TTL.\n\n" +
+			"With --zookeeper there is no FROM. The node runs, and the application has the key zookeeper\n" +
+			"and an empty tree. Data, ACLs and Stats are kept; ephemerals are not.",
+		Flags: append([]cli.Flag{
+			&cli.StringFlag{Name: "config", Usage: "read the node's configuration `FILE`", DefaultText: "the one that the node reads", TakesFile: true},
+			&cli.StringFlag{Name: "data-dir", Usage: "the node's data will be in `DIR`", DefaultText: "data_dir of the configuration", TakesFile: true},
+			&cli.StringFlag{Name: "wal-dir", Usage: "etcd's own --wal-dir was `DIR`", TakesFile: true},
+			&cli.BoolFlag{Name: "without-users", Usage: "import an etcd that has users, and leave them behind", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "dry-run", Usage: "only say what would be imported", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "no-wait", Usage: "with a snapshot, do not wait for leases, because all clients of that etcd have ended", DisableDefaultText: true},
+			outputFlag("table", "json", "yaml"),
+		}, zooKeeperImportFlags(o)...),
+	}, runAppImport)
+}
+
+func runAppImport(c *call) error {
+	name, err := c.name()
+	if err != nil {
+		return err
+	}
+	from := givenPath(c.arg(1))
+	switch {
+	case c.flags.IsSet("zookeeper"):
+		return c.importZooKeeper(name)
+	case c.flags.IsSet("digest"):
+		return c.usage("--digest is for a ZooKeeper", "name that with --zookeeper HOST:PORT")
+	case from == "":
+		return c.usage("FROM is empty", "it names the data directory of an etcd, and --zookeeper names a ZooKeeper; an unset variable may be the cause")
+	}
+	s, err := c.importSettings(name)
+	if err != nil {
+		return err
+	}
+	o := node.RestoreOptions{App: name, EtcdWALDir: c.path("wal-dir"), WithoutUsers: c.flags.Bool("without-users"), NoWait: c.flags.Bool("no-wait"), DryRun: c.flags.Bool("dry-run")}
+	if fi, err := os.Stat(from); err == nil && !fi.IsDir() && !o.DryRun && !o.NoWait {
+		dry := o
+		dry.DryRun = true
+		if did, err := node.Restore(c.ctx, s.Config, from, dry); err == nil && did.Wait > 0 {
+			c.note("waiting %v, until all leases of that etcd have ended; use --no-wait if all its clients have ended", did.Wait.Round(time.Second))
+		}
+	}
+	if !o.DryRun && (s.base == defaultConfig || s.DataDir == defaultDataDir) {
+		makeForService(s.DataDir, s.WALDir)
+	}
+	did, err := node.Restore(c.ctx, s.Config, from, o)
+	if err != nil {
+		return err
+	}
+	for _, note := range did.Imported.Notes {
+		c.note("%s", note)
+	}
+	if c.format() != "table" {
+		return c.print(did, nil)
+	}
+	return c.printf("%s\n", importedText(name, did.Imported, o.DryRun))
+}
+
+// importSettings returns the configuration of the node that will have the data. With nothing but --data-dir, the
+// name and the size cannot be checked here; the node's start then refuses a mismatch.
+func (c *call) importSettings(name string) (*settings, error) {
+	s, err := c.settings("wal-dir") // that flag is etcd's
+	if err != nil {
+		return nil, err
+	}
+	if err := s.demand(); err != nil {
+		return nil, err
+	}
+	if c.flags.IsSet("data-dir") && !c.flags.IsSet("config") && s.origins["apps"] == "" {
+		c.note("no configuration has apps, so the name and the quota are not checked; --config names one")
+		s.Apps, s.Database = []node.App{{Name: name, Quota: mostDatabase}}, mostDatabase
+	}
+	if err := s.complete(); err != nil {
+		return nil, err
+	}
+	if len(s.Join) > 0 && !s.StartAlone {
+		return nil, mend("the configuration has join, and not start_alone", "the other nodes would form a cluster without the imported data", "set start_alone: true on all nodes")
+	}
+	return s, nil
+}
+
+// makeForService lets root create the missing directories for the service's user, who then gets the data. If that
+// fails, the import creates them, and systemd hands over the data directory.
+func makeForService(dirs ...string) {
+	u, err := user.Lookup(serviceUser)
+	if err != nil || os.Geteuid() != 0 {
+		return
+	}
+	uid, _ := strconv.Atoi(u.Uid)
+	gid, _ := strconv.Atoi(u.Gid)
+	for _, dir := range dirs {
+		if dir != "" && os.Mkdir(dir, 0o700) == nil {
+			os.Lchown(dir, uid, gid)
+		}
+	}
+}
+
+func importedText(name string, in *node.Imported, dry bool) string {
+	verb := "imported"
+	if dry {
+		verb = "would import"
+	}
+	text := fmt.Sprintf("%s as %s: keys: %d (%s), leases: %d, revision: %d", verb, name, in.Keys, roundBytes(in.Bytes), in.Leases, in.Revision)
+	if in.Index > 0 {
+		text += fmt.Sprintf("; etcd's log ends at term %d, index %d", in.Term, in.Index)
+	}
+	if dry && in.Replayed > 0 {
+		text += fmt.Sprintf(", and has %d requests that these figures may lack", in.Replayed)
+	}
+	return text
+}

@@ -1,0 +1,99 @@
+package command
+
+// A limit is a row of docs/limits.md. Its number comes from a constant in the source.
+type limit struct {
+	source string // the package's directory, and the constant's name
+	unit   unit
+	what   string
+	beyond string // what happens past it
+
+	// past sends input just past the limit n, and returns the refusal. It is nil if nothing is refused, or
+	// if the input is costly: then the constant's package has the test, with a smaller limit.
+	past func(w *world, n int) string
+}
+
+type unit int
+
+const (
+	plainNumber unit = iota
+	inBytes
+	inTime
+)
+
+var limits = []limit{
+	{"recipes/internal/line MaxName", inBytes, "a name; the ID or key of an item or message", "`ErrName` or `ErrOption`, 400", pastName},
+	{"internal/values MaxDepth", plainNumber, "levels of lists and objects in an item, a message or a setting", "`ErrValue` or `setting.ErrRefused`, 400", pastDepth},
+	{"node/internal/api maxWrite", inBytes, "one write, such as an item or a message, with its names", "refused, 413", pastWrite},
+	{"node/internal/api maxKeyValue", inBytes, "the value of a key", "refused, 413", pastKey},
+	{"recipes MinTTL", inTime, "the least TTL", "`ErrTTL`, 400", pastLeastTTL},
+	{"node/internal/api maxKeyTTL", inTime, "the `ttl` of a key", "400", pastKeyTTL},
+	{"recipes maxValue", inBytes, "the value of a candidate", "`ErrValue`", pastCandidate},
+	{"recipes maxOwner", inBytes, "the name of an owner", "it is cut", nil},
+	{"recipes maxInstance", inBytes, "an instance of a service, with its metadata", "`ErrInstance`, 400", pastInstance},
+	{"recipes MaxWeight", plainNumber, "the weight of an instance", "`ErrInstance`, 400", pastWeight},
+	{"recipes/setting largest", inBytes, "the value of a setting", "`setting.ErrRefused`, 400", pastSetting},
+	{"internal/settingform Kept", plainNumber, "former versions of a setting", "the oldest is dropped", nil},
+	{"recipes/setting keptWhenFull", inBytes, "a setting that is deleted while the store is full", "the deletion cannot be rolled back", nil},
+	{"recipes/internal/backlog MostAfter", plainNumber, "items that one item waits for", "`ErrOption`, 400", pastAfter},
+	{"recipes/internal/backlog mostWhy", inBytes, "the reason why an item failed", "it is cut", nil},
+	{"recipes mostWaiting", plainNumber, "writes of queues that wait, in one process", "`ErrBusy`, 503", nil},
+	{"recipes mostWaitingBytes", inBytes, "the size of these writes", "`ErrBusy`, 503", nil},
+	{"recipes longestWait", inTime, "the expected wait of an enqueue", "`ErrBusy`, 503", nil},
+	{"recipes mostTopicBound", plainNumber, "messages that a topic may keep", "`ErrOption`", pastTopicBound},
+	{"recipes mostTopicBytes", inBytes, "the size that a topic may keep", "`ErrOption`", pastTopicBytes},
+	{"recipes mostPublishing", inBytes, "messages that wait to be published, in one process", "`ErrBusy`, 503", nil},
+	{"recipes/internal/topiclog MaxPath", inBytes, "the path of a message, or a pattern", "`ErrOption`, 400", pastPath},
+
+	{"node/internal/api maxBody", inBytes, "HTTP: the body of a request, except for files", "413", pastBody},
+	{"node/internal/core maxHeaderBytes", inBytes, "HTTP: the URL and headers of a request on a socket", "431", nil},
+	{"node/internal/api mostMessages", plainNumber, "HTTP: messages in one answer", "400", pastMessages},
+	{"node/internal/api mostListed", inBytes, "HTTP: the values of the items in one answer", "400, which says how many fit", nil},
+	{"node/internal/api mostItems", plainNumber, "HTTP: items that one consumer holds", "400", pastConsumer},
+	{"node/internal/core MaxStreams", plainNumber, "HTTP: open streams of a socket or handler; those of keys and of files are counted apart", "503", pastStreams},
+	{"node/internal/core maxHolds", plainNumber, "HTTP: holders and waiters of a socket or handler", "503", pastHolds},
+	{"node/internal/core maxControlConns", plainNumber, "HTTP: connections to a socket", "further ones wait", nil},
+
+	{"internal/filekeys MaxNames", plainNumber, "files: names", "refused, 400", nil},
+	{"node/internal/files/store maxEntries", plainNumber, "files: files, directories and links of a version", "refused, 400", nil},
+	{"node/internal/files/store maxList", inBytes, "files: the names and hashes of a version", "refused, 400", nil},
+	{"node/internal/files/store maxPath", inBytes, "files: a path, or the target of a link", "refused, 400", pastFilePath},
+	{"node/internal/files/store maxElement", inBytes, "files: one name in a path", "refused, 400", pastFileName},
+	{"node/internal/files/store freeBytes", inBytes, "files: the space that they leave free; less on a small disk", "refused, 507", nil},
+	{"node/internal/files mostTakes", plainNumber, "files: puts that copy at a time", "further ones wait", nil},
+
+	{"cmd/peer/internal/nameserver mostTold", plainNumber, "DNS: records in an answer", "a random selection is sent", nil},
+	{"cmd/peer/internal/nameserver farDatagram", inBytes, "DNS: an answer over UDP to a public address", "it is truncated", nil},
+	{"cmd/peer/internal/nameserver nearDatagram", inBytes, "DNS: an answer over UDP to a private address", "it is truncated", nil},
+	{"cmd/peer/internal/nameserver mostCopies", plainNumber, "DNS: services with a local copy", "further ones need a majority", nil},
+	{"cmd/peer/internal/nameserver mostHosts", plainNumber, "DNS: host names of instances", "further ones are left out", nil},
+	{"cmd/peer/internal/nameserver mostQuestions", plainNumber, "DNS: queries in progress", "SERVFAIL", nil},
+	{"cmd/peer/internal/nameserver mostConnections", plainNumber, "DNS: connections over TCP", "further ones are closed", nil},
+
+	{"node/internal/apps defaultQuota", inBytes, "application: its data, unless `quota` is set", "`ErrQuotaFull`, 507", nil},
+	{"node/internal/apps minQuota", inBytes, "application: the least `quota`", "`ErrConfig`", pastLeastQuota},
+	{"embed/appwall maxOps", plainNumber, "application: operations in one part of a transaction", "etcd's \"too many operations\"", nil},
+	{"embed/appwall maxJSON", inBytes, "application: a request to etcd's JSON gateway", "refused", nil},
+	{"embed/appwall mostWatches", plainNumber, "application: watches on one node", "a further one is refused", nil},
+	{"embed/appwall mostOpenStreams", plainNumber, "application: gRPC streams on one node", "a further one is refused", nil},
+	{"embed/appwall mostCalls", plainNumber, "application: calls in progress on one node", "`ErrBusy`", nil},
+	{"embed/appwall mostLeases", plainNumber, "application: leases", "a grant is refused", nil},
+	{"embed/appwall mostAnswers", inBytes, "application: answers that are being read, and again those not sent yet", "further calls wait", nil},
+	{"embed/appwall mostArriving", inBytes, "application: requests that have arrived in part", "a connection that adds much is closed", nil},
+	{"embed/appwall mostUnread", inBytes, "application: JSON answers that are not read", "the connection of a further large one is closed", nil},
+	{"embed/appwall mostTries", plainNumber, "application: passwords from one address that wait", "etcd's \"too many requests\"", nil},
+	{"node/internal/appport maxConns", plainNumber, "application: connections to its port", "a further one is refused", nil},
+
+	{"internal/bounds MostRepeated", inBytes, "etcd's sockets and ports: overlapping reads of one transaction", "refused", nil},
+	{"internal/bounds MemberWatches", plainNumber, "watches on `etcd.sock`, or of all machines that a member serves", "a further one is refused", nil},
+	{"internal/bounds MemberStreams", plainNumber, "gRPC streams of the same", "a further one is refused", nil},
+	{"embed defaultQuota", inBytes, "the database, unless `database` is set", "`ErrDatabaseFull`, 507; deleting and draining go on", nil},
+	{"bootstrap/rules MostDatabase", inBytes, "the highest `database`", "`ErrConfig`", nil},
+	{"node/internal/diagnosis MinFreeBytes", inBytes, "the least free space on a member's disk", "`ErrDiskFull`, 507; deleting and draining go on", nil},
+	{"zookeeper mostTimeout", inTime, "a ZooKeeper port: the timeout of a session ([more limits](zookeeper.md#limits))", "it is cut", nil},
+	{"zookeeper mostWatches", plainNumber, "a ZooKeeper port: watches", "\"System error\"", nil},
+	{"bootstrap/rules MaxVoters", plainNumber, "voters", "`ErrConfig`", pastVoters},
+	{"node/internal/rollback MaxKeys", plainNumber, "keys that a restore changes while the cluster runs", "refused; restore with all nodes stopped", nil},
+	{"node/internal/rollback MaxBytes", inBytes, "data that a restore changes while the cluster runs", "refused; restore with all nodes stopped", nil},
+	{"node/internal/sockets maxPath", inBytes, "the path of a socket", "`ErrSocket`", pastSocket},
+	{"cmd/peer/command maxConfig", inBytes, "the configuration file", "exit code 78", pastConfig},
+}

@@ -1,0 +1,102 @@
+package command_test
+
+import (
+	"context"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/cmd/peer/command"
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/node/nodetest"
+	settings "github.com/quorate/quorate/recipes/setting"
+)
+
+type refusingKV struct {
+	etcdserverpb.UnimplementedKVServer
+	err error
+}
+
+func (r *refusingKV) Put(context.Context, *etcdserverpb.PutRequest) (*etcdserverpb.PutResponse, error) {
+	return nil, r.err
+}
+
+// A refusal names its cause and the next step, even if the node has lost its quorum since.
+func TestRefusalsNameTheirCause(t *testing.T) {
+	t.Parallel()
+	for want, err := range map[string]error{
+		"do: try again after a pause":         rpctypes.ErrGRPCRequestTooManyRequests,
+		"why: the cluster's database is full": rpctypes.ErrGRPCNoSpace,
+		"do: free space on that disk":         status.Error(codes.ResourceExhausted, space.DiskRefusal),
+	} {
+		server := grpc.NewServer()
+		defer server.Stop()
+		etcdserverpb.RegisterKVServer(server, &refusingKV{err: err})
+		socket := nodeWith(t, false, func(l net.Listener) { go server.Serve(l) })
+		app, _, errs := acme()
+		code := command.Run(t.Context(), app, strings.Fields("acme cluster kv put k v --timeout 1m --socket "+socket))
+		if said := errs.String(); code != 1 || !strings.Contains(said, want) || !strings.Contains(said, socket) || strings.Contains(said, "quorum") {
+			t.Errorf("code %d: %s; want %q", code, said, want)
+		}
+	}
+}
+
+func TestSettingWithoutMajority(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	machines := nodetest.Cluster(t, 3)
+	n, dir := machines.Node(0), t.TempDir()
+	if _, err := settings.New(n, "limits", 0).Set(t.Context(), 4711); err != nil {
+		t.Fatal(err)
+	}
+	machines.Kill(1, 2)
+	run := func(ctx context.Context, args ...string) (int, string) {
+		app, out, errs := acme()
+		code := command.Run(ctx, app, append([]string{"acme", "cluster", "--socket", n.Socket(), "setting"}, args...))
+		return code, out.String() + errs.String()
+	}
+	await := func(what string, holds func() bool) {
+		t.Helper()
+		for end := time.Now().Add(time.Minute); !holds(); time.Sleep(50 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatal("in vain: " + what)
+			}
+		}
+	}
+	await("no quorum", func() bool { return !n.Status().Quorum })
+	if code, said := run(t.Context(), "show", "limits", "--timeout", "10s"); code != 4 || !strings.Contains(said, "add --stale") {
+		t.Errorf("show: %d %s", code, said)
+	}
+	if code, said := run(t.Context(), "show", "limits", "--stale", "--timeout", "1m"); code != 0 || !strings.Contains(said, "version 1 (stale): 4711") {
+		t.Errorf("show --stale: %d %s", code, said)
+	}
+
+	ctx, cancel := context.WithCancel(t.Context())
+	kept, fresh, marks := filepath.Join(dir, "kept"), filepath.Join(dir, "fresh"), filepath.Join(dir, "marks")
+	os.WriteFile(kept, []byte("newer"), 0o600)
+	ended := make(chan struct{})
+	for _, args := range [][]string{{kept}, {fresh, "--", "sh", "-c", `echo "[$PEER_SETTING_STALE]" >>"$0"`, marks}} {
+		go func() { run(ctx, append([]string{"watch", "limits", "--file"}, args...)...); ended <- struct{}{} }()
+	}
+	defer func() { cancel(); <-ended; <-ended }()
+	has := func(file, want string) func() bool {
+		return func() bool { b, _ := os.ReadFile(file); return string(b) == want }
+	}
+	await("CMD runs, marked", has(marks, "[true]\n"))
+	if !has(fresh, "4711\n")() || !has(kept, "newer")() {
+		t.Error("only the missing file may get the stale value")
+	}
+	machines.Restart(1)
+	await("CMD runs again", has(marks, "[true]\n[]\n"))
+	await("the file that was kept is replaced", has(kept, "4711\n"))
+}

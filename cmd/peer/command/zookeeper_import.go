@@ -1,0 +1,61 @@
+package command
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/zookeeper"
+)
+
+// zooKeeperImportFlags are the flags of app import that copy a ZooKeeper. They need a running node.
+func zooKeeperImportFlags(o Options) []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "zookeeper", Usage: "copy the tree of the running ZooKeeper at `HOST:PORT` into this running node; stop its clients first"},
+		manyFlag{&cli.GenericFlag{Name: "digest", Usage: "with --zookeeper: log in as `USER:PASSWORD`, for znodes that not everybody may read; may be repeated"}},
+		socketFlag(o),
+		timeoutFlag("with --zookeeper: give up after `D`; 0 means no limit", 10*time.Minute),
+	}
+}
+
+func (c *call) importZooKeeper(name string) error {
+	if c.arg(1) != "" {
+		return c.usage("FROM and --zookeeper are two sources", "FROM is for an etcd; leave one out")
+	}
+	for _, flag := range []string{"config", "data-dir", "wal-dir", "without-users", "dry-run", "no-wait"} {
+		if c.flags.IsSet(flag) {
+			return c.usage("--"+flag+" is for an etcd", "a ZooKeeper is copied into the running node that --socket names")
+		}
+	}
+	var done zookeeper.Imported
+	var app node.AppInfo
+	if err := c.askApps("import the ZooKeeper", func(ctx context.Context, r node.Remote) error {
+		all, err := r.Apps(ctx)
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(all, func(a node.AppInfo) bool { return a.Name == name && a.ZooKeeper != "" })
+		if i < 0 { // a mistyped name must not get the tree
+			return &problem.Error{Problem: problem.Problem{What: "this node has no ZooKeeper port for an application " + shown(name), Why: "its configuration does not have that name under apps, or without the key zookeeper",
+				Do: "see " + c.self("app ls") + "; or add it, as in apps: {NAME: {zookeeper: 2181}}, and restart the node"}}
+		}
+		app = all[i]
+		client, err := node.Dial(ctx, app.Socket)
+		if err != nil {
+			return err
+		}
+		defer client.Close(ctx) // it holds nothing
+		done, err = zookeeper.Import(ctx, client.Etcd(), trimmed(c.flags.String("zookeeper")), zookeeper.ImportOptions{Digests: *c.flags.Generic("digest").(*many), Quota: app.Quota})
+		return err
+	}); err != nil {
+		return err
+	}
+	if c.format() != "table" {
+		return c.print(done, nil)
+	}
+	return c.printf("imported as %s: znodes: %d (%s), ephemerals left out: %d; clients can now use %s\n", name, done.Znodes, roundBytes(done.Bytes), done.Ephemerals, app.ZooKeeper)
+}

@@ -1,0 +1,365 @@
+// Package etcdconf reads the configuration of an etcd, and writes the peer.yaml that corresponds to it.
+//
+// It reads environment files, systemd units, shell scripts, etcd's YAML and the manifests of static pods. It runs
+// nothing, and changes nothing.
+package etcdconf
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A Machine is what a configuration may refer to.
+type Machine struct {
+	ReadFile  func(path string) ([]byte, error)
+	Glob      func(pattern string) ([]string, error)
+	LookupEnv func(name string) (string, bool) // for variables that the files do not set
+	Hostname  string
+}
+
+// A Setting is one of etcd's flags, however it was given.
+type Setting struct {
+	Name, Value string // the name is that of the flag, without dashes in front
+	Where       string // file and line
+}
+
+// Settings are the settings of one etcd, in the order of their first appearance.
+type Settings struct {
+	all []Setting
+	dir string // etcd's working directory, if it is known
+}
+
+func (s *Settings) set(name, value, where string) {
+	if i := slices.IndexFunc(s.all, func(x Setting) bool { return x.Name == name }); i >= 0 {
+		s.all[i] = Setting{name, value, where}
+		return
+	}
+	s.all = append(s.all, Setting{name, value, where})
+}
+
+func (s *Settings) get(name string) Setting {
+	if i := slices.IndexFunc(s.all, func(x Setting) bool { return x.Name == name }); i >= 0 {
+		return s.all[i]
+	}
+	return Setting{Name: name}
+}
+
+// ErrConfig is wrapped by all errors of this package.
+var ErrConfig = errors.New("etcd's configuration cannot be translated")
+
+func refuse(what, why, do string) error { return problem.Refuse(ErrConfig, "config", what, why, do) }
+
+// Read returns the settings in text, which is the content of file. It follows EnvironmentFile=, the drop-ins beside
+// a unit, and --config-file.
+func Read(file string, text []byte, m Machine) (*Settings, error) {
+	r := &reader{Machine: m, vars: map[string]string{}}
+	if err := r.read(file, clean(text)); err != nil {
+		return nil, err
+	}
+	for _, s := range r.flags.all { // flags win over variables
+		r.env.set(s.Name, s.Value, s.Where)
+	}
+	if s := r.env.get("config-file"); s.Value != "" { // etcd then ignores everything else
+		if err := s.known(); err != nil {
+			return nil, err
+		}
+		file = r.env.path(s.Value)
+		text, err := m.ReadFile(file)
+		if err != nil {
+			return nil, refuse(s.Where+": etcd's --config-file cannot be read", err.Error(), "run this command on etcd's host, as root; or name that file itself")
+		}
+		r.env.all = nil
+		if err := r.yaml(file, clean(text)); err != nil {
+			return nil, err
+		}
+	}
+	if !slices.ContainsFunc(r.env.all, func(s Setting) bool { return slices.Contains(used, s.Name) }) {
+		return nil, refuse(file+" has no settings of etcd", "it sets none of name, data-dir, listen-client-urls and the like",
+			"name etcd's environment file, its unit, its YAML or its pod's manifest; or: systemctl cat etcd | peer config from-etcd -")
+	}
+	return &r.env, nil
+}
+
+// path resolves a path as etcd did, if its working directory is known.
+func (s *Settings) path(p string) string {
+	if s.dir == "" || filepath.IsAbs(p) {
+		return p
+	}
+	return filepath.Join(s.dir, p)
+}
+
+func clean(text []byte) string {
+	return strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\u00a0", " ", unsetMark, "").Replace(strings.ToValidUTF8(string(text), "\ufffd"))
+}
+
+type reader struct {
+	Machine
+	vars       map[string]string
+	env, flags Settings
+}
+
+var (
+	unitSection = regexp.MustCompile(`(?m)^\s*\[Service\]\s*$`)
+	yamlStart   = regexp.MustCompile(`^(?:\s*(?:#.*|---)?\n)*\s*(?:\{|["']?[a-z][a-zA-Z0-9-]*["']?:(?:\s|$))`)
+	assignment  = regexp.MustCompile(`(?s)^([A-Za-z_][A-Za-z0-9_]*)=(.*)$`)
+	spacedName  = regexp.MustCompile(`(?m)^(\s*(?:export\s+)?[A-Z_][A-Z0-9_]*)[ \t]+=[ \t]*`)
+	flagsName   = regexp.MustCompile(`(OPTS|OPTIONS|ARGS|FLAGS)$`)
+)
+
+func (r *reader) read(file, text string) error {
+	switch {
+	case unitSection.MatchString(text):
+		return r.unit(file, text)
+	case yamlStart.MatchString(text):
+		return r.yaml(file, text)
+	}
+	return r.script(file, text, true)
+}
+
+// script reads an environment file or a shell script. alone says that no unit's command will use its variables.
+func (r *reader) script(file, text string, alone bool) error {
+	for s := (&scanner{text: spacedName.ReplaceAllString(text, "$1="), line: 1, lookup: r.lookup}); s.text != ""; {
+		where := fmt.Sprintf("%s:%d", file, s.line)
+		words, err := s.statement()
+		if err != nil {
+			return refuse(where+": "+err.Error(), "so it is unclear where the value ends", "correct that line")
+		}
+		if len(words) > 0 && words[0] == "export" {
+			words = words[1:]
+		}
+		if r.command(words, where, 0) || len(words) == 0 || !assignment.MatchString(words[0]) {
+			continue
+		}
+		for i := len(words) - 1; i > 0; i-- { // systemd needs no quotes around spaces
+			if !assignment.MatchString(words[i]) {
+				words = slices.Replace(words, i-1, i+1, words[i-1]+" "+words[i])
+			}
+		}
+		for _, w := range words {
+			if name, value := r.assign(w, where); alone && flagsName.MatchString(name) {
+				r.takeFlags(split(value, r.lookup), where)
+			}
+		}
+	}
+	return nil
+}
+
+func (r *reader) lookup(name string) (string, bool) {
+	if value, ok := r.vars[name]; ok {
+		return value, true
+	}
+	if value, ok := r.LookupEnv(name); ok || name != "HOSTNAME" {
+		return value, ok
+	}
+	return r.Hostname, true
+}
+
+// assign takes a word of the form NAME=VALUE, and ignores any other.
+func (r *reader) assign(word, where string) (name, value string) {
+	m := assignment.FindStringSubmatch(word)
+	if m == nil {
+		return "", ""
+	}
+	r.vars[m[1]] = m[2]
+	if flag, ok := strings.CutPrefix(m[1], "ETCD_"); ok && !flagsName.MatchString(flag) {
+		r.env.set(strings.ToLower(strings.ReplaceAll(flag, "_", "-")), strings.TrimSpace(m[2]), where)
+	}
+	return m[1], m[2]
+}
+
+// command takes the flags of a command that runs etcd, also through a shell or in a container. It reports whether
+// words are such a command.
+func (r *reader) command(words []string, where string, depth int) bool {
+	if i := slices.Index(words, "-c"); i > 0 && i+1 < len(words) && strings.HasSuffix(words[i-1], "sh") && depth < 2 {
+		return r.command(split(words[i+1], r.lookup), where, depth+1)
+	}
+	start := -1
+	for i, w := range words {
+		name, _, tagged := strings.Cut(path.Base(w), ":")
+		isValue := i > 0 && strings.HasPrefix(words[i-1], "-") && !strings.Contains(words[i-1], "=")
+		if name == "etcd" && !strings.Contains(w, "=") && !strings.Contains(w, "://") && (tagged || !isValue) {
+			start = i
+		}
+	}
+	if flags := words[start+1:]; start < 0 && len(flags) == 0 || len(flags) > 0 && !strings.HasPrefix(flags[0], "-") && !strings.HasPrefix(flags[0], unsetMark) {
+		return false
+	}
+	for _, w := range words[:max(0, start)] {
+		r.assign(strings.TrimPrefix(w, "--env="), where)
+	}
+	r.takeFlags(words[start+1:], where)
+	return true
+}
+
+func (r *reader) takeFlags(words []string, where string) {
+	for i := 0; i < len(words); i++ {
+		if !strings.HasPrefix(words[i], "-") {
+			continue
+		}
+		name, value, given := strings.Cut(strings.TrimLeft(words[i], "-"), "=")
+		switch {
+		case given:
+		case i+1 < len(words) && !strings.HasPrefix(words[i+1], "-"):
+			i++
+			value = words[i]
+		default:
+			value = "true"
+		}
+		if name != "" {
+			r.flags.set(name, strings.TrimSpace(value), where)
+		}
+	}
+}
+
+// A directive is one line of a unit.
+type directive struct{ key, value, where string }
+
+func directives(file, text string) (all []directive) {
+	continues := false
+	for i, line := range strings.Split(text, "\n") {
+		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") { // systemd skips it, even inside a command
+			continue
+		}
+		if continues {
+			all[len(all)-1].value += "\n" + line
+		} else {
+			key, value, _ := strings.Cut(line, "=")
+			all = append(all, directive{strings.TrimSpace(key), strings.TrimSpace(value), fmt.Sprintf("%s:%d", file, i+1)})
+		}
+		continues = continued.MatchString(line)
+	}
+	return all
+}
+
+var continued = regexp.MustCompile(`\\(\s+#.*)?$`)
+
+// unit reads a unit in systemd's order: its variables, then its files of variables, then its last command.
+func (r *reader) unit(file, text string) error {
+	all := directives(file, text)
+	dropIns, _ := r.Glob(file + ".d/*.conf")
+	for _, name := range dropIns {
+		text, err := r.ReadFile(name)
+		if err != nil {
+			return refuse("the drop-in "+name+" cannot be read", err.Error(), "run this command as root")
+		}
+		all = append(all, directives(name, clean(text))...)
+	}
+	name := "etcd"
+	if base, ok := strings.CutSuffix(filepath.Base(file), ".service"); ok {
+		name = base
+	}
+	short, _, _ := strings.Cut(r.Hostname, ".")
+	specifiers := strings.NewReplacer("%%", "%", "%H", r.Hostname, "%l", short, "%p", name, "%N", name, "%S", "/var/lib", "%E", "/etc", "%i", unset("%i"), "%m", unset("%m"))
+	for _, key := range []string{"WorkingDirectory", "Environment", "EnvironmentFile", "ExecStart"} {
+		for _, d := range all {
+			if d.key != key {
+				continue
+			}
+			words, err := (&scanner{text: specifiers.Replace(d.value), lookup: r.lookup, unit: true}).statement()
+			if err != nil {
+				return refuse(d.where+": "+err.Error(), "so it is unclear where the value ends", "correct that line")
+			}
+			if err := r.follow(d, words); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *reader) follow(d directive, words []string) error {
+	first, optional := strings.CutPrefix(append(words, "")[0], "-")
+	switch d.key {
+	case "WorkingDirectory":
+		r.env.dir = first
+	case "Environment":
+		for _, w := range words {
+			r.assign(w, d.where)
+		}
+	case "EnvironmentFile":
+		text, err := r.ReadFile(first)
+		if first == "" || optional && errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
+			return refuse(d.where+": the EnvironmentFile cannot be read", err.Error(), "run this command on etcd's host, as root; or name that file itself")
+		}
+		return r.script(first, clean(text), false)
+	case "ExecStart":
+		r.flags = Settings{}
+		r.command(words, d.where, 0)
+	}
+	return nil
+}
+
+// yaml reads etcd's own file, or the manifest of a pod.
+func (r *reader) yaml(file, text string) error {
+	var doc yaml.Node
+	if err := yaml.Unmarshal([]byte(text), &doc); err != nil {
+		return refuse(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it")
+	}
+	var manifest struct {
+		Kind string
+		Spec struct {
+			Containers []struct {
+				Command, Args []string
+				Env           []struct{ Name, Value string }
+			}
+		}
+	}
+	if doc.Decode(&manifest) == nil && manifest.Kind == "Pod" {
+		for _, c := range manifest.Spec.Containers {
+			for _, e := range c.Env {
+				r.assign(e.Name+"="+cmp.Or(e.Value, unset(e.Name)), file)
+			}
+			words := slices.Concat(c.Command, c.Args)
+			for i, w := range words {
+				words[i] = expand(podVariable.ReplaceAllString(w, "$${$1}"), r.lookup)
+			}
+			r.command(words, file, 0)
+		}
+		return nil
+	}
+	for _, top := range doc.Content {
+		r.mapping(file, "", top)
+	}
+	return nil
+}
+
+var podVariable = regexp.MustCompile(`\$\((\w+)\)`)
+
+func (r *reader) mapping(file, prefix string, n *yaml.Node) {
+	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
+		name, value := n.Content[i].Value, n.Content[i+1]
+		if value.Alias != nil {
+			value = value.Alias
+		}
+		if inner, ok := map[string]string{"client-transport-security": "", "peer-transport-security": "peer-"}[name]; ok && value == n.Content[i+1] {
+			r.mapping(file, inner, value)
+			continue
+		}
+		var texts []string
+		for _, item := range append([]*yaml.Node{value}, value.Content...) {
+			if item.Kind == yaml.ScalarNode && item.Tag != "!!null" {
+				texts = append(texts, expand(item.Value, r.lookup))
+			}
+		}
+		if name == "allowed-hostname" || name == "allowed-cn" {
+			name = cmp.Or(prefix, "client-") + "cert-" + name
+		} else {
+			name = prefix + name
+		}
+		r.env.set(name, strings.TrimSpace(strings.Join(texts, ",")), fmt.Sprintf("%s:%d", file, n.Content[i].Line))
+	}
+}

@@ -1,0 +1,336 @@
+package etcdconf
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// used are the settings that Translate reads.
+var used = []string{"name", "data-dir", "wal-dir", "initial-cluster", "initial-advertise-peer-urls", "listen-client-urls", "cert-file", "key-file",
+	"trusted-ca-file", "ca-file", "client-cert-auth", "quota-backend-bytes", "heartbeat-interval", "election-timeout"}
+
+// unenforced are the settings by which etcd kept callers out that a port here admits.
+var unenforced = map[string]string{
+	"client-crl-file":              "revoked certificates are admitted again; make a new CA if there are any",
+	"client-cert-allowed-hostname": "every certificate of the CA is admitted, whatever its name",
+	"client-cert-allowed-cn":       "every certificate of the CA is admitted, whatever its name",
+	"cipher-suites":                "the port takes Go's default ciphers",
+	"tls-min-version":              "the port takes TLS 1.2 and 1.3",
+}
+
+// meaningless says why settings are not needed, by the beginnings of their names. The first match counts.
+var meaningless = []struct{ prefixes, why string }{
+	{"peer- listen-peer-urls", "the nodes use ports 4780 to 4782, with TLS from the cluster's secret"},
+	{"initial-cluster- force-new-cluster strict-reconfig-check", "the nodes form the cluster and change its members themselves"},
+	{"discovery", "list the hosts in join, or write dns:NAME there"},
+	{"advertise-client-urls", "the list of members has the addresses of the ports"},
+	{"auto-compaction- snapshot-c max-snapshots max-wals backend- compaction-", "the node compacts and tidies its data itself"},
+	{"enable-v2 proxy v2-", "the v2 API is not served"},
+	{"auth- bcrypt-cost", "there are no users or roles; password_file sets one password"},
+	{"listen-metrics-urls metrics listen-client-http-urls enable-grpc-gateway", "the application's port serves gRPC, JSON and /metrics"},
+	{"max-request-bytes max-txn-ops", "a request may have 1.5 MiB and 128 operations"},
+	{"auto-tls", "without cert_file the port has the cluster's certificates"},
+	{"log debug enable-log", "the node logs to standard error"},
+	{"", "there is no such setting"},
+}
+
+const (
+	etcdQuota               = 2 << 30
+	leastQuota, mostQuota   = 512 << 20, 8 << 30
+	basePort, portsEachNode = 4780, 10
+)
+
+// A translation is a peer.yaml in the making. It keeps its first error.
+type translation struct {
+	*Settings
+	lines, warnings []string
+	err             error
+}
+
+// Translate returns the peer.yaml for a node that serves the etcd's data as the application app. Its comments name
+// each setting that has no meaning there. warnings say what needs a decision; they are in the comments too.
+func (s *Settings) Translate(app string) (text string, warnings []string, err error) {
+	t := &translation{Settings: s}
+	t.cluster()
+	t.timing()
+	database := t.database()
+	t.add("apps:")
+	t.add("  %s:", scalar(app))
+	t.port(app)
+	t.add("    quota: %dMiB", database/4*3>>20)
+
+	dir := cmp.Or(t.value("data-dir"), cmp.Or(t.value("name"), "default")+".etcd")
+	command := "peer app import " + app + " " + problem.Word(s.path(dir))
+	if wal := t.value("wal-dir"); wal != "" {
+		command += " --wal-dir " + problem.Word(s.path(wal))
+	}
+	t.add("\n# Stop etcd on all hosts, the leader last. Then, on that last host only:\n#   %s", oneLine(command))
+	t.rest()
+	if len(t.warnings) > 0 {
+		t.add("\n# Decide before the move:")
+	}
+	for _, w := range t.warnings {
+		t.add("#   %s", w)
+	}
+	return strings.Join(t.lines, "\n") + "\n", t.warnings, t.err
+}
+
+func (t *translation) add(format string, args ...any) {
+	t.lines = append(t.lines, fmt.Sprintf(format, args...))
+}
+
+func (t *translation) warn(format string, args ...any) {
+	t.warnings = append(t.warnings, oneLine(fmt.Sprintf(format, args...)))
+}
+
+func (t *translation) value(name string) string {
+	s := t.get(name)
+	if err := s.known(); err != nil {
+		t.err = cmp.Or(t.err, err)
+		return ""
+	}
+	return s.Value
+}
+
+func (t *translation) bad(name, why string) {
+	s := t.get(name)
+	t.err = cmp.Or(t.err, refuse(fmt.Sprintf("%s: %s is %s", s.Where, name, shown(s.Value)), why, "correct it, in a copy of the file if need be"))
+}
+
+// number returns a setting that is a whole number, or 0 if it is not set.
+func (t *translation) number(name string) int64 {
+	n, err := strconv.ParseInt(cmp.Or(t.value(name), "0"), 0, 64)
+	if err != nil {
+		t.bad(name, "etcd takes a whole number there")
+	}
+	return n
+}
+
+// An endpoint is one of etcd's URLs, with the name of its member if it has one.
+type endpoint struct {
+	name, host string
+	port       int
+	tls        bool
+}
+
+func (e endpoint) String() string {
+	return map[bool]string{false: "http://", true: "https://"}[e.tls] + net.JoinHostPort(e.host, strconv.Itoa(e.port))
+}
+
+func (e endpoint) loopback() bool {
+	ip, _ := netip.ParseAddr(e.host)
+	return e.host == "localhost" || ip.IsLoopback()
+}
+
+func (t *translation) endpoints(setting string) (all []endpoint) {
+	for _, item := range strings.FieldsFunc(t.value(setting), func(r rune) bool { return strings.ContainsRune(", \t\n", r) }) {
+		name, text, named := strings.Cut(item, "=")
+		if !named {
+			name, text = "", item
+		}
+		u, err := url.Parse(text)
+		if err == nil && strings.HasPrefix(u.Scheme, "unix") {
+			t.warn("%s has %s: clients of that socket need the application's own, apps/NAME/etcd.sock beside the node's socket", setting, text)
+			continue
+		}
+		port := 0
+		if err == nil {
+			port, _ = strconv.Atoi(u.Port())
+		}
+		if port < 1 || port > 65535 || u.Scheme != "http" && u.Scheme != "https" {
+			t.bad(setting, shown(text)+" is not of the form https://HOST:PORT")
+			return nil
+		}
+		all = append(all, endpoint{name, cmp.Or(u.Hostname(), "0.0.0.0"), port, u.Scheme == "https"})
+	}
+	return all
+}
+
+// cluster writes who the nodes are. Members that share a host get ports of their own.
+func (t *translation) cluster() {
+	var members []endpoint
+	for _, e := range t.endpoints("initial-cluster") {
+		if !slices.ContainsFunc(members, func(m endpoint) bool { return m.name == e.name }) {
+			members = append(members, e)
+		}
+	}
+	name := t.value("name")
+	if name != "" && name != "default" {
+		t.add("name: %s", scalar(name))
+	}
+	if len(members) < 2 {
+		t.warn("initial-cluster names no other member, so this is a node alone; if etcdctl member list shows more, add cluster, join and start_alone")
+		return
+	}
+	hosts := map[string]bool{}
+	for _, m := range members {
+		hosts[m.host] = true
+	}
+	var join []string
+	own := slices.IndexFunc(members, func(m endpoint) bool { return m.name == name })
+	for i, m := range members {
+		if m.host == "localhost" {
+			m.host = "127.0.0.1"
+		}
+		if join = append(join, scalar(m.host)); len(hosts) < len(members) {
+			join[i] = scalar(net.JoinHostPort(m.host, strconv.Itoa(basePort+i*portsEachNode)))
+		}
+	}
+	t.add("cluster: etcd")
+	t.add("join: [%s]  # from initial-cluster; compare it with etcdctl member list", strings.Join(join, ", "))
+	t.add("start_alone: true")
+	if len(hosts) < len(members) {
+		t.add("base_port: %d", basePort+max(own, 0)*portsEachNode)
+		t.warn("several members share a host: give each node a data_dir and a socket of its own")
+	}
+	for _, e := range t.endpoints("initial-advertise-peer-urls") {
+		if ip, err := netip.ParseAddr(e.host); err == nil && !ip.IsUnspecified() && !e.loopback() && !hosts[e.host] {
+			t.add("advertise: %s", scalar(e.host))
+			break
+		}
+	}
+}
+
+func (t *translation) timing() {
+	tick, election := cmp.Or(t.number("heartbeat-interval"), 100), cmp.Or(t.number("election-timeout"), 1000)
+	if tick < 1 || election > 50_000 || tick > election/5 {
+		t.bad(map[bool]string{false: "heartbeat-interval", true: "election-timeout"}[t.get("election-timeout").Value != ""], "an election takes at least five heartbeats, and at most 50000 ms")
+	}
+	if tick != 100 || election != 1000 {
+		t.add("timing: {tick: %v, election: %v}", time.Duration(tick)*time.Millisecond, time.Duration(election)*time.Millisecond)
+	}
+	if ttl := (election*3/2 + 999) / 1000; ttl > 10 {
+		t.add("ttl: %ds", ttl)
+	}
+}
+
+func (t *translation) database() int64 {
+	size := cmp.Or(t.number("quota-backend-bytes"), etcdQuota)
+	if size < 0 || size > mostQuota {
+		size = mostQuota
+		t.warn("quota-backend-bytes allows more than 8 GiB, which is the most here")
+	}
+	size = (max(size, leastQuota) + 1<<20 - 1) >> 20 << 20
+	if size%(1<<30) == 0 {
+		t.add("database: %dGiB", size>>30)
+	} else {
+		t.add("database: %dMiB", size>>20)
+	}
+	return size
+}
+
+// port writes the keys of the application's port. It never opens a port without TLS to the network: etcd's
+// settings do not say which network that should be.
+func (t *translation) port(app string) {
+	all := t.endpoints("listen-client-urls")
+	if len(all) == 0 {
+		all = []endpoint{{host: "localhost", port: 2379}}
+	}
+	rank := func(e endpoint) int { return map[bool]int{false: 2}[e.loopback()] + map[bool]int{true: 1}[e.tls] }
+	main := slices.MaxFunc(all, func(a, b endpoint) int { return rank(a) - rank(b) })
+	listen := main.host
+	for _, e := range all {
+		switch {
+		case e.port != main.port || e.tls != main.tls:
+			t.warn("listen-client-urls has %s too: an application has one port, so those clients must use %s", e, main)
+		case e.host != main.host && !main.loopback():
+			listen = "0.0.0.0"
+		}
+	}
+	t.add("    port: %d", main.port)
+	if ip, err := netip.ParseAddr(listen); err != nil && listen != "localhost" {
+		t.bad("listen-client-urls", "etcd listens only on IP addresses and on localhost")
+	} else if listen != main.host && !slices.ContainsFunc(all, func(e endpoint) bool { return e.host == listen }) {
+		t.add("    listen: 0.0.0.0  # etcd had several addresses; this is all of the host's")
+	} else if listen != "localhost" && ip != netip.AddrFrom4([4]byte{127, 0, 0, 1}) {
+		t.add("    listen: %s", scalar(listen))
+	}
+	cert, key, ca := t.value("cert-file"), t.value("key-file"), cmp.Or(t.value("trusted-ca-file"), t.value("ca-file"))
+	password := "    # password_file: /etc/peer/" + app + ".password  # if etcd has users"
+	switch {
+	case main.tls && cert != "" && key != "":
+		t.file("cert_file", cert)
+		t.file("key_file", key)
+		if t.file("ca_file", ca); ca == "" {
+			password = "    password_file: /etc/peer/" + app + ".password"
+			t.warn("etcd had no CA for its clients' certificates, so the port needs a password: write it into /etc/peer/%s.password, or set ca_file", app)
+		}
+	case main.tls:
+		t.warn("etcd had no cert-file with a key-file: the port has the cluster's certificates, and clients need those of peer app cert")
+	case !main.loopback():
+		t.add("    # plain: 10.0.0.0/24  # the network of the clients")
+		t.warn("etcd served the network without TLS: set plain to the network of its clients, or they will need certificates")
+	}
+	t.add("%s", password)
+}
+
+func (t *translation) file(key, path string) {
+	if path == "" {
+		return
+	}
+	if path = t.path(path); !filepath.IsAbs(path) {
+		t.warn("%s is %s, which was relative to etcd's working directory: make it absolute", key, path)
+	}
+	if key == "key_file" {
+		t.add("    %s: %s  # the node's user must be able to read it", key, scalar(path))
+		return
+	}
+	t.add("    %s: %s", key, scalar(path))
+}
+
+// rest names the settings that were not used.
+func (t *translation) rest() {
+	first := true
+	for _, s := range t.all {
+		if slices.Contains(used, s.Name) || s.Value == "" {
+			continue
+		}
+		if why := unenforced[s.Name]; why != "" {
+			t.warn("%s is not enforced here: %s", s.Name, why)
+			continue
+		}
+		if first {
+			first = false
+			t.add("\n# These settings of etcd have no meaning here:")
+		}
+		for _, m := range meaningless {
+			if slices.ContainsFunc(strings.Split(m.prefixes, " "), func(p string) bool { return strings.HasPrefix(s.Name, p) }) {
+				t.add("#   %s: %s", oneLine(s.Name), m.why)
+				break
+			}
+		}
+	}
+}
+
+var bare = regexp.MustCompile(`^(?:[a-zA-Z/][\w./-]*|\d+\.\d+\.\d+\.\d+)$`)
+
+// scalar formats text as a YAML string.
+func scalar(text string) string {
+	if bare.MatchString(text) && !slices.Contains([]string{"null", "true", "false"}, strings.ToLower(text)) {
+		return text
+	}
+	return strconv.Quote(strings.ToValidUTF8(text, "\ufffd"))
+}
+
+// oneLine keeps text from ending the comment that it is in.
+func oneLine(text string) string {
+	return strings.Map(func(r rune) rune {
+		if !strconv.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, text)
+}
+
+func shown(text string) string { return fmt.Sprintf("%.200q", text) }

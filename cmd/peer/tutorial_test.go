@@ -1,0 +1,118 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/freeport"
+)
+
+// tutorialShell begins the reader's shell. The module comes from this checkout, with the versions that
+// are already downloaded, and peer is on the PATH of these tests.
+const tutorialShell = `set -e
+go() {
+	case $1 in
+	get)
+		sed 's,^module .*,module shop,' "$CHECKOUT/go.mod" >go.mod
+		cp "$CHECKOUT/go.sum" .
+		command go mod edit -require github.com/quorate/quorate@v0.0.0 -replace "github.com/quorate/quorate=$CHECKOUT" ;;
+	install) command go list "$2" ;;
+	build) command go build -buildvcs=false -ldflags='-s -w' ;;
+	*) command go "$@" ;;
+	esac
+}
+`
+
+// TestTutorial types the blocks of docs/tutorial.md into one shell. Like the reader, it looks at the
+// log before it goes on.
+func TestTutorial(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/tutorial.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkout, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	port, release, err := freeport.Block(9)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer release()
+	ports := strings.NewReplacer("7001", strconv.Itoa(port), "7011", strconv.Itoa(port+3), "7021", strconv.Itoa(port+6))
+
+	dir := shortDir(t)
+	out, err := os.Create(filepath.Join(dir, "out"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer out.Close()
+	shell := exec.Command("sh")
+	shell.Dir, shell.Stdout, shell.Stderr = dir, out, out
+	shell.Env = append(os.Environ(), "CHECKOUT="+checkout, "GOWORK=off")
+	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	keys, err := shell.StdinPipe()
+	if err == nil {
+		err = shell.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan struct{})
+	go func() { defer close(ended); shell.Wait() }()
+	defer func() { syscall.Kill(-shell.Process.Pid, syscall.SIGKILL); <-ended }()
+
+	read := func(name string) string {
+		b, _ := os.ReadFile(filepath.Join(dir, name)) // it may not be there yet
+		return string(b)
+	}
+	await := func(name, pattern string) {
+		t.Helper()
+		re := regexp.MustCompile(pattern)
+		for end := time.Now().Add(5 * time.Minute); time.Now().Before(end); {
+			if re.MatchString(read(name)) {
+				return
+			}
+			select {
+			case <-ended:
+				end = time.Now()
+			case <-time.After(50 * time.Millisecond):
+			}
+		}
+		t.Fatalf("%s has no %s. The shell:\n%s\nThe log:\n%s", name, pattern, read("out"), read("shop/shop.log"))
+	}
+	fmt.Fprint(keys, tutorialShell)
+	killed := false
+	for i, b := range fence.FindAllStringSubmatch(ports.Replace(string(page)), -1) {
+		if b[1] == "go" {
+			b[2] = "cat >main.go <<'END'\n" + b[2] + "END\n"
+		}
+		kills := strings.Contains(b[2], "kill -9")
+		if kills {
+			await("shop/shop.log", `(?s)leads.*shipped`)
+			b[2] += "echo $leader was killed >>shop.log\n"
+		}
+		fmt.Fprintf(keys, "%secho block %d is done\n", b[2], i)
+		await("out", fmt.Sprintf("block %d is done", i))
+		if kills {
+			// Only the two others can write behind that line.
+			await("shop/shop.log", `(?s)was killed.*leads.*shipped.*shipped`)
+			killed = true
+		}
+	}
+	if !killed {
+		t.Error("no block kills the leader")
+	}
+	await("out", `(n\d( \(this\))? +voter[^\n]*\n){3}`)
+}

@@ -1,0 +1,89 @@
+package appwall
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/quorate/quorate/embed/etcdfile"
+	"github.com/quorate/quorate/embed/memberdir"
+)
+
+// A Survey says what an etcd's data comes to as an application.
+type Survey struct {
+	Usage
+	Revision int64         // the last one of that etcd
+	Stored   int64         // bytes of all versions; the database takes at least that
+	Longest  time.Duration // of the TTLs of its leases
+}
+
+// Measure adds up the data of an etcd, as it would count for the named application.
+func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, err error) {
+	wall, costs := newWall(name, nil), map[string]int64{}
+	err = from.Changes(ctx, func(c etcdfile.Change) error {
+		cost := keyCost(c.KV.Key, c.KV.Value) + int64(len(wall.prefix))
+		s.Revision, s.Stored = c.Revision, s.Stored+cost
+		if costs[string(c.KV.Key)] = cost; c.Deleted || len(c.KV.Key) == 0 {
+			delete(costs, string(c.KV.Key))
+		}
+		return nil
+	})
+	if err != nil {
+		return s, err
+	}
+	compacted, _ := from.Compacted()
+	s.Revision, s.Keys = max(1, s.Revision, compacted), int64(len(costs))
+	for _, cost := range costs {
+		s.Bytes += cost
+	}
+	leases, err := from.Leases()
+	for _, l := range leases {
+		s.Leases, s.Bytes = s.Leases+1, s.Bytes+leaseCost
+		s.Longest = max(s.Longest, time.Duration(l.TTL)*time.Second)
+	}
+	return s, err
+}
+
+// Import writes a new database into the member's directory dir, for embed.Refound. In it, the named application
+// has all that the etcd had: the keys with their revisions and history, and the leases with their IDs. The marks
+// of the leases take one more revision. Members, users and alarms stay behind. Import returns the size of the file.
+func Import(ctx context.Context, name string, from *etcdfile.Data, dir string) (size int64, err error) {
+	path, wall, part := memberdir.Dir{Data: dir}.DB(), newWall(name, nil), Part{name: name}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return 0, err
+	}
+	leases, err := from.Leases()
+	if err != nil {
+		return 0, err
+	}
+	err = etcdfile.Write(path, nil, func(w *etcdfile.Writer) error {
+		w.OwnVersion()
+		last, finished := from.Compacted()
+		w.Compacted(last, finished)
+		err := from.Changes(ctx, func(c etcdfile.Change) error {
+			if len(c.KV.Key) > 0 { // etcdutl's --bump-revision leaves an entry without a key
+				c.KV.Key = wall.inside(c.KV.Key)
+			}
+			last = max(last, c.Revision)
+			return w.Change(c)
+		})
+		at := max(last, 1) + 1
+		for i, l := range leases {
+			w.Lease(l)
+			w.Change(etcdfile.Change{Revision: at, Sub: int64(i), KV: &mvccpb.KeyValue{Key: part.mark(l.ID), CreateRevision: at, ModRevision: at, Version: 1, Lease: l.ID}})
+		}
+		return err
+	})
+	if err != nil {
+		return 0, fmt.Errorf("write the imported data: %w", err)
+	}
+	fi, err := os.Stat(path)
+	if err != nil {
+		return 0, err
+	}
+	return fi.Size(), nil
+}

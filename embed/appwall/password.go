@@ -1,0 +1,191 @@
+package appwall
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/internal/web"
+)
+
+const (
+	wrongPause = 100 * time.Millisecond // for which a wrong password holds up all tries from its address
+	mostTries  = 256                    // passwords from one address that wait; past it a try gets "too many requests"
+
+	callerKey = "quorate-caller" // metadata by which the JSON gateway names its caller's address
+)
+
+// token is what a password is exchanged for. All nodes take it, and nothing is stored. Without the key, a token
+// does not help to guess the password.
+func (w *World) token(key []byte, password string) string {
+	h := hmac.New(sha256.New, key)
+	h.Write([]byte(w.cfg.Name + "\x00" + password))
+	return hex.EncodeToString(h.Sum(nil))
+}
+
+// checkToken returns etcd's error for a token that is missing or wrong. Its clients then ask for a new one.
+func (w *World) checkToken(token string) error {
+	if token == "" {
+		return rpctypes.ErrGRPCUserEmpty
+	}
+	for _, key := range w.cfg.TokenKeys() {
+		if hmac.Equal([]byte(strings.TrimPrefix(token, "Bearer ")), []byte(w.token(key, w.cfg.Password))) {
+			return nil
+		}
+	}
+	return rpctypes.ErrGRPCInvalidAuthToken
+}
+
+// wayIn returns the network by which a call came: unix for a socket, and that of the pipe for this process.
+func wayIn(ctx context.Context) string {
+	if p, ok := peer.FromContext(ctx); ok && p.LocalAddr != nil {
+		return p.LocalAddr.Network()
+	}
+	return ""
+}
+
+// admitCall refuses a gRPC call on the port that lacks the token. What comes through the pipe has passed
+// AdmitHTTP, or is the node's own.
+func (w *World) admitCall(ctx context.Context, method string) error {
+	switch {
+	case w.cfg.Password == "", wayIn(ctx) == "unix", wayIn(ctx) == w.pipe.Addr().Network():
+		return nil
+	case method == pb.Auth_Authenticate_FullMethodName, method == pb.Cluster_MemberList_FullMethodName, strings.HasPrefix(method, "/grpc.health."): // Patroni lists the members first
+		return nil
+	}
+	md, _ := metadata.FromIncomingContext(ctx)
+	return w.checkToken(append(slices.Concat(md[rpctypes.TokenFieldNameGRPC], md[rpctypes.TokenFieldNameSwagger]), "")[0])
+}
+
+// AdmitHTTP refuses a request on the port that lacks the token. Probes need none, as with etcd.
+func (w *World) AdmitHTTP(next http.Handler) http.Handler {
+	if w.cfg.Password == "" {
+		return next
+	}
+	open := []string{"/version", "/health", "/livez", "/readyz", "/metrics",
+		"/v3/auth/authenticate", "/v3/cluster/member/list", "/v3beta/auth/authenticate", "/v3beta/cluster/member/list"}
+	return http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		err := w.checkToken(r.Header.Get("Authorization"))
+		switch s := status.Convert(err); {
+		case err == nil || slices.Contains(open, r.URL.EscapedPath()):
+			next.ServeHTTP(out, r)
+		case !strings.HasPrefix(r.URL.Path, "/v3"):
+			web.Answer(out, http.StatusUnauthorized, problem.Problem{Code: "app-token", What: "the request has no valid token", Why: "this port of application " + w.cfg.Name + " asks for a password",
+				Do: `post {"name":"any","password":"…"} to /v3/auth/authenticate, and send its token in the header Authorization`})
+		case err == rpctypes.ErrGRPCUserEmpty: // with the statuses of etcd's gateway
+			web.AnswerLine(out, http.StatusBadRequest, map[string]any{"code": int(s.Code()), "message": s.Message(), "error": s.Message()})
+		default:
+			web.AnswerLine(out, http.StatusUnauthorized, map[string]any{"code": int(s.Code()), "message": s.Message(), "error": s.Message()})
+		}
+	})
+}
+
+// authService knows one password at most, and no users or roles.
+type authService struct {
+	pb.UnimplementedAuthServer
+	*World
+}
+
+func (s authService) asks(ctx context.Context) bool {
+	return s.cfg.Password != "" && wayIn(ctx) != "unix"
+}
+
+func (s authService) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
+	header, err := s.header(ctx)
+	return &pb.AuthStatusResponse{Header: header, Enabled: s.asks(ctx)}, err
+}
+
+// Authenticate takes any user name. Where no password is needed it takes any password too, since only Go's
+// client goes on without a token. Such a token opens nothing.
+func (s authService) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+	token := "no-password-is-checked"
+	if s.asks(ctx) {
+		token = s.token(s.cfg.TokenKeys()[0], r.Password)
+		if err := s.tries.try(ctx, s.life, s.callerOf(ctx), s.checkToken(token) == nil); err != nil {
+			return nil, err
+		}
+	}
+	header, err := s.header(ctx)
+	return &pb.AuthenticateResponse{Header: header, Token: token}, err
+}
+
+// callerOf returns the addresses that count as the caller's own. One machine can use all of loopback, or all of
+// an IPv6 network.
+func (w *World) callerOf(ctx context.Context) netip.Prefix {
+	var from string
+	if p, ok := peer.FromContext(ctx); ok {
+		from = p.Addr.String()
+	}
+	if told := metadata.ValueFromIncomingContext(ctx, callerKey); len(told) > 0 && wayIn(ctx) == w.pipe.Addr().Network() {
+		from = told[len(told)-1] // the gateway adds its value after any that the caller has sent
+	}
+	at, _ := netip.ParseAddrPort(from)
+	addr := at.Addr().Unmap()
+	if addr.IsLoopback() {
+		return netip.Prefix{}
+	}
+	network, _ := addr.Prefix(min(addr.BitLen(), 64))
+	return network
+}
+
+// tries lets the passwords from each address wait in one line. Right ones wait too. Otherwise a guesser would
+// take a moment of silence for "wrong", and need not wait for the answer.
+type tries struct {
+	mu    sync.Mutex
+	lines map[netip.Prefix]*tryLine
+}
+
+type tryLine struct {
+	turn    chan struct{}
+	waiting int
+}
+
+// try returns nil for a right password once its turn has come. A wrong one keeps the turn for a while, even if
+// its caller leaves; only the end of life cuts that short.
+func (t *tries) try(ctx, life context.Context, from netip.Prefix, right bool) error {
+	t.mu.Lock()
+	l := t.lines[from]
+	if l == nil {
+		l = &tryLine{turn: make(chan struct{}, 1)}
+		t.lines[from] = l
+	}
+	l.waiting++
+	full := l.waiting > mostTries
+	t.mu.Unlock()
+	defer func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if l.waiting--; l.waiting == 0 {
+			delete(t.lines, from)
+		}
+	}()
+	if full {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	select {
+	case l.turn <- struct{}{}:
+		defer func() { <-l.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if right {
+		return nil
+	}
+	wait.Sleep(life, wrongPause)
+	return rpctypes.ErrGRPCAuthFailed
+}

@@ -1,0 +1,181 @@
+package appwall
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quorate/quorate/internal/space"
+)
+
+// A Guard says how a port admits connections. The values are a stored format.
+type Guard string
+
+const (
+	GuardLoopback Guard = "loopback" // by being on loopback
+	GuardPlain    Guard = "plain"    // by the caller's network
+	GuardCluster  Guard = "cluster"  // by a certificate that was issued for the application
+	GuardOwnCA    Guard = "own-ca"   // by any certificate of a CA of the user's own
+	GuardTLS      Guard = "tls"      // all are admitted, over TLS; a password follows
+)
+
+// A Kind says what a client needs for a port.
+type Kind struct {
+	Guard    Guard
+	Password bool
+}
+
+// Differs reports whether one of two ports of an application lacks a check of the other. A port on loopback
+// needs no certificates, so only its password counts.
+func (k Kind) Differs(o Kind) bool {
+	return k.Password != o.Password || k.Guard != o.Guard && k.Guard != GuardLoopback && o.Guard != GuardLoopback
+}
+
+// A Port is one node's port of an application, as that node has published it.
+type Port struct {
+	Kind
+	URL      string // empty unless other machines reach it
+	Node     string // the node's ID
+	Name     string
+	MemberID uint64
+}
+
+// Ports returns the application's ports on all nodes, from the local copy of the serving member. An older node
+// publishes only a network port, and tells no more than its URL.
+func (p Part) Ports(ctx context.Context) ([]Port, error) {
+	notes := map[string]map[string]string{}
+	for _, kind := range []string{"port/", "kind/", "who/"} {
+		prefix := p.note(kind)
+		a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: prefix, RangeEnd: after(prefix), Serializable: true})
+		if err != nil {
+			return nil, err
+		}
+		for _, kv := range a.Kvs {
+			node := string(kv.Key[len(prefix):])
+			if notes[node] == nil {
+				notes[node] = map[string]string{}
+			}
+			notes[node][kind] = string(kv.Value)
+		}
+	}
+	var all []Port
+	for _, node := range slices.Sorted(maps.Keys(notes)) {
+		port := Port{Kind: Kind{Guard: GuardCluster}, URL: notes[node]["port/"], Node: node, Name: node, MemberID: standIn(node)}
+		if words := strings.Split(notes[node]["kind/"], " "); len(words) >= 3 {
+			port.Kind, port.URL = Kind{Guard(words[0]), words[1] == "password"}, words[2]
+		} else if port.URL == "" {
+			continue
+		}
+		hex, name, _ := strings.Cut(notes[node]["who/"], " ")
+		if id, err := strconv.ParseUint(hex, 16, 64); err == nil {
+			port.MemberID, port.Name = id, name
+		}
+		all = append(all, port)
+	}
+	return all, nil
+}
+
+// portTTL is how long other nodes still list the port of a node that is down. A restart takes less
+// time than that.
+const portTTL = time.Minute
+
+// Announce publishes this node's port to the other nodes, and reads theirs, until the world is closed.
+func (w *World) Announce() {
+	w.work.Go(func() {
+		var lease int64
+		var told string
+		for soon := time.Second; ; soon = min(2*soon, portTTL/4) { // nodes that start together learn of each other at once
+			pause := soon
+			if err := w.announce(&lease, &told); err != nil {
+				pause = time.Second
+			}
+			select {
+			case <-w.life.Done():
+				return
+			case <-time.After(pause):
+			}
+		}
+	})
+}
+
+// Unlike returns the ports of other nodes whose kind differs from that of this node's port.
+func (w *World) Unlike() []Port {
+	if all := w.unlike.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// announce renews the lease or gets a new one. It writes the port's notes under that lease, unless they are
+// already written.
+func (w *World) announce(lease *int64, told *string) error {
+	ctx, cancel := context.WithTimeout(space.Reserve(w.life), answerTimeout) // workers find the ports by these notes
+	defer cancel()
+	if *lease != 0 {
+		in, err := w.lease.LeaseKeepAlive(ctx)
+		if err != nil {
+			return err
+		}
+		if err := in.Send(&pb.LeaseKeepAliveRequest{ID: *lease}); err != nil {
+			return err
+		}
+		a, err := in.Recv()
+		if err != nil {
+			return err
+		}
+		if a.TTL <= 0 {
+			*lease = 0
+		}
+	}
+	if *lease == 0 {
+		a, err := w.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(portTTL.Seconds())})
+		if err != nil {
+			return err
+		}
+		*lease, *told = a.ID, ""
+	}
+	if notes := w.notes(); fmt.Sprint(notes) != *told {
+		write := &pb.TxnRequest{}
+		for kind, text := range notes {
+			key := w.part.note(kind + w.cfg.NodeID)
+			op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: []byte(text), Lease: *lease}}}
+			if text == "" { // the port may have been of another kind before a restart
+				op.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}
+			}
+			write.Success = append(write.Success, op)
+		}
+		if _, err := w.kv.Txn(ctx, write); err != nil {
+			return err
+		}
+		*told = fmt.Sprint(notes)
+	}
+	all, err := w.part.Ports(ctx)
+	if err == nil {
+		w.unlike.Store(new(slices.DeleteFunc(all, func(p Port) bool { return p.Node == w.cfg.NodeID || !p.Differs(w.kind()) })))
+	}
+	return err
+}
+
+func (w *World) kind() Kind { return Kind{w.cfg.Guard, w.cfg.Password != ""} }
+
+// notes returns what this node publishes about its port, by the kinds of notes.
+func (w *World) notes() map[string]string {
+	url, asks := "", "open"
+	if w.cfg.Public {
+		url = w.cfg.PortURL()
+	}
+	if w.cfg.Password != "" {
+		asks = "password"
+	}
+	notes := map[string]string{"who/": fmt.Sprintf("%x %s", w.memberID(), w.cfg.NodeName), "kind/": fmt.Sprintf("%s %s %s", w.cfg.Guard, asks, url), "port/": ""}
+	if w.kind() == (Kind{Guard: GuardCluster}) { // older nodes give each such note to clients that have only that certificate
+		notes["port/"] = url
+	}
+	return notes
+}

@@ -1,0 +1,53 @@
+package appwall
+
+import (
+	"context"
+	"errors"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/quorate/quorate/internal/space"
+)
+
+// etcd's clients know a refusal for lack of space only by its exact text. So the cause travels beside it, in
+// this trailer. Its values are a wire format.
+const fullKey = "quorate-full"
+
+func causes() map[string]error {
+	return map[string]error{"quota": space.ErrQuotaFull, "disk": space.ErrDiskFull}
+}
+
+// tellCause names in the trailer of a call what is full.
+func tellCause(ctx context.Context, err error) {
+	for name, cause := range causes() {
+		if space.Cause(err) == cause {
+			_ = grpc.SetTrailer(ctx, metadata.Pairs(fullKey, name)) // the refusal is as true without it
+		}
+	}
+}
+
+// NameRefusals makes the recipes' errors for lack of space say whether a quota or a disk is full. They
+// wrap etcd's own error. A program's own calls on that client get etcd's error itself.
+func NameRefusals() grpc.DialOption { return nameRefusals(space.WantsName) }
+
+func nameRefusals(wanted func(context.Context) bool) grpc.DialOption {
+	return grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, in, out any, cc *grpc.ClientConn, next grpc.UnaryInvoker, o ...grpc.CallOption) error {
+		if !wanted(ctx) {
+			return next(ctx, method, in, out, cc, o...)
+		}
+		var trailer metadata.MD
+		err := next(ctx, method, in, out, cc, append(o[:len(o):len(o)], grpc.Trailer(&trailer))...)
+		if name := trailer[fullKey]; errors.Is(err, rpctypes.ErrGRPCNoSpace) && len(name) == 1 && causes()[name[0]] != nil {
+			return fullError{causes()[name[0]]}
+		}
+		return err
+	})
+}
+
+// A fullError is one of the refusals of package space, with the gRPC status of etcd's error.
+type fullError struct{ cause error }
+
+func (e fullError) Error() string   { return e.cause.Error() }
+func (e fullError) Unwrap() []error { return []error{e.cause, rpctypes.ErrGRPCNoSpace} }

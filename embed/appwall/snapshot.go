@@ -1,0 +1,153 @@
+package appwall
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/api/v3/version"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/embed/etcdfile"
+	"github.com/quorate/quorate/embed/memberdir"
+)
+
+const (
+	snapshotPart   = 256 << 10
+	snapshotTries  = 3           // a compaction may take the revision away while it is read
+	snapshotUnread = time.Minute // then a caller that reads nothing loses its turn
+)
+
+// Snapshot sends a snapshot that holds the application's data alone. A stock etcd can restore it.
+func (s maintenanceService) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_SnapshotServer) error {
+	ctx, cancel := context.WithCancelCause(out.Context())
+	defer cancel(nil)
+	select {
+	case s.exporting <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	s.work.Go(func() { // Send blocks until the caller reads, or until this handler returns
+		defer func() { <-s.exporting }()
+		f, err := s.export(ctx)
+		for try := 1; try < snapshotTries && rpctypes.Error(err) == rpctypes.ErrCompacted; try++ {
+			f, err = s.export(ctx)
+		}
+		if err == nil {
+			defer f.Close()
+			err = send(f, func(a *pb.SnapshotResponse) error {
+				defer time.AfterFunc(snapshotUnread, func() { cancel(context.DeadlineExceeded) }).Stop()
+				return out.Send(a)
+			})
+		}
+		cancel(err)
+	})
+	<-ctx.Done()
+	if err := context.Cause(ctx); err != io.EOF {
+		return err
+	}
+	return nil
+}
+
+// send sends a file and then its checksum, as etcd does. It returns io.EOF at the end.
+func send(f *os.File, to func(*pb.SnapshotResponse) error) error {
+	fi, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	sum := sha256.New()
+	for left := fi.Size(); left > 0; {
+		part := make([]byte, min(left, snapshotPart))
+		if _, err := io.ReadFull(f, part); err != nil {
+			return fmt.Errorf("read the snapshot: %v", err)
+		}
+		sum.Write(part)
+		left -= int64(len(part))
+		if err := to(&pb.SnapshotResponse{RemainingBytes: uint64(left), Blob: part, Version: version.Cluster(version.Version) + ".0"}); err != nil {
+			return err
+		}
+	}
+	if err := to(&pb.SnapshotResponse{Blob: sum.Sum(nil)}); err != nil {
+		return err
+	}
+	return io.EOF
+}
+
+// export writes the application's keys and leases into a file without a name, as of one revision and without
+// history. The caller closes the file.
+func (w *World) export(ctx context.Context) (_ *os.File, err error) {
+	bound, cancel := context.WithTimeout(ctx, answerTimeout)
+	leases, err := w.part.leases(bound)
+	cancel()
+	if err != nil {
+		return nil, err
+	}
+	size, err := w.quota.used(ctx)
+	if err != nil {
+		return nil, err
+	}
+	f, err := w.cfg.Scratch()
+	if err != nil {
+		return nil, status.Errorf(codes.FailedPrecondition, "the node cannot make a file for the snapshot: %v", err)
+	}
+	defer func() {
+		if err != nil {
+			f.Close()
+		}
+	}()
+	room := func(written int64) error {
+		free, err := memberdir.FreeBytes(f.Name())
+		if need := max(0, size-written) + w.cfg.KeepFree; err == nil && free < need {
+			return status.Errorf(codes.ResourceExhausted, "there is no room for a snapshot: the node's disk has %d MiB free, and the snapshot and the reserve for writes need %d MiB", free>>20, need>>20)
+		}
+		return nil
+	}
+	return f, etcdfile.Write(f.Name(), func() { os.Remove(f.Name()) }, func(to *etcdfile.Writer) error {
+		if to.Stepped = room; room(0) != nil {
+			return room(0)
+		}
+		return w.exportTo(ctx, to, leases)
+	})
+}
+
+// exportTo writes the keys at the revision at which the leases were listed, so that each key's lease is there.
+func (w *World) exportTo(ctx context.Context, to *etcdfile.Writer, leases *pb.LeaseLeasesResponse) error {
+	at := leases.Header.Revision
+	to.OfApp(w.cfg.Name)
+	to.Compacted(at, at)
+	var sub int64
+	err := stream(ctx, w.kv, &pb.RangeRequest{Key: w.wall.prefix, RangeEnd: w.wall.end, Revision: at}, func(a *pb.RangeStreamResponse) (err error) {
+		for _, kv := range a.GetRangeResponse().GetKvs() {
+			w.wall.strip(kv)
+			err = to.Change(etcdfile.Change{Revision: kv.ModRevision, Sub: sub, KV: kv})
+			sub++
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, l := range leases.Leases {
+		bound, cancel := context.WithTimeout(ctx, answerTimeout)
+		a, err := w.lease.LeaseTimeToLive(bound, &pb.LeaseTimeToLiveRequest{ID: l.ID})
+		cancel()
+		if err != nil && !errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseNotFound) {
+			return err
+		}
+		to.Lease(etcdfile.Lease{ID: l.ID, TTL: max(1, a.GetGrantedTTL())}) // one that has ended meanwhile ends there too, with its keys
+	}
+	return nil
+}
+
+// Defragment does nothing: the node rewrites its file when that is needed.
+func (s maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
+	header, err := s.header(ctx)
+	return &pb.DefragmentResponse{Header: header}, err
+}

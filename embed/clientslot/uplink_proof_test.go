@@ -1,0 +1,118 @@
+package clientslot
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/majority"
+)
+
+func (c *fakeCluster) lost() error {
+	synctest.Wait()
+	f, _ := c.slot.Majority()
+	return f.Lost
+}
+
+// quietWatcher has watches that tell nothing. A watch of clientv3 would keep virtual time from passing.
+type quietWatcher struct{ clientv3.Watcher }
+
+func (quietWatcher) Watch(ctx context.Context, _ string, _ ...clientv3.OpOption) clientv3.WatchChan {
+	c := make(chan clientv3.WatchResponse)
+	context.AfterFunc(ctx, func() { close(c) })
+	return c
+}
+
+// ended returns the error with which a watch has ended, or nil if it is open.
+func ended(w clientv3.WatchChan) error {
+	synctest.Wait()
+	select {
+	case r := <-w:
+		return errors.Join(r.Err(), errors.New("ended"))
+	default:
+		return nil
+	}
+}
+
+// An idle process notices that nobody answers, and so does a watch that requires a leader.
+func TestIdleUplinkLosesProof(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		c.slot.now().calls.Watcher = quietWatcher{}
+		plain, led := etcd.Watch(t.Context(), "k"), etcd.Watch(clientv3.WithRequireLeader(t.Context()), "k")
+		if time.Sleep(time.Minute + askEvery/2); c.lost() != nil || c.members[0].reads.Load() != 6 {
+			t.Fatalf("after an idle minute with %d reads: %v", c.members[0].reads.Load(), c.lost())
+		}
+		for _, m := range c.members {
+			m.hangs.Store(true)
+		}
+		if time.Sleep(askEvery + majority.Patience); c.lost() == nil {
+			t.Error("it is current, and nobody answers")
+		}
+		if err := ended(led); !errors.Is(err, rpctypes.ErrNoLeader) || ended(plain) != nil {
+			t.Errorf("the watch that requires a leader: %v; the other one: %v", err, ended(plain))
+		}
+		for _, m := range c.members {
+			m.hangs.Store(false)
+		}
+		if time.Sleep(dialPatience + 2*provePause); c.lost() != nil {
+			t.Errorf("all answer again: %v", c.lost())
+		}
+	})
+}
+
+// Reads do not make a process current while its writes get nowhere, and they are not blamed for that.
+func TestProofTakesWayOfWrites(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		c.leads.Store(1)
+		if err := c.slot.Prove(t.Context()); err != nil || c.lost() != nil {
+			t.Fatal(err, c.lost())
+		}
+		c.members[1].slow.Store(int64(time.Hour))
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		etcd.KeepAliveOnce(short, 7)
+		time.Sleep(majority.Patience)
+		for range 30 {
+			if time.Sleep(time.Second); c.lost() != majority.ErrNoWay {
+				t.Fatalf("the leader is out of reach: %v", c.lost())
+			}
+		}
+		short, cancel = context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := c.slot.Prove(short); !errors.Is(err, majority.ErrNoWay) {
+			t.Errorf("Prove: %v", err)
+		}
+		c.members[1].slow.Store(0)
+		if time.Sleep(dialPatience + 2*provePause); c.lost() != nil {
+			t.Errorf("the leader answers again, and nobody writes: %v", c.lost())
+		}
+	})
+}
+
+// When the data was set back, watches end and the process is told, before the read that shows it returns.
+func TestOtherDataEndsWatches(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		c.slot.now().calls.Watcher = quietWatcher{}
+		var told atomic.Int64
+		defer c.slot.OnOtherData(func() { told.Add(1) })()
+		old := etcd.Watch(t.Context(), "k")
+		for _, step := range []struct{ revision, told int64 }{{100, 0}, {100, 0}, {5, 1}, {6, 1}} {
+			c.revision.Store(step.revision)
+			if _, err := etcd.Get(t.Context(), "k"); err != nil || told.Load() != step.told {
+				t.Fatalf("at revision %d it was told %d times: %v", step.revision, told.Load(), err)
+			}
+		}
+		if err := ended(old); !errors.Is(err, rpctypes.ErrCompacted) {
+			t.Errorf("a watch of the old data: %v", err)
+		}
+		if err := ended(etcd.Watch(t.Context(), "k")); err != nil {
+			t.Errorf("a watch of the new data: %v", err)
+		}
+	})
+}

@@ -1,0 +1,47 @@
+package clientslot
+
+import (
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quorate/quorate/internal/space"
+)
+
+// refusalLasts is how long a refusal counts. A process that stops writing never learns that refusals
+// have ended.
+const refusalLasts = 10 * time.Second
+
+// Refusals says why the leader has refused writes of this process in the last ten seconds.
+type Refusals struct{ Busy, DatabaseFull, DiskFull bool }
+
+// refusals has the time of the last refusal of each kind.
+type refusals struct{ busy, database, disk atomic.Pointer[time.Time] }
+
+func (r *refusals) note(err error) {
+	switch cause := space.Cause(err); {
+	case errors.Is(rpctypes.Error(err), rpctypes.ErrTooManyRequests):
+		r.busy.Store(new(time.Now()))
+	case cause == space.ErrDatabaseFull:
+		r.database.Store(new(time.Now()))
+	case cause == space.ErrDiskFull:
+		r.disk.Store(new(time.Now()))
+	}
+}
+
+// Refusals returns what the leader has refused lately, if an [Uplink] is in the slot. A member knows
+// that by itself.
+func (s *Slot) Refusals() Refusals {
+	o := s.now()
+	if o == nil || !o.far {
+		return Refusals{}
+	}
+	lately := func(at *atomic.Pointer[time.Time]) bool {
+		t := at.Load()
+		return t != nil && time.Since(*t) < refusalLasts
+	}
+	r := &o.uplink.refusals
+	return Refusals{Busy: lately(&r.busy), DatabaseFull: lately(&r.database), DiskFull: lately(&r.disk)}
+}

@@ -1,0 +1,311 @@
+// Package etcdfile reads the data of an etcd that is not a node, and writes new databases in etcd's format.
+//
+// [Read] takes the data directory of a stopped member, or a snapshot, and never changes it. Every etcd 3 keeps
+// its keys and leases in the same form, so one reader serves them all.
+//
+// Like package embed, this package does not promise a stable API.
+package etcdfile
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	bolt "go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/version"
+	"go.etcd.io/etcd/server/v3/lease/leasepb"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A Source says where an etcd's data is.
+type Source struct {
+	Path   string // a data directory, or a snapshot
+	WALDir string // etcd's --wal-dir, if it had one
+
+	// Scratch is a directory for a copy of the database, on which the end of the log is replayed. If it is
+	// empty, nothing is replayed, so the Data may lack the last writes.
+	Scratch string
+}
+
+// Data is what an etcd holds. It is valid until the function that got it returns.
+type Data struct {
+	Path     string // of the database
+	Size     int64  // of that file
+	Snapshot bool   // it is a snapshot, so later writes may be lost
+	Version  string // of the etcd cluster, such as 3.5.0; empty if it has none
+	Users    bool   // authentication was turned on
+
+	// These are known only of a data directory.
+	Term, Index uint64   // of the last entry of the log
+	Followed    bool     // the member did not lead when it stopped, so another may have later writes
+	Replayed    int      // how many requests were taken from the log
+	Unreached   []string // members that neither answered nor refused a connection
+
+	tx *bolt.Tx
+}
+
+func refuse(code, what, why, do string) error {
+	return problem.Refuse(failure.ErrSnapshot, code, what, why, do)
+}
+
+// Read checks the source, and calls use with its data. No etcd can start on a directory meanwhile. Refusals wrap
+// embed.ErrSnapshot.
+func Read(ctx context.Context, s Source, use func(*Data) error) error {
+	dir, err := locate(s.Path)
+	if err != nil {
+		return err
+	}
+	d := &Data{Path: memberdir.Dir{Data: dir}.DB(), Snapshot: dir == ""}
+	if d.Snapshot {
+		if _, err := memberdir.CheckSnapshot(s.Path); err != nil && !errors.Is(err, failure.ErrVersion) {
+			return ofSnapshot(err)
+		}
+		d.Path = s.Path
+	}
+	return d.view(d.Path, func() error {
+		if err := d.check(); err != nil {
+			return err
+		}
+		if d.Snapshot {
+			return use(d)
+		}
+		requests, err := d.readMember(ctx, cmp.Or(s.WALDir, memberdir.Dir{Data: dir}.WAL()))
+		if err != nil {
+			return err
+		}
+		if d.Replayed = len(requests); d.Replayed == 0 || s.Scratch == "" {
+			return use(d)
+		}
+		replayed := filepath.Join(s.Scratch, "replayed.db")
+		defer os.Remove(replayed)
+		if err := replay(ctx, d.tx, replayed, requests); err != nil {
+			return fmt.Errorf("replay the end of etcd's log: %w", err)
+		}
+		return d.view(replayed, func() error {
+			if err := d.check(); err != nil { // the log may have raised an alarm
+				return err
+			}
+			return use(d)
+		})
+	})
+}
+
+// view opens a database for the time of look.
+func (d *Data) view(path string, look func() error) error {
+	var looked error
+	err := memberdir.ViewDB(path, func(tx *bolt.Tx) error {
+		if tx.Bucket(schema.Key.Name()) == nil || tx.Bucket(schema.Meta.Name()) == nil {
+			return errors.New("it is not a database of etcd")
+		}
+		d.tx, d.Size = tx, tx.Size()
+		looked = look()
+		return nil
+	})
+	switch {
+	case errors.Is(err, bolterrors.ErrTimeout):
+		return refuse("import-running", "the etcd of "+path+" still runs", "its database is locked", stopThem)
+	case errors.Is(err, fs.ErrPermission):
+		return forbidden(path, err)
+	case err != nil:
+		return refuse("import-damaged", path+" cannot be read", err.Error(), "import the directory of another member, or a snapshot")
+	}
+	return looked
+}
+
+func forbidden(path string, err error) error {
+	return refuse("import-source", path+" cannot be read by this user", err.Error(), "run the same command as root")
+}
+
+// ofSnapshot replaces advice that is meant for the snapshots of a node.
+func ofSnapshot(err error) error {
+	if p := (*problem.Error)(nil); errors.As(err, &p) && p.Code == "snapshot-damaged" {
+		return refuse(p.Code, p.What, p.Why, "name the data directory of a stopped etcd, or a file that etcdctl snapshot save has written")
+	}
+	return err
+}
+
+// locate returns the data directory that path is, or that it names a part of. It returns "" for any other file.
+func locate(path string) (dir string, err error) {
+	const name = "name etcd's --data-dir, which has the subdirectory member, or a file that etcdctl snapshot save has written"
+	path = filepath.Clean(path)
+	fi, err := os.Stat(path)
+	if err == nil && fi.IsDir() {
+		_, err = os.ReadDir(path)
+	}
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return "", forbidden(path, err)
+	case err != nil:
+		return "", refuse("import-source", "there is nothing to import at "+path, err.Error(), name)
+	}
+	has := func(path string) bool { _, err := os.Stat(path); return err == nil }
+	abs, _ := filepath.Abs(path)
+	for dir, up := abs, 0; up <= 3; dir, up = filepath.Dir(dir), up+1 {
+		if db := (memberdir.Dir{Data: dir}).DB(); has(db) && slices.Contains([]string{dir, filepath.Join(dir, "member"), filepath.Dir(db), db}, abs) {
+			return dir, nil
+		}
+	}
+	if !fi.IsDir() {
+		return "", nil
+	}
+	if has(filepath.Join(path, "member", "wal")) || has(filepath.Join(path, "wal")) && has(filepath.Join(path, "snap")) {
+		return "", refuse("import-version", path+" has no database of etcd 3", "it was written by etcd 2, or its file member/snap/db is lost",
+			"upgrade that etcd to 3.3, one minor version at a time, copy its keys to the v3 API with etcdctl migrate, and import it then")
+	}
+	below, _ := os.ReadDir(path)
+	for _, e := range below {
+		if dir := filepath.Join(path, e.Name()); has(memberdir.Dir{Data: dir}.DB()) {
+			return "", refuse("import-source", path+" is not a data directory of etcd", "it has one in it", "name that one if it is meant: "+problem.Word(dir))
+		}
+	}
+	return "", refuse("import-source", path+" is not a data directory of etcd", "it has no file member/snap/db", name)
+}
+
+func (d *Data) get(in backend.Bucket, key []byte) []byte {
+	if b := d.tx.Bucket(in.Name()); b != nil {
+		return b.Get(key)
+	}
+	return nil
+}
+
+func (d *Data) each(in backend.Bucket, do func(k, v []byte) error) error {
+	if b := d.tx.Bucket(in.Name()); b != nil {
+		return b.ForEach(do)
+	}
+	return nil
+}
+
+// check reads what the database says about itself, and refuses one that cannot be trusted.
+func (d *Data) check() error {
+	d.Version = string(d.get(schema.Cluster, schema.ClusterClusterVersionKeyName))
+	d.Users = bytes.Equal(d.get(schema.Auth, schema.AuthEnabledKeyName), []byte{1})
+	ours := version.Cluster(version.Version)
+	for _, text := range []string{d.Version, string(d.get(schema.Meta, schema.MetaStorageVersionName))} {
+		if slices.Compare(majorMinor(text), majorMinor(ours)) > 0 {
+			return refuse("import-version", "the data is of etcd "+text, "this program knows the versions up to "+ours, "update this program, or downgrade that etcd with etcdctl downgrade")
+		}
+	}
+	return d.each(schema.Alarm, func(k, _ []byte) error {
+		var a pb.AlarmMember
+		if proto.Unmarshal(k, &a) != nil || a.Alarm != pb.AlarmType_CORRUPT {
+			return nil
+		}
+		return refuse("import-corrupt", "that etcd has the alarm CORRUPT", fmt.Sprintf("the data of its member %x differs from that of the others", a.MemberID),
+			"start the etcd, replace that member, run etcdctl alarm disarm, and stop the etcd again; or import a snapshot from before the alarm")
+	})
+}
+
+func majorMinor(text string) []int {
+	v := make([]int, 2)
+	fmt.Sscanf(text, "%d.%d", &v[0], &v[1]) // what is missing counts as 0
+	return v
+}
+
+// A member is an entry of etcd's list of members.
+type member struct {
+	ID       uint64
+	Name     string
+	PeerURLs []string
+}
+
+// readMember checks the log and the other members, and returns the requests that the database may lack.
+func (d *Data) readMember(ctx context.Context, log string) ([]*pb.InternalRaftRequest, error) {
+	var members []member
+	if err := d.each(schema.Members, func(_, v []byte) error {
+		members = append(members, member{})
+		return json.Unmarshal(v, &members[len(members)-1])
+	}); err != nil {
+		return nil, refuse("import-damaged", "the members in "+d.Path+" cannot be read", err.Error(), "import the directory of another member, or a snapshot")
+	}
+	var err error
+	if d.Unreached, err = stopped(ctx, members); err != nil {
+		return nil, err
+	}
+	if files, err := os.ReadDir(log); errors.Is(err, fs.ErrPermission) {
+		return nil, forbidden(log, err)
+	} else if !slices.ContainsFunc(files, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == ".wal" }) {
+		return nil, refuse("import-log", "etcd's log is not in "+log, "the log has the last writes; perhaps that etcd kept it in a separate directory", "name etcd's own --wal-dir: --wal-dir DIR")
+	}
+	var applied uint64
+	if v := d.get(schema.Meta, schema.MetaConsistentIndexKeyName); len(v) == 8 {
+		applied = binary.BigEndian.Uint64(v)
+	}
+	tail, err := memberdir.ReadTail(log, applied)
+	switch {
+	case err != nil:
+	case d.get(schema.MembersRemoved, []byte(strconv.FormatUint(tail.Member, 16))) != nil:
+		err = fmt.Errorf("its member %x was removed from the cluster, so it lacks all later writes", tail.Member)
+	case len(members) > 0 && !slices.ContainsFunc(members, func(m member) bool { return m.ID == tail.Member }):
+		err = fmt.Errorf("it is of member %x, which the database does not list", tail.Member)
+	}
+	if err != nil {
+		return nil, refuse("import-log", "the log in "+log+" does not continue the database", err.Error(), "check --wal-dir, or import the directory of another member")
+	}
+	d.Term, d.Index, d.Followed = tail.Term, tail.Index, tail.Followed && len(members) > 1
+	return writesIn(tail.Entries)
+}
+
+// Compacted returns the revision of the last compaction that was begun, and of the last that was finished.
+func (d *Data) Compacted() (begun, finished int64) {
+	main := func(key []byte) int64 {
+		if rev := d.get(schema.Meta, key); len(rev) >= 8 {
+			return int64(binary.BigEndian.Uint64(rev))
+		}
+		return 0
+	}
+	return main(schema.ScheduledCompactKeyName), main(schema.FinishedCompactKeyName)
+}
+
+// A Change is one entry of the history: a version of a key, or its deletion.
+type Change struct {
+	Revision, Sub int64
+	Deleted       bool
+	KV            *mvccpb.KeyValue // of a deletion, only the key is set
+}
+
+// Changes calls do for all of the history, oldest first.
+func (d *Data) Changes(ctx context.Context, do func(Change) error) error {
+	return d.each(schema.Key, func(k, v []byte) error {
+		rev := mvcc.BytesToBucketKey(k)
+		c := Change{Revision: rev.Main, Sub: rev.Sub, Deleted: mvcc.IsTombstone(k), KV: &mvccpb.KeyValue{}}
+		if err := proto.Unmarshal(v, c.KV); err != nil {
+			return refuse("import-damaged", fmt.Sprintf("revision %d in %s cannot be read", rev.Main, d.Path), err.Error(), "import the directory of another member, or a snapshot")
+		}
+		return cmp.Or(context.Cause(ctx), do(c))
+	})
+}
+
+// A Lease is a lease with the TTL that it was granted, in seconds.
+type Lease struct{ ID, TTL int64 }
+
+// Leases returns the leases.
+func (d *Data) Leases() (all []Lease, err error) {
+	err = d.each(schema.Lease, func(_, v []byte) error {
+		var l leasepb.Lease
+		if err := proto.Unmarshal(v, &l); err != nil {
+			return refuse("import-damaged", "a lease in "+d.Path+" cannot be read", err.Error(), "import the directory of another member, or a snapshot")
+		}
+		all = append(all, Lease{l.ID, l.TTL})
+		return nil
+	})
+	return all, err
+}

@@ -1,0 +1,49 @@
+package etcdfile
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/url"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	dialWithin = time.Second
+
+	stopThem = "stop etcd on all its hosts, the leader last, and keep it from starting again: systemctl disable --now etcd && systemctl mask etcd; " +
+		"or move its static pod's file out of /etc/kubernetes/manifests"
+)
+
+// stopped refuses while a member takes connections. With a second one it would go on taking writes, and its
+// clients would have two stores. Only the ports for peers count: nodes may have the clients' ports by now.
+// stopped returns the addresses of which it could not tell.
+func stopped(ctx context.Context, members []member) (unreached []string, refusal error) {
+	var mu sync.Mutex
+	var dials sync.WaitGroup
+	for _, m := range members {
+		for _, text := range m.PeerURLs {
+			u, err := url.Parse(text)
+			if err != nil || u.Scheme != "http" && u.Scheme != "https" {
+				continue
+			}
+			dials.Go(func() {
+				c, err := (&net.Dialer{Timeout: dialWithin}).DialContext(ctx, "tcp", u.Host)
+				mu.Lock()
+				defer mu.Unlock()
+				if err == nil {
+					c.Close()
+					refusal = refuse("import-running", "a member of that etcd still runs", "the port of "+m.Name+" for its peers, "+u.Host+", takes connections", stopThem)
+				} else if !errors.Is(err, syscall.ECONNREFUSED) {
+					unreached = append(unreached, u.Host)
+				}
+			})
+		}
+	}
+	dials.Wait()
+	slices.Sort(unreached)
+	return unreached, refusal
+}

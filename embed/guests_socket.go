@@ -1,0 +1,118 @@
+package embed
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
+)
+
+// When a member lags or is cut off, the members of other nodes serve the socket's new calls. Open
+// watches and renewals would stay behind. So the member ends those streams as a broken connection
+// would, and their clients open them again.
+
+var errDismissed = status.Error(codes.Unavailable, "quorate: another member serves this socket now")
+
+// progressWait is how long the end of a watch stream waits for its last progress response.
+const progressWait = time.Second
+
+// untilDismissed serves a stream of watches or renewals until the channel is closed.
+func untilDismissed(dismissed <-chan struct{}, ss grpc.ServerStream, method string, serve func(grpc.ServerStream) error) error {
+	if method != pb.Watch_Watch_FullMethodName && method != pb.Lease_LeaseKeepAlive_FullMethodName {
+		return serve(ss)
+	}
+	ctx, end := context.WithCancelCause(ss.Context())
+	var bound grpc.ServerStream = &boundStream{ServerStream: ss, ctx: ctx}
+	told := make(chan struct{}, 1)
+	if method == pb.Watch_Watch_FullMethodName {
+		w := &leavingWatches{ServerStream: bound, dismissed: dismissed, told: told, requests: make(chan watchRequest)}
+		go w.receive() // ends with the stream, which gRPC ends when this call returns
+		bound = w
+	} else {
+		signal(told)
+	}
+	var ending sync.WaitGroup
+	ending.Go(func() {
+		select {
+		case <-dismissed:
+		case <-ctx.Done():
+			return
+		}
+		select {
+		case <-told:
+		case <-time.After(progressWait):
+		case <-ctx.Done():
+		}
+		end(errDismissed)
+	})
+	err := serve(bound)
+	end(nil)
+	if ending.Wait(); context.Cause(ctx) == errDismissed {
+		return errDismissed
+	}
+	return err
+}
+
+// leavingWatches is a stream of watches that asks for progress before it is dismissed. Otherwise a
+// quiet watch would resume at its last event, which may be compacted.
+type leavingWatches struct {
+	grpc.ServerStream
+	dismissed <-chan struct{}
+	asked     bool          // owned by the caller of RecvMsg
+	told      chan struct{} // signals a progress response after the dismissal
+	requests  chan watchRequest
+}
+
+type watchRequest struct {
+	*pb.WatchRequest
+	err error
+}
+
+func (w *leavingWatches) receive() {
+	for {
+		r := watchRequest{WatchRequest: &pb.WatchRequest{}}
+		r.err = w.ServerStream.RecvMsg(r.WatchRequest)
+		select {
+		case w.requests <- r:
+		case <-w.Context().Done():
+			return
+		}
+		if r.err != nil {
+			return
+		}
+	}
+}
+
+func (w *leavingWatches) RecvMsg(to any) error {
+	dismissed := w.dismissed
+	if w.asked {
+		dismissed = nil
+	}
+	select {
+	case r := <-w.requests:
+		if r.err != nil {
+			return r.err
+		}
+		return inprocess.Hand(to, r.WatchRequest)
+	case <-dismissed:
+		w.asked = true
+		return inprocess.Hand(to, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+	case <-w.Context().Done():
+		return status.FromContextError(w.Context().Err()).Err()
+	}
+}
+
+func (w *leavingWatches) SendMsg(m any) error {
+	err := w.ServerStream.SendMsg(m)
+	if r, ok := m.(*pb.WatchResponse); ok && r.WatchId == clientv3.InvalidWatchID && !r.Created && isClosed(w.dismissed) {
+		signal(w.told)
+	}
+	return err
+}

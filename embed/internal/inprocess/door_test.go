@@ -1,0 +1,248 @@
+package inprocess
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quorate/quorate/internal/admit"
+	"github.com/quorate/quorate/internal/space"
+)
+
+// A slowLog applies one entry after the other, each in a set time, in virtual time.
+type slowLog struct {
+	t          *testing.T
+	gates      *Gates
+	each       time.Duration // for each entry
+	fixed      time.Duration // for a write, however many are beside it: a sync
+	leaderless atomic.Bool
+
+	mu       sync.Mutex
+	end      time.Time     // when all entries are applied
+	longest  time.Duration // that an entry has waited
+	proposed int
+}
+
+func withDoor(t *testing.T, each, fixed time.Duration, f func(t *testing.T, l *slowLog)) {
+	// On several processors, the race detector of Go 1.26 can crash on the timers of a bubble.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, func(t *testing.T) {
+		life, end := context.WithCancel(t.Context())
+		defer end()
+		l := &slowLog{t: t, gates: NewGates(life), each: each, fixed: fixed}
+		d := &l.gates.Quota.Door
+		d.Open(Log{Election: time.Second, Timeout: 7 * time.Second, Led: func() bool { return !l.leaderless.Load() },
+			Barrier: func(ctx context.Context) error { return l.propose(ctx, 0) }})
+		go d.Follow(life)
+		f(t, l)
+	})
+}
+
+func (l *slowLog) propose(ctx context.Context, entries int) error {
+	l.mu.Lock()
+	if now := time.Now(); l.end.Before(now) {
+		l.end = now
+	}
+	l.end = l.end.Add(time.Duration(entries) * l.each)
+	wait := time.Until(l.end) + l.fixed
+	l.longest, l.proposed = max(l.longest, wait), l.proposed+entries
+	l.mu.Unlock()
+	select {
+	case <-time.After(wait):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// seen returns the longest wait of an entry, and how many entries were proposed.
+func (l *slowLog) seen() (longest time.Duration, proposed int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.longest, l.proposed
+}
+
+func (l *slowLog) write(req any, within time.Duration) error {
+	ctx, cancel := context.WithTimeout(l.t.Context(), within)
+	defer cancel()
+	if err := l.gates.Quota.Door.TurnsAway(ctx, req); err != nil {
+		return err
+	}
+	_, err := Spend(ctx, &l.gates.Quota, req, func(ctx context.Context) (any, error) { return nil, l.propose(ctx, 1) })
+	return err
+}
+
+type outcomes struct{ good, refused, late atomic.Int64 }
+
+// flood offers so many writes a second, and waits for all of them.
+func (l *slowLog) flood(rate int, lasts, within time.Duration) *outcomes {
+	var o outcomes
+	var writers sync.WaitGroup
+	for range rate * int(lasts/time.Second) {
+		writers.Go(func() {
+			switch err := l.write(&pb.PutRequest{Key: []byte("k")}, within); err {
+			case nil:
+				o.good.Add(1)
+			case rpctypes.ErrGRPCRequestTooManyRequests:
+				o.refused.Add(1)
+			default:
+				o.late.Add(1)
+			}
+		})
+		time.Sleep(time.Second / time.Duration(rate))
+	}
+	writers.Wait()
+	return &o
+}
+
+func TestDoorKeepsTheCapacityInAFlood(t *testing.T) {
+	for _, times := range []int{2, 10} {
+		withDoor(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+			o := l.flood(100*times, 10*time.Second, 2*time.Second)
+			longest, proposed := l.seen()
+			if o.good.Load() < 950 || o.late.Load() > 0 || longest > time.Second {
+				t.Errorf("at %d times the capacity: %d good, %d refused, %d late; the log lagged by %v", times, o.good.Load(), o.refused.Load(), o.late.Load(), longest)
+			}
+			if int64(proposed) != o.good.Load() {
+				t.Errorf("%d writes were proposed, and %d were not refused", proposed, o.good.Load())
+			}
+			if load := l.gates.Quota.Door.Load(); !load.Overloaded || load.Lanes[laneData].Refused != uint64(o.refused.Load()) {
+				t.Errorf("after %d refusals: %+v", o.refused.Load(), load)
+			}
+			time.Sleep(overloadedFor)
+			if load := l.gates.Quota.Door.Load(); load.Overloaded || load.Lanes[laneData].Taken != 0 {
+				t.Errorf("after the flood: %+v", load)
+			}
+		})
+	}
+}
+
+func TestDoorCountsAbandonedWrites(t *testing.T) {
+	withDoor(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+		l.flood(200, 5*time.Second, time.Millisecond)
+		if longest, _ := l.seen(); longest > (admit.Least+1)*l.each {
+			t.Errorf("callers that give up made the log lag by %v", longest)
+		}
+		time.Sleep(10 * time.Second)
+		if taken := l.gates.Quota.Door.Load().Lanes[laneData].Taken; taken != 0 {
+			t.Errorf("%d places are never freed", taken)
+		}
+	})
+}
+
+func TestDoorLanesPassAFlood(t *testing.T) {
+	withDoor(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+		var flood sync.WaitGroup
+		defer flood.Wait()
+		flood.Go(func() { l.flood(1000, 10*time.Second, 7*time.Second) })
+		time.Sleep(3 * time.Second)
+		for _, req := range []any{
+			&pb.DeleteRangeRequest{Key: []byte("k")}, &pb.LeaseGrantRequest{}, &pb.LeaseRevokeRequest{},
+			&pb.PutRequest{Key: []byte("k"), Lease: 1}, &pb.PutRequest{Key: []byte("/quorate/v1/members/voters")},
+		} {
+			if err := l.write(req, time.Second); err != nil {
+				t.Errorf("%T %v: %v", req, req, err)
+			}
+		}
+	})
+}
+
+// burst makes n writes at once, and returns how many ended with each error.
+func (l *slowLog) burst(n int, req any) map[error]int {
+	errs := make(chan error)
+	for range n {
+		go func() { errs <- l.write(req, time.Minute) }()
+	}
+	got := map[error]int{}
+	for range n {
+		got[<-errs]++
+	}
+	return got
+}
+
+func TestDoorNeverRefusesARelease(t *testing.T) {
+	withDoor(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+		if got := l.burst(200, &pb.DeleteRangeRequest{Key: []byte("k")}); got[nil] != 200 {
+			t.Error(got)
+		}
+	})
+}
+
+func TestDoorLetsABurstThrough(t *testing.T) {
+	withDoor(t, 50*time.Microsecond, 5*time.Millisecond, func(t *testing.T, l *slowLog) {
+		l.flood(10, 2*time.Second, time.Second)
+		if got := l.burst(10000, &pb.PutRequest{}); got[nil] != 10000 {
+			t.Error(got)
+		}
+	})
+}
+
+func TestDoorOpensWideForASlowDisk(t *testing.T) {
+	withDoor(t, 50*time.Microsecond, 300*time.Millisecond, func(t *testing.T, l *slowLog) {
+		l.flood(500, 5*time.Second, 7*time.Second)
+		if o := l.flood(500, 2*time.Second, 7*time.Second); o.good.Load() != 1000 {
+			t.Errorf("%d of 1000 writes passed a member that has room for all", o.good.Load())
+		}
+	})
+}
+
+func TestDoorBlamesNoOverloadWithoutALeader(t *testing.T) {
+	withDoor(t, 0, time.Hour, func(t *testing.T, l *slowLog) {
+		l.leaderless.Store(true)
+		got := l.burst(100, &pb.PutRequest{})
+		if got[rpctypes.ErrGRPCTimeout] != 100-admit.Least || l.gates.Quota.Door.Load().Overloaded {
+			t.Error(got)
+		}
+		l.gates.Leaderships.next(t.Context()).end(errors.New("a new leader has taken over"))
+		synctest.Wait()
+		if taken := l.gates.Quota.Door.Load().Lanes[laneData].Taken; taken > 0 {
+			t.Errorf("the writes that were lost with the old leader keep %d places", taken)
+		}
+	})
+}
+
+func TestClassify(t *testing.T) {
+	put := func(key, value string, lease int64) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: lease}}}
+	}
+	del := func(key, end string) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte(key), RangeEnd: []byte(end)}}}
+	}
+	txn := func(ops ...*pb.RequestOp) *pb.TxnRequest { return &pb.TxnRequest{Success: ops} }
+	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Failure: []*pb.RequestOp{put("k", "v", 0)}}}}
+	if lane, _ := classify(space.Reserve(t.Context()), txn(put("k", "v", 0))); lane != laneDraining {
+		t.Errorf("a take is in the lane %v", lane)
+	}
+	for name, c := range map[string]struct {
+		req    any
+		lane   laneID
+		places int
+	}{
+		"a read":                    {&pb.RangeRequest{}, laneData, 0},
+		"a transaction that reads":  {txn(), laneData, 0},
+		"a large value":             {txn(put("k", strings.Repeat("x", 64<<10), 0)), laneData, 9},
+		"a claim":                   {txn(put("k", "v", 1)), laneClaims, 1},
+		"an item with an ID":        {txn(put("i", "v", 0), put("id", "v", 1)), laneData, 1},
+		"a withdrawal":              {txn(del("k", ""), put("/quorate/v1/sys/void/1.1", "", 1)), laneReleases, 1},
+		"a delete with a put":       {txn(del("k", ""), put("l", "v", 0)), laneData, 1},
+		"a delete with a deep put":  {txn(del("k", ""), nested), laneData, 1},
+		"a delete of a range":       {txn(del("a", "z")), laneData, 1},
+		"a mark of a lease":         {txn(put("/quorate/v1/app/a/lease/1", "", 1)), laneCluster, 1},
+		"an own key beside another": {txn(put("/quorate/v1/sys/x", "", 0), put("k", "", 0)), laneData, 1},
+		"a large own key":           {txn(put("/quorate/v1/sys/x", strings.Repeat("x", 8<<10), 0)), laneData, 2},
+		"an application's own keys": {txn(put("/quorate/app/a//quorate/v1/sys/x", "", 0)), laneData, 1},
+	} {
+		if lane, places := classify(t.Context(), c.req); lane != c.lane || places != c.places {
+			t.Errorf("%s: %d places in the lane %v, want %d in %v", name, places, lane, c.places, c.lane)
+		}
+	}
+}

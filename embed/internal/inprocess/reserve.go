@@ -1,0 +1,99 @@
+package inprocess
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// etcd's alarm stops every write with a put, and a worker needs a few of those before it can delete
+// an item. So writes that add are refused before the file reaches the quota. The last sixteenth of
+// the quota is a reserve for the writes that free space; see package space.
+
+// MayUseReserve reports whether a request may use the reserve of the database and of the disk. The
+// cluster's own keys may, so that a machine can be replaced while the database is full.
+func MayUseReserve(ctx context.Context, req any) bool {
+	l, _ := classify(ctx, req)
+	return l == laneCluster || space.MayUseReserve(ctx)
+}
+
+// Sizes describe a database, in bytes.
+type Sizes struct{ File, InUse, Quota int64 }
+
+// Room returns how many bytes a write may add; reserve says that it may use the reserve.
+//
+// Room counts the bytes in use, because deleted keys leave free pages that later writes take. But
+// etcd's alarm goes by the size of the file, and a write may not fit into scattered pages. So a file
+// near the quota must also have many free pages. The last quarter of the reserve is for the tombstones
+// of deletes, which are never refused.
+func (s Sizes) Room(reserve bool) int64 {
+	kept, free := s.Quota/16, s.File-s.InUse
+	if reserve {
+		return min(s.Quota-kept/4-s.InUse, max(s.Quota-kept/4-s.File, free-kept/2))
+	}
+	return min(s.Quota-kept-s.InUse, max(s.Quota-kept/2-s.File, free-2*kept))
+}
+
+// commitLag is how long a write may be missing from the sizes. A member commits every 500 ms, and a
+// virtual member every second.
+const commitLag = 1500 * time.Millisecond
+
+// ampleRoom is more than is written between two commits, in bytes.
+const ampleRoom = 192 << 20
+
+// ledger counts the writes that the database's sizes do not show yet. Without it, a fast writer
+// would fill the whole reserve between two commits.
+type ledger struct {
+	mu      sync.Mutex
+	inUse   int64     // the sizes have not changed since they showed this
+	since   time.Time // when inUse was noted
+	unseen  int64     // bytes admitted since then
+	refused int64     // the cost of the last refused write that adds; a smaller one that passes does not end that
+}
+
+// admit reports whether a write of that cost has room, and counts it if so. If the answer depends on
+// writes that the sizes do not show yet, admit waits for the next commit.
+func (l *ledger) admit(ctx context.Context, req any, cost int64, sizes func() Sizes) (bool, error) {
+	for {
+		s := sizes()
+		if s.Room(false) > ampleRoom {
+			return true, nil
+		}
+		if fits, known := l.decide(cost, s, MayUseReserve(ctx, req)); known {
+			return fits, nil
+		}
+		if !wait.Sleep(ctx, 2*FirstPause) {
+			return false, ctx.Err()
+		}
+	}
+}
+
+func (l *ledger) decide(cost int64, s Sizes, reserve bool) (fits, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now := time.Now(); s.InUse != l.inUse || now.Sub(l.since) > commitLag {
+		l.inUse, l.since, l.unseen = s.InUse, now, 0
+	}
+	room := s.Room(reserve)
+	if cost < room && l.unseen+cost >= room {
+		return false, false
+	}
+	if fits = cost < room; fits {
+		l.unseen += 2 * cost // pages are often only half full
+	}
+	if !fits && !reserve {
+		l.refused = cost
+	}
+	return fits, true
+}
+
+// Full reports whether a database of these sizes refuses writes that add. A few small ones may still
+// fit.
+func (g *quotaGate) Full(s Sizes) bool {
+	g.ledger.mu.Lock()
+	defer g.ledger.mu.Unlock()
+	return s.Quota > 0 && s.InUse > s.Quota/4*3 && s.Room(false) <= max(s.Quota/256, g.ledger.refused)
+}

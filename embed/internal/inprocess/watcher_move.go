@@ -1,0 +1,80 @@
+package inprocess
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+)
+
+// A member that lags or is cut off hands its process's watches to other members. The watch keeps its
+// channel, and its heir writes to that channel from then on. So a watch that never moves pays nothing.
+
+// An heir goes on with a watch at revision next, and closes out in the end. It must not block.
+type heir = func(out chan clientv3.WatchResponse, next int64)
+
+// movePatience is how long a quiet watch waits for the store to say how far it has come.
+const movePatience = time.Second
+
+// WatchMovable is like Watch, for a watch that Move hands to its heir.
+func (w *watcher) WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, to heir) clientv3.WatchChan {
+	return w.watch(ctx, key, opts, to)
+}
+
+// Move hands all watches of WatchMovable to their heirs.
+func (w *watcher) Move() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for h := range w.watches {
+		if h.heir != nil {
+			h.end(causeMoved)
+		}
+	}
+}
+
+// deliver is send, and notes how far the consumer has come.
+func (h *watch) deliver(r clientv3.WatchResponse) bool {
+	n := len(r.Events)
+	if n == 0 {
+		h.next = max(h.next, r.Header.Revision+1)
+		return h.send(r)
+	}
+	first, last := r.Events[0].Kv.ModRevision, r.Events[n-1].Kv.ModRevision
+	if !h.send(r) {
+		h.next, h.dropped = first, true
+		return false
+	}
+	h.next = last + 1
+	return true
+}
+
+// move calls the heir. A quiet watch first asks the store for progress, because the revision of its
+// last event may be compacted. A store that waits for its disk does not delay the heir for long.
+func (h *watch) move() {
+	if !h.dropped {
+		var asking sync.WaitGroup
+		defer asking.Wait()
+		asking.Go(h.askStore)
+		h.awaitProgress()
+	}
+	h.heir(h.out, h.next)
+}
+
+func (h *watch) awaitProgress() {
+	t := time.NewTimer(movePatience)
+	defer t.Stop()
+	select {
+	case r := <-h.stream.Chan():
+		mvcc.ReportEventReceived(len(r.Events))
+		switch {
+		case r.WatchID != h.id || r.CompactRevision != 0:
+		case len(r.Events) > 0:
+			h.next = r.Events[0].Kv.ModRevision
+		default:
+			h.next = max(h.next, r.Revision+1)
+		}
+	case <-t.C:
+	}
+}

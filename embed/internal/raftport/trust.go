@@ -1,0 +1,223 @@
+package raftport
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/quorate/quorate/internal/listen"
+)
+
+// etcd reads the CA file once. So that trust can change while the member runs, the port replaces its
+// listener's configuration, and from then on sends etcd's outgoing requests on connections of its own.
+// Until the first call of Retrust, etcd's own HTTP clients do all the work.
+
+// etcdClients counts etcd's HTTP clients for other members: for streams, for single messages and copies of
+// the database, and for all other requests.
+const etcdClients = 3
+
+// trust is the port's part in that.
+type trust struct {
+	info transport.TLSInfo // written before the port opens
+
+	mu     sync.Mutex
+	routes []*route
+	client *tls.Config // for outgoing connections; nil until the first Retrust
+	conns  map[*ownConn]struct{}
+	closed bool
+	stop   context.CancelFunc // ends the search for etcd's own streams; nil before it begins
+	search sync.WaitGroup
+}
+
+// A route is registered with one of etcd's HTTP clients, and sees each of its requests first.
+type route struct {
+	etcd  *http.Transport
+	first http.RoundTripper // may be nil
+	own   atomic.Pointer[http.Transport]
+}
+
+func (r *route) RoundTrip(q *http.Request) (*http.Response, error) {
+	if r.first != nil {
+		if resp, err := r.first.RoundTrip(q); err != http.ErrSkipAltProtocol {
+			return resp, err
+		}
+	}
+	own := r.own.Load()
+	if own == nil {
+		return nil, http.ErrSkipAltProtocol
+	}
+	resp, err := own.RoundTrip(q)
+	if err == nil {
+		resp.Body = ownBody{resp.Body}
+	}
+	return resp, err
+}
+
+// ownBody marks an answer that arrives on one of the port's connections.
+type ownBody struct{ io.ReadCloser }
+
+// Route lets Retrust reach the HTTPS requests of one of etcd's clients. first, if not nil, sees each
+// request before, and passes it on by returning [http.ErrSkipAltProtocol].
+func (p *Port) Route(etcd *http.Transport, first http.RoundTripper) {
+	r := &route{etcd: etcd, first: first}
+	etcd.RegisterProtocol("https", r)
+	p.trust.mu.Lock()
+	defer p.trust.mu.Unlock()
+	p.trust.routes = append(p.trust.routes, r)
+}
+
+// Retrust reads the CA file again, for all later connections in both directions. With cut, it ends all
+// earlier connections. streams returns the bodies from which etcd reads raft messages.
+func (p *Port) Retrust(cut bool, streams func() []io.Closer) error {
+	t := &p.trust
+	t.mu.Lock()
+	routed := len(t.routes)
+	t.mu.Unlock()
+	if routed < etcdClients {
+		return fmt.Errorf("only %d of etcd's %d HTTP clients can be reached", routed, etcdClients)
+	}
+	server, err := serverConfig(t.info)
+	if err != nil {
+		return err
+	}
+	client, err := t.info.ClientConfig()
+	if err != nil {
+		return fmt.Errorf("read peer certificates: %w", err)
+	}
+	for _, l := range p.listeners {
+		if secure, ok := l.(*listen.TLS); ok {
+			secure.Replace(server, cut)
+		}
+	}
+	t.mu.Lock()
+	t.client = client
+	for _, r := range t.routes {
+		if r.own.Load() == nil {
+			own := r.etcd.Clone()
+			own.Proxy, own.DialTLSContext = nil, t.dialer(own.DialContext)
+			r.own.Store(own)
+			r.etcd.CloseIdleConnections() // it gets no further request, so its busy connections close when they are done
+		}
+	}
+	if cut && t.stop == nil && !t.closed {
+		var ctx context.Context
+		ctx, t.stop = context.WithCancel(context.Background())
+		t.search.Go(func() { endStreams(ctx, streams) })
+	}
+	t.mu.Unlock()
+	if cut {
+		t.cut()
+		endForeign(streams())
+	}
+	return nil
+}
+
+func serverConfig(info transport.TLSInfo) (*tls.Config, error) {
+	c, err := info.ServerConfig()
+	if err != nil {
+		return nil, fmt.Errorf("read peer certificates: %w", err)
+	}
+	info.ConfigureCRLVerification(c)
+	c.NextProtos = nil // members speak HTTP/1 to each other
+	return c, nil
+}
+
+// endStreams ends the streams that etcd's own client has opened. It keeps looking, because the other
+// side decides when it answers a request from before the change.
+func endStreams(ctx context.Context, streams func() []io.Closer) {
+	t := time.NewTicker(probeEvery)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+			endForeign(streams())
+		}
+	}
+}
+
+func endForeign(bodies []io.Closer) {
+	for _, b := range bodies {
+		if _, own := b.(ownBody); !own {
+			b.Close()
+		}
+	}
+}
+
+type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// dialer records a connection and chooses its configuration in one step. So each connection either has
+// the new trust, or is cut.
+func (t *trust) dialer(dial dialFunc) dialFunc {
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		raw, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		c := &ownConn{raw, t}
+		t.mu.Lock()
+		config, closed := t.client.Clone(), t.closed
+		t.conns[c] = struct{}{}
+		t.mu.Unlock()
+		if closed {
+			return nil, errors.Join(net.ErrClosed, c.Close())
+		}
+		host, _, _ := net.SplitHostPort(addr)
+		config.ServerName = cmp.Or(config.ServerName, host)
+		ctx, cancel := context.WithTimeout(ctx, handshakeWait)
+		defer cancel()
+		secure := tls.Client(c, config)
+		if err := secure.HandshakeContext(ctx); err != nil {
+			c.Close()
+			return nil, err
+		}
+		return secure, nil
+	}
+}
+
+type ownConn struct {
+	net.Conn
+	t *trust
+}
+
+func (c *ownConn) Close() error {
+	c.t.mu.Lock()
+	delete(c.t.conns, c)
+	c.t.mu.Unlock()
+	return c.Conn.Close()
+}
+
+// cut closes the port's outgoing connections.
+func (t *trust) cut() {
+	t.mu.Lock()
+	conns := slices.Collect(maps.Keys(t.conns))
+	t.mu.Unlock()
+	for _, c := range conns {
+		c.Close()
+	}
+}
+
+// close ends the outgoing connections for good.
+func (t *trust) close() {
+	t.mu.Lock()
+	t.closed = true
+	if t.stop != nil {
+		t.stop()
+	}
+	t.mu.Unlock()
+	t.cut()
+	t.search.Wait()
+}

@@ -1,0 +1,74 @@
+package embed
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// A member whose file reaches its own quota stops the writes of all members. So a quota above the default counts
+// only as far as all members have it.
+
+// QuotasKey has one line "NAME BYTES" for each member, with its Config.QuotaBytes. The program keeps it up to
+// date. Without the key, all members count as having the default.
+const QuotasKey = "/quorate/v1/members/database"
+
+// commonQuota returns the quota that counts for a member with its own quota, on a list of that many members.
+func commonQuota(own int64, members int, quotas string) int64 {
+	if members <= 1 {
+		return own
+	}
+	if quotas == "" {
+		return min(own, defaultQuota)
+	}
+	for line := range strings.Lines(quotas) {
+		var name string
+		var bytes int64
+		fmt.Sscan(line, &name, &bytes) // what cannot be read counts as the default
+		own = min(own, max(bytes, defaultQuota))
+	}
+	return own
+}
+
+// quota returns the size that bounds writes now. It is negative if there is none.
+func (m *Member) quota() int64 { return m.gates.Quota.Bound(m.cfg.QuotaBytes) }
+
+// followQuotas keeps the common quota up to date, until the member ends.
+func (m *Member) followQuotas() {
+	for ok := true; ok; ok = wait.Sleep(m.life, lookEvery) {
+		_ = m.attached(func() error { // after an error the last value stands
+			r, err := m.srv.KV().Range(m.life, []byte(QuotasKey), nil, mvcc.RangeOptions{})
+			if err != nil || r.Rev <= 1 { // a new member has no copy yet
+				return err
+			}
+			quotas := ""
+			for _, kv := range r.KVs {
+				quotas = string(kv.Value)
+			}
+			m.gates.Quota.Common.Store(commonQuota(m.cfg.QuotaBytes, len(m.Members()), quotas))
+			return nil
+		})
+	}
+}
+
+// keepQuota refuses a quota that was lowered below the data, such as by a forgotten line in a configuration.
+func keepQuota(c Config) error {
+	was, now := c.dir().Quota(), c.QuotaBytes
+	if fi, err := os.Stat(c.dir().DB()); err == nil && was > now && fi.Size() > now/8*7 {
+		return problem.Refuse(ErrConfig, "database-lowered", fmt.Sprintf("the database may hold only %d MiB, and its file has %d MiB", now>>20, fi.Size()>>20),
+			"the data grew under a higher limit; with this one, the member would stop the writes of the whole cluster",
+			fmt.Sprintf("set Database to %dMiB again; to lower it, delete data first, and wait until peer status shows a smaller file", was>>20))
+	}
+	if now <= defaultQuota {
+		now = 0
+	}
+	if was != now {
+		_ = c.dir().NoteQuota(now) // a full disk must not keep the member from starting
+	}
+	return nil
+}

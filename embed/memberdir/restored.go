@@ -1,0 +1,65 @@
+package memberdir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/internal/durable"
+)
+
+// restoredName is a note beside data that was restored or imported, until the first start on that data. It has
+// one line: "1", and the application of an import.
+const restoredName = "restored"
+
+// NoteRestored writes that note. app is empty after a restore.
+func (at Dir) NoteRestored(app string) error {
+	return durable.WriteFile(filepath.Join(at.Data, restoredName), []byte("1 "+app+"\n"), 0o600)
+}
+
+// Restored returns what NoteRestored has written, and whether the note is there.
+func (at Dir) Restored() (app string, noted bool) {
+	text, err := os.ReadFile(filepath.Join(at.Data, restoredName))
+	return strings.TrimSpace(strings.TrimPrefix(string(text), "1")), err == nil
+}
+
+// ForgetRestored removes the note. Before that it puts the key, unless that is empty, so that the data has it
+// from the first moment on. No member may be running.
+func (at Dir) ForgetRestored(key string) error {
+	// An older version may have run on the data and left the note. A new revision would then shift those of the
+	// entries that are only in the log.
+	if log, err := readLog(at.WAL()); key != "" && err == nil && log.last == foundedIndex {
+		if err := putAtRest(at.DB(), key); err != nil {
+			return fmt.Errorf("mark the restored data in %s: %w", at.Data, err)
+		}
+	}
+	if err := os.Remove(filepath.Join(at.Data, restoredName)); err != nil {
+		return err
+	}
+	return durable.SyncDir(at.Data)
+}
+
+func putAtRest(path, key string) error {
+	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: time.Second, NoFreelistSync: true})
+	if err != nil {
+		return err
+	}
+	err = db.Update(func(tx *bolt.Tx) error {
+		rev := knownRevision(tx) + 1
+		v, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte(key), CreateRevision: rev, ModRevision: rev, Version: 1})
+		if err != nil {
+			return err
+		}
+		return tx.Bucket(schema.Key.Name()).Put(mvcc.RevToBytes(mvcc.Revision{Main: rev}, mvcc.NewRevBytes()), v)
+	})
+	return errors.Join(err, db.Close())
+}

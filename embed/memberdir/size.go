@@ -1,0 +1,33 @@
+package memberdir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/quorate/quorate/internal/durable"
+)
+
+// quotaName is a note beside data whose quota was raised. It has one line: "1 BYTES".
+const quotaName = "quota"
+
+// Quota returns what NoteQuota has recorded, or 0.
+func (at Dir) Quota() (bytes int64) {
+	text, _ := os.ReadFile(filepath.Join(at.Data, quotaName))
+	fmt.Sscanf(string(text), "1 %d\n", &bytes) // a note that cannot be read counts as missing
+	return bytes
+}
+
+// NoteQuota records the quota under which the data grows. 0 removes the note.
+func (at Dir) NoteQuota(bytes int64) error {
+	path := filepath.Join(at.Data, quotaName)
+	if bytes != 0 {
+		return durable.WriteFile(path, fmt.Appendf(nil, "1 %d\n", bytes), 0o600)
+	}
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,251 @@
+package embed_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/space"
+)
+
+// revokeMany ends 200 leases through c, and checks that they share the commits of m. The commits
+// that time alone causes are allowed for, so a busy machine changes nothing.
+func revokeMany(t *testing.T, c *clientv3.Client, m *embed.Member) {
+	t.Helper()
+	const n = 200
+	var ids []clientv3.LeaseID
+	for range n {
+		l, err := c.Grant(t.Context(), 600)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, l.ID)
+	}
+	be := m.Server().Backend()
+	commits := be.(interface{ Commits() int64 }).Commits
+	before, began := commits(), time.Now()
+	for _, id := range ids {
+		if _, err := c.Revoke(t.Context(), id); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := m.Client().Get(t.Context(), "k"); err != nil {
+		t.Fatal(err)
+	}
+	if got := commits() - before; got > n/4+int64(time.Since(began)/(100*time.Millisecond)) {
+		t.Errorf("%d revocations made %d commits", n, got)
+	}
+
+	// A snapshot does not bring the leases back.
+	file := t.TempDir() + "/db"
+	if _, err := m.SaveSnapshot(t.Context(), file); err != nil {
+		t.Fatal(err)
+	}
+	copied := backend.NewDefaultBackend(m.Server().Logger(), file)
+	defer copied.Close()
+	tx := copied.BatchTx()
+	tx.LockOutsideApply()
+	defer tx.Unlock()
+	if left := schema.MustUnsafeGetAllLeases(tx); len(left) > 0 {
+		t.Errorf("a snapshot has %d leases that had ended", len(left))
+	}
+}
+
+func TestRevocationsShareCommits(t *testing.T) {
+	t.Parallel()
+	m := startReady(t, fast(t))
+	revokeMany(t, m.Client(), m)
+	if _, err := m.Client().Defragment(t.Context(), ""); err != nil {
+		t.Fatal(err)
+	}
+	revokeMany(t, m.Client(), m)
+}
+
+// A member that is stalled takes no more of the log. It later gets a copy of the data, and its
+// leases still end together.
+func TestBacklogAndCopy(t *testing.T) {
+	extent.Long(t)
+	if raceDetector {
+		t.Skip("etcd exchanges its list of alarms without a lock when it gets a copy, and reads it as we do")
+	}
+	t.Parallel()
+	const most = 1 << 20
+	ms := startCluster(t, 3, func(c *embed.Config) {
+		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 300, 10 }
+	})
+	lead := leader(t, ms)
+	slow := without(ms, lead)[0]
+	write := func(n int) {
+		for range n {
+			if _, err := lead.Client().Put(t.Context(), "k", strings.Repeat("x", 16<<10)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	old := slow.Server().Backend()
+	resume := slow.Stall()
+	defer resume()
+	if slow.BoundBacklog(false, most) {
+		t.Error("a member without a backlog stops listening")
+	}
+	write(100)
+	eventually(t, "it stops listening", func() bool { return slow.BoundBacklog(false, most) })
+	write(600)
+	if size := slow.LogSize(); size > 3*most {
+		t.Errorf("%d bytes of the log are in its memory", size)
+	}
+	resume()
+	eventually(t, "it listens again", func() bool { return !slow.BoundBacklog(true, most) })
+	eventually(t, "it has a copy of the data", func() bool { return slow.Server().Backend() != old })
+	revokeMany(t, lead.Client(), slow)
+}
+
+// What the door refuses is never stored, in process and on the socket.
+func TestDoorRefusesWithoutEffect(t *testing.T) {
+	t.Parallel()
+	cfg := fast(t)
+	cfg.Socket = shortDir(t) + "/s"
+	m := startReady(t, cfg)
+	for name, c := range map[string]*clientv3.Client{"in process": m.Client(), "socket": dial(t, cfg.Socket)} {
+		if _, err := c.Put(t.Context(), "k", ""); err != nil {
+			t.Fatal(err)
+		}
+		resume := m.Stall()
+		refused := make(chan string, 2000)
+		var writers sync.WaitGroup
+		for i := range cap(refused) {
+			writers.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				defer cancel()
+				if _, err := c.Put(ctx, fmt.Sprint(name, i), ""); errors.Is(err, rpctypes.ErrTooManyRequests) {
+					refused <- fmt.Sprint(name, i)
+					resume()
+				}
+			})
+		}
+		writers.Wait()
+		resume()
+		close(refused)
+		if len(refused) == 0 || !m.Load().Overloaded {
+			t.Errorf("%s: a stalled member refused %d writes: %+v", name, len(refused), m.Load())
+		}
+		eventually(t, "all places are free", func() bool { return m.Load().Lanes[0].Taken == 0 })
+		for key := range refused {
+			if r, err := m.Client().Get(t.Context(), key); err != nil || r.Count > 0 {
+				t.Fatalf("%s was refused: %v, %v", key, r, err)
+			}
+		}
+	}
+}
+
+// A leader hands on to a member that is fit. One that has just handed on is not.
+func TestYield(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	ms := startCluster(t, 3)
+	leads := func(m *embed.Member) bool { s := m.Status(); return s.Leader == s.ID }
+	var yielded []*embed.Member
+	for range 2 {
+		l := leader(t, ms)
+		eventually(t, "the leader has handed on", func() bool {
+			l.Yield("a test asks for it")
+			return l.AnswerPeer("/quorate/fit") == 503 && !leads(l)
+		})
+		yielded = append(yielded, l)
+	}
+	last := leader(t, ms)
+	if yielded[0] == yielded[1] || last == yielded[0] || last == yielded[1] {
+		t.Error("the leadership went back to a member that had handed on")
+	}
+
+	// Members rewrite their files in turns.
+	end, err := last.TakeTurn()
+	if end == nil {
+		t.Fatal(err)
+	}
+	if other, err := yielded[0].TakeTurn(); other != nil || err != nil {
+		t.Errorf("two members have the turn: %v", err)
+	}
+	end()
+	if other, err := yielded[0].TakeTurn(); other == nil {
+		t.Errorf("the turn is not free again: %v", err)
+	}
+}
+
+// A full database refuses writes that add, and still takes those that free space.
+func TestReserve(t *testing.T) {
+	const quota = 8 << 20
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		m, err := embed.StartVirtual(t.Context(), embed.Config{Name: "v", Dir: dir, QuotaBytes: quota})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Stop(t.Context())
+		<-m.Ready()
+		c, ctx, value := m.Client(), t.Context(), strings.Repeat("x", 2<<10)
+		fill := func(ctx context.Context, prefix string) (n int) {
+			for refused := 0; refused < 3 && n < quota>>10; {
+				if n%16 == 0 {
+					time.Sleep(100 * time.Millisecond)
+				}
+				if _, err := c.Put(ctx, fmt.Sprint(prefix, n), value); errors.Is(err, rpctypes.ErrNoSpace) {
+					refused++
+					time.Sleep(time.Second)
+				} else if n++; err != nil {
+					t.Fatal(err)
+				}
+			}
+			return n
+		}
+		fill(ctx, "added/")
+		if alarms := m.Status().Alarms; len(alarms) != 1 || len(m.Server().Alarms()) > 0 {
+			t.Fatalf("a full database says %q, and etcd %v", alarms, m.Server().Alarms())
+		}
+		if _, err := c.Put(ctx, "/quorate/v1/members/voters", "3"); err != nil {
+			t.Errorf("the cluster's own key: %v", err)
+		}
+		if n := fill(space.Reserve(ctx), "reserve/"); n < 10 || n > quota/16>>11 || len(m.Server().Alarms()) > 0 {
+			t.Errorf("the reserve took %d writes; etcd's alarms are %v", n, m.Server().Alarms())
+		}
+		if _, err := c.Delete(ctx, "added/1", clientv3.WithPrefix()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(15 * time.Second)
+		if _, err := c.Put(ctx, "k", value); err != nil || len(m.Status().Alarms) > 0 {
+			t.Errorf("after a delete: %v, %+v", err, m.Status())
+		}
+	})
+}
+
+// A file that is mostly empty shrinks by itself.
+func TestFileShrinks(t *testing.T) {
+	extent.Long(t)
+	virtually(t, func(t *testing.T, m *embed.Member) {
+		c, ctx := m.Client(), t.Context()
+		for i := range 70 {
+			if _, err := c.Put(ctx, fmt.Sprint("old/", i), strings.Repeat("x", 1<<20)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := c.Delete(ctx, "old/", clientv3.WithPrefix()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Minute)
+		if s := m.Status(); s.DBSize > 8<<20 {
+			t.Errorf("the file has %d bytes, of which %d are in use", s.DBSize, s.DBInUse)
+		}
+	})
+}

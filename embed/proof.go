@@ -1,0 +1,145 @@
+package embed
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/quorate/quorate/embed/internal/raftport"
+	"github.com/quorate/quorate/internal/majority"
+)
+
+// A prover keeps a member's proof of a majority. While heartbeats pass and the log is applied, they
+// are the proof, and cost nothing more. Otherwise the prover makes a linearizable read. That takes the
+// way of a write: to the leader, to a majority, and through this member's log.
+type prover struct {
+	record majority.Record
+	beat   atomic.Bool // a heartbeat was sent or answered since the last look
+	late   atomic.Pointer[lateness]
+	voted  atomic.Pointer[time.Time] // see Voted
+}
+
+// lateness sums up the late reads of one slow spell. A member that answers each read after two seconds
+// keeps its proof, and most calls of its process fail all the same.
+type lateness struct {
+	sum  time.Duration
+	last time.Time // when the last of them ended
+}
+
+const (
+	lateAfter = time.Second      // a read that takes so long is late
+	lateSpell = 10 * time.Second // a spell ends after this time without a late read
+)
+
+// after returns the lateness after a read that took so long. l may be nil.
+func (l *lateness) after(took time.Duration, now time.Time) *lateness {
+	switch {
+	case took < lateAfter:
+		return l
+	case l == nil || now.Sub(l.last) >= lateSpell+took:
+		return &lateness{took, now}
+	}
+	return &lateness{l.sum + took, now}
+}
+
+func (l *lateness) slow(now time.Time) bool {
+	return l != nil && l.sum >= majority.Patience && now.Sub(l.last) < lateSpell
+}
+
+// Slow reports whether the member has lately answered reads late, although its leader stayed the same.
+// It never blocks.
+func (m *Member) Slow() bool { return m.prover.late.Load().slow(time.Now()) }
+
+const (
+	proofLookLeast = 250 * time.Millisecond // the shortest time between two looks
+	// proofReadEvery is the longest time between two reads. A member may answer heartbeats on a connection
+	// that delivers nothing.
+	proofReadEvery = 5 * time.Second
+)
+
+// sent is called with each raft message that this member sends on a stream.
+func (p *prover) sent(message []byte) {
+	switch kind, _ := raftport.MessageType(message); kind {
+	case raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp:
+		p.beat.Store(true)
+	case raftpb.MsgVote, raftpb.MsgVoteResp:
+		p.voted.Store(new(time.Now()))
+	}
+}
+
+// Voted returns when the member last took part in a vote; zero if it never did. A vote begins only after
+// a majority has answered the pre-vote, so raft's messages passed then. It never blocks.
+func (m *Member) Voted() time.Time {
+	if at := m.prover.voted.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}
+
+// run looks twice in an election timeout, for as long as the member lives.
+func (p *prover) run(m *Member) {
+	t := time.NewTicker(max(m.cfg.Election/2, proofLookLeast))
+	defer t.Stop()
+	var committed uint64 // at the look before
+	var read time.Time
+	for m.life.Err() == nil {
+		changed := m.srv.LeaderChangedNotify()
+		keepsUp := p.beat.Swap(false) && m.srv.AppliedIndex() >= committed
+		committed = m.srv.CommittedIndex()
+		switch {
+		case m.srv.Leader() == 0:
+			p.record.Asked()
+		case keepsUp && p.record.Sure() && !m.Slow() && time.Since(read) < proofReadEvery:
+			// A leader steps down at most two election timeouts after it last heard a majority.
+			p.record.Overheard(time.Now().Add(-2 * m.cfg.Election))
+		default:
+			read = time.Now()
+			term := m.srv.Term()
+			if p.read(m); m.srv.Leader() != 0 && m.srv.Term() == term { // else it has waited for an election
+				p.late.Store(p.late.Load().after(time.Since(read), time.Now()))
+			}
+		}
+		select {
+		case <-t.C:
+		case <-changed:
+		case <-m.life.Done():
+		}
+	}
+}
+
+// read makes one linearizable read.
+func (p *prover) read(m *Member) {
+	p.record.Asked()
+	ctx, cancel := context.WithTimeout(m.life, majority.Patience)
+	defer cancel()
+	if m.Prove(ctx) == nil {
+		p.record.Proved()
+		return
+	}
+	// A voter forgets a silent leader when it stands for election. A learner never stands, so it would
+	// name that leader for ever. Forgetting is always safe: the leader's next message undoes it.
+	if m.learns() && !p.beat.Load() && p.record.Look().Waiting() >= 2*m.cfg.Election {
+		m.srv.Process(m.life, forget(uint64(m.srv.MemberID()), 0))
+	}
+}
+
+// Prove returns nil once a majority has answered, the member has caught up, and its store answers. Unlike
+// a read of Client, it ends with ctx also while the disk hangs.
+func (m *Member) Prove(ctx context.Context) error {
+	if err := m.srv.LinearizableReadNotify(ctx); err != nil {
+		return err
+	}
+	b := m.pulse.take(func() error {
+		_, err := m.client.Get(m.life, "\x00", clientv3.WithCountOnly(), clientv3.WithSerializable())
+		return err
+	})
+	select {
+	case <-b.done:
+		return b.err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

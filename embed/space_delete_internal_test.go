@@ -1,0 +1,30 @@
+package embed
+
+import (
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quorate/quorate/internal/space"
+)
+
+// Files are removed by a put. It must pass on a disk that has less than the reserve left.
+func TestRemovalPassesBelowTheReserve(t *testing.T) {
+	t.Parallel()
+	g := newSpaceGuard(128 << 20)
+	g.low.Store(true)
+	g.free.Store(1 << 20)
+	replace := func(revision int64, size int) *pb.TxnRequest {
+		return &pb.TxnRequest{
+			Compare: []*pb.Compare{{Key: []byte("k"), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}},
+			Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}}}},
+		}
+	}
+	marked := space.Reserve(t.Context())
+	if err := g.admit(marked, replace(5, 1<<10)); err != nil {
+		t.Errorf("a removal: %v", err)
+	}
+	if g.admit(marked, replace(0, 1)) == nil || g.admit(marked, replace(5, 1<<10+1)) == nil || g.admit(t.Context(), replace(5, 1)) == nil {
+		t.Error("a new key, a long value or a write without the mark passes")
+	}
+}

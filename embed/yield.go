@@ -1,0 +1,217 @@
+package embed
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// While a leader waits for its disk it sends nothing, so each read and write of the cluster waits
+// too. raft elects another leader only if one sync takes longer than an election timeout. A leader
+// with a full disk refuses the writes of all served machines. So an unfit leader hands on, to a
+// member that says that it is fit.
+
+// Yield asks the member to hand on raft's leadership, if it leads and another voter is fit to lead.
+// why is for the log. Yield does not wait.
+func (m *Member) Yield(why string) {
+	select {
+	case m.yields <- why:
+	default:
+	}
+}
+
+// slowLooks is by how many the looks that find the leader behind must outnumber the others. There
+// are ten looks in an election timeout.
+const slowLooks = 10
+
+// slowness finds out from raft's progress whether the leader's disk is the slow one. It is then
+// still storing entries that a majority has already stored. Equally slow disks do not count.
+type slowness struct {
+	score int
+	stuck uint64 // the leader's last stored index at the previous look, if it was behind; else 0
+}
+
+// look takes one sample, and reports whether the leader keeps the others waiting most of the time.
+func (s *slowness) look(st raft.Status) bool {
+	own, voters, ahead := st.Progress[st.ID].Match, st.Config.Voters.IDs(), 0
+	for id := range voters {
+		if st.Progress[id].Match > own {
+			ahead++
+		}
+	}
+	behind := ahead > len(voters)/2
+	if behind && own == s.stuck {
+		s.score = min(s.score+1, 2*slowLooks)
+	} else {
+		s.score = max(s.score-1, 0)
+	}
+	if s.stuck = 0; behind {
+		s.stuck = own
+	}
+	return s.score >= slowLooks
+}
+
+// Each new leader gives all leases their whole TTL again. If stalls wandered from one member to the
+// next, and each handed on at once, a dead holder's lock would never end. So a member that has
+// handed on takes the leadership by a hand-over only after a pause, which doubles each time.
+const (
+	firstPause = 30 // election timeouts: three default TTLs
+	mostPause  = 32 * firstPause
+)
+
+// pauses says how long a member that has handed on stays unfit.
+type pauses struct {
+	until time.Time
+	last  time.Duration
+}
+
+// after returns the pauses of a member that hands on now. A long calm time resets the doubling.
+func (p pauses) after(now time.Time, election time.Duration) pauses {
+	next := firstPause * election
+	if now.Sub(p.until) < mostPause*election {
+		next = min(max(2*p.last, next), mostPause*election)
+	}
+	return pauses{until: now.Add(next), last: next}
+}
+
+// resting reports whether this member has handed on lately.
+func (m *Member) resting() bool {
+	p := m.pauses.Load()
+	return p != nil && time.Now().Before(p.until)
+}
+
+// yieldWhenUnfit hands on the leadership while this member is unfit to lead, until the member ends.
+func (m *Member) yieldWhenUnfit() {
+	if m.private.raft == nil {
+		return
+	}
+	var slow slowness
+	var tried time.Time
+	for m.life.Err() == nil {
+		changed := m.srv.LeaderChangedNotify()
+		var next <-chan time.Time // a follower, and a sole voter, need not look often
+		switch {
+		case m.srv.Leader() != m.srv.MemberID():
+			slow = slowness{}
+		case m.samples.last.Load().voters() < 2:
+			next = time.After(10 * m.cfg.Election)
+		default:
+			next = time.After(m.cfg.Election / 10)
+		}
+		why := ""
+		select {
+		case <-next:
+		case why = <-m.yields:
+		case <-changed:
+		case <-m.life.Done():
+			return
+		}
+		st := m.private.raft.Status()
+		if st.RaftState != raft.StateLeader {
+			continue
+		}
+		switch {
+		case slow.look(st):
+			why = "its disk is much slower than those of the others"
+		case m.guard.low.Load():
+			why = "its disk is nearly full"
+		}
+		// A member that was elected during its pause leads until the pause is over.
+		if why != "" && !m.resting() && time.Since(tried) >= m.cfg.Election {
+			m.handOnToFit(st, why)
+			tried = time.Now()
+		}
+	}
+}
+
+// successors returns the other voters that follow the log closely, the one with most of it first.
+func successors(st raft.Status) (ids []uint64) {
+	for id := range st.Config.Voters.IDs() {
+		if p := st.Progress[id]; id != st.ID && p.State == tracker.StateReplicate && p.Match >= min(st.GetCommit(), st.Progress[st.ID].Match) {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, func(a, b uint64) int {
+		return cmp.Or(cmp.Compare(st.Progress[b].Match, st.Progress[a].Match), cmp.Compare(a, b))
+	})
+	return ids
+}
+
+func (m *Member) handOnToFit(st raft.Status, why string) {
+	for _, id := range successors(st) {
+		if fit, _, _ := m.askFit(id); !fit {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(m.life, 3*m.cfg.Election)
+		err := m.HandOn(ctx, id)
+		cancel()
+		if err != nil && m.srv.Leader() == m.srv.MemberID() {
+			m.log.Warn("this member could not hand on raft's leadership", "why", why, "error", err)
+			wait.Sleep(m.life, 3*m.cfg.Election) // raft drops all writes during a try
+			return
+		}
+		next := cmp.Or(m.pauses.Load(), &pauses{}).after(time.Now(), m.cfg.Election)
+		m.pauses.Store(&next)
+		m.log.Warn("this member has handed on raft's leadership", "why", why)
+		return
+	}
+}
+
+// fitPath is where a member says on the raft port whether it is fit to lead. raft's progress shows
+// only what a member has stored, not how much space it has, or how fast it applies the log.
+const fitPath = "/quorate/fit"
+
+// spaceHeader is in the answer of a member whose disk is nearly full.
+const spaceHeader = "Quorate-Space-Low"
+
+// askFit reports whether another member is fit to lead, and whether its disk is nearly full. A member of
+// an older version does not know the question, and counts as fit.
+func (m *Member) askFit(id uint64) (fit, spaceLow, answered bool) {
+	x := entry(m.Members(), id)
+	if x == nil || len(x.PeerURLs) == 0 || m.private.requests == nil {
+		return false, false, false
+	}
+	ctx, cancel := context.WithTimeout(m.life, m.cfg.Election)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, x.PeerURLs[0]+fitPath, nil)
+	if err != nil {
+		return false, false, false
+	}
+	req.Close = true
+	resp, err := m.private.requests.RoundTrip(req)
+	if err != nil {
+		return false, false, false
+	}
+	resp.Body.Close()
+	return resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotFound, resp.Header.Get(spaceHeader) != "", true
+}
+
+// answerFit serves fitPath, and passes other requests to next. A fit member has space, has not handed
+// on lately, and soon applies all that it knows to be committed.
+func (m *Member) answerFit(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != fitPath {
+			next.ServeHTTP(w, r)
+			return
+		}
+		status := http.StatusServiceUnavailable
+		if m.guard.low.Load() {
+			w.Header().Set(spaceHeader, "1")
+		} else if !m.resting() && !m.isStopping() && !m.gates.Rewrites.Running() {
+			select {
+			case <-m.srv.ApplyWaitCommit():
+				status = http.StatusNoContent
+			case <-time.After(m.cfg.Election / 2):
+			case <-r.Context().Done():
+			}
+		}
+		w.WriteHeader(status)
+	})
+}

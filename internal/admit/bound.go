@@ -1,0 +1,75 @@
+// Package admit decides how much work may be under way at once, so that overload ends in quick
+// refusals and not in a backlog. A member uses it for writes, and a client for claims.
+package admit
+
+import (
+	"context"
+	"time"
+)
+
+// A Bound has at least Least places, and at most Most.
+const (
+	Least = 16
+	Most  = 1024
+)
+
+// A Bound says how many places each of its lines has. Quick answers add places while others wait, and a late
+// answer halves them.
+//
+// A fixed number does not work: 128 places are half a minute of work for a starved member, and
+// hold back a healthy one.
+type Bound struct {
+	// Scale is the time by which answers are judged, such as an election timeout. An answer is quick
+	// within a quarter of it, and late after half of it.
+	Scale time.Duration
+
+	taken  int           // places, in all lines
+	extra  int           // places beyond Least
+	base   time.Duration // the average time of a call that had few others beside it
+	halved time.Time     // calls that began earlier say nothing about the present bound
+}
+
+// Places returns the present number of places.
+func (b *Bound) Places() int { return Least + b.extra }
+
+// quick is the time of a call below which there is room for more. On a slow disk each write takes
+// long, however few there are. But the log must never lag by so much that proofs of leases fail.
+func (b *Bound) quick() time.Duration {
+	return min(max(b.Scale/4, b.base*3/2), b.Scale*3/4)
+}
+
+// late is the time of a call above which there is too much work.
+func (b *Bound) late() time.Duration { return max(b.Scale/2, b.quick()*3/2) }
+
+// note adapts the places to a call that was answered at that time. wanted says that others wait.
+func (b *Bound) note(p Pass, at time.Time, wanted bool) {
+	took := at.Sub(p.began)
+	switch {
+	case p.began.Before(b.halved):
+	case took > b.late():
+		b.extra, b.halved = max(0, b.Places()/2-Least), at
+	case took < b.quick() && wanted:
+		b.extra = min(b.extra+p.places, Most-Least)
+	}
+	if p.alone {
+		b.base += (took - b.base) / 8
+	}
+}
+
+// wait estimates how long a call waits behind so many places, if each call takes that long.
+func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
+	places := b.Places()
+	if each < b.quick()/2 { // the places double with each round of answers, so a burst is no flood
+		places = Most
+	}
+	return each * time.Duration(ahead) / time.Duration(places)
+}
+
+// Patience is how long a call may wait for its places. It keeps half of its time for the answer. most
+// is its time if ctx has no earlier deadline.
+func Patience(ctx context.Context, most time.Duration) time.Duration {
+	if end, ok := ctx.Deadline(); ok {
+		most = min(most, time.Until(end))
+	}
+	return most / 2
+}

@@ -1,0 +1,62 @@
+// Package bounds limits the memory that the callers of one way in can make a node hold: the port and
+// sockets of an application, the member's socket, or the member's guests. A small request can have a
+// large answer, and a watch or a stream costs memory for as long as it is open.
+package bounds
+
+import (
+	"context"
+	"sync"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// A Budget is a number of places or bytes. Its zero value has none taken.
+type Budget struct {
+	mu    sync.Mutex
+	used  int64
+	freed wait.News
+	head  chan struct{} // held by the first who waits, so the others wait in order
+}
+
+// Try takes n, unless more than most would then be taken.
+func (b *Budget) Try(n, most int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.used+n > most {
+		return false
+	}
+	b.used += n
+	return true
+}
+
+// Take waits until it has taken n, which must not be above most.
+func (b *Budget) Take(ctx context.Context, n, most int64) error {
+	b.mu.Lock()
+	if b.head == nil {
+		b.head = make(chan struct{}, 1)
+	}
+	b.mu.Unlock()
+	select {
+	case b.head <- struct{}{}:
+		defer func() { <-b.head }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return wait.Until(ctx, func() (bool, <-chan struct{}, error) {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.used+n > most {
+			return false, b.freed.Next(), nil
+		}
+		b.used += n
+		return true, nil, nil
+	})
+}
+
+// Give returns n that were taken.
+func (b *Budget) Give(n int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.used -= n
+	b.freed.Tell()
+}

@@ -1,0 +1,169 @@
+package bounds
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+// MostRepeated is how many bytes a transaction may read by reads that cover the same keys.
+const MostRepeated = 64 << 20
+
+const (
+	freeRanges = 2   // overlapping ranges that are not measured, as in etcd's own lock
+	freeKeys   = 32  // likewise reads of the same single keys: no value is above 2 MiB
+	keyMemory  = 150 // bytes that a key takes in an answer, beside its own
+)
+
+var errRepeated = status.Errorf(codes.InvalidArgument,
+	"the transaction reads the same keys many times, and its answer would have more than %d MiB, which is the limit: read each key once", MostRepeated>>20)
+
+// Txn refuses a transaction whose reads repeat too much data. Reads that do not overlap cost the stored
+// data once, as one range does, and are not measured. kv reads the store, with the keys as r names them.
+func Txn(ctx context.Context, kv pb.KVClient, r *pb.TxnRequest) error {
+	for _, ops := range [][]*pb.RequestOp{r.Success, r.Failure} {
+		var b branch
+		b.add(r.Compare, ops)
+		left := int64(MostRepeated)
+		for _, read := range b.repeated() {
+			size := b.written(read.RangeRequest)
+			if left -= read.times * (size + measure(ctx, kv, read.RangeRequest, left/read.times-size)); left < 0 {
+				return errRepeated
+			}
+		}
+	}
+	return nil
+}
+
+// Reads returns what a transaction reads, in all branches. That includes the ranges which it compares, and the
+// former values which it asks for.
+func Reads(r *pb.TxnRequest) []*pb.RangeRequest {
+	var b branch
+	b.add(r.Compare, r.Success, r.Failure)
+	return slices.Concat(b.ranges, b.keys, b.former)
+}
+
+// A branch is what a transaction may read and put.
+type branch struct {
+	ranges, keys []*pb.RangeRequest
+	former       []*pb.RangeRequest // a transaction changes each key once, so these repeat nothing
+	puts         []*pb.PutRequest
+}
+
+func (b *branch) add(ifs []*pb.Compare, branches ...[]*pb.RequestOp) {
+	for _, c := range ifs {
+		if len(c.RangeEnd) > 0 { // etcd loads all its values
+			b.ranges = append(b.ranges, &pb.RangeRequest{Key: c.Key, RangeEnd: c.RangeEnd})
+		}
+	}
+	for _, ops := range branches {
+		for _, op := range ops {
+			switch op := op.Request.(type) {
+			case *pb.RequestOp_RequestRange:
+				if r := op.RequestRange; len(r.RangeEnd) == 0 {
+					b.keys = append(b.keys, r)
+				} else if !r.CountOnly {
+					b.ranges = append(b.ranges, r)
+				}
+			case *pb.RequestOp_RequestPut:
+				if b.puts = append(b.puts, op.RequestPut); op.RequestPut.PrevKv {
+					b.former = append(b.former, &pb.RangeRequest{Key: op.RequestPut.Key})
+				}
+			case *pb.RequestOp_RequestDeleteRange:
+				if r := op.RequestDeleteRange; r.PrevKv {
+					b.former = append(b.former, &pb.RangeRequest{Key: r.Key, RangeEnd: r.RangeEnd})
+				}
+			case *pb.RequestOp_RequestTxn:
+				b.add(op.RequestTxn.Compare, op.RequestTxn.Success, op.RequestTxn.Failure)
+			}
+		}
+	}
+}
+
+// A repeat is a read, and how often the transaction makes it.
+type repeat struct {
+	*pb.RangeRequest
+	times int64
+}
+
+// repeated returns the reads that must be measured.
+func (b *branch) repeated() []repeat {
+	return append(overlapping(b.ranges, freeRanges), overlapping(b.keys, freeKeys)...)
+}
+
+// overlapping returns the reads that share a key with another one, if they are more than free. It sorts reads.
+func overlapping(reads []*pb.RangeRequest, free int) (found []repeat) {
+	if len(reads) <= free {
+		return nil
+	}
+	slices.SortFunc(reads, func(a, b *pb.RangeRequest) int { return bytes.Compare(a.Key, b.Key) })
+	n, furthest := 0, reads[0] // of the reads so far, the one that ends last
+	for i, r := range reads {
+		inside := i > 0 && covers(furthest, r.Key)
+		if inside || i+1 < len(reads) && covers(r, reads[i+1].Key) {
+			if n++; len(found) > 0 && proto.Equal(found[len(found)-1].RangeRequest, r) {
+				found[len(found)-1].times++
+			} else {
+				found = append(found, repeat{r, 1})
+			}
+		}
+		if !inside || isOpen(r) || !isOpen(furthest) && bytes.Compare(r.RangeEnd, furthest.RangeEnd) > 0 {
+			furthest = r
+		}
+	}
+	if n <= free {
+		return nil
+	}
+	return found
+}
+
+func isOpen(r *pb.RangeRequest) bool { return string(r.RangeEnd) == "\x00" }
+
+func covers(r *pb.RangeRequest, key []byte) bool {
+	if len(r.RangeEnd) == 0 {
+		return bytes.Equal(r.Key, key)
+	}
+	return bytes.Compare(r.Key, key) <= 0 && (isOpen(r) || bytes.Compare(key, r.RangeEnd) < 0)
+}
+
+// written returns the bytes that the transaction itself puts into a range.
+func (b *branch) written(r *pb.RangeRequest) (size int64) {
+	for _, p := range b.puts {
+		if covers(r, p.Key) {
+			size += int64(len(p.Key) + len(p.Value) + keyMemory)
+		}
+	}
+	return size
+}
+
+// Limit returns how many keys etcd loads for a read at most, or 0 for all. It sorts and filters afterwards.
+func Limit(r *pb.RangeRequest) int64 {
+	sorts := r.SortOrder == pb.RangeRequest_DESCEND || r.SortTarget != pb.RangeRequest_KEY
+	if sorts || r.MinModRevision|r.MaxModRevision|r.MinCreateRevision|r.MaxCreateRevision != 0 {
+		return 0
+	}
+	return max(r.Limit, 0)
+}
+
+// measure returns the bytes that a read loads. It stops above most, and holds one part at a time. If the
+// read fails, the transaction will tell why.
+func measure(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, most int64) (size int64) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	in, err := kv.RangeStream(ctx, &pb.RangeRequest{
+		Key: r.Key, RangeEnd: r.RangeEnd, Revision: r.Revision, Limit: Limit(r), Serializable: true, KeysOnly: r.KeysOnly && r.SortTarget != pb.RangeRequest_VALUE,
+	})
+	for err == nil && size <= most {
+		var a *pb.RangeStreamResponse
+		a, err = in.Recv()
+		for _, kv := range a.GetRangeResponse().GetKvs() {
+			size += int64(len(kv.Key) + len(kv.Value) + keyMemory)
+		}
+	}
+	return size
+}

@@ -1,0 +1,40 @@
+package bounds
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// overlapping finds exactly the reads that share a key with another.
+func TestOverlapping(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 0))
+	for range 2000 {
+		reads, single := make([]*pb.RangeRequest, 1+rng.IntN(5)), rng.IntN(3) == 0
+		for i := range reads {
+			key := byte(1 + rng.IntN(20))
+			reads[i] = &pb.RangeRequest{Key: []byte{key}, RangeEnd: []byte{key + byte(1+rng.IntN(6))}}
+			if single {
+				reads[i].RangeEnd = nil
+			} else if rng.IntN(10) == 0 {
+				reads[i].RangeEnd = []byte{0}
+			}
+		}
+		var got, want int64
+		for _, a := range reads {
+			for _, b := range reads {
+				if a != b && (covers(a, b.Key) || covers(b, a.Key)) {
+					want++
+					break
+				}
+			}
+		}
+		for _, r := range overlapping(reads, 0) {
+			got += r.times
+		}
+		if got != want {
+			t.Fatalf("%d of %v overlap, want %d", got, reads, want)
+		}
+	}
+}

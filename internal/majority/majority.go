@@ -1,0 +1,153 @@
+// Package majority records when a process last had proof that it reaches a majority of the voters.
+// A member, a connection to the members of other nodes, and a client of the recipes each keep a
+// [Record]. All that says whether a node is current reads the [Fact] that follows from it.
+//
+// Age alone never takes the proof away, since an idle process asks seldom. The proof is lost when
+// the process has asked, and has had no answer for [Patience].
+package majority
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Patience is how long a process may wait for an answer before its proof is lost. It is longer than
+// an election.
+const Patience = 3 * time.Second
+
+// The causes of a lost proof.
+var (
+	ErrSilent   = errors.New("no majority of the members answers")
+	ErrNoMember = errors.New("no member serves this process")
+	ErrNoWay    = errors.New("this node does not reach the member that leads, which takes all writes")
+)
+
+// A Fact says whether a process is current.
+type Fact struct {
+	Proven time.Time // when it last had proof; zero if it never had
+	Lost   error     // one of the causes; nil while the proof stands
+}
+
+// A Source knows the Fact of a process. Its methods never block.
+type Source interface {
+	// Majority returns the fact, and a channel that is closed when Lost may have changed.
+	Majority() (Fact, <-chan struct{})
+	// Refresh asks for a new proof in the background, if the last one is older than Patience.
+	Refresh()
+	// OnOtherData makes the source call f before the process uses a cluster with other data.
+	OnOtherData(f func()) (stop func())
+}
+
+// A Record notes requests that need a majority, and their answers. Whoever calls Asked must go on
+// asking until it can call Proved. The zero value is ready to use.
+type Record struct {
+	sure atomic.Bool // there was a proof, and no request waits
+
+	mu      sync.Mutex
+	state   State
+	timer   *time.Timer
+	changed func()
+}
+
+// State is the content of a Record.
+type State struct {
+	Proven   time.Time // of the last answer
+	Asked    time.Time // of the first request since then; zero if there was none
+	Lost     bool      // that request has waited for Patience
+	Regained time.Time // when Lost last became false
+}
+
+// Waiting returns for how long no request was answered, although one was made.
+func (s State) Waiting() time.Duration {
+	if s.Asked.IsZero() {
+		return 0
+	}
+	return time.Since(s.Asked)
+}
+
+// Fact returns what the state says if it is all that a process knows.
+func (s State) Fact() Fact {
+	if s.Lost || s.Proven.IsZero() {
+		return Fact{s.Proven, ErrSilent}
+	}
+	return Fact{Proven: s.Proven}
+}
+
+// OnChange makes r call f after its first proof, and whenever the proof is lost or regained. No lock
+// of r is held then.
+func (r *Record) OnChange(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.changed = f
+}
+
+// Look returns the present state.
+func (r *Record) Look() State {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.state
+}
+
+// Sure reports whether there was a proof and no request waits. It takes no lock.
+func (r *Record) Sure() bool { return r.sure.Load() }
+
+// Asked notes a request that waits for its answer.
+func (r *Record) Asked() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.state.Asked.IsZero() {
+		return
+	}
+	r.state.Asked = time.Now()
+	r.sure.Store(false)
+	if r.timer == nil {
+		r.timer = time.AfterFunc(Patience, r.expire)
+	} else {
+		r.timer.Reset(Patience)
+	}
+}
+
+func (r *Record) expire() {
+	r.update(func(s *State) bool {
+		was := s.Lost
+		s.Lost = s.Waiting() >= Patience // an answer may have come since the timer fired
+		return s.Lost != was
+	})
+}
+
+// Proved notes an answer.
+func (r *Record) Proved() {
+	r.update(func(s *State) (news bool) {
+		news = s.Lost || s.Proven.IsZero()
+		if s.Proven = time.Now(); s.Lost {
+			s.Regained = s.Proven
+		}
+		if !s.Asked.IsZero() {
+			r.timer.Stop()
+		}
+		s.Asked, s.Lost = time.Time{}, false
+		r.sure.Store(true)
+		return news
+	})
+}
+
+// Overheard notes a sign that there was a majority at the given time. Such a sign answers no
+// request, so it counts only while the record is Sure.
+func (r *Record) Overheard(at time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.Sure() && at.After(r.state.Proven) {
+		r.state.Proven = at
+	}
+}
+
+func (r *Record) update(f func(*State) (news bool)) {
+	r.mu.Lock()
+	news, changed := f(&r.state), r.changed
+	r.mu.Unlock()
+	if news && changed != nil {
+		changed()
+	}
+}

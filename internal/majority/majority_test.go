@@ -1,0 +1,47 @@
+package majority
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Only an unanswered request takes the proof away, and only an answer brings it back.
+func TestRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r Record
+		var told atomic.Int64
+		r.OnChange(func() { told.Add(1) })
+		after := func(d time.Duration, what string, current bool, changes int64) {
+			t.Helper()
+			time.Sleep(d)
+			synctest.Wait()
+			if got := r.Look().Fact().Lost == nil; got != current || told.Load() != changes {
+				t.Errorf("%s: current is %t after %d changes", what, got, told.Load())
+			}
+		}
+		r.Overheard(time.Now())
+		after(0, "before the first answer", false, 0)
+		r.Proved()
+		after(time.Hour, "idle", true, 1)
+
+		r.Asked()
+		after(Patience-1, "during an election", true, 1)
+		r.Proved()
+		proven := time.Now()
+		after(Patience, "after the election", true, 1)
+
+		r.Asked()
+		time.Sleep(Patience / 2)
+		r.Asked()
+		after(Patience/2, "the first request counts", false, 2)
+		r.Overheard(time.Now())
+		after(time.Hour, "a heartbeat answers no request", false, 2)
+		if at := r.Look().Proven; !at.Equal(proven) {
+			t.Errorf("proven at %v, want %v", at, proven)
+		}
+		r.Proved()
+		after(0, "answered", true, 3)
+	})
+}

@@ -1,0 +1,168 @@
+package observe
+
+import (
+	"net/url"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+)
+
+// What a series measures.
+const (
+	Items    = "item"    // the handlers of the queue of that name
+	Messages = "message" // the handlers of the topic of that name
+	Waits    = "wait"    // for all locks, semaphores or leaderships; the name says which
+	Holds    = "hold"    // likewise
+)
+
+// A Result says what became of an item or a message.
+type Result int
+
+const (
+	Done   Result = iota
+	Failed        // it comes again
+	Dead          // a dead letter, or a message that is skipped
+	Later         // it comes again, and the attempt does not count
+	results
+)
+
+// Bounds are the upper ends of the buckets of times. They are part of what processes report to their node.
+var Bounds = [...]time.Duration{
+	time.Millisecond, 4 * time.Millisecond, 16 * time.Millisecond, 64 * time.Millisecond, 250 * time.Millisecond,
+	time.Second, 4 * time.Second, 15 * time.Second, time.Minute, 4 * time.Minute, 15 * time.Minute, time.Hour,
+}
+
+// MostNames is how many queues have series of their own, and how many topics. The others share the
+// empty name.
+const MostNames = 200
+
+// A Meter has counts and times. The zero value is ready to use, and a nil Meter measures nothing.
+type Meter struct {
+	// Moved, if set, is called at the first change after Take. It must not block.
+	Moved func()
+
+	moved  atomic.Bool
+	mu     sync.RWMutex
+	series map[about]*Series
+	names  map[string]int // how many series each sort has
+}
+
+// A Series has the figures of one name. A nil Series measures nothing.
+type Series struct {
+	m       *Meter
+	results [results]atomic.Uint64
+	buckets [len(Bounds) + 1]atomic.Uint64
+	micros  atomic.Uint64
+}
+
+// A Row is a series at one moment.
+type Row struct {
+	What    string                  `json:"what"`
+	Name    string                  `json:"name"`
+	Results [results]uint64         `json:"results"`
+	Buckets [len(Bounds) + 1]uint64 `json:"buckets"` // each time is in one bucket
+	Micros  uint64                  `json:"micros"`  // the sum of the times
+}
+
+// Label returns a name as valid UTF-8, which the labels of metrics and the names of spans must be.
+func Label(name string) string {
+	if !utf8.ValidString(name) {
+		return url.PathEscape(name)
+	}
+	return name
+}
+
+// Series returns the series of that name, and begins it if it is new.
+func (m *Meter) Series(what, name string) *Series {
+	if m == nil {
+		return nil
+	}
+	key := about{what, Label(name)}
+	m.mu.RLock()
+	s := m.series[key]
+	m.mu.RUnlock()
+	if s != nil {
+		return s
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.series == nil {
+		m.series, m.names = map[about]*Series{}, map[string]int{}
+	}
+	if m.series[key] == nil && m.names[what] >= MostNames {
+		key.name = ""
+	}
+	if m.series[key] == nil {
+		m.series[key] = &Series{m: m}
+		m.names[what]++
+	}
+	return m.series[key]
+}
+
+// Count adds a result.
+func (s *Series) Count(r Result) {
+	if s != nil {
+		s.results[r].Add(1)
+		s.m.move()
+	}
+}
+
+// Time adds a time.
+func (s *Series) Time(d time.Duration) {
+	if s == nil {
+		return
+	}
+	i, _ := slices.BinarySearch(Bounds[:], d)
+	s.buckets[i].Add(1)
+	s.micros.Add(uint64(max(d, 0).Microseconds()))
+	s.m.move()
+}
+
+func (m *Meter) move() {
+	if m.Moved != nil && !m.moved.Load() && !m.moved.Swap(true) {
+		m.Moved()
+	}
+}
+
+// Rows returns all series.
+func (m *Meter) Rows() []Row { return m.rows((*atomic.Uint64).Load) }
+
+// Take returns the series that have moved, and sets them to zero.
+func (m *Meter) Take() []Row {
+	m.moved.Store(false) // first, so that no change is left without a call of Moved
+	all := m.rows(func(n *atomic.Uint64) uint64 { return n.Swap(0) })
+	return slices.DeleteFunc(all, func(r Row) bool { return r == Row{What: r.What, Name: r.Name} })
+}
+
+func (m *Meter) rows(read func(*atomic.Uint64) uint64) (all []Row) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for key, s := range m.series {
+		r := Row{What: key.kind, Name: key.name, Micros: read(&s.micros)}
+		for i := range r.Results {
+			r.Results[i] = read(&s.results[i])
+		}
+		for i := range r.Buckets {
+			r.Buckets[i] = read(&s.buckets[i])
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// Add adds what another process has measured. It ignores a sort of series that it does not know.
+func (m *Meter) Add(r Row) {
+	if !slices.Contains([]string{Items, Messages, Waits, Holds}, r.What) {
+		return
+	}
+	s := m.Series(r.What, r.Name)
+	s.micros.Add(r.Micros)
+	for i, n := range r.Results {
+		s.results[i].Add(n)
+	}
+	for i, n := range r.Buckets {
+		s.buckets[i].Add(n)
+	}
+}

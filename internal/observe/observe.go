@@ -1,0 +1,104 @@
+// Package observe is the one place where the recipes say how waiting, holding and handling went. It
+// feeds the log, the events, the metrics and the traces.
+package observe
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+)
+
+// An Event has the fields of recipes.Event, which documents them.
+type Event struct {
+	Type  string
+	Name  string
+	Text  string
+	Fence int64
+	Error string
+}
+
+// Failures has the types of the events about failures, each with its message in the log.
+var Failures = map[string]string{
+	"item_failed":      "an item has failed",
+	"item_dead":        "an item is a dead letter",
+	"item_stuck":       "a handler has had an item for unusually long",
+	"item_broken":      "an item is taken from its handler",
+	"item_timed_out":   "a handler has exceeded its time limit",
+	"message_failed":   "a subscriber has failed",
+	"message_rejected": "a subscriber skips a message",
+	"message_stuck":    "a handler has had a message for unusually long",
+	"run_failed":       "a scheduled job failed",
+	"setting_refused":  "a setting is refused",
+	"setting_failed":   "a setting was not applied",
+}
+
+const (
+	repeatWindow = time.Minute
+	mostRepeats  = 5    // failures of one type and name that are told in a window
+	mostOfType   = 30   // and of one type; so a flood of one type hides no other
+	mostCounted  = 1000 // names whose untold failures are counted
+	longestError = 500  // bytes
+)
+
+// An Observer observes one client. Set its fields before the first use.
+type Observer struct {
+	Log    *slog.Logger
+	Notify func(Event)  // may be nil
+	Meter  *Meter       // may be nil
+	Tracer trace.Tracer // may be nil
+
+	mu     sync.Mutex
+	window time.Time     // when it began
+	told   map[about]int // in this window; the empty name has the sum of a type
+	untold map[about]int // since the last that was told
+}
+
+type about struct{ kind, name string }
+
+// Warn logs a failure and passes it on as an event, unless too many like it were told lately. The next
+// one that is told says how many were left out. The log line has attrs, or else the event's name and text.
+func (o *Observer) Warn(e Event, attrs ...any) {
+	untold, ok := o.admit(about{e.Type, "/" + e.Name})
+	if !ok {
+		return
+	}
+	if attrs == nil {
+		attrs = []any{"name", e.Name, "what", e.Text}
+	}
+	if e.Error = strings.ToValidUTF8(e.Error[:min(len(e.Error), longestError)], ""); e.Error != "" {
+		attrs = append(attrs, "error", e.Error)
+	}
+	if untold > 0 {
+		e.Text += fmt.Sprintf(" (%d more like it were left out before)", untold)
+		attrs = append(attrs, "left_out", untold)
+	}
+	o.Log.Warn(cmp.Or(Failures[e.Type], e.Type), attrs...)
+	if o.Notify != nil {
+		o.Notify(e)
+	}
+}
+
+func (o *Observer) admit(one about) (untold int, ok bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.told == nil || time.Since(o.window) >= repeatWindow {
+		o.window, o.told = time.Now(), map[about]int{}
+	}
+	if o.untold == nil || len(o.untold) > mostCounted {
+		o.untold = map[about]int{}
+	}
+	all := about{kind: one.kind}
+	if o.told[one] >= mostRepeats || o.told[all] >= mostOfType {
+		o.untold[one]++
+		return 0, false
+	}
+	o.told[one]++
+	o.told[all]++
+	defer delete(o.untold, one)
+	return o.untold[one], true
+}

@@ -1,0 +1,136 @@
+package observe
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func listening() (*Observer, *[]Event) {
+	var told []Event
+	return &Observer{Log: slog.New(slog.DiscardHandler), Notify: func(e Event) { told = append(told, e) }, Meter: &Meter{}}, &told
+}
+
+func TestRepeatsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, told := listening()
+		for range 100 {
+			o.Warn(Event{Type: "item_failed", Name: "a", Error: strings.Repeat("€", 1000)})
+		}
+		if len(*told) != mostRepeats || (*told)[0].Error != strings.Repeat("€", longestError/3) {
+			t.Fatalf("of one name: %+v", *told)
+		}
+		for i := range 500 {
+			o.Warn(Event{Type: "item_failed", Name: fmt.Sprint(i)})
+		}
+		if o.Warn(Event{Type: "item_dead", Name: "a"}); len(*told) != mostOfType+1 {
+			t.Fatalf("%d events of many names, and one of another type", len(*told))
+		}
+		time.Sleep(repeatWindow)
+		*told = nil
+		o.Warn(Event{Type: "item_failed", Name: "a"})
+		o.Warn(Event{Type: "item_failed", Name: "a"})
+		if len(*told) != 2 || !strings.Contains((*told)[0].Text, "95 more") || (*told)[1].Text != "" {
+			t.Errorf("a minute later: %+v", *told)
+		}
+	})
+}
+
+// A handler is stuck after three TTLs, unless handlers usually take that long.
+func TestStuck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, told := listening()
+		h := o.Handlers(Items, "a", 10*time.Second)
+		defer h.Close()
+		for i, step := range []struct {
+			takes time.Duration
+			want  []string
+		}{
+			{29 * time.Second, nil},
+			{110 * time.Second, nil},
+			{time.Hour + time.Second, []string{"3m21s", "13m26s", "53m46s"}},
+			{time.Hour, nil},
+		} {
+			w := Work{ID: "x", Attempt: 1}
+			h.Begin(&w, "")
+			time.Sleep(step.takes)
+			h.End(&w, nil)
+			synctest.Wait()
+			var ages []string
+			for _, e := range *told {
+				_, age, _ := strings.Cut(strings.TrimSuffix(e.Text, ", in attempt 1"), "item x has been with its handler for ")
+				ages = append(ages, age)
+			}
+			if *told = nil; !slices.Equal(ages, step.want) {
+				t.Errorf("step %d: stuck at %q, want %q", i, ages, step.want)
+			}
+		}
+	})
+}
+
+func TestMeter(t *testing.T) {
+	moves := 0
+	m, sum := &Meter{Moved: func() { moves++ }}, &Meter{}
+	for i := range 3 * MostNames {
+		m.Series(Items, fmt.Sprint("\xff", i)).Count(Done)
+	}
+	m.Series(Waits, "lock").Time(time.Second)
+	for _, r := range append(m.Take(), Row{What: "of a newer program"}) {
+		sum.Add(r)
+	}
+	done := uint64(0)
+	for _, r := range sum.Rows() {
+		if done += r.Results[Done]; r.What == Waits && (r.Buckets[5] != 1 || r.Micros != 1e6) {
+			t.Errorf("a second is counted as %+v", r)
+		}
+	}
+	if n := len(sum.Rows()); n > MostNames+2 || done != 3*MostNames || moves != 1 || len(m.Take()) != 0 {
+		t.Errorf("%d series have %d items; %d moves", n, done, moves)
+	}
+}
+
+func TestCarried(t *testing.T) {
+	const good = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+	o, _ := listening()
+	for given, want := range map[string]string{good: good, "": "", "\"\n": "", strings.ToUpper(good): "", "00-00000000000000000000000000000000-b7ad6b7169203331-01": ""} {
+		if got := o.Carried(t.Context(), given); got != want {
+			t.Errorf("%q is carried as %q", given, got)
+		}
+	}
+}
+
+// Without a provider, all that is done for a lock, an item and a message allocates nothing.
+func TestNoCostWithoutProvider(t *testing.T) {
+	o, _ := listening()
+	h := o.Handlers(Items, "a", time.Hour)
+	defer h.Close()
+	ctx, w := context.Background(), &Work{}
+	if n := testing.AllocsPerRun(100, func() {
+		span := o.Start(ctx, "hold", "lock", "a")
+		span.Within(ctx)
+		span.End(nil)
+		o.Meter.Series(Holds, "lock").Time(time.Second)
+		h.Begin(w, o.Carried(ctx, ""))
+		w.Context(ctx)
+		h.End(w, nil)
+		h.Count(Done)
+	}); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+func BenchmarkHandler(b *testing.B) {
+	o, _ := listening()
+	h, w := o.Handlers(Items, "a", time.Hour), &Work{}
+	defer h.Close()
+	for b.Loop() {
+		h.Begin(w, "")
+		h.End(w, nil)
+		h.Count(Done)
+	}
+}

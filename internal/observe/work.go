@@ -1,0 +1,167 @@
+package observe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/trace"
+)
+
+// A handler is stuck once it has run for stuckTTLs, and for stuckFactor times as long as the other
+// handlers of its consumer take. That is said again each time its age has grown by stuckFactor.
+const (
+	stuckTTLs   = 3
+	stuckFactor = 4
+)
+
+// Handlers observes the handlers of one consumer or subscriber. They share one timer, which runs only
+// while some work is under way. So a piece of work costs no allocation.
+type Handlers struct {
+	*Series
+
+	o          *Observer
+	what, name string
+	ttl        time.Duration
+	base       time.Time
+
+	mu      sync.Mutex
+	running Work          // the head of a ring
+	usual   time.Duration // the mean time of a handler; recent ones count more
+	timer   *time.Timer   // nil while it does not run
+	looking sync.WaitGroup
+}
+
+// Work is one call of a handler. Its owner sets the exported fields before Begin.
+type Work struct {
+	ID      string // of an item; never one that the user has chosen
+	Number  int64  // of a message
+	Attempt int
+	Fence   int64
+
+	begun      bool
+	span       *Span
+	began      time.Duration // since Handlers.base
+	told       time.Duration // its age when it was last called stuck
+	prev, next *Work         // nil unless it runs
+}
+
+func (w *Work) id() string {
+	if w.ID != "" {
+		return w.ID
+	}
+	return strconv.FormatInt(w.Number, 10)
+}
+
+// Handlers begins to observe the Items or Messages of that name. Close must follow.
+func (o *Observer) Handlers(what, name string, ttl time.Duration) *Handlers {
+	h := &Handlers{Series: o.Meter.Series(what, name), o: o, what: what, name: name, ttl: ttl, base: time.Now()}
+	h.running.prev, h.running.next = &h.running, &h.running
+	return h
+}
+
+// Begin notes that a handler begins. Its span continues the trace that came with the work, or else
+// begins a new one: the span of a consumer that runs for days would be no use as a parent.
+func (h *Handlers) Begin(w *Work, traceparent string) {
+	if h.o.Tracer != nil {
+		w.span = h.o.start(Continue(context.Background(), traceparent), "process "+Label(h.name), trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(
+			attribute.String("messaging.system", "quorate"), attribute.String("messaging.destination.name", Label(h.name)),
+			attribute.String("messaging.message.id", Label(w.id())), attribute.Int("quorate.attempt", w.Attempt)))
+	}
+	now := time.Since(h.base)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	w.begun = true
+	w.began, w.told, w.prev, w.next = now, 0, h.running.prev, &h.running
+	w.prev.next, w.next.prev = w, w
+	if h.timer == nil {
+		h.lookLaterLocked()
+	}
+}
+
+// Begun reports whether a handler has had the work.
+func (w *Work) Begun() bool { return w.begun }
+
+// Context returns the context for the handler.
+func (w *Work) Context(ctx context.Context) context.Context {
+	if w.span == nil {
+		return ctx
+	}
+	return trace.ContextWithSpan(ctx, w.span.span)
+}
+
+// End notes that the work is over, with an error if it has failed. It does nothing unless the work runs.
+func (h *Handlers) End(w *Work, failure error) {
+	now := time.Since(h.base)
+	h.mu.Lock()
+	if w.next == nil {
+		h.mu.Unlock()
+		return
+	}
+	w.prev.next, w.next.prev = w.next, w.prev
+	w.prev, w.next = nil, nil
+	took := now - w.began
+	if failure == nil {
+		h.usual = cmp.Or(h.usual, took)
+		h.usual += (took - h.usual) / 4
+	}
+	h.mu.Unlock()
+	h.Time(took)
+	w.span.End(failure)
+}
+
+// Event returns an event about the work, such as item_failed.
+func (h *Handlers) Event(w *Work, ending, text, why string) Event {
+	return Event{Type: h.what + "_" + ending, Name: h.name, Fence: w.Fence, Error: why,
+		Text: fmt.Sprintf("%s %s %s, in attempt %d", h.what, w.id(), text, w.Attempt)}
+}
+
+func (h *Handlers) lookLaterLocked() {
+	h.looking.Add(1)
+	h.timer = time.AfterFunc(h.ttl/2, h.look)
+}
+
+// look tells of the handlers that are stuck.
+func (h *Handlers) look() {
+	defer h.looking.Done()
+	var stuck []Event
+	now := time.Since(h.base)
+	h.mu.Lock()
+	for w := h.running.next; w != &h.running; w = w.next {
+		if age := now - w.began; age/stuckTTLs >= h.ttl && age/stuckFactor >= max(h.usual, w.told) {
+			w.told = age
+			stuck = append(stuck, h.Event(w, "stuck", fmt.Sprintf("has been with its handler for %v", age.Round(time.Second)), ""))
+		}
+	}
+	if h.timer = nil; h.running.next != &h.running {
+		h.lookLaterLocked()
+	}
+	h.mu.Unlock()
+	for _, e := range stuck {
+		h.o.Warn(e)
+	}
+}
+
+var errLeft = errors.New("its consumer ended before it was settled")
+
+// Close ends the work that still runs, and the timer. No Begin may follow.
+func (h *Handlers) Close() {
+	h.mu.Lock()
+	for h.running.next != &h.running {
+		w := h.running.next
+		h.mu.Unlock()
+		h.End(w, errLeft)
+		h.mu.Lock()
+	}
+	if h.timer != nil && h.timer.Stop() {
+		h.timer = nil
+		h.looking.Done()
+	}
+	h.mu.Unlock()
+	h.looking.Wait()
+}

@@ -1,0 +1,101 @@
+package pki
+
+import (
+	"bytes"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"math/big"
+	"slices"
+)
+
+// A notice is a certificate by which a machine says: "I had the secret of this CA, and have given it
+// up". The CA of that secret signs it, so only a holder of the secret can make one. A machine makes the
+// notice while it still has the secret, and shows it beside its own certificate once it no longer trusts
+// that secret. A notice certifies the CA's own public key and no role, so nobody can authenticate with it.
+
+const (
+	noticeName = "retired secret" // the space keeps it apart from the roles of voters and clients
+
+	// The limits keep all notices within one message of the pairing protocol.
+	noticesMost  = 6
+	tookOverMost = 8
+)
+
+// Notices are the notices of one machine, oldest first.
+type Notices []*x509.Certificate
+
+// ParseNotices reads the result of [Notices.PEM]. It skips what it cannot read: a lost notice costs only
+// a warning.
+func ParseNotices(text []byte) (all Notices) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && c.Subject.CommonName == noticeName {
+			all = all.With(c)
+		}
+	}
+	return all
+}
+
+// PEM returns the notices as text.
+func (all Notices) PEM() (text []byte) {
+	for _, c := range all {
+		text = append(text, certPEM(c.Raw)...)
+	}
+	return text
+}
+
+// With returns the notices with c as the newest. c replaces an earlier notice about the same secret.
+func (all Notices) With(c *x509.Certificate) Notices {
+	all = append(slices.DeleteFunc(slices.Clone(all), func(o *x509.Certificate) bool { return sameKey(o, c) }), c)
+	return all[max(0, len(all)-noticesMost):]
+}
+
+func sameKey(a, b *x509.Certificate) bool {
+	return bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo)
+}
+
+// Notice makes the notice about the secret that k shows. tookOver names the clusters from which this
+// machine's cluster has taken over, oldest first. Equal arguments give equal bytes.
+func (k *Keys) Notice(tookOver []string) (*x509.Certificate, error) {
+	t := &x509.Certificate{
+		SignatureAlgorithm: x509.PureEd25519, SerialNumber: big.NewInt(1), NotBefore: validFrom, NotAfter: validUntil,
+		Subject:               pkix.Name{CommonName: noticeName, OrganizationalUnit: tookOver[max(0, len(tookOver)-tookOverMost):]},
+		BasicConstraintsValid: true,
+	}
+	der, err := x509.CreateCertificate(nil, t, k.ca, k.ca.PublicKey, caKey(k.seed))
+	if err != nil {
+		return nil, broken("make the notice about a secret", err)
+	}
+	return x509.ParseCertificate(der)
+}
+
+// Retired returns the notices about the secrets that k does not trust. Only these may be shown to others.
+func (k *Keys) Retired(all Notices) Notices {
+	return slices.DeleteFunc(slices.Clone(all), func(c *x509.Certificate) bool {
+		return sameKey(c, k.ca) || k.also != nil && sameKey(c, k.also.ca)
+	})
+}
+
+// RetiredBy reports whether one of the certificates is a genuine notice about the secret that k shows.
+// It also returns the clusters that the notice names.
+func (k *Keys) RetiredBy(certs []*x509.Certificate) (tookOver []string, ok bool) {
+	for _, c := range certs {
+		if c.Subject.CommonName == noticeName && c.CheckSignatureFrom(k.ca) == nil {
+			return c.Subject.OrganizationalUnit, true
+		}
+	}
+	return nil, false
+}
+
+// Signed reports whether leaf comes from a secret that one of the notices is about.
+func (all Notices) Signed(leaf *x509.Certificate) bool {
+	return slices.ContainsFunc(all, func(c *x509.Certificate) bool {
+		return c.CheckSignature(leaf.SignatureAlgorithm, leaf.RawTBSCertificate, leaf.Signature) == nil
+	})
+}
+
+// Covers reports whether k trusts every secret that was trusts.
+func (k *Keys) Covers(was *Keys) bool {
+	trusts := func(o *Keys) bool { return o == nil || o.ca.Equal(k.ca) || k.also != nil && o.ca.Equal(k.also.ca) }
+	return trusts(was) && trusts(was.also)
+}

@@ -1,0 +1,58 @@
+// Package space holds the one rule for a full disk, database or quota: writes that add are refused
+// first, and a bounded reserve stays for the writes that free space.
+//
+// A delete needs no reserve, and always passes. But a worker also needs a lease, a claim and a
+// take before it can acknowledge an item. The caller marks such writes with [Reserve].
+package space
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
+)
+
+// The three refusals. Each wraps etcd's own error, which programs already look for.
+var (
+	ErrDiskFull     = fmt.Errorf("the disk of this node is nearly full: %w", rpctypes.ErrNoSpace)
+	ErrDatabaseFull = fmt.Errorf("the database is full: %w", rpctypes.ErrNoSpace)
+	ErrQuotaFull    = fmt.Errorf("the application's quota is used up: %w", rpctypes.ErrNoSpace)
+)
+
+// DiskRefusal begins the text of a refusal for a full disk. A socket carries only the text of an
+// error, so [Cause] looks for these words. Members of all versions use them.
+const DiskRefusal = "writes are refused because the disk is nearly full"
+
+// Cause returns the one of the three refusals that err stands for, or nil.
+func Cause(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, ErrDiskFull), strings.Contains(err.Error(), "desc = "+DiskRefusal):
+		return ErrDiskFull
+	case errors.Is(err, ErrQuotaFull):
+		return ErrQuotaFull
+	case errors.Is(err, rpctypes.ErrNoSpace), errors.Is(err, rpctypes.ErrGRPCNoSpace):
+		return ErrDatabaseFull
+	}
+	return nil
+}
+
+// reserveKey is gRPC metadata, so the mark crosses sockets and networks. Older members ignore it.
+const reserveKey = "quorate-reserve"
+
+// Reserve marks the writes that are made with the result: they free space, or a process needs them
+// in order to free space. Such a write must be small, and must not store new data of users.
+func Reserve(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, reserveKey, "1")
+}
+
+// MayUseReserve reports whether a write has the mark of [Reserve]. ctx is the caller's own context,
+// or that of a gRPC server.
+func MayUseReserve(ctx context.Context) bool {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	return len(md[reserveKey]) > 0 || len(metadata.ValueFromIncomingContext(ctx, reserveKey)) > 0
+}

@@ -1,0 +1,142 @@
+package values
+
+import (
+	"bytes"
+	"encoding/json"
+	"reflect"
+	"unicode/utf8"
+)
+
+// Line returns v as one line of JSON in UTF-8, without a line break. It does not escape HTML.
+//
+// If v is a list, one odd element does not spoil it. An element that cannot be encoded is replaced
+// by {"unreadable":"why"}, and a field that is too deep is changed as by Fold.
+func Line(v any) ([]byte, error) {
+	text, err := encode(v)
+	if all := reflect.ValueOf(v); err != nil && all.Kind() == reflect.Slice && all.Type().Elem().Kind() != reflect.Uint8 {
+		each := make([][]byte, all.Len())
+		for i := range each {
+			if each[i], err = encode(all.Index(i).Interface()); err != nil {
+				each[i], err = encode(map[string]string{"unreadable": err.Error()})
+			}
+		}
+		text = append(append([]byte("["), bytes.Join(each, []byte(","))...), ']')
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !utf8.Valid(text) { // Go takes any bytes in the strings of a raw value, and other languages do not
+		text = bytes.ToValidUTF8(text, []byte("\uFFFD"))
+	}
+	if text[0] == '[' {
+		text = Fold(text)
+	}
+	return text, nil
+}
+
+func encode(v any) ([]byte, error) {
+	var b bytes.Buffer
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
+	err := enc.Encode(v)
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
+}
+
+// Fold takes a result of Line: an object, or a list of objects. It replaces each of their fields that
+// is deeper than MaxDepth by a string with the field's JSON, and adds "too_deep":true behind it.
+func Fold(line []byte) []byte {
+	if Depth(line) <= MaxDepth {
+		return line
+	}
+	outer := 1 // the depth at which the fields are
+	if line[0] == '[' {
+		outer = 2
+	}
+	var out []byte
+	depth, most, begin, copied := 0, 0, 0, 0
+	for i := 0; i < len(line); i++ {
+		switch line[i] {
+		case '"':
+			i = closingQuote(line, i)
+		case '[', '{':
+			if depth == outer {
+				begin, most = i, 0
+			}
+			depth++
+			most = max(most, depth-outer)
+		case ']', '}':
+			if depth--; depth == outer && most > MaxDepth {
+				text, _ := encode(string(line[begin : i+1])) // a string cannot fail
+				out = append(append(out, line[copied:begin]...), text...)
+				if line[begin-1] == ':' {
+					out = append(out, `,"too_deep":true`...)
+				}
+				copied = i + 1
+			}
+		}
+	}
+	return append(out, line[copied:]...)
+}
+
+// Indentation may make a text this many times as large, plus slack bytes.
+const (
+	growth = 8
+	slack  = 4 << 10
+)
+
+// Indent indents valid JSON as json.Indent does with two spaces. Indenting costs the size times the
+// depth. So if the text would grow too much, only its two outer levels are indented.
+func Indent(text []byte) []byte {
+	if out := indent(text, len(text), growth*len(text)+slack); out != nil {
+		return out
+	}
+	return indent(text, 2, growth*len(text)+slack)
+}
+
+// indent indents that many levels. It returns nil if the result has more than room bytes.
+func indent(text []byte, levels, room int) []byte {
+	out, depth := make([]byte, 0, 2*len(text)), 0
+	newLine := func(at int) {
+		if depth <= levels {
+			out = append(out, '\n')
+			for range at {
+				out = append(out, ' ', ' ')
+			}
+		}
+	}
+	opened := false // the last byte began a list or an object
+	for i := 0; i < len(text) && len(out) <= room; i++ {
+		c := text[i]
+		switch c {
+		case ' ', '\t', '\r', '\n':
+			continue
+		case ']', '}':
+			if !opened {
+				newLine(depth - 1)
+			}
+			out, depth, opened = append(out, c), depth-1, false
+			continue
+		}
+		if opened {
+			newLine(depth)
+		}
+		out, opened = append(out, c), false
+		switch c {
+		case '"':
+			end := closingQuote(text, i)
+			out, i = append(out, text[i+1:end+1]...), end
+		case '[', '{':
+			depth, opened = depth+1, true
+		case ',':
+			newLine(depth)
+		case ':':
+			if depth <= levels {
+				out = append(out, ' ')
+			}
+		}
+	}
+	if len(out) > room {
+		return nil
+	}
+	return out
+}

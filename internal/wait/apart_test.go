@@ -1,0 +1,30 @@
+package wait_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+func TestApart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		turn, disk, begun := make(chan struct{}, 1), make(chan int), 0
+		read := func() (int, error) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return wait.Apart(ctx, turn, func() (int, error) { begun++; return <-disk, nil })
+		}
+		for range 3 {
+			if _, err := read(); err != context.DeadlineExceeded {
+				t.Errorf("while the disk hangs: %v", err)
+			}
+		}
+		close(disk)
+		if _, err := read(); err != nil || begun != 2 {
+			t.Errorf("afterwards: %v; %d reads began", err, begun)
+		}
+	})
+}

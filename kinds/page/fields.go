@@ -1,0 +1,48 @@
+package page
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"time"
+
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/recipes"
+)
+
+// byFields is the layout of a kind that has none of its own: a column for each field.
+func byFields(k kinds.Kind) (l layout) {
+	var fields []reflect.StructField
+	for _, f := range reflect.VisibleFields(k.Type) {
+		if f.IsExported() && !f.Anonymous && f.Tag.Get("json") != "-" && f.Name != "Path" { // where the keys are is for programs
+			fields, l.heads = append(fields, f), append(l.heads, f.Name)
+		}
+	}
+	l.fill = func(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
+		list, err := k.List(ctx, c)
+		var all []reflect.Value
+		for _, one := range reflect.ValueOf(list).Seq2() {
+			all = append(all, one)
+		}
+		return rows(s, all, func(one reflect.Value) (row []Cell) {
+			for _, f := range fields {
+				row = append(row, fieldCell(one.FieldByIndex(f.Index), now))
+			}
+			return row
+		}), err
+	}
+	return l
+}
+
+func fieldCell(v reflect.Value, now time.Time) Cell {
+	switch x := v.Interface().(type) {
+	case time.Time:
+		return Moment(x, now)
+	case []recipes.Contender:
+		return waiting(x)
+	}
+	if v.Kind() == reflect.Slice || v.Kind() == reflect.Map {
+		return number(v.Len())
+	}
+	return Text(short(fmt.Sprint(v.Interface())))
+}

@@ -1,0 +1,39 @@
+package page
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/recipes"
+)
+
+// mostBehind is how many machines without the newest version a row names.
+const mostBehind = 5
+
+func files(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
+	all, err := kinds.Files.List(ctx, c)
+	return rows(s, all, func(f recipes.FilesInfo) []Cell {
+		on, stuck := 0, false
+		var behind []string
+		for _, m := range f.Machines {
+			stuck = stuck || m.Why != ""
+			switch {
+			case m.Current:
+				on++
+			case len(behind) == mostBehind:
+			case m.Why != "":
+				behind = append(behind, m.Name+": "+m.Why)
+			default:
+				behind = append(behind, m.Name+": fetching")
+			}
+		}
+		put := Cell{}
+		if f.Number > 0 {
+			put = Moment(f.At, now)
+		}
+		return []Cell{Text(f.Name), number(int(f.Number)), Text(filekeys.Bytes(f.Size)), put, Text(fmt.Sprintf("%d of %d", on, len(f.Machines)), behind...).BadIf(stuck)}
+	}), err
+}

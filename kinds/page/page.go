@@ -1,0 +1,115 @@
+// Package page shows the state of a cluster as one HTML page, for people who have a browser but no
+// shell.
+//
+// It only reads, and needs nothing but the node: no external fonts, pictures or scripts. Its links
+// are relative, so it works under any prefix. All text of users stays text: html/template escapes
+// it, <bdi> keeps its direction to itself, and the Content-Security-Policy runs no script and
+// applies no style but the page's own.
+package page
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	_ "embed"
+	"encoding/base64"
+	"html/template"
+	"net/http"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/kinds"
+)
+
+var (
+	//go:embed page.html
+	html string
+	//go:embed page.css
+	css string
+	//go:embed page.js
+	js string
+
+	tmpl   = template.Must(template.New("page").Funcs(template.FuncMap{"plain": turns.Replace, "pieces": problem.Pieces}).Parse(html))
+	policy = "default-src 'none'; connect-src 'self'; script-src '" + hash(js) + "'; style-src '" + hash(css) +
+		"'; base-uri 'none'; form-action 'none'; frame-ancestors 'self'"
+)
+
+// turns makes the characters visible that change the writing direction. They could make one name
+// look like another.
+var turns = strings.NewReplacer("\u202a", `\u202a`, "\u202b", `\u202b`, "\u202c", `\u202c`, "\u202d", `\u202d`, "\u202e", `\u202e`,
+	"\u2066", `\u2066`, "\u2067", `\u2067`, "\u2068", `\u2068`, "\u2069", `\u2069`)
+
+func hash(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return "sha256-" + base64.StdEncoding.EncodeToString(sum[:])
+}
+
+// A Node is what the page says of the node that serves it.
+type Node struct {
+	Name, Cluster string
+	Verdict       string // how it is, in a few words
+	Well          bool   // nobody need do anything
+	Outdated      bool   // no majority answers, so the lists are what this node knew last
+	Problems      []problem.Problem
+	Members       Section
+	Events        Section
+	LastEvent     string // the ID of the newest one, behind which the script listens
+}
+
+// view is what the template gets.
+type view struct {
+	Node
+	CSS      template.CSS
+	JS       template.JS
+	At       time.Time
+	Sections []Section
+	Unused   []string // titles of those that have nothing to show
+	Trouble  *problem.Problem
+}
+
+// Handler serves the page of a node. look and etcd are called for each request; etcd is
+// the client of the member that serves the node, nil while there is none. The page has a list
+// for each of the kinds shown.
+func Handler(look func(context.Context) Node, etcd func() *clientv3.Client, shown []kinds.Kind) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// The server's read timeout would end the reading, as if the caller had gone.
+		http.NewResponseController(w).SetReadDeadline(time.Time{})
+		v, lists := view{At: time.Now()}, make(chan []Section, 1)
+		go func() { lists <- read(r.Context(), etcd(), shown, v.At) }()
+		v.Node = look(r.Context())
+		for _, s := range append(append([]Section{v.Members}, <-lists...), v.Events) {
+			if len(s.Rows) == 0 && s.Trouble == "" {
+				v.Unused = append(v.Unused, strings.ToLower(s.Title))
+			} else {
+				v.Sections = append(v.Sections, s)
+			}
+		}
+		v.write(w, http.StatusOK)
+	})
+}
+
+// Refuse answers with an error page. A status page that is already open shows the error above its
+// last content, and recovers by itself.
+func Refuse(w http.ResponseWriter, code int, p problem.Problem) {
+	view{Node: Node{Verdict: "No answer"}, At: time.Now(), Trouble: &p}.write(w, code)
+}
+
+func (v view) write(w http.ResponseWriter, code int) {
+	v.CSS, v.JS = template.CSS(css), template.JS(js)
+	var b bytes.Buffer
+	if err := tmpl.Execute(&b, v); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	h := w.Header()
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Content-Security-Policy", policy)
+	h.Set("Cache-Control", "no-store")
+	h.Set("Referrer-Policy", "no-referrer") // the path of `peer page` is its key
+	h.Set("X-Content-Type-Options", "nosniff")
+	w.WriteHeader(code)
+	w.Write(b.Bytes())
+}

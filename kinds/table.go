@@ -1,0 +1,125 @@
+package kinds
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/schedule"
+	"github.com/quorate/quorate/recipes/setting"
+)
+
+// All returns every kind, in the order of the status page.
+func All() []Kind {
+	return []Kind{Elections.Any(), Locks.Any(), Semaphores.Any(), Queues.Any(), Topics.Any(), Services.Any(), Settings.Any(), Schedules.Any(), Files.Any()}
+}
+
+var Elections = Of[recipes.ElectionInfo]{
+	About: About{Name: "election", Plural: "elections", Command: "election", Keys: "election", Claims: `election/`, Mounted: true},
+	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.ElectionInfo, error) { return c.Elections(ctx) },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (recipes.ElectionInfo, error) {
+		return c.Election(name).Info(ctx)
+	},
+	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.ElectionInfo, error] {
+		return c.Election(name).Watch(ctx)
+	},
+}
+
+var Locks = Of[recipes.LockInfo]{
+	About: About{Name: "lock", Plural: "locks", Command: "lock", Keys: "lock", Claims: `lock/`, Mounted: true},
+	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.LockInfo, error) { return c.Locks(ctx) },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (recipes.LockInfo, error) {
+		return c.Mutex(name).Info(ctx)
+	},
+	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.LockInfo, error] {
+		return c.Mutex(name).Watch(ctx)
+	},
+}
+
+var Semaphores = Of[recipes.SemaphoreInfo]{
+	About: About{Name: "semaphore", Plural: "semaphores", Command: "semaphore", Keys: "sem", Claims: `sem/`, Mounted: true},
+	List: func(ctx context.Context, c *recipes.Client) ([]recipes.SemaphoreInfo, error) {
+		return c.Semaphores(ctx)
+	},
+	Get: func(ctx context.Context, c *recipes.Client, name string) (recipes.SemaphoreInfo, error) {
+		return c.Semaphore(name, 1).Info(ctx)
+	},
+	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.SemaphoreInfo, error] {
+		return c.Semaphore(name, 1).Watch(ctx)
+	},
+}
+
+var Queues = Of[recipes.QueueInfo]{
+	About: About{Name: "queue", Plural: "queues", Command: "queue", Keys: "queue", Claims: `(queue|cond)/[^/]+/q/c/`, Mounted: true},
+	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.QueueInfo, error) { return c.Queues(ctx) },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (recipes.QueueInfo, error) {
+		return recipes.NewQueue[json.RawMessage](c, name).Info(ctx)
+	},
+	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.QueueInfo, error] {
+		return recipes.NewQueue[json.RawMessage](c, name).Watch(ctx)
+	},
+}
+
+// Topics have no claims of their own: a subscriber holds a lock.
+var Topics = Of[recipes.TopicInfo]{
+	About: About{Name: "topic", Plural: "topics", Command: "topic", Keys: "topic", Beside: "lock/topic%2F"},
+	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.TopicInfo, error) { return c.Topics(ctx) },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (recipes.TopicInfo, error) {
+		return recipes.NewTopic[json.RawMessage](c, name).Info(ctx)
+	},
+	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.TopicInfo, error] {
+		return recipes.NewTopic[json.RawMessage](c, name).Watch(ctx)
+	},
+}
+
+// Services have no claims: an instance is on a lease, but it keeps nobody else out.
+var Services = Of[recipes.ServiceInfo]{
+	About: About{Name: "service", Plural: "services", Command: "registry", Keys: "svc", Mounted: true},
+	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.ServiceInfo, error) { return c.Services(ctx) },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (recipes.ServiceInfo, error) {
+		return c.Service(name).Info(ctx)
+	},
+	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.ServiceInfo, error] {
+		return func(yield func(recipes.ServiceInfo, error) bool) {
+			for list, fresh := range c.Service(name).Watch(ctx) {
+				// A copy without a revision was never read from the cluster.
+				if fresh.Revision > 0 && !yield(recipes.ServiceInfo{Name: name, Instances: list}, nil) {
+					return
+				}
+			}
+		}
+	},
+}
+
+var Settings = Of[setting.Info]{
+	About: About{Name: "setting", Plural: "settings", Command: "setting", Keys: "set", Mounted: true},
+	List:  func(ctx context.Context, c *recipes.Client) ([]setting.Info, error) { return setting.List(ctx, c, "") },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (setting.Info, error) {
+		return setting.Get(ctx, c, name)
+	},
+	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[setting.Info, error] {
+		return setting.Follow(ctx, c, name)
+	},
+}
+
+// Schedules have no claims of their own: a run is an item of a queue.
+var Schedules = Of[schedule.Info]{
+	About: About{Name: "schedule", Plural: "schedules", Command: "schedule", Keys: "sched", Mounted: true},
+	List:  func(ctx context.Context, c *recipes.Client) ([]schedule.Info, error) { return schedule.List(ctx, c) },
+	Get: func(ctx context.Context, c *recipes.Client, name string) (schedule.Info, error) {
+		const longest = 255 - len("schedule/") // its queue is called schedule/<name>
+		if len(name) > longest {
+			return schedule.Info{}, &problem.Error{Problem: problem.Problem{Code: "name", What: fmt.Sprintf("a schedule's name of %d bytes is refused", len(name)),
+				Why: "it is part of a queue's name", Do: fmt.Sprintf("give a name of 1 to %d bytes", longest)}, Err: recipes.ErrName}
+		}
+		all, err := schedule.List(ctx, c)
+		if i := slices.IndexFunc(all, func(s schedule.Info) bool { return s.Name == name }); i >= 0 {
+			return all[i], nil
+		}
+		return schedule.Info{Name: name}, err
+	},
+}

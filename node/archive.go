@@ -1,0 +1,119 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/node/internal/records"
+)
+
+// ErrReport: ReadReport cannot read a file.
+// Why: it is not a report, it is cut off or too large, or a newer version wrote it.
+// Do: ask for the whole file as peer report has written it, or update the program that reads it.
+var ErrReport = records.ErrReport
+
+// Report writes a zip file that a customer can send to the vendor. For each machine that answers, it has the
+// status, the journal, the configuration, versions, metrics, the calls of all goroutines, a heap profile and figures
+// of the disks. It names the other machines, with the reason. Report needs no majority, and has all answers
+// within 8 s. [ReadReport] and peer report show read the file.
+//
+// The file holds no secret, no private key, no stored value, no text of the program's errors, and no configured
+// command. It does hold names: of machines, users and processes, of locks, queues, settings and the like,
+// and paths and addresses.
+func (n *Node) Report(ctx context.Context, w io.Writer) error {
+	if err := n.reports.Write(ctx, w); err != nil {
+		return fmt.Errorf("write report: %w", err)
+	}
+	return nil
+}
+
+// A Report is the story in a file of [Node.Report]. All its texts come from that file: escape them before
+// you show them.
+type Report struct {
+	Time     time.Time       `json:"time"` // when it was made, in the time zone of the machine that made it
+	Cluster  string          `json:"cluster"`
+	Machines []ReportMachine `json:"machines"`
+	Events   []Event         `json:"events"` // of all machines, oldest first
+}
+
+// A ReportMachine is one machine in a [Report].
+type ReportMachine struct {
+	Name     string    `json:"name"`
+	ID       string    `json:"id"`                 // the node ID
+	Missing  string    `json:"missing,omitempty"`  // why the report has nothing of this machine
+	Version  string    `json:"version,omitempty"`  // of Quorate
+	Time     time.Time `json:"time,omitzero"`      // its clock when it answered
+	Problems []Problem `json:"problems,omitempty"` // at that time; without their advice
+	Trouble  []string  `json:"trouble,omitempty"`  // which of its files are missing or damaged
+}
+
+// ReadReport reads a file of [Node.Report], which has size bytes. The file may come from anybody: ReadReport
+// unpacks nothing to the disk, and bounds its memory. The error wraps [ErrReport].
+func ReadReport(r io.ReaderAt, size int64) (Report, error) {
+	s, err := records.Read(r, size)
+	return Report{Time: s.Time, Cluster: s.Cluster, Events: convert(s.Events, eventOf),
+		Machines: convert(s.Machines, func(m records.Machine) ReportMachine { return ReportMachine(m) })}, err
+}
+
+func (n *Node) newReports(cfg Config) *records.Reports {
+	return &records.Reports{Core: n.core, Config: cfg.inReport(),
+		Status: func() any {
+			s := n.Status()
+			s.Problems = records.Problems(s.Problems)
+			return s
+		},
+		Metrics: func() http.Handler {
+			mux := http.NewServeMux()
+			control{n}.routeMetrics(mux, kinds.All())
+			return mux
+		},
+	}
+}
+
+// inReport lists what a report may say of the configuration. Of secrets and functions it says only whether
+// they are set. A new field stays out until it is named here.
+func (c *Config) inReport() map[string]any {
+	return map[string]any{
+		"name": c.Name, "cluster": c.Cluster, "join": c.Join, "voters": c.Voters, "client": c.Client,
+		"start_alone": c.StartAlone, "leave_on_close": c.LeaveOnClose,
+		"listen": c.Listen, "advertise": c.Advertise, "base_port": c.BasePort, "ports": c.Ports,
+		"data_dir": c.DataDir, "wal_dir": c.WALDir, "socket": c.Socket, "socket_group": c.SocketGroup, "database": c.Database,
+		"ttl": c.TTL.String(), "tick": c.Timing.Tick.String(), "election": c.Timing.Election.String(),
+		"close_timeout": c.CloseTimeout.String(), "cert_lifetime": c.CertLifetime.String(), "snapshots_every": c.Snapshots.Every.String(),
+		"files_dir": c.Files.Dir, "files_space": c.Files.Space, "files_rate": c.Files.Rate,
+		"has_secret": c.Secret.read != nil, "has_also_trust": c.AlsoTrust.read != nil, "has_own_tls": !c.TLS.isZero(),
+		"drain": c.Drain.String(), "has_tracer": c.TracerProvider != nil,
+		"has_discover": c.Discover != nil, "has_etcd_config": c.EtcdConfig != nil,
+		"apps": convert(c.Apps, func(a App) map[string]any {
+			return map[string]any{"name": a.Name, "port": a.Port, "listen": a.Listen, "group": a.Group, "quota": a.Quota, "files": a.Files,
+				"plain": a.Plain, "zookeeper": a.ZooKeeper, "has_ca": a.CAFile != "", "has_cert": a.CertFile != "", "has_password": a.PasswordFile != ""}
+		}),
+	}
+}
+
+const reportPath = "/v1/report"
+
+func (n control) serveArchive(w http.ResponseWriter, r *http.Request) {
+	http.NewResponseController(w).SetReadDeadline(time.Time{}) // the server's read timeout would end the call
+	w.Header().Set("Content-Type", "application/zip")
+	if n.Report(r.Context(), w) != nil {
+		panic(http.ErrAbortHandler) // the reader must not think that the report is complete
+	}
+}
+
+// Report is [Node.Report] of the remote node.
+func (r Remote) Report(ctx context.Context, w io.Writer) error {
+	resp, err := r.get(ctx, reportPath, "")
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if _, err := io.Copy(w, resp.Body); err != nil {
+		return fmt.Errorf("read report: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,218 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/testhook"
+)
+
+// A box is a node without Join that has a loopback address of its own once it is paired.
+type box struct {
+	*Node
+	cfg  Config
+	hook *testhook.Hook
+}
+
+const boxPort = 24780
+
+func newLoopback() string {
+	return fmt.Sprintf("127.%d.%d.%d", 1+rand.N(250), rand.N(250), 2+rand.N(250))
+}
+
+func newBox(t *testing.T, name string) *box {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "box") // t.TempDir is too long for a socket
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	b := &box{
+		cfg:  Config{Name: name, DataDir: dir, TTL: time.Minute, EtcdConfig: func(c *embed.EtcdConfig) { c.UnsafeNoFsync = true }},
+		hook: &testhook.Hook{PairedListen: newLoopback(), PairedPort: boxPort},
+	}
+	b.start(t)
+	return b
+}
+
+func (b *box) start(t *testing.T) {
+	t.Helper()
+	n, err := Start(testhook.With(t.Context(), b.hook), b.cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.Close() })
+	b.Node = n
+}
+
+// gossipAddr is where the box listens once it is paired.
+func (b *box) gossipAddr() string { return fmt.Sprintf("%s:%d", b.hook.PairedListen, boxPort) }
+
+func patient(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// put repeats its write: one that meets an election may end with an error.
+func (b *box) put(t *testing.T, key, value string) {
+	t.Helper()
+	b.await(t, "a write", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		_, err := b.Etcd().Put(ctx, key, value)
+		return err == nil
+	})
+}
+
+func (b *box) get(t *testing.T, key string) string {
+	t.Helper()
+	r, err := b.Etcd().Get(patient(t), key)
+	if err != nil {
+		t.Fatalf("%s reads %s: %v; %v", b.cfg.Name, key, err, b.Status().Problems)
+	}
+	if len(r.Kvs) == 0 {
+		return ""
+	}
+	return string(r.Kvs[0].Value)
+}
+
+func (b *box) await(t *testing.T, what string, so func() bool) {
+	t.Helper()
+	for ctx := patient(t); !so(); time.Sleep(10 * time.Millisecond) {
+		if ctx.Err() != nil {
+			t.Fatalf("%s waits in vain for %s: %+v", b.cfg.Name, what, b.Status())
+		}
+	}
+}
+
+// pairByFile writes paired.json in a Change.
+func (b *box) pairByFile(t *testing.T, p datadir.Paired) {
+	t.Helper()
+	if err := b.core.Change(patient(t), core.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(b.core.Dir) }}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A node that keeps its data keeps its locks. A node that gives them up loses its locks, gets a new
+// ID, and its handles lead to the other cluster.
+func TestRenew(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	ctx := patient(t)
+	a, b := newBox(t, "a"), newBox(t, "b")
+	var reading sync.WaitGroup
+	done, stop := context.WithCancel(ctx)
+	defer reading.Wait()
+	defer stop()
+	reading.Go(func() { // for the race detector
+		for ; done.Err() == nil; time.Sleep(time.Millisecond) {
+			a.Status()
+			b.core.Refresh(done)
+			b.core.KnownMembers()
+		}
+	})
+	a.put(t, "k", "of a")
+	b.put(t, "k", "of b")
+	kept, err := a.Mutex("m").Lock(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	lost, err := b.Mutex("m").Lock(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ids := []string{a.core.ID(), b.core.ID()}
+	client := b.Etcd()
+
+	p := datadir.Paired{Cluster: "boxes", Secret: NewSecret()}
+	a.pairByFile(t, p)
+	p.Anew = true
+	b.pairByFile(t, p) // b cannot reach a yet, so only the renewal can end its lock
+	if lost.Err() == nil {
+		t.Error("b still holds its lock")
+	}
+	p.Join, p.Anew = []string{a.gossipAddr()}, false
+	b.pairByFile(t, p)
+
+	if r, err := client.Get(ctx, "k"); err != nil || string(r.Kvs[0].Value) != "of a" {
+		t.Fatalf("the old handle of b reads %v, %v", r, err)
+	}
+	if a.core.ID() != ids[0] || b.core.ID() == ids[1] || b.Recipes().Node() != b.core.ID() || b.Status().ID != b.core.ID() {
+		t.Errorf("the IDs were %v, and are %s and %s; the recipes of b say %s", ids, a.core.ID(), b.core.ID(), b.Recipes().Node())
+	}
+	for _, x := range []*box{b, a} { // as members of a cluster
+		if err := x.core.Change(ctx, core.Change{Why: "a test"}); err != nil {
+			t.Fatal(err)
+		}
+		x.put(t, "k", x.cfg.Name)
+	}
+	if err := kept.Err(); err != nil {
+		t.Errorf("the lock of a: %v", err)
+	}
+	if err := kept.Release(ctx); err != nil {
+		t.Error(err)
+	}
+	if in := Inspect(b.cfg); len(in.Problems) > 0 {
+		t.Errorf("Inspect finds %v", in.Problems)
+	}
+}
+
+// After a failed change, and after a change on which it cannot begin, the node serves as before.
+func TestRenewFails(t *testing.T) {
+	t.Parallel()
+	b := newBox(t, "b")
+	b.put(t, "k", "v")
+	failure := errors.New("the disk is full")
+	if err := b.core.Change(patient(t), core.Change{Apply: func(context.Context) error { return failure }}); !errors.Is(err, failure) {
+		t.Errorf("got %v", err)
+	}
+	damage := core.Change{
+		Apply: func(context.Context) error { return os.WriteFile(b.core.Dir.Paired(), []byte("{"), 0o600) },
+		Undo:  func() error { return os.Remove(b.core.Dir.Paired()) },
+	}
+	if err := b.core.Change(patient(t), damage); !errors.Is(err, ErrDataDir) {
+		t.Errorf("got %v", err)
+	}
+	if got := b.get(t, "k"); got != "v" {
+		t.Errorf("it reads %q", got)
+	}
+	damage.Undo = nil
+	if err := b.core.Change(patient(t), damage); !errors.Is(err, ErrDataDir) || !errors.Is(b.Err(), ErrDataDir) {
+		t.Errorf("without undo: %v; the node: %v", err, b.Err())
+	}
+}
+
+// Close during a renewal leaves no port open.
+func TestCloseWhileRenewing(t *testing.T) {
+	t.Parallel()
+	b := newBox(t, "b")
+	closed := make(chan error, 1)
+	err := b.core.Change(patient(t), core.Change{Apply: func(ctx context.Context) error {
+		go func() { closed <- b.Close() }()
+		<-ctx.Done()
+		return datadir.Paired{Cluster: "boxes", Secret: NewSecret()}.Write(b.core.Dir)
+	}})
+	if err := errors.Join(err, <-closed); err != nil {
+		t.Fatal(err)
+	}
+	l, err := net.Listen("tcp", b.gossipAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.Close()
+	if err := b.core.Change(patient(t), core.Change{}); !errors.Is(err, ErrClosed) {
+		t.Errorf("after Close: %v", err)
+	}
+}

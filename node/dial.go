@@ -1,0 +1,105 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+
+	"github.com/quorate/quorate/embed/appwall"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/files"
+	"github.com/quorate/quorate/node/internal/sockets"
+	"github.com/quorate/quorate/recipes"
+)
+
+// beside returns this process's path to the etcd socket, in the directory of the control socket.
+// The path that the node reports is valid only for the node. If one of the two processes runs in a
+// container, that path may lead to a different node in this process's file system.
+func beside(control, reported string) string {
+	dir, err := filepath.Abs(filepath.Dir(control))
+	if fi, lerr := os.Lstat(control); err != nil || lerr != nil || fi.Mode()&fs.ModeSymlink != 0 {
+		return reported // the control socket is a symbolic link, so etcd's socket may be in another directory
+	}
+	return filepath.Join(dir, filepath.Base(reported))
+}
+
+// reconnect makes a client reconnect soon after its node is back. gRPC's default
+// backoff begins at a second and grows to two minutes. That protects a server
+// with many clients on a network, but dialling a local socket costs nothing.
+var reconnect = grpc.ConnectParams{
+	Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 500 * time.Millisecond},
+	MinConnectTimeout: 5 * time.Second,
+}
+
+// Dial connects to the node whose control socket is at that path, from another
+// process of the same machine, and returns a client for the same recipes that the
+// node has. The caller must close the client, which releases what the client
+// holds. The client outlives the node, and reconnects within a second after a
+// restart. Dial returns [ErrSocket] when no node answers; ctx bounds the dialling
+// only.
+//
+// The client names its node by the ID that the node has now. [Node.Accept] and
+// [Node.TakeOver] change that ID; dial again after them.
+//
+// An empty path means the environment variable PEER_SOCKET, or else
+// /run/peer/peer.sock, as for the commands of peer.
+func Dial(ctx context.Context, socket string, opts ...recipes.Options) (*recipes.Client, error) {
+	socket = cmp.Or(socket, usualSocket())
+	s, err := Remote{Socket: socket}.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if s.Etcd.Socket == "" {
+		return nil, sockets.Refuse("the node on "+socket+" has no etcd socket", "it is "+string(s.Phase), "wait for it: peer wait-ready --socket "+problem.Word(socket), ErrSocket)
+	}
+	etcd := beside(socket, s.Etcd.Socket)
+	c, err := clientv3.New(clientv3.Config{
+		Endpoints:   []string{(&url.URL{Scheme: "unix", Path: etcd}).String()},
+		DialTimeout: 5 * time.Second,
+		DialOptions: []grpc.DialOption{grpc.WithConnectParams(reconnect), appwall.NameRefusals()},
+		Logger:      zap.NewNop(),
+	})
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s: %w", etcd, err)
+	}
+	o := first(opts)
+	o.CloseEtcd = true
+	o.Files = files.Remote{Web: web.Unix(socket), Host: "node"}
+	o.Node = cmp.Or(o.Node, s.ID)
+	if o.Machines == nil {
+		o.Machines = func() int {
+			return max(diagnosis.Machines(convert(s.Members, func(m MemberStatus) diagnosis.Member { return diagnosis.Member(m) })), s.Machines)
+		}
+	}
+	if o.Owner == "" {
+		host, _ := os.Hostname()
+		o.Owner = fmt.Sprintf("%s:%d", cmp.Or(host, "unknown"), os.Getpid())
+	}
+	reports, also := &reporter{to: Remote{Socket: socket}, owner: o.Owner}, o.Notify
+	reports.meter.Moved, o.Meter = reports.measured, &reports.meter
+	o.Notify = func(e recipes.Event) {
+		reports.add(e)
+		if also != nil {
+			also(e)
+		}
+	}
+	c.Watcher = reporting{c.Watcher, reports}
+	rc, err := recipes.New(c, o)
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return rc, nil
+}

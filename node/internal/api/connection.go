@@ -1,0 +1,122 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// Go's server cancels a request as soon as its caller stops sending. But socat and nc stop sending at
+// the end of their input, and still wait for the answer.
+
+// stillThere is how often a caller that has stopped sending is checked.
+const stillThere = 100 * time.Millisecond
+
+type (
+	socketKey  struct{}
+	sendingKey struct{}
+)
+
+type socket struct {
+	conn   *net.UnixConn
+	server context.Context
+}
+
+// OnSocket notes that requests come over c. ctx is the context that ends with the server.
+func OnSocket(ctx context.Context, c *net.UnixConn) context.Context {
+	return context.WithValue(ctx, socketKey{}, socket{c, ctx})
+}
+
+// patient returns a context for r that lasts while the caller may still wait for the answer. A Unix
+// socket tells that. TCP does not, so a request gets answerTimeout there, and a stream ends.
+func patient(r *http.Request) (_ context.Context, done func()) {
+	sending := r.Context()
+	s, unix := sending.Value(socketKey{}).(socket)
+	_, bounded := sending.Deadline() // by a middleware
+	if bounded || sending.Value(sendingKey{}) != nil || r.ProtoMajor != 1 || sending.Value(http.ServerContextKey) == nil || !unix && (wantsStream(r) || strings.HasSuffix(r.URL.Path, "/events")) {
+		return sending, func() {}
+	}
+	ctx, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(sending), sendingKey{}, sending))
+	over := make(chan struct{})
+	stop := context.AfterFunc(sending, func() {
+		defer close(over)
+		defer cancel()
+		if !unix {
+			wait.Sleep(ctx, answerTimeout)
+			return
+		}
+		defer context.AfterFunc(s.server, cancel)()
+		for s.listens() && wait.Sleep(ctx, stillThere) {
+		}
+	})
+	return ctx, func() {
+		if cancel(); !stop() {
+			<-over
+		}
+	}
+}
+
+// listens reports whether the other end is still open. An empty write sends nothing, and fails if it
+// is closed.
+func (s socket) listens() bool {
+	_, err := s.conn.Write(nil)
+	return err == nil
+}
+
+// whileSending undoes patient. A hold ends when its caller stops sending, since a proxy passes the
+// death of a caller on in that way.
+func whileSending(serve http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if sending, ok := r.Context().Value(sendingKey{}).(context.Context); ok {
+			r = r.WithContext(sending)
+		}
+		serve(w, r)
+		if errors.Is(r.Context().Err(), context.Canceled) && w.Header().Get("Content-Type") == "" { // else the answer would be an empty 200
+			refuse(w, requestError("nothing is held, since the connection was closed for sending", "a hold lasts while both directions are open",
+				"keep the input of socat or nc open, or use curl -N"))
+		}
+	}
+}
+
+// An EventSource gives up for good at any status but 200. After a 200 it connects again.
+// reconnecting turns a 503 into such an answer, with the problem in a comment.
+type reconnecting struct {
+	http.ResponseWriter
+	refused bool
+}
+
+// isEventSource knows an EventSource by the headers that its standard demands.
+func isEventSource(r *http.Request) bool {
+	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream" && (r.Header.Get("Cache-Control") == "no-cache" || r.Header.Get("Last-Event-ID") != "")
+}
+
+func (w *reconnecting) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w *reconnecting) WriteHeader(code int) {
+	if w.refused = code == http.StatusServiceUnavailable; !w.refused {
+		w.ResponseWriter.WriteHeader(code)
+		return
+	}
+	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("Cache-Control", "no-store")
+	w.ResponseWriter.WriteHeader(http.StatusOK)
+}
+
+func (w *reconnecting) Write(b []byte) (int, error) {
+	if !w.refused {
+		return w.ResponseWriter.Write(b)
+	}
+	var why bytes.Buffer
+	if json.Compact(&why, b) != nil {
+		why.Write(bytes.Join(bytes.Fields(b), []byte(" ")))
+	}
+	_, err := w.ResponseWriter.Write([]byte(": " + why.String() + "\nretry: 1000\n\n"))
+	return len(b), err
+}

@@ -1,0 +1,33 @@
+package api
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/kinds"
+)
+
+// A key with ?ttl= has a lease of its own, which the next write of that key ends. But the key's lease may
+// also be the session of an etcd client, with locks on it. So a mark, an empty key on the same lease,
+// says which lease was made here. Only the lease of a mark is ever ended.
+
+// mark returns the operation that moves the mark of key to lease, or deletes it if lease is 0.
+func mark(key string, lease clientv3.LeaseID) clientv3.Op {
+	sum := sha256.Sum256([]byte(key))
+	at := kinds.Root + "ttl/" + hex.EncodeToString(sum[:16])
+	if lease == 0 {
+		return clientv3.OpDelete(at, clientv3.WithPrevKV())
+	}
+	return clientv3.OpPut(at, "", clientv3.WithLease(lease), clientv3.WithPrevKV())
+}
+
+// formerLease returns the lease that the mark had before its operation, or 0.
+func formerLease(r *etcdserverpb.ResponseOp) clientv3.LeaseID {
+	if was := r.GetResponseDeleteRange().GetPrevKvs(); len(was) > 0 {
+		return clientv3.LeaseID(was[0].Lease)
+	}
+	return clientv3.LeaseID(r.GetResponsePut().GetPrevKv().GetLease())
+}

@@ -1,0 +1,133 @@
+// Package openapi makes the OpenAPI document of the HTTP routes.
+package openapi
+
+import (
+	"cmp"
+	_ "embed"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/recipes"
+)
+
+// written is the part of the OpenAPI document that is not generated from the table of kinds.
+//
+//go:embed openapi.json
+var written []byte
+
+type object = map[string]any
+
+// Document returns the OpenAPI document, which the caller must not change. Each kind gets its two GET
+// operations and its schema, unless openapi.json already defines them.
+var Document = sync.OnceValues(func() (doc object, err error) {
+	if err := json.Unmarshal(written, &doc); err != nil {
+		return nil, err
+	}
+	paths, schemas := child(doc, "paths"), child(child(doc, "components"), "schemas")
+	for _, k := range kinds.All() {
+		name := strings.ToUpper(k.Name[:1]) + k.Name[1:]
+		fill(schemas, name, schemaOf(k.Type))
+		fill(child(paths, "/v1/"+k.Plural), "get", reading("list"+k.Title(), "all "+k.Plural, object{"type": "array", "items": ref("schemas/" + name)}))
+		one := child(paths, "/v1/"+k.Plural+"/{name}")
+		fill(one, "parameters", []any{ref("parameters/name")})
+		fill(one, "get", reading("get"+name, "an unused name is reported as empty, not as missing", ref("schemas/"+name)))
+	}
+	return doc, describeFiles(paths, schemas)
+})
+
+// fill sets o[key] to v, unless o has that key already.
+func fill(o object, key string, v any) {
+	if o[key] == nil {
+		o[key] = v
+	}
+}
+
+// child returns the object at a key, and makes it if there is none.
+func child(o object, key string) object {
+	fill(o, key, object{})
+	return o[key].(object)
+}
+
+func ref(to string) object { return object{"$ref": "#/components/" + to} }
+
+// reading describes a GET operation that can also answer with a stream.
+func reading(id, answer string, schema object) object {
+	return object{"operationId": id, "responses": object{
+		"200": object{"description": answer, "content": object{
+			"application/json":  object{"schema": schema},
+			"text/event-stream": object{"schema": ref("schemas/Stream")},
+		}},
+		"default": ref("responses/Problem"),
+	}}
+}
+
+// schemaOf returns the schema of a type's JSON encoding. The type must not contain itself.
+func schemaOf(t reflect.Type) object {
+	switch kind := t.Kind(); {
+	case t == reflect.TypeFor[time.Time]():
+		return object{"type": "string", "format": "date-time"}
+	case t.Implements(reflect.TypeFor[json.Marshaler]()):
+	case kind == reflect.String:
+		return object{"type": "string"}
+	case kind == reflect.Bool:
+		return object{"type": "boolean"}
+	case kind >= reflect.Int && kind <= reflect.Uint64:
+		return object{"type": "integer", "format": "int64"}
+	case kind == reflect.Float64:
+		return object{"type": "number"}
+	case kind == reflect.Slice:
+		return object{"type": "array", "items": schemaOf(t.Elem())}
+	case kind == reflect.Map:
+		return object{"type": "object", "additionalProperties": schemaOf(t.Elem())}
+	case kind == reflect.Pointer:
+		s := schemaOf(t.Elem())
+		s["nullable"] = true
+		return s
+	case kind == reflect.Struct:
+		return structSchema(t)
+	}
+	return object{"nullable": true, "description": "any JSON"}
+}
+
+func structSchema(t reflect.Type) object {
+	properties, required := object{}, []string(nil)
+	for _, f := range reflect.VisibleFields(t) {
+		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if !f.IsExported() || name == "-" || f.Anonymous && name == "" {
+			continue
+		}
+		name = cmp.Or(name, f.Name)
+		properties[name] = schemaOf(f.Type)
+		if !strings.Contains(options, "omit") {
+			required = append(required, name)
+		}
+	}
+	s := object{"type": "object", "properties": properties}
+	if required != nil {
+		s["required"] = required
+	}
+	return s
+}
+
+// filesPaths describes the routes of package files.
+//
+//go:embed openapi_files.json
+var filesPaths []byte
+
+func describeFiles(paths, schemas object) error {
+	var own map[string]object
+	if err := json.Unmarshal(filesPaths, &own); err != nil {
+		return err
+	}
+	for path, operations := range own {
+		maps.Copy(child(paths, path), operations)
+		fill(child(paths, path), "parameters", []any{ref("parameters/name")})
+	}
+	schemas["FilesVersion"] = schemaOf(reflect.TypeFor[recipes.FilesVersion]())
+	return nil
+}

@@ -1,0 +1,126 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/setting"
+)
+
+// RouteOperations adds what an operator does: the routes that remove what others may still use, or take it
+// from them. They are separate from those of RouteWrites, since programs have mounted those for all their users.
+func (a API) RouteOperations(mux Mux) {
+	a.routeQueueOperations(mux)
+	mux.HandleFunc("POST /v1/locks/{name}/break", a.serveBreak(breakLock))
+	mux.HandleFunc("POST /v1/semaphores/{name}/break", a.serveBreak(breakSemaphore))
+	mux.HandleFunc("POST /v1/elections/{name}/transfer", a.serveTransfer)
+	mux.HandleFunc("DELETE /v1/schedules/{name}", a.serveRemoveSchedule)
+	mux.HandleFunc("GET /v1/settings/{name}/versions", a.serveHistory)
+	mux.HandleFunc("DELETE /v1/settings/{name}/versions", a.servePurge)
+	mux.HandleFunc("DELETE /v1/semaphores/{name}", a.serveRemoveSemaphore)
+	if a.shows(kinds.Topics.Plural) {
+		mux.HandleFunc("DELETE /v1/topics/{name}/subscribers/{subscriber}", a.serveForget)
+		mux.HandleFunc("DELETE /v1/topics/{name}/messages", a.servePurgeTopic)
+		mux.HandleFunc("DELETE /v1/topics/{name}", a.serveRemoveTopic)
+	}
+}
+
+// operate serves an operation, which returns the answer or nil. It refuses a body and all parameters but
+// those in read, since they might have meant less than what would be changed.
+func (a API) operate(w http.ResponseWriter, r *http.Request, example string, read map[string]func(string) error, do func(context.Context, *recipes.Client) (any, error)) {
+	var answer any
+	err := parameters(r, example, read)
+	if err == nil {
+		err = noBody(w, r)
+	}
+	if err == nil {
+		err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+			answer, err = do(ctx, c)
+			return err
+		})
+	}
+	switch {
+	case errors.Is(err, errNoHolder), errors.Is(err, recipes.ErrNoCandidate):
+		refuseWith(w, http.StatusConflict, err)
+	case err != nil:
+		refuse(w, err)
+	case answer == nil:
+		w.WriteHeader(http.StatusNoContent)
+	default:
+		web.Answer(w, http.StatusOK, answer)
+	}
+}
+
+func readFence(fence *int64) map[string]func(string) error {
+	return map[string]func(string) error{"fence": func(v string) (err error) { *fence, err = strconv.ParseInt(v, 10, 64); return err }}
+}
+
+var errNoHolder = errors.New("nobody has that fence")
+
+// A breaker returns all who hold or wait for the thing of that name, and the call that takes it from one.
+type breaker func(ctx context.Context, c *recipes.Client, name string) ([]recipes.Contender, func(context.Context, int64) error, error)
+
+func breakLock(ctx context.Context, c *recipes.Client, name string) ([]recipes.Contender, func(context.Context, int64) error, error) {
+	info, err := kinds.Locks.Get(ctx, c, name)
+	return slices.Concat(info.Holders, info.Waiters), c.Mutex(name).Break, err
+}
+
+func breakSemaphore(ctx context.Context, c *recipes.Client, name string) ([]recipes.Contender, func(context.Context, int64) error, error) {
+	info, err := kinds.Semaphores.Get(ctx, c, name)
+	return slices.Concat(info.Holders, info.Waiters), c.Semaphore(name, 1).Break, err
+}
+
+func (a API) serveBreak(of breaker) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var fence int64
+		a.operate(w, r, "?fence=4711", readFence(&fence), func(ctx context.Context, c *recipes.Client) (any, error) {
+			if fence <= 0 {
+				return nil, requestError("?fence= is missing, or not above 0", "it says which holder is meant", "take it from the holders that GET shows")
+			}
+			all, take, err := of(ctx, c, r.PathValue("name"))
+			if err != nil {
+				return nil, err
+			}
+			if !slices.ContainsFunc(all, func(c recipes.Contender) bool { return c.Fence == fence }) {
+				return nil, problem.Refuse(errNoHolder, "no-holder", fmt.Sprintf("nobody has fence %d", fence), "perhaps it was released or lost meanwhile", "ask by GET who holds it now")
+			}
+			return nil, take(ctx, fence)
+		})
+	}
+}
+
+func (a API) serveTransfer(w http.ResponseWriter, r *http.Request) {
+	var to string
+	read := map[string]func(string) error{"to": func(v string) error { to = v; return nil }}
+	a.operate(w, r, "?to=box2", read, func(ctx context.Context, c *recipes.Client) (any, error) {
+		if to == "" && r.URL.Query().Has("to") {
+			return nil, requestError("?to= is empty", "an unset variable may be the cause", "name a candidate, or leave it out for the next one in line")
+		}
+		err := c.Election(r.PathValue("name")).Transfer(ctx, to)
+		if to == "" && errors.Is(err, context.DeadlineExceeded) { // another request would depose the next leader too
+			err = errors.Join(err, recipes.ErrUnknownOutcome)
+		}
+		return nil, once(err, "ask by GET who leads, before you send it again")
+	})
+}
+
+func (a API) serveHistory(w http.ResponseWriter, r *http.Request) {
+	var all []setting.Version[json.RawMessage]
+	if err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+		all, err = setting.New[json.RawMessage](c, r.PathValue("name"), nil).History(ctx)
+		return err
+	}); err != nil {
+		refuse(w, err)
+		return
+	}
+	web.Answer(w, http.StatusOK, all)
+}

@@ -1,0 +1,165 @@
+package api
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/quorate/quorate/node/internal/api/openapi"
+)
+
+// A sender expects a known parameter to have its effect. So a route either honours such a parameter,
+// or the request is refused. A route honours what the OpenAPI document lists for it. A parameter is
+// known if any route there has it, or if it is in foreign. All others are harmless: browsers, proxies
+// and the logins of programs add their own.
+
+// foreign has the parameters of Consul and etcd, and their likely spellings here, that change what a request does.
+// Each row has the advice for its names. Missing on purpose: pretty, verbose, consistent and quorum,
+// which ask for what happens anyway, and token, which a program's login may read.
+var foreign = []struct{ names, do string }{
+	{"cas prevExist prevIndex prevValue if-version if-match", `for a condition on a key or a setting, send the header If-Match: "VERSION", or If-None-Match: * if it must not exist yet`},
+	{"index waitIndex wait stream start_revision hash", "to follow changes, send GET with the header Accept: text/event-stream"},
+	{"stale serializable cached max_stale", "only GET /v1/settings and /v1/settings/NAME can answer without a majority, with ?stale=true"},
+	{"ttl lease refresh", "only a key can expire: PUT /v1/keys/NAME?ttl=30s"},
+	{"acquire release session lock-delay", "to hold a lock, send POST /v1/locks/NAME, and keep the connection open"},
+	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target", "ask for one name, or for the whole list; peer kv ls lists keys"},
+	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision", "only the present state is served; peer setting history lists the versions of a setting"},
+	{"dc datacenter ns namespace partition peer segment", "a socket serves one cluster and one application: ask on the socket of the other one"},
+	{"filter tag near node node-meta", "choose in the answer; GET /v1/services/NAME takes ?passing=true and ?zone="},
+	{"raw flags prev_kv noValueOnSuccess ignore_value ignore_lease exclude wan enable reason note replace-existing-checks merge-central-config", ""},
+	{"dead at_once per_second", ""},
+}
+
+type object = map[string]any
+
+// An operation is what the OpenAPI document says about a route's parameters.
+type operation struct {
+	http.Handler                   // never called: it lets a mux find the operation
+	query        map[string]string // the type of each parameter
+	headers      []string
+}
+
+type routeTable struct {
+	operations *http.ServeMux
+	known      map[string]string // the advice for each known parameter, by its spelling
+}
+
+// described is built at the first request that has a query or a condition.
+var described = sync.OnceValue(func() routeTable {
+	t := routeTable{operations: http.NewServeMux(), known: map[string]string{}}
+	doc, _ := openapi.Document() // it is embedded, and a test reads it
+	for path, methods := range doc["paths"].(object) {
+		shared, _ := methods.(object)["parameters"].([]any)
+		for method, about := range methods.(object) {
+			if method == "parameters" {
+				continue
+			}
+			op := &operation{query: map[string]string{}}
+			own, _ := about.(object)["parameters"].([]any)
+			for _, p := range slices.Concat(shared, own) {
+				name, _ := p.(object)["name"].(string)
+				switch p.(object)["in"] {
+				case "query":
+					schema, _ := p.(object)["schema"].(object)
+					op.query[name], _ = schema["type"].(string)
+					t.known[spelling(name)] = ""
+				case "header":
+					op.headers = append(op.headers, name)
+				}
+			}
+			t.operations.Handle(strings.ToUpper(method)+" "+strings.Replace(path, "{key}", "{key...}", 1), op)
+		}
+	}
+	for _, row := range foreign {
+		for name := range strings.FieldsSeq(row.names) {
+			t.known[spelling(name)] = row.do
+		}
+	}
+	return t
+})
+
+// spelling makes prevExist, prev_exist and PREV-EXIST the same.
+func spelling(name string) string {
+	return strings.Map(func(r rune) rune {
+		if strings.ContainsRune("_- []", r) {
+			return -1
+		}
+		return r
+	}, strings.ToLower(name))
+}
+
+// honoured refuses a known parameter or a condition that the request's route would ignore. It returns
+// the query with each boolean as true or false.
+func honoured(r *http.Request) (query string, err error) {
+	var conditions []string
+	if r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodOptions {
+		for _, name := range []string{"If-Match", "If-None-Match"} {
+			if r.Header[name] != nil {
+				conditions = append(conditions, name)
+			}
+		}
+	}
+	if r.URL.RawQuery == "" && conditions == nil {
+		return "", nil
+	}
+	t := described()
+	h, pattern := t.operations.Handler(r)
+	op, ok := h.(*operation)
+	if !ok {
+		return r.URL.RawQuery, nil // there is no such route, or only peer uses it
+	}
+	for _, name := range conditions {
+		if !slices.Contains(op.headers, name) {
+			return "", requestError(name+" is not supported by "+pattern, "the change would be made without the condition", "leave it out; only keys and settings have versions")
+		}
+	}
+	pairs := strings.Split(r.URL.RawQuery, "&")
+	for i, pair := range pairs {
+		if pairs[i], err = t.check(op, pattern, pair); err != nil {
+			return "", err
+		}
+	}
+	return strings.Join(pairs, "&"), nil
+}
+
+// check checks one name=value of a query, and returns it as the route must see it.
+func (t routeTable) check(op *operation, pattern, pair string) (string, error) {
+	// Go drops a pair that has a semicolon or a broken escape.
+	_, unreadable := url.ParseQuery(pair)
+	for part := range strings.FieldsFuncSeq(pair, func(r rune) bool { return r == ';' && unreadable != nil }) {
+		name, value, valued := strings.Cut(strings.TrimLeft(part, "?"), "=")
+		if plain, err := url.QueryUnescape(name); err == nil {
+			name = plain
+		}
+		do, known := t.known[spelling(name)]
+		kind, taken := op.query[name]
+		switch {
+		case !known:
+		case unreadable != nil:
+			return "", requestError("the query of the URL cannot be read", unreadable.Error(), "write each special character as %XX")
+		case part[0] == '?':
+			return "", requestError("the URL has a second ?", "?"+name+" would be ignored", "separate parameters by &")
+		case !taken:
+			why := "there is no such parameter here, and ignoring it would do something else than you meant"
+			if len(op.query) > 0 {
+				why += "; this route takes " + strings.Join(slices.Sorted(maps.Keys(op.query)), ", ")
+			}
+			if do != "" {
+				do = "; " + do
+			}
+			return "", requestError(fmt.Sprintf("?%s is not supported by %s", name, pattern), why, "leave it out"+do)
+		case kind == "boolean":
+			yes, err := strconv.ParseBool(value)
+			if valued && err != nil {
+				return "", requestError(fmt.Sprintf("?%s=%s is not valid", name, value), "it takes true or false", "write it as in ?"+name+"=true, or leave it out")
+			}
+			return name + "=" + strconv.FormatBool(yes || !valued), nil
+		}
+	}
+	return pair, nil
+}

@@ -1,0 +1,28 @@
+package api
+
+import (
+	"net/url"
+	"slices"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+// chooseInstances returns the function that keeps those instances of a service that ?passing=, ?serving=
+// and ?zone= ask for. As in Consul, passing=false chooses all.
+func chooseInstances(q url.Values) (func(any) any, error) {
+	if slices.Contains(q["zone"], "") {
+		return nil, requestError("?zone= is empty", "an unset variable may be the cause", "give a zone, or leave it out")
+	}
+	if !q.Has("zone") && !q.Has("passing") && !q.Has("serving") {
+		return asItIs, nil
+	}
+	return func(v any) any {
+		s := v.(recipes.ServiceInfo)
+		s.Instances = slices.DeleteFunc(append([]recipes.Instance{}, s.Instances...), func(in recipes.Instance) bool {
+			return q.Has("zone") && !slices.Contains(q["zone"], in.Zone) ||
+				q.Get("passing") == "true" && !in.Serves() ||
+				q.Has("serving") && (q.Get("serving") == "true") != in.Serves()
+		})
+		return s
+	}, nil
+}

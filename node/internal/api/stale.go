@@ -1,0 +1,65 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"strings"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+// SayStale makes the stream say when the node loses its proof of a majority, and when it has one again.
+// It does so in comments, since a client that knows no other events would take their data for its own.
+func (s *Stream) SayStale(c *recipes.Client) { s.onMajority(c, func(bool) {}) }
+
+// onMajority is SayStale, and also calls changed. It calls it at once if there is no proof now.
+func (s *Stream) onMajority(c *recipes.Client, changed func(stale bool)) {
+	was := false
+	note := func(m recipes.Majority) {
+		if was == (m.Err != nil) {
+			return
+		}
+		if was = m.Err != nil; was {
+			s.write(": stale: " + strings.Join(strings.Fields(whyOf(m.Err)), " ") + "\n\n")
+		} else {
+			s.write(": current\n\n")
+		}
+		changed(was)
+	}
+	note(firstProof(s.open, c))
+	s.run(func(ctx context.Context) {
+		for m := range c.WatchMajority(ctx) {
+			note(m)
+		}
+	})
+}
+
+// firstProof is c.Majority, but it gives a client that has just begun a moment for its first proof.
+func firstProof(ctx context.Context, c *recipes.Client) (m recipes.Majority) {
+	ctx, cancel := context.WithTimeout(ctx, firstWait)
+	defer cancel()
+	for m = range c.WatchMajority(ctx) {
+		if !m.Proven.IsZero() {
+			break
+		}
+	}
+	return m
+}
+
+// markStale adds "stale":true to an object, or to each object of a list.
+func markStale(state []byte) []byte {
+	const mark = `"stale":true}`
+	var all []json.RawMessage
+	switch {
+	case state[0] == '[' && json.Unmarshal(state, &all) == nil:
+		each := make([][]byte, len(all))
+		for i, one := range all {
+			each[i] = markStale(one)
+		}
+		return append(append([]byte("["), bytes.Join(each, []byte(","))...), ']')
+	case state[0] != '{' || len(state) == 2 || bytes.HasSuffix(state, []byte(mark)):
+		return state
+	}
+	return append(bytes.Clone(state[:len(state)-1]), ","+mark...)
+}

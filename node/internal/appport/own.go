@@ -1,0 +1,48 @@
+package appport
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"os"
+	"sync/atomic"
+)
+
+// OwnTLS returns the TLS of a port that has certificates of the user's own. Without caFile, callers show no
+// certificate. The files are read at each handshake, since the user renews them. While they cannot be used,
+// such as between the renewal of a certificate and of its key, their last good content applies.
+func OwnTLS(caFile, certFile, keyFile string) (*TLS, error) {
+	pair, err := latest(func() (tls.Certificate, error) { return tls.LoadX509KeyPair(certFile, keyFile) })
+	if err != nil {
+		return nil, fmt.Errorf("%s with the key %s: %w", certFile, keyFile, err)
+	}
+	t := &TLS{Certificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return pair(), nil }}
+	if caFile == "" {
+		return t, nil
+	}
+	cas, err := latest(func() ([]byte, error) {
+		text, err := os.ReadFile(caFile)
+		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(text) {
+			err = fmt.Errorf("%s has no certificate in PEM", caFile)
+		}
+		return text, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	t.CAs = func() []byte { return *cas() }
+	return t, nil
+}
+
+// latest returns a function that calls read, and returns its last good result. The first read must succeed.
+func latest[T any](read func() (T, error)) (func() *T, error) {
+	first, err := read()
+	var last atomic.Pointer[T]
+	last.Store(&first)
+	return func() *T {
+		if v, err := read(); err == nil {
+			last.Store(&v)
+		}
+		return last.Load()
+	}, err
+}

@@ -1,0 +1,161 @@
+// Package apps serves the applications of a node: their sockets, ports, files and certificates. Package appwall
+// keeps each to its own keys, and package appport has the port.
+package apps
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/address"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/sockets"
+)
+
+// Config has the fields of node.App, which documents them.
+type Config struct {
+	Name   string
+	Port   int
+	Listen string
+	Group  string
+	Quota  int64
+	Files  int64
+
+	CAFile, CertFile, KeyFile string
+	PasswordFile              string
+	Plain                     string
+	ZooKeeper                 int
+}
+
+const (
+	defaultQuota = 64 << 20
+	minQuota     = 64 << 10
+)
+
+// Dir is the name of the directory for the sockets of all applications. It is beside the control socket.
+const Dir = "apps"
+
+// validName matches the valid names of applications. A name becomes part of paths, keys and
+// certificates.
+var validName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
+
+const nameRule = "use 1 to 32 characters from a-z, 0-9 and -, and begin with a letter or digit"
+
+func (a Config) quota() int64 { return cmp.Or(a.Quota, defaultQuota) }
+
+// ports returns the numbers of the application's ports.
+func (a Config) ports() []int {
+	return slices.DeleteFunc([]int{a.Port, a.ZooKeeper}, func(port int) bool { return port == 0 })
+}
+
+// addr is where a port listens. It is not valid if Listen is not an IP address.
+func (a Config) addr(port int) netip.AddrPort {
+	ip, _ := netip.ParseAddr(cmp.Or(a.Listen, address.Loopback))
+	return netip.AddrPortFrom(ip.Unmap(), uint16(port))
+}
+
+// public reports whether other machines may reach the ports.
+func (a Config) public() bool { return len(a.ports()) > 0 && !a.addr(0).Addr().IsLoopback() }
+
+// Check refuses applications that contradict themselves, each other or the node. zooKeeper says that the
+// program has a server for that protocol.
+func Check(all []Config, c *core.Config, zooKeeper bool) error {
+	for i, a := range all {
+		if err := a.check(c); err != nil {
+			return err
+		}
+		if a.ZooKeeper != 0 && !zooKeeper {
+			return core.RefuseConfig("Apps has "+a.Name+" with a port for ZooKeeper, and the program has no server for it", "a program links that server only if it asks for it",
+				"import github.com/quorate/quorate/zookeeper, and set Config.ZooKeeper = zookeeper.Serve")
+		}
+		for _, b := range all[:i] {
+			x, y := a.addr(0).Addr(), b.addr(0).Addr()
+			shared := slices.DeleteFunc(a.ports(), func(port int) bool { return !slices.Contains(b.ports(), port) })
+			switch {
+			case a.Name == b.Name:
+				return core.RefuseConfig("Apps has "+a.Name+" twice", "the name decides which keys an application gets", "remove one, or give it another name")
+			case len(shared) > 0 && (x == y || x.IsUnspecified() || y.IsUnspecified()):
+				return core.RefuseConfig(fmt.Sprintf("Apps has port %d for both %s and %s", shared[0], b.Name, a.Name), "the node recognises an application by its port", "give each a port of its own")
+			}
+		}
+	}
+	return nil
+}
+
+func (a Config) check(c *core.Config) error {
+	has := "Apps has " + a.Name + " with "
+	switch {
+	case !validName.MatchString(a.Name):
+		return core.RefuseConfig(fmt.Sprintf("Apps has an application called %q", a.Name), "its name becomes a part of paths and keys", nameRule)
+	case a.Port < 0 || a.Port > 65535:
+		return core.RefuseConfig(fmt.Sprintf("%sport %d", has, a.Port), "a port must be in the range 1 to 65535", "set another port, such as 2379")
+	case a.ZooKeeper < 0 || a.ZooKeeper > 65535:
+		return core.RefuseConfig(fmt.Sprintf("%sport %d", has, a.ZooKeeper), "a port must be in the range 1 to 65535", "set another port, such as 2181")
+	case a.Port != 0 && a.Port == a.ZooKeeper:
+		return core.RefuseConfig(fmt.Sprintf("%sport %d twice", has, a.Port), "a port speaks one protocol", "set another port for ZooKeeper, such as 2181")
+	case a.Listen != "" && len(a.ports()) == 0:
+		return core.RefuseConfig(has+"an address to listen on, and no port", "the address applies only to a port", "set a port, or drop the address")
+	case !a.addr(0).IsValid():
+		return core.RefuseConfig(fmt.Sprintf("%sthe address %q", has, a.Listen), "the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
+	case a.Quota != 0 && a.Quota < minQuota:
+		return core.RefuseConfig(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the minimum is 64 KiB", "set a larger quota, or leave it unset for 64 MiB")
+	case a.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
+		return core.RefuseConfig(has+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
+	}
+	if err := a.checkAdmission(c); err != nil {
+		return err
+	}
+	control := c.ControlSocket()
+	if control == "" {
+		return nil // the directory is not known yet
+	}
+	_, err := sockets.Place(socketOf(control, a.Name))
+	return err
+}
+
+// socketOf returns the path of an application's control socket, beside the node's control socket.
+func socketOf(control, name string) string {
+	return filepath.Join(filepath.Dir(control), Dir, name, "peer.sock")
+}
+
+// share gives the sockets to the application's group, if it has one.
+func (a Config) share(own *sockets.Pair) error {
+	if a.Group == "" {
+		return nil
+	}
+	if err := own.Share(a.Group); err != nil {
+		return sockets.Refuse("Apps has "+a.Name+" with the group "+a.Group, err.Error(), "create the group with groupadd, or name another", errors.Join(sockets.ErrUnusable, err))
+	}
+	return nil
+}
+
+// CheckMachine refuses an application whose group, certificates or password this machine does not have.
+func CheckMachine(all []Config) error {
+	for _, a := range all {
+		_, badTLS := a.ownTLS()
+		_, badPassword := a.password()
+		if err := cmp.Or(a.share(&sockets.Pair{}), badTLS, badPassword); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// QuotaOf returns the quota of the named application. It refuses a name that is not among all.
+func QuotaOf(all []Config, name string) (int64, error) {
+	names := "it has none"
+	for i, a := range all {
+		if a.Name == name {
+			return a.quota(), nil
+		}
+		if names += ", " + a.Name; i == 0 {
+			names = "it has " + a.Name
+		}
+	}
+	return 0, problem.Refuse(ErrApp, "app-unknown", fmt.Sprintf("the configuration has no application %q", name), names, "correct the name, or add it to apps in the node's configuration")
+}

@@ -1,0 +1,184 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/appwall"
+	"github.com/quorate/quorate/embed/etcdfile"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/replace"
+)
+
+// Imported has the fields of node.Imported, which documents them.
+type Imported struct {
+	Keys, Leases, Bytes int64
+	Revision            int64
+	Term, Index         uint64
+	Replayed            int
+	Notes               []string
+}
+
+// An Import makes the data of an etcd the first data of a node, as the application Options.App. It is committed
+// as a restore is, so a crash leaves all of the data or none.
+type Import struct {
+	Options
+	Dir             datadir.Dir // its path is absolute
+	Log             *slog.Logger
+	Quota, Database int64 // of the application, and of the node
+}
+
+// RefuseImport refuses an import on a running node. A restore would replace all its data instead.
+func RefuseImport() error {
+	return problem.Refuse(embed.ErrSnapshot, "import-node", "a running node cannot import an etcd", "an import begins a new cluster",
+		"call the function Restore of package node, on a data directory without data")
+}
+
+// Run imports the data directory or the snapshot from.
+func (in Import) Run(ctx context.Context, from string) (did Restored, err error) {
+	source := etcdfile.Source{Path: from, WALDir: in.EtcdWALDir}
+	if in.DryRun {
+		err := etcdfile.Read(ctx, source, func(d *etcdfile.Data) error { return in.plan(ctx, d, &did) })
+		return did, err
+	}
+	if err := cmp.Or(in.Dir.Create(), in.Dir.CheckOwner()); err != nil {
+		return did, err
+	}
+	_ = durable.SyncDir(filepath.Dir(in.Dir.Path)) // this user may not read it; then it was not made here
+	lock, err := in.Dir.Lock()
+	if err != nil {
+		return did, err
+	}
+	defer lock.Unlock()
+	state, err := in.newState()
+	if err != nil {
+		return did, err
+	}
+	r, began := &replace.Data{Dir: in.Dir, Log: in.Log}, time.Now()
+	source.Scratch = in.Dir.Next()
+	if err = os.Mkdir(source.Scratch, 0o700); err == nil {
+		err = etcdfile.Read(ctx, source, func(d *etcdfile.Data) error {
+			r.Continues = !d.Snapshot
+			return in.takeIn(ctx, r, d, &did)
+		})
+	}
+	if err == nil {
+		select {
+		case <-time.After(time.Until(began.Add(did.Wait))):
+		case <-ctx.Done():
+			err = context.Cause(ctx)
+		}
+	}
+	if err != nil {
+		return did, errors.Join(err, in.Dir.DiscardNext())
+	}
+	if _, err := r.Order(&state, 0, time.Now()); err != nil {
+		return did, err // the next start checks whether the import was committed
+	}
+	return did, in.Dir.Install(state)
+}
+
+// newState returns the identity of a node that has never had data. It first finishes or removes an import that was
+// cut off.
+func (in Import) newState() (bootstrap.State, error) {
+	state, err := in.Dir.LoadState()
+	if errors.Is(err, fs.ErrNotExist) {
+		state, err = bootstrap.NewState(), nil
+	}
+	if err == nil {
+		err = in.Dir.Install(state)
+	}
+	if err == nil && (!in.Dir.MemberEmpty() || state.Started || state.Member || state.Pledge != nil || state.Home != (bootstrap.Hash{})) {
+		err = problem.Refuse(embed.ErrSnapshot, "import-data", "the node of "+in.Dir.Path+" has data already, or belongs to a cluster", "an import begins a new cluster, with etcd's revisions",
+			"if an earlier import has ended, start the node; to set this data aside instead: peer reset --data-dir "+problem.Word(in.Dir.Path))
+	}
+	state.WALDir = in.Dir.WAL
+	return state, err
+}
+
+// plan says in did what the import of d does, and refuses data that would not be safe or not fit.
+func (in Import) plan(ctx context.Context, d *etcdfile.Data, did *Restored) error {
+	if d.Users && !in.WithoutUsers {
+		return problem.Refuse(embed.ErrSnapshot, "import-users", "that etcd has users", "users and roles are not imported, so whoever the port admits may do everything; on loopback that is every user of the machine",
+			"set password_file or ca_file of application "+in.App+" on all nodes, and run the same command with --without-users")
+	}
+	s, err := appwall.Measure(ctx, in.App, d)
+	if err != nil {
+		return err
+	}
+	did.From = replace.Snapshot{Name: filepath.Base(d.Path), Path: d.Path, Revision: s.Revision, Size: d.Size, Etcd: d.Version}
+	if fi, err := os.Stat(d.Path); err == nil {
+		did.From.Time = fi.ModTime().UTC()
+	}
+	did.Imported = &Imported{Keys: s.Keys, Leases: s.Leases, Bytes: s.Bytes, Revision: s.Revision, Term: d.Term, Index: d.Index, Replayed: d.Replayed, Notes: in.notes(d, s)}
+	if d.Snapshot && !in.NoWait {
+		did.Wait = s.Longest
+	}
+	return in.fits(s.Bytes, s.Stored)
+}
+
+func (in Import) notes(d *etcdfile.Data, s appwall.Survey) (notes []string) {
+	for _, n := range []struct {
+		applies bool
+		text    string
+	}{
+		{d.Followed, "this member did not lead when it stopped, so another may have later writes: compare the terms and indexes that --dry-run prints on all hosts, and import the highest"},
+		{len(d.Unreached) > 0, "it is not known whether etcd is stopped at " + strings.Join(d.Unreached, " and ") + ": it must not start there again"},
+		{d.Users, "etcd's users and roles stay behind: password_file gives the port one password, for any user name"},
+		{d.Snapshot, "a snapshot may be old, so the revision jumps, and leases are dropped with their keys: its etcd must not run again"},
+		{s.Keys == 0, "that etcd has no keys; those of the v2 API are not imported"},
+	} {
+		if n.applies {
+			notes = append(notes, n.text)
+		}
+	}
+	return notes
+}
+
+// fits refuses data on which the application could not write. stored counts its history too.
+func (in Import) fits(live, stored int64) error {
+	if live <= in.Quota && stored <= in.Database/4*3 {
+		return nil
+	}
+	const step = 256 << 20
+	roomy := func(now, need int64) int64 { return max(now, (need+need/4+step-1)/step*step) }
+	quota := roomy(in.Quota, live)
+	do := "set database to %dMiB and the quota of application %s to %dMiB, on all nodes; or make the data smaller with etcdctl del and compact"
+	return problem.Refuse(embed.ErrSnapshot, "import-large", "the data is too large for this configuration",
+		fmt.Sprintf("it has %d KiB, or %d KiB with its history; the quota is %d KiB, and the database has %d KiB for applications", live>>10, stored>>10, in.Quota>>10, in.Database/4*3>>10),
+		fmt.Sprintf(do, min(rules.MostDatabase, max(roomy(in.Database, stored/3*4), quota/3*4))>>20, in.App, quota>>20))
+}
+
+// takeIn writes the new data beside the place of the node's data.
+func (in Import) takeIn(ctx context.Context, r *replace.Data, d *etcdfile.Data, did *Restored) error {
+	if err := in.plan(ctx, d, did); err != nil {
+		return err
+	}
+	r.From = did.From
+	if err := r.Check(0); err != nil {
+		return err
+	}
+	size, err := appwall.Import(ctx, in.App, d, in.Dir.Next())
+	if err != nil {
+		return err
+	}
+	next := memberdir.Dir{Data: in.Dir.Next()}
+	if err := cmp.Or(in.fits(did.Imported.Bytes, size), next.NoteRestored(in.App)); err != nil || in.Database <= rules.DefaultDatabase {
+		return err
+	}
+	return next.NoteQuota(in.Database)
+}

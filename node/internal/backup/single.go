@@ -1,0 +1,106 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/replace"
+)
+
+// A single node has two ways to restore. Replacing its data brings everything back, but ends all locks
+// and waits for their TTL. One transaction, as in a cluster, keeps the locks. But it cannot bring back
+// queues or topics, because their order depends on revisions. So the node uses the transaction only if
+// somebody holds something, and the transaction can restore everything that differs.
+
+const (
+	recipesRoot = "/quorate/"
+	appsRoot    = "/quorate/app/"
+	// comparedMost is the size of the largest snapshot that is read into memory for the comparison.
+	comparedMost = 256 << 20
+)
+
+// uncompared are the prefixes that the comparison with the snapshot skips. The transaction restores their
+// keys, or the keys only describe who holds what.
+var uncompared = append(kinds.OfHolds(func(k kinds.About) []string { return []string{kinds.Root + k.Keys + "/"} }),
+	settingform.NowRoot, settingform.WasRoot, core.MembersKeys, kinds.Root+"sys/")
+
+// compared reports whether that key can be restored only by replacing the data.
+func compared(key string) bool {
+	return strings.HasPrefix(key, recipesRoot) && !slices.ContainsFunc(uncompared, func(p string) bool { return strings.HasPrefix(key, p) })
+}
+
+// restoreKeepingLocks restores a single node by one transaction. It returns false if it has changed
+// nothing, and the data must be replaced instead.
+func (n *Backup) restoreKeepingLocks(ctx context.Context, from string, o Options) (did Restored, done bool, err error) {
+	_, at := splitRevision(from) // NAME@REVISION undoes an earlier restore by transaction
+	if at == 0 && (o.NoWait || !n.transactionSuffices(ctx, from)) {
+		return did, false, nil
+	}
+	did, err = n.restoreCluster(ctx, from, o)
+	if at == 0 {
+		did.Spared = "locks, and all other keys on leases"
+	}
+	return did, at != 0 || did.Kept != "" || !errors.Is(err, embed.ErrSnapshot), err
+}
+
+// transactionSuffices reports whether somebody holds something, and the snapshot has the same queues,
+// topics and the like as the store. After any error it returns false; Restore then tries to replace
+// the data, and reports the errors of that attempt.
+func (n *Backup) transactionSuffices(ctx context.Context, from string) bool {
+	ctx, cancel := context.WithTimeout(ctx, core.StopTimeout)
+	defer cancel()
+	if held, err := replace.HeldIn(ctx, n.Etcd()); err != nil || held == 0 {
+		return false
+	}
+	end, err := n.UseData(ctx) // so that the file is not deleted meanwhile
+	if err != nil {
+		return false
+	}
+	defer end()
+	r := &replace.Data{Dir: n.Dir, Log: n.Log}
+	if r.Find(from) != nil || r.Kept.Dir != "" || r.From.Size > comparedMost {
+		return false
+	}
+	if m := n.Member(); m == nil || fencesMayFall(r.From, m) { // only a replacement raises them
+		return false
+	}
+	want, err := memberdir.SnapshotKeys(r.From.Path, 0, compared)
+	return err == nil && storeHas(ctx, n.Etcd(), want)
+}
+
+// storeHas reports whether the compared keys of the store are exactly want.
+func storeHas(ctx context.Context, c *clientv3.Client, want map[string]string) bool {
+	var revision int64
+	found := 0
+	for from, more := recipesRoot, true; more; {
+		page, err := c.Get(ctx, from, clientv3.WithRange(clientv3.GetPrefixRangeEnd(recipesRoot)), clientv3.WithRev(revision), clientv3.WithLimit(1000))
+		if err != nil {
+			return false
+		}
+		if revision == 0 {
+			revision = page.Header.Revision
+		}
+		for _, kv := range page.Kvs {
+			key := string(kv.Key)
+			from = key + "\x00"
+			if !compared(key) || kv.Lease != 0 && !strings.HasPrefix(key, appsRoot) { // an application's lease may guard any of its keys
+				continue
+			}
+			if value, ok := want[key]; !ok || value != string(kv.Value) {
+				return false
+			}
+			found++
+		}
+		more = page.More
+	}
+	return found == len(want)
+}

@@ -1,0 +1,116 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/replace"
+)
+
+// RestoreStopped restores the data directory of a node that does not run. dir.Path must be absolute.
+func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from string, o Options) (did Restored, err error) {
+	if err := dir.CheckOwner(); err != nil {
+		return did, err
+	}
+	lock, err := dirlock.Lock(dir.Path)
+	if errors.Is(err, dirlock.ErrInUse) {
+		return did, &problem.Error{Problem: problem.Problem{Code: "in-use", What: "a node uses " + dir.Path, Why: err.Error(), Do: "run the command without --data-dir, so that the node restores its data itself; or stop the node"}, Err: datadir.ErrInUse}
+	}
+	if err != nil {
+		return did, datadir.Refuse("the data directory "+dir.Path+" cannot be written", err.Error(), problem.Writable(dir.Path, err), err)
+	}
+	defer lock.Unlock()
+	state, damaged, err := stateForRestore(dir)
+	if err != nil {
+		return did, err
+	}
+	dir.WAL = cmp.Or(dir.WAL, state.WALDir, dir.WALBeforeReset())
+	state.WALDir = dir.WAL
+	r := &replace.Data{Dir: dir, Log: log}
+	if err := r.Dir.Install(state); err != nil { // finish a restore that was committed earlier
+		return did, err
+	}
+	if err := r.Find(from); err != nil {
+		return did, err
+	}
+	did.From, did.Warning = r.From, r.Warning
+	if err := r.Check(0); err != nil {
+		return did, err
+	}
+	r.NoWait = o.NoWait
+	held, known := r.Held(state.Started || state.Member || damaged)
+	did.Lost = replace.LostSince(did.From.Revision, known)
+	did.Wait = held
+	if o.DryRun {
+		return did, nil
+	}
+	free := time.After(held)
+	if err := r.TakeIn(ctx); err != nil {
+		return did, err
+	}
+	if err := (memberdir.Dir{Data: dir.Next()}).NoteRestored(""); err != nil { // the same snapshot may be restored on other machines too
+		return did, errors.Join(err, r.Dir.DiscardNext())
+	}
+	select {
+	case <-free:
+	case <-ctx.Done():
+		return did, errors.Join(context.Cause(ctx), r.Dir.DiscardNext())
+	}
+	if damaged {
+		if err := dir.SetStateAside(); err != nil {
+			return did, errors.Join(err, r.Dir.DiscardNext())
+		}
+	}
+	if did.Kept, err = r.Order(&state, known, time.Now()); err != nil {
+		return did, err // the next start checks whether the restore was committed
+	}
+	return did, r.Dir.Install(state)
+}
+
+// stateForRestore reads the node's identity. A single node that has lost its identity gets a new
+// one, since no other node knew the old one.
+func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err error) {
+	s, err = dir.LoadState()
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return bootstrap.NewState(), false, nil
+	case errors.Is(err, bootstrap.ErrStateDamaged):
+		return bootstrap.NewState(), true, nil
+	case err != nil:
+		return s, false, err
+	case s.Pledge != nil || s.Home != (bootstrap.Hash{}):
+		if end, alone := pairedAloneAtRest(dir, s); alone {
+			return rules.TakenOver(s, bootstrap.NewState().ID, end, nil), false, nil
+		}
+		return s, false, &problem.Error{Problem: problem.Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is part of a cluster", Why: "the other nodes have copies of its data, and would keep using them",
+			Do: "start it, and run the command without --data-dir; if its data is lost: " + core.AdviceInCluster(datadir.Dir{Path: dir.Path, WAL: s.WALDir}) +
+				"; if no machine has the data any more, " + withAllStopped}, Err: embed.ErrSnapshot}
+	}
+	return s, false, nil
+}
+
+// pairedAloneAtRest is Alone for the directory of a stopped node, whose state is s. It also returns the
+// end of its log. If the data cannot be read, only a node that has never met another one counts as alone.
+func pairedAloneAtRest(dir datadir.Dir, s bootstrap.State) (end bootstrap.Position, alone bool) {
+	if p, _ := dir.ReadPaired(); p == nil || !s.Member || s.Yields != nil {
+		return end, false
+	}
+	if len(s.Peers) == 0 {
+		return end, true
+	}
+	dir.WAL = s.WALDir
+	data, err := core.LookAt(dir)
+	return data.End, err == nil && len(data.List) == 1
+}

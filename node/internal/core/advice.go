@@ -1,0 +1,86 @@
+package core
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+// withAdvice adds to an error the command that recovers the node's data: from a snapshot for a
+// single node, from the other nodes in a cluster. Package embed knows about neither way to recover.
+func (n *Core) withAdvice(err error) error { return WithAdvice(*n.Config(), n.Dir, err) }
+
+// WithAdvice is the same for a node that does not run.
+func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
+	var e *problem.Error
+	if !errors.As(err, &e) {
+		return err
+	}
+	p := e.Problem
+	switch {
+	case errors.Is(err, embed.ErrDamaged):
+		first, _, _ := strings.Cut(e.Do, "; ") // what follows is the member's own advice
+		p.Do = first + "; if the data is lost, " + recovery(cfg, dir)
+	case errors.Is(err, bootstrap.ErrStateDamaged):
+		p.Do = recovery(cfg, dir)
+	case errors.Is(err, embed.ErrVersion):
+		p.Do = "install that version again; else " + recovery(cfg, dir)
+	case errors.Is(err, embed.ErrOtherMember):
+		p.Do = "give this node its own directory; if it has no other, " + recovery(cfg, dir)
+	default:
+		return err
+	}
+	return &problem.Error{Problem: p, Err: err}
+}
+
+// withRoom adds advice on freeing space in dir, if err says that the disk is full. The package that
+// writes the certificates knows nothing about disks.
+func withRoom(dir string, err error) error {
+	var e *problem.Error
+	if !disk.IsFull(err) || !errors.As(err, &e) {
+		return err
+	}
+	p := e.Problem
+	p.Do = disk.Room(dir, err)
+	return &problem.Error{Problem: p, Err: err}
+}
+
+// recovery returns the command that recovers this node's data.
+func recovery(cfg Config, dir datadir.Dir) string {
+	s, _ := dir.LoadState()
+	if p, _ := dir.ReadPaired(); len(cfg.Join) > 0 && (p == nil || !s.Member || len(s.Peers) > 0) { // else it has only invited
+		return AdviceInCluster(dir)
+	}
+	return recoveryOfOne(dir)
+}
+
+// AdviceInCluster returns the advice for a node of a cluster, where other nodes have the data.
+func AdviceInCluster(dir datadir.Dir) string {
+	return resetCommand(dir) + " and start it again: " + problem.AsNew
+}
+
+func resetCommand(dir datadir.Dir) string {
+	reset := "peer reset --data-dir " + problem.Word(dir.Path)
+	if dir.WAL != "" {
+		reset += " --wal-dir " + problem.Word(dir.WAL)
+	}
+	return reset
+}
+
+// recoveryOfOne returns the advice for a single node. It names the newest intact snapshot.
+func recoveryOfOne(dir datadir.Dir) string {
+	files, _ := dir.ListSnapshots()
+	for _, f := range files {
+		if _, err := memberdir.CheckSnapshot(dir.Snapshot(f.Name())); err == nil {
+			return fmt.Sprintf("restore the newest snapshot: peer snapshot restore %s --data-dir %s", f.Name(), problem.Word(dir.Path))
+		}
+	}
+	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; to begin with nothing: %s", problem.Word(dir.Path), resetCommand(dir))
+}

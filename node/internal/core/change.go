@@ -1,0 +1,323 @@
+package core
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/recipes"
+)
+
+// A Scope says which parts of the node a Change stops.
+type Scope int
+
+const (
+	// Whole stops the state loop, the driver, the member, gossip and the cluster RPC.
+	Whole Scope = iota
+	// OnlySecrets stops nothing if it can: see rekey. Else it is like Whole. Apply must write nothing but
+	// the secrets in paired.json, and may run twice.
+	OnlySecrets
+	// OnlyMember stops the member of a single node, and Apply orders other data for it. The node stays
+	// in the phase Running. EndHolds and Undo do not apply.
+	OnlyMember
+)
+
+// A Change describes one call of [Core.Change]. All fields except Why are optional.
+type Change struct {
+	Why   string // for the event and the log: "this machine has a new address"
+	Scope Scope
+
+	// Check runs before anything stops, while no other Change runs and nobody uses the data (see
+	// [Core.UseData]). An error ends the call, and nothing has changed.
+	Check func() error
+
+	// DryRun ends the call after Check.
+	DryRun bool
+
+	// EndHolds ends the locks and other holds of this process and its callers, and makes their calls
+	// wait. Set it if the node's data is replaced. If it is false, leases and locks stay if the
+	// node is back within their TTL.
+	EndHolds bool
+
+	// Apply changes the files in the data directory. The parts in Scope have ended, and the directory is
+	// still locked. ctx ends with the node. Even if Apply fails, the node restarts, with whatever the
+	// directory then holds. Apply must not call UseData.
+	Apply func(ctx context.Context) error
+
+	// Undo reverts Apply if the node cannot restart after it. If Undo is nil and the restart fails,
+	// the node ends.
+	Undo func() error
+}
+
+// Change is the only way to change the data, the secrets or the address of a running node. It stops
+// parts of the node, changes its files, and starts those parts again as Start does. The program's recipe
+// objects stay usable, and the sockets of the node and its applications stay open. Calls wait
+// meanwhile. Watches on the local member end, as they do whenever that member stops.
+//
+// Like Start, Change does not wait for quorum. ctx bounds only the steps before anything stops. Change
+// waits for the state loop and for the handlers of the cluster RPC, so those must call ChangeLater
+// instead.
+func (n *Core) Change(ctx context.Context, r Change) error {
+	end, err := n.takeTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+	if r.Check != nil {
+		if err := r.Check(); err != nil {
+			return err
+		}
+	}
+	switch {
+	case r.DryRun:
+		return nil
+	case r.Scope == OnlyMember:
+		return n.restartMember(r)
+	case r.Scope == OnlySecrets:
+		if err := r.Apply(n.Life); err != nil {
+			return err
+		}
+		if err = n.rekey(); err == nil {
+			n.Log.Info("the node has changed its secrets", "why", r.Why)
+			return nil
+		}
+		n.Log.Info("the secrets cannot change without a restart", "err", err)
+	}
+	return n.restart(ctx, r)
+}
+
+// State returns what the state file held when the node stopped. Only Change.Apply may call it.
+func (n *Core) State() bootstrap.State { return n.state }
+
+// Restarting reports whether a Change has stopped the whole node.
+func (n *Core) Restarting() bool { return n.restarting.Load() }
+
+// restart carries out a Change of the whole node.
+func (n *Core) restart(ctx context.Context, r Change) error {
+	n.Log.Info("the node restarts in its process", "why", r.Why)
+	n.Events.Add(events.Event{Type: "renewing", Text: "the node restarts in its process: " + r.Why})
+	if r.EndHolds {
+		n.endHolds(ctx)
+		defer n.Resume()
+	}
+	n.restarting.Store(true)
+	defer n.restarting.Store(false)
+	if err := n.suspend(); err != nil {
+		return n.failRestart(err)
+	}
+	var failed error
+	if r.Apply != nil {
+		failed = r.Apply(n.Life)
+	}
+	err := n.startAgain()
+	if err != nil && failed == nil && r.Undo != nil {
+		failed = err
+		if err = errors.Join(n.suspend(), r.Undo()); err == nil {
+			err = n.startAgain()
+		}
+	}
+	if err != nil {
+		return errors.Join(failed, n.failRestart(err))
+	}
+	n.restarting.Store(false) // this must happen before the state loop reads the flag
+	n.startLoops()
+	return failed
+}
+
+// restartMember stops the member of a single node, and starts it on the data that the state file names
+// after r.Apply.
+func (n *Core) restartMember(r Change) error {
+	ctx := context.WithoutCancel(n.Life)
+	if _, err := n.Runner.stop(ctx); err != nil {
+		return errors.Join(fmt.Errorf("restore: %w", err), n.Dir.DiscardNext())
+	}
+	failed := r.Apply(n.Life)
+	disk, err := n.Dir.LoadState()
+	if err == nil {
+		if disk.EtcdCluster != n.state.EtcdCluster { // the new data is committed, even if Apply has failed since
+			// The state loop runs, and reads other fields of the state.
+			n.state.EtcdCluster, n.state.EtcdMember, n.state.Starts, failed = disk.EtcdCluster, disk.EtcdMember, disk.Starts, nil
+		}
+		err = n.Dir.Install(n.state)
+	}
+	if n.Life.Err() != nil {
+		return errors.Join(recipes.ErrClosed, err)
+	}
+	if err == nil {
+		err = n.startSingle(ctx)
+	}
+	if err != nil { // the next start finishes the restore
+		n.end(fmt.Errorf("restore: %w", err))
+		return err
+	}
+	return failed
+}
+
+// ChangeLater calls Change, and then done, on a goroutine that Close waits for. done may be nil. Only
+// the state loop and the handlers of the cluster RPC may call ChangeLater, since Close ends those
+// callers before it waits for that goroutine.
+func (n *Core) ChangeLater(r Change, done func(error)) {
+	n.tasks.Go(func() {
+		err := n.Change(n.Life, r)
+		if err != nil && err != errRestarted && n.Life.Err() == nil {
+			n.Log.Warn("restart the node in its process", "why", r.Why, "err", err)
+		}
+		if done != nil {
+			done(err)
+		}
+	})
+}
+
+// A Turn is a lock whose wait a context can end.
+type Turn chan struct{}
+
+// NewTurn returns a Turn that is free.
+func NewTurn() Turn { return make(Turn, 1) }
+
+// Take waits for the turn. other says, for the error, who else takes it.
+func (t Turn) Take(ctx context.Context, other string) (end func(), err error) {
+	select {
+	case t <- struct{}{}:
+		return func() { <-t }, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("wait for %s: %w", other, context.Cause(ctx))
+	}
+}
+
+// UseData waits until nobody else uses the snapshots and the kept data in the data directory, and no
+// Change runs. Neither begins before end is called.
+func (n *Core) UseData(ctx context.Context) (end func(), err error) {
+	return n.data.Take(ctx, "another snapshot")
+}
+
+// takeTurn waits until Start has returned, no other Change runs, and nobody uses the data.
+func (n *Core) takeTurn(ctx context.Context) (end func(), err error) {
+	ctx, cancel := n.WhileAlive(ctx)
+	defer cancel()
+	endTurn, err := n.turn.Take(ctx, "another change of this node")
+	if err != nil {
+		return nil, cmp.Or(context.Cause(n.Life), err)
+	}
+	endData, err := n.UseData(ctx)
+	if err != nil {
+		endTurn()
+		return nil, cmp.Or(context.Cause(n.Life), err)
+	}
+	end = func() { endData(); endTurn() }
+	if n.Life.Err() != nil {
+		end()
+		return nil, context.Cause(n.Life)
+	}
+	return end, nil
+}
+
+// revokeWait is how long a restart waits for callbacks to return, so that their leases are revoked.
+// It need not wait longer: a remaining lease expires with its TTL, or belongs to data that is moved
+// aside.
+const revokeWait = 200 * time.Millisecond
+
+// endHolds tells all holders that they have lost what they hold.
+func (n *Core) endHolds(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, revokeWait)
+	defer cancel()
+	_ = n.releaseAll(ctx) // an error means only that a lease was not revoked
+}
+
+// suspend ends the state loop, the driver, the member, gossip and the cluster RPC. After an error the
+// member may still write to its directory.
+func (n *Core) suspend() error {
+	n.cancel()
+	n.loop.Wait()
+	if err := n.Err(); err != nil { // the state loop saw the member die
+		return err
+	}
+	c := n.Cluster()
+	if c != nil {
+		c.Driver.Close()
+		n.state = c.Driver.Status().State
+		if c.Member != nil {
+			n.state = c.Member.State()
+		}
+	}
+	if died, err := n.Runner.stop(context.Background()); err != nil && !died {
+		return err
+	}
+	n.Runner.reset()
+	if c != nil {
+		if err := c.quit(); err != nil {
+			n.Log.Info("leave gossip", "err", err) // the others detect on their own that this node is gone
+		}
+	}
+	return nil
+}
+
+// startAgain repeats the steps of Start that suspend has undone. It also does so while the node is
+// closing, since Close needs the member to release what is held.
+func (n *Core) startAgain() error {
+	id := n.ID()
+	n.led.Note(false)
+	n.leaderless.Note(false)
+	if err := n.loadFiles(); err != nil {
+		return err
+	}
+	if n.ID() != id { // what was known of the old data no longer applies
+		n.found.Store(nil)
+		n.SawVoters.Store(false)
+		n.leases.ForgetInherited()
+	}
+	if !n.Temporary {
+		n.leases.Redirect(n.Dir, n.Config().Cluster, n.Identity.Current().Files)
+	}
+	if err := n.connect(context.Background()); err != nil {
+		return err
+	}
+	n.Files.Moved()
+	return nil
+}
+
+// failRestart ends a node that cannot restart, as if its member had died.
+func (n *Core) failRestart(err error) error {
+	n.end(err)
+	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the node cannot restart in its process: %v", err)})
+	n.closeClients(Ended()) // otherwise their callers would wait for ever
+	return err
+}
+
+// rekey puts the secrets of paired.json in force while the member runs. The caller holds the turn. After an
+// error the node must restart in its process, since some parts may still use the former secrets.
+//
+// If a secret is no longer trusted, every connection with another node ends: each may have been opened
+// with that secret. Leases and the raft leader stay, since the connections are back within milliseconds.
+func (n *Core) rekey() error {
+	c, was := n.Cluster(), n.Identity.Secrets()
+	if c == nil || c.Member == nil {
+		return errors.New("the node is not in a cluster")
+	}
+	if err := n.loadPairing(); err != nil {
+		return err
+	}
+	if err := n.loadIdentity(); err != nil {
+		return err
+	}
+	server, client, err := n.Identity.TLSConfigs()
+	if err != nil {
+		return err
+	}
+	cut := !n.Identity.Secrets().Covers(was)
+	key := n.Identity.Secrets().GossipKey()
+	c.Asker.Retrust(client, cut)
+	if err := errors.Join(c.rpc.Retrust(server, cut), c.gossip.Rekey(key[:], n.Identity.GossipSecrets())); err != nil {
+		return err
+	}
+	// The driver saves Started before it starts a member. So without Started, the next member reads the new files.
+	if m := n.Member(); m != nil {
+		return m.Retrust(cut)
+	} else if c.Member.State().Started {
+		return errors.New("a member may be starting with the former certificates")
+	}
+	return nil
+}

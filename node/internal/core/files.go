@@ -1,0 +1,231 @@
+package core
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/files"
+)
+
+// FilesConfig has the fields of node.FilesConfig, which documents them.
+type FilesConfig struct {
+	Dir   string
+	Space int64
+	Rate  int64
+}
+
+const defaultFilesRate = 40 << 20
+
+// Files is the node's part of the Files recipe.
+type Files struct {
+	*files.Keeper
+	Dir    string
+	unlock func() // nil if the directory is in the data directory, which is locked already
+}
+
+// Apart reports whether the files have a directory of their own, which other users may enter.
+func (f *Files) Apart() bool { return f.unlock != nil }
+
+func (n *Core) openFiles() (err error) {
+	c := n.cfg.Files
+	n.Files.Dir = cmp.Or(c.Dir, n.Dir.Files())
+	if n.Files.Dir != n.Dir.Files() && c.Space >= 0 {
+		if n.Files.unlock, err = datadir.LockFiles(c.Dir); err != nil {
+			return err
+		}
+	}
+	n.Files.Keeper = files.New(n.Life, files.Config{
+		ID: n.ID, Name: n.cfg.Name, Dir: n.Files.Dir, LogDir: n.Dir.Path, Space: c.Space, Rate: max(cmp.Or(c.Rate, defaultFilesRate), 0),
+		Client: n.cfg.Client, TTL: n.cfg.TTL, Log: n.Log,
+		Event: func(name, text string) { n.Events.Add(events.Event{Type: "files_changed", Name: name, Text: text}) },
+		Revision: func() (int64, bool) {
+			if m := n.Member(); m != nil {
+				return m.Revision(), true
+			}
+			return 0, false
+		},
+	})
+	return nil
+}
+
+func (n *Core) startFiles() {
+	c := files.Cluster{Recipes: n.Recipes, Nodes: n.running, Known: n.belonging}
+	c.RPC = func() string {
+		if f := n.Cluster(); f != nil && !n.cfg.Client {
+			return f.Own.RPC.String()
+		}
+		return ""
+	}
+	c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+		if f := n.Cluster(); f != nil {
+			return f.Asker.Files(ctx, addr)
+		}
+		return nil, errors.New("this node is alone")
+	}
+	n.Files.Start(c)
+	for _, s := range n.apps {
+		c.Recipes = s.callers
+		s.files.Start(c)
+	}
+}
+
+// running returns, by node ID, the RPC addresses of the other nodes that seem to run.
+func (n *Core) running() map[string]string {
+	c := n.Cluster()
+	if c == nil {
+		return nil
+	}
+	addrs := map[string]string{}
+	for _, m := range n.KnownMembers() {
+		addrs[m.Node] = m.RPC.String()
+	}
+	for _, x := range c.Driver.Status().Nodes {
+		switch {
+		case x.Foreign || !x.Gossip && !x.RPC && !x.GossipSince.IsZero():
+			delete(addrs, x.ID)
+		case x.Founder.RPC.IsValid():
+			addrs[x.ID] = x.Founder.RPC.String()
+		}
+	}
+	return addrs
+}
+
+// OtherMemberRuns reports whether the machine of another member answers gossip or cluster RPC.
+func (n *Core) OtherMemberRuns() bool {
+	runs := n.running()
+	return slices.ContainsFunc(n.KnownMembers(), func(m MemberAt) bool { return runs[m.Node] != "" })
+}
+
+// belonging returns, by node ID, the names of the other members and of the served nodes, also if they
+// are down.
+func (n *Core) belonging() map[string]string {
+	c := n.Cluster()
+	if c == nil {
+		return nil
+	}
+	d, names := c.Driver.Status(), map[string]string{}
+	for _, e := range d.List {
+		names[e.Node] = e.Node
+	}
+	for _, x := range d.Nodes {
+		if names[x.ID] != "" || x.Phase == bootstrap.Served && !x.Foreign {
+			names[x.ID] = cmp.Or(x.Name, x.ID)
+		}
+	}
+	delete(names, d.State.ID)
+	return names
+}
+
+// release ends all work on files, and unlocks their directory.
+func (f *Files) release() {
+	f.Close(Ended())
+	if f.unlock != nil {
+		f.unlock()
+	}
+}
+
+// Problems reports the files that this machine cannot fetch, or cannot hand to another one.
+func (f *Files) Problems() []problem.Problem {
+	all := append(filesProblems(f.Lags(), f.Dir, ""), f.Uncopied()...)
+	apps := f.Apps()
+	for _, name := range slices.Sorted(maps.Keys(apps)) {
+		all = append(all, filesProblems(apps[name].Lags(), filepath.Join(f.Dir, "@"+name), name)...)
+		all = append(all, apps[name].Uncopied()...)
+	}
+	return all
+}
+
+func filesProblems(lags []files.Lag, dir, app string) (all []problem.Problem) {
+	for _, l := range lags {
+		what, flag := l.Name, ""
+		if app != "" {
+			what, flag = l.Name+" of application "+app, " --app "+app
+		}
+		if l.Gone {
+			all = append(all, problem.Problem{Code: "files-gone", What: fmt.Sprintf("no machine has version %d of the files %s", l.Number, what),
+				Why: "the machines that had it are down or have lost it, or the store was restored; each machine keeps what it has",
+				Do:  "start a machine that has it; or, on a machine that has another version, publish that one: peer files put " + l.Name + " " + problem.Word(filepath.Join(dir, l.Name, "current")) + flag})
+			continue
+		}
+		p := problem.Problem{Code: "files-behind", What: fmt.Sprintf("this machine cannot get version %d of the files %s", l.Number, what), Why: l.Why,
+			Do: "fix the cause; the machine keeps its version, and retries automatically"}
+		if l.Do != "" {
+			p.Do = l.Do + "; the machine keeps its version, and retries automatically"
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// Files are kept outside the store, so they have their own say in whether a machine may go.
+
+// settled waits until this machine has its copies.
+func (f *Files) settled(ctx context.Context) error {
+	err := f.Settled(ctx)
+	if err != nil && ctx.Err() != nil {
+		return fmt.Errorf("wait for this node's files: %s: %w", cmp.Or(f.Lacks(), "it does not know yet which files the cluster has"), context.Cause(ctx))
+	}
+	return err
+}
+
+// soles returns the machines that have the only copy of some files. The keys of a machine outlive it by a
+// TTL, so only machines that answer count.
+func (f *Files) soles(all []diagnosis.Member) map[string]files.Sole {
+	var runs map[string]bool
+	return f.Soles(func(id string) bool {
+		if runs == nil {
+			runs = map[string]bool{}
+			for _, m := range all {
+				runs[m.ID] = m.Self || !m.Silent && m.Phase != "left"
+			}
+		}
+		return runs[id]
+	})
+}
+
+// stand notes which machines must not be stopped because of their files, and what this one lacks.
+func (f *Files) stand(all []diagnosis.Member) {
+	soles := f.soles(all)
+	for i := range all {
+		m := &all[i]
+		if sole, ok := soles[m.ID]; ok && m.SafeToStop {
+			m.SafeToStop, m.Needed = false, "it has the only copy of "+sole.Files
+		}
+		if m.Self {
+			m.Lacks = f.Lacks()
+		}
+	}
+}
+
+// Refresh learns of the latest puts. Without a majority, the last known ones have to do.
+func (f *Files) Refresh(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	f.CatchUp(ctx)
+}
+
+// MayLeave refuses if this machine would take the only copy of some files with it. force does not help
+// while waiting does.
+func (f *Files) MayLeave(s diagnosis.Status, force bool) error {
+	switch sole, ok := f.soles(s.Members)[s.ID]; {
+	case ok && sole.Coming:
+		return problem.Refuse(ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "another machine is still fetching them",
+			"on that machine: peer wait-ready --quorum --timeout 0; then leave again")
+	case ok && !force:
+		return problem.Refuse(ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "the other machines are down, have no room, or store no files",
+			"start a machine that can take them (peer files ls says what the others lack), or leave anyway: peer leave --force")
+	}
+	return nil
+}

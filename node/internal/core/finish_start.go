@@ -1,0 +1,152 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/node/internal/address"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/recipes"
+)
+
+// finishStart waits for quorum, and then does the steps of a start that need quorum. It revokes the
+// leases that a killed process of this node left, compares the data with other members, and
+// corrects this member's peer URL.
+func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
+	if err := n.Ready(ctx); err != nil {
+		return
+	}
+	n.RevokeInherited(ctx)
+	if n.Cluster() != nil {
+		n.loop.Go(func() { n.heedWishes(ctx, m) })
+		if err := n.Dir.ForgetKept(m.Status().ClusterID); err != nil {
+			n.Log.Warn("remove the kept data, which this node no longer needs: the next start tries again", "err", err)
+		}
+	}
+	// The check takes no ctx. A silent member delays it for seconds, and it blocks for ever if
+	// this member has died. So it runs on its own goroutine.
+	checked := make(chan error, 1)
+	go func() { checked <- m.CheckCorruption() }()
+	select {
+	case err := <-checked:
+		if errors.Is(err, embed.ErrDamaged) && ctx.Err() == nil {
+			n.found.Store(&err)
+		} else if err == nil {
+			n.found.Store(nil) // damage found in an earlier member's data no longer applies
+		}
+	case <-ctx.Done():
+		return
+	}
+	n.publishAddress(ctx, m)
+}
+
+// heedWishes wakes the driver when a key below MembersKeys changes, so that a request need not
+// wait for the driver's next round.
+func (n *Core) heedWishes(ctx context.Context, m *embed.Member) {
+	for range m.Client().Watch(ctx, MembersKeys, clientv3.WithPrefix()) { // the watch ends with the member
+		n.Cluster().Driver.Hurry()
+	}
+}
+
+// publishAddress corrects the member's peer URL in etcd's list if it has changed.
+// The URL changes when another program has taken a single node's port, or the machine has a new
+// address. Until the URL is corrected, the others cannot dial this member. But this member dials
+// them, which is enough for raft.
+func (n *Core) publishAddress(ctx context.Context, m *embed.Member) {
+	self, url := m.Status().ID, address.PeerURL(n.state.Ports.Raft)
+	if n.Cluster() != nil {
+		url = n.Cluster().Own.PeerURL
+	}
+	for _, mi := range m.Members() {
+		if mi.ID != self || len(mi.PeerURLs) == 1 && mi.PeerURLs[0] == url {
+			continue
+		}
+		err := persist(ctx, func(ctx context.Context) error {
+			err := m.SetPeerURL(ctx, spelled(m, url))
+			if err != nil {
+				<-ctx.Done() // wait before the retry: another member may still be listed with this address
+			}
+			return err
+		})
+		if err != nil {
+			if ctx.Err() == nil {
+				n.Log.Warn("publish this member's address: the next start tries again", "url", url, "err", err)
+			}
+			continue
+		}
+		n.Events.Add(events.Event{Type: "address_changed", Text: "the others reach this member at " + url + " now"})
+	}
+}
+
+// RevokeInherited frees what a killed process of this node held.
+func (n *Core) RevokeInherited(ctx context.Context) {
+	old := n.leases.Inherited()
+	if len(old) == 0 {
+		return
+	}
+	err := persist(ctx, func(ctx context.Context) error { return recipes.RevokeLeases(ctx, n.Etcd(), old) })
+	switch {
+	case err == nil:
+		n.leases.ForgetInherited()
+		n.Log.Info("revoked leases of the previous run", "leases", len(old))
+	case ctx.Err() == nil: // otherwise the next start revokes them
+		n.Log.Warn("revoke leases of the previous run: they will expire within their TTL", "err", err)
+	}
+}
+
+const (
+	persistTries = 5
+	// WriteWait is how long one try of a write may take.
+	WriteWait = 2 * time.Second
+)
+
+// persist retries a write until it succeeds, at most persistTries times: a request can get lost
+// between two members. The write must do no harm if it is made twice.
+func persist(ctx context.Context, write func(context.Context) error) (err error) {
+	for range persistTries {
+		try, cancel := context.WithTimeout(ctx, WriteWait)
+		err = write(try)
+		cancel()
+		if err == nil || ctx.Err() != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// spelled returns the peer URL that the member m can publish. If etcd's list still has that URL
+// for another member, spelled returns the same URL in a different spelling.
+func spelled(m *embed.Member, url string) string {
+	self := m.Status().ID
+	if slices.ContainsFunc(m.Members(), func(x embed.MemberInfo) bool { return x.ID != self && slices.Contains(x.PeerURLs, url) }) {
+		return rules.Respell(url)
+	}
+	return url
+}
+
+// endLeases revokes the leases of another node's process that has ended.
+func (n *Core) endLeases(ctx context.Context, e bootstrap.Ended) error {
+	if n.phase.Load() != diagnosis.Running {
+		return errors.New("this node is starting, or closed")
+	}
+	for {
+		try, cancel := context.WithTimeout(ctx, WriteWait)
+		err := recipes.RevokeLeases(try, n.Etcd(), e.Leases)
+		cancel()
+		if err == nil {
+			n.Log.Info("revoked the leases of a process that has ended", "node", e.Node, "leases", e.Leases)
+			return nil
+		}
+		if !n.Sleep(ctx, 10*time.Millisecond) { // perhaps there is no raft leader yet
+			return err
+		}
+	}
+}

@@ -1,0 +1,256 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+)
+
+// The Runner is a [bootstrap.ChangingMember]. It takes this node into a running
+// cluster. While its member leads, it also carries out the driver's changes of
+// membership.
+var _ bootstrap.ChangingMember = (*Runner)(nil)
+
+// The leader's node bases its changes of membership on etcd's member list and on these keys.
+// VotersKey holds how many voters are wanted. Below GoneKey are the IDs of nodes that will not come
+// back. The keys below GoneKey, and PauseKey, are on leases.
+const (
+	MembersKeys = "/quorate/v1/members/"
+	VotersKey   = MembersKeys + "voters"
+	PauseKey    = MembersKeys + "pause"
+	GoneKey     = MembersKeys + "gone/"
+)
+
+// Enter runs the member of a node that the cluster has admitted. With a list, it starts a new
+// member. Without a list, it starts the member whose data is in the directory.
+func (h *Runner) Enter(ctx context.Context, list []bootstrap.ListEntry, id bootstrap.RaftID) error {
+	return h.try(func() error {
+		c := h.n.memberConfig(nil)
+		c.RaftID = uint64(id)
+		h.empty.Store(list != nil)
+		if list != nil {
+			if err := h.n.Dir.Discard(); err != nil {
+				return err
+			}
+			c.InitialCluster = map[string]string{}
+			for _, x := range list {
+				if x.Node != c.Name {
+					c.InitialCluster[x.Node] = x.URL
+				}
+			}
+		}
+		return h.run(ctx, c)
+	})
+}
+
+// serving returns a channel that closes once the member has answered a linearizable read. The read
+// proves more than etcd's own ready signal, and succeeds seconds earlier.
+func (h *Runner) serving(m *embed.Member) <-chan struct{} {
+	c := make(chan struct{})
+	h.tasks.Go(func() {
+		if _, err := m.List(context.Background()); err == nil { // the call ends with the member
+			close(c)
+		}
+	})
+	return c
+}
+
+// Raft returns the member's current raft state.
+func (h *Runner) Raft() bootstrap.Raft {
+	m, _ := h.Current()
+	if m == nil {
+		return bootstrap.Raft{Removed: h.removed.Load()}
+	}
+	s := m.Status()
+	return bootstrap.Raft{ID: bootstrap.RaftID(s.ID), Leader: bootstrap.RaftID(s.Leader), Term: s.Term, Applied: s.Applied, Committed: s.Committed, List: Entries(m.Members())}
+}
+
+// Entries returns the member list as the driver has it.
+func Entries(l []embed.MemberInfo) []bootstrap.ListEntry {
+	var out []bootstrap.ListEntry
+	for _, x := range l {
+		e := bootstrap.ListEntry{ID: bootstrap.RaftID(x.ID), Node: x.Name, Learner: x.Learner}
+		if len(x.PeerURLs) > 0 {
+			e.URL = x.PeerURLs[0]
+		}
+		out = append(out, e)
+	}
+	return out
+}
+
+// Lead reads the facts that the leader's node needs for its decisions.
+func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
+	m, _ := h.Current()
+	if m == nil {
+		return bootstrap.Leading{}, errNoMember
+	}
+	list, err := m.List(ctx)
+	if err != nil {
+		return bootstrap.Leading{}, err
+	}
+	keys, err := m.Client().Get(ctx, MembersKeys, clientv3.WithPrefix())
+	if err != nil {
+		return bootstrap.Leading{}, fmt.Errorf("read what is wanted of the members: %w", err)
+	}
+	corrupt, err := alarmed(ctx, m, list)
+	if err != nil {
+		return bootstrap.Leading{}, err
+	}
+	s := m.Status()
+	l := bootstrap.Leading{List: Entries(list), Corrupt: corrupt, Used: s.DBSize, Quota: s.Quota}
+	if l.Quota > 0 { // while a newcomer gets its copy, writes take the file's free pages first
+		l.Quota += s.DBSize - s.DBInUse
+	}
+	for _, kv := range keys.Kvs {
+		key := string(kv.Key)
+		switch id, gone := strings.CutPrefix(key, GoneKey); {
+		case gone:
+			l.Gone = append(l.Gone, id)
+		case key == PauseKey:
+			l.Paused = true
+		case key == embed.QuotasKey:
+			l.Databases = string(kv.Value)
+		case key == VotersKey:
+			fmt.Sscan(string(kv.Value), &l.Voters) // a value that is not a number counts as unset
+		}
+	}
+	if l.Voters == 0 && isCorrupt(m) { // VotersKey cannot be written before the damaged member is gone
+		if formed := h.formed.Load(); formed != nil {
+			l.Voters = formed.Voters
+		}
+	}
+	return l, nil
+}
+
+// isCorrupt reports whether etcd refuses writes because the data of a member is damaged.
+func isCorrupt(m *embed.Member) bool {
+	return slices.Contains(m.Status().Alarms, pb.AlarmType_CORRUPT.String())
+}
+
+// alarmed returns the members on the list whose data is damaged, according to etcd's alarms. An
+// alarm for a removed member would stop writes for ever, so alarmed disarms it.
+func alarmed(ctx context.Context, m *embed.Member, list []embed.MemberInfo) ([]bootstrap.RaftID, error) {
+	if !isCorrupt(m) {
+		return nil, nil
+	}
+	alarms, err := m.Client().AlarmList(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read the alarms: %w", err)
+	}
+	var ids []bootstrap.RaftID
+	for _, a := range alarms.Alarms {
+		if a.Alarm != pb.AlarmType_CORRUPT {
+			continue
+		}
+		if slices.ContainsFunc(list, func(x embed.MemberInfo) bool { return x.ID == a.MemberID }) {
+			ids = append(ids, bootstrap.RaftID(a.MemberID))
+			continue
+		}
+		if _, err := m.Client().AlarmDisarm(ctx, &clientv3.AlarmMember{MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
+			return nil, fmt.Errorf("lift the alarm of a member that is gone: %w", err)
+		}
+	}
+	return ids, nil
+}
+
+// Change makes one change of membership.
+func (h *Runner) Change(ctx context.Context, s bootstrap.Step) error {
+	m, _ := h.Current()
+	if m == nil {
+		return errNoMember
+	}
+	switch id := uint64(s.ID); s.Kind {
+	case bootstrap.StepAdmit:
+		return m.Admit(ctx, embed.MemberInfo{ID: id, Name: s.Node, PeerURLs: []string{s.URL}})
+	case bootstrap.StepPromote:
+		return m.Promote(ctx, id)
+	case bootstrap.StepHandOn:
+		return m.HandOn(ctx, id)
+	case bootstrap.StepVoters:
+		if _, err := m.Client().Put(ctx, VotersKey, strconv.Itoa(s.Voters)); err != nil {
+			return fmt.Errorf("note how many voters are wanted: %w", err)
+		}
+	case bootstrap.StepDatabases:
+		write := clientv3.OpPut(embed.QuotasKey, s.Databases)
+		if s.Databases == "" {
+			write = clientv3.OpDelete(embed.QuotasKey)
+		}
+		_, err := m.Client().Do(ctx, write)
+		return err
+	case bootstrap.StepReturned:
+		if _, err := m.Client().Delete(ctx, GoneKey+s.Node); err != nil {
+			return fmt.Errorf("forget that %s was gone: %w", s.Node, err)
+		}
+	case bootstrap.StepRemove:
+		if err := m.Remove(ctx, id); err != nil {
+			return err
+		}
+		_, err := alarmed(ctx, m, slices.DeleteFunc(m.Members(), func(x embed.MemberInfo) bool { return x.ID == id }))
+		return err
+	}
+	return nil
+}
+
+// Redirect tells the member that another member is now at url.
+func (h *Runner) Redirect(id bootstrap.RaftID, url string) error {
+	m, _ := h.Current()
+	if m == nil {
+		return errNoMember
+	}
+	return m.Redirect(uint64(id), url)
+}
+
+var errNoMember = errors.New("node: no member runs here")
+
+// Expel ends the member after the cluster has removed it, and keeps its data under another name.
+func (h *Runner) Expel(ctx context.Context) error {
+	data, _ := h.Look()
+	if cluster, _ := h.IDs(); cluster != 0 {
+		data.EtcdCluster = cluster
+	}
+	// A member that died or was removed may keep its files open for ever. Its directory is renamed
+	// anyway.
+	if died, err := h.stop(ctx); err != nil && !died {
+		return err
+	}
+	h.letGo()
+	return h.n.Dir.Keep(data.EtcdCluster, time.Now())
+}
+
+// WantedByOthers returns the other voters' setting of Voters; 0 if their settings differ.
+func WantedByOthers(d bootstrap.DriverStatus) int {
+	want := 0
+	for _, e := range d.List {
+		at := slices.IndexFunc(d.Nodes, func(n bootstrap.NodeStatus) bool { return n.ID == e.Node })
+		switch {
+		case e.Learner || e.Node == d.State.ID:
+		case at < 0 || want != 0 && d.Nodes[at].Voters != want:
+			return 0
+		default:
+			want = d.Nodes[at].Voters
+		}
+	}
+	return want
+}
+
+// Rejoin lets a node that has left ask to be admitted again. Its cluster must have a Member.
+func (n *Core) Rejoin(ctx context.Context, c *Cluster) error {
+	if err := c.Member.Rejoin(ctx); err != nil {
+		return fmt.Errorf("join the cluster: %w", err)
+	}
+	n.Resume()
+	return nil
+}
+
+// ForgetDamage ends the problem of damaged data, after the node has given that data up.
+func (n *Core) ForgetDamage() { n.found.Store(nil) }

@@ -1,0 +1,60 @@
+package core
+
+import (
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/node/internal/address"
+)
+
+// This file has what a node does when another node has taken over its cluster.
+var (
+	_ bootstrap.YieldingMember  = (*Runner)(nil)
+	_ bootstrap.OvertakenMember = (*Runner)(nil)
+)
+
+// bootedWithin is the uptime below which a node assumes that the other machines are booting too.
+const bootedWithin = 2 * time.Minute
+
+// JustBooted reports whether this is the node's start after a boot of the machine. A cluster on
+// loopback has no other machines to wait for.
+func (h *Runner) JustBooted() bool {
+	if own, _ := address.RaftAddr(h.n.peerURL); !h.n.Starting() || own.Addr().IsLoopback() {
+		return false
+	}
+	var seconds float64
+	text, _ := os.ReadFile("/proc/uptime")
+	_, err := fmt.Sscan(string(text), &seconds)
+	return err == nil && seconds < bootedWithin.Seconds()
+}
+
+// EndHolds tells all holders at once that they have lost what they hold. Otherwise they would rely on
+// their locks for the rest of a TTL, while the other cluster grants the same locks to others.
+func (h *Runner) EndHolds(end bool) {
+	switch n := h.n; {
+	case n.Starting(): // nothing is held yet
+	case end:
+		_ = n.releaseAll(Ended()) // its error only says that it did not wait
+	default:
+		n.Resume()
+	}
+}
+
+// logAndList returns the end of the log and the member list of a stopped member.
+func logAndList(d memberdir.Directory) (end bootstrap.Position, list []bootstrap.ListEntry) {
+	for _, m := range d.Members {
+		list = append(list, bootstrap.ListEntry{ID: bootstrap.RaftID(m.ID), Node: m.Name, Learner: m.Learner})
+	}
+	return bootstrap.Position{Index: d.LastIndex, Term: d.LastTerm}, list
+}
+
+// Unshared implements [bootstrap.OvertakenMember].
+func (h *Runner) Unshared(entries uint64) {
+	h.n.Log.Warn("this node sets data aside that is newer than the copy which took over", "entries", entries)
+	if err := h.n.Dir.NoteUnshared(entries); err != nil {
+		h.n.Log.Warn("note that the data is newer", "err", err)
+	}
+}

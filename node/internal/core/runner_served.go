@@ -1,0 +1,143 @@
+package core
+
+import (
+	"io/fs"
+	"net/netip"
+	"os"
+	"sync"
+
+	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/node/internal/standin"
+)
+
+// Lend makes the uplink u serve this process instead of the local member. The local member gets the
+// slot back when u is nil, or when that member is ready and there is no cause against it.
+func (h *Runner) Lend(u *clientslot.Uplink, cause standin.Cause) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.lent != u || h.unfit != cause {
+		h.lent, h.unfit = u, cause
+		h.fillSlot()
+	}
+	if h.member != nil && (cause == standin.CutOff || cause == standin.Slow) { // a full member still hears of all writes
+		h.slot.Dismiss(h.member) // at each call, since a watch may have been opened during the move
+	}
+}
+
+// fillSlot puts the member or the uplink into the slot. The caller holds mu.
+func (h *Runner) fillSlot() {
+	switch {
+	case h.servedLocked():
+		h.slot.PutUplink(h.lent)
+	case h.member != nil:
+		h.slot.Put(h.member)
+	default:
+		h.slot.Clear()
+	}
+}
+
+// Served reports whether the members of other nodes serve this process.
+func (h *Runner) Served() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.servedLocked()
+}
+
+func (h *Runner) servedLocked() bool {
+	return h.lent != nil && (h.member == nil || !Closed(h.ready) || h.unfit != standin.None)
+}
+
+// unfitness returns why other members serve this process although it has a member.
+func (h *Runner) unfitness() standin.Cause {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.unfit
+}
+
+// SlotSocket is etcd.sock on a node without a member. If the node has a member, the member opens that
+// socket itself.
+type SlotSocket struct {
+	n *Core
+
+	mu    sync.Mutex
+	stop  func()      // nil while the socket is closed
+	file  fs.FileInfo // of the socket
+	taken bool        // a member owns the socket: it is starting, running or stopping
+}
+
+// Open serves etcd.sock through the slot, unless a member has the socket.
+func (d *SlotSocket) Open() {
+	n := d.n
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.taken {
+		return
+	}
+	if d.stop != nil {
+		now, err := os.Lstat(n.Sockets.Etcd)
+		if err == nil && os.SameFile(now, d.file) {
+			return
+		}
+		d.stop() // the file was removed
+		d.stop = nil
+	}
+	l, err := n.Sockets.Open(n.Sockets.Etcd)
+	if err != nil {
+		n.Log.Debug("open etcd's socket", "err", err) // a later call retries
+		return
+	}
+	d.file, _ = os.Lstat(n.Sockets.Etcd)
+	d.stop = n.Slot.Serve(l)
+}
+
+// Yield closes the socket, for a member that is about to open it.
+func (d *SlotSocket) Yield() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.taken = true
+	if d.stop != nil {
+		d.stop()
+		d.stop = nil
+	}
+}
+
+// Free lets Open use the socket again after the member has ended.
+func (d *SlotSocket) Free() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.taken = false
+}
+
+// KnownMembers returns the members of this node's cluster whose address is known.
+func (n *Core) KnownMembers() []MemberAt {
+	c := n.Cluster()
+	if c == nil {
+		return nil
+	}
+	d := c.Driver.Status()
+	at := map[string]MemberAt{}
+	for _, x := range d.Nodes {
+		if x.Founder.RPC.IsValid() {
+			at[x.ID] = MemberAt{Node: x.ID, RPC: x.Founder.RPC}
+		}
+	}
+	var l []MemberAt
+	for _, e := range d.List {
+		m, known := at[e.Node]
+		if e.RPC.IsValid() {
+			m, known = MemberAt{Node: e.Node, RPC: e.RPC}, true
+		}
+		m.Raft = uint64(e.ID)
+		if known && e.Node != d.State.ID {
+			l = append(l, m)
+		}
+	}
+	return l
+}
+
+// MemberAt is a member with the cluster RPC address of its node.
+type MemberAt struct {
+	Node string
+	RPC  netip.AddrPort
+	Raft uint64 // its raft ID; 0 if that is not known
+}

@@ -1,0 +1,155 @@
+package core
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+)
+
+// Status returns the node's state. It never blocks and does no I/O.
+func (n *Core) Status() diagnosis.Status { return n.StatusOf(n.Facts()) }
+
+// StatusOf returns the status that has these facts.
+func (n *Core) StatusOf(f diagnosis.Facts) diagnosis.Status {
+	s := f.Status()
+	n.Files.stand(s.Members)
+	return s
+}
+
+// Facts gathers the facts without blocking.
+func (n *Core) Facts() diagnosis.Facts {
+	s := n.Setup()
+	f := diagnosis.Facts{ID: s.id, Name: n.cfg.Name, Client: n.cfg.Client, Paired: s.Paired, Phase: n.phase.Load().(diagnosis.Phase), Now: time.Now(), Socket: n.Sockets.Etcd, Dead: n.Err(), ProxyFor: http.ProxyFromEnvironment}
+	if m := n.Member(); m != nil {
+		f.Member, f.List, f.Running, f.Rigid = m.Status(), m.Members(), true, !m.CanRedirect()
+		f.Load, f.Slow, f.Voted = m.Load(), m.Slow(), m.Voted()
+	}
+	f.Proof, _ = n.Slot.Majority()
+	f.Unfit, f.Refusals = n.Runner.unfitness(), n.Slot.Refusals()
+	if f.Phase == diagnosis.Running && n.restarting.Load() {
+		f.Phase = diagnosis.Starting
+	}
+	if c := n.Cluster(); f.Phase != diagnosis.Starting && c != nil {
+		d := c.Driver.Status()
+		f.Driver, f.Own = &d, c.Own.Gossip
+		if n.Runner.Served() || d.Guest {
+			f.Served = c.route.Facts()
+		}
+		if c.gossip != nil {
+			f.Peers = c.gossip.Peers()
+		}
+	}
+	if f.Phase == diagnosis.Running && f.Driver != nil {
+		f.Phase = diagnosis.PhaseOf(f.Driver, f.Served.By.IsValid())
+	}
+	f.TTL, f.LeastTTL = n.cfg.TTL, diagnosis.LeastTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
+	f.Led, f.Leaderless = n.led.For(), n.leaderless.For()
+	f.Missed, f.Address = n.served.Problems(f.Now), n.address.Problem()
+	if err := n.found.Load(); err != nil {
+		f.Corrupt = *err
+	}
+	if ps := n.missingFiles.Load(); ps != nil {
+		f.Urgent = slices.Clone(*ps)
+	}
+	for _, problems := range n.parts.Urgent {
+		f.Urgent = append(f.Urgent, problems()...)
+	}
+	for _, problems := range n.parts.Minor {
+		f.Minor = append(f.Minor, problems()...)
+	}
+	if c := n.Identity.Current(); c != nil {
+		f.CertEnd, f.OwnTLS, f.Keys = c.End, c.Keys == nil, n.Identity.Secrets()
+		f.Minor = append(f.Minor, c.Problems...)
+	}
+	return f
+}
+
+// missing names the missing nodes, for errors about quorum.
+func (n *Core) missing() string { return n.Facts().Missing() }
+
+// Machines returns on how many machines the cluster runs, as far as this node knows. Until the node
+// has reached the others, it counts the machines in Join.
+func (n *Core) Machines() int {
+	s := n.Setup()
+	list, _ := s.Config.JoinList() // Start has checked the list
+	listed := diagnosis.HostsIn(list.Texts())
+	if len(s.Config.Join) > 0 && list.Machines() == 0 && !s.Paired {
+		listed = s.Config.Voters
+	}
+	return max(diagnosis.Machines(n.Status().Members), listed)
+}
+
+// A status over the control socket must be current. The driver asks the other nodes only every
+// few seconds, and gossip takes as long to notice a failure. Without asking again, the status
+// would show a node that was just killed as running.
+const (
+	refreshAfter = 250 * time.Millisecond  // answers up to this age are still used
+	refreshWait  = 1250 * time.Millisecond // one request may take a second
+)
+
+// Refresh asks the other members for their state, and waits up to refreshWait for the answers.
+func (n *Core) Refresh(ctx context.Context) {
+	c := n.Cluster()
+	if n.phase.Load() != diagnosis.Running || c == nil || n.restarting.Load() {
+		return
+	}
+	n.Slot.Refresh()
+	if s := c.Driver.Status(); !n.cfg.Client && (!s.State.Member || !s.Running) {
+		return // while joining, the driver keeps its own schedule
+	}
+	n.AskOthers(ctx, time.Now().Add(-refreshAfter), refreshWait)
+}
+
+// AskOthers makes the driver ask the other nodes. It waits until the driver has asked them all at a
+// time later than the argument since. The argument most limits the wait.
+func (n *Core) AskOthers(ctx context.Context, since time.Time, most time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, most)
+	defer cancel()
+	n.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
+		if d.Asked.Before(since) {
+			if c := n.Cluster(); c != nil {
+				c.Driver.Hurry()
+			}
+			return false
+		}
+		return true
+	})
+}
+
+// AwaitDriver waits until the function done returns true for the driver's status. If ctx or the
+// node ends first, it returns the cause.
+func (n *Core) AwaitDriver(ctx context.Context, done func(bootstrap.DriverStatus) bool) error {
+	for {
+		s := n.Setup()
+		if s.Cluster == nil {
+			return Alone("it has no other nodes any more")
+		}
+		changed := s.Cluster.Driver.Changed()
+		if done(s.Cluster.Driver.Status()) {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-s.replaced:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-n.Life.Done():
+			return context.Cause(n.Life)
+		}
+	}
+}
+
+// Alone refuses a change of the members on a single node.
+func Alone(why string) error {
+	return problem.Refuse(ErrMembers, "node-alone", "this node is alone", why, "to make it a node of a cluster, set join in its configuration")
+}
+
+// IsClient is the error for a change that a client cannot make.
+func IsClient(why string) error {
+	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why, "run the command on the machine that you mean, or drop Client from the configuration of this one")
+}

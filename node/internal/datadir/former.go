@@ -1,0 +1,86 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/quorate/quorate/internal/durable"
+)
+
+// Snapshots are sorted by revision, and a new one is due only above the highest. So snapshots of other data
+// must not stand among them. They move to snapshots/former, where they can still be listed and restored,
+// and where only a person deletes them.
+const formerName = "former"
+
+// Foreign returns the snapshots that cannot be of the data that now has this revision: those with a higher
+// revision, since revisions never fall, and those that were taken before them.
+func Foreign(files []Snapshot, revision int64) []Snapshot {
+	var last time.Time
+	for _, f := range files {
+		if f.Revision > revision && f.At.After(last) {
+			last = f.At
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(files), func(f Snapshot) bool { return f.Revision <= revision && !f.At.Before(last) })
+}
+
+// SetSnapshotsAside moves these snapshots to the former ones.
+func (d Dir) SetSnapshotsAside(files []Snapshot) error {
+	var names []string
+	for _, f := range files {
+		names = append(names, f.Name())
+	}
+	return moveAll(d.Snapshots(), d.Snapshot(formerName), names)
+}
+
+// FormerSnapshots returns the snapshots of data that the node had before, newest first.
+func (d Dir) FormerSnapshots() ([]Snapshot, error) { return listSnapshots(d.Snapshot(formerName)) }
+
+// FindSnapshot returns the path of an existing snapshot, which may be a former one.
+func (d Dir) FindSnapshot(name string) string {
+	if former := d.FormerSnapshot(name); missing(d.Snapshot(name)) && there(former) {
+		return former
+	}
+	return d.Snapshot(name)
+}
+
+// FormerSnapshot is the path of the former snapshot of that name.
+func (d Dir) FormerSnapshot(name string) string { return d.join(snapshotsName, formerName, name) }
+
+// moveSnapshots moves all snapshots from one data directory to another. The directory of snapshots itself
+// stays, since it may be a mount point or a link. If it is on another disk, its snapshots become former ones.
+func moveSnapshots(from, to Dir) error {
+	names := slices.DeleteFunc(named(from.Snapshots(), ""), func(name string) bool {
+		_, ok := ParseSnapshot(name)
+		return !ok
+	})
+	err := moveAll(from.Snapshots(), to.Snapshots(), names)
+	if errors.Is(err, syscall.EXDEV) {
+		return moveAll(from.Snapshots(), from.Snapshot(formerName), names)
+	}
+	if err != nil {
+		return err
+	}
+	return moveAll(from.Snapshot(formerName), to.Snapshot(formerName), named(from.Snapshot(formerName), ""))
+}
+
+// moveAll moves entries of one directory into another, which it creates if it needs it.
+func moveAll(from, to string, names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return fmt.Errorf("make %s: %w", to, err)
+	}
+	for _, name := range names {
+		if err := moveTo(filepath.Join(from, name), filepath.Join(to, name)); err != nil {
+			return err
+		}
+	}
+	return durable.SyncDir(from)
+}

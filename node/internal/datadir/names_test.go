@@ -1,0 +1,94 @@
+package datadir
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+)
+
+func plant(t *testing.T, text string, paths ...string) {
+	t.Helper()
+	for _, path := range paths {
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// Snapshots and files go with the data that a node gives up, and come back with it. A reset leaves them.
+func TestCopiesFollowTheData(t *testing.T) {
+	for _, filesAt := range []string{"", t.TempDir()} {
+		d, now := Dir{Path: t.TempDir(), FilesAt: filesAt}, time.Now()
+		files, _ := d.keptFiles("")
+		name := Snapshot{Revision: 5, At: now}.Name()
+		data := []string{d.join(memberName, "db"), d.join(stateName)}
+		copies := []string{d.Snapshot(name), d.FormerSnapshot(name), filepath.Join(files, "index", "a"), filepath.Join(files, "@app", "index", "a")}
+		want := func(when, text string, paths []string) {
+			t.Helper()
+			for _, path := range paths {
+				if got, _ := os.ReadFile(path); string(got) != text {
+					t.Errorf("%s, %s has %q, want %q", when, path, got, text)
+				}
+			}
+		}
+		giveUp := func() string {
+			kept, err := d.GiveUp(now)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return filepath.Base(kept)
+		}
+		all := slices.Concat(data, copies)
+		plant(t, "own", all...)
+		own := giveUp()
+		want("after accept", "", all)
+		plant(t, "shared", all...)
+		shared := giveUp()
+		if err := d.BringBack(own); err != nil {
+			t.Fatal(err)
+		}
+		want("after unpair", "own", all)
+		if err := d.RemoveKept(shared); err != nil || named(files, ".") != nil || named(d.Path, keptPrefix) != nil {
+			t.Errorf("after the removal of kept data %v and %v are left: %v", named(files, "."), named(d.Path, keptPrefix), err)
+		}
+		if _, err := d.Reset(now); err != nil {
+			t.Fatal(err)
+		}
+		want("after a reset", "", data)
+		want("after a reset", "own", copies)
+	}
+}
+
+func TestForeign(t *testing.T) {
+	at := func(revision int64, minute int) Snapshot {
+		return Snapshot{Revision: revision, At: time.Date(2026, 1, 1, 0, minute, 0, 0, time.UTC)}
+	}
+	files := []Snapshot{at(500, 2), at(7, 3), at(3, 1)}
+	for revision, want := range map[int64][]Snapshot{500: {}, 9: {files[0], files[2]}, 1: files} {
+		if got := Foreign(files, revision); !slices.Equal(got, want) {
+			t.Errorf("at revision %d: %v, want %v", revision, got, want)
+		}
+	}
+}
+
+// The notes of format 1 must stay readable, and no content may pass for a time that it is not.
+func FuzzNotes(f *testing.F) {
+	const one = "1                  302           1798300000\n"
+	for _, seed := range []string{one, "", "1 5", "2 1 1\n", "1 1 -1\n", "\x00\x00\x00", "1 1 99999999999999999\n"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		d := Dir{Path: t.TempDir()}
+		plant(t, text, d.join(memberName, lastWriteName), d.join("kept-1", unsharedName))
+		d.Unshared()
+		revision, at := d.LastWrite()
+		if text == one && (revision != 302 || at.Unix() != 1798300000) || !at.IsZero() && (at.Year() < 1970 || at.Year() > 9999) {
+			t.Errorf("revision %d at %v", revision, at)
+		}
+	})
+}

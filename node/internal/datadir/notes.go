@@ -1,0 +1,65 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/quorate/quorate/internal/durable"
+)
+
+// Two notes lie in the member's directory, so that they go wherever its data goes. Each is one line that
+// begins with its format. They only inform people, so a note that cannot be read counts as missing.
+const (
+	lastWriteName = "last-write" // "1 REVISION UNIX-TIME"
+	unsharedName  = "unshared"   // "1 ENTRIES"
+)
+
+// NoteWrite records that the member had that revision at that time. It overwrites a line of fixed length
+// and does not sync, so it costs the disk almost nothing. After a power cut the note may be older than the data.
+func (d Dir) NoteWrite(revision int64, at time.Time) error {
+	f, err := os.OpenFile(filepath.Join(d.Member(), lastWriteName), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(f, "1 %20d %20d\n", revision, at.Unix())
+	return errors.Join(err, f.Close())
+}
+
+// LastWrite returns what NoteWrite has recorded, or zeros.
+func (d Dir) LastWrite() (revision int64, at time.Time) {
+	var seconds int64
+	text, _ := os.ReadFile(filepath.Join(d.Member(), lastWriteName))
+	if _, err := fmt.Sscanf(string(text), "1 %d %d\n", &revision, &seconds); err != nil || seconds <= 0 || seconds >= 1<<37 {
+		return 0, time.Time{}
+	}
+	return revision, time.Unix(seconds, 0)
+}
+
+// NoteUnshared records that the member's log ends with entries which the cluster that took over lacks.
+func (d Dir) NoteUnshared(entries uint64) error {
+	return durable.WriteOwned(filepath.Join(d.Member(), unsharedName), fmt.Appendf(nil, "1 %d\n", entries), 0o600)
+}
+
+// ForgetUnshared removes that note from data that is in use again.
+func (d Dir) ForgetUnshared() {
+	if path := filepath.Join(d.Member(), unsharedName); there(path) {
+		os.Remove(path)
+	}
+}
+
+// Unshared returns the newest kept data that has the note of NoteUnshared, or "".
+func (d Dir) Unshared() (kept string, entries uint64) {
+	var newest time.Time
+	for _, name := range named(d.Path, keptPrefix) {
+		var n uint64
+		text, _ := os.ReadFile(d.join(name, unsharedName))
+		fi, err := os.Stat(d.join(name, unsharedName))
+		if _, serr := fmt.Sscanf(string(text), "1 %d\n", &n); err == nil && serr == nil && fi.ModTime().After(newest) {
+			kept, entries, newest = name, n, fi.ModTime()
+		}
+	}
+	return kept, entries
+}

@@ -1,0 +1,154 @@
+package datadir
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+const pairedFormat = 1
+
+// Paired is the content of paired.json. The file takes the place of Cluster, Secret and Join on a
+// node whose configuration has no Join. On a running node, the file must be changed in a core.Change.
+type Paired struct {
+	Format  int      `json:"format"`
+	Cluster string   `json:"cluster"`
+	Secret  string   `json:"secret"`
+	Trust   string   `json:"trust,omitempty"` // a second secret that is accepted while the secret changes
+	Join    []string `json:"join"`            // the last known gossip addresses of the other machines
+	Anew    bool     `json:"anew,omitempty"`  // the directory still has the data from before the pairing
+
+	Own    bool   `json:"own,omitempty"`    // only with Anew: a single node can run on that data
+	With   string `json:"with,omitempty"`   // the name of the last inviter, for people
+	Kept   string `json:"kept,omitempty"`   // where the last Accept has put the node's data
+	Back   string `json:"back,omitempty"`   // the kept data that Unpair brings back
+	Unpair string `json:"unpair,omitempty"` // the next step of Unpair; see UnpairAside
+}
+
+// ReadPaired reads paired.json. It returns nil if there is none.
+func (d Dir) ReadPaired() (*Paired, error) {
+	b, err := os.ReadFile(d.Paired())
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, Refuse(d.Paired()+" cannot be read", err.Error(), problem.Writable(d.Path, err), err)
+	}
+	p, err := parsePaired(b)
+	if err != nil {
+		do := "copy that file from another machine of the cluster, with mode 0600"
+		if p.Format > pairedFormat {
+			do = "install the newer version again"
+		}
+		return nil, Refuse(d.Paired()+" cannot be used", err.Error(), do, nil)
+	}
+	return &p, nil
+}
+
+// parsePaired reads the file's content. Its errors never quote a secret.
+func parsePaired(b []byte) (p Paired, err error) {
+	err = json.Unmarshal(b, &p)
+	switch {
+	case p.Format > pairedFormat:
+		return p, fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d", p.Format, pairedFormat)
+	case err != nil || p.Format != pairedFormat:
+		return p, errors.New("it is damaged")
+	}
+	return p, p.Check()
+}
+
+// Check refuses a content that no start could use. Its errors never quote a secret.
+func (p Paired) Check() error {
+	if p.Unpair != "" && p.Unpair != UnpairAside && p.Unpair != UnpairBack {
+		return errors.New("it is damaged")
+	}
+	if pki.CheckCluster(p.Cluster) != nil {
+		return errors.New("the name of its cluster is damaged")
+	}
+	if _, err := pki.ParseSecret(p.Secret); err != nil {
+		return errors.New("its secret is damaged")
+	}
+	if _, err := pki.ParseSecret(p.Trust); err != nil && p.Trust != "" {
+		return errors.New("its second secret is damaged")
+	}
+	return nil
+}
+
+// Write replaces paired.json. After a crash the directory has the old file or the new one.
+func (p Paired) Write(dir Dir) error {
+	p.Format = pairedFormat
+	if p.Join == nil {
+		p.Join = []string{}
+	}
+	b, err := json.Marshal(p)
+	if err == nil {
+		err = durable.WriteOwned(dir.Paired(), append(b, '\n'), 0o600)
+	}
+	if err != nil {
+		return Refuse(dir.Paired()+" cannot be written", err.Error(), dir.Advice(err), err)
+	}
+	return nil
+}
+
+// FinishAccept moves the node's data aside. It clears Anew only after that, so the next start finishes
+// what a crash has interrupted.
+func (p *Paired) FinishAccept(dir Dir) error {
+	kept, err := dir.GiveUp(time.Now())
+	if err != nil {
+		return err
+	}
+	if kept = cmp.Or(kept, dir.LastReset()); kept != "" { // a crash may have come right after the reset
+		p.Kept = filepath.Base(kept)
+	}
+	if p.Own {
+		p.Back = p.Kept
+	}
+	p.Anew, p.Own = false, false
+	return p.Write(dir)
+}
+
+// The steps of Unpair, in paired.json. Each may be repeated after a crash.
+const (
+	UnpairAside = "aside" // next: move the cluster's data aside
+	UnpairBack  = "back"  // next: bring back the data from before the pairing, and remove paired.json
+)
+
+// FinishUnpair carries out the pending steps of p.Unpair. It removes paired.json last.
+func (p *Paired) FinishUnpair(dir Dir) error {
+	if p.Unpair == UnpairAside {
+		if _, err := dir.GiveUp(time.Now()); err != nil {
+			return err
+		}
+		p.Unpair = UnpairBack
+		if err := p.Write(dir); err != nil {
+			return err
+		}
+	}
+	if err := dir.BringBack(p.Back); err != nil {
+		return Refuse("the data in "+p.Back+" cannot be brought back", err.Error(), dir.Advice(err), err)
+	}
+	s, err := dir.LoadState()
+	if err == nil { // the first invitation set Home, which a single node must not have
+		s.Home, s.Peers = bootstrap.Hash{}, nil
+		err = dir.SaveState(s)
+	}
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		os.Remove(dir.Retired()) // if it stays, it names secrets of a cluster that this node never meets again
+		err = errors.Join(os.Remove(dir.Paired()), durable.SyncDir(dir.Path))
+	}
+	if err != nil {
+		return Refuse("the node in "+dir.Path+" cannot be unpaired", err.Error(), dir.Advice(err), err)
+	}
+	return nil
+}

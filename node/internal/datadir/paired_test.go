@@ -1,0 +1,36 @@
+package datadir
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+)
+
+// secretOfTests is well-formed, and no cluster's.
+const secretOfTests = "quorate1-777777777777777777777777777777777777777777777777777q-mwaxtmmr"
+
+// formatOne is paired.json as the first version with pairing wrote it. Every later one must read it.
+const formatOne = `{"format":1,"cluster":"paired-a","secret":"` + secretOfTests + `","trust":"` + secretOfTests +
+	`","join":["10.0.0.1:4780"],"anew":true,"own":true,"with":"box1","kept":"kept-1","back":"kept-2","unpair":"aside"}`
+
+func TestPairedFormat(t *testing.T) {
+	want := Paired{Format: 1, Cluster: "paired-a", Secret: secretOfTests, Trust: secretOfTests, Join: []string{"10.0.0.1:4780"},
+		Anew: true, Own: true, With: "box1", Kept: "kept-1", Back: "kept-2", Unpair: UnpairAside}
+	if got, err := parsePaired([]byte(formatOne)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	for text, say := range map[string]string{"": "damaged", "{}": "damaged", `{"format":2,"join":5}`: "newer version", strings.Replace(formatOne, "quorate1-", "quorate1-a", 1): "secret is damaged"} {
+		if _, err := parsePaired([]byte(text)); err == nil || !strings.Contains(err.Error(), say) {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+func FuzzPaired(f *testing.F) {
+	f.Add([]byte(formatOne))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if _, err := parsePaired(b); err != nil && strings.Contains(err.Error(), "quorate1-") {
+			t.Errorf("a secret is quoted: %v", err)
+		}
+	})
+}

@@ -1,0 +1,81 @@
+package diagnosis
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// The rules and raft see only that machines are missing, so they advise starting them. This file replaces
+// that advice where the node knows a better way out. The codes stay, since programs and alerts rely on them.
+
+// explain returns the problems with that advice.
+func (f Facts) explain(ps []problem.Problem) []problem.Problem {
+	ps = f.otherSecret(ps)
+	if f.Driver == nil || f.Phase == Stopped {
+		return ps
+	}
+	if f.Paired {
+		f.advisePaired(ps)
+	}
+	f.adviseMissing(ps)
+	return ps
+}
+
+// advisePaired replaces the advice that names a configuration or a secret file. A paired machine has neither.
+func (f Facts) advisePaired(ps []problem.Problem) {
+	var code string
+	switch newer, older := Clashing(f.Driver.Nodes); {
+	case newer != nil:
+		code = "this machine's secret was replaced: run peer invite on " + newer[0] + ", then peer accept CODE on this machine"
+	case older != nil:
+		them := strings.Join(older, ", ")
+		code = "this machine has the new secret: run peer invite here, then peer accept CODE on " + them + "; if " + them + " should stay out, switch it off"
+	}
+	var general string
+	for i := range ps {
+		switch p := &ps[i]; {
+		case p.Code == "no-cluster":
+			p.Do = `switch on a paired machine that has the data; if none has it any more, see "All machines are lost" in docs/operations.md; to work alone without that data: peer unpair`
+		case code == "":
+		case p.Code == "other-secret":
+			general, p.Do = p.Do, code
+		case p.Do == general || p.Code == "seed-other-secret":
+			p.Do = code
+		}
+	}
+}
+
+// adviseMissing names the cause if the missing machines run, and the take-over if they may be lost.
+func (f Facts) adviseMissing(ps []problem.Problem) {
+	hole := slices.IndexFunc(ps, func(p problem.Problem) bool { return p.Code == "seed-"+string(rules.FaultLarge) })
+	for i := range ps {
+		switch p := &ps[i]; {
+		case hole >= 0 && (strings.HasPrefix(p.Do, rules.StartThem) || p.Code == "voter-missing" || p.Code == "learner-missing"):
+			p.Do = ps[hole].What + ": " + ps[hole].Do
+		case p.Code == "no-quorum" && !strings.Contains(p.Do, "take-over"):
+			p.Do = f.orTakeOver(p.Do)
+		}
+	}
+}
+
+// orTakeOver adds the take-over to the advice of a node that has the data, while most voters are silent.
+func (f Facts) orTakeOver(do string) string {
+	if t := f.votersPresent(); !f.Running || !f.Driver.State.Member || t.majority() {
+		return do
+	}
+	for _, m := range f.List {
+		lost := f.node(m)
+		switch {
+		case m.Learner || lost == nil || lost.RPC:
+		case lost.RPCFault != bootstrap.FaultSilent && lost.RPCFault != rules.FaultNone:
+			return do // it runs
+		case slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.RPC && x.Founder.RPC == lost.RPCAddr }):
+			return calledNode(*lost) + " runs without its data, as after a new disk; start the other voters, if there are any; else go on with this machine's data: peer take-over"
+		}
+	}
+	return do + "; if they are lost for good, go on with this machine's data: peer take-over"
+}

@@ -1,0 +1,113 @@
+// Package diagnosis turns the facts about a node into its status and its problems, and changes of the status
+// into events. It does no I/O, so a table test can produce every problem.
+package diagnosis
+
+import (
+	"net/http"
+	"net/netip"
+	"net/url"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/standin"
+)
+
+// Facts are the input from which a node's status and problems are computed. They are gathered without
+// blocking.
+type Facts struct {
+	ID, Name string
+	Now      time.Time
+	Phase    Phase
+	Client   bool          // the node never gets a member
+	Paired   bool          // its cluster and secret come from paired.json
+	Dead     error         // the error with which the member died
+	Socket   string        // etcd's socket
+	TTL      time.Duration // as configured
+	LeastTTL time.Duration // the shortest TTL that etcd grants
+	Patience time.Duration // how long a member may be silent before that is a problem
+	ProxyFor func(*http.Request) (*url.URL, error)
+
+	// Of the member:
+	Running    bool // there is one
+	Member     embed.Status
+	List       []embed.MemberInfo
+	Load       embed.Load
+	Rigid      bool          // it cannot be told another member's new address
+	Voted      time.Time     // when it last took part in a vote
+	Slow       bool          // it has lately answered reads late
+	Corrupt    error         // what the corruption check found
+	Led        time.Duration // how long a raft leader has been known, as the state loop saw it
+	Leaderless time.Duration // how long no leader has been known
+
+	// Of whatever serves this process:
+	Proof    majority.Fact
+	Served   Served
+	Unfit    standin.Cause       // why other members serve it although it has a member
+	Refusals clientslot.Refusals // by the leader, if other members serve this process
+
+	// Of the other nodes:
+	Driver  *bootstrap.DriverStatus // nil for a single node, and at the start
+	Peers   []gossip.Peer           // nil without gossip
+	Own     netip.AddrPort          // this node's gossip address; not valid for a single node
+	Address *problem.Problem        // what is wrong with that address, or nil
+	Missed  []problem.Problem       // served machines that are gone
+
+	// Of the certificates:
+	Keys    *pki.Keys // derived from the secrets; nil if there is no secret
+	OwnTLS  bool      // they are the user's own
+	CertEnd time.Time // when derived ones expire; zero if they never do
+
+	// What the parts of the node report themselves:
+	Urgent []problem.Problem // shown before the problems of the cluster, and only until the node stops
+	Minor  []problem.Problem // shown last
+}
+
+// MinFreeBytes is the space that must be free on a member's disk, or it refuses writes.
+const MinFreeBytes = 128 << 20
+
+// PhaseOf derives a cluster node's phase from its driver. served says that another node's member
+// serves this node. A founder that was removed can also be served in this way.
+func PhaseOf(d *bootstrap.DriverStatus, served bool) Phase {
+	switch {
+	case d.Plan == bootstrap.Blocked:
+		return Blocked
+	case d.State.Member || served:
+		return Running
+	case d.State.Pledge != nil:
+		return Forming
+	}
+	return Waiting
+}
+
+// nameAt returns the name of the node at addr, or else the address.
+func (f Facts) nameAt(addr netip.AddrPort) string {
+	at := slices.IndexFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.Founder.RPC == addr && n.Name != "" })
+	if at < 0 {
+		return addr.String()
+	}
+	return f.Driver.Nodes[at].Name
+}
+
+// BuildVersion is the version of the program that this library is linked into.
+var BuildVersion = sync.OnceValue(func() string {
+	if b, ok := debug.ReadBuildInfo(); ok && b.Main.Version != "" {
+		return b.Main.Version
+	}
+	return "devel"
+})
+
+// LeastTTL is the shortest TTL that etcd grants: 1.5 election time-outs in whole ticks, rounded up
+// to whole seconds.
+func LeastTTL(tick, election time.Duration) time.Duration {
+	least := 3 * (election / tick) / 2 * tick
+	return (least + time.Second - 1).Truncate(time.Second)
+}

@@ -1,0 +1,196 @@
+package diagnosis
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+)
+
+// stand fills in the state of each member, and whether it may be switched off. It uses the
+// last report of the leader's node.
+func (f Facts) stand(all []Member) {
+	if f.Driver == nil {
+		for i := range all {
+			all[i].State, all[i].Needed = "leads", "there is no other member"
+		}
+		return
+	}
+	list, lead := f.Reported()
+	led := f.Phase != Stopped && slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.ID == lead && e.Near })
+	name := func(node string) string {
+		for _, m := range all {
+			if m.ID == node {
+				return Called(m)
+			}
+		}
+		return node
+	}
+	for i := range all {
+		m := &all[i]
+		at := slices.IndexFunc(list, func(e bootstrap.ListEntry) bool { return e.Node == m.ID })
+		switch {
+		case m.Role == "" || at < 0:
+			m.SafeToStop, m.State = m.Role != "voter", waitingState(*m)
+		case !led:
+			m.SafeToStop = m.Role == "learner"
+			if !m.SafeToStop {
+				m.Needed = "no leader is known"
+			}
+			m.State = aloneState(*m)
+		default:
+			e := list[at]
+			m.State = stateOf(e, e.ID == lead)
+			if e.Silent > 0 && !e.Learner {
+				m.State += successor(list, e, name)
+			}
+			m.SafeToStop = bootstrap.SafeToStop(list, e.ID)
+			if !m.SafeToStop {
+				m.Needed = neededFor(list, e.ID, name)
+			}
+		}
+	}
+}
+
+// Reported returns the member list as the leader's node reports it. A node of an older version reports
+// nothing, and neither does a new leader before it has polled the other nodes once. A member then
+// counts as up to date (ListEntry.Near) if it answers this node and knows a leader. The report may
+// be seconds old, so a member that this node has found silent since then does not count as up to
+// date.
+func (f Facts) Reported() ([]bootstrap.ListEntry, bootstrap.RaftID) {
+	list, lead := slices.Clone(f.Driver.List), f.Driver.Leader
+	tells := !f.Running || f.Member.Leader == 0 || slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.Near })
+	if !tells {
+		lead = bootstrap.RaftID(f.Member.Leader)
+	}
+	for i := range list {
+		e := &list[i]
+		at := slices.IndexFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.ID == e.Node })
+		answers := at >= 0 && f.Driver.Nodes[at].RPC
+		switch {
+		case !tells:
+			e.Near = uint64(e.ID) == f.Member.ID || answers && !f.Driver.Nodes[at].Leaderless
+			if !e.Near {
+				e.Silent = max(e.Silent, 1)
+			}
+		case answers:
+			e.Silent = 0 // it is back
+		case at >= 0 && !f.Driver.Nodes[at].Unasked && !f.Driver.Asked.IsZero():
+			e.Near, e.Silent = false, max(e.Silent, 1)
+		}
+	}
+	return list, lead
+}
+
+// stateOf describes a member, based on the report of the leader's node.
+func stateOf(e bootstrap.ListEntry, leads bool) string {
+	switch {
+	case leads:
+		return "leads"
+	case e.Silent > 0:
+		return "silent"
+	case e.Near && e.Learner:
+		return "up to date"
+	case e.Near:
+		return "runs"
+	case e.Learner:
+		return "copies the data"
+	}
+	return "not known to be up to date"
+}
+
+// aloneState describes a member while no leader is known.
+func aloneState(m Member) string {
+	if m.Self || m.RPC == "ok" {
+		return "answers"
+	}
+	return "silent"
+}
+
+func waitingState(m Member) string {
+	switch {
+	case m.Phase == "left":
+		return "has left"
+	case m.Phase == bootstrap.Served:
+		return "is served"
+	case m.Self || m.RPC == "ok" || m.RPC == "" && m.Gossip == "alive":
+		return "waits"
+	}
+	return "silent"
+}
+
+// successor says which node takes the place of a voter that stays silent, and when.
+func successor(list []bootstrap.ListEntry, e bootstrap.ListEntry, name func(string) string) string {
+	for _, l := range list {
+		if l.Learner && l.Near {
+			return fmt.Sprintf("; %s takes its place in %s", name(l.Node), shortly(e.GoneIn()))
+		}
+	}
+	return ""
+}
+
+func shortly(d time.Duration) string {
+	if d < time.Minute {
+		return "less than a minute"
+	}
+	return fmt.Sprintf("%dm", int(d/time.Minute))
+}
+
+// neededFor says why the cluster needs that voter: which others are missing.
+func neededFor(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string) string) string {
+	var gone []string
+	voters := 0
+	for _, e := range list {
+		if e.Learner || e.ID == id {
+			continue
+		}
+		if voters++; !e.Near {
+			gone = append(gone, name(e.Node))
+		}
+	}
+	switch {
+	case voters == 0:
+		return "no other votes"
+	case len(gone) == 0:
+		return "the others are no majority without it"
+	case len(gone) == 1:
+		return gone[0] + " is missing"
+	}
+	return strings.Join(gone, ", ") + " are missing"
+}
+
+// Machines counts the hosts at which the members reach each other. Several nodes of one machine,
+// as peer dev starts them, have the same host.
+func Machines(all []Member) int {
+	var addresses []string
+	for _, m := range all {
+		if u, err := url.Parse(m.PeerURL); err == nil && u.Host != "" {
+			addresses = append(addresses, u.Host)
+		}
+	}
+	return HostsIn(addresses)
+}
+
+// HostsIn counts different hosts among addresses with or without a port. All loopback addresses are
+// one machine.
+func HostsIn(addresses []string) int {
+	hosts := map[string]bool{}
+	for _, a := range addresses {
+		host, _, err := net.SplitHostPort(a)
+		if err != nil {
+			host = strings.Trim(a, "[]")
+		}
+		if ip, err := netip.ParseAddr(host); err == nil && ip.IsLoopback() {
+			host = "localhost"
+		} else if err == nil {
+			host = ip.Unmap().String()
+		}
+		hosts[strings.ToLower(host)] = true
+	}
+	return len(hosts)
+}

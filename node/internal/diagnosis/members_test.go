@@ -1,0 +1,85 @@
+package diagnosis
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+)
+
+// Status says of each member how it is and whether it may be switched off, by what the
+// leader tells; without a leader, no voter may.
+func TestStand(t *testing.T) {
+	near := func(id bootstrap.RaftID, node string) bootstrap.ListEntry {
+		return bootstrap.ListEntry{ID: id, Node: node, Near: true}
+	}
+	silent := bootstrap.ListEntry{ID: 2, Node: "b", Silent: 24}
+	copied := near(4, "d")
+	copied.Learner = true
+	copies := bootstrap.ListEntry{ID: 4, Node: "d", Learner: true}
+	for _, tt := range []struct {
+		name string
+		lead bootstrap.RaftID // that tells
+		list []bootstrap.ListEntry
+		want string
+	}{
+		{"all well", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b"), near(3, "c")}, "a leads yes, b runs yes, c runs yes"},
+		{"one away", 1, []bootstrap.ListEntry{near(1, "a"), silent, near(3, "c")}, "a leads no: b is missing, b silent yes, c runs no: b is missing"},
+		{"one away, and a copy", 1, []bootstrap.ListEntry{near(1, "a"), silent, near(3, "c"), copied},
+			"a leads no: b is missing, b silent; d takes its place in 8m yes, c runs no: b is missing, d up to date yes"},
+		{"one that comes", 1, []bootstrap.ListEntry{near(1, "a"), copies}, "a leads no: no other votes, d copies the data yes"},
+		{"two voters", 1, []bootstrap.ListEntry{near(1, "a"), near(2, "b")}, "a leads no: the others are no majority without it, b runs no: the others are no majority without it"},
+		{"a leader that tells nothing", 0, []bootstrap.ListEntry{{ID: 1, Node: "a"}, {ID: 2, Node: "b"}, {ID: 3, Node: "c"}}, "a leads no: c is missing, b runs no: c is missing, c silent yes"},
+		{"no leader", 0, []bootstrap.ListEntry{{ID: 1, Node: "a"}, {ID: 4, Node: "d", Learner: true}}, "a silent no: no leader is known, d silent yes"},
+	} {
+		f := Facts{Phase: Running, Driver: &bootstrap.DriverStatus{List: tt.list, Leader: tt.lead}}
+		if tt.name == "a leader that tells nothing" {
+			f.Running, f.Member = true, embed.Status{ID: 2, Leader: 1}
+			f.Driver.Nodes = []bootstrap.NodeStatus{{ID: "a", RPC: true}}
+			for _, e := range tt.list {
+				f.List = append(f.List, embed.MemberInfo{ID: uint64(e.ID), Name: e.Node})
+			}
+		}
+		all := f.Members()
+		all = all[:len(tt.list)] // the last is this node, which is on no list
+		f.stand(all)
+		var got []string
+		for _, m := range all {
+			safe := "yes"
+			if !m.SafeToStop {
+				safe = "no: " + m.Needed
+			}
+			got = append(got, m.ID+" "+m.State+" "+safe)
+		}
+		if text := strings.Join(got, ", "); text != tt.want {
+			t.Errorf("%s:\ngot  %s\nwant %s", tt.name, text, tt.want)
+		}
+	}
+}
+
+// Nodes of one machine are one machine, also where each has its own port.
+func TestMachines(t *testing.T) {
+	for _, c := range []struct {
+		urls []string
+		want int
+	}{
+		{nil, 0}, {[]string{""}, 0},
+		{[]string{"https://127.0.0.1:7002", "https://127.0.0.1:7012", "https://[::1]:7022", "https://localhost:7"}, 1},
+		{[]string{"https://10.0.0.1:4781", "https://10.0.0.1:4791"}, 1},
+		{[]string{"https://10.0.0.1:4781", "https://10.0.0.2:4781", "https://BOX3:4781", "https://box3:4791"}, 3},
+	} {
+		var all []Member
+		for _, u := range c.urls {
+			all = append(all, Member{PeerURL: u})
+		}
+		if got := Machines(all); got != c.want {
+			t.Errorf("%v: %d machines, want %d", c.urls, got, c.want)
+		}
+	}
+	for want, join := range map[int][]string{0: nil, 1: {"127.0.0.1:7001", "127.0.0.1:7011"}, 2: {"10.0.0.1", "[2001:db8::1]", "2001:db8::1"}} {
+		if got := HostsIn(join); got != want {
+			t.Errorf("%v: %d machines, want %d", join, got, want)
+		}
+	}
+}

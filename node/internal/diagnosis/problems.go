@@ -1,0 +1,127 @@
+package diagnosis
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/identity"
+)
+
+const (
+	// LeaderlessGrace is how long an election may go on before Status shows a
+	// problem.
+	LeaderlessGrace = 2 * time.Second
+	// absentGrace is how long a majority of the voters may be unreachable before
+	// that is a problem. It is the time needed to ask all of them.
+	absentGrace = 300 * time.Millisecond
+	// MissingGrace is how long a member may be silent, while there is quorum, before that causes an
+	// event. A restart takes less time. Status shows the silent member at once.
+	MissingGrace = 10 * time.Second
+)
+
+// diagnose returns the problems that the facts show, never nil. It is pure, so that a table test
+// can produce every problem.
+func diagnose(f Facts) []problem.Problem {
+	ps := []problem.Problem{}
+	add := func(p problem.Problem) { ps = append(ps, p) }
+	if f.Dead != nil {
+		p := problem.Problem{Code: "member-dead", What: "the etcd member in this process has ended", Why: f.Dead.Error(), Do: "restart this process; if it ends again, read the log from its first error on"}
+		var e *problem.Error
+		if errors.As(f.Dead, &e) {
+			p.Why, p.Do = e.What+": "+e.Why, e.Do
+		}
+		add(p)
+	}
+	if f.Phase != Stopped {
+		ps = append(ps, f.Urgent...)
+	}
+	if p, ok := f.noQuorum(); ok {
+		add(p)
+	}
+	if p, ok := f.memberSlow(); ok {
+		add(p)
+	}
+	ps = append(ps, f.missingMembers()...)
+	if f.Running && f.Phase == Running && f.Member.Leader != 0 { // a member that is cut off would miss them all
+		ps = append(ps, f.Missed...)
+	}
+	if p, ok := f.voterCutOff(); ok {
+		add(p)
+	}
+	if f.Running && f.Phase != Stopped && f.Member.SpaceLow {
+		p := problem.Problem{Code: "space-low", What: "writes are refused on this node",
+			Why: fmt.Sprintf("the disk of its data directory has %d MiB free, less than the reserve of %d MiB; etcd would end when its log cannot be written", f.Member.FreeBytes>>20, int64(MinFreeBytes)>>20),
+			Do:  "free space on that disk: df -h shows it; writes then resume automatically"}
+		if f.Member.FreeBytes >= MinFreeBytes*9/8 {
+			p.Why = fmt.Sprintf("the disk of its data directory has space, but its inodes are nearly used up: %d more files can be made; etcd would end when it cannot create another log file", f.Member.FreeFiles)
+			p.Do = "remove files on that disk, however small: df -i shows it; writes then resume automatically"
+		}
+		if f.Served.By.IsValid() {
+			p.What = "this node's disk is nearly full, so other members serve its programs"
+		}
+		add(p)
+	}
+	ps = append(ps, f.refusedWrites()...)
+	if f.Corrupt != nil || slices.Contains(f.Member.Alarms, "CORRUPT") {
+		why := "members disagree on the content of the same revision"
+		if f.Corrupt != nil {
+			why = f.Corrupt.Error()
+		}
+		add(problem.Problem{Code: "data-corrupt", What: "the data of a member is damaged", Why: why,
+			Do: fmt.Sprintf("run etcdctl --endpoints %s endpoint hashkv on each node; on the one that differs: peer join --give-up-data; it gets a copy of the data, and writes resume automatically", problem.Word((&url.URL{Scheme: "unix", Path: f.Socket}).String()))})
+	}
+	if f.TTL < f.LeastTTL {
+		add(problem.Problem{Code: "ttl-lengthened", What: fmt.Sprintf("the locks of a dead process are freed after %v, not after the TTL of %v", f.LeastTTL, f.TTL), Why: "an etcd lease lasts at least 1.5 election timeouts",
+			Do: fmt.Sprintf("set TTL to %v or more, or leave Timing at its default", f.LeastTTL)})
+	}
+	if f.Now.Before(identity.Earliest) {
+		add(problem.Problem{Code: "clock-wrong", What: "the clock of this machine shows " + f.Now.UTC().Format("2006-01-02"), Why: "it was not set since the machine lost power", Do: "set the clock or start a time service; the node does not wait for the clock"})
+	}
+	if !f.CertEnd.IsZero() && !f.Now.Before(f.CertEnd) {
+		add(problem.Problem{Code: "cert-expired", What: "this member's certificate expired on " + f.CertEnd.UTC().Format(time.RFC3339), Why: "it could not be renewed, or the clock jumped", Do: "look for \"renew certificates\" in the log, and check the clock"})
+	}
+	if f.Rigid && f.Driver != nil && f.Phase != Stopped {
+		add(problem.Problem{Code: "no-redirect", What: "if all machines get new addresses at once, they will not find each other", Why: "this program is linked with etcd " + f.Member.Version + ", in which this library cannot find the connections between members",
+			Do: "link the version of go.etcd.io/etcd/server/v3 that this library's go.mod names; until then, change the addresses of one machine at a time"})
+	}
+	if f.Address != nil && f.Phase != Stopped {
+		add(*f.Address)
+	}
+	if f.Driver != nil && f.Phase != Stopped {
+		ps = append(ps, slices.DeleteFunc(slices.Clone(f.Driver.Problems), needless)...)
+		ps = append(ps, f.servedProblems()...)
+		if p, ok := proxied(f.peerURLs(), f.ProxyFor); ok {
+			add(p)
+		}
+	}
+	return append(ps, f.Minor...)
+}
+
+// refusedWrites returns the problems of a cluster that has a majority, and refuses writes. A node
+// without a member knows of them only by the refusals that its own writes meet.
+func (f Facts) refusedWrites() (ps []problem.Problem) {
+	if f.Phase != Stopped && (f.Load.Overloaded && !f.Served.Is || f.Refusals.Busy) {
+		ps = append(ps, problem.Problem{Code: "overloaded", What: "writes are refused or wait long, because the cluster is overloaded",
+			Why: "programs write faster than the members' disks store it; a refused write has no effect, and locks that are held stay",
+			Do:  "find the program that writes most, and slow it down; or give the voters faster disks; this ends by itself ten seconds after the last refusal"})
+	}
+	switch {
+	case slices.Contains(f.Member.Alarms, "NOSPACE"):
+		ps = append(ps, problem.Problem{Code: "quota-exceeded", What: "the cluster refuses writes that add data",
+			Why: fmt.Sprintf("its database has nearly reached the quota of %d MiB (%d MiB in use on this member); locks, deletes and the draining of queues go on", f.Member.Quota>>20, f.Member.DBInUse>>20),
+			Do:  fmt.Sprintf("delete what is not needed: writes go on by themselves within half a minute, at the latest once less than %d MiB are in use", embed.QuotaResume(f.Member.Quota)>>20)})
+	case f.Refusals.DatabaseFull:
+		ps = append(ps, problem.Problem{Code: "quota-exceeded", What: "the cluster refuses writes that add data",
+			Why: "its database has nearly reached the quota; locks, deletes and the draining of queues go on", Do: "delete what is not needed; see on a voter how much: peer status"})
+	}
+	if (f.Refusals.DiskFull || f.Member.VoterSpaceLow) && f.Driver != nil {
+		ps = append(ps, problem.Problem{Code: "leader-space-low", What: "the member that leads refuses this node's writes",
+			Why: "the disk of " + f.leaderName() + " is nearly full, and no other voter could take the lead", Do: "free space on that machine; see there how much: peer status"})
+	}
+	return ps
+}

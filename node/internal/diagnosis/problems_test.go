@@ -1,0 +1,187 @@
+package diagnosis
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// Every problem this package can show, from the facts that cause it. The
+// constant list below fails when a code is added without a row.
+func TestDiagnose(t *testing.T) {
+	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	good := Facts{Phase: Running, Running: true, Now: now,
+		Member: embed.Status{ID: 1, Leader: 1, FreeBytes: 1 << 30, Quota: 512 << 20}}
+	for _, tt := range []struct {
+		name     string
+		change   func(*Facts)
+		code     string // "" = none
+		why, say string
+	}{
+		{"all well", func(*Facts) {}, "", "", ""},
+		{"starting without a leader", func(f *Facts) { f.Phase, f.Running, f.Member.Leader = Starting, false, 0 }, "", "", ""},
+		{"an election goes on", func(f *Facts) { f.Member.Leader, f.Leaderless = 0, LeaderlessGrace-1 }, "", "", ""},
+		{"no leader", func(f *Facts) { f.Member.Leader, f.Leaderless = 0, LeaderlessGrace }, "no-quorum", "majority", "peer status"},
+		{"little space", func(f *Facts) { f.Member.SpaceLow, f.Member.FreeBytes = true, 127<<20 }, "space-low", "127 MiB free", "df -h"},
+		{"no inodes", func(f *Facts) { f.Member.SpaceLow, f.Member.FreeFiles = true, 3 }, "space-low", "3 more files", "df -i"},
+		{"little space, stopped", func(f *Facts) { f.Phase, f.Member.SpaceLow = Stopped, true }, "", "", ""},
+		{"a part has a problem", func(f *Facts) { f.Urgent = []problem.Problem{{Code: "data-gone", Why: "removed", Do: "put it back"}} }, "data-gone", "removed", "put it back"},
+		{"and the node has stopped", func(f *Facts) { f.Phase, f.Urgent = Stopped, []problem.Problem{{Code: "data-gone"}} }, "", "", ""},
+		{"quota", func(f *Facts) { f.Member.Alarms = []string{"NOSPACE"} }, "quota-exceeded", "512 MiB", "less than 384 MiB are in use"},
+		{"corrupt alarm", func(f *Facts) { f.Member.Alarms = []string{"CORRUPT"} }, "data-corrupt", "disagree", "etcdctl --endpoints unix:"},
+		{"corrupt check", func(f *Facts) { f.Corrupt = errors.New("hash 1 and 2") }, "data-corrupt", "hash 1 and 2", "hashkv"},
+		{"etcd's connections are not found", func(f *Facts) { f.Rigid, f.Driver = true, &bootstrap.DriverStatus{} }, "no-redirect", "linked with etcd", "go.mod"},
+		{"nor are they needed alone", func(f *Facts) { f.Rigid = true }, "", "", ""},
+		{"clock", func(f *Facts) { f.Now = time.Unix(0, 0) }, "clock-wrong", "lost power", "set the clock"},
+		{"certificate ended", func(f *Facts) { f.CertEnd = now }, "cert-expired", "could not be renewed", "renew certificates"},
+		{"certificate still good", func(f *Facts) { f.CertEnd = now.Add(1) }, "", "", ""},
+		{"died", func(f *Facts) {
+			f.Phase = Stopped
+			f.Dead = &problem.Error{Problem: problem.Problem{What: "log", Why: "no space", Do: "free some"}}
+		}, "member-dead", "log: no space", "free some"},
+		{"died untyped", func(f *Facts) { f.Phase = Stopped; f.Dead = errors.New("gone") }, "member-dead", "gone", "restart this process"},
+		{"a voter is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace) }, "voter-missing", "survives no further failure", "start what is missing"},
+		{"a voter has just died", func(f *Facts) { f.List, f.Driver = voters(0, 1) }, "voter-missing", "02: no answer; the cluster works", "start what is missing"},
+		{"a voter restarts, which is no event", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace-1); f.Patience = MissingGrace }, "", "", ""},
+		{"nobody was asked yet", func(f *Facts) { f.List, f.Driver = voters(0, 1); f.Driver.Asked = time.Time{} }, "", "", ""},
+		{"a learner is away", func(f *Facts) { f.List, f.Driver = voters(0, 0, 1); f.List[3].Learner = true }, "learner-missing", "has no vote", "start what is missing"},
+		{"one of five is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace, 0, 0) }, "voter-missing", "survives one further failure", "peer status"},
+		{"a voter is away, and the leader", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace); f.Member.Leader = 0 }, "", "", ""},
+		{"raft does not reach a voter", func(f *Facts) { f.List, f.Driver = cutOff(now); f.Led = LeaderlessGrace }, "voter-cut-off", "survives no further failure", "raft port"},
+		{"a voter was without a leader as all were", func(f *Facts) { f.List, f.Driver = cutOff(now.Add(-time.Second)); f.Led = LeaderlessGrace }, "", "", ""},
+		{"no leader, and a voter says so too", func(f *Facts) {
+			f.List, f.Driver = cutOff(now)
+			f.Member.Leader, f.Leaderless = 0, LeaderlessGrace
+		}, "no-quorum", "3 of 3 voters", "raft port"},
+		{"two voters do not answer, and raft has yet to notice", func(f *Facts) {
+			f.List, f.Driver = voters(time.Second, time.Second)
+			f.Driver.Asked, f.Led = now, time.Hour
+		}, "no-quorum", "01, 02 not answering", "start the missing ones"},
+		{"they were asked before there was a leader", func(f *Facts) {
+			f.List, f.Driver = voters(time.Second, time.Second)
+			f.Driver.Asked, f.Led = now.Add(-3*time.Second), 2*time.Second
+		}, "", "", ""},
+		{"two voters have not answered for long, and raft goes on", func(f *Facts) {
+			f.List, f.Driver = voters(MissingGrace, MissingGrace)
+			f.Driver.Asked, f.Led = now, time.Hour
+		}, "rpc-blocked", "raft still reaches a majority", "cluster RPC port"},
+		{"they were asked since the leader was lost", func(f *Facts) {
+			f.List, f.Driver = voters(time.Second, time.Second)
+			f.Driver.Asked, f.Member.Leader, f.Leaderless = now.Add(-time.Millisecond), 0, 2*time.Millisecond
+		}, "no-quorum", "01, 02 not answering", "start the missing ones"},
+		{"a TTL that etcd lengthens", func(f *Facts) {
+			f.TTL, f.LeastTTL = 2*time.Second, LeastTTL(100*time.Millisecond, 1500*time.Millisecond)
+		}, "ttl-lengthened", "1.5 election", "set TTL to 3s"},
+		{"a TTL that it keeps", func(f *Facts) {
+			f.TTL, f.LeastTTL = 2*time.Second, LeastTTL(100*time.Millisecond, time.Second)
+		}, "", "", ""},
+		{"own certificates", func(f *Facts) {
+			f.Minor = []problem.Problem{{Code: "cert-expired", Why: "over", Do: "replace"}}
+		}, "cert-expired", "over", "replace"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			f := good
+			tt.change(&f)
+			ps := diagnose(f)
+			if ps == nil {
+				t.Fatal("nil: JSON would say null")
+			}
+			if tt.code == "" {
+				if len(ps) > 0 {
+					t.Fatalf("problems = %v", ps)
+				}
+				return
+			}
+			if len(ps) != 1 || ps[0].Code != tt.code {
+				t.Fatalf("problems = %+v, want %s", ps, tt.code)
+			}
+			if !strings.Contains(ps[0].Why, tt.why) || !strings.Contains(ps[0].Do, tt.say) {
+				t.Errorf("problem = %+v, want why %q and do %q", ps[0], tt.why, tt.say)
+			}
+		})
+	}
+}
+
+// voters is a cluster of this member and others, each of which has not answered
+// for so long.
+func voters(away ...time.Duration) ([]embed.MemberInfo, *bootstrap.DriverStatus) {
+	list := []embed.MemberInfo{{ID: 1, Name: "00"}}
+	d := bootstrap.DriverStatus{Asked: time.Unix(1, 0)}
+	for i, a := range away {
+		id := fmt.Sprintf("%02d", i+1)
+		list = append(list, embed.MemberInfo{ID: uint64(i + 2), Name: id})
+		d.Nodes = append(d.Nodes, bootstrap.NodeStatus{ID: id, RPC: a == 0, RPCFor: a})
+	}
+	return list, &d
+}
+
+// cutOff is a cluster of three in which one of the others said at that time that
+// it knows no leader.
+func cutOff(asked time.Time) ([]embed.MemberInfo, *bootstrap.DriverStatus) {
+	list, d := voters(0, 0)
+	d.Asked, d.Nodes[0].Leaderless = asked, true
+	return list, d
+}
+
+// Elections that begin and fail are blamed on slow disks. Without votes, a member is cut off.
+func TestVotesFail(t *testing.T) {
+	now := time.Now()
+	for name, tt := range map[string]struct {
+		voted time.Time
+		slow  bool
+	}{
+		"votes go on":                {now.Add(-2 * time.Second), true},
+		"the last leader's election": {now.Add(-8 * time.Second), false},
+		"no vote":                    {time.Time{}, false},
+	} {
+		f := Facts{Running: true, Phase: Running, Now: now, Leaderless: 5 * time.Second, Voted: tt.voted, Member: embed.Status{ID: 1}}
+		if _, slow := f.memberSlow(); slow != tt.slow {
+			t.Errorf("%s: member-slow is %t", name, slow)
+		}
+	}
+}
+
+func TestProxied(t *testing.T) {
+	peers := []string{"https://10.0.0.10:4782", "https://10.0.0.2:4782", "https://[fd00::3]:4782", "https://10.0.0.2:4782"}
+	through := func(hosts ...string) func(*http.Request) (*url.URL, error) {
+		return func(r *http.Request) (*url.URL, error) {
+			for _, h := range hosts {
+				if r.URL.Hostname() == h {
+					return url.Parse("http://user:hunter2@proxy.corp:3128")
+				}
+			}
+			return nil, nil
+		}
+	}
+	for _, tt := range []struct {
+		name      string
+		urls      []string
+		proxy     func(*http.Request) (*url.URL, error)
+		what, do  string
+		noProblem bool
+	}{
+		{name: "no proxy", urls: peers, proxy: through(), noProblem: true},
+		{name: "no peers", proxy: through("10.0.0.2"), noProblem: true},
+		{name: "all", urls: peers, proxy: through("10.0.0.2", "10.0.0.10", "fd00::3"), what: "10.0.0.2, 10.0.0.10, fd00::3 would go through the proxy proxy.corp:3128", do: "add 10.0.0.2,10.0.0.10,fd00::3 to NO_PROXY"},
+		{name: "one", urls: peers, proxy: through("fd00::3"), what: "raft to fd00::3 would", do: "add fd00::3 to NO_PROXY"},
+		{name: "a setting that cannot be read", urls: peers, proxy: func(*http.Request) (*url.URL, error) { return nil, errors.New("parse http://user:hunter2@") }, what: "because of a proxy setting", do: "NO_PROXY"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			p, found := proxied(tt.urls, tt.proxy)
+			if found == tt.noProblem || found && (p.Code != "proxy" || !strings.Contains(p.What, tt.what) || !strings.Contains(p.Do, tt.do)) {
+				t.Errorf("problem %v: %+v", found, p)
+			}
+			if strings.Contains(p.String(), "hunter2") {
+				t.Errorf("a password is shown: %v", p)
+			}
+		})
+	}
+}

@@ -1,0 +1,310 @@
+package diagnosis
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/standin"
+)
+
+// votersPresent says which voters answered the cluster RPC.
+type votersPresent struct {
+	voters  int
+	present int      // including this node
+	absent  []string // names, for people
+	cutOff  []string // present voters that raft's leader does not reach
+}
+
+func (t votersPresent) majority() bool { return t.present > t.voters/2 }
+
+// more says, for people, how many further failures the cluster survives.
+func (t votersPresent) more() string {
+	switch spare := t.present - len(t.cutOff) - (t.voters/2 + 1); {
+	case spare <= 0:
+		return "no further failure"
+	case spare == 1:
+		return "one further failure"
+	default:
+		return fmt.Sprintf("%d further failures", spare)
+	}
+}
+
+// votersPresent counts the voters on etcd's list. A node that answers the cluster RPC
+// is counted as present, though its raft may not get through.
+func (f Facts) votersPresent() votersPresent {
+	var t votersPresent
+	for _, m := range f.List {
+		if m.Learner {
+			continue
+		}
+		t.voters++
+		if m.ID == f.Member.ID {
+			t.present++
+			continue
+		}
+		n := f.node(m)
+		if n != nil && n.RPC {
+			t.present++
+			// During an election no node knows a leader, so the lack of a leader is not yet a fault.
+			if asked := f.Now.Sub(f.Driver.Asked); n.Leaderless && f.Led-asked >= LeaderlessGrace {
+				t.cutOff = append(t.cutOff, nameOf(m, n))
+			}
+			continue
+		}
+		t.absent = append(t.absent, nameOf(m, n))
+	}
+	slices.Sort(t.absent)
+	slices.Sort(t.cutOff)
+	return t
+}
+
+// node returns what the driver knows of a member, or nil. A member that has
+// never started has no name in etcd's list, and is found by its peer URL.
+func (f Facts) node(m embed.MemberInfo) *bootstrap.NodeStatus {
+	if f.Driver == nil {
+		return nil
+	}
+	at := slices.IndexFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool {
+		return m.Name == n.ID || m.Name == "" && slices.Contains(m.PeerURLs, n.Founder.PeerURL)
+	})
+	if at < 0 {
+		return nil
+	}
+	return &f.Driver.Nodes[at]
+}
+
+// nameOf returns a member's name and address, for display.
+func nameOf(m embed.MemberInfo, n *bootstrap.NodeStatus) string {
+	name, addr := m.Name, ""
+	if len(m.PeerURLs) > 0 {
+		if u, err := url.Parse(m.PeerURLs[0]); err == nil {
+			addr = u.Host
+		}
+	}
+	if n != nil {
+		if n.Name != "" {
+			name = n.Name
+		}
+		if n.Founder.Gossip.IsValid() {
+			addr = n.Founder.Gossip.String()
+		}
+	}
+	switch {
+	case name == "":
+		return addr
+	case addr == "":
+		return name
+	}
+	return name + " (" + addr + ")"
+}
+
+// askedSince reports whether the driver has asked the other nodes within the last d.
+func (f Facts) askedSince(d time.Duration) bool {
+	return f.Driver != nil && f.Now.Sub(f.Driver.Asked) < d
+}
+
+// noQuorum returns the problem of a member without a leader. It is shown at once if too few voters
+// answer, and otherwise after the time that an election takes.
+func (f Facts) noQuorum() (problem.Problem, bool) {
+	if !f.Running || f.Phase == Stopped || f.Phase == Blocked {
+		return problem.Problem{}, false
+	}
+	t := f.votersPresent()
+	switch {
+	case f.Member.Leader != 0 && !f.lostProof():
+		return f.inDoubt(t)
+	case f.Member.Leader != 0 && (t.majority() || len(t.absent) == 0):
+		return problem.Problem{}, false // see memberSlow
+	case f.Member.Leader == 0 && f.Unfit == standin.CutOff && f.Proof.Lost == nil:
+		return problem.Problem{Code: "no-quorum", What: "no raft leader is known to this member, so other members serve this node",
+			Why: "they answer the cluster RPC and know a leader, so raft's port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
+	case !t.majority() && len(t.absent) > 0 && (f.lostProof() || f.Leaderless >= absentGrace || f.askedSince(f.Leaderless)):
+		return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("no quorum: %d of %d voters can be reached", t.present, t.voters),
+			Why: strings.Join(t.absent, ", ") + " not answering; writes need a majority", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
+	case f.Leaderless >= LeaderlessGrace:
+		p := problem.Problem{Code: "no-quorum", What: "no raft leader is known to this member", Why: "a majority of the voters cannot be reached, or an election is going on",
+			Do: "wait a second and look again with peer status; then see which members are down"}
+		if f.votesFail() {
+			p.Why, p.Do = "raft's messages pass, but each election takes longer than timing.election", "see the problem member-slow"
+		} else if t.voters > 1 && t.majority() {
+			p.Why = fmt.Sprintf("%d of %d voters, a majority, answer the cluster RPC, so an election is going on or raft's port is blocked between them", t.present, t.voters)
+			p.Do = "wait a second and look again with peer status; then open the raft port (4782 by default) for TCP between the nodes"
+		}
+		return p, true
+	}
+	return problem.Problem{}, false
+}
+
+// lostProof reports whether this node has had proof of a majority, and has lost it.
+func (f Facts) lostProof() bool { return f.Proof.Lost != nil && !f.Proof.Proven.IsZero() }
+
+// votesFail reports whether elections begin and choose no leader. A vote, unlike a pre-vote, must be on
+// disk before it is sent, so slow disks are the likely cause.
+func (f Facts) votesFail() bool {
+	return f.Leaderless >= LeaderlessGrace && !f.Voted.IsZero() && f.Now.Sub(f.Voted) < min(f.Leaderless+time.Second, MissingGrace)
+}
+
+// memberSlow returns the problem of a member that answers late or not at all, although it is not cut off.
+func (f Facts) memberSlow() (problem.Problem, bool) {
+	if !f.Running || f.Phase != Running || f.Member.Leader == 0 && !f.votesFail() {
+		return problem.Problem{}, false
+	}
+	const do = "see what keeps the disk and the processors busy, and whether the kernel reports errors of the disk: dmesg"
+	if f.Member.Leader == 0 {
+		return problem.Problem{Code: "member-slow", What: "the voters are too slow to elect a leader",
+			Why: "each vote must be on disk within timing.election, and the disks or processors take longer", Do: do}, true
+	}
+	if f.Unfit == standin.Slow {
+		return problem.Problem{Code: "member-slow", What: "this node's member lags, so other members serve its programs",
+			Why: "it answers reads much later than another member; it serves again when it has kept up for a while", Do: do}, true
+	}
+	// A member that has just restarted, as for a restore, has no proof either.
+	unanswered := f.lostProof() && f.Now.Sub(f.Proof.Proven) >= majority.Patience
+	if t := f.votersPresent(); !unanswered && !f.Slow || f.Served.Is || !t.majority() && len(t.absent) > 0 {
+		return problem.Problem{}, false
+	}
+	return problem.Problem{Code: "member-slow", What: "this node's member answers reads late or not at all, although a raft leader is known",
+		Why: "the disk of this machine or of the leader is too slow, or raft's messages are lost on the way", Do: do}, true
+}
+
+// inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader
+// without a majority steps down within an election time-out. If the proof stands, raft works, and
+// only the cluster RPC is blocked.
+func (f Facts) inDoubt(t votersPresent) (problem.Problem, bool) {
+	if t.majority() || len(t.absent) == 0 || !f.askedSince(f.Led) {
+		return problem.Problem{}, false
+	}
+	if f.Led >= MissingGrace && f.silence() >= MissingGrace {
+		return problem.Problem{Code: "rpc-blocked", What: fmt.Sprintf("%d of %d voters do not answer the cluster RPC: %s", len(t.absent), t.voters, strings.Join(t.absent, ", ")),
+			Why: "raft still reaches a majority", Do: "open the cluster RPC port (4781 by default) for TCP between the nodes"}, true
+	}
+	return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("quorum is in doubt: %d of %d voters answer", t.present, t.voters),
+		Why: strings.Join(t.absent, ", ") + " not answering; writes need a majority", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
+}
+
+// silence returns the shortest time for which any silent voter has not answered.
+func (f Facts) silence() time.Duration {
+	least := time.Duration(math.MaxInt64)
+	for _, m := range f.List {
+		if n := f.node(m); !m.Learner && n != nil && !n.RPC {
+			least = min(least, n.RPCFor)
+		}
+	}
+	return least
+}
+
+// missingMembers returns the problems of a cluster that works without some of its members. The
+// field What does not change while the same members are missing.
+func (f Facts) missingMembers() (ps []problem.Problem) {
+	if !f.Running || f.Phase == Stopped || f.Phase == Blocked || f.Member.Leader == 0 || f.Driver == nil || f.Driver.Asked.IsZero() {
+		return nil
+	}
+	t := f.votersPresent()
+	if !t.majority() {
+		return nil // noQuorum names them
+	}
+	verb := func(n int) string {
+		if n == 1 {
+			return "does"
+		}
+		return "do"
+	}
+	if names, why, of := f.silent(false); len(names) > 0 {
+		ps = append(ps, problem.Problem{Code: "voter-missing", What: fmt.Sprintf("%d of %d voters %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
+			Why: why + "; the cluster works, and survives " + t.more(), Do: "start what is missing, or look for the cause on that machine: peer status"})
+	}
+	if names, why, of := f.silent(true); len(names) > 0 {
+		ps = append(ps, problem.Problem{Code: "learner-missing", What: fmt.Sprintf("%d of %d learners %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
+			Why: why + "; the cluster works: a learner has no vote", Do: "start what is missing, or look for the cause on that machine: peer status"})
+	}
+	return ps
+}
+
+// silent returns the names of the voters, or learners, that have not answered for at least
+// f.patience. It also returns the causes, and the total number of voters or learners.
+func (f Facts) silent(learners bool) (names []string, why string, of int) {
+	var whys []string
+	for _, m := range f.List {
+		if m.Learner != learners {
+			continue
+		}
+		of++
+		if n := f.node(m); m.ID != f.Member.ID && n != nil && !n.RPC && n.RPCFor >= f.Patience {
+			names = append(names, cmp.Or(n.Name, m.Name))
+			cause := n.RPCText
+			if at := strings.LastIndex(cause, ": "); at >= 0 {
+				cause = cause[at+2:] // "connection refused", without the addresses
+			}
+			whys = append(whys, nameOf(m, n)+": "+cmp.Or(cause, "no answer"))
+		}
+	}
+	slices.Sort(names)
+	slices.Sort(whys)
+	return names, strings.Join(whys, "; "), of
+}
+
+// voterCutOff returns the problem of voters that run, but that raft's leader cannot reach.
+func (f Facts) voterCutOff() (problem.Problem, bool) {
+	if !f.Running || f.Phase == Stopped || f.Phase == Blocked || f.Member.Leader == 0 {
+		return problem.Problem{}, false
+	}
+	t := f.votersPresent()
+	if len(t.cutOff) == 0 {
+		return problem.Problem{}, false
+	}
+	return problem.Problem{Code: "voter-cut-off", What: fmt.Sprintf("raft does not reach %d of %d voters: %s", len(t.cutOff), t.voters, strings.Join(t.cutOff, ", ")),
+		Why: "they answer the cluster RPC, and say that they know no raft leader; the cluster works, and survives " + t.more(),
+		Do:  "open the raft port (4782 by default) for TCP between the nodes"}, true
+}
+
+// Missing names the missing nodes, for errors about quorum.
+func (f Facts) Missing() string {
+	if p, slow := f.memberSlow(); slow && !f.Served.Is {
+		return p.What
+	}
+	if f.Running && !f.Served.By.IsValid() {
+		t := f.votersPresent()
+		if len(t.absent) == 0 {
+			return fmt.Sprintf("this member knows no raft leader among %d voters", t.voters)
+		}
+		return fmt.Sprintf("%d of %d voters can be reached; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
+	}
+	if f.Driver == nil {
+		return "the member of this node has not started"
+	}
+	var texts []string
+	for _, p := range append(slices.DeleteFunc(slices.Clone(f.Driver.Problems), needless), f.servedProblems()...) {
+		texts = append(texts, p.What)
+	}
+	switch {
+	case len(texts) > 0:
+		return strings.Join(texts, "; ")
+	case f.Served.By.IsValid():
+		return "the member of " + f.nameAt(f.Served.By) + " serves this node, and did not get an answer from a majority"
+	case f.Served.Is:
+		return "no member serves this node yet"
+	}
+	return "this node is not in a cluster yet"
+}
+
+// Unsettled says, for errors, why the next machine must wait.
+func (f Facts) Unsettled() string {
+	if t := f.votersPresent(); len(t.absent) > 0 {
+		return fmt.Sprintf("%d of %d voters can be reached; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
+	}
+	for _, x := range f.List {
+		if x.ID == f.Member.ID && x.Learner {
+			return "it has a copy of the data, and no vote yet"
+		}
+	}
+	return "the leader has not seen all voters yet"
+}

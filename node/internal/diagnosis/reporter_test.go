@@ -1,0 +1,104 @@
+package diagnosis
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/events"
+)
+
+// One question that went unanswered on a busy machine is no event, nor is a start at which
+// the others are a moment late; a lack of quorum that stays is.
+func TestDoubtMustLast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r Reporter
+		var leaderless Since
+		told := func(quorum bool, codes ...string) []string {
+			now := Status{Quorum: quorum}
+			for _, c := range codes {
+				now.Problems = append(now.Problems, problem.Problem{Code: c})
+			}
+			leaderless.Note(!quorum)
+			now.Problems = r.lasting(now, leaderless.For())
+			r.was = now
+			var out []string
+			for _, p := range now.Problems {
+				out = append(out, p.Code)
+			}
+			return out
+		}
+		for _, step := range []struct {
+			what   string
+			after  time.Duration
+			quorum bool
+			codes  []string
+			want   []string
+		}{
+			{"doubt, at once", 0, true, []string{"no-quorum", "space-low"}, []string{"space-low"}},
+			{"it has passed", time.Second, true, nil, nil},
+			{"it begins anew", time.Second, true, []string{"no-quorum"}, nil},
+			{"it stays", doubtFor, true, []string{"no-quorum"}, []string{"no-quorum"}},
+			{"the leader steps down", time.Millisecond, false, []string{"no-quorum"}, []string{"no-quorum"}},
+			{"all are back", time.Second, true, nil, nil},
+			{"no leader, at once", 0, false, []string{"no-quorum"}, nil},
+			{"still none", absentGrace, false, []string{"no-quorum"}, []string{"no-quorum"}},
+		} {
+			time.Sleep(step.after)
+			if got := told(step.quorum, step.codes...); !slices.Equal(got, step.want) {
+				t.Errorf("%s: %v, want %v", step.what, got, step.want)
+			}
+		}
+	})
+}
+
+// What nodes say of each other while they start is over in seconds, and no warning. What lasts is one,
+// and so is all that a person must mend.
+func TestPassing(t *testing.T) {
+	t.Parallel()
+	start := time.Unix(0, 0)
+	waits, full := problem.Problem{Code: "settling"}, problem.Problem{Code: "space-low"}
+	f := Facts{Phase: Waiting, Driver: &bootstrap.DriverStatus{Problems: []problem.Problem{waits}}}
+	s := youngProblems{}
+	for _, tt := range []struct {
+		at    time.Duration
+		phase Phase
+		ps    []problem.Problem
+		told  int
+		begun int
+	}{
+		{0, Waiting, []problem.Problem{waits, full}, 1, 1},
+		{transientGrace - 1, Waiting, []problem.Problem{waits}, 0, 0},
+		{transientGrace, Waiting, []problem.Problem{waits}, 1, 0},
+		{transientGrace + 1, Running, nil, 0, 0},
+		{transientGrace + 2, Running, []problem.Problem{waits}, 0, 1}, // once more
+		{transientGrace + 3, Blocked, []problem.Problem{waits}, 1, 0}, // nothing goes on by itself
+	} {
+		f.Phase = tt.phase
+		if told, begun := s.lasting(tt.ps, f.transient, start.Add(tt.at)); len(told) != tt.told || len(begun) != tt.begun {
+			t.Errorf("after %v: told %v, begun %v", tt.at, told, begun)
+		}
+	}
+}
+
+// The second of five voters that goes is told as the first was: no further one may. What
+// stays as it is, or only has another text, is told once.
+func TestTellOfEachVoter(t *testing.T) {
+	r := &Reporter{Events: events.NewLog(), Log: slog.New(slog.DiscardHandler)}
+	for _, what := range []string{"1 of 5 voters not there: n4", "1 of 5 voters not there: n4", "2 of 5 voters not there: n4, n5"} {
+		now := Status{Problems: []problem.Problem{{Code: "voter-missing", What: what}, {Code: "seed-silent", What: "no answer for " + what}}}
+		r.Report(now)
+	}
+	var got []string
+	for e := range r.Events.Stream(t.Context(), events.Options{Backlog: true}) {
+		got = append(got, e.Name)
+	}
+	if want := "[voter-missing seed-silent voter-missing]"; fmt.Sprint(got) != want {
+		t.Errorf("told %v, want %s", got, want)
+	}
+}

@@ -1,0 +1,106 @@
+package diagnosis
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// fillSecrets fills in which secrets each node uses. Other nodes announce theirs by gossip.
+func (f Facts) fillSecrets(all []Member) {
+	for i := range all {
+		m := &all[i]
+		if m.Self && f.Driver != nil && f.Keys != nil {
+			m.Shows, m.AlsoTrusts = f.Keys.SecretFingerprint(), f.Keys.Also().SecretFingerprint()
+		} else if at := slices.IndexFunc(f.Peers, func(p gossip.Peer) bool { return p.ID == m.ID }); at >= 0 {
+			m.Shows, m.AlsoTrusts = f.Peers[at].Shows, f.Peers[at].AlsoTrusts
+		}
+	}
+}
+
+// otherSecret adds the problem "other-secret" if members run with a secret that does not match this
+// node's. The resulting problems, such as "no-quorum", stay in the list, since programs and alerts rely
+// on their codes. Their advice is replaced by that of "other-secret", because starting the missing
+// machines would not help.
+func (f Facts) otherSecret(ps []problem.Problem) []problem.Problem {
+	if f.Driver == nil || f.Phase == Stopped {
+		return ps
+	}
+	var names []string
+	for _, m := range f.List {
+		if n := f.node(m); n != nil && refusesSecret(*n) {
+			names = append(names, nameOf(m, n))
+		}
+	}
+	cutOff := !f.Running && !slices.ContainsFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool { return n.RPC })
+	for _, n := range f.Driver.Nodes {
+		if cutOff && refusesSecret(n) { // a node without a member knows the others from its state file
+			names = append(names, cmp.Or(n.Name, n.ID))
+		}
+	}
+	var outside []string // a machine that was declared lost is on no list, and may serve its old data
+	for _, n := range f.Driver.Nodes {
+		listed := slices.ContainsFunc(f.List, func(m embed.MemberInfo) bool { return m.Name == n.ID })
+		if !cutOff && !listed && refusesSecret(n) && n.Clash.Older {
+			outside = append(outside, calledNode(n))
+		}
+	}
+	if names = sortedOnce(append(names, outside...)); len(names) == 0 {
+		return ps
+	}
+	has := func(code string) bool {
+		return slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == code })
+	}
+	if outside == nil && has("seed-other-secret") && (has("voters-missing") || !cutOff && !has("no-quorum")) {
+		return ps // "seed-other-secret" says the same, and this node has not lost a cluster
+	}
+	p := problem.Problem{Code: "other-secret", What: "this node has a different secret from " + strings.Join(names, ", "),
+		Why: "they run, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
+		Do:  "give the cluster's secret to the machine that lacks it, and restart it; a paired machine needs a code instead: run peer invite on a machine that has the new secret, then peer accept on the one that lacks it, which keeps its data"}
+	if outside != nil && len(f.Driver.State.TookOver) > 0 {
+		p.Why += "; " + strings.Join(sortedOnce(outside), ", ") + " may have been declared lost, and may work as a second cluster with old data"
+	}
+	if f.Keys != nil {
+		p.Why += "; this node shows secret " + f.Keys.SecretFingerprint()
+	}
+	if f.OwnTLS {
+		p.What = "this node has certificates from a different CA than " + strings.Join(names, ", ")
+		p.Why, p.Do = "they run, but one side does not accept the other's certificate", "compare tls.ca_file, tls.server_name and tls.allowed_cns on these machines"
+	}
+	for i := range ps {
+		if ps[i].Code == "no-quorum" || ps[i].Code == "members-silent" {
+			ps[i].Do = p.Do
+		}
+	}
+	return slices.Insert(ps, 0, p)
+}
+
+// refusesSecret reports whether a node runs, and TLS with it fails because the two nodes have different CAs.
+func refusesSecret(n bootstrap.NodeStatus) bool { return !n.RPC && n.RPCFault == rules.FaultSecret }
+
+// Clashing returns the names of the running nodes whose secret is newer than this node's, and of those
+// whose secret is older.
+func Clashing(nodes []bootstrap.NodeStatus) (newer, older []string) {
+	for _, x := range nodes {
+		switch {
+		case !refusesSecret(x):
+		case x.Clash.Newer:
+			newer = append(newer, calledNode(x))
+		case x.Clash.Older:
+			older = append(older, calledNode(x))
+		}
+	}
+	return sortedOnce(newer), sortedOnce(older)
+}
+
+func calledNode(x bootstrap.NodeStatus) string {
+	return Called(Member{ID: x.ID, Name: x.Name})
+}
+
+func sortedOnce(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }

@@ -1,0 +1,87 @@
+package diagnosis
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// The error of a call that found no majority does not name what is no fault of a node that is served.
+func TestMissingOnGuest(t *testing.T) {
+	at := netip.MustParseAddrPort("10.0.0.2:4781")
+	d := &bootstrap.DriverStatus{Problems: []problem.Problem{{Code: "copy-taken", What: "this node has no member"}},
+		Nodes: []bootstrap.NodeStatus{{ID: "b", Name: "n2", Founder: bootstrap.Founder{RPC: at}}}}
+	for want, g := range map[string]Served{
+		"the member of n2":               {Is: true, By: at},
+		"no member serves this node yet": {Is: true},
+		"no member serves this node, so": {Is: true, Since: time.Now().Add(-time.Minute)},
+	} {
+		if got := (Facts{Phase: Waiting, Now: time.Now(), Driver: d, Served: g}).Missing(); !strings.HasPrefix(got, want) {
+			t.Errorf("it says %q, want %q", got, want)
+		}
+	}
+}
+
+// A voter that was removed and is served runs: it forms no cluster any more.
+func TestPhaseOfServed(t *testing.T) {
+	founder := &bootstrap.DriverStatus{Plan: bootstrap.Join, State: bootstrap.State{Pledge: &bootstrap.Roster{}}}
+	if p := PhaseOf(founder, true); p != Running {
+		t.Errorf("a founder that is served is %s", p)
+	}
+	if p := PhaseOf(founder, false); p != Forming {
+		t.Errorf("a founder that nobody serves is %s", p)
+	}
+}
+
+// A served node does not ask most members, so gossip decides whether they are silent.
+func TestSilentOnGuest(t *testing.T) {
+	for name, tt := range map[string]struct {
+		n    bootstrap.NodeStatus
+		want bool
+	}{
+		"alive":        {bootstrap.NodeStatus{Unasked: true, Gossip: true, GossipSince: time.Now()}, false},
+		"not seen yet": {bootstrap.NodeStatus{Unasked: true}, false},
+		"dead":         {bootstrap.NodeStatus{Unasked: true, GossipSince: time.Now()}, true},
+	} {
+		var m Member
+		if m.meet(tt.n); m.Silent != tt.want {
+			t.Errorf("%s: Silent is %v", name, m.Silent)
+		}
+	}
+}
+
+func TestServedMissing(t *testing.T) {
+	served := gossip.Peer{ID: "e", Name: "box5", Phase: bootstrap.Served, Alive: true}
+	but := func(change func(*gossip.Peer)) []gossip.Peer {
+		p := served
+		change(&p)
+		return []gossip.Peer{p}
+	}
+	for name, tt := range map[string]struct {
+		peers  []gossip.Peer
+		after  time.Duration
+		missed bool
+	}{
+		"runs":                   {but(func(*gossip.Peer) {}), time.Minute, false},
+		"restarts":               {but(func(p *gossip.Peer) { p.Alive = false }), time.Second, false},
+		"died":                   {but(func(p *gossip.Peer) { p.Alive = false }), time.Minute, true},
+		"died long ago":          {but(func(p *gossip.Peer) { p.Alive = false }), 2 * missedFor, false},
+		"was stopped":            {but(func(p *gossip.Peer) { p.Alive, p.Goodbye = false, true }), time.Minute, false},
+		"has left":               {but(func(p *gossip.Peer) { p.Phase = "left" }), time.Minute, false},
+		"was reset":              {but(func(p *gossip.Peer) { p.ID = "f" }), time.Minute, false},
+		"the members have moved": {nil, time.Minute, true},
+	} {
+		var s ServedMachines
+		now := time.Now()
+		s.Note("a", []gossip.Peer{served}, now)
+		s.Note("a", tt.peers, now.Add(tt.after))
+		if ps := s.Problems(now.Add(tt.after)); (len(ps) == 1 && strings.Contains(ps[0].What, "box5")) != tt.missed {
+			t.Errorf("%s: %v", name, ps)
+		}
+	}
+}

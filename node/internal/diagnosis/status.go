@@ -1,0 +1,214 @@
+package diagnosis
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A Phase is a node.Phase.
+type Phase string
+
+// The phases, as package node documents them.
+const (
+	Starting Phase = "starting"
+	Waiting  Phase = "waiting"
+	Forming  Phase = "forming"
+	Running  Phase = "running"
+	Blocked  Phase = "blocked"
+	Stopped  Phase = "stopped"
+)
+
+// Status has those fields of node.Status that are judged, and not merely copied from the facts.
+type Status struct {
+	ID       string
+	Phase    Phase
+	Quorum   bool
+	Leader   string
+	ServedBy string
+	Members  []Member
+	Problems []problem.Problem
+}
+
+// Member has the fields of node.MemberStatus, which documents them.
+type Member struct {
+	ID         string
+	Name       string
+	Role       string
+	Leader     bool
+	Self       bool
+	PeerURL    string
+	State      string
+	SafeToStop bool
+	Needed     string
+	Lacks      string
+	Gossip     string
+	Since      *time.Time
+	RPC        string
+	Address    string
+	Phase      string
+	Version    string
+	Silent     bool
+	Shows      string
+	AlsoTrusts string
+}
+
+// InDoubt reports whether a member is silent although gossip still shows it alive. Either source
+// may be out of date.
+func (s *Status) InDoubt() bool {
+	return slices.ContainsFunc(s.Members, func(m Member) bool { return m.Silent && m.Gossip == "alive" })
+}
+
+// nameOf returns the display name of the node with that ID.
+func (s *Status) nameOf(id string) string {
+	for _, m := range s.Members {
+		if m.ID == id {
+			return Called(m)
+		}
+	}
+	return id
+}
+
+// hasQuorum needs the proof. A known leader is not enough, since it may have fallen silent. But a
+// node that knows no leader need not wait until its proof is lost.
+func (f Facts) hasQuorum() bool {
+	switch {
+	case f.Phase == Stopped || f.Proof.Lost != nil:
+		return false
+	case f.Running:
+		return f.Member.Leader != 0 || f.Served.By.IsValid()
+	}
+	return f.Phase == Running && f.Driver != nil && f.Driver.Leader != 0 // as the leader's node reports it
+}
+
+// Status computes the status. It is a pure function of the facts.
+func (f Facts) Status() Status {
+	s := Status{ID: f.ID, Phase: f.Phase, Members: f.Members(), Problems: f.explain(diagnose(f))}
+	f.stand(s.Members)
+	f.fillSecrets(s.Members)
+	if f.Served.By.IsValid() {
+		s.ServedBy = f.nameAt(f.Served.By)
+	}
+	s.Quorum = f.hasQuorum()
+	for _, m := range s.Members {
+		if s.Quorum && m.Leader {
+			s.Leader = m.ID
+			break
+		}
+	}
+	return s
+}
+
+// Called returns the name by which people know a member.
+func Called(m Member) string {
+	if m.Name != "" {
+		return m.Name
+	}
+	return m.ID
+}
+
+// Members returns etcd's member list, with what gossip and the cluster RPC know of each member,
+// and then the other nodes that are known.
+func (f Facts) Members() []Member {
+	self, name := f.ID, f.Name
+	out, leader := []Member{}, f.Member.Leader
+	if !f.Running && f.Driver != nil { // no member runs here: show the list from the leader's node
+		for _, e := range f.Driver.List {
+			f.List = append(f.List, embed.MemberInfo{ID: uint64(e.ID), Name: e.Node, PeerURLs: []string{e.URL}, Learner: e.Learner})
+		}
+	}
+	if f.Driver != nil && (!f.Running || leader == 0 && f.Served.By.IsValid()) {
+		leader = uint64(f.Driver.Leader)
+	}
+	for _, m := range f.List {
+		s := Member{ID: m.Name, Role: "voter", Leader: m.ID == leader && leader != 0, Self: m.Name == self}
+		if m.Learner {
+			s.Role = "learner"
+		}
+		if len(m.PeerURLs) > 0 {
+			s.PeerURL = m.PeerURLs[0]
+		}
+		out = append(out, s)
+	}
+	if f.Driver == nil {
+		for i := range out {
+			if out[i].Self {
+				out[i].Name = name
+			}
+		}
+		return out
+	}
+	if !slices.ContainsFunc(out, func(m Member) bool { return m.ID == self }) {
+		out = append(out, Member{ID: self, Self: true})
+	}
+	for _, n := range f.Driver.Nodes {
+		at := slices.IndexFunc(out, func(m Member) bool { return m.ID == n.ID })
+		if at < 0 && len(f.Driver.List) > 0 && !n.Gossip && !n.RPC {
+			continue // a former member or applicant that no longer answers
+		}
+		if at < 0 {
+			out = append(out, Member{ID: n.ID, PeerURL: n.Founder.PeerURL})
+			at = len(out) - 1
+		}
+		out[at].meet(n)
+	}
+	for i := range out {
+		if out[i].Self {
+			out[i].Name, out[i].Phase, out[i].Version, out[i].Address = name, f.Driver.Phase, BuildVersion(), f.Own.String()
+		}
+		if f.Client { // a client takes no part in gossip
+			out[i].Gossip = ""
+			if out[i].Self {
+				out[i].Address = ""
+			}
+		}
+	}
+	slices.SortStableFunc(out, func(a, b Member) int {
+		if (a.Role == "") != (b.Role == "") { // members first
+			return strings.Compare(b.Role, a.Role)
+		}
+		return strings.Compare(a.Name+a.ID, b.Name+b.ID)
+	})
+	return out
+}
+
+// gossipLag is how long gossip may take to notice that a node is gone. If a node does not answer
+// the cluster RPC for longer, and gossip still shows it alive, its port is blocked.
+const gossipLag = 15 * time.Second
+
+// meet fills in what gossip and the cluster RPC know of the node.
+func (m *Member) meet(n bootstrap.NodeStatus) {
+	m.Name, m.Phase, m.Version = n.Name, n.Phase, n.Version
+	if n.Founder.Gossip.IsValid() {
+		m.Address = n.Founder.Gossip.String()
+	}
+	switch {
+	case n.Gossip:
+		m.Gossip = "alive"
+	case n.GossipSince.IsZero():
+		m.Gossip = "never"
+	default:
+		m.Gossip = "dead"
+	}
+	if !n.GossipSince.IsZero() {
+		since := n.GossipSince
+		m.Since = &since
+	}
+	m.Silent = !n.RPC && n.RPCFault == bootstrap.FaultSilent && (!n.Gossip || n.RPCFor < gossipLag)
+	if n.Unasked { // a served node asks few nodes, and knows of the others only by gossip
+		m.Silent = m.Gossip == "dead"
+	}
+	switch {
+	case n.Unasked && n.Gossip:
+	case n.RPC:
+		m.RPC = "ok"
+	case n.RPCText != "":
+		m.RPC = n.RPCText
+	default:
+		m.RPC = "no answer"
+	}
+}

@@ -1,0 +1,184 @@
+// Package events keeps the last events of a node, streams them to readers, and copies them to its journal on disk.
+package events
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// An Event has the fields of node.Event, which documents them and lists the types.
+type Event struct {
+	ID      string    `json:"id"`
+	Time    time.Time `json:"time"`
+	Type    string    `json:"type"`
+	Name    string    `json:"name,omitempty"`
+	Text    string    `json:"text,omitempty"`
+	Fence   int64     `json:"fence,omitempty"`
+	Error   string    `json:"error,omitempty"`
+	By      string    `json:"by,omitempty"`
+	Machine string    `json:"machine,omitempty"`
+
+	Problem *problem.Problem `json:"problem,omitempty"` // the Problem behind Text, for the status page and for reports
+}
+
+// Options has the fields of node.EventOptions, which documents them.
+type Options struct {
+	After   string
+	Backlog bool
+}
+
+// A Log keeps the last events. mu guards it.
+type Log struct {
+	boot string
+	now  func() time.Time
+
+	mu     sync.Mutex
+	often  ring              // lock and release events; thousands a second must not push out the others
+	rare   ring              // all else
+	next   uint64            // the number of the next event; the first is 1
+	counts map[string]uint64 // the number of events since the start, by type
+	news   wait.News         // signals new events, and that the log was closed
+	rarely wait.News         // the same for the ring rare, so that locks do not wake the journal
+	closed bool
+}
+
+// NewLog returns an empty Log with a random boot.
+func NewLog() *Log {
+	var b [4]byte
+	rand.Read(b[:])
+	return &Log{boot: hex.EncodeToString(b[:]), now: time.Now, next: 1, counts: map[string]uint64{}}
+}
+
+// Add gives e its ID and time. It never blocks on readers.
+func (l *Log) Add(e Event) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		return
+	}
+	e.ID, e.Time = fmt.Sprintf("%s-%d", l.boot, l.next), l.now()
+	ring := l.ringOf(e)
+	if ring.add(l.next, e); ring == &l.rare {
+		l.rarely.Tell()
+	}
+	l.next++
+	l.counts[e.Type]++
+	l.news.Tell()
+}
+
+// Counted returns the number of events of each type since the start.
+func (l *Log) Counted() map[string]uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.counts)
+}
+
+// Close ends all streams once they have delivered what was added before.
+func (l *Log) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	l.rarely.Tell()
+	l.news.Tell()
+}
+
+// Stream is node.Node.Events.
+func (l *Log) Stream(ctx context.Context, opts Options) iter.Seq2[Event, error] {
+	return func(yield func(Event, error) bool) {
+		pos, reported, known := l.position(opts.After)
+		if !known && !yield(l.reset(pos), nil) {
+			return
+		}
+		for {
+			batch, forgotten, wake, closed := l.after(pos)
+			if forgotten > max(pos, reported) && !yield(l.reset(pos), nil) {
+				return
+			}
+			reported = forgotten
+			for _, e := range batch {
+				if !yield(e.Event, nil) {
+					return
+				}
+				pos = e.n
+			}
+			if closed || opts.Backlog {
+				return
+			}
+			select {
+			case <-wake:
+			case <-ctx.Done():
+				yield(Event{}, context.Cause(ctx))
+				return
+			}
+		}
+	}
+}
+
+// position returns the number of the event with that ID, the number of the last forgotten event,
+// and whether all events after that ID are still known.
+func (l *Log) position(id string) (pos, forgotten uint64, known bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	forgotten = l.forgotten()
+	if id == "" {
+		return 0, forgotten, true
+	}
+	boot, num, _ := strings.Cut(id, "-")
+	n, err := strconv.ParseUint(num, 10, 64)
+	if err != nil || boot != l.boot || n >= l.next {
+		return 0, forgotten, false
+	}
+	return n, forgotten, n >= forgotten
+}
+
+// after returns copies of the events after pos, the number of the last dropped
+// event, and a channel that closes when there are more events.
+func (l *Log) after(pos uint64) (batch []numbered, forgotten uint64, wake <-chan struct{}, closed bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	batch = l.often.after(pos, l.rare.after(pos, nil))
+	slices.SortFunc(batch, func(a, b numbered) int { return cmp.Compare(a.n, b.n) })
+	return batch, l.forgotten(), l.news.Next(), l.closed
+}
+
+// rareAfter is like after, but leaves out the frequent events.
+func (l *Log) rareAfter(pos uint64) (batch []numbered, forgotten uint64, wake <-chan struct{}, closed bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	batch = l.rare.after(pos, nil)
+	slices.Reverse(batch)
+	return batch, l.rare.forgotten, l.rarely.Next(), l.closed
+}
+
+func (l *Log) forgotten() uint64 { return max(l.often.forgotten, l.rare.forgotten) }
+
+func (l *Log) reset(pos uint64) Event {
+	return Event{ID: fmt.Sprintf("%s-%d", l.boot, pos), Time: l.now(), Type: "reset",
+		Text: "earlier events are not known here; read the status"}
+}
+
+// Stopped is the text of the event "stopped" if the node was closed. Other texts name a failure.
+const Stopped = "the node has stopped"
+
+// IsFailure reports whether an event of that type and text says that something went wrong.
+func IsFailure(kind, text string) bool {
+	if text == "closed" { // what a node holds when it stops is lost, and that is in order
+		return false
+	}
+	return slices.Contains([]string{"crashed", "problem", "blocked", "expelled", "journal_gap"}, kind) || kind == "stopped" && text != Stopped ||
+		slices.ContainsFunc([]string{"_lost", "_failed", "_dead", "_stuck", "_timed_out", "_rejected", "_refused"},
+			func(end string) bool { return strings.HasSuffix(kind, end) })
+}

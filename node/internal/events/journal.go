@@ -1,0 +1,234 @@
+package events
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+const (
+	syncAfter  = time.Second      // a power cut costs the lines of this time; a killed process loses none that it wrote
+	retryAfter = 10 * time.Second // after a write has failed
+	closeWait  = 5 * time.Second  // for a disk that hangs
+	recalled   = 256              // the lines that a start decodes
+)
+
+// JournalConfig is what [OpenJournal] needs.
+type JournalConfig struct {
+	Files    [2]string // of events, and of repeats; if empty, the journal has only what the Log keeps
+	KeepFree int64     // the bytes that the journal must leave free on its disk
+	Machine  string    // the node's name
+	Boot     string    // changes when the machine starts; empty if no node runs
+	Alive    time.Time // when the last node in this directory is known to have run; may be zero
+	Logger   *slog.Logger
+}
+
+// A Journal copies the events of a Log to the disk, except the frequent ones. It reads the Log as any
+// reader does, so a disk that hangs or is full delays nobody: the events wait in the Log.
+type Journal struct {
+	cfg     JournalConfig
+	log     *Log
+	earlier []Event       // the last events of earlier starts
+	reading chan struct{} // see wait.Apart
+	done    chan struct{}
+
+	// Only run uses these.
+	files   [2]file
+	number  uint64 // of the last line
+	pos     uint64 // the number in the Log of the last event that was written
+	repeats repeats
+	failing bool
+}
+
+// OpenJournal reads the end of the journal, and follows log until that is closed. If the last node did not
+// stop in order, it adds the event "crashed". The caller must hold the lock of the directory.
+func OpenJournal(log *Log, cfg JournalConfig) *Journal {
+	j := &Journal{cfg: cfg, log: log, reading: make(chan struct{}, 1), done: make(chan struct{})}
+	if cfg.Files[0] == "" {
+		close(j.done)
+		return j
+	}
+	lines, err := load(cfg.Files)
+	if err != nil {
+		cfg.Logger.Warn("the journal cannot be read", "err", err)
+	}
+	var last []line
+	for i, in := range lines {
+		j.files[i] = file{path: cfg.Files[i], size: sizes[i]}
+		if len(in) > 0 {
+			j.files[i].next, j.number = in[len(in)-1].end, max(j.number, in[len(in)-1].number)
+		}
+		last = append(last, in[max(0, len(in)-recalled):]...)
+	}
+	records := decode(inOrder(last))
+	for _, r := range records {
+		j.earlier = append(j.earlier, r.Event)
+		j.repeats.again(r.Event) // a node that restarts in a loop repeats itself too
+	}
+	if len(records) > 0 {
+		if text := crash(records[len(records)-1], cfg); text != "" {
+			cfg.Logger.Info(text)
+			log.Add(Event{Type: "crashed", Text: text})
+		}
+	}
+	go j.run()
+	return j
+}
+
+// crash says how the node ended that wrote the last record, or returns "" if it stopped in order. An idle
+// node writes nothing, so the time is only a lower bound.
+func crash(last record, now JournalConfig) string {
+	how := "its process was killed, or has crashed"
+	switch {
+	case last.Type == "stopped" || last.Boot == "":
+		return ""
+	case now.Boot == "" || now.Boot == UnknownBoot:
+		how = "its process was killed, or its machine lost power"
+	case last.Boot != now.Boot:
+		how = "its machine lost power, or was reset"
+	}
+	if now.Alive.After(last.Time) {
+		last.Time = now.Alive
+	}
+	return "the node did not stop in order: " + how + "; it still ran at " + last.Time.Format(time.RFC3339)
+}
+
+// UnknownBoot is JournalConfig.Boot on a system that does not tell its boots apart.
+const UnknownBoot = "-"
+
+// run has no timer while all is written and synced, so an idle node does not touch the disk.
+func (j *Journal) run() {
+	defer close(j.done)
+	defer j.sync()
+	var due <-chan time.Time
+	for {
+		batch, forgotten, wake, closed := j.log.rareAfter(j.pos)
+		err := j.write(batch, forgotten)
+		if err != nil && !j.failing {
+			j.cfg.Logger.Warn("the journal cannot be written; its newest events wait in memory", "err", err)
+		}
+		switch j.failing = err != nil; {
+		case closed:
+			return
+		case due == nil && j.failing:
+			due = time.After(retryAfter)
+		case due == nil && len(batch) > 0:
+			due = time.After(syncAfter)
+		}
+		select {
+		case <-wake:
+		case <-due:
+			due = nil
+			j.sync()
+		}
+	}
+}
+
+func (j *Journal) write(batch []numbered, forgotten uint64) error {
+	if forgotten > j.pos && len(batch) > 0 {
+		gap := Event{ID: fmt.Sprintf("%s-%d", j.log.boot, forgotten), Time: batch[0].Time, Type: "journal_gap", Text: "events are missing here: the disk did not take them in time"}
+		batch = slices.Insert(batch, 0, numbered{forgotten, gap})
+	}
+	for _, e := range batch {
+		e.Machine = j.cfg.Machine
+		text := encode(j.number+1, record{e.Event, j.cfg.Boot})
+		if !j.repeats.again(e.Event) || j.files[1].write(text, j.cfg.KeepFree) != nil {
+			if err := j.files[0].write(text, j.cfg.KeepFree); err != nil {
+				return err
+			}
+		}
+		j.number, j.pos = j.number+1, e.n
+	}
+	return nil
+}
+
+func (j *Journal) sync() {
+	for i := range j.files {
+		if err := j.files[i].sync(); err != nil {
+			j.cfg.Logger.Warn("sync the journal", "err", err)
+		}
+	}
+}
+
+// Close closes the Log, and waits until its events are on the disk. It does not wait long for a disk that
+// hangs: a line that is written late can at worst tear some lines of the next node.
+func (j *Journal) Close() {
+	j.log.Close()
+	select {
+	case <-j.done:
+	case <-time.After(closeWait):
+	}
+}
+
+// Recent returns the last events of earlier starts, and the events that the Log keeps, without the
+// frequent ones. It does no I/O.
+func (j *Journal) Recent() []Event { return j.withKept(slices.Clone(j.earlier), time.Time{}) }
+
+// Read returns the events from that time on, oldest first. If the disk fails, or does not answer before ctx
+// ends, Read returns the error and the events that are in memory.
+func (j *Journal) Read(ctx context.Context, since time.Time) (all []Event, err error) {
+	if j.cfg.Files[0] != "" {
+		all, err = wait.Apart(ctx, j.reading, func() ([]Event, error) { return ReadJournal(j.cfg.Files, since) })
+	}
+	if len(all) == 0 {
+		all = slices.Clone(j.earlier)
+	}
+	return j.withKept(all, since), err
+}
+
+// withKept puts the events of the Log in the place of their copies, since some may not be written yet.
+func (j *Journal) withKept(all []Event, since time.Time) []Event {
+	kept, _, _, _ := j.log.rareAfter(0)
+	ids := map[string]bool{}
+	for _, e := range kept {
+		ids[e.ID] = true
+	}
+	all = slices.DeleteFunc(all, func(e Event) bool { return strings.HasPrefix(e.ID, j.log.boot) && ids[e.ID] })
+	for _, e := range kept {
+		e.Machine = j.cfg.Machine
+		all = append(all, e.Event)
+	}
+	return slices.DeleteFunc(all, func(e Event) bool { return e.Time.Before(since) })
+}
+
+// ReadJournal returns the events in the files from that time on, oldest first. A node may write meanwhile.
+func ReadJournal(files [2]string, since time.Time) (all []Event, err error) {
+	lines, err := load(files)
+	for _, r := range decode(inOrder(append(lines[0], lines[1]...))) {
+		if !r.Time.Before(since) {
+			all = append(all, r.Event)
+		}
+	}
+	return all, err
+}
+
+// Within an hour of the clock, only so many events go into the file of events. The others go into the file of
+// repeats, where they push out only each other. A handler that fails all week then does not erase a power cut.
+const (
+	perName = 12 // of one type and name
+	perType = 60
+)
+
+type repeats struct {
+	hour time.Time
+	seen map[[2]string]int
+}
+
+// again counts e, and reports whether it belongs in the file of repeats.
+func (r *repeats) again(e Event) bool {
+	if hour := e.Time.Truncate(time.Hour); r.seen == nil || !hour.Equal(r.hour) {
+		r.hour, r.seen = hour, map[[2]string]int{}
+	}
+	ofType, ofName := [2]string{e.Type}, [2]string{e.Type, "/" + e.Name}
+	if r.seen[ofType] >= perType || r.seen[ofName] >= perName {
+		return true
+	}
+	r.seen[ofType]++
+	r.seen[ofName]++
+	return false
+}

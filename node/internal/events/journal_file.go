@@ -1,0 +1,185 @@
+package events
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/durable"
+)
+
+// A file of the journal is a ring of lines: at its end, writing goes on at its beginning. A line is
+//
+//	CHECKSUM FORMAT NUMBER JSON
+//
+// The checksum is the CRC-32 of the rest, in eight hexadecimal digits. The numbers rise across both files, and
+// give the order. A reader skips a line that is torn, half overwritten or of another format. So a power cut
+// needs no repair, and a reader needs no lock.
+const lineFormat = "1"
+
+// sizes are the most bytes in the file of events, and in that of repeats.
+var sizes = [2]int64{2 << 20, 1 << 20}
+
+// fieldMost is the most bytes that a line keeps of one text.
+const fieldMost = 1024
+
+// A record is the JSON of a line.
+type record struct {
+	Event
+	Boot string `json:"boot,omitempty"` // the machine's boot; empty if no node ran
+}
+
+func encode(number uint64, r record) []byte {
+	texts := []*string{&r.Name, &r.Text, &r.Error, &r.By}
+	if r.Problem != nil {
+		p := *r.Problem
+		r.Problem, r.Text = &p, "" // decode makes Text again
+		texts = append(texts, &p.What, &p.Why, &p.Do)
+	}
+	for _, t := range texts {
+		if len(*t) > fieldMost {
+			*t = strings.ToValidUTF8((*t)[:fieldMost], "") + "…"
+		}
+	}
+	body, _ := json.Marshal(r) // it fails only for a year after 9999, and readers then skip the line
+	rest := fmt.Appendf(nil, "%s %d %s", lineFormat, number, body)
+	return fmt.Appendf(nil, "%08x %s\n", crc32.ChecksumIEEE(rest), rest)
+}
+
+// A line is whole, and has not been decoded yet.
+type line struct {
+	number uint64
+	body   []byte
+	end    int64 // where the next line begins
+}
+
+// scan returns the whole lines of a file, oldest first.
+func scan(data []byte) (all []line) {
+	var end int64
+	for text := range bytes.Lines(data) {
+		end += int64(len(text))
+		text, whole := bytes.CutSuffix(bytes.TrimLeft(text, "\x00"), []byte("\n")) // a power cut may leave zeros
+		sum, rest, _ := bytes.Cut(text, []byte(" "))
+		if want, err := strconv.ParseUint(string(sum), 16, 32); !whole || err != nil || uint32(want) != crc32.ChecksumIEEE(rest) {
+			continue
+		}
+		rest, known := bytes.CutPrefix(rest, []byte(lineFormat+" "))
+		digits, body, _ := bytes.Cut(rest, []byte(" "))
+		if number, err := strconv.ParseUint(string(digits), 10, 63); known && err == nil {
+			all = append(all, line{number, body, end})
+		}
+	}
+	return inOrder(all)
+}
+
+func inOrder(all []line) []line {
+	slices.SortFunc(all, func(a, b line) int { return cmp.Compare(a.number, b.number) })
+	return all
+}
+
+func decode(lines []line) (all []record) {
+	for _, l := range lines {
+		var r record
+		if json.Unmarshal(l.body, &r) != nil {
+			continue
+		}
+		if r.Problem != nil {
+			r.Text = r.Problem.String()
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// safely keeps root from following a link that the node's user has made, and everybody from waiting at a pipe.
+const safely = syscall.O_NOFOLLOW | syscall.O_NONBLOCK
+
+// load returns the lines of both files. A missing file has none.
+func load(paths [2]string) (lines [2][]line, err error) {
+	for i, path := range paths {
+		f, failed := os.OpenFile(path, os.O_RDONLY|safely, 0)
+		if failed == nil {
+			var data []byte
+			data, failed = io.ReadAll(io.LimitReader(f, sizes[i]))
+			lines[i] = scan(data)
+			f.Close()
+		}
+		if !errors.Is(failed, fs.ErrNotExist) {
+			err = cmp.Or(err, failed)
+		}
+	}
+	return lines, err
+}
+
+// A file is one ring. It is open from a write until the next sync.
+type file struct {
+	path       string
+	size, next int64
+	f          *os.File
+	made       bool // its name has not been synced yet
+}
+
+var errNoRoom = errors.New("the disk is nearly full, and the journal does not take from its reserve")
+
+// open takes all the space that the file will ever need, and only if keepFree bytes stay free. From then on
+// the journal takes nothing from the reserve, and can record that the disk is full.
+func (r *file) open(keepFree int64) (err error) {
+	r.f, err = os.OpenFile(r.path, os.O_WRONLY|safely, 0)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if free, err := disk.Look(filepath.Dir(r.path)); err == nil && (free.Bytes < keepFree+r.size || free.FewFiles(true)) {
+		return errNoRoom
+	}
+	if r.f, err = os.OpenFile(r.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
+		return err
+	}
+	r.next, r.made = 0, true
+	fileutil.Preallocate(r.f, r.size, false) // without it the file still grows to its size and no further
+	return durable.Give(r.f)
+}
+
+func (r *file) write(text []byte, keepFree int64) error {
+	if r.f == nil {
+		if err := r.open(keepFree); err != nil {
+			return err
+		}
+	}
+	if left := r.size - r.next; int64(len(text)) > left {
+		// Otherwise a line at the very end could outlast newer ones for ever.
+		if _, err := r.f.WriteAt(bytes.Repeat([]byte("\n"), int(left)), r.next); err != nil {
+			return err
+		}
+		r.next = 0
+	}
+	if _, err := r.f.WriteAt(text, r.next); err != nil {
+		return err
+	}
+	r.next += int64(len(text))
+	return nil
+}
+
+func (r *file) sync() error {
+	if r.f == nil {
+		return nil
+	}
+	err := errors.Join(r.f.Sync(), r.f.Close())
+	if r.f = nil; r.made {
+		r.made, err = false, errors.Join(err, durable.SyncDir(filepath.Dir(r.path)))
+	}
+	return err
+}

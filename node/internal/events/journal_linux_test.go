@@ -1,0 +1,33 @@
+package events
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/internal/owndisk"
+)
+
+func TestJournalOnFullDisk(t *testing.T) {
+	if !owndisk.Inside(t) {
+		return
+	}
+	dir := t.TempDir()
+	owndisk.Mount(t, dir, "size=4m")
+	cfg := journalIn(dir)
+	cfg.KeepFree = 3 << 20
+	life(cfg, "stopped")
+	if names, _ := os.ReadDir(dir); len(names) > 0 {
+		t.Fatalf("it has taken %v from the reserve", names)
+	}
+	cfg.KeepFree = 1 << 20
+	life(cfg, "stopped")
+	if os.WriteFile(filepath.Join(dir, "filler"), make([]byte, 4<<20), 0o600) == nil {
+		t.Fatal("the disk is not full")
+	}
+	life(cfg, strings.Fields(strings.Repeat("problem ", 200))...) // several pages
+	if all := stored(t, cfg); len(all) != 201 {
+		t.Errorf("a full disk has %d events", len(all))
+	}
+}

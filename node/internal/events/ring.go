@@ -1,0 +1,66 @@
+package events
+
+import (
+	"strings"
+
+	"github.com/quorate/quorate/kinds"
+)
+
+// Kept is how many events of each kind a node keeps for late readers.
+const Kept = 1024
+
+type numbered struct {
+	n uint64 // from 1
+	Event
+}
+
+// A ring keeps the last events that were added.
+type ring struct {
+	events    [Kept]numbered
+	added     uint64
+	forgotten uint64 // the number of the last dropped event; 0 if none was dropped
+}
+
+func (r *ring) add(n uint64, e Event) {
+	at := &r.events[r.added%Kept]
+	r.forgotten = at.n
+	*at = numbered{n, e}
+	r.added++
+}
+
+// after appends the events after pos to batch, the newest first.
+func (r *ring) after(pos uint64, batch []numbered) []numbered {
+	for i := r.added; i > 0 && r.added-i < Kept; i-- {
+		e := r.events[(i-1)%Kept]
+		if e.n <= pos {
+			break
+		}
+		batch = append(batch, e)
+	}
+	return batch
+}
+
+// Frequent reports whether the event must not push out the rare ones: a lock, a consumer or the like has come or gone.
+func (e Event) Frequent() bool {
+	return (strings.HasSuffix(e.Type, "_acquired") || strings.HasSuffix(e.Type, "_released")) && !strings.HasPrefix(e.Type, "leadership_")
+}
+
+func (l *Log) ringOf(e Event) *ring {
+	if e.Frequent() {
+		return &l.often
+	}
+	return &l.rare
+}
+
+// OfHolds returns the event types with these suffixes, for locks and similar recipes.
+func OfHolds(endings ...string) []string {
+	return kinds.OfHolds(func(k kinds.About) (types []string) {
+		if k.Name == kinds.Elections.Name { // the events of elections are named leadership_*
+			return nil
+		}
+		for _, end := range endings {
+			types = append(types, k.Name+end)
+		}
+		return types
+	})
+}

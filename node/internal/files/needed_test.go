@@ -1,0 +1,120 @@
+package files_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+// Two machines store files, and the third only votes.
+func TestFilesHaveASay(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	m := nodetest.Cluster(t, 3, node.Config{}, node.Config{}, node.Config{Files: node.FilesConfig{Space: -1}})
+	n1, n3, ctx := m.Node(0), m.Node(2), bounded(t)
+	first := func(asked *node.Node) (of node.MemberStatus) {
+		for _, x := range asked.Status().Members {
+			if x.ID == n1.Status().ID {
+				of = x
+			}
+		}
+		return of
+	}
+	put(t, n1, "one")
+	eventually(t, "n1 may be stopped", func() bool { return first(n1).SafeToStop && first(n3).SafeToStop })
+
+	must(t, m.Node(1).Close())
+	eventually(t, "n2 is not listed", func() bool { return len(info(t, n1).Machines) == 1 })
+	short, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if v, err := n1.Files("x").Put(short, saying(t, "two")); err == nil {
+		t.Fatalf("with one copy: %+v", v)
+	}
+	put(t, n1, "two", recipes.PutOptions{Copies: 1})
+
+	// n2 is replaced by a machine that cannot write files.
+	m.Wipe(1)
+	inTheWay := filepath.Join(m.Config(1).DataDir, "files", "x")
+	must(t, os.MkdirAll(filepath.Dir(inTheWay), 0o700))
+	must(t, os.WriteFile(inTheWay, nil, 0o600))
+	n2 := m.Restart(1)
+	eventually(t, "all know who has the only copy", func() bool {
+		return strings.Contains(first(n2).Needed, "only copy of the files x") && !first(n1).SafeToStop && strings.Contains(first(n3).Needed, "only copy")
+	})
+	eventually(t, "n2 says what it lacks", func() bool {
+		short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+		defer cancel()
+		err := n2.Settled(short)
+		if err == nil {
+			t.Fatal("n2 is settled without the files")
+		}
+		return strings.Contains(err.Error(), "only one machine has the files x")
+	})
+	must(t, m.Node(m.Add(node.Config{Files: node.FilesConfig{Space: -1}})).Settled(ctx))
+	var refusal *node.Error
+	if err := n1.Leave(ctx); !errors.As(err, &refusal) || refusal.Code != "files-only-copy" {
+		t.Fatalf("n1 leaves with the only copy: %v", err)
+	}
+
+	must(t, os.Remove(inTheWay))
+	if must(t, n2.Settled(ctx)); says(current(n2)) != "two" {
+		t.Fatal("n2 is settled without the files")
+	}
+	eventually(t, "n1 may be stopped", func() bool { return first(n3).SafeToStop })
+}
+
+// All builds have one time and one size, so only the node can tell caches that a page has changed.
+func TestFilesTimesGoForward(t *testing.T) {
+	t.Parallel()
+	n, ctx := nodetest.New(t), bounded(t)
+	f := n.Files("x")
+	built := func(text string) string {
+		dir := saying(t, text)
+		must(t, os.Chtimes(filepath.Join(dir, "f"), time.Time{}, time.Unix(0, 0)))
+		return dir
+	}
+	var last time.Time
+	later := func(v recipes.FilesVersion, err error) {
+		t.Helper()
+		must(t, err)
+		fi, err := os.Stat(filepath.Join(v.Dir, "f"))
+		if must(t, err); !fi.ModTime().After(last) {
+			t.Fatalf("version %d has the time %v, after %v", v.Number, fi.ModTime(), last)
+		}
+		last = fi.ModTime()
+	}
+	later(f.Put(ctx, built("1")))
+	later(f.Put(ctx, built("2")))
+	later(f.Back(ctx))
+	later(f.Put(ctx, built("3")))
+	must(t, f.Remove(ctx))
+	later(f.Put(ctx, built("4")))
+
+	// Two puts begin from one version, and wait for their turn.
+	_, err := n.Etcd().Put(ctx, filekeys.Next("x"), "another put")
+	must(t, err)
+	lists := func() int {
+		all, _ := filepath.Glob(filepath.Join(n.DataDir(), "files/x/*.list"))
+		return len(all)
+	}
+	eventually(t, "the removed versions go", func() bool { return lists() == 1 })
+	done := make(chan error, 2)
+	for _, dir := range []string{built("5"), built("6")} {
+		go func() { _, err := f.Put(ctx, dir); done <- err }()
+	}
+	eventually(t, "both are copied", func() bool { return lists() == 3 })
+	_, err = n.Etcd().Delete(ctx, filekeys.Next("x"))
+	must(t, errors.Join(err, <-done, <-done))
+	last = last.Add(time.Second)
+	later(info(t, n).FilesVersion, nil)
+}

@@ -1,0 +1,293 @@
+// Package identity keeps the certificates by which a node and the others trust each other: it derives or
+// checks them, renews them, and remembers which secrets the node has given up.
+package identity
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A Source reads a secret. It is nil if there is none.
+type Source func() (pki.Secret, error)
+
+// Read returns the zero secret if there is none.
+func (s Source) Read() (pki.Secret, error) {
+	if s == nil {
+		return pki.Secret{}, nil
+	}
+	return s()
+}
+
+// An Identity holds the node's certificates. They are derived from the secret, or supplied by the
+// user. Set the exported fields before the first call of Load.
+type Identity struct {
+	Own         *pki.Own      // the user's own certificates; nil if they are derived
+	Lifetime    time.Duration // of derived certificates; 0 if they practically never expire
+	Dir         string        // where derived certificates are written
+	SecretFile  string        // where a single node keeps its secret
+	RetiredFile string        // where the notices about former secrets are kept
+	Log         *slog.Logger
+
+	current atomic.Pointer[Certificates]
+	secrets atomic.Pointer[pki.Keys]    // set even with the user's own certificates; see deriveKeys
+	retired atomic.Pointer[pki.Notices] // see loadNotices
+	files   sync.Mutex                  // held while the certificates change, since Load may run beside Renew
+}
+
+// Cluster is what Load must know of the node's cluster.
+type Cluster struct {
+	Name              string
+	Secret, AlsoTrust Source   // nil for a single node
+	Serves            bool     // the node answers other nodes, so it is neither a single node nor a client
+	TookOver          []string // the clusters that this one has taken over
+}
+
+// Certificates are those that a node uses at one time. They never change.
+type Certificates struct {
+	Files    pki.Files
+	End      time.Time         // when derived certificates with a lifetime expire; else zero
+	Problems []problem.Problem // what is wrong with the user's own certificates
+	Keys     *pki.Keys         // nil with the user's own certificates
+	checked  time.Time         // when the user's certificates were last checked, or a renewal of derived ones last failed
+}
+
+// Last returns when the certificates expire, for display. It is zero if they practically never expire.
+func (c *Certificates) Last() time.Time {
+	if c.Keys == nil {
+		return c.Files.NotAfter
+	}
+	return c.End
+}
+
+// Current returns nil before the first Load.
+func (i *Identity) Current() *Certificates { return i.current.Load() }
+
+// Secrets returns the keys that are derived from the secrets. It returns nil for a single node with the
+// user's own certificates.
+func (i *Identity) Secrets() *pki.Keys { return i.secrets.Load() }
+
+// Load makes the certificates for this start. A single node has a
+// secret of its own, made at its first start, so that it can grow into a
+// cluster without a switch from http to https.
+func (i *Identity) Load(c Cluster) error {
+	i.files.Lock()
+	defer i.files.Unlock()
+	if i.Own != nil {
+		if err := i.checkOwn(); err != nil || c.Secret == nil {
+			return err
+		}
+	}
+	keys, err := i.deriveKeys(c) // gossip uses them even with the user's own certificates
+	if err != nil || i.Own != nil {
+		return err
+	}
+	if err := i.mint(keys); err != nil {
+		return err
+	}
+	return i.loadNotices(keys, c)
+}
+
+// singleSecret returns the secret of a single node.
+func (i *Identity) singleSecret() (pki.Secret, error) {
+	path := i.SecretFile
+	secret, err := pki.ReadSecretFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		secret = pki.NewSecret()
+		err = pki.WriteSecretFile(path, secret)
+	}
+	return secret, err
+}
+
+// checkOwn checks the user's own certificates. While the node runs, they may
+// expire or their files may be replaced.
+func (i *Identity) checkOwn() error {
+	now := time.Now()
+	files, problems, err := pki.CheckOwn(*i.Own, now)
+	if err != nil {
+		return err
+	}
+	i.current.Store(&Certificates{Files: files, Problems: problems, checked: now})
+	return nil
+}
+
+func (i *Identity) mint(keys *pki.Keys) error {
+	files, err := keys.WriteFiles(i.Dir, i.Lifetime, time.Now())
+	if err != nil {
+		return fmt.Errorf("write certificates: %w", err)
+	}
+	c := &Certificates{Files: files, Keys: keys}
+	if i.Lifetime != 0 {
+		c.End = files.NotAfter
+	}
+	i.current.Store(c)
+	return nil
+}
+
+// The user's own certificates are checked every ownCheckPeriod. While something is
+// wrong, they are checked every ownCheckAgain, since the user may be replacing
+// them. A failed renewal of derived certificates, on a full disk for example, is
+// also tried again every ownCheckAgain.
+const (
+	ownCheckPeriod = time.Hour
+	ownCheckAgain  = time.Minute
+)
+
+// Renew creates new certificates when a third of their lifetime is left. It uses the wall
+// clock, since a timer does not notice when the clock is set. etcd reads the files again at each
+// handshake, so nothing restarts.
+func (i *Identity) Renew() (renewed bool) {
+	if !i.files.TryLock() { // the state loop must not wait for the disk
+		return false
+	}
+	defer i.files.Unlock()
+	c := i.Current()
+	if c.Keys == nil {
+		period := ownCheckPeriod
+		if len(c.Problems) > 0 {
+			period = ownCheckAgain
+		}
+		if time.Since(c.checked) < period {
+			return false
+		}
+		if err := i.checkOwn(); err != nil {
+			p := problem.Problem{Code: "cert-file", What: "the certificates of this member cannot be used any more", Why: err.Error(), Do: "put the files back"}
+			i.current.Store(&Certificates{Files: c.Files, Problems: []problem.Problem{p}, checked: time.Now()})
+		}
+		return false
+	}
+	if !renewalDue(c.End, i.Lifetime, time.Now()) || time.Since(c.checked) < ownCheckAgain {
+		return false
+	}
+	if err := i.mint(c.Keys); err != nil {
+		again := *c
+		again.checked = time.Now()
+		i.current.Store(&again)
+		i.Log.Error("renew certificates", "err", err, "end", c.End)
+		return false
+	}
+	return true
+}
+
+// renewalDue reports whether at most a third of the lifetime is left. It is also true
+// for certificates that stay valid for longer than lifetime: the clock was ahead when
+// they were made. A clock that is set back by up to a minute causes no renewal. A clock that shows
+// 1970 causes none either, since all other nodes would see the new certificates as expired.
+func renewalDue(end time.Time, lifetime time.Duration, now time.Time) bool {
+	return !end.IsZero() && (!now.Before(end.Add(-lifetime/3)) || end.Sub(now) > lifetime+time.Minute && !now.Before(Earliest))
+}
+
+// TLSConfigs is [Certificates.TLSConfigs] for a node whose server also shows its notices about former secrets.
+func (i *Identity) TLSConfigs() (server, client *tls.Config, err error) {
+	if server, client, err = i.Current().TLSConfigs(); err != nil {
+		return nil, nil, err
+	}
+	own := server.GetCertificate
+	server.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		pair, err := own(hello)
+		for _, notice := range i.Notices() {
+			pair.Certificate = append(pair.Certificate, notice.Raw)
+		}
+		return pair, err
+	}
+	return server, client, nil
+}
+
+// TLSConfigs returns the server and client configurations of the cluster RPC.
+// The leaf files are read at each handshake, so renewed certificates need no
+// restart.
+func (c *Certificates) TLSConfigs() (server, client *tls.Config, err error) {
+	pem, err := os.ReadFile(c.Files.CAFile)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read CA: %w", err)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(pem) {
+		return nil, nil, fmt.Errorf("read CA: %s has no certificate", c.Files.CAFile)
+	}
+	load := func(cert, key string) (*tls.Certificate, error) {
+		pair, err := tls.LoadX509KeyPair(cert, key)
+		return &pair, err
+	}
+	allowed := func(cs tls.ConnectionState) error {
+		if len(c.Files.AllowedCNs) == 0 {
+			return nil
+		}
+		for _, cn := range c.Files.AllowedCNs {
+			if cs.PeerCertificates[0].Subject.CommonName == cn {
+				return nil
+			}
+		}
+		return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates,
+			Err: fmt.Errorf("its common name %q, which is its role, is not among the allowed %q", cs.PeerCertificates[0].Subject.CommonName, c.Files.AllowedCNs)}
+	}
+	server = &tls.Config{
+		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool, VerifyConnection: allowed,
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return load(c.Files.CertFile, c.Files.KeyFile) },
+	}
+	clientCert, clientKey := c.Files.ClientCertFile, c.Files.ClientKeyFile
+	if clientCert == "" {
+		clientCert, clientKey = c.Files.CertFile, c.Files.KeyFile
+	}
+	client = &tls.Config{
+		RootCAs: pool, ServerName: c.Files.ServerName, VerifyConnection: allowed,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return load(clientCert, clientKey) },
+	}
+	return server, client, nil
+}
+
+// deriveKeys derives the keys from the secret. The keys also trust c.AlsoTrust. deriveKeys keeps them for
+// gossip and Status.
+func (i *Identity) deriveKeys(c Cluster) (*pki.Keys, error) {
+	if c.Secret == nil {
+		c.Secret = i.singleSecret
+	}
+	secret, err := c.Secret()
+	if err != nil {
+		return nil, err
+	}
+	keys, err := pki.Derive(secret, c.Name)
+	if err != nil {
+		return nil, err
+	}
+	also, err := c.AlsoTrust.Read()
+	if p := (*problem.Error)(nil); errors.As(err, &p) {
+		p.What = "AlsoTrust: " + p.What
+		if errors.Is(err, fs.ErrNotExist) {
+			p.Do = "put the second secret there; if the change of the secret is over, drop AlsoTrust"
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if keys, err = keys.AlsoTrusting(also); err != nil {
+		return nil, err
+	}
+	i.secrets.Store(keys)
+	return keys, nil
+}
+
+// GossipSecrets returns what gossip needs to know about the secrets, in addition to the gossip key.
+func (i *Identity) GossipSecrets() gossip.Secrets {
+	keys := i.secrets.Load()
+	s := gossip.Secrets{Shows: keys.SecretFingerprint()}
+	if also := keys.Also(); also != nil {
+		key := also.GossipKey()
+		s.AlsoTrusts, s.AlsoKey = also.SecretFingerprint(), key[:]
+	}
+	return s
+}
+
+// Earliest is a date in the past: a clock that shows an earlier date is wrong.
+var Earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

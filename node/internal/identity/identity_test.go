@@ -1,0 +1,113 @@
+package identity
+
+import (
+	"bytes"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/internal/pki"
+)
+
+// Who looks between the two files of a renewed pair sees no pair. That is told for
+// a moment, not for an hour.
+func TestOwnCertificatesAmidRenewal(t *testing.T) {
+	keys, err := pki.Derive(pki.NewSecret(), "acme")
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := keys.WriteFiles(filepath.Join(t.TempDir(), "tls"), 0, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		i := &Identity{Own: &pki.Own{CAFile: f.CAFile, CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile, ClientKeyFile: f.ClientKeyFile, ServerName: f.ServerName}}
+		if err := i.checkOwn(); err != nil {
+			t.Fatal(err)
+		}
+		move := func(from, to string) {
+			if err := os.Rename(from, to); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(ownCheckPeriod)
+		move(f.KeyFile, f.KeyFile+".new")
+		i.Renew()
+		if len(i.Current().Problems) != 1 {
+			t.Fatal("a missing key is no problem")
+		}
+		move(f.KeyFile+".new", f.KeyFile)
+		time.Sleep(time.Minute)
+		i.Renew()
+		if p := i.Current().Problems; len(p) > 0 {
+			t.Errorf("a minute after the key was back: %v", p)
+		}
+	})
+}
+
+// A disk that is full when certificates are due is not filled with the news of it.
+func TestRenewalFailsQuietly(t *testing.T) {
+	keys, err := pki.Derive(pki.NewSecret(), "acme")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		i := &Identity{Lifetime: time.Hour, Dir: filepath.Join(dir, "tls"), Log: slog.New(slog.NewTextHandler(&log, nil))}
+		if err := i.mint(keys); err != nil {
+			t.Fatal(err)
+		}
+		first := i.Current().End
+		tls := filepath.Join(dir, "tls")
+		for _, move := range []func() error{
+			func() error { return os.Rename(tls, tls+".away") },
+			func() error { return os.WriteFile(tls, nil, 0o600) }, // in the place of the directory
+		} {
+			if err := move(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(45 * time.Minute)
+		for range 600 {
+			i.Renew()
+			time.Sleep(time.Second)
+		}
+		if lines := strings.Count(log.String(), "renew certificates"); lines != 10 {
+			t.Errorf("%d lines in ten minutes:\n%s", lines, &log)
+		}
+		if err := os.Remove(tls); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if i.Renew(); !i.Current().End.After(first) {
+			t.Error("they are not renewed once they can be")
+		}
+	})
+}
+
+func TestRenewalDue(t *testing.T) {
+	end := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	for _, tt := range []struct {
+		end      time.Time
+		lifetime time.Duration
+		now      time.Time
+		want     bool
+	}{
+		{time.Time{}, 0, end, false},
+		{end, 3 * time.Hour, end.Add(-61 * time.Minute), false},
+		{end, 3 * time.Hour, end.Add(-60 * time.Minute), true},
+		{end, 3 * time.Hour, end.Add(time.Hour), true},
+		{end, 3 * time.Hour, end.Add(-3*time.Hour - time.Second), false},
+		{end.AddDate(10, 0, 0), 3 * time.Hour, end, true}, // the clock was ten years ahead
+		{end, 3 * time.Hour, time.Unix(0, 0), false},      // it is wrong now
+	} {
+		if got := renewalDue(tt.end, tt.lifetime, tt.now); got != tt.want {
+			t.Errorf("renewalDue(%v, %v, %v) = %v", tt.end, tt.lifetime, tt.now, got)
+		}
+	}
+}

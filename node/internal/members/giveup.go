@@ -1,0 +1,90 @@
+package members
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/node/internal/core"
+)
+
+// GiveUpData makes this node join its cluster again without its data.
+func (n *Members) GiveUpData(ctx context.Context) error {
+	c := n.Cluster()
+	if c == nil {
+		return core.Alone("nobody else has its data")
+	}
+	if n.Config().Client {
+		return core.IsClient("it has no data")
+	}
+	var was bootstrap.DriverStatus
+	var home bootstrap.Hash
+	err := n.permitted(ctx, func() (err error) {
+		was = c.Driver.Status()
+		home, err = GivenUpFor(was)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if was.Plan != bootstrap.Blocked { // a blocked node has no member, so it cannot release anything
+		n.ReleaseHolds(ctx)
+		defer n.Resume()
+	}
+	if err := c.Member.GiveUp(ctx, home); err != nil {
+		return fmt.Errorf("give up the data: %w", err)
+	}
+	n.ForgetDamage()
+	if err := n.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool { return !d.State.Started || d.State.RaftID != was.State.RaftID }); err != nil {
+		return n.unfinished("give up the data", err)
+	}
+	return nil
+}
+
+// GivenUpFor returns the cluster that this node joins after GiveUpData.
+func GivenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
+	own := d.State.Home
+	if own == (bootstrap.Hash{}) {
+		own = d.State.MemberOf()
+	}
+	var others []bootstrap.Hash
+	for _, n := range d.Nodes {
+		if n.RPC && !n.Yields && n.Member != (bootstrap.Hash{}) && n.Member != own && !slices.Contains(others, n.Member) {
+			others = append(others, n.Member)
+		}
+	}
+	for _, p := range d.Problems {
+		if slices.Contains([]string{"id-twice", "disk-copied", "disk-old"}, p.Code) {
+			return own, refused(p.Code, p.What, "another disk has this node's ID, so this node must join as a new one", "stop it, peer reset --data-dir DIR, and start it again")
+		}
+	}
+	switch blocked := d.Plan == bootstrap.Blocked && d.State.Yields == nil; {
+	case !blocked && len(others) == 1:
+		return others[0], nil
+	case !blocked && len(others) > 1:
+		return own, refused("two-clusters", fmt.Sprintf("%d other clusters answer", len(others)), "this node cannot know which one it should join", "switch off the nodes of the unwanted clusters: peer status")
+	case d.State.Yields != nil && d.Leader == 0:
+		return own, winnerSilent(d)
+	case !d.State.Member:
+		return own, refused("no-data", "this node has no data of a cluster to give up", "it has not been a member, or was removed", "peer status says what it waits for")
+	}
+	at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == d.State.ID })
+	if at >= 0 && !d.List[at].Learner && !slices.ContainsFunc(d.List, func(e bootstrap.ListEntry) bool { return !e.Learner && e.Node != d.State.ID }) {
+		return own, refused("no-quorum", "this node's data may be needed", "it is the only voter",
+			"if another machine keeps a copy, hand the vote to it: peer leave, then peer join; this node then gets that copy. Otherwise restore a snapshot: peer snapshot ls")
+	}
+	if d.Leader == 0 || at >= 0 && !bootstrap.SafeToStop(d.List, d.List[at].ID) {
+		return own, refused("no-quorum", "this node's data may be needed", "the other running voters are not a majority", "start the others first: peer status")
+	}
+	return own, nil
+}
+
+// winnerSilent returns the error with which GiveUpData refuses if the node has stopped after a
+// take-over, and the winning side does not answer. The node would have no cluster to join.
+func winnerSilent(d bootstrap.DriverStatus) error {
+	name := cmp.Or(d.State.Yields.Name, "the other machine")
+	return refused("winner-silent", "the data of "+name+" cannot be used now", "that machine does not answer, or has stopped too; this machine keeps its data",
+		"switch it on and check its network cable; if it is lost, use this machine's data: peer take-over")
+}

@@ -1,0 +1,272 @@
+// Package members removes lost nodes, and lets a node leave, join again, or give up its data. It refuses
+// what would harm the cluster, and records the request. The driver of the leader's node changes the list.
+package members
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/recipes"
+)
+
+// Members carries out what a person wants of the members of a node's cluster. Package node documents
+// the calls.
+type Members struct {
+	*core.Core
+	LeaveOnClose bool
+}
+
+const (
+	goneTTL    = 10 * time.Minute // how long a request to remove a node stays in force
+	comingWait = 5 * time.Second  // how long Leave and GiveUpData wait for machines that are just starting
+)
+
+// Remove takes a lost node off the member list.
+func (n *Members) Remove(ctx context.Context, name string) error {
+	if n.Cluster() == nil {
+		return core.Alone("there is nobody to remove")
+	}
+	n.lookAgain(ctx)
+	m, err := Find(n.Status().Members, name)
+	if err != nil {
+		return err
+	}
+	if err := MayRemove(m); err != nil {
+		return err
+	}
+	// Retry, since the lost node may have been the raft leader.
+	for err = n.NoteGone(ctx, m.ID); err != nil; err = n.NoteGone(ctx, m.ID) {
+		if !n.Sleep(ctx, 100*time.Millisecond) {
+			return n.unfinished("remove "+diagnosis.Called(m), fmt.Errorf("%w: %w", recipes.ErrNoQuorum, context.Cause(ctx)))
+		}
+	}
+	for on, err := n.isMember(ctx, m.ID); on || err != nil; on, err = n.isMember(ctx, m.ID) {
+		if !n.Sleep(ctx, 100*time.Millisecond) {
+			return n.unfinished("remove "+diagnosis.Called(m), context.Cause(ctx))
+		}
+	}
+	return nil
+}
+
+// NoteGone writes the key that tells the leader's node that a node will not come back.
+func (n *Members) NoteGone(ctx context.Context, node string) error {
+	ctx, cancel := context.WithTimeout(ctx, core.WriteWait)
+	defer cancel()
+	lease, err := n.Etcd().Grant(ctx, int64(goneTTL/time.Second))
+	if err != nil {
+		return err
+	}
+	_, err = n.Etcd().Put(ctx, core.GoneKey+node, "", clientv3.WithLease(lease.ID))
+	return err
+}
+
+// lookAgain asks the other nodes for their state, and waits briefly for the answers. The
+// driver's last round may be seconds old, and a node may have ended since.
+func (n *Members) lookAgain(ctx context.Context) {
+	n.AskOthers(ctx, time.Now(), core.WriteWait)
+}
+
+// RemoveID is Remove for an etcd client, which knows a member by its raft ID.
+func (n *Members) RemoveID(ctx context.Context, id uint64) error {
+	for _, e := range n.Runner.Raft().List {
+		if uint64(e.ID) == id {
+			return n.Remove(ctx, e.Node)
+		}
+	}
+	return refused("no-member", fmt.Sprintf("no member has the ID %x", id), "the member list does not have it", "see peer member ls")
+}
+
+// isMember asks a majority whether the node is on the member list.
+func (n *Members) isMember(ctx context.Context, node string) (bool, error) {
+	if m := n.Member(); m != nil {
+		l, err := m.List(ctx)
+		return slices.ContainsFunc(core.Entries(l), func(e bootstrap.ListEntry) bool { return e.Node == node }), err
+	}
+	r, err := n.Etcd().MemberList(ctx) // the members of other nodes serve this one
+	if err != nil {
+		return false, err
+	}
+	for _, m := range r.Members {
+		if m.Name == node {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// unfinished returns the error for an operation that did not finish. It adds what the node waits
+// for.
+func (n *Members) unfinished(what string, err error) error {
+	if n.Life.Err() != nil {
+		return context.Cause(n.Life)
+	}
+	return fmt.Errorf("%s: %w%s", what, err, n.waiting())
+}
+
+// waiting returns what the node waits for, to be added to an error.
+func (n *Members) waiting() string {
+	var texts []string
+	for _, p := range n.Status().Problems {
+		texts = append(texts, p.What)
+	}
+	if texts == nil {
+		return ""
+	}
+	return ": " + strings.Join(texts, "; ")
+}
+
+// Find returns the member with that name or node ID.
+func Find(all []diagnosis.Member, name string) (diagnosis.Member, error) {
+	var found []diagnosis.Member
+	var names []string
+	for _, m := range all {
+		if m.Role == "" {
+			continue
+		}
+		if m.ID == name {
+			return m, nil
+		}
+		if m.Name == name {
+			found = append(found, m)
+		}
+		names = append(names, diagnosis.Called(m))
+	}
+	switch len(found) {
+	case 1:
+		return found[0], nil
+	case 0:
+		return diagnosis.Member{}, refused("no-member", fmt.Sprintf("no member is called %q", name), "the members are "+strings.Join(names, ", "), "see peer member ls")
+	}
+	var ids []string
+	for _, m := range found {
+		ids = append(ids, m.ID)
+	}
+	return diagnosis.Member{}, refused("name-twice", fmt.Sprintf("%d members are called %q", len(found), name), "names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
+}
+
+// MayRemove refuses to remove a member that runs. A node without a member asks only the leader's
+// node, and knows the other nodes only from gossip.
+func MayRemove(m diagnosis.Member) error {
+	switch {
+	case m.Self:
+		return refused("member-runs", diagnosis.Called(m)+" is this node, and runs", "a running node cannot be removed; it must leave", "peer leave")
+	case (m.RPC == "ok" || m.RPC == "" && m.Gossip == "alive") && m.Phase != string(diagnosis.Blocked):
+		return refused("member-runs", diagnosis.Called(m)+" runs", "a running node cannot be removed; it must leave, and keeps its vote until another node has replaced it", "on that machine: peer leave")
+	}
+	return nil
+}
+
+// Leave takes this node out of its cluster.
+func (n *Members) Leave(ctx context.Context, force bool) error {
+	c := n.Cluster()
+	if c == nil {
+		return core.Alone("there is no cluster to leave")
+	}
+	if n.Config().Client {
+		return core.IsClient("it is not a member, so it cannot leave")
+	}
+	n.Files.Refresh(ctx)
+	err := n.permitted(ctx, func() error {
+		s := n.Status()
+		return cmp.Or(MayLeave(s, core.WantedByOthers(c.Driver.Status()), force), n.Files.MayLeave(s, force))
+	})
+	if err != nil {
+		return err
+	}
+	n.ReleaseHolds(ctx)
+	if err := c.Member.Leave(ctx, force); err != nil {
+		n.Resume()
+		return fmt.Errorf("leave the cluster: %w", err)
+	}
+	if err := n.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool { return d.State.Left && !d.State.Started }); err != nil {
+		return n.unfinished("leave the cluster", err)
+	}
+	return nil
+}
+
+// permitted calls the function may until it returns nil, for at most comingWait. A reason to refuse
+// may pass quickly: the replacing node may be starting, or an answer may have come late.
+func (n *Members) permitted(ctx context.Context, may func() error) error {
+	soon, cancel := context.WithTimeout(ctx, comingWait)
+	defer cancel()
+	return Patiently(soon, n.Life, func() error {
+		n.lookAgain(soon)
+		return may()
+	})
+}
+
+// Patiently calls f until it returns nil. If the context soon ends first, it returns f's last error.
+func Patiently(soon, life context.Context, f func() error) error {
+	for {
+		err := f()
+		if err == nil || soon.Err() != nil {
+			return err
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-soon.Done():
+		case <-life.Done():
+			return context.Cause(life)
+		}
+	}
+}
+
+// MayLeave refuses if leaving would stop the cluster, or leave fewer voters than the
+// user expects. wanted is the other voters' setting of Voters, if they agree.
+func MayLeave(s diagnosis.Status, wanted int, force bool) error {
+	var self diagnosis.Member
+	voters, here, spares := 0, 0, 0
+	for _, m := range s.Members {
+		switch {
+		case m.Self:
+			self = m
+		case m.Role == "voter":
+			if voters++; m.RPC == "ok" {
+				here++
+			}
+		case m.RPC == "ok": // a learner, or a node that waits
+			spares++
+		}
+	}
+	switch {
+	case self.Role != "voter":
+		return nil
+	case voters == 0 && spares == 0:
+		return refused("last-voter", "this node is the only voter", "the cluster would end with it",
+			"start another machine first. A paired machine that is alone need not leave: peer unpair. To start again with no data, stop the node, and run peer reset --data-dir DIR")
+	case !s.Quorum || here < voters/2+1 && spares == 0:
+		return &problem.Error{Problem: problem.Problem{Code: "no-quorum", What: "this node cannot leave now", Why: fmt.Sprintf("%d of the %d other voters run, which is not a majority", here, voters), Do: "start the others first: peer status"},
+			Err: errors.Join(core.ErrMembers, recipes.ErrNoQuorum)}
+	case spares == 0 && !force && (wanted == 0 || wanted > voters):
+		return refused("no-successor", "no other node can take this one's place", fmt.Sprintf("%d voters would be left, and the cluster would survive %d failures", voters, (voters-1)/2),
+			"start another machine with the same configuration first, or leave anyway: peer leave --force")
+	}
+	return nil
+}
+
+// Join brings back a node that has left.
+func (n *Members) Join(ctx context.Context) error {
+	c := n.Cluster()
+	if c == nil {
+		return core.Alone("there is no cluster to join")
+	}
+	if n.Config().Client {
+		return core.IsClient("it never gets a member")
+	}
+	return n.Rejoin(ctx, c)
+}
+
+func refused(code, what, why, do string) error {
+	return problem.Refuse(core.ErrMembers, code, what, why, do)
+}

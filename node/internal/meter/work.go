@@ -1,0 +1,49 @@
+package meter
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/quorate/quorate/internal/observe"
+)
+
+// These are about the work of this node's process, and of the processes that use its sockets.
+var (
+	results = map[string]*prometheus.Desc{
+		observe.Items:    desc("queue_handled_total", "Items that were handled here, by their result: done, failed, dead, or put off until later.", "queue", "result"),
+		observe.Messages: desc("topic_handled_total", "Messages that were handled here, by their result: done, failed, rejected, or put off until later.", "topic", "result"),
+	}
+	resultNames = map[string][]string{
+		observe.Items:    {observe.Done: "done", observe.Failed: "failed", observe.Dead: "dead", observe.Later: "later"},
+		observe.Messages: {observe.Done: "done", observe.Failed: "failed", observe.Dead: "rejected", observe.Later: "later"},
+	}
+	times = map[string]*prometheus.Desc{
+		observe.Items:    desc("queue_handler_seconds", "How long handlers had an item.", "queue"),
+		observe.Messages: desc("topic_handler_seconds", "How long handlers had a message.", "topic"),
+		observe.Waits:    desc("wait_seconds", "How long calls waited for a lock, a semaphore or a leadership, whether they got it or not.", "kind"),
+		observe.Holds:    desc("hold_seconds", "How long a lock, a semaphore or a leadership was held.", "kind"),
+	}
+)
+
+func describeWork(ch chan<- *prometheus.Desc) {
+	for _, d := range results {
+		ch <- d
+	}
+	for _, d := range times {
+		ch <- d
+	}
+}
+
+func collectWork(ch chan<- prometheus.Metric, rows []observe.Row) {
+	for _, r := range rows {
+		for i, result := range resultNames[r.What] {
+			ch <- prometheus.MustNewConstMetric(results[r.What], prometheus.CounterValue, float64(r.Results[i]), r.Name, result)
+		}
+		count, buckets := uint64(0), map[float64]uint64{}
+		for i, n := range r.Buckets {
+			if count += n; i < len(observe.Bounds) {
+				buckets[observe.Bounds[i].Seconds()] = count
+			}
+		}
+		ch <- prometheus.MustNewConstHistogram(times[r.What], count, float64(r.Micros)/1e6, buckets, r.Name)
+	}
+}

@@ -1,0 +1,228 @@
+package pairer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/pairing"
+)
+
+// Accept makes this node join the machine that made the code.
+func (n *Pairer) Accept(ctx context.Context, code string, giveUpData bool) error {
+	_, ports := n.pairedPorts()
+	c, link, err := pairing.Parse(code, uint16(ports.RPC))
+	if err != nil {
+		return problem.Refuse(ErrPairing, "code-mistyped", "the code is mistyped", strings.TrimPrefix(err.Error(), pairing.ErrMistyped.Error()+": "),
+			"compare it with what the other machine shows, and type it again")
+	}
+	end, err := n.beginPairing(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+	ctx, cancel := n.WhileAlive(ctx)
+	defer cancel()
+	own := n.invitation.Load()
+	if own != nil && own.Code == c {
+		return problem.Refuse(ErrPairing, "code-own", "this is the code of this machine", "a machine cannot join itself", "type it on the other machine")
+	}
+	was, q := n.Setup(), pairing.Request{Name: n.Config().Name}
+	unable := n.mayMove(ctx, giveUpData)
+	if unable != nil && !was.Paired {
+		return unable
+	} else if unable != nil {
+		q.Only = was.File.Cluster
+	}
+	own.Withdraw() // otherwise two machines could accept each other's code, and both give up their data
+	g, at, err := n.fetchGrant(ctx, c, link, q)
+	switch {
+	case n.Life.Err() != nil:
+		return context.Cause(n.Life)
+	case errors.Is(err, pairing.ErrOther) && unable != nil:
+		return unable
+	case err != nil:
+		return notAccepted(ctx, err, link)
+	}
+	return n.UseGrant(context.WithoutCancel(ctx), g, at, giveUpData) // the code is used up
+}
+
+// mayMove returns why this node may not go to another cluster.
+func (n *Pairer) mayMove(ctx context.Context, giveUpData bool) error {
+	s := n.standing()
+	if len(s.others) > 0 {
+		return errBeside(s.others)
+	}
+	if !giveUpData && s.member && n.hasKeys(ctx) {
+		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own", "the other machine's data would replace this data, which would be moved aside and kept",
+			"to use the other machine's data, accept with --give-up-data; to use this machine's data, invite here and accept there")
+	}
+	return nil
+}
+
+func errBeside(others []string) error {
+	return problem.Refuse(ErrPairing, "pair-beside", "this machine is in a cluster with "+strings.Join(others, ", "), "those machines depend on this machine's data or vote",
+		"take it out first: peer leave; if they are lost for good: peer member remove NAME, or peer take-over if this machine has no quorum")
+}
+
+// hasKeys reports whether the store has a key that would outlast the process. It also returns true if
+// the store cannot be read.
+func (n *Pairer) hasKeys(ctx context.Context) bool {
+	m := n.Member()
+	if m == nil {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, core.StopTimeout)
+	defer cancel()
+	r, err := m.Client().Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithKeysOnly(), clientv3.WithLimit(1000))
+	if err != nil || r.More {
+		return true
+	}
+	for _, kv := range r.Kvs {
+		if strings.HasPrefix(string(kv.Key), core.MembersKeys) {
+			continue
+		}
+		// Read the key again: a keys-only read may not return the lease.
+		if one, err := m.Client().Get(ctx, string(kv.Key)); err != nil || len(one.Kvs) > 0 && one.Kvs[0].Lease == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// fetchGrant finds the inviter, proves that this node knows the code, and returns the grant with the
+// inviter's RPC address.
+func (n *Pairer) fetchGrant(ctx context.Context, c pairing.Code, link netip.AddrPort, q pairing.Request) (pairing.Grant, netip.AddrPort, error) {
+	f := pairing.NewFinder(c)
+	var udp *net.UDPConn // the gossip port, which a firewall leaves open
+	if cluster := n.Cluster(); cluster != nil {
+		udp = cluster.Sockets.UDP
+		n.finder.Store(f)
+		defer n.finder.Store(nil)
+	} else {
+		s, release, err := n.openPorts()
+		if err != nil {
+			return pairing.Grant{}, link, err
+		}
+		var reading sync.WaitGroup
+		defer reading.Wait()
+		defer release()
+		udp = s.UDP
+		reading.Go(func() { f.Listen(udp) })
+	}
+	if link.IsValid() {
+		g, err := pairing.Ask(ctx, link, c, q)
+		return g, link, err
+	}
+	return f.Find(ctx, udp, n.neighbours(), q)
+}
+
+// neighbours returns the addresses at which Accept looks for an inviter.
+func (n *Pairer) neighbours() []netip.AddrPort {
+	switch _, ports := n.pairedPorts(); {
+	case n.Hook.PairedCall != nil:
+		return n.Hook.PairedCall()
+	case n.Hook.PairedListen != "":
+		return nil
+	default:
+		return pairing.Neighbours(uint16(ports.Gossip))
+	}
+}
+
+// notAccepted turns a failure to get the inviter's grant into an error for the user.
+func notAccepted(ctx context.Context, err error, link netip.AddrPort) error {
+	const again = "make a new code on the other machine: peer invite"
+	switch {
+	case errors.Is(err, ErrPairing):
+		return err
+	case ctx.Err() != nil:
+		return fmt.Errorf("accept the code: %w", context.Cause(ctx))
+	case errors.Is(err, pairing.ErrNobody) && link.IsValid():
+		return problem.Refuse(ErrPairing, "code-unanswered", "no machine at "+link.String()+" has an open invitation", err.Error(), "check that the other machine is on, and that this one reaches its ports 4780 to 4782")
+	case errors.Is(err, pairing.ErrNobody):
+		return problem.Refuse(ErrPairing, "code-unanswered", "no machine on this network invites with that code", "the other machine has made a newer code, was restarted or is on another network, or the network blocks broadcasts",
+			"check that the other machine still shows this code; if it does, use its link instead, which has its address")
+	case errors.Is(err, pairing.ErrWrong):
+		return problem.Refuse(ErrPairing, "code-wrong", "the code is wrong", "the machine that answers has a different code; five wrong codes end its invitation", "compare it with what the other machine shows, and type it again")
+	case errors.Is(err, pairing.ErrOver):
+		return problem.Refuse(ErrPairing, "code-over", "the invitation is over", "a code works only once, and expires after ten minutes or five wrong guesses", again)
+	case errors.Is(err, pairing.ErrDenied):
+		return problem.Refuse(ErrPairing, "code-denied", "this machine was not allowed in", "the answer on the other machine was no", again)
+	case errors.Is(err, pairing.ErrVersion):
+		return problem.Refuse(ErrPairing, "pair-version", "the other machine uses a pairing protocol that this one does not know", "it has a newer version", "update this machine")
+	}
+	return problem.Refuse(ErrPairing, "pair-broken", "the other machine did not finish the pairing", err.Error(), again)
+}
+
+// UseGrant writes paired.json, and restarts the node in-process.
+func (n *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPort, giveUpData bool) error {
+	_, ports := n.pairedPorts()
+	addrs := []netip.AddrPort{netip.AddrPortFrom(at.Addr(), uint16(ports.Gossip))} // the inviter may not know its own address yet
+	for _, text := range g.Join {
+		if a, err := netip.ParseAddrPort(text); err == nil {
+			addrs = append(addrs, a)
+		}
+	}
+	p := n.Setup().File
+	same := p.Cluster == g.Cluster                            // cluster names are random, and do not change in a take-over
+	roundOne := same && p.Secret == g.Secret && g.Trust != "" // of a change of the secret by codes
+	p.Cluster, p.Secret, p.Trust, p.Join, p.With = g.Cluster, g.Secret, g.Trust, joinOf(addrs), g.Name
+	if err := p.Check(); err != nil {
+		return notAccepted(ctx, fmt.Errorf("the data that it has sent cannot be used: %w", err), at)
+	}
+	if err := n.mayUseSecret(g); err != nil {
+		return err
+	}
+	r := core.Change{Why: "it has accepted the code of " + g.Name, Apply: func(context.Context) error {
+		n.Identity.TakeNotices(g.Retired, same)
+		return p.Write(n.Dir)
+	}}
+	if roundOne {
+		r.Scope = core.OnlySecrets
+	}
+	if !same {
+		r.EndHolds = true
+		r.Check = func() error { // the inviter's Allow may have taken minutes
+			p.Anew, p.Own = true, n.standing().own
+			return n.mayMove(ctx, giveUpData)
+		}
+		r.Undo = func() error { return n.orderUnpair(datadir.UnpairAside) }
+	}
+	if err := n.Change(ctx, r); err != nil {
+		return err
+	}
+	n.Events.Add(events.Event{Type: "paired", Name: g.Name, Text: "this node is paired with " + g.Name})
+	if c := n.Cluster(); c != nil && c.Member.State().Left {
+		return n.Rejoin(ctx, c)
+	}
+	return nil
+}
+
+// mayUseSecret refuses a grant with a secret that this machine's cluster has given up. Whoever was shut
+// out by that change would be in again.
+func (n *Pairer) mayUseSecret(g pairing.Grant) error {
+	secret, err := pki.ParseSecret(g.Secret)
+	if err != nil {
+		return err
+	}
+	keys, err := pki.Derive(secret, g.Cluster)
+	if err != nil {
+		return err
+	}
+	if _, retired := keys.RetiredBy(n.Identity.Notices()); retired {
+		return problem.Refuse(ErrPairing, "code-outdated", g.Name+" has an old secret, and this machine keeps its own", "this machine has given that secret up, perhaps to shut a machine out",
+			"pair them the other way round: peer invite here, then peer accept CODE on "+g.Name)
+	}
+	return nil
+}

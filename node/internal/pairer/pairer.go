@@ -1,0 +1,138 @@
+// Package pairer pairs a running node with other machines by a code, and unpairs it. Package pairing has the
+// protocol, and package core reads the result, paired.json, at each start.
+package pairer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"sync/atomic"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/address"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/pairing"
+)
+
+// ErrPairing is node.ErrPairing.
+var ErrPairing = errors.New("node: pairing refused")
+
+// A Pairer is a node's part of pairing. It outlasts restarts. Package node documents the calls.
+type Pairer struct {
+	*core.Core
+	turn       core.Turn // of Invite, Accept and Unpair; they wait for people, so it is not the turn of a Change
+	invitation atomic.Pointer[pairing.Invitation]
+	finder     atomic.Pointer[pairing.Finder] // set while Accept looks for an inviter
+}
+
+// New returns the Pairer of a node.
+func New(n *core.Core) *Pairer { return &Pairer{Core: n, turn: core.NewTurn()} }
+
+// Invitation returns this process's most recent invitation, or nil.
+func (n *Pairer) Invitation() *pairing.Invitation { return n.invitation.Load() }
+
+// configured reports whether the program's configuration says which cluster the node is in.
+func (n *Pairer) configured() bool {
+	s := n.Setup()
+	return len(s.Config.Join) > 0 && !s.Paired
+}
+
+// beginPairing refuses a node that cannot be paired, and waits until no other pairing call is running.
+func (n *Pairer) beginPairing(ctx context.Context) (end func(), err error) {
+	switch {
+	case n.configured():
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its configuration has Join, and says which cluster it is in",
+			"give the other machine the same configuration and secret")
+	case n.Config().OwnTLS != nil:
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "it has certificates of your own, but pairing uses certificates that are derived from the secret",
+			"drop TLS, or set Cluster, Join and Secret on all machines")
+	case n.Temporary:
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its data directory is temporary, so it would forget the others", "set DataDir")
+	case n.Starting():
+		return nil, core.StillStarting(ErrPairing)
+	case n.Life.Err() != nil:
+		return nil, context.Cause(n.Life)
+	}
+	ctx, cancel := n.WhileAlive(ctx)
+	defer cancel()
+	if end, err = n.turn.Take(ctx, "another pairing of this node"); err != nil {
+		return nil, cmp.Or(context.Cause(n.Life), err)
+	}
+	return end, nil
+}
+
+// pairedPorts returns where this node listens once it is paired.
+func (n *Pairer) pairedPorts() (netip.Addr, bootstrap.Ports) {
+	return address.Listen(n.Hook.PairedListen, nil), core.PortsAt(n.Hook.PairedPort)
+}
+
+// openPorts opens, on a single node, the ports that it will use once it is paired. So if a port is
+// taken, the node can refuse before it has changed anything or used up a code.
+func (n *Pairer) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
+	listen, ports := n.pairedPorts()
+	for _, m := range n.Status().Members {
+		if m.PeerURL == address.PeerURL(ports.Raft) { // a node that was paired before still has that port
+			ports.Raft = 0
+		}
+	}
+	s, err := bootstrap.Bind(listen, ports, bootstrap.Ports{})
+	if p := (*problem.Error)(nil); errors.As(err, &p) {
+		return nil, nil, problem.RefuseCause(ErrPairing, err, "pair-port", p.What, p.Why, "stop the program that uses the port: paired machines use 4780 to 4782")
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	return s, func() { s.TCP.Close(); s.UDP.Close(); s.RPC.Close() }, nil
+}
+
+// Serve handles a pairing connection. Such connections arrive at the RPC port.
+func (n *Pairer) Serve(c net.Conn) { n.invitation.Load().Serve(c) }
+
+// Packet handles a packet at the gossip port if it is for pairing, and reports whether it was a
+// pairing packet.
+func (n *Pairer) Packet(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool {
+	if !pairing.IsPacket(packet) {
+		return false
+	}
+	n.finder.Load().Hear(packet, from)
+	if answer := n.invitation.Load().Answer(packet, uint16(s.Ports.RPC)); answer != nil {
+		s.UDP.WriteToUDPAddrPort(answer, from) // an error does no harm: the other side asks again
+	}
+	return true
+}
+
+// A standing says what leaving its cluster would mean for a node.
+type standing struct {
+	member bool     // the node has data, or has begun to copy the cluster's data
+	votes  bool     // the node has a vote, or its role is not known
+	others []string // the names of the other members
+	own    bool     // the node began as a single node and is the only member, so it can run alone on its data
+}
+
+func (n *Pairer) standing() standing {
+	c := n.Cluster()
+	if c == nil {
+		return standing{member: true, votes: true, own: true}
+	}
+	state := c.Member.State()
+	s := standing{member: state.Started || state.Member}
+	if !s.member {
+		return s
+	}
+	m := n.Member()
+	s.votes = true
+	for _, x := range n.Status().Members {
+		switch {
+		case x.Self:
+			s.votes = x.Role != "learner"
+		case x.Role != "" || m == nil: // without a member, the list is not known
+			s.others = append(s.others, diagnosis.Called(x))
+		}
+	}
+	s.own = m != nil && len(s.others) == 0 && state.Member && state.RaftID == 0 && state.Pledge == nil
+	return s
+}

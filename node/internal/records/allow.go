@@ -1,0 +1,74 @@
+package records
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/events"
+)
+
+// An archive leaves the site. These lists say what may go into it, so a text that a later version adds stays
+// out until somebody has looked at it. Names may go in: those of machines, users, processes, applications,
+// locks, queues and the like, and paths and addresses.
+
+// ownText has the types of events whose Text is in our own words.
+var ownText = append(strings.Fields(`
+	started ready stopping stopped crashed renewing journal_gap changed change_failed
+	leader_changed quorum_lost quorum_restored problem_solved snapshot_taken snapshot_copied restoring restored cert_renewed
+	address_changed secret_changed socket_reopened files_changed
+	pledged member_started member aborted released joining entered expelled removed blocked unblocked served other_data
+	invited invitation_used invitation_refused paired taking_over took_over
+	member_admitted member_promoted member_removed leader_moved voters_changed
+	leadership_acquired leadership_released leadership_lost session_lost consumer_lost
+	item_failed item_dead item_stuck item_broken item_timed_out message_failed message_rejected message_stuck
+	run_failed setting_refused setting_failed`), events.OfHolds("_lost")...)
+
+// ownWhy has the codes of problems whose Why is in our own words, or in the system's. Others may quote
+// a command's output or an error of the program.
+var ownWhy = strings.Fields(`
+	advertise app-port app-quota app-space app-waits cert-expired cert-file changes-set-aside clock-wrong
+	data-corrupt data-gone data-shared files-gone guard-gone leader-space-low leader-unreachable learner-missing
+	member-dead member-slow no-quorum no-redirect other-secret overloaded quota-exceeded reads-only restore-waits
+	rpc-blocked served-missing snapshot-failed snapshot-old socket-gone space-low ttl-lengthened unserved
+	voter-cut-off voter-missing voters-missing voters-even voters-few voters-differ
+	cluster-lost cluster-replaced data-lost data-other disk-copied disk-old gossip-conflict gossip-dead gossip-udp
+	id-twice node-twice quorum-missing seed-dates seed-other-secret seed-silent seed-version state-damaged
+	state-write taken-over two-clusters`)
+
+// Problems returns what an archive may say of the problems. The advice stays out: docs/problems.md has it.
+func Problems(all []problem.Problem) []problem.Problem {
+	allowed := []problem.Problem{}
+	for _, p := range all {
+		a := problem.Problem{Code: p.Code, What: p.What}
+		if slices.Contains(ownWhy, p.Code) {
+			a.Why = p.Why
+		}
+		allowed = append(allowed, a)
+	}
+	return allowed
+}
+
+// allowed returns what an archive may say of an event.
+func allowed(e events.Event) events.Event {
+	a := events.Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Fence: e.Fence, By: e.By}
+	switch {
+	case e.Problem != nil:
+		a.Text = Problems([]problem.Problem{*e.Problem})[0].String()
+	case slices.Contains(ownText, e.Type):
+		a.Text = e.Text
+	}
+	return a
+}
+
+// stacks keeps the counts and the calls of a profile of goroutines. It leaves out their labels, which
+// the program chooses. That form of the profile has no arguments of calls.
+func stacks(profile []byte) (kept []byte) {
+	for line := range bytes.Lines(profile) {
+		if line[0] == '\n' || '0' <= line[0] && line[0] <= '9' || bytes.HasPrefix(line, []byte("#\t")) {
+			kept = append(kept, line...)
+		}
+	}
+	return kept
+}

@@ -1,0 +1,233 @@
+// Package records gathers what the machines of a cluster know of their past: their journals, and the archive
+// for a vendor. It asks over the cluster RPC, so it needs no majority.
+//
+// Each machine makes its own part of an archive, and allow.go says what may go into it. What must stay
+// at the site therefore never leaves its machine for an archive.
+package records
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/events"
+)
+
+const (
+	ownWait = 5 * time.Second // for what a machine finds out about itself
+	allWait = 8 * time.Second // for the answers of all machines
+)
+
+// Reports answers the other machines, and asks them.
+type Reports struct {
+	Core    *core.Core
+	Status  func() any          // the node's status, with its problems passed through [Problems]
+	Config  any                 // what a report may say of the configuration
+	Metrics func() http.Handler // serves GET /metrics
+
+	turns sync.Map // for wait.Apart, by the name of a file
+}
+
+// Missing has the fields of node.MissingMachine, which documents them.
+type Missing struct {
+	Name string `json:"name"`
+	ID   string `json:"id"`
+	Why  string `json:"why"`
+}
+
+// An ask is a request to another machine. One of its fields is set.
+type ask struct {
+	Journal *time.Time    `json:"journal,omitempty"` // from when on; the answer is a journalAnswer
+	Part    bool          `json:"part,omitempty"`    // the answer is a zip file
+	Change  *events.Event `json:"change,omitempty"`  // to record; see Reports.Record
+}
+
+type journalAnswer struct {
+	Events  []events.Event `json:"events"`
+	Trouble string         `json:"trouble,omitempty"`
+}
+
+// Serve answers another machine. It answers nothing to a request that it does not know.
+func (r *Reports) Serve(ctx context.Context, request []byte) []byte {
+	ctx, cancel := context.WithTimeout(ctx, ownWait)
+	defer cancel()
+	var a ask
+	switch err := json.Unmarshal(request, &a); {
+	case err != nil:
+	case a.Part:
+		return r.part(ctx)
+	case a.Change != nil:
+		r.Core.Events.Add(core.Changed(a.Change.By, a.Change.Text, a.Change.Name, nil))
+	case a.Journal != nil:
+		var j journalAnswer
+		if j.Events, err = r.Core.Journal.Read(ctx, *a.Journal); err != nil {
+			j.Trouble = "only its newest events are known, since its disk fails: " + err.Error()
+		}
+		answer, _ := json.Marshal(j)
+		return answer
+	}
+	return nil
+}
+
+// A machine is a node of the cluster, and its answer.
+type machine struct {
+	name, id string
+	self     bool
+	rpc      netip.AddrPort
+
+	answer []byte
+	why    string // why there is no answer
+}
+
+// machines returns this machine, the other members, the other nodes that run, and the served ones that are off.
+func (r *Reports) machines() []*machine {
+	f := r.Core.Facts()
+	all := []*machine{{name: f.Name, id: f.ID, self: true}}
+	add := func(id, name string) *machine {
+		at := slices.IndexFunc(all, func(m *machine) bool { return m.id == id })
+		if at < 0 {
+			at, all = len(all), append(all, &machine{id: id, name: cmp.Or(name, id)})
+		}
+		return all[at]
+	}
+	if f.Driver == nil {
+		if len(r.Core.Config().Join) > 0 {
+			all = append(all, &machine{name: "the other machines", why: "this node is starting, and does not know them yet"})
+		}
+		return all
+	}
+	for _, m := range f.Members() {
+		if m.ID != "" {
+			add(m.ID, diagnosis.Called(m))
+		}
+	}
+	for _, o := range f.Driver.Nodes {
+		if o.Phase == bootstrap.Served || slices.ContainsFunc(all, func(m *machine) bool { return m.id == o.ID }) {
+			add(o.ID, o.Name).rpc = cmp.Or(o.Founder.RPC, o.RPCAddr)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *machine) int { return strings.Compare(a.name, b.name) })
+	return all
+}
+
+// askAll asks all machines at once, and returns within allWait.
+func (r *Reports) askAll(ctx context.Context, all []*machine, a ask) []*machine {
+	ctx, cancel := context.WithTimeout(ctx, allWait)
+	defer cancel()
+	request, _ := json.Marshal(a)
+	var asking sync.WaitGroup
+	for _, m := range all {
+		asking.Go(func() {
+			switch c := r.Core.Cluster(); {
+			case m.why != "":
+			case m.self:
+				m.answer = r.Serve(ctx, request)
+			case c == nil || !m.rpc.IsValid():
+				m.why = "its address is not known"
+			default:
+				var err error
+				m.answer, err = c.Asker.Records(ctx, m.rpc, m.id, request)
+				m.why = whyMissing(err, m.rpc)
+			}
+		})
+	}
+	asking.Wait()
+	return all
+}
+
+// whyMissing has only our own words, since they go into an archive.
+func whyMissing(err error, at netip.AddrPort) string {
+	switch {
+	case err == nil:
+		return ""
+	case errors.Is(err, bootstrap.ErrVersion):
+		return "it runs an older version, which keeps no journal"
+	case errors.Is(err, bootstrap.ErrOtherSecret):
+		return "it has another secret"
+	case errors.Is(err, bootstrap.ErrCertDates):
+		return "a certificate is outside its dates"
+	case errors.Is(err, bootstrap.ErrStranger):
+		return fmt.Sprintf("another node answers at %s", at)
+	}
+	return fmt.Sprintf("it does not answer at %s", at)
+}
+
+const damaged = "its answer cannot be read"
+
+// Journal returns the events from that time on, of this machine or of all.
+func (r *Reports) Journal(ctx context.Context, since time.Time, ofAll bool) (all []events.Event, missing []Missing) {
+	machines := r.machines()
+	if !ofAll {
+		machines = slices.DeleteFunc(machines, func(m *machine) bool { return !m.self })
+	}
+	var journals [][]events.Event
+	for _, m := range r.askAll(ctx, machines, ask{Journal: &since}) {
+		var j journalAnswer
+		if m.why == "" && json.Unmarshal(m.answer, &j) != nil {
+			m.why = damaged
+		}
+		if why := cmp.Or(m.why, j.Trouble); why != "" {
+			missing = append(missing, Missing{m.name, m.id, why})
+		}
+		journals = append(journals, called(m.name, j.Events))
+	}
+	return merge(journals), missing
+}
+
+// called gives the events their machine's present name.
+func called(name string, all []events.Event) []events.Event {
+	for i := range all {
+		all[i].Machine = name
+	}
+	return all
+}
+
+// merge orders the events by time. Those of one machine keep their order, also if its clock was set back.
+func merge(journals [][]events.Event) []events.Event {
+	type placed struct {
+		at time.Time
+		e  *events.Event
+	}
+	var all []placed
+	for _, journal := range journals {
+		var at time.Time
+		for i, e := range journal {
+			if e.Time.After(at) {
+				at = e.Time
+			}
+			all = append(all, placed{at, &journal[i]})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b placed) int { return a.at.Compare(b.at) })
+	merged := make([]events.Event, len(all))
+	for i, p := range all {
+		merged[i] = *p.e
+	}
+	return merged
+}
+
+// Record adds a change by a person to the journal. A node without a directory has no journal that lasts, so
+// it also tells one other machine. peer --config runs such a node.
+func (r *Reports) Record(ctx context.Context, change events.Event) {
+	r.Core.Events.Add(change)
+	if !r.Core.Temporary {
+		return
+	}
+	change.By += " on " + r.Core.Config().Name
+	for _, m := range r.machines() {
+		if !m.self && r.askAll(ctx, []*machine{m}, ask{Change: &change})[0].why == "" {
+			return
+		}
+	}
+}

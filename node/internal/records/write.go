@@ -1,0 +1,226 @@
+package records
+
+import (
+	"archive/zip"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"runtime"
+	"runtime/debug"
+	"runtime/pprof"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+)
+
+// An archive is a zip file. It has an index, and a directory for each machine that has answered.
+const (
+	format    = 1
+	indexName = "report.json"
+
+	statusName   = "status.json"
+	journalName  = "journal.jsonl"
+	versionsName = "versions.json"
+	troubleName  = "trouble.txt" // the files that the machine could not make, one a line
+)
+
+type index struct {
+	Format   int       `json:"format"`
+	Time     time.Time `json:"time"`
+	Cluster  string    `json:"cluster"`
+	Machines []entry   `json:"machines"`
+}
+
+type entry struct {
+	Name    string `json:"name"`
+	ID      string `json:"id"`
+	Dir     string `json:"dir,omitempty"`
+	Missing string `json:"missing,omitempty"` // why it has no directory
+}
+
+type versions struct {
+	Time    time.Time `json:"time"` // by this machine's clock
+	Quorate string    `json:"quorate"`
+	Program string    `json:"program"`
+	Go      string    `json:"go"`
+	System  string    `json:"system"`
+	CPUs    int       `json:"cpus"`
+}
+
+// A source makes one file of a machine's part. It may return a part of the file, with an error.
+type source struct {
+	name string
+	make func(*Reports, context.Context) ([]byte, error)
+}
+
+var sources = []source{
+	{statusName, func(r *Reports, ctx context.Context) ([]byte, error) {
+		r.Core.Refresh(ctx)
+		return indented(r.Status())
+	}},
+	{journalName, (*Reports).journal},
+	{"config.json", func(r *Reports, _ context.Context) ([]byte, error) { return indented(r.Config) }},
+	{versionsName, func(*Reports, context.Context) ([]byte, error) { return indented(ownVersions()) }},
+	{"metrics.txt", (*Reports).metrics},
+	{"goroutines.txt", func(*Reports, context.Context) ([]byte, error) {
+		text, err := profile("goroutine", 1)
+		return stacks(text), err
+	}},
+	{"heap.pprof", func(*Reports, context.Context) ([]byte, error) { return profile("heap", 0) }}, // calls and sizes, no contents
+	{"disk.json", (*Reports).disks},
+}
+
+func indented(v any) ([]byte, error) {
+	text, err := json.MarshalIndent(v, "", "  ")
+	return append(text, '\n'), err
+}
+
+func profile(name string, form int) ([]byte, error) {
+	var b bytes.Buffer
+	err := pprof.Lookup(name).WriteTo(&b, form)
+	return b.Bytes(), err
+}
+
+func (r *Reports) journal(ctx context.Context) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, ownWait*2/3) // if the disk hangs, the events in memory still go in
+	defer cancel()
+	all, err := r.Core.Journal.Read(ctx, time.Time{})
+	var b bytes.Buffer
+	lines := json.NewEncoder(&b)
+	for _, e := range all {
+		lines.Encode(allowed(e))
+	}
+	return b.Bytes(), err
+}
+
+// ownVersions leaves out the settings of the build, since linker flags may hold secrets.
+func ownVersions() versions {
+	v := versions{Time: time.Now(), Quorate: diagnosis.BuildVersion(), Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH, CPUs: runtime.GOMAXPROCS(0)}
+	if build, ok := debug.ReadBuildInfo(); ok {
+		v.Program = build.Path + " " + build.Main.Version
+	}
+	if u := (unix.Utsname{}); unix.Uname(&u) == nil {
+		v.System += " " + unix.ByteSliceToString(u.Release[:])
+	}
+	return v
+}
+
+func (r *Reports) metrics(ctx context.Context) ([]byte, error) {
+	q, err := http.NewRequestWithContext(ctx, http.MethodGet, "/metrics", nil)
+	if err != nil {
+		return nil, err
+	}
+	var answer body
+	r.Metrics().ServeHTTP(&answer, q)
+	return answer.Bytes(), nil
+}
+
+// body keeps only the body of an answer.
+type body struct{ bytes.Buffer }
+
+func (*body) Header() http.Header { return http.Header{} }
+func (*body) WriteHeader(int)     {}
+
+func (r *Reports) disks(context.Context) ([]byte, error) {
+	disks := map[string]any{}
+	for name, dir := range map[string]string{"data_dir": r.Core.Dir.Path, "wal_dir": r.Core.Dir.WAL, "files_dir": r.Core.Dir.FilesAt} {
+		if f, err := disk.Look(dir); err == nil {
+			disks[name] = map[string]int64{"bytes": f.Size, "free_bytes": f.Bytes, "inodes": f.Inodes, "free_inodes": min(f.Files, f.Inodes)}
+		}
+	}
+	sizes, err := r.Core.Dir.Sizes()
+	disks["bytes_in_data_dir"] = sizes
+	text, _ := indented(disks)
+	return text, err
+}
+
+// part returns this machine's files as a zip file. It does not wait for them longer than ctx lasts.
+func (r *Reports) part(ctx context.Context) []byte {
+	made, errs := make([][]byte, len(sources)), make([]error, len(sources))
+	var making sync.WaitGroup
+	for i, s := range sources {
+		turn, _ := r.turns.LoadOrStore(s.name, make(chan struct{}, 1))
+		making.Go(func() {
+			made[i], errs[i] = wait.Apart(ctx, turn.(chan struct{}), func() ([]byte, error) { return s.make(r, ctx) })
+		})
+	}
+	making.Wait()
+	var b bytes.Buffer
+	var trouble []byte
+	z := zip.NewWriter(&b)
+	for i, s := range sources {
+		if errs[i] != nil {
+			trouble = fmt.Appendf(trouble, "%s is missing or incomplete: %v\n", s.name, errs[i])
+		}
+		add(z, s.name, made[i])
+	}
+	add(z, troubleName, trouble)
+	z.Close() // a buffer takes all
+	return b.Bytes()
+}
+
+// add leaves out an empty file.
+func add(z *zip.Writer, name string, content []byte) error {
+	if len(content) == 0 {
+		return nil
+	}
+	w, err := z.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: time.Now()})
+	if err == nil {
+		_, err = w.Write(content)
+	}
+	return err
+}
+
+var notInPaths = regexp.MustCompile(`[^A-Za-z0-9_-]+`)
+
+// Write asks all machines for their parts, and writes the archive.
+func (r *Reports) Write(ctx context.Context, w io.Writer) error {
+	in := index{Format: format, Time: time.Now(), Cluster: r.Core.Config().ClusterName()}
+	machines := r.askAll(ctx, r.machines(), ask{Part: true})
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	z := zip.NewWriter(w)
+	for i, m := range machines {
+		e := entry{Name: m.name, ID: m.id}
+		part, err := zip.NewReader(bytes.NewReader(m.answer), int64(len(m.answer)))
+		if err != nil {
+			e.Missing = cmp.Or(m.why, damaged)
+		} else {
+			e.Dir = fmt.Sprintf("%d-%s", i+1, notInPaths.ReplaceAllString(m.name, "_")) // two machines may share a name
+			if err := copyPart(z, e.Dir, part); err != nil {
+				return err
+			}
+		}
+		in.Machines = append(in.Machines, e)
+	}
+	text, _ := indented(in)
+	if err := add(z, indexName, text); err != nil {
+		return err
+	}
+	return z.Close()
+}
+
+// copyPart copies the files that this version knows, without unpacking them.
+func copyPart(z *zip.Writer, dir string, part *zip.Reader) error {
+	for _, f := range part.File {
+		if f.Name == troubleName || slices.ContainsFunc(sources, func(s source) bool { return s.name == f.Name }) {
+			f.Name = dir + "/" + f.Name
+			if err := z.Copy(f); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

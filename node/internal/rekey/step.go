@@ -1,0 +1,131 @@
+package rekey
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/rotate"
+)
+
+// This file has what each machine does in a change of the secret. change.go has the code that directs
+// the change.
+
+const (
+	secretLook      = "look"      // the request that only reads a machine's state
+	secretReadyWait = time.Second // how long that request waits for a majority
+)
+
+// steps orders the requests that reach this node: looks, which read its state, and steps, which
+// change its secrets. Each look issues a new ticket, and a step needs the latest ticket. So a delayed step
+// from a dead caller changes nothing once the next caller has read the state.
+type steps struct {
+	mu     sync.Mutex
+	ticket string         // empty if no step is allowed
+	seen   rotate.Secrets // the secrets that were reported together with that ticket
+	busy   bool           // a step runs
+	failed string         // the error of the last step
+}
+
+// Serve answers another node's request. The answer to a step may be lost, since the step may close its connection.
+func (n *Changer) Serve(ctx context.Context, q bootstrap.SecretRequest) bootstrap.SecretAnswer {
+	if q.Step == secretLook {
+		return n.Look(ctx)
+	}
+	r, err := n.Admit(q)
+	if err != nil {
+		return bootstrap.SecretAnswer{ID: n.ID(), Failed: err.Error()}
+	}
+	n.ChangeLater(r, n.EndStep)
+	return bootstrap.SecretAnswer{ID: n.ID()}
+}
+
+// Look says which secrets this node has, and issues a new ticket.
+func (n *Changer) Look(ctx context.Context) bootstrap.SecretAnswer {
+	s := &n.steps
+	s.mu.Lock()
+	keys := n.Identity.Secrets()
+	s.ticket, s.seen = "", rotate.Secrets{Shows: keys.SecretFingerprint(), Also: keys.Also().SecretFingerprint()}
+	if !s.busy && !n.Restarting() {
+		s.ticket = rand.Text()
+	}
+	a := bootstrap.SecretAnswer{ID: n.ID(), Paired: n.Setup().Paired, Shows: s.seen.Shows, Also: s.seen.Also, Ticket: s.ticket, Failed: s.failed}
+	s.mu.Unlock()
+	if a.Ticket != "" {
+		// After a linearizable read the member follows the leader and has all commits, so the next machine may stop.
+		ctx, cancel := context.WithTimeout(ctx, secretReadyWait)
+		defer cancel()
+		a.Ready = n.Ready(ctx) == nil
+	}
+	return a
+}
+
+// Admit checks one step of a change of the secret, and returns the Change that carries it
+// out. The caller runs that Change, and then calls EndStep.
+func (n *Changer) Admit(q bootstrap.SecretRequest) (core.Change, error) {
+	s := &n.steps
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ticket == "" || q.Ticket != s.ticket {
+		return core.Change{}, errors.New("the step is stale: another caller has read this machine's state meanwhile")
+	}
+	s.ticket, s.busy, s.failed = "", true, ""
+	seen := s.seen
+	var before, after datadir.Paired
+	return core.Change{
+		Why: "the cluster's secret changes, step " + q.Step, Scope: core.OnlySecrets,
+		Check: func() error {
+			p, err := n.Dir.ReadPaired()
+			if err != nil {
+				return err
+			}
+			if p == nil || !n.Setup().Paired {
+				return errors.New("it is not paired")
+			}
+			before = *p
+			after, err = afterStep(before, seen, rotate.Kind(q.Step), q.Secret)
+			return err
+		},
+		Apply: func(context.Context) error { return after.Write(n.Dir) },
+		Undo:  func() error { return before.Write(n.Dir) },
+	}, nil
+}
+
+// EndStep records the result of the step that Admit has returned.
+func (n *Changer) EndStep(err error) {
+	s := &n.steps
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.busy = false; err != nil {
+		s.failed = err.Error()
+	}
+}
+
+// afterStep returns the file's content after a step. The step was chosen for the secrets in seen.
+func afterStep(p datadir.Paired, seen rotate.Secrets, k rotate.Kind, secret string) (datadir.Paired, error) {
+	has := rotate.Secrets{Shows: fingerprintOf(p.Secret), Also: fingerprintOf(p.Trust)}
+	if has.Also == has.Shows {
+		has.Also = ""
+	}
+	if has != seen {
+		return p, errors.New("its secrets have changed since the caller read its state")
+	}
+	next, ok := rotate.Apply(rotate.Secrets{Shows: p.Secret, Also: p.Trust}, k, secret)
+	if !ok {
+		return p, errors.New("the step does not apply to its secrets")
+	}
+	p.Secret, p.Trust = next.Shows, next.Also
+	return p, p.Check()
+}
+
+// fingerprintOf returns "" for a text that is not a valid secret.
+func fingerprintOf(text string) string {
+	s, _ := pki.ParseSecret(text)
+	return s.Fingerprint()
+}

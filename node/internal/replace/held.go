@@ -1,0 +1,107 @@
+package replace
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"strconv"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/node/internal/core"
+)
+
+// heldUnknown is the minimum wait of a restore if the lease TTLs cannot be read from the old data.
+const heldUnknown = time.Minute
+
+// heldKey reports whether a key on a lease stands for a lock, a leadership, or items of a queue.
+// The locks and elections of etcd's own clients may have any prefix; the last part of their keys is
+// the lease ID.
+func heldKey(key []byte, lease int64) bool {
+	return kinds.IsClaim(key) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
+}
+
+// leaseIn returns the lease that a key names in its last part, as <lease> or <lease>.<n>; 0 if
+// there is none. All keys that heldKey accepts have this form.
+func leaseIn(key []byte) int64 {
+	name, _, _ := bytes.Cut(key[bytes.LastIndexByte(key, '/')+1:], []byte("."))
+	lease, err := strconv.ParseInt(string(name), 16, 64)
+	if err != nil {
+		return 0
+	}
+	return lease
+}
+
+// Held reads two values from the stopped member's data: how long a process may still hold
+// something, and the highest revision. After peer reset, it reads the data that the reset kept.
+// The argument had says that the node had data at some earlier time.
+func (r *Data) Held(had bool) (time.Duration, int64) {
+	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.Dir.Member(), Log: r.Dir.Log()}, heldKey)
+	if errors.Is(err, fs.ErrNotExist) && !had {
+		kept := r.Dir.LastReset()
+		if kept == "" {
+			return 0, 0
+		}
+		old, err = memberdir.ReadAtRest(r.Dir.KeptAt(kept), heldKey)
+	}
+	if r.NoWait {
+		return 0, old.Revision
+	}
+	if err != nil {
+		old.Held = max(old.Held, heldUnknown)
+		r.Log.Warn("the old data cannot say how long other processes still hold their locks", "waits", old.Held, "err", err)
+	}
+	return old.Held, old.Revision
+}
+
+// HeldNow predicts the result of Held, assuming that the holders do not change until the member
+// stops.
+func HeldNow(ctx context.Context, c *clientv3.Client, log *slog.Logger) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, core.StopTimeout)
+	defer cancel()
+	most, err := HeldIn(ctx, c)
+	if err != nil {
+		log.Warn("the node cannot say now how long other processes still hold their locks", "err", err)
+		return max(most, heldUnknown)
+	}
+	return most
+}
+
+// HeldIn returns the longest TTL of a lease that holds something in a running store.
+func HeldIn(ctx context.Context, c *clientv3.Client) (most time.Duration, err error) {
+	all, err := c.Leases(ctx)
+	if err != nil {
+		return 0, err
+	}
+	unseen := map[int64]bool{}
+	for _, l := range all.Leases {
+		unseen[int64(l.ID)] = true
+	}
+	for from, more := "\x00", true; more; {
+		page, err := c.Get(ctx, from, clientv3.WithFromKey(), clientv3.WithKeysOnly(), clientv3.WithSerializable(), clientv3.WithLimit(10_000))
+		if err != nil {
+			return most, err
+		}
+		for _, kv := range page.Kvs {
+			from = string(kv.Key) + "\x00"
+			lease := leaseIn(kv.Key)                       // a keys-only read does not return the lease
+			if !unseen[lease] || !heldKey(kv.Key, lease) { // other keys may also end in a number
+				continue
+			}
+			delete(unseen, lease)
+			l, err := c.TimeToLive(ctx, clientv3.LeaseID(lease))
+			if err != nil {
+				return most, err
+			}
+			most = max(most, time.Duration(l.GrantedTTL)*time.Second)
+		}
+		more = page.More
+	}
+	return most, nil
+}

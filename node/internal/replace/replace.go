@@ -1,0 +1,215 @@
+// Package replace puts other data in the place of a node's data. A restore and a take-over both do that:
+// they write the new data beside the old, wait until nobody holds a lock of the old, and commit with one
+// write of the state file.
+package replace
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/address"
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+// Snapshot has the fields of node.SnapshotInfo, which documents them.
+type Snapshot struct {
+	Name     string
+	Path     string
+	Time     time.Time
+	Revision int64
+	Size     int64
+	Saved    bool
+	Etcd     string
+	Former   bool
+}
+
+// CheckSnapshot reads the whole file at path, and says what it holds.
+func CheckSnapshot(path string) (in Snapshot, found memberdir.SnapshotFacts, err error) {
+	if found, err = memberdir.CheckSnapshot(path); err != nil {
+		return in, found, err
+	}
+	abs, err := filepath.Abs(path)
+	if err != nil {
+		return in, found, fmt.Errorf("resolve %s: %w", path, err)
+	}
+	in = Snapshot{Name: filepath.Base(abs), Path: abs, Revision: found.Revision, Size: found.Size, Etcd: found.Version}
+	if f, ok := datadir.ParseSnapshot(in.Name); ok {
+		in.Time, in.Saved = f.At, f.Saved
+	} else if fi, err := os.Stat(abs); err == nil {
+		in.Time = fi.ModTime().UTC()
+	}
+	return in, found, nil
+}
+
+// DirFailed returns the error for a directory of snapshots that cannot be used.
+func DirFailed(dir datadir.Dir, err error) error {
+	return &problem.Error{Problem: problem.Problem{Code: "snapshot-dir", What: "the directory of snapshots cannot be used", Why: err.Error(), Do: problem.Writable(dir.Snapshots(), err)}, Err: errors.Join(embed.ErrSnapshot, err)}
+}
+
+// Data is the data that replaces a node's data. Set From or Kept, or call Find. Then call Check and
+// TakeIn. Once the member has stopped, wait for the time that Held returns, and call Order.
+type Data struct {
+	Dir    datadir.Dir
+	Log    *slog.Logger
+	NoWait bool // nobody can hold anything of the old data any more
+
+	From    Snapshot       // the file of a snapshot, or the directory of kept data
+	Kept    memberdir.Kept // set if From is kept data
+	PeerURL string         // the new member's peer URL, if other nodes must reach it
+	Warning string         // for people, about From
+
+	// Continues says that the new data has all that its clients have seen. It then keeps its revisions and leases.
+	Continues bool
+}
+
+// Find resolves from: a name that Snapshots lists, kept data, or a file.
+func (r *Data) Find(from string) error {
+	name := from
+	if !strings.ContainsRune(from, filepath.Separator) {
+		name = r.Dir.Named(from)
+	}
+	fi, err := os.Stat(name)
+	if err != nil && name != from {
+		fi, err = os.Stat(from)
+		name = from
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return unreadable(name, err)
+	}
+	if err != nil {
+		return &problem.Error{Problem: problem.Problem{Code: "snapshot-missing", What: "no snapshot " + problem.Word(from), Why: err.Error(),
+			Do: "name a file, or one of the snapshots in " + problem.Word(r.Dir.Snapshots())}, Err: errors.Join(embed.ErrSnapshot, err)}
+	}
+	if fi.IsDir() {
+		return r.findKept(name, fi)
+	}
+	in, found, err := CheckSnapshot(name)
+	if err == nil && found.Auth {
+		err = &problem.Error{Problem: problem.Problem{Code: "snapshot-users", What: "the snapshot " + name + " has etcd's own users turned on", Why: "a node does not use etcd's users, and would refuse every request",
+			Do: "run etcdctl auth disable on the cluster that it came from, and take another snapshot; or make an application of it with peer app import"}, Err: embed.ErrSnapshot}
+	}
+	if err == nil && found.App != "" {
+		err = &problem.Error{Problem: problem.Problem{Code: "snapshot-app", What: "the snapshot " + name + " has only the application " + found.App, Why: "a restore would drop all other data, and the application would not see its keys",
+			Do: "import it on a node without data: peer app import " + problem.Word(found.App) + " " + problem.Word(name)}, Err: embed.ErrSnapshot}
+	}
+	if found.Foreign {
+		r.Warning = "the snapshot has no key below /quorate/, so applications will not see its data; to make an application of it, use peer app import"
+	}
+	var p *problem.Error
+	if errors.Is(err, embed.ErrVersion) && errors.As(err, &p) {
+		err = &problem.Error{Problem: problem.Problem{Code: p.Code, What: "the snapshot " + name + " was written by a newer version", Why: p.Why,
+			Do: "install that version to restore it, or restore another one: peer snapshot ls"}, Err: errors.Join(embed.ErrSnapshot, err)}
+	}
+	r.From = in
+	return err
+}
+
+// unreadable returns the error for data that belongs to another user, such as root.
+func unreadable(path string, err error) error {
+	return &problem.Error{Problem: problem.Problem{Code: "snapshot-unreadable", What: path + " cannot be read by this user", Why: err.Error(),
+		Do: fmt.Sprintf("give it to this user, as root: chown -R %d %s", os.Geteuid(), problem.Word(path))}, Err: errors.Join(embed.ErrSnapshot, err)}
+}
+
+func (r *Data) findKept(dir string, fi fs.FileInfo) error {
+	r.Kept = r.Dir.KeptAt(dir)
+	size, err := r.Kept.Size()
+	if _, derr := os.ReadDir(dir); errors.Is(derr, fs.ErrPermission) || errors.Is(err, fs.ErrPermission) {
+		return unreadable(dir, cmp.Or(derr, err))
+	}
+	if err != nil {
+		return &problem.Error{Problem: problem.Problem{Code: "snapshot-damaged", What: dir + " has no data that a node has kept", Why: err.Error(), Do: "name a directory kept-…, or a snapshot"}, Err: errors.Join(embed.ErrSnapshot, err)}
+	}
+	if !r.Kept.HasLog() {
+		return &problem.Error{Problem: problem.Problem{Code: "kept-log", What: "the log of " + dir + " is not there", Why: "the log has the last writes; perhaps the node kept it in a separate directory",
+			Do: "name the node's wal_dir: --wal-dir DIR"}, Err: embed.ErrSnapshot}
+	}
+	r.From = Snapshot{Name: filepath.Base(dir), Path: dir, Time: fi.ModTime().UTC(), Size: size}
+	return nil
+}
+
+// Check refuses a restore that could not be finished.
+func (r *Data) Check(quota int64) error {
+	refuse := func(code, what, why, do string) error {
+		return &problem.Error{Problem: problem.Problem{Code: code, What: what, Why: why, Do: do}, Err: embed.ErrSnapshot}
+	}
+	in := r.From
+	if quota > 0 && r.Kept.Dir == "" && in.Size > quota {
+		return refuse("snapshot-large", "the snapshot is too large for this node", fmt.Sprintf("it has %.1f MiB, and the quota is %.1f MiB", float64(in.Size)/(1<<20), float64(quota)/(1<<20)), "restore another one, or raise database")
+	}
+	if free, err := disk.Look(r.Dir.Path); err == nil && free.Bytes < 2*in.Size {
+		return refuse("restore-space", "there is no room to restore", fmt.Sprintf("%d MiB are free, and it needs %d MiB, twice the size of the data", free.Bytes>>20, in.Size>>19), disk.Room(r.Dir.Path, nil))
+	}
+	if path := r.Dir.MountPoint(); path != "" {
+		return refuse("restore-mount", path+" cannot be replaced", "it is a mount point, and a mount point cannot be renamed", "mount that disk one level higher, at "+problem.Word(filepath.Dir(path)))
+	}
+	return nil
+}
+
+// TakeIn writes the new data into etcd.next, beside the data in use.
+func (r *Data) TakeIn(ctx context.Context) error {
+	if err := r.Dir.DiscardNext(); err != nil {
+		return err
+	}
+	next := r.Dir.Next()
+	var err error
+	if r.Kept.Dir != "" {
+		err = embed.TakeKept(ctx, next, r.Kept)
+	} else {
+		err = memberdir.ImportSnapshot(ctx, next, r.From.Path)
+	}
+	if err != nil {
+		return errors.Join(err, r.Dir.DiscardNext())
+	}
+	return nil
+}
+
+// Order commits the restore. It creates an etcd cluster on the new data, and records that cluster
+// in state.json as the node's cluster. From then on the old data must not be used, and Install does
+// the rest.
+func (r *Data) Order(state *bootstrap.State, known int64, now time.Time) (kept string, err error) {
+	next := embed.Config{Name: state.ID, Dir: r.Dir.Next(), PeerURL: cmp.Or(r.PeerURL, address.PeerURL(cmp.Or(state.Ports.Raft, 1)))}
+	taken, err := memberdir.RevisionAtRest(next.Dir)
+	if err != nil {
+		return "", err
+	}
+	files, err := r.Dir.ListSnapshots()
+	if err != nil {
+		return "", DirFailed(r.Dir, err)
+	}
+	known = max(known, taken)
+	if len(files) > 0 {
+		known = max(known, files[0].Revision)
+	}
+	at := memberdir.NextRevision(known, now)
+	if r.Continues {
+		at = 0
+	}
+	cluster, member, err := embed.Refound(next, r.Dir.NextLog(), at)
+	if err != nil {
+		return "", err
+	}
+	return r.Dir.Order(state, cluster, member, now)
+}
+
+// LostSince returns the number of revisions between was and now, or 0 if that is not known. It is
+// not known if another restore lies between them, because a restore makes the revision jump (see
+// memberdir.NextRevision).
+func LostSince(was, now int64) int64 {
+	if was == 0 || now < was || now-was >= 1<<40 {
+		return 0
+	}
+	return now - was
+}

@@ -1,0 +1,85 @@
+package rollback
+
+import (
+	"maps"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+func within(key string, from, end []byte) bool {
+	return len(end) == 0 && key == string(from) || len(end) > 0 && span{string(from), string(end)}.has(key)
+}
+
+// apply is etcd's rule for such a transaction. It reports whether the conditions held.
+func apply(t *testing.T, p plan, keys map[string]*mvccpb.KeyValue) bool {
+	for _, c := range p.conds {
+		for key, kv := range keys {
+			if within(key, c.Key, c.RangeEnd) && (c.Target == pb.Compare_LEASE && kv.Lease != 0 || c.Target == pb.Compare_MOD && kv.ModRevision >= c.GetModRevision()) {
+				return false
+			}
+		}
+	}
+	put := map[string]bool{}
+	for _, op := range p.ops {
+		if r := op.GetRequestPut(); r != nil {
+			keys[string(r.Key)], put[string(r.Key)] = &mvccpb.KeyValue{Value: r.Value}, true
+		}
+	}
+	for _, op := range p.ops {
+		if r := op.GetRequestDeleteRange(); r != nil {
+			maps.DeleteFunc(keys, func(key string, _ *mvccpb.KeyValue) bool {
+				if within(key, r.Key, r.RangeEnd) && put[key] {
+					t.Fatalf("%q is put and deleted", key)
+				}
+				return within(key, r.Key, r.RangeEnd)
+			})
+		}
+	}
+	return true
+}
+
+// Each snapshot, each store, and each write between the read and the transaction, over keys at the
+// edges of the ranges.
+func TestPlansKeepTheirPromises(t *testing.T) {
+	names := []string{"\x00", "\x00\x00", "/quorate/v1/lock/x", "/quorate0"}
+	states := []*mvccpb.KeyValue{nil, {Value: []byte("old"), ModRevision: 1}, {Value: []byte("new"), ModRevision: 1}, {Value: []byte("new"), ModRevision: 1, Lease: 7}}
+	for wanted := range 1 << len(names) {
+		for stored := range 1 << (2 * len(names)) {
+			want, now := map[string]string{}, view{revision: 1, keys: map[string]*mvccpb.KeyValue{}}
+			for i, key := range names {
+				if wanted>>i&1 == 1 && Restores(key) {
+					want[key] = "old"
+				}
+				if kv := states[stored>>(2*i)&3]; kv != nil {
+					now.keys[key] = kv
+				}
+			}
+			for all, p := range map[bool]plan{false: planChanges(want, now), true: planAll(want, now)} {
+				for write := range 2*len(names) + 1 {
+					before, lease := maps.Clone(now.keys), int64(write%2)
+					if write < 2*len(names) {
+						if was := before[names[write/2]]; was.GetLease() != 0 {
+							continue // Run notices by its second look that such a key has left its lease
+						}
+						before[names[write/2]] = &mvccpb.KeyValue{Value: []byte("late"), ModRevision: 2, Lease: lease}
+					}
+					after := maps.Clone(before)
+					if !apply(t, p, after) {
+						if write == 2*len(names) || all && lease == 0 {
+							t.Fatalf("want %q, store %v, write %d: refused without need", want, now.keys, write)
+						}
+						continue
+					}
+					for _, key := range names {
+						stays := !isPlain(key) || before[key].GetLease() != 0
+						if stays && after[key] != before[key] || !stays && string(after[key].GetValue()) != want[key] {
+							t.Fatalf("want %q, store %v, write %d, all %v: %q is %v", want, now.keys, write, all, key, after[key])
+						}
+					}
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package rollback_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/node/internal/rollback"
+)
+
+// store returns a real etcd in virtual time. send hands it a transaction.
+func store(t *testing.T) (s rollback.Store, send func(context.Context, *pb.TxnRequest) error) {
+	m, err := embed.StartVirtual(t.Context(), embed.Config{Name: "virtual", Dir: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { m.Stop(context.Background()) })
+	<-m.Ready()
+	return rollback.Store{Client: m.Client(), Propose: m.Propose, Room: 1 << 30}, m.Propose
+}
+
+func value(t *testing.T, c *clientv3.Client, key string) string {
+	r, err := c.Get(t.Context(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(r.Kvs) == 0 {
+		return ""
+	}
+	return string(r.Kvs[0].Value)
+}
+
+// A proposal that was given up takes no effect when it arrives after all.
+func TestLateProposal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, send := store(t)
+		var late *pb.TxnRequest
+		s.Propose = func(ctx context.Context, txn *pb.TxnRequest) error {
+			if late == nil {
+				late = txn
+				return nil
+			}
+			return send(ctx, txn)
+		}
+		if did, err := s.Run(t.Context(), map[string]string{"a": "old"}); err != nil || did.Keys != 1 || value(t, s.Client, "a") != "old" {
+			t.Fatalf("%+v, %v", did, err)
+		}
+		if _, err := s.Client.Delete(t.Context(), "a"); err != nil {
+			t.Fatal(err)
+		}
+		if err := send(t.Context(), late); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Client.Put(t.Context(), "/quorate/behind", ""); err != nil || value(t, s.Client, "a") != "" {
+			t.Errorf("the late proposal took effect; %v", err)
+		}
+	})
+}
+
+// A key that is deleted between the read and the transaction is restored all the same.
+func TestDeletedMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, send := store(t)
+		if _, err := s.Client.Put(t.Context(), "same", "old"); err != nil {
+			t.Fatal(err)
+		}
+		s.Propose = func(ctx context.Context, txn *pb.TxnRequest) error {
+			_, err := s.Client.Delete(ctx, "same")
+			return errors.Join(err, send(ctx, txn))
+		}
+		if _, err := s.Run(t.Context(), map[string]string{"same": "old", "gone": "old"}); err != nil || value(t, s.Client, "same") != "old" {
+			t.Errorf("the key is %q; %v", value(t, s.Client, "same"), err)
+		}
+	})
+}
+
+func TestTooLarge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := store(t)
+		if _, err := s.Run(t.Context(), map[string]string{"a": strings.Repeat("x", rollback.MaxBytes)}); !errors.Is(err, rollback.ErrLarge) || value(t, s.Client, "a") != "" {
+			t.Error(err)
+		}
+	})
+}

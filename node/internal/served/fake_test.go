@@ -1,0 +1,118 @@
+package served
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"runtime"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/core"
+)
+
+// fakeMembers are the members that a route reaches, in virtual time. Member i has raft ID i+1.
+type fakeMembers struct {
+	mu      sync.Mutex
+	members []fakeMember
+	told    []int // who is on the list
+	asked   int   // questions by the cluster RPC
+	dialed  int   // connections for etcd
+}
+
+type fakeMember struct {
+	cluster uint64
+	leader  uint64 // as it knows it; without one it does not speak
+	hangs   bool
+	busy    time.Duration // between the connection and the greeting
+	err     error
+}
+
+func fakeAddr(i int) netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 4781)
+}
+
+// newFakeRoute returns a route to three members of cluster 1, of which the first leads.
+func newFakeRoute() (*route, *fakeMembers) {
+	f := &fakeMembers{members: slices.Repeat([]fakeMember{{cluster: 1, leader: 1}}, 3), told: []int{0, 1, 2}}
+	return &route{self: "guest", asker: f, list: f.list, log: slog.New(slog.DiscardHandler)}, f
+}
+
+func (f *fakeMembers) change(do func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do()
+}
+
+func (f *fakeMembers) at(addr netip.AddrPort) *fakeMember { return &f.members[addr.Addr().As4()[3]] }
+
+func (f *fakeMembers) list() (l []core.MemberAt) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, i := range f.told {
+		l = append(l, core.MemberAt{Node: fmt.Sprint("n", i), RPC: fakeAddr(i), Raft: uint64(i + 1)})
+	}
+	return l
+}
+
+func (f *fakeMembers) reach(ctx context.Context, addr netip.AddrPort) (m fakeMember, err error) {
+	f.change(func() { m = *f.at(addr) })
+	if m.hangs {
+		wait.Sleep(ctx, 5*time.Second)
+		return m, bootstrap.ErrUnreachable
+	}
+	return m, nil
+}
+
+func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
+	var busy time.Duration
+	f.change(func() { f.dialed++; busy = f.at(addr).busy })
+	if busy > 0 && accepted != nil {
+		accepted()
+	}
+	wait.Sleep(ctx, busy)
+	m, err := f.reach(ctx, addr)
+	if err = cmp.Or(err, m.err); err != nil || m.leader == 0 {
+		return nil, cmp.Or(err, bootstrap.ErrUnreachable)
+	}
+	c, _ := net.Pipe()
+	return &bootstrap.EtcdConn{Conn: c, To: addr, Cluster: m.cluster}, nil
+}
+
+func (f *fakeMembers) Ask(ctx context.Context, addr netip.AddrPort, _ bootstrap.Caller) (bootstrap.Answer, error) {
+	f.change(func() { f.asked++ })
+	m, err := f.reach(ctx, addr)
+	return bootstrap.Answer{Runs: bootstrap.RaftID(addr.Addr().As4()[3] + 1), Leader: bootstrap.RaftID(m.leader), Advertise: bootstrap.Founder{RPC: addr}}, err
+}
+
+func hasEnded(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }
+
+func leaderIs(id uint64) func(context.Context) (uint64, error) {
+	return func(context.Context) (uint64, error) { return id, nil }
+}
+
+// reached returns a function that demands a connection, and says where it leads.
+func reached(t *testing.T) func(net.Conn, error) *link {
+	return func(c net.Conn, err error) *link {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c.(*link)
+	}
+}
+
+// inVirtualTime runs test in virtual time on one processor: on several, the race detector of Go 1.26 can
+// crash at a bubble's timers. The caller must not be a parallel test.
+func inVirtualTime(t *testing.T, test func(*testing.T)) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, test)
+}

@@ -1,0 +1,303 @@
+package served
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+)
+
+// After the death of a leader nobody tells for a moment who the members are. A served node finds the next
+// one among those that it knew.
+func TestRouteBetweenLeaders(t *testing.T) {
+	told := []core.MemberAt{{Node: "a", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}, {Node: "b", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}}
+	w := &route{self: "guest", list: func() []core.MemberAt { return told }}
+	if n := len(w.members()); n != 2 {
+		t.Fatalf("it knows %d members", n)
+	}
+	told = nil
+	if n := len(w.members()); n != 2 {
+		t.Errorf("without a leader it knows %d members", n)
+	}
+	told = []core.MemberAt{{Node: "c", RPC: netip.MustParseAddrPort("10.0.0.3:4781")}}
+	if m := w.members(); len(m) != 1 || m[0] != told[0].RPC {
+		t.Errorf("the next leader tells %v, and it knows %v", told, m)
+	}
+}
+
+// The leader of an older version is a problem while somebody writes. It may have been updated since.
+func TestRouteForgetsOldLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &route{refusal: leadRefusal{by: netip.MustParseAddrPort("10.0.0.1:4781"), at: time.Now()}}
+		time.Sleep(oldFor / 2)
+		if !w.refusedByLeader().by.IsValid() {
+			t.Error("it is forgotten while writes wait for it")
+		}
+		time.Sleep(oldFor)
+		if at := w.refusedByLeader().by; at.IsValid() {
+			t.Errorf("%s is a problem for ever", at)
+		}
+	})
+}
+
+// Each node has its own first choice, so the members share the served nodes.
+func TestRouteSpreads(t *testing.T) {
+	w, _ := newFakeRoute()
+	served := map[netip.AddrPort]int{}
+	for i := range 300 {
+		w.self = fmt.Sprint("guest", i)
+		served[w.members()[0]]++
+	}
+	for i := range 3 {
+		if n := served[fakeAddr(i)]; n < 70 {
+			t.Errorf("member %d is the first choice of %d of 300", i, n)
+		}
+	}
+}
+
+// A served node goes back to its first choice when that serves again, and not before.
+func TestRouteReturns(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w, f := newFakeRoute()
+		first := w.members()[0]
+		f.at(first).hangs = true
+		began := time.Now()
+		c := reached(t)(w.Dial(t.Context()))
+		if c.To == first || time.Since(began) != nextAfter {
+			t.Fatalf("%v serves after %v", c.To, time.Since(began))
+		}
+		serves := func(yes bool) func(net.Conn) bool { return func(c net.Conn) bool { c.Close(); return yes } }
+		w.Return(t.Context(), serves(true))
+		f.change(func() { f.at(first).hangs = false })
+		if w.Return(t.Context(), serves(false)); hasEnded(c) {
+			t.Error("it leaves a member that serves for one that does not")
+		}
+		if w.Return(t.Context(), serves(true)); !hasEnded(c) {
+			t.Fatal("it stays")
+		}
+		c = reached(t)(w.Dial(t.Context()))
+		if w.Return(t.Context(), serves(true)); c.To != first || hasEnded(c) {
+			t.Errorf("%v serves, and the first choice is %v", c.To, first)
+		}
+	})
+}
+
+// Where two clusters have one name, a served node reads and writes in the same one. It changes only when its
+// own has not served it for some seconds.
+func TestRouteKeepsToOneCluster(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w, f := newFakeRoute()
+		ctx, must := t.Context(), reached(t)
+		reads := must(w.Dial(ctx))
+		f.change(func() { f.members, f.told = append(f.members, fakeMember{cluster: 2, leader: 4}), []int{3} })
+		reads.Close()
+		if reads = must(w.Dial(ctx)); reads.Cluster != 1 {
+			t.Fatal("it reads in the other cluster, while its own serves")
+		}
+		writes := must(w.Lead(ctx, leaderIs(4)))
+		if writes.Cluster != 1 {
+			t.Fatal("it writes in the other cluster")
+		}
+
+		f.change(func() { f.members[0].leader, f.members[1].leader, f.members[2].hangs = 0, 0, true })
+		if c, err := w.Other(ctx); err != nil || c.(*bootstrap.EtcdConn).Cluster != 2 {
+			t.Errorf("its own cluster is gone, and the second opinion is %v, %v", c, err)
+		}
+		f.change(func() { f.members[2] = fakeMember{cluster: 1} })
+		reads.Close()
+		if _, err := w.Dial(ctx); err == nil {
+			t.Fatal("it leaves its cluster during an election")
+		}
+		time.Sleep(otherAfter)
+		if reads = must(w.Dial(ctx)); reads.Cluster != 2 || !hasEnded(writes) {
+			t.Errorf("it reads in cluster %d, and writes in the first: %t", reads.Cluster, !hasEnded(writes))
+		}
+		if writes = must(w.Lead(ctx, leaderIs(4))); writes.Cluster != 2 {
+			t.Error("it still writes in the first cluster")
+		}
+	})
+}
+
+// The serving member says who leads, so no other is asked. A leader that hangs is given up when the
+// others have the next one.
+func TestRouteFindsLeader(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w, f := newFakeRoute()
+		if c := reached(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(0) || f.asked != 0 {
+			t.Errorf("it writes to %v, after %d questions", c.To, f.asked)
+		}
+		f.members[0].hangs, f.members[1].leader, f.members[2].leader = true, 2, 2
+		began := time.Now()
+		if c := reached(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(1) || time.Since(began) > 2*time.Second {
+			t.Errorf("it writes to %v, after %v", c.To, time.Since(began))
+		}
+		time.Sleep(leaderWait) // the question to the one that hangs ends
+	})
+}
+
+// A full member sends a served node to the next one. If all are full, or the leader is, the status says so.
+func TestMembersFull(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w, f := newFakeRoute()
+		problems := func() (codes []string) {
+			for _, p := range (diagnosis.Facts{Now: time.Now(), Served: w.served(), Driver: &bootstrap.DriverStatus{}}).Status().Problems {
+				if p.Code != "clock-wrong" { // virtual time begins in 2000
+					codes = append(codes, p.Code)
+				}
+			}
+			return codes
+		}
+		full := []string{"members-full"}
+		for i := range f.members {
+			f.members[i].err = bootstrap.ErrFull
+		}
+		began := time.Now()
+		if _, err := w.Dial(t.Context()); err == nil || !slices.Equal(problems(), full) || time.Since(began) < fullPause {
+			t.Errorf("all are full: %v after %v, problems %v", err, time.Since(began), problems())
+		}
+		f.change(func() { f.members[2].err = nil })
+		if c := reached(t)(w.Dial(t.Context())); c.To != fakeAddr(2) || problems() != nil {
+			t.Errorf("one has room: %v serves, problems %v", c.To, problems())
+		}
+		short, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := w.Lead(short, leaderIs(1)); err == nil || !slices.Equal(problems(), full) {
+			t.Errorf("the leader is full: %v, problems %v", err, problems())
+		}
+		f.change(func() { f.members[0].err = bootstrap.ErrVersion })
+		short, cancel = context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := w.Lead(short, leaderIs(1)); err == nil || !slices.Equal(problems(), []string{"reads-only"}) {
+			t.Errorf("the leader is of an older version: %v, problems %v", err, problems())
+		}
+		f.change(func() { f.members[0].err = nil })
+		if reached(t)(w.Lead(t.Context(), leaderIs(1))); problems() != nil {
+			t.Errorf("the leader has room: problems %v", problems())
+		}
+	})
+}
+
+// A leader that is slow for long is asked seldom. A member that hangs has one question at a time.
+func TestRouteSparesSlowMembers(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w, f := newFakeRoute()
+		reached(t)(w.Lead(t.Context(), leaderIs(1)))
+		for range 600 {
+			w.Look(t.Context(), false)
+			time.Sleep(100 * time.Millisecond)
+		}
+		f.change(func() {
+			if f.asked > 3*80 {
+				t.Errorf("%d questions in a minute", f.asked)
+			}
+			f.asked, f.members[2].hangs = 0, true
+		})
+		for range 10 {
+			go w.ask(t.Context(), fakeAddr(2))
+		}
+		time.Sleep(2 * leaderWait)
+		f.change(func() {
+			if f.asked != 1 {
+				t.Errorf("%d questions at once to one member", f.asked)
+			}
+		})
+	})
+}
+
+// A busy member gets time for its handshake. A paused one takes the connection too, and is passed over later.
+func TestRouteWaitsForBusyMember(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w, f := newFakeRoute()
+		first := w.members()[0]
+		f.at(first).busy = busyAfter / 2
+		if c := reached(t)(w.Dial(t.Context())); c.To != first || f.dialed != 1 {
+			t.Errorf("%v serves after %d connections, and the first choice is %v", c.To, f.dialed, first)
+		}
+		f.at(first).busy = time.Hour
+		began := time.Now()
+		if c := reached(t)(w.Dial(t.Context())); c.To == first || time.Since(began) != busyAfter {
+			t.Errorf("%v serves after %v", c.To, time.Since(began))
+		}
+	})
+}
+
+// A client asks all machines for the members only when the known ones have failed it, or stay silent.
+func TestRouteStranded(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w, _ := newFakeRoute()
+		after := func(d time.Duration, want bool) {
+			t.Helper()
+			if time.Sleep(d); w.stranded() != want {
+				t.Errorf("stranded is %v", !want)
+			}
+		}
+		c := reached(t)(w.Dial(t.Context()))
+		after(time.Minute, false)
+		c.Close()
+		after(core.ServedTick, false) // it is still connecting
+		after(leaderWait, true)
+		reached(t)(w.Dial(t.Context())).Close()
+		w.failed(bootstrap.ErrUnreachable)
+		after(core.ServedTick, true)
+	})
+}
+
+// handshakes accepts each connection, and never answers a question in time.
+type handshakes struct{ made int }
+
+func (h *handshakes) Ask(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error) {
+	h.made++
+	return bootstrap.Answer{}, bootstrap.ErrUnreachable
+}
+
+func (h *handshakes) Etcd(_ context.Context, _ netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
+	h.made++
+	accepted()
+	return nil, bootstrap.ErrUnreachable
+}
+
+// Questions and connections share one budget, and questions never make a connection wait.
+func TestHandshakeBudget(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		h := &handshakes{}
+		b, began := newBudget(h), time.Now()
+		for range 100 {
+			b.Ask(t.Context(), fakeAddr(0), bootstrap.Caller{})
+		}
+		if b.Etcd(t.Context(), fakeAddr(0), nil); h.made != handshakesAtOnce+1 || time.Since(began) > 0 {
+			t.Errorf("%d handshakes after %v", h.made, time.Since(began))
+		}
+		for time.Since(began) < time.Minute && h.made < 1000 {
+			b.Ask(t.Context(), fakeAddr(0), bootstrap.Caller{})
+			b.Etcd(t.Context(), fakeAddr(0), nil)
+		}
+		if h.made < 50 || h.made > 61+handshakesNeeded {
+			t.Errorf("%d handshakes in a minute", h.made)
+		}
+	})
+}
+
+// However long an election takes, a served node asks only the member that serves it.
+func TestRouteWaitsForElection(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w, f := newFakeRoute()
+		elected := time.Now().Add(10 * time.Second)
+		c := reached(t)(w.Lead(t.Context(), func(context.Context) (uint64, error) {
+			if time.Now().Before(elected) {
+				return 0, nil
+			}
+			return 1, nil
+		}))
+		if c.To != fakeAddr(0) || f.asked != 0 {
+			t.Errorf("it writes to %v, after %d questions", c.To, f.asked)
+		}
+	})
+}

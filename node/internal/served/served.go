@@ -1,0 +1,193 @@
+// Package served lets the members of other nodes serve a node. The node's slot then holds a
+// [clientslot.Uplink] instead of a member.
+//
+// That begins when the leader's node says that the cluster needs no further member, and lasts until the
+// node's own member serves. A node with a member is served in the same way while that member is unfit.
+package served
+
+import (
+	"context"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/standin"
+)
+
+// Served is the part of a node that lets the members of other nodes serve it, and that lets its own
+// member serve other nodes.
+type Served struct {
+	*core.Core
+	route *route // of the node's present start
+}
+
+// Connect returns the route of a node that starts, or restarts. Call it before Run.
+func (n *Served) Connect(asker *bootstrap.Asker) core.Route {
+	handshakes := newBudget(asker)
+	w := &route{self: n.ID(), asker: handshakes, list: n.KnownMembers, log: n.Log}
+	n.route = w
+	return core.Route{Ask: handshakes.askAlways, NextLeader: w.nextLeader, Facts: w.served}
+}
+
+const (
+	// placeWait is how long a node waits to be admitted as a member before other nodes serve it.
+	// Admission can take long, for example while copying the data would stop all writes.
+	placeWait = 15 * time.Second
+	// partingFor is how long running calls may go on over an uplink that is no longer needed.
+	partingFor = 5 * time.Second
+)
+
+// Serve lets another node use the member of this one, on a connection that the cluster RPC
+// has accepted.
+func (n *Served) Serve(c net.Conn) {
+	if m := n.Member(); m != nil {
+		m.ServeGuest(c, func(full bool) error { return bootstrap.Greet(c, m.Status().ClusterID, full) })
+	}
+}
+
+// Run makes the members of other nodes serve this process whenever its own member does not.
+func (n *Served) Run(ctx context.Context) {
+	if n.Cluster() == nil {
+		return
+	}
+	w := n.route
+	w.other = n.Slot.Forget
+	defer n.Slot.OnOtherData(func() {
+		const text = "the cluster was built anew or set back: all that this node held has ended, and fences may begin anew"
+		n.Log.Warn(text)
+		n.Events.Add(events.Event{Type: "other_data", Text: text})
+	})()
+	t := time.NewTicker(core.ServedTick)
+	defer t.Stop()
+	var up *clientslot.Uplink
+	var waits time.Time // since when this node has waited to be admitted
+	var hurried, asked time.Time
+	for in := (standIn{route: w}); ctx.Err() == nil; {
+		m, exchanged := n.Runner.Current()
+		rounds := n.Cluster().Driver.Changed()
+		ready := n.Runner.Ready()
+		d := n.Cluster().Driver.Status()
+		if d.Plan != bootstrap.Join || m != nil {
+			waits = time.Time{}
+		} else if waits.IsZero() {
+			waits = time.Now()
+		}
+		if !n.SawVoters.Load() && d.Plan == bootstrap.Join && n.Runner.Served() && allNear(d.List, n.Config().Voters) &&
+			(n.Config().Client || w.there(ctx, d.List)) { // a client cannot be a voter that has lost its disk
+			n.SawVoters.Store(true)
+		}
+		w.bind(m != nil && core.Closed(ready))
+		next := up
+		switch {
+		case m == nil:
+			in = standIn{route: w}
+			if up == nil && (d.Guest || !waits.IsZero() && time.Since(waits) >= placeWait) {
+				next = w.uplink(ctx)
+			} else if d.State.Left {
+				next = nil
+			}
+		case !core.Closed(ready):
+		case up == nil:
+			next = in.try(ctx, m, in.signs(m, n.Leaderless()))
+		case in.Cause() == standin.None && !core.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
+		case in.Cause() == standin.None || in.returns(ctx, m, in.signs(m, n.Leaderless()), up):
+			next = nil
+		}
+		n.serveBy(ctx, up, next, in.Cause())
+		if up = next; up == nil && m != nil {
+			w.forget(m.Status().ClusterID)
+		}
+		if up != nil && !d.Asked.Equal(asked) && !hearsLeader(d) {
+			up.DoubtWay() // a node that never writes would not notice it otherwise
+		}
+		asked = d.Asked
+		if n.Config().Client && up != nil && w.stranded() && time.Since(hurried) >= leaderWait {
+			hurried = time.Now()
+			n.Cluster().Driver.Hurry() // the member list may be stale, and the next round may be ten seconds away
+		}
+		if up != nil && m == nil {
+			n.Runner.Socket.Open()
+		}
+		if core.Closed(ready) {
+			ready = nil
+		}
+		select {
+		case <-ctx.Done():
+		case <-ready:
+		case <-exchanged:
+		case <-rounds:
+		case <-t.C:
+		}
+	}
+	n.Runner.Socket.Yield()
+	if up != nil {
+		n.Runner.Lend(nil, standin.None) // do this first, so that no watch is resumed on the closed uplink
+		up.Close()
+	}
+}
+
+// serveBy makes the uplink next serve this process, where old has done so. Either may be nil. cause says
+// why the node's own member does not serve.
+func (n *Served) serveBy(ctx context.Context, old, next *clientslot.Uplink, cause standin.Cause) {
+	n.Runner.Lend(next, cause)
+	switch {
+	case old == nil && next != nil:
+		next.Refresh()
+		n.Events.Add(events.Event{Type: "served", Text: "the members of other nodes serve this one"})
+		n.Go(func() { n.RevokeInherited(ctx) })
+	case old != nil && next == nil:
+		if m := n.Member(); m == nil {
+			n.Runner.Socket.Yield()
+			n.Runner.Socket.Free()
+		}
+		n.Go(func() {
+			wait.Sleep(ctx, partingFor) // give running calls time to finish
+			old.Close()
+		})
+	}
+}
+
+// hearsLeader reports whether the leader's node has answered in the driver's last round.
+func hearsLeader(d bootstrap.DriverStatus) bool {
+	i := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.ID == d.Leader })
+	return i >= 0 && slices.ContainsFunc(d.Nodes, func(x bootstrap.NodeStatus) bool { return x.ID == d.List[i].Node && x.RPC })
+}
+
+// allNear reports whether the list has at least want voters, and the leader's node reports all of
+// them as up to date. If so, no voter is missing, so this node cannot be a voter that came back
+// with an empty disk.
+func allNear(list []bootstrap.ListEntry, want int) bool {
+	voters := 0
+	for _, e := range list {
+		switch {
+		case e.Learner:
+		case !e.Near:
+			return false
+		default:
+			voters++
+		}
+	}
+	return voters >= want
+}
+
+// uplink returns an uplink if a member would serve this node, and otherwise nil.
+func (w *route) uplink(ctx context.Context) *clientslot.Uplink {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	c, err := w.find(ctx)
+	if err != nil {
+		return nil
+	}
+	w.keep(c) // for the uplink's first Dial
+	up, err := clientslot.NewUplink(w)
+	if err != nil {
+		w.log.Warn("use the members of other nodes", "err", err)
+	}
+	w.up.Store(up)
+	return up
+}

@@ -1,0 +1,107 @@
+package served
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/node/internal/standin"
+)
+
+// A standIn lets the members of other nodes serve this process while its own member is unfit. Package
+// standin has the rule. Run owns it.
+type standIn struct {
+	standin.Judge
+	route *route
+	low   time.Time // since when the member refuses writes for its disk; zero if it does not
+}
+
+// signs returns what the node sees of its member m.
+func (s *standIn) signs(m *embed.Member, leaderless time.Duration) standin.Signs {
+	status := m.Status()
+	signs := standin.Signs{Leaderless: leaderless, Unanswered: m.Proof().Look().Waiting(), Leads: status.Leader == status.ID, Leader: status.Leader}
+	if status.Leader == 0 {
+		signs.Leaderless = max(leaderless, 1) // the state loop may not have seen it yet
+	}
+	if !status.SpaceLow {
+		s.low = time.Time{}
+		return signs
+	}
+	if s.low.IsZero() {
+		s.low = time.Now()
+	}
+	signs.DiskLow = max(time.Since(s.low), 1)
+	return signs
+}
+
+// try returns an uplink if other members serve better than m does. Otherwise it returns nil.
+func (s *standIn) try(ctx context.Context, m *embed.Member, signs standin.Signs) *clientslot.Uplink {
+	cause := s.Suspects(signs, time.Now())
+	if cause == standin.None {
+		return nil
+	}
+	if up := s.route.uplink(ctx); up != nil {
+		if isBetter(ctx, up, m, cause, signs.Leads) {
+			s.Leaves(cause, time.Now())
+			return up
+		}
+		up.Close()
+	}
+	s.Stays(time.Now())
+	return nil
+}
+
+// isBetter reports whether up serves better than m, which is suspected for that cause.
+func isBetter(ctx context.Context, up *clientslot.Uplink, m *embed.Member, cause standin.Cause, leads bool) bool {
+	limit, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	switch {
+	case up.Read(limit) != nil:
+		return false
+	case cause == standin.CutOff:
+		return m.Status().Leader == 0 // else it was only an election
+	case cause == standin.Slow && !race(ctx, m, up).Lags():
+		return false
+	case leads: // all writes and renewals would still wait for this member
+		m.Yield("it answers reads much later than another member")
+		return false
+	}
+	limit, cancel = context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	return up.ProveWay(limit) == nil
+}
+
+// returns reports whether m should serve the process again, in the place of up. A member that was cut
+// off knows a leader long before it has caught up, and all calls would wait for that.
+func (s *standIn) returns(ctx context.Context, m *embed.Member, signs standin.Signs, up *clientslot.Uplink) bool {
+	others := standin.Serve
+	switch lost := up.Fact().Lost; {
+	case errors.Is(lost, majority.ErrNoWay):
+		others = standin.ReadsOnly
+	case lost != nil || s.route.stranded():
+		others = standin.Fail
+	}
+	return s.Returns(signs, others, func() standin.Race { return race(ctx, m, up) }, time.Now())
+}
+
+// race makes a linearizable read on m and one through up.
+func race(ctx context.Context, m *embed.Member, up *clientslot.Uplink) (r standin.Race) {
+	ctx, cancel := context.WithTimeout(ctx, standin.RaceLimit)
+	defer cancel()
+	took := func(read func(context.Context) error) time.Duration {
+		began := time.Now()
+		if read(ctx) != nil {
+			return standin.RaceLimit
+		}
+		return time.Since(began)
+	}
+	var other sync.WaitGroup
+	other.Go(func() { r.Other = took(up.Read) })
+	r.Own = took(m.Prove)
+	other.Wait()
+	return r
+}

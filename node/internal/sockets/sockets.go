@@ -1,0 +1,276 @@
+// Package sockets places and opens the two Unix sockets of a node or an application: the control socket, and
+// etcd.sock beside it. Each refusal says what a person can do about it.
+package sockets
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"syscall"
+
+	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+// maxPath is what fits into sockaddr_un on Linux, without the final NUL.
+const maxPath = 107
+
+// EtcdName is the etcd socket's name in the control socket's directory.
+const EtcdName = "etcd.sock"
+
+// ErrUnusable is node.ErrSocket.
+var ErrUnusable = errors.New("node: socket not usable")
+
+// A Pair says where the two sockets of a node or an application are, and who may use them.
+type Pair struct {
+	Control, Etcd string
+	Mode          fs.FileMode // of the sockets
+	DirMode       fs.FileMode // the mode of a directory that is created for the sockets
+	GID           int         // -1: unchanged
+}
+
+// Place returns the paths of the sockets, and refuses paths that a socket cannot have.
+func Place(control string) (Pair, error) {
+	s := Pair{Control: control, Mode: 0o600, DirMode: 0o700, GID: -1}
+	s.Etcd = filepath.Join(filepath.Dir(s.Control), EtcdName)
+	for _, p := range []string{s.Control, s.Etcd} {
+		if len(p) > maxPath {
+			return s, Refuse("the socket path "+p+" is too long", fmt.Sprintf("it has %d bytes and the kernel takes %d", len(p), maxPath), "set Socket (--socket) to a shorter path, such as /run/peer/peer.sock", ErrUnusable)
+		}
+	}
+	if s.Control == s.Etcd {
+		return s, Refuse("Socket is "+s.Control, "that name in the same directory belongs to etcd's own socket", "name it peer.sock", ErrUnusable)
+	}
+	return s, nil
+}
+
+// Plan is Place for sockets that the members of group may use too. group may be empty.
+func Plan(control, group string) (Pair, error) {
+	s, err := Place(control)
+	if err != nil || group == "" {
+		return s, err
+	}
+	if err := s.Share(group); err != nil {
+		return s, Refuse("SocketGroup is "+group, err.Error(), "create the group with groupadd, or name another", ErrUnusable)
+	}
+	return s, nil
+}
+
+// Share lets the members of a group, given by name or number, use the sockets.
+func (s *Pair) Share(group string) (err error) {
+	s.Mode, s.DirMode = 0o660, 0o750
+	s.GID, err = groupID(group)
+	return err
+}
+
+// Listen opens the control socket with its modes. A socket that a killed
+// process left behind is replaced; a socket that still accepts connections is
+// not touched.
+func (s Pair) Listen() (net.Listener, error) {
+	if err := s.prepareDir(); err != nil {
+		return nil, err
+	}
+	return s.Open(s.Control)
+}
+
+// Open is Listen for one of the two paths, in a directory that exists.
+func (s Pair) Open(path string) (net.Listener, error) {
+	unlock, err := dirlock.Place(path)
+	if errors.Is(err, dirlock.ErrInUse) {
+		return nil, socketInUse(path, "another node is opening it right now")
+	}
+	if err != nil {
+		return nil, cannotOpen(path, err)
+	}
+	defer unlock()
+	if err := listen.Clear(path); err != nil {
+		return nil, inTheWay(path, err)
+	}
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		return nil, cannotOpen(path, err)
+	}
+	if err := s.Protect(path); err != nil {
+		l.Close()
+		return nil, err
+	}
+	return l, nil
+}
+
+// Protect gives a socket its mode and group.
+func (s Pair) Protect(path string) error {
+	if s.GID >= 0 {
+		if err := os.Lchown(path, -1, s.GID); err != nil {
+			return Refuse("the socket "+path+" cannot be given to its group", err.Error(), joinGroup(err), errors.Join(ErrUnusable, err))
+		}
+	}
+	if err := os.Chmod(path, s.Mode); err != nil {
+		return fmt.Errorf("protect socket: %w", err)
+	}
+	return nil
+}
+
+// prepareDir creates the sockets' directory. An existing directory keeps its mode, but other users
+// must not be able to write to it: they could put their socket in the place of ours.
+func (s Pair) prepareDir() error {
+	dir := filepath.Dir(s.Control)
+	err := s.checkDir()
+	if errors.Is(err, fs.ErrNotExist) {
+		if err := os.MkdirAll(dir, s.DirMode); err != nil {
+			return cannotCreate(dir, err)
+		}
+		if err := os.Chmod(dir, s.DirMode); err != nil { // the umask may have taken bits away
+			return fmt.Errorf("protect socket directory: %w", err)
+		}
+		if s.GID >= 0 {
+			if err := os.Chown(dir, -1, s.GID); err != nil {
+				return Refuse("the directory "+dir+" cannot be given to its group", err.Error(), joinGroup(err), errors.Join(ErrUnusable, err))
+			}
+		}
+		return nil
+	}
+	return err
+}
+
+// checkDir refuses a directory that is unsafe or unusable for a socket. The error is fs.ErrNotExist if
+// the directory does not exist.
+func (s Pair) checkDir() error {
+	dir := filepath.Dir(s.Control)
+	fi, err := os.Stat(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err != nil {
+		return Refuse("the directory "+dir+" of the socket cannot be read", err.Error(), "set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
+	}
+	if !fi.IsDir() {
+		return Refuse(dir+" is not a directory", "Socket names a file in it", "set Socket (--socket) elsewhere", ErrUnusable)
+	}
+	if fi.Mode().Perm()&0o002 != 0 {
+		return Refuse("the directory "+dir+" of the socket can be written by everyone", fmt.Sprintf("its mode is %#o, and another user could put a socket in the place of this one", fi.Mode().Perm()), "use a directory of its own: mkdir -m 0700 "+problem.Word(filepath.Join(dir, "peer"))+" and a Socket in it", ErrUnusable)
+	}
+	return nil
+}
+
+// inTheWay turns an error of listen.Stale into a Problem.
+func inTheWay(path string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, listen.ErrNotSocket):
+		return notSocket(path)
+	case errors.Is(err, listen.ErrInUse):
+		return socketInUse(path, "another node answers on it")
+	}
+	return Refuse("the socket "+path+" is in the way", err.Error(), "see with ss -xlp which program uses it, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
+}
+
+func notSocket(path string) error {
+	return Refuse(path+" is not a socket", "a file of another kind is in its place", "move it away, or set Socket (--socket) elsewhere", ErrUnusable)
+}
+
+// joinGroup returns the advice for a failure to give a file to SocketGroup.
+func joinGroup(err error) string {
+	if errors.Is(err, syscall.EINVAL) { // the group is not mapped in this user namespace
+		return "set SocketGroup to this process's own group: in its user namespace (PrivateUsers= of the unit) there is no other group"
+	}
+	return "run the process as a member of SocketGroup"
+}
+
+func groupID(name string) (int, error) {
+	g, err := user.LookupGroup(name)
+	if err != nil {
+		if n, nerr := strconv.Atoi(name); nerr == nil && n >= 0 {
+			return n, nil
+		}
+		return 0, err
+	}
+	return strconv.Atoi(g.Gid)
+}
+
+func socketInUse(path, why string) error {
+	return Refuse("the socket "+path+" is in use", why, "see that node with peer status --socket "+problem.Word(path)+", or set Socket (--socket) elsewhere", datadir.ErrInUse)
+}
+
+func cannotOpen(path string, err error) error {
+	return Refuse("the socket "+path+" cannot be opened", err.Error(), "set Socket (--socket) to a path in a directory that this user may write", errors.Join(ErrUnusable, err))
+}
+
+// Refuse returns an error with the code "socket", which wraps err.
+func Refuse(what, why, do string, err error) error {
+	return &problem.Error{Problem: problem.Problem{Code: "socket", What: what, Why: why, Do: do}, Err: err}
+}
+
+func cannotCreate(dir string, err error) error {
+	return Refuse("the directory "+dir+" of the socket cannot be created", err.Error(), "create it for this user, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
+}
+
+// Check returns why the sockets could not be opened, and changes nothing. The argument running says that
+// this node already has them open.
+func (s Pair) Check(running bool) error {
+	dir := filepath.Dir(s.Control)
+	switch err := s.checkDir(); {
+	case errors.Is(err, fs.ErrNotExist):
+		if err := Makeable(dir); err != nil {
+			return cannotCreate(dir, err)
+		}
+		return nil
+	case err != nil:
+		return err
+	}
+	for _, path := range []string{s.Control, s.Etcd} {
+		if fi, err := os.Lstat(path); err == nil && fi.Mode()&fs.ModeSocket == 0 {
+			return notSocket(path)
+		}
+	}
+	if running {
+		return nil
+	}
+	_, err := listen.Stale(s.Control)
+	return inTheWay(s.Control, err)
+}
+
+// Makeable returns why this user cannot create the directory. It returns nil if the directory
+// exists or can be created.
+func Makeable(dir string) error {
+	if dir == "" {
+		return nil
+	}
+	for at := dir; ; at = filepath.Dir(at) {
+		fi, err := os.Stat(at)
+		switch {
+		case errors.Is(err, fs.ErrNotExist) && at != filepath.Dir(at):
+			continue
+		case err != nil:
+			return err
+		case !fi.IsDir():
+			return fmt.Errorf("%s: %w", problem.Word(at), syscall.ENOTDIR)
+		case at == dir:
+			return nil
+		}
+		const writeAndSearch = 3 // W_OK and X_OK
+		if err := syscall.Access(at, writeAndSearch); err != nil {
+			return fmt.Errorf("%s: %w", problem.Word(at), err)
+		}
+		return nil
+	}
+}
+
+// Gone returns the problem of a socket that was removed, and that cannot be opened again because of err.
+func Gone(path string, err error) *problem.Problem {
+	why := err.Error()
+	var p *problem.Error
+	if errors.As(err, &p) {
+		why = p.What + ": " + p.Why
+	}
+	return &problem.Problem{Code: "socket-gone", What: "nobody can reach this node at " + path,
+		Why: "the socket was removed while the node ran, and cannot be made again: " + why,
+		Do:  "make the directory " + filepath.Dir(path) + " for this node's user, and the node opens the socket again; or restart the node, if its service manager creates that directory"}
+}

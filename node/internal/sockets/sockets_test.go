@@ -1,0 +1,75 @@
+package sockets
+
+import (
+	"errors"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+// Nodes that start at the same moment find the same socket of one that was killed.
+func TestOneTakesStaleSocket(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	dir := t.TempDir()
+	s := Pair{Control: filepath.Join(dir, "peer.sock"), Mode: 0o600, DirMode: 0o700, GID: -1}
+	for range 1000 {
+		stale, err := net.ListenUnix("unix", &net.UnixAddr{Name: s.Control, Net: "unix"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		stale.SetUnlinkOnClose(false)
+		stale.Close()
+
+		var got [4]net.Listener
+		var errs [4]error
+		var all sync.WaitGroup
+		for i := range got {
+			all.Go(func() { got[i], errs[i] = s.Listen() })
+		}
+		all.Wait()
+		opened := 0
+		for i, l := range got {
+			if l != nil {
+				opened++
+			} else if !errors.Is(errs[i], datadir.ErrInUse) {
+				t.Errorf("got %v, want that the socket is in use", errs[i])
+			}
+		}
+		if opened != 1 {
+			t.Errorf("%d nodes have the socket", opened)
+		}
+		if c, err := net.Dial("unix", s.Control); err != nil {
+			t.Error(err)
+		} else {
+			c.Close()
+		}
+		if t.Failed() {
+			return
+		}
+		for _, l := range got {
+			if l != nil {
+				l.Close()
+			}
+		}
+		if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
+			t.Fatalf("left over: %v, %v", left, err)
+		}
+	}
+}
+
+// In a user namespace, as of a unit with PrivateUsers=, no membership helps.
+func TestJoinGroup(t *testing.T) {
+	for err, want := range map[error]string{syscall.EPERM: "as a member of SocketGroup", syscall.EINVAL: "this process's own group"} {
+		if do := joinGroup(&os.PathError{Op: "lchown", Path: "x", Err: err}); !strings.Contains(do, want) {
+			t.Errorf("after %v: %s", err, do)
+		}
+	}
+}

@@ -1,0 +1,79 @@
+package takeover
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/node/internal/address"
+	"github.com/quorate/quorate/node/internal/core"
+)
+
+// A node that hangs, or whose certificate has expired, does not answer the cluster RPC but may
+// still serve clients. Its kernel accepts connections, so a take-over tries the ports too.
+const (
+	probeDial = 300 * time.Millisecond
+	probeHold = 500 * time.Millisecond // how long a connection must stay open to count as a sign of life
+)
+
+// lostPorts are the TCP ports of a member's node.
+type lostPorts struct {
+	node  rules.NodeRef
+	addrs []netip.AddrPort
+}
+
+// portsOfSilent returns the ports of the members that did not answer in the last round.
+func portsOfSilent(d bootstrap.DriverStatus) (all []lostPorts) {
+	for _, x := range d.Nodes {
+		at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == x.ID })
+		if at < 0 || x.RPC {
+			continue
+		}
+		raft, _ := address.RaftAddr(d.List[at].URL)
+		addrs := slices.DeleteFunc([]netip.AddrPort{x.Founder.RPC, x.Founder.Gossip, raft}, func(a netip.AddrPort) bool { return !a.IsValid() })
+		all = append(all, lostPorts{rules.NodeRef{ID: x.ID, Name: x.Name}, addrs})
+	}
+	return all
+}
+
+// listening returns the IDs of the nodes that keep a connection to one of their ports open.
+func listening(ctx context.Context, n *core.Core, nodes []lostPorts) (ids []string) {
+	if n.Hook.Gate.IsShut() {
+		return nil
+	}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, x := range nodes {
+		for _, addr := range x.addrs {
+			wg.Go(func() {
+				if listens(ctx, addr) {
+					mu.Lock()
+					defer mu.Unlock()
+					ids = append(ids, x.node.ID)
+				}
+			})
+		}
+	}
+	wg.Wait()
+	return ids
+}
+
+// listens reports whether a connection to addr stays open. A forwarded port with nothing behind it
+// also accepts a connection, but closes it at once.
+func listens(ctx context.Context, addr netip.AddrPort) bool {
+	c, err := (&net.Dialer{Timeout: probeDial}).DialContext(ctx, "tcp", addr.String())
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	c.SetReadDeadline(time.Now().Add(probeHold))
+	_, err = c.Read(make([]byte, 1))
+	return err == nil || errors.Is(err, os.ErrDeadlineExceeded)
+}

@@ -1,0 +1,168 @@
+// Package takeover lets a node go on alone with its data, after the machines that it needs for a majority
+// are lost. Package rules of bootstrap decides whether it may.
+package takeover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/replace"
+)
+
+// Report has the fields of node.TakeOverReport, which documents them.
+type Report struct {
+	Done      bool
+	Lost      []string
+	Text      []string
+	Confirm   string
+	Kept      string
+	Heard     bool
+	LastWrite time.Time
+}
+
+// takeOverPatience is how long Run retries while a lost machine has not yet been silent for long
+// enough.
+const takeOverPatience = 30 * time.Second
+
+// Run takes over, as node.Node.TakeOver describes. Without w.Lost it only says what would happen.
+func Run(ctx context.Context, n *core.Core, w rules.Word) (Report, error) {
+	t := &takingOver{n: n, word: w}
+	t.word.Lost = nil
+	for _, name := range w.Lost {
+		t.word.Lost = append(t.word.Lost, strings.TrimSpace(name))
+	}
+	if len(w.Lost) == 0 {
+		if err := n.Change(ctx, core.Change{DryRun: true, Check: func() error { return t.check(ctx) }}); err != nil {
+			return Report{}, err
+		}
+		return t.preview(), nil
+	}
+	for began := time.Now(); ; {
+		err := n.Change(ctx, core.Change{Why: "it goes on without " + strings.Join(t.word.Lost, ", "), Check: func() error { return t.check(ctx) }, EndHolds: true, Apply: t.change})
+		if n.ID() == t.id && n.Err() == nil { // a new ID in the state file means success, even after an error
+			break
+		}
+		if !t.verdict.Soon || time.Since(began) > takeOverPatience {
+			return Report{}, err
+		}
+		if !n.Sleep(ctx, 250*time.Millisecond) {
+			return Report{}, cmp.Or(context.Cause(n.Life), errors.Join(err, context.Cause(ctx)))
+		}
+	}
+	did := t.report()
+	n.Log.Warn("this node has taken over", "lost", did.Lost, "kept", did.Kept, "heard", did.Heard, "last_write", did.LastWrite)
+	n.Events.Add(events.Event{Type: "took_over", Name: strings.Join(did.Lost, ","), Text: did.Text[0]})
+	n.AwaitService()
+	return did, nil
+}
+
+// takingOver is one call of Run.
+type takingOver struct {
+	n       *core.Core
+	word    rules.Word
+	verdict rules.Verdict
+	silent  []lostPorts // the lost nodes' ports on which nothing listened during check
+	data    *replace.Data
+	id      string // the new node ID, once it is chosen
+	kept    string
+
+	heard     bool // see TakeOverReport
+	lastWrite time.Time
+}
+
+// check asks all other nodes again, and refuses unless the rules allow the take-over.
+func (t *takingOver) check(ctx context.Context) error {
+	n, c := t.n, t.n.Cluster()
+	t.verdict = rules.Verdict{}
+	switch {
+	case c == nil:
+		return refused("take-over-needless", "there is no need to go on alone", "this machine works alone already", "nothing")
+	case n.Config().Client:
+		return core.IsClient("it has no data to go on with")
+	}
+	m := n.Member()
+	t.heard = n.CaughtUp(m)
+	_, t.lastWrite = n.Dir.LastWrite()
+	asked := time.Now()
+	ports := portsOfSilent(c.Driver.Status())
+	open := make(chan []string, 1)
+	go func() { open <- listening(ctx, n, ports) }()
+	n.AskOthers(ctx, asked, core.StopTimeout)
+	t.word.Open = <-open
+	d := c.Driver.Status()
+	if ctx.Err() != nil {
+		return fmt.Errorf("ask the other nodes: %w", context.Cause(ctx))
+	}
+	if d.Asked.Before(asked) { // answers from before this check prove nothing
+		return refused("take-over-unchecked", "this machine cannot go on alone now", "it could not check whether the others answer", "fix this machine's problems first: peer status")
+	}
+	if t.verdict = d.MayTakeOver(t.word); t.verdict.Refusal != nil {
+		return &problem.Error{Problem: t.verdict.Refusal.Problem(), Err: core.ErrMembers}
+	}
+	t.silent = slices.DeleteFunc(ports, func(p lostPorts) bool {
+		return slices.Contains(t.word.Open, p.node.ID) || !slices.ContainsFunc(t.verdict.Lost, func(l rules.LostNode) bool { return l.ID == p.node.ID })
+	})
+	return t.checkRoom()
+}
+
+func (t *takingOver) checkRoom() (err error) {
+	dir := t.n.Dir
+	t.data = &replace.Data{Dir: dir, Log: t.n.Log, PeerURL: t.n.Cluster().Own.PeerURL, Kept: memberdir.Kept{Dir: dir.Member(), Log: dir.Log()}}
+	if t.data.From.Size, err = t.data.Kept.Size(); err != nil {
+		return fmt.Errorf("look at this node's data: %w", err)
+	}
+	var p *problem.Error
+	if errors.As(t.data.Check(0), &p) {
+		return refused(p.Code, "this machine cannot go on alone, since it must copy its data first", p.What+": "+p.Why, p.Do)
+	}
+	return nil
+}
+
+// change creates a new cluster from the stopped member's data. One write of the state file commits
+// it, so after a crash the take-over has happened completely or not at all.
+func (t *takingOver) change(ctx context.Context) error {
+	n, r, was := t.n, t.data, t.n.State()
+	stopped := time.Now()
+	if (was.Yields != nil) != (t.verdict.Overruled != nil) || !was.Member {
+		return refused("take-over-unchecked", "this machine cannot go on alone now", "another machine has just come back", "look again: peer status")
+	}
+	data, err := core.LookAt(n.Dir)
+	if err != nil {
+		return err
+	}
+	held, known := r.Held(true)
+	if err := r.TakeIn(ctx); err != nil {
+		return err
+	}
+	if held > 0 { // a program on a third machine may hold a lock of the old cluster
+		n.Events.Add(events.Event{Type: "taking_over", Text: fmt.Sprintf("nothing is served for %v, since a lock may still be held", held)})
+		select {
+		case <-time.After(time.Until(stopped.Add(held))):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		if back := listening(ctx, n, t.silent); back != nil {
+			at := slices.IndexFunc(t.silent, func(p lostPorts) bool { return p.node.ID == back[0] })
+			return &problem.Error{Problem: rules.Reason{Code: "take-over-answers", Nodes: []rules.NodeRef{t.silent[at].node}}.Problem(), Err: core.ErrMembers}
+		}
+	}
+	now := rules.TakenOver(was, bootstrap.NewState().ID, data.End, t.verdict.Overruled)
+	t.id = now.ID
+	t.kept, err = r.Order(&now, known, time.Now())
+	return err
+}
+
+func refused(code, what, why, do string) error {
+	return problem.Refuse(core.ErrMembers, code, what, why, do)
+}

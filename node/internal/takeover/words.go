@@ -1,0 +1,117 @@
+package takeover
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// A person who misunderstands these texts may split the cluster in two. Their reader may know
+// nothing of this library, so they speak of machines, plugs and data, and name no command.
+
+// lost returns the identifiers of the lost machines, for TakeOverOptions.Lost, and their names
+// joined for use in a sentence.
+func (t *takingOver) lost() (words []string, names string) {
+	var l []string
+	for _, x := range t.verdict.Lost {
+		words, l = append(words, x.Word), append(l, nameOfLost(x))
+	}
+	return words, strings.Join(l, " and ")
+}
+
+func nameOfLost(x rules.LostNode) string {
+	if x.Word != x.Name { // its name is unknown or unclear, so add the address
+		return x.String()
+	}
+	return x.Name
+}
+
+// preview says what the take-over would do.
+func (t *takingOver) preview() Report {
+	words, lost := t.lost()
+	self := "this machine (" + t.n.Config().Name + ")"
+	r := Report{Lost: words, Heard: t.heard, LastWrite: t.lastWrite}
+	if t.verdict.Overruled != nil {
+		r.Text = []string{
+			"The data on " + lost + " differs from the data on " + self + ". The two cannot be put together.",
+			"If you go on, the data on this machine is used from now on. Work stops on " + lost + " until somebody chooses there to use the data of " + t.n.Config().Name + ".",
+			"Everything that was entered or changed on " + lost + " since the machines were separated is no longer used. A copy stays on the disk, but only a technician can get it back.",
+			"If you are not sure, press nothing and ask for help. Waiting deletes nothing, but new entries on " + lost + " add to what you would give up.",
+		}
+		r.Confirm = "I give up the changes that were made on " + lost + "."
+		return r
+	}
+	for _, x := range t.verdict.Lost {
+		if x.Silent == 0 {
+			r.Text = append(r.Text, nameOfLost(x)+" has stopped working with this machine.")
+		} else {
+			r.Text = append(r.Text, fmt.Sprintf("%s has not answered for at least %s.", nameOfLost(x), plainTime(x.Silent)))
+		}
+	}
+	r.Text = append(r.Text,
+		"First try to bring "+lost+" back: check the power and the network cable, and wait five minutes. If that works, nothing is lost, and you are done.",
+		"If it does not, "+self+" can go on alone. "+t.aboutLoss(lost, time.Now()),
+		"First pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. If "+lost+" still runs, there will be two different sets of data, and the work on one of them will be lost.",
+		"If you cannot reach the plug, do not tick the box: wait, or send somebody. Waiting loses no data.")
+	r.Text = append(r.Text, t.aboutOldBuilds()...)
+	r.Confirm = "I have pulled the power plug of " + lost + "."
+	if !t.heard {
+		r.Confirm += " I accept that this machine's data may be old."
+	}
+	return r
+}
+
+// report says what the take-over did.
+func (t *takingOver) report() Report {
+	words, lost := t.lost()
+	r := Report{Done: true, Lost: words, Kept: t.kept, Heard: t.heard, LastWrite: t.lastWrite, Text: []string{"This machine (" + t.n.Config().Name + ") now works without " + lost + "."}}
+	if t.verdict.Overruled != nil {
+		r.Text = append(r.Text, "To work together again, go to "+lost+" and choose there to use the data of "+t.n.Config().Name+".")
+		return r
+	}
+	r.Text = append(r.Text, t.aboutLoss(lost, time.Now()), "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.Config().Name+" switched on meanwhile. A machine that comes back in this way gets the current data automatically. If it has many changes that this machine lacks, one of the two stops, and asks whose data to use.")
+	r.Text = append(r.Text, t.aboutOldBuilds()...)
+	return r
+}
+
+// aboutLoss says which changes this machine may lack.
+func (t *takingOver) aboutLoss(lost string, now time.Time) string {
+	stored := "It is not known when it last stored a change."
+	if !t.lastWrite.IsZero() {
+		stored = "It last stored a change on " + t.lastWrite.Format("2 January 2006 at 15:04 MST")
+		if ago := now.Sub(t.lastWrite); ago >= 2*time.Second { // after a power cut the clock may be behind
+			stored += ", " + plainTime(ago) + " ago"
+		}
+		stored += "."
+	}
+	if !t.heard {
+		return "The data on this machine may be old: it has not worked together with " + lost + " since it was started. " + stored +
+			" Everything that was entered on " + lost + " after that is missing here, however much it is."
+	}
+	return "This machine has the data up to the moment when " + lost + " stopped answering. " + stored +
+		" If " + lost + " failed at that moment, only the very last entries may be lost. If only the network failed, everything that was entered there afterwards is missing here."
+}
+
+func (t *takingOver) aboutOldBuilds() (text []string) {
+	for _, x := range t.verdict.Lost {
+		if x.Old {
+			text = append(text, nameOfLost(x)+" has older software, and will not notice that this machine went on alone. If it is switched on again, it may work with its old data. Let nobody use it until you have told it to give up its data.")
+		}
+	}
+	return text
+}
+
+// plainTime rounds a time down to its largest unit.
+func plainTime(d time.Duration) string {
+	for _, u := range []struct {
+		size time.Duration
+		name string
+	}{{24 * time.Hour, "days"}, {time.Hour, "hours"}, {time.Minute, "minutes"}} {
+		if d >= 2*u.size {
+			return fmt.Sprintf("%d %s", d/u.size, u.name)
+		}
+	}
+	return fmt.Sprintf("%d seconds", d/time.Second)
+}

@@ -1,0 +1,146 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"os"
+	"regexp"
+	"time"
+
+	"github.com/quorate/quorate/internal/duration"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/node/internal/api"
+	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/records"
+)
+
+// JournalOptions says which events [Node.Journal] returns; the zero value gives all events of this node.
+type JournalOptions struct {
+	// Since leaves out the events before that time, by the clock of their machine.
+	Since time.Time
+	// All merges the journals of all machines by time. It needs no majority, and takes 8 s at most.
+	All bool
+}
+
+// A Journal is what has happened on one machine or on several.
+type Journal struct {
+	Events  []Event          `json:"events"`  // oldest first
+	Missing []MissingMachine `json:"missing"` // the machines whose events are not among them, or not all
+}
+
+// A MissingMachine has not answered, or could not read its journal.
+type MissingMachine struct {
+	Name string `json:"name"`
+	ID   string `json:"id"`  // the node ID
+	Why  string `json:"why"` // for people
+}
+
+// Journal returns the events of this start and of earlier ones, except those of acquiring and releasing
+// locks and semaphores. It returns an error only if ctx has ended.
+//
+// A node keeps its journal in DataDir, in at most 3 MiB; then new events replace the oldest. Events that repeat
+// often replace only each other. A power cut costs the events of its last second. The journal belongs to the
+// machine, so it stays through a restore, a take-over, a pairing and a reset. A node without DataDir has only its last
+// 1,024 events.
+//
+// The events changed and change_failed say who has asked for a change. The journal of the node that was asked
+// has them. They cover the calls of Node that change members, data, secrets and applications; the requests
+// over HTTP that change a recipe; and the commands of peer that do so. They do not cover a program's own calls
+// of the recipes, nor plain keys.
+func (n *Node) Journal(ctx context.Context, opts ...JournalOptions) (Journal, error) {
+	all, missing := n.reports.Journal(ctx, first(opts).Since, first(opts).All)
+	if ctx.Err() != nil {
+		return Journal{}, context.Cause(ctx)
+	}
+	return journalOf(all, missing), nil
+}
+
+func journalOf(all []events.Event, missing []records.Missing) Journal {
+	return Journal{
+		Events:  append([]Event{}, convert(all, eventOf)...),
+		Missing: append([]MissingMachine{}, convert(missing, func(m records.Missing) MissingMachine { return MissingMachine(m) })...),
+	}
+}
+
+// ReadJournal reads the journal in a data directory, from that time on. No node need run there, and it changes
+// nothing. The error wraps [ErrDataDir].
+func ReadJournal(dataDir string, since time.Time) (Journal, error) {
+	dir := datadir.Dir{Path: dataDir}
+	_, err := os.Stat(dir.Journal()[0])
+	var all []events.Event
+	if err == nil {
+		all, err = events.ReadJournal(dir.Journal(), since)
+	}
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return Journal{}, datadir.Refuse("this user may not read the journal in "+dataDir, err.Error(), "run the same command as root, or as the node's user", err)
+	case err != nil:
+		return Journal{}, datadir.Refuse("there is no journal in "+dataDir, err.Error(), "name the data directory of a node that has run with this version", err)
+	}
+	return journalOf(all, nil), nil
+}
+
+const journalPath = "/v1/journal"
+
+// A change is what a command of peer has done through the etcd socket, where the node does not see who asks.
+type change struct {
+	Command string `json:"command"`
+	Name    string `json:"name"`
+}
+
+// commandWords keeps values out of a text that goes into reports.
+var commandWords = regexp.MustCompile(`^[a-z][a-z0-9 -]{0,119}$`)
+
+func (n control) routeJournal(mux api.Mux) {
+	mux.HandleFunc("GET "+journalPath, func(w http.ResponseWriter, r *http.Request) {
+		http.NewResponseController(w).SetReadDeadline(time.Time{}) // the server's read timeout would end the call
+		q := r.URL.Query()
+		o := JournalOptions{All: q.Get("all_machines") == "true"}
+		if since := q.Get("since"); q.Has("since") {
+			if ago, err := duration.Parse(since); err == nil && ago >= 0 {
+				o.Since = time.Now().Add(-ago)
+			} else if o.Since, err = time.Parse(time.RFC3339, since); err != nil {
+				web.Answer(w, http.StatusBadRequest, Problem{Code: "request", What: "since is " + problem.Word(brief(since)),
+					Why: "that is neither a duration nor a time", Do: "write since=12h, or since=2026-01-31T08:00:00Z"})
+				return
+			}
+		}
+		j, err := n.Journal(r.Context(), o)
+		answer(w, j, err)
+	})
+	mux.HandleFunc("GET "+reportPath, n.serveArchive)
+}
+
+func (n control) recordChange(ctx context.Context, c change) (any, error) {
+	if !commandWords.MatchString(c.Command) {
+		return nil, &Error{Problem: Problem{Code: "request", What: "the change was not recorded", Why: "its command must be up to 120 characters from a-z, 0-9, space and -", Do: "leave values out of it"}}
+	}
+	n.reports.Record(ctx, core.Changed(core.Who(ctx), c.Command, brief(c.Name), nil))
+	return struct{}{}, nil
+}
+
+// Journal is [Node.Journal] of the remote node.
+func (r Remote) Journal(ctx context.Context, opts ...JournalOptions) (j Journal, err error) {
+	q := url.Values{}
+	if since := first(opts).Since; !since.IsZero() {
+		q.Set("since", since.UTC().Format(time.RFC3339Nano))
+	}
+	if first(opts).All {
+		q.Set("all_machines", "true")
+	}
+	err = r.fetch(ctx, http.MethodGet, journalPath+"?"+q.Encode(), nil, &j, wrapping(ErrSocket))
+	return j, err
+}
+
+// RecordChange adds the event changed to the journal of the remote node, with this process and its user as
+// Event.By. A tool calls it after it has changed a recipe for a person through [Dial]. command is up to 120
+// characters from a-z, 0-9, space and "-", such as "setting set". name is what was changed. Both go into reports.
+func (r Remote) RecordChange(ctx context.Context, command, name string) error {
+	return r.post(ctx, journalPath, change{command, name}, nil, wrapping(ErrSocket))
+}

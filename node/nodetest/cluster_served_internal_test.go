@@ -1,0 +1,129 @@
+package nodetest
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/node"
+)
+
+// awaitStatus waits until the status of n is as wanted.
+func awaitStatus(t *testing.T, ctx context.Context, n *node.Node, what string, ok func(node.Status) bool) {
+	t.Helper()
+	for ; !ok(n.Status()); time.Sleep(20 * time.Millisecond) {
+		if ctx.Err() != nil {
+			t.Fatalf("not in time: %s: %+v", what, n.Status())
+		}
+	}
+}
+
+func shows(s node.Status, code string) bool {
+	return slices.ContainsFunc(s.Problems, func(p node.Problem) bool { return p.Code == code })
+}
+
+// A member that applies nothing holds up neither its process nor its socket. Watches that were quiet for
+// longer than the history go on too.
+func TestClusterServesLaggingMember(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	c := Cluster(t, 3, node.Config{TTL: time.Minute})
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	i := (c.Leader() + 1) % 3
+	n, other := c.Node(i), c.Node((i+1)%3)
+	socket, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + n.Status().Etcd.Socket}})
+	must(socket, err)
+	defer socket.Close()
+	watches := map[string]clientv3.WatchChan{}
+	for name, etcd := range map[string]*clientv3.Client{"in process": n.Etcd(), "on the socket": socket} {
+		watches[name] = etcd.Watch(clientv3.WithRequireLeader(ctx), "k", clientv3.WithCreatedNotify())
+		<-watches[name]
+	}
+	held, err := other.Mutex("m").Lock(ctx)
+	must(held, err)
+	got := make(chan error, 1)
+	go func() {
+		_, err := n.Mutex("m").Lock(ctx)
+		got <- err
+	}()
+	var rev int64
+	for range 3 {
+		r, err := n.Etcd().Put(ctx, "elsewhere", "")
+		must(r, err)
+		rev = r.Header.Revision
+	}
+	must(n.Etcd().Compact(ctx, rev, clientv3.WithCompactPhysical()))
+
+	m, _ := c.at(i).hook.Member()
+	tx := m.Server().Backend().BatchTx()
+	tx.Lock()
+	apply := sync.OnceFunc(tx.Unlock)
+	defer apply()
+	must(other.Etcd().Put(ctx, "k", "1"))
+	must(nil, held.Release(ctx))
+	must(nil, <-got)
+	must(socket.Put(ctx, "k", "2"))
+	awaitStatus(t, ctx, n, "it says why others serve", func(s node.Status) bool { return s.Quorum && s.ServedBy != "" && shows(s, "member-slow") })
+
+	apply()
+	awaitStatus(t, ctx, n, "it serves again", func(s node.Status) bool { return s.ServedBy == "" && !shows(s, "member-slow") })
+	must(n.Etcd().Put(ctx, "k", "3"))
+	for name, w := range watches {
+		seen := ""
+		for r := range w {
+			must(nil, r.Err())
+			for _, e := range r.Events {
+				seen += string(e.Kv.Value)
+			}
+			if len(seen) >= 3 {
+				break
+			}
+		}
+		if seen != "123" {
+			t.Errorf("the watch %s has told %q", name, seen)
+		}
+	}
+}
+
+// A learner stands for no election, and a served machine has no raft. Both say when they are cut off.
+func TestClusterTruthWithoutVote(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	c := Cluster(t, 1, node.Config{Voters: 1})
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	current := func(s node.Status) bool { return s.Quorum && s.Proven != nil && s.StaleSince == nil }
+	learner := c.Node(c.Add(node.Config{Voters: 1}))
+	awaitStatus(t, ctx, learner, "it has the copy", func(s node.Status) bool { return current(s) && s.Etcd.MemberID != "" && s.ServedBy == "" })
+	served := c.Node(c.Add(node.Config{Voters: 1}))
+	awaitStatus(t, ctx, served, "it is served", func(s node.Status) bool { return current(s) && s.ServedBy != "" })
+	for _, n := range []*node.Node{learner, served} {
+		keys := n.Keys("/app/")
+		awaitStatus(t, ctx, n, "its copy is current", func(node.Status) bool { return keys.Fresh().Err == nil })
+	}
+
+	c.Isolate(0)
+	for _, n := range []*node.Node{learner, served} {
+		awaitStatus(t, ctx, n, "it says that it is cut off", func(s node.Status) bool {
+			return n.Recipes().Majority().Err != nil && n.Keys("/app/").Fresh().Err != nil && !s.Quorum && s.StaleSince != nil && len(s.Problems) > 0 && !shows(s, "rpc-blocked")
+		})
+	}
+	m, _ := c.at(1).hook.Member()
+	awaitStatus(t, ctx, learner, "it forgets the silent leader", func(s node.Status) bool { return m.Status().Leader == 0 && shows(s, "no-quorum") })
+	c.Heal(0)
+	for _, n := range []*node.Node{learner, served} {
+		awaitStatus(t, ctx, n, "it is current again", func(s node.Status) bool { return current(s) && n.Keys("/app/").Fresh().Err == nil })
+	}
+}

@@ -1,0 +1,126 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/node"
+)
+
+// A vault takes the snapshots that nodes copy.
+type vault struct {
+	mu      sync.Mutex
+	by      []string // the nodes, in the order of their copies
+	newest  int64    // revision
+	trouble map[string]func(context.Context) error
+}
+
+func (v *vault) from(name string) func(context.Context, node.SnapshotInfo) error {
+	return func(ctx context.Context, s node.SnapshotInfo) error {
+		v.mu.Lock()
+		trouble := v.trouble[name]
+		v.mu.Unlock()
+		if trouble != nil {
+			return trouble(ctx)
+		}
+		read, err := node.CheckSnapshot(s.Path)
+		if err == nil {
+			v.mu.Lock()
+			defer v.mu.Unlock()
+			v.by, v.newest = append(v.by, name), max(v.newest, read.Revision)
+		}
+		return err
+	}
+}
+
+func (v *vault) fail(name string, how func(context.Context) error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.trouble = map[string]func(context.Context) error{name: how}
+}
+
+// gets writes through n, and waits for a copy that has the write. It returns the node that made the last copy.
+func (v *vault) gets(t *testing.T, n *node.Node) (by string) {
+	t.Helper()
+	ctx := within(t, time.Minute)
+	put(t, ctx, n)
+	r, err := n.Etcd().Get(ctx, "k")
+	for ; err != nil && ctx.Err() == nil; r, err = n.Etcd().Get(ctx, "k") {
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "a copy has the write", n, func() bool {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		if v.newest < r.Kvs[0].ModRevision {
+			return false
+		}
+		by = v.by[len(v.by)-1]
+		return true
+	})
+	return by
+}
+
+func hasProblem(n *node.Node, code string) bool {
+	return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == code })
+}
+
+func TestCopyFails(t *testing.T) {
+	t.Parallel()
+	extent.Long(t)
+	var v vault
+	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: v.from("box")})
+	v.gets(t, n)
+	v.fail("box", func(context.Context) error { return errors.New("no route to the vault") })
+	store(t, n, "k", "2")
+	shows(t, n, "snapshot-copy-failed", "no route to the vault")
+	v.fail("box", nil)
+	v.gets(t, n)
+	eventually(t, "the problem is gone", n, func() bool { return !hasProblem(n, "snapshot-copy-failed") })
+}
+
+// Only n2 and n3 have a way to copy. The role passes from one that fails, and from one that stops.
+func TestOneMachineCopies(t *testing.T) {
+	t.Parallel()
+	extent.Long(t)
+	var v vault
+	nodes := map[string]*node.Node{}
+	for i, cfg := range machines(t, 3) {
+		cfg.EtcdConfig, cfg.Snapshots.Every = noFsync, -1
+		if i > 0 {
+			cfg.Snapshots.Every, cfg.CopySnapshot = time.Millisecond, v.from(cfg.Name)
+		}
+		nodes[cfg.Name] = start(t, cfg)
+	}
+	n1, ctx := nodes["n1"], within(t, 3*time.Minute)
+	named := func() (name string) {
+		if r, err := n1.Etcd().Get(ctx, "/quorate/v1/sys/copier"); err == nil && len(r.Kvs) > 0 {
+			for _, n := range nodes {
+				if s := n.Status(); s.ID == string(r.Kvs[0].Value) {
+					name = s.Name
+				}
+			}
+		}
+		return name
+	}
+	v.gets(t, n1)
+	v.fail("n2", func(context.Context) error { return errors.New("no route to the vault") })
+	if by := v.gets(t, n1); by != "n3" {
+		t.Fatalf("%s has copied, though it cannot", by)
+	}
+	eventually(t, "n3 is the copier", n1, func() bool { return named() == "n3" })
+	v.fail("n2", nil)
+	if err := nodes["n3"].Close(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "n2 is the copier", n1, func() bool { return named() == "n2" })
+	if by := v.gets(t, n1); by != "n2" {
+		t.Errorf("%s has copied, though it is closed", by)
+	}
+}

@@ -1,0 +1,240 @@
+package node
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/node/internal/address"
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+// problem waits until the box shows a problem with that code, and returns it.
+func (b *box) problem(t *testing.T, code string) (p Problem) {
+	t.Helper()
+	b.await(t, code, func() (ok bool) {
+		p, ok = byCode(b.Status().Problems)[code]
+		return ok
+	})
+	return p
+}
+
+// goOnWithout is TakeOver without the ten seconds of silence. Without names it returns the preview.
+func (b *box) goOnWithout(t *testing.T, lost ...string) (r TakeOverReport) {
+	t.Helper()
+	b.await(t, "the take-over", func() bool {
+		r, _ = b.TakeOverAtOnce(patient(t), lost...)
+		return r.Lost != nil
+	})
+	return r
+}
+
+// A copy that was off takes over, and changes the secret. The voter returns with the old secret and newer data.
+func TestLostBoxAfterNewSecret(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	boxes := pairedBoxes(t, 2, nil)
+	a, b, ctx := boxes[0], boxes[1], patient(t)
+	a.put(t, "k", "shared")
+	b.await(t, "the note of its last write", func() bool { _, at := b.core.Dir.LastWrite(); return !at.IsZero() })
+	b.Close()
+	_, stored := b.core.Dir.LastWrite()
+	a.put(t, "k", "only on a")
+	old, err := a.pairer.Grant()
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.Close()
+
+	b.start(t)
+	b.await(t, "the way out", func() bool { return strings.Contains(b.problem(t, "no-quorum").Do, "take-over") })
+	for _, r := range []TakeOverReport{b.goOnWithout(t), b.goOnWithout(t, "a")} {
+		if text := strings.Join(r.Text, " "); r.Heard || !r.LastWrite.Equal(stored) || !strings.Contains(text, "may be old") {
+			t.Errorf("a copy that last stored a write at %v says %+v", stored, r)
+		}
+	}
+	if _, err := changeSecret(t, b.ChangeSecret, ChangeSecretOptions{}); err != nil {
+		t.Fatal(err)
+	}
+
+	a.start(t)
+	a.problem(t, "taken-over-secret")
+	a.await(t, "its member's end", func() bool { m := a.core.Member(); return m == nil })
+	if ours, theirs := b.problem(t, "other-secret"), a.problem(t, "other-secret"); !strings.Contains(ours.Do, "invite here") || !strings.Contains(theirs.Do, "invite on b") {
+		t.Errorf("b advises %q, and a advises %q", ours.Do, theirs.Do)
+	}
+	_, err = a.Invite(ctx)
+	wantRefusal(t, err, "pair-outdated")
+	wantRefusal(t, b.pairer.UseGrant(ctx, old, a.core.Cluster().Own.RPC, false), "code-outdated")
+
+	a.accept(t, b.invite(t).Link)
+	a.await(t, "a decision", func() bool { kept, _ := a.core.Dir.Unshared(); return kept != "" || a.Status().Phase == Blocked })
+	if a.Status().Phase == Blocked { // on a busy machine its member may have started first, and a person must choose
+		a.problem(t, "taken-over")
+		return
+	}
+	p := a.problem(t, "changes-set-aside")
+	if got := a.get(t, "k"); got != "shared" {
+		t.Errorf("a reads %q", got)
+	}
+	if err := a.RemoveSnapshot(ctx, p.Do[strings.LastIndex(p.Do, " ")+1:]); err != nil {
+		t.Fatal(err)
+	}
+	a.await(t, "the problem's end", func() bool { _, shown := byCode(a.Status().Problems)[p.Code]; return !shown })
+}
+
+// A machine that is shut out without a take-over stops nobody, and keeps no connection that it had opened.
+func TestShutOutCopy(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	boxes := pairedBoxes(t, 2, nil)
+	a, b := boxes[0], boxes[1]
+	b.put(t, "k", "before")
+	_, conf, err := b.core.Identity.TLSConfigs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	raft, _ := address.RaftAddr(a.core.Cluster().Own.PeerURL)
+	var open []net.Conn
+	for _, port := range []struct{ at, proto, send string }{ // neither connection has a timeout afterwards
+		{raft.String(), "http/1.1", "POST /raft HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n"},
+		{a.core.Cluster().Own.RPC.String(), bootstrap.EtcdProto, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00"},
+	} {
+		conf := conf.Clone()
+		conf.NextProtos = []string{port.proto}
+		c, err := tls.Dial("tcp", port.at, conf)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		io.WriteString(c, port.send)
+		open = append(open, c)
+	}
+	m := a.core.Member()
+	copied := b.core.Member()
+	done, err := changeSecret(t, a.ChangeSecret, ChangeSecretOptions{Without: []string{"b"}})
+	wantChanged(t, done, err, a)
+	for _, c := range open {
+		c.SetDeadline(time.Now().Add(time.Minute))
+		if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("the connection to %v stays open", c.RemoteAddr())
+		}
+	}
+	a.put(t, "k", "after")
+	ctx, cancel := context.WithTimeout(patient(t), time.Second)
+	defer cancel()
+	if _, err := copied.Client().Put(ctx, "k", "of b"); err == nil || copied.Revision() >= m.Revision() {
+		t.Errorf("b still takes part: its write ends with %v, and it has revision %d of %d", err, copied.Revision(), m.Revision())
+	}
+	b.problem(t, "other-secret")
+	a.Close()
+	a.start(t)
+	a.problem(t, "other-secret")
+	if a.put(t, "k2", "v"); a.get(t, "k") != "after" {
+		t.Errorf("a reads %q", a.get(t, "k"))
+	}
+}
+
+// The life of a box with a past: it accepts a code, gets the vote of the inviter that leaves, and restores alone.
+func TestBoxWithAPast(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	all, ctx := newBoxes(t, "a", "b"), patient(t)
+	a, b := all[0], all[1]
+	save := func(x *box) SnapshotInfo {
+		t.Helper()
+		in, err := x.SaveSnapshot(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return in
+	}
+	listed := func(x *box) []SnapshotInfo { l, _ := x.Snapshots(); return l }
+	for range 20 {
+		b.put(t, "k", "of b")
+	}
+	own := save(b)
+	a.put(t, "k", "shared")
+	b.accept(t, a.invite(t).Link)
+	b.awaitRoles(t, 1, 1)
+	if b.get(t, "k"); len(listed(b)) > 0 {
+		t.Errorf("after Accept b lists %+v", listed(b))
+	}
+
+	shared := save(a)
+	foreign := b.DataDir() + "/" + b.Pairing().Kept + "/snapshots/" + own.Name
+	for from, warns := range map[string]bool{foreign: true, shared.Path: false} {
+		if did, err := a.Restore(ctx, from, RestoreOptions{DryRun: true}); err != nil || strings.Contains(did.Warning, "fences") != warns {
+			t.Errorf("a restore of %s says %q, %v", from, did.Warning, err)
+		}
+	}
+
+	shared = save(b)
+	if err := errors.Join(a.Leave(ctx), a.Unpair(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	b.awaitRoles(t, 1, 0)
+	if len(listed(a)) > 0 {
+		t.Errorf("after Unpair a lists %+v", listed(a))
+	}
+	b.put(t, "k", "spoilt")
+	b.await(t, "solitude", b.backup.Alone)
+	did, err := b.Restore(ctx, shared.Name)
+	if err != nil || !datadir.IsKept(did.Kept) || b.get(t, "k") != "shared" {
+		t.Fatalf("alone it restores %+v, %v", did, err)
+	}
+	names, _ := os.ReadDir(b.DataDir())
+	for _, e := range names {
+		if !datadir.Knows(e.Name()) && e.Name()[0] != '.' { // a file that is being replaced
+			t.Errorf("the table in package datadir lacks %s", e.Name())
+		}
+	}
+	b.Close()
+	if _, err := Restore(ctx, b.cfg, did.Kept, RestoreOptions{NoWait: true}); err != nil {
+		t.Fatal(err)
+	}
+	if b.start(t); b.get(t, "k") != "spoilt" {
+		t.Errorf("after the undo it reads %q", b.get(t, "k"))
+	}
+}
+
+// After a reset a node begins at revision 1. Its snapshots must not stop new ones, and can still be restored.
+func TestSnapshotsOfFormerData(t *testing.T) {
+	t.Parallel()
+	b, ctx := newBox(t, "b"), patient(t)
+	for range 5 {
+		b.put(t, "k", "old")
+	}
+	old, err := b.SaveSnapshot(ctx)
+	b.Close()
+	if _, rerr := Reset(b.cfg); err != nil || rerr != nil {
+		t.Fatal(err, rerr)
+	}
+	b.cfg.Snapshots.Every = 50 * time.Millisecond
+	b.start(t)
+	b.put(t, "k", "new")
+	b.await(t, "a new snapshot before the former one", func() bool {
+		l, _ := b.Snapshots()
+		return len(l) > 1 && !l[0].Former && slices.ContainsFunc(l, func(in SnapshotInfo) bool { return in.Former && in.Name == old.Name })
+	})
+	if _, err := b.Restore(ctx, old.Name); err != nil || b.get(t, "k") != "old" {
+		t.Errorf("the former snapshot: %v", err)
+	}
+}
+
+func byCode(ps []Problem) map[string]Problem {
+	m := make(map[string]Problem, len(ps))
+	for _, p := range ps {
+		m[p.Code] = p
+	}
+	return m
+}

@@ -1,0 +1,154 @@
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes"
+)
+
+// A shutDoor refuses claims or leases as an overloaded member does.
+type shutDoor struct {
+	pb.KVClient
+	pb.LeaseClient
+	claims, leases atomic.Bool
+	withdrawals    atomic.Int64
+}
+
+func (d *shutDoor) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+	if len(in.Success) > 0 && in.Success[0].GetRequestDeleteRange() != nil {
+		d.withdrawals.Add(1)
+	} else if d.claims.Load() {
+		return nil, rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	return d.KVClient.Txn(ctx, in, o...)
+}
+
+func (d *shutDoor) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
+	if d.leases.Load() {
+		return nil, rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	return d.LeaseClient.LeaseGrant(ctx, in, o...)
+}
+
+func TestLocksAtAShutDoor(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		var d shutDoor
+		c := must(recipes.New(w.m.NewClient(embed.Seam{
+			KV:    func(k pb.KVClient) pb.KVClient { d.KVClient = k; return &d },
+			Lease: func(l pb.LeaseClient) pb.LeaseClient { d.LeaseClient = l; return &d },
+		}), recipes.Options{CloseEtcd: true}))
+		defer c.Close(w.ctx)
+		for _, shut := range []*atomic.Bool{&d.leases, &d.claims} {
+			shut.Store(true)
+			ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
+			_, err := c.Mutex("m").Lock(ctx)
+			if ctx.Err() == nil || !errors.Is(err, recipes.ErrBusy) || errors.Is(err, recipes.ErrNoQuorum) || errors.Is(err, recipes.ErrUnknownOutcome) {
+				t.Errorf("Lock: %v", err)
+			}
+			cancel()
+			ctx, cancel = context.WithTimeout(w.ctx, 20*time.Second)
+			_, err = c.Register(ctx, recipes.Instance{Service: "s", Addr: "127.0.0.1:1"})
+			if ctx.Err() == nil || err == nil || !strings.Contains(err.Error(), "overloaded") || errors.Is(err, recipes.ErrNoQuorum) {
+				t.Errorf("Register: %v", err)
+			}
+			cancel()
+			shut.Store(false)
+		}
+
+		d.claims.Store(true)
+		if _, err := c.Mutex("m").TryLock(w.ctx); !errors.Is(err, recipes.ErrBusy) {
+			t.Errorf("TryLock: %v", err)
+		}
+		if n := d.withdrawals.Load(); n > 0 {
+			t.Errorf("%d claims were withdrawn that had never arrived", n)
+		}
+		time.AfterFunc(time.Minute, func() { d.claims.Store(false) })
+		if _, err := c.Mutex("m").Lock(w.ctx); err != nil {
+			t.Errorf("when the overload is over: %v", err)
+		}
+	})
+}
+
+// A flood of tries is refused before it costs the process a read or a watch.
+func TestFloodOfTries(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		kv := &slowReads{turn: make(chan struct{}, 1)}
+		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { kv.KVClient = k; return kv }}), recipes.Options{CloseEtcd: true}))
+		defer c.Close(w.ctx)
+		var good, busy, other atomic.Int64
+		var flood sync.WaitGroup
+		for i := range 1500 {
+			time.Sleep(4 * time.Millisecond) // ten times the capacity: a try makes two reads
+			flood.Go(func() {
+				ctx, cancel := context.WithTimeout(w.ctx, 3*time.Second)
+				defer cancel()
+				switch _, err := c.Mutex(fmt.Sprint(i)).TryLock(ctx); {
+				case err == nil:
+					good.Add(1)
+				case errors.Is(err, recipes.ErrBusy) && ctx.Err() == nil:
+					busy.Add(1)
+				default:
+					other.Add(1)
+				}
+			})
+		}
+		flood.Wait()
+		if good.Load() < 120 || other.Load() > busy.Load()/4 {
+			t.Errorf("of a capacity of 150: %d good, %d refused at once, %d others", good.Load(), busy.Load(), other.Load())
+		}
+	})
+}
+
+// slowReads answers fifty reads a second.
+type slowReads struct {
+	pb.KVClient
+	turn chan struct{}
+}
+
+func (k *slowReads) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+	k.turn <- struct{}{}
+	time.Sleep(20 * time.Millisecond)
+	<-k.turn
+	return k.KVClient.Range(ctx, in, o...)
+}
+
+// A member without a majority still gives its last state, also if it is slow to do so.
+func TestCopyFromASlowMember(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		must(w.any.Etcd().Put(w.ctx, "a/k", "v"))
+		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { return slowAndAlone{k} }}), recipes.Options{CloseEtcd: true}))
+		defer c.Close(w.ctx)
+		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
+		defer cancel()
+		keys := c.Keys("a/")
+		for _, fresh := range keys.Watch(ctx) {
+			if v, _ := keys.Get("a/k"); v != nil && fresh.Err != nil {
+				return
+			}
+		}
+		t.Error("the copy never shows what the member has")
+	})
+}
+
+// slowAndAlone answers only the reads that need no majority, each after 0.6 s.
+type slowAndAlone struct{ pb.KVClient }
+
+func (k slowAndAlone) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+	if !wait.Sleep(ctx, 600*time.Millisecond) || !in.Serializable {
+		return nil, context.DeadlineExceeded
+	}
+	return k.KVClient.Range(ctx, in, o...)
+}

@@ -1,0 +1,142 @@
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+// A witness keeps the log of a client, and its events about items and messages.
+type witness struct {
+	mu     sync.Mutex
+	log    string
+	events []string // "type name error"
+}
+
+func (w *witness) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.log += string(p)
+	return len(p), nil
+}
+
+func (w *witness) options(t *testing.T) recipes.Options {
+	return recipes.Options{Logger: slog.New(slog.NewTextHandler(w, nil)), Notify: func(e recipes.Event) {
+		if !strings.HasPrefix(e.Type, "item_") && !strings.HasPrefix(e.Type, "message_") {
+			return
+		}
+		if strings.Contains(e.Text, "private") || e.Fence == 0 {
+			t.Errorf("the event is %+v", e)
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.events = append(w.events, strings.TrimSpace(e.Type+" "+e.Name+" "+e.Error))
+	}}
+}
+
+// Each failure is told once, in the log and as an event whose Text has nothing of the user's.
+func TestFailuresAreTold(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		var saw witness
+		c, _ := w.process(saw.options(t))
+		ctx, cancel := context.WithCancel(w.ctx)
+		var all sync.WaitGroup
+		hang := func(ctx context.Context, attempt int) error {
+			if attempt == 1 {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}
+		for name, handle := range map[string]func(context.Context, int) error{
+			"good":  func(context.Context, int) error { return nil },
+			"later": func(context.Context, int) error { return recipes.RetryAfter(time.Hour) },
+			"bad":   func(context.Context, int) error { return errors.New("private error") },
+			"never": func(context.Context, int) error { return recipes.Reject("private reason") },
+			"hung":  hang, "slow": hang,
+		} {
+			o := recipes.QueueOptions{MaxAttempts: 2}
+			if name == "slow" {
+				o.TimeLimit = time.Second
+			}
+			q := recipes.NewQueue[string](c, name, o)
+			must(q.Enqueue(ctx, "private value", recipes.ItemOptions{ID: "private ID"}))
+			all.Go(func() {
+				q.Consume(ctx, 1, func(ctx context.Context, d *recipes.Delivery[string]) error { return handle(ctx, d.Attempt) })
+			})
+		}
+		received := recipes.NewQueue[int](c, "received")
+		must(received.Enqueue(ctx, 1))
+		if err := must(received.Receive(ctx, 1))[0].Settle(errors.New("private result")); err != nil {
+			t.Fatal(err)
+		}
+		topic := recipes.NewTopic[int](c, "news")
+		must(topic.Publish(ctx, 1))
+		must(topic.Publish(ctx, 2))
+		all.Go(func() {
+			topic.Subscribe(ctx, "desk", func(ctx context.Context, m *recipes.Message[int]) error {
+				switch {
+				case m.Value == 2:
+					return hang(ctx, 1)
+				case m.Attempt == 1:
+					return errors.New("private error")
+				}
+				return recipes.Reject("private reason")
+			})
+		})
+		time.Sleep(45 * time.Second)
+		hung := recipes.NewQueue[string](w.any, "hung")
+		it := must(hung.Info(ctx)).Working[0]
+		if err := hung.Break(ctx, it.ID, it.Fence); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		cancel()
+		all.Wait()
+
+		saw.mu.Lock()
+		defer saw.mu.Unlock()
+		want := []string{
+			"item_broken hung", "item_dead bad private error", "item_dead never private reason", "item_failed bad private error", "item_failed received private result",
+			"item_stuck hung", "item_timed_out slow", "message_failed news private error", "message_rejected news private reason", "message_stuck news",
+		}
+		if slices.Sort(saw.events); !slices.Equal(saw.events, want) {
+			t.Errorf("the events are\n%q, want\n%q", saw.events, want)
+		}
+		if strings.Count(saw.log, "level=WARN") != len(want) || strings.Count(saw.log, `error="private`) != 6 {
+			t.Errorf("the log is\n%s", saw.log)
+		}
+	})
+}
+
+// A trace stays with its item through a failure, and with its message in a batch of others.
+func TestTraceparent(t *testing.T) {
+	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+	virtually(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a")
+		must(q.Enqueue(w.ctx, 1, recipes.ItemOptions{Traceparent: trace}))
+		for _, result := range []error{errors.New("once more"), nil} {
+			d := must(q.Receive(w.ctx, 1))[0]
+			if err := d.Settle(result); err != nil || d.Traceparent != trace {
+				t.Errorf("%+v: %v", d.Item, err)
+			}
+		}
+		topic := recipes.NewTopic[string](w.any, "a")
+		var all sync.WaitGroup
+		for _, v := range slices.Repeat([]string{"", trace, ""}, 5) {
+			all.Go(func() { must(topic.Publish(w.ctx, v, recipes.PublishOptions{Traceparent: v})) })
+		}
+		all.Wait()
+		for _, m := range must(topic.Last(w.ctx, 15)) {
+			if m.Traceparent != m.Value {
+				t.Errorf("%+v", m)
+			}
+		}
+	})
+}

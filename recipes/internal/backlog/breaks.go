@@ -1,0 +1,52 @@
+package backlog
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// A Break is a request to the holder of an item, to take it from its handler. It names one delivery, so
+// a request that arrives late concerns no other.
+type Break struct {
+	ID    string
+	Fence int64
+}
+
+// BreakKey returns the key of a request, below q/. Its value is empty.
+func BreakKey(id string, fence int64) string {
+	return BreakPart + strconv.FormatInt(fence, 10) + "/" + id
+}
+
+// noteBreak takes a key below BreakPart that has come or gone.
+func (b *Backlog) noteBreak(part string, gone bool) {
+	number, id, _ := strings.Cut(part, "/")
+	fence, _ := strconv.ParseInt(number, 10, 64) // no delivery has the fence 0
+	r := Break{id, fence}
+	if b.Breaks = slices.DeleteFunc(b.Breaks, func(o Break) bool { return o == r }); !gone {
+		b.Breaks = append(b.Breaks, r)
+	}
+}
+
+// Handed returns who works for s on the delivery that r names; nil if nobody does.
+func (b *Backlog) Handed(s *Share, r Break) Handed {
+	if it := b.Items[r.ID]; it != nil && it.Mod == r.Fence && it.share == s {
+		return it.out
+	}
+	return nil
+}
+
+// Working returns up to n taken items, those first that were taken first.
+func (b *Backlog) Working(n int) (its []*Item) {
+	if b.Count[Taken] == 0 {
+		return nil
+	}
+	for _, it := range b.Items {
+		if it.Place == Taken {
+			its = append(its, it)
+		}
+	}
+	slices.SortFunc(its, func(x, y *Item) int { return cmp.Or(cmp.Compare(x.Mod, y.Mod), older(x, y)) })
+	return its[:min(n, len(its))]
+}

@@ -1,0 +1,106 @@
+package setting
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+// askFirst is how long Known waits for a majority before it takes this machine's copy.
+const askFirst = time.Second
+
+// Known is Get for callers that prefer an old value to none. If no majority answers within a second, it
+// returns the version that this machine knew last, with Stale set.
+func Known(ctx context.Context, src recipes.Source, name string) (Info, error) {
+	one, stale, err := known(ctx, src, func(ctx context.Context) (Info, error) { return Get(ctx, src, name) }, Follow(ctx, src, name))
+	one.Stale = stale
+	return one, err
+}
+
+// KnownAll is to List what Known is to Get. It returns all settings.
+func KnownAll(ctx context.Context, src recipes.Source) ([]Info, error) {
+	all, stale, err := known(ctx, src, func(ctx context.Context) ([]Info, error) { return List(ctx, src, "") }, FollowAll(ctx, src))
+	for i := range all {
+		all[i].Stale = stale
+	}
+	return all, err
+}
+
+// known asks the cluster, and else takes the first of copies. That counts as stale whatever the copy says: a
+// process needs some seconds to notice that it is cut off.
+func known[V any](ctx context.Context, src recipes.Source, ask func(context.Context) (V, error), copies iter.Seq2[V, error]) (v V, stale bool, err error) {
+	tctx, cancel := context.WithTimeout(ctx, askFirst)
+	defer cancel()
+	if v, err = ask(tctx); err == nil || tctx.Err() == nil {
+		return v, false, err
+	}
+	for v, err = range copies {
+		break
+	}
+	if err != nil && errors.Is(err, ctx.Err()) {
+		err = fmt.Errorf("this machine has no copy of the settings, and no majority answers: %w", errors.Join(recipes.ErrNoQuorum, src.Recipes().Majority().Err, err))
+	}
+	return v, err == nil, err
+}
+
+// Follow yields one setting, whatever its type: now, after each change, and when Stale changes. Without
+// a majority it begins with the version that this machine knew last. It skips invalid versions. Its last
+// element has an error that says why it ended.
+func Follow(ctx context.Context, src recipes.Source, name string) iter.Seq2[Info, error] {
+	s := New[json.RawMessage](src, name, nil)
+	if s.err != nil {
+		return func(yield func(Info, error) bool) { yield(Info{}, s.err) }
+	}
+	return follow(ctx, s.keys, func(stale bool) (one Info, err error) {
+		one = Info{Name: name, Stale: stale}
+		if b, _ := s.keys.Get(s.key); b != nil {
+			one.Version, err = s.read(b)
+		}
+		return one, err
+	})
+}
+
+// FollowAll is Follow for the list of all settings. It keeps a copy of them in memory.
+func FollowAll(ctx context.Context, src recipes.Source) iter.Seq2[[]Info, error] {
+	keys := src.Recipes().Keys(nowRoot)
+	return follow(ctx, keys, func(stale bool) ([]Info, error) {
+		all := []Info{}
+		for key, b := range keys.All() {
+			if one, ok := infoOf(key, b); ok {
+				one.Stale = stale
+				all = append(all, one)
+			}
+		}
+		slices.SortFunc(all, func(a, b Info) int { return strings.Compare(a.Name, b.Name) })
+		return all, nil
+	})
+}
+
+func follow[V any](ctx context.Context, keys *recipes.Keys, read func(stale bool) (V, error)) iter.Seq2[V, error] {
+	return func(yield func(V, error) bool) {
+		var none V
+		told, wasStale := false, false
+		for changed, fresh := range keys.Watch(ctx) {
+			stale := fresh.Err != nil
+			switch {
+			case errors.Is(fresh.Err, recipes.ErrClosed):
+				yield(none, fresh.Err)
+				return
+			case fresh.Revision == 0: // the copy has read nothing yet, which does not mean "never set"
+			case !told || len(changed) > 0 || stale != wasStale:
+				told, wasStale = true, stale
+				if v, err := read(stale); err == nil && !yield(v, nil) {
+					return
+				}
+			}
+		}
+		yield(none, ctx.Err())
+	}
+}

@@ -1,0 +1,63 @@
+package setting
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/recipes"
+)
+
+// Purge removes the setting with all its versions, as if it had never been set. It only deletes, so it
+// also works while the database is full. It cannot be rolled back, and later versions begin at 1 again.
+//
+// A process that runs keeps the value that it has, as when the store was emptied. If such processes
+// should use their default, call Delete first, and let them read that version.
+func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
+	if s.err != nil {
+		return s.err
+	}
+	var o SetOptions
+	if len(opts) > 0 {
+		o = SetOptions{IfVersion: opts[0].IfVersion, Guard: opts[0].Guard}
+	}
+	var refusal error
+	doubt := false // a try had no answer
+	err := ask(ctx, s.c, fmt.Sprintf("purge setting %q", s.name), func(ctx context.Context) error {
+		now, _, err := s.stands(ctx, 0)
+		if err != nil || now == nil && doubt {
+			return err
+		}
+		h, _, _ := settingform.Decode(now.GetValue()) // a version that cannot be read is purged too
+		if _, refusal = o.decide(s.name, h); refusal != nil {
+			return nil
+		}
+		// A request that arrives late finds another revision, and leaves a newer setting alone.
+		same := clientv3.Compare(clientv3.ModRevision(s.key), "=", now.GetModRevision())
+		guards := []clientv3.Cmp(nil)
+		if o.Guard != nil {
+			guards = append(guards, o.Guard.Guard())
+		}
+		r, err := s.c.Etcd().Txn(ctx).If(append(guards, same)...).
+			Then(clientv3.OpDelete(s.key), clientv3.OpDelete(s.was, clientv3.WithPrefix())).
+			Else(clientv3.OpTxn(guards, nil, nil)).Commit()
+		switch {
+		case err != nil:
+			doubt = doubt || !noEffect(err)
+			return err
+		case r.Succeeded:
+			return nil
+		case !r.Responses[0].GetResponseTxn().GetSucceeded():
+			refusal = fmt.Errorf("purge setting %q: %w", s.name, recipes.ErrLost)
+			return nil
+		}
+		return errors.New("it is written again and again")
+	})
+	if err != nil && doubt {
+		return fmt.Errorf("%w: %w", recipes.ErrUnknownOutcome, err)
+	}
+	return errors.Join(err, refusal)
+}

@@ -1,0 +1,83 @@
+package setting_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/setting"
+)
+
+// A refusal is told once, and Get shows it for as long as the version stands and the process lives.
+func TestRefusedBy(t *testing.T) {
+	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		var mu sync.Mutex
+		var told []string
+		o := recipes.Options{Notify: func(e recipes.Event) {
+			mu.Lock()
+			defer mu.Unlock()
+			if strings.HasPrefix(e.Type, "setting_") {
+				told = append(told, e.Type+" "+e.Name)
+			}
+		}}
+		check := func(when string, events int, want ...string) {
+			t.Helper()
+			v.Elapse(time.Second / 2)
+			var got []string
+			for _, r := range must(setting.Get(ctx, v, "x")).RefusedBy {
+				got = append(got, fmt.Sprint(r.Owner[:1], " ", strings.Contains(r.Why, "above")))
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if !slices.Equal(got, want) || len(told) != events {
+				t.Errorf("%s: refused by %q, want %q; the events are %q", when, got, want, told)
+			}
+		}
+		set := func(n int) {
+			must(setting.New[json.RawMessage](v, "x", nil).Set(ctx, fmt.Appendf(nil, `{"N": %d}`, n)))
+			v.Elapse(time.Second / 10)
+		}
+		a, b, c := v.Process("a", o), v.Process("b", o), v.Process("c", o)
+		set(2000)
+		for range 3 {
+			setting.New(a, "x", limits{}).Load()
+			setting.New[json.RawMessage](a, "x", nil).Load()
+			setting.New(b, "x", limits{}).Load()
+		}
+		check("Validate refuses", 2, "a true", "b true")
+		b.Crash()
+		v.Elapse(15 * time.Second)
+		check("one has died", 2, "a true")
+		set(1)
+		check("a good version, which nobody has read", 2)
+		setting.New(a, "x", limits{}).Load()
+
+		results := []error{errors.New("not yet"), fmt.Errorf("above my means: %w", setting.ErrRefused), nil}
+		applying, stop := context.WithCancel(ctx)
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+		running.Go(func() {
+			setting.New(c, "x", limits{}).Apply(applying, nil, func(context.Context, setting.Version[limits]) (err error) {
+				err, results = results[0], results[1:]
+				return err
+			})
+		})
+		check("an agent fails", 3)
+		v.Elapse(time.Second)
+		check("an agent refuses", 4, "c true")
+		v.Elapse(2 * time.Second)
+		check("it has thought better of it", 4)
+		if left := must(v.Recipes().Services(ctx)); len(left) != 0 || !slices.Equal(told[1:], []string{"setting_refused x", "setting_failed x", "setting_refused x"}) {
+			t.Errorf("still registered: %+v; the events are %q", left, told)
+		}
+	})
+}

@@ -1,0 +1,171 @@
+package zookeeper
+
+import (
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+)
+
+// A checkpoint has three steps. A server cuts the log, which begins a new generation. It stores the tree as it was
+// at that cut, in parts. Then it puts the base, and deletes all that is older. Each step counts only while the cut
+// is the newest. So a server that dies or stalls is simply overtaken by the next cut.
+
+const (
+	leastLogBytes = 1 << 20 // between two checkpoints
+	partBytes     = 512 << 10
+	cutPatience   = 10 * time.Second // for a checkpoint that makes no progress
+)
+
+var (
+	errImported = errors.New("a tree was imported")
+	errDiverged = errors.New("this node has computed another tree than the one in the checkpoint")
+)
+
+// logState is what a server knows about the log's cuts.
+type logState struct {
+	base         base
+	baseRevision int64
+
+	gen      int64  // the last cut
+	cutBy    string // who made it
+	sumAtCut uint32
+
+	beforeCut, sinceCut int64 // bytes of the entries that no checkpoint has yet
+
+	unfinished int       // cuts since the base
+	progress   time.Time // when the last of them was made, or got a part
+}
+
+func (l *logState) unsaved() int64 { return l.beforeCut + l.sinceCut }
+
+func (l *logState) grow(bytes int64) { l.sinceCut += bytes }
+
+// has reports whether an entry of that generation can stand at that revision. A load does not see cuts that were
+// overtaken, so the generation may be newer than the last one that is known.
+func (l *logState) has(gen, revision int64) bool { return l.gen <= gen && gen < revision }
+
+// due reports whether the log should be cut. A checkpoint costs as much as the tree, so it waits until the log is
+// as large. A new cut throws away an unfinished checkpoint, whose parts may only be waiting at a busy store. So
+// each unfinished one doubles the patience.
+func (l *logState) due(now time.Time, quota int64) bool {
+	if l.unfinished > 0 && now.Sub(l.progress) < cutPatience<<min(l.unfinished-1, 5) {
+		return false
+	}
+	return l.unsaved() > min(max(min(leastLogBytes, quota/16), l.base.bytes), quota/treeShare)
+}
+
+// cut returns the transaction that cuts the log, if nothing has changed since l. It also deletes the parts of
+// unfinished checkpoints.
+func (l logState) cut(by string) (guards []clientv3.Cmp, ops []clientv3.Op) {
+	return []clientv3.Cmp{modifiedAt(cutKey, l.gen), modifiedAt(baseKey, l.baseRevision)},
+		[]clientv3.Op{
+			clientv3.OpPut(cutKey, by),
+			clientv3.OpDelete(treeKeys+hex(l.base.gen+1), clientv3.WithRange(clientv3.GetPrefixRangeEnd(treeKeys))),
+		}
+}
+
+// cutWhenDue runs on each server. One of them wins, and learns that from the watch.
+func (s *server) cutWhenDue() {
+	for try := 0; wait.Sleep(s.life, tendEvery); {
+		var log logState
+		s.locked(func() { log = s.log })
+		if !log.due(time.Now(), s.Quota) {
+			try = 0
+			continue
+		}
+		guards, ops := log.cut(s.name)
+		if _, err := s.commit(space.Reserve(s.life), try, guards, ops...); err != nil {
+			wait.Pause(s.life, try)
+			try++
+		}
+	}
+}
+
+func (s *server) sawCut(kv *mvccpb.KeyValue) {
+	l := &s.log
+	l.gen, l.cutBy, l.sumAtCut = kv.ModRevision, string(kv.Value), s.tree.Sum()
+	l.beforeCut, l.sinceCut = l.unsaved(), 0
+	if l.gen != l.base.gen {
+		l.unfinished, l.progress = l.unfinished+1, time.Now()
+	}
+	if l.cutBy == s.name {
+		gen, sum, encoded := l.gen, l.sumAtCut, s.tree.Encode()
+		s.spawn(func() { s.checkpoint(gen, sum, encoded) })
+	}
+}
+
+// sawBase takes note of a finished checkpoint, and compares its tree with ours.
+func (s *server) sawBase(kv *mvccpb.KeyValue) error {
+	l := &s.log
+	b, err := decodeBase(kv.Value, kv.ModRevision)
+	switch {
+	case err != nil:
+		return &brokenError{"the checkpoint", err}
+	case b.gen == l.gen && b.sum == l.sumAtCut:
+		l.base, l.baseRevision, l.beforeCut, l.unfinished = b, kv.ModRevision, 0, 0
+		return nil
+	case l.cutBy == importer:
+		return errImported
+	}
+	s.Log.Error("two nodes have computed different trees from the ZooKeeper log; this node takes that of the other: please report this bug")
+	return errDiverged
+}
+
+// checkpoint stores the tree of the cut gen. It reports whether the last step has succeeded, which must also pass the
+// guards in last. A repeated step does no harm.
+func (s *server) checkpoint(gen int64, sum uint32, encoded []byte, last ...clientv3.Cmp) bool {
+	var packed bytes.Buffer
+	zip, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // the level is valid, and a Buffer takes all
+	zip.Write(encoded)
+	zip.Close()
+
+	step := func(guards []clientv3.Cmp, ops ...clientv3.Op) bool {
+		guards = append(guards, modifiedAt(cutKey, gen))
+		for try := 2; ; try++ { // parts are large, so even the first try gets some seconds
+			answer, err := s.commit(space.Reserve(s.life), try, guards, ops...)
+			if err == nil || !wait.Pause(s.life, try) {
+				return err == nil && answer.Succeeded
+			}
+		}
+	}
+	for n, part := range slices.Collect(slices.Chunk(packed.Bytes(), partBytes)) {
+		if !step(nil, clientv3.OpPut(treeKeys+hex(gen)+"/"+hex(int64(n)), string(part))) {
+			return false
+		}
+	}
+	return step(last,
+		clientv3.OpPut(baseKey, base{gen, sum, int64(packed.Len())}.encode()), // first, so that watches know why keys go
+		clientv3.OpDelete(treeKeys, clientv3.WithRange(treeKeys+hex(gen))),
+		clientv3.OpDelete(logKeys, clientv3.WithRange(logKeys+hex(gen))))
+}
+
+// readCheckpoint returns the tree of a base. parts are in the order of their keys.
+func readCheckpoint(b base, parts []*mvccpb.KeyValue) (*tree.Tree, error) {
+	var packed []io.Reader
+	for _, kv := range parts {
+		if strings.HasPrefix(string(kv.Key), treeKeys+hex(b.gen)) {
+			packed = append(packed, bytes.NewReader(kv.Value))
+		}
+	}
+	var encoded []byte
+	zip, err := gzip.NewReader(io.MultiReader(packed...))
+	if err == nil {
+		encoded, err = io.ReadAll(zip)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", tree.ErrDamaged, err)
+	}
+	return tree.Decode(encoded)
+}

@@ -1,0 +1,198 @@
+package zookeeper
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+// The reasons why [Import] refuses. The application is unchanged then.
+var (
+	// ErrSource: the ZooKeeper cannot be copied. Why: it does not answer, a znode may not be read, or an ACL has a
+	// scheme that is not offered. Do: check the address, give the digests of its users, or change that ACL.
+	ErrSource = errors.New("the ZooKeeper cannot be copied")
+
+	// ErrInUse: clients are at work. Why: the application has znodes or sessions, or the ZooKeeper has changed
+	// during the copy. Do: stop the clients of both, and wait until their sessions have ended.
+	ErrInUse = errors.New("clients are at work")
+
+	// ErrTooLarge: the tree does not fit. Why: it may take an eighth of the application's quota. Do: raise the quota
+	// on all nodes.
+	ErrTooLarge = errors.New("the tree is too large")
+)
+
+// ImportOptions are the options of [Import].
+type ImportOptions struct {
+	// Digests are logins of the form "USER:PASSWORD", for znodes that not everybody may read.
+	Digests []string
+
+	// Quota is the application's quota in bytes, as in [Options]. If zero, 64 MiB.
+	Quota int64
+}
+
+// Imported says what [Import] has copied.
+type Imported struct {
+	Znodes     int   `json:"znodes"`
+	Bytes      int64 `json:"bytes"`      // as they count against the limit of the tree
+	Ephemerals int   `json:"ephemerals"` // that were left out
+	Zxid       int64 `json:"zxid"`       // the last one of the ZooKeeper
+}
+
+// importer is who cuts the log for an import.
+const importer = "import"
+
+// Import copies the tree of a running ZooKeeper into an application that has no znodes and no sessions. The
+// application gets the whole tree or nothing, and its ports serve it at once. servers is a list like
+// "10.0.0.1:2181,10.0.0.2"; the first that answers is read, over plain TCP. The ZooKeeper's clients must be stopped.
+//
+// Data, ACLs and Stats are kept. Sequence numbers go on, and new zxids are above the old ones. Ephemerals are left
+// out. Containers and TTL nodes become persistent, since the protocol does not tell them from others.
+func Import(ctx context.Context, client *clientv3.Client, servers string, o ImportOptions) (Imported, error) {
+	s := newServer(ctx, newPort(client, Options{Quota: o.Quota}))
+	defer s.fail(nil)
+	if err := s.load(); err != nil {
+		return Imported{}, err
+	}
+	if !s.tree.Unused() {
+		znodes, sessions := s.tree.Count()
+		builtIn, _ := tree.New().Count()
+		return Imported{}, refuse(ErrInUse, "the application's ZooKeeper port is in use", fmt.Sprintf("it has %d znodes of clients, and %d sessions", znodes-builtIn, sessions),
+			"stop its clients, and wait until their sessions have ended, which takes up to 41 s; peer app rm deletes all data of an application")
+	}
+	from, err := dial(ctx, servers, o.Digests)
+	if err != nil {
+		return Imported{}, err
+	}
+	copied := copier{tree: tree.New(), limit: s.treeLimit()}
+	err = copied.walk(from)
+	from.close()
+	if err != nil {
+		return Imported{}, cmp.Or(ctx.Err(), err)
+	}
+	if copied.Bytes > copied.limit {
+		return Imported{}, refuse(ErrTooLarge, "the tree does not fit", fmt.Sprintf("it takes %s, and may take an eighth of the application's quota of %s", size(copied.Bytes), size(s.Quota)),
+			"set quota in apps to "+size(2*treeShare*copied.Bytes)+" on all nodes, which leaves room to grow, and restart them")
+	}
+	return copied.Imported, s.install(copied.tree, copied.Zxid)
+}
+
+// install stores a tree as a checkpoint. Its cut and its last step count only if no client has written since the load.
+func (s *server) install(t *tree.Tree, zxid int64) error {
+	quiet := clientv3.Compare(clientv3.ModRevision(logKeys), "<", s.revision+1).WithPrefix()
+	guards, ops := s.log.cut(importer)
+	cut, err := s.client.Txn(s.life).If(append(guards, quiet)...).Then(ops...).Commit()
+	if err != nil {
+		return fmt.Errorf("cut the log: %w", err)
+	}
+	if cut.Succeeded {
+		gen := cut.Header.Revision
+		t.Replace(s.tree, gen, zxid)
+		if s.checkpoint(gen, t.Sum(), t.Encode(), quiet) {
+			return nil
+		}
+		// A try of the last step may have arrived although it had no answer.
+		stored, err := s.client.Get(s.life, baseKey)
+		if err != nil {
+			return fmt.Errorf("store the tree; if that has succeeded after all, another import will say that the port is in use: %w", err)
+		}
+		for _, kv := range stored.Kvs {
+			if b, err := decodeBase(kv.Value, kv.ModRevision); err == nil && b.gen == gen {
+				return nil
+			}
+		}
+	}
+	return refuse(ErrInUse, "the application's ZooKeeper port is in use", "a client has connected to it during the import", "stop its clients, and import again")
+}
+
+// A copier reads the tree of a ZooKeeper.
+type copier struct {
+	Imported
+	tree  *tree.Tree
+	limit int64
+}
+
+// batch is for how many znodes the copier asks at once.
+const batch = 256
+
+func (c *copier) walk(from *source) (err error) {
+	if c.Zxid, err = from.sync(); err != nil {
+		return err
+	}
+	var beyond int64 // data that was only counted, since the tree is too large anyway
+	for todo := []string{"/"}; len(todo) > 0; {
+		paths := todo[:min(len(todo), batch)]
+		todo = todo[len(paths):]
+		err := from.read(paths, func(path string, n sourceZnode) error {
+			if n.stat.Owner != 0 {
+				c.Ephemerals++
+				return nil
+			}
+			for _, name := range n.children {
+				if child := tree.Join(path, name); child != tree.ConfigPath { // it would send clients to the old servers
+					todo = append(todo, child)
+				}
+			}
+			if c.tree.Size() > c.limit {
+				beyond, n.data = beyond+int64(len(n.data)), nil
+			}
+			return c.adopt(path, n)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	c.Bytes = c.tree.Size() + beyond
+	last, err := from.sync()
+	if err == nil && last != c.Zxid {
+		return errSourceChanged
+	}
+	return err
+}
+
+var errSourceChanged = refuse(ErrInUse, "the ZooKeeper has changed during the import", "a client has written, or a session has begun or ended",
+	"stop all its clients, wait until their sessions have ended, and import again")
+
+func (c *copier) adopt(path string, n sourceZnode) error {
+	for _, g := range n.grants {
+		switch {
+		case g.Scheme == "digest" && strings.HasSuffix(g.ID, hiddenHash):
+			return errProtected(path)
+		case !tree.Offered(g.Identity):
+			return refuse(ErrSource, fmt.Sprintf("the ACL of %q cannot be kept", path), fmt.Sprintf("it names %q, and the port offers only world, digest and ip", g.Scheme+":"+g.ID),
+				"change such ACLs in the ZooKeeper with setAcl -R of zkCli.sh, and import again")
+		}
+	}
+	if !c.tree.Adopt(path, n.data, n.grants, n.stat) {
+		return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be kept", path), "its name has a character that ZooKeeper's paths may not have", "delete it in the ZooKeeper, and import again")
+	}
+	c.Znodes++
+	return nil
+}
+
+func errProtected(path string) error {
+	return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be read with its ACL", path), "that takes the rights to read and to administer it",
+		"give --digest USER:PASSWORD for a user with these rights, or for ZooKeeper's super user")
+}
+
+// errCode explains a code that the ZooKeeper has given for a znode.
+func errCode(path string, code wire.Code) error {
+	switch code {
+	case wire.NoAuth:
+		return errProtected(path)
+	case wire.NoNode:
+		return errSourceChanged
+	}
+	return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be read", path), fmt.Sprintf("the ZooKeeper answers with error %d", code), "look at the ZooKeeper's log")
+}
+
+func refuse(reason error, what, why, do string) error {
+	return &problem.Error{Problem: Problem{What: what, Why: why, Do: do}, Err: reason}
+}

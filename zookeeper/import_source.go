@@ -1,0 +1,197 @@
+package zookeeper
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+const (
+	dialWithin       = 5 * time.Second
+	mostSourceAnswer = 256 << 20 // a list of children has no limit in ZooKeeper
+	usualPort        = "2181"
+)
+
+// A source is a session at the ZooKeeper that is imported.
+type source struct {
+	address string
+	sock    net.Conn
+	from    *bufio.Reader
+	unhook  func() bool
+	zxid    int64 // of the last answer
+}
+
+// dial opens a session at the first server of a list that gives one.
+func dial(ctx context.Context, servers string, digests []string) (*source, error) {
+	addresses, err := parseServers(servers)
+	if err != nil {
+		return nil, err
+	}
+	for _, login := range digests {
+		if !strings.Contains(login, ":") {
+			return nil, refuse(ErrSource, "a digest has no colon", "it is a user's name and password", "write --digest USER:PASSWORD")
+		}
+	}
+	var failures []string
+	for _, address := range addresses {
+		z, err := open(ctx, address, digests)
+		if err == nil {
+			return z, nil
+		}
+		failures = append(failures, err.Error())
+	}
+	return nil, refuse(ErrSource, "no ZooKeeper gives a session at "+servers, strings.Join(failures, "; "),
+		"name the clientPort of a ZooKeeper that runs and has a majority; the import speaks no TLS and no SASL")
+}
+
+// parseServers reads a list of servers as ZooKeeper's clients take it.
+func parseServers(servers string) (addresses []string, err error) {
+	if strings.Contains(servers, "://") {
+		return nil, refuse(ErrSource, fmt.Sprintf("%q is a URL", servers), "a ZooKeeper is named by host and port", "write it like 10.0.0.9:2181")
+	}
+	list, chroot, _ := strings.Cut(servers, "/")
+	if strings.TrimSpace(chroot) != "" {
+		return nil, refuse(ErrSource, fmt.Sprintf("%q ends in a path", servers), "the import copies the whole tree", "write only "+list+"; clients keep the path in their own settings")
+	}
+	for _, server := range strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' }) {
+		if _, _, err := net.SplitHostPort(server); err != nil {
+			server = net.JoinHostPort(strings.Trim(server, "[]"), usualPort)
+		}
+		addresses = append(addresses, server)
+	}
+	if len(addresses) == 0 {
+		return nil, refuse(ErrSource, "the ZooKeeper's address is empty", "an unset variable may be the cause", "write it like 10.0.0.9:2181")
+	}
+	return addresses, nil
+}
+
+func open(ctx context.Context, address string, digests []string) (*source, error) {
+	sock, err := (&net.Dialer{Timeout: dialWithin}).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	z := &source{address: address, sock: sock, from: bufio.NewReaderSize(sock, 64<<10), unhook: context.AfterFunc(ctx, func() { sock.Close() })}
+	if err := z.greet(digests); err != nil {
+		z.unhook()
+		sock.Close()
+		return nil, fmt.Errorf("%s: %w", address, err)
+	}
+	return z, nil
+}
+
+func (z *source) greet(digests []string) error {
+	z.sock.SetDeadline(time.Now().Add(helloWithin))
+	hello := wire.Hello{Timeout: int32(mostTimeout.Milliseconds()), Password: make([]byte, passwordBytes), Modern: true}
+	if _, err := z.sock.Write(wire.Writer{}.Hello(hello)); err != nil {
+		return err
+	}
+	packet, err := wire.ReadPacket(z.from, maxHello)
+	if errors.Is(err, wire.ErrTooLong) || err == nil && wire.Read(packet).Welcome().Timeout <= 0 {
+		return errors.New("the answer is not that of a ZooKeeper")
+	} else if err != nil {
+		return fmt.Errorf("it does not answer: %w", err)
+	}
+	for _, login := range digests {
+		if err := z.call(wire.Auth, wire.Writer{}.Int32(0).Text("digest").Text(login)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// close ends the session. If that fails, the session expires.
+func (z *source) close() {
+	_ = z.call(wire.Close, nil)
+	z.unhook()
+	z.sock.Close()
+}
+
+// next reads an answer.
+func (z *source) next() (*wire.Reader, wire.Code, error) {
+	z.sock.SetDeadline(time.Now().Add(mostTimeout))
+	packet, err := wire.ReadPacket(z.from, mostSourceAnswer)
+	if err != nil {
+		return nil, 0, z.broke(err)
+	}
+	r := wire.Read(packet)
+	r.Int32()
+	z.zxid = r.Int64()
+	return r, wire.Code(r.Int32()), nil
+}
+
+func (z *source) broke(err error) error {
+	return refuse(ErrSource, "the ZooKeeper at "+z.address+" has failed during the import", err.Error(), "look at the ZooKeeper's log, and import again")
+}
+
+func (z *source) call(op wire.Op, body []byte) error {
+	if _, err := z.sock.Write(wire.Writer{}.Request(1, op, body)); err != nil {
+		return z.broke(err)
+	}
+	_, code, err := z.next()
+	if err == nil && code != wire.OK {
+		return z.broke(fmt.Errorf("it answers with error %d", code))
+	}
+	return err
+}
+
+// sync lets the server catch up with its leader, and returns its last zxid.
+func (z *source) sync() (zxid int64, err error) {
+	err = z.call(wire.Sync, wire.Writer{}.Text("/"))
+	return z.zxid, err
+}
+
+// A sourceZnode is all that a ZooKeeper tells about a znode.
+type sourceZnode struct {
+	data     []byte
+	stat     wire.Stat
+	grants   []wire.Grant
+	children []string
+}
+
+// read calls each for these znodes, in their order. It sends all requests at once, since a round trip for each would
+// take minutes.
+func (z *source) read(paths []string, each func(path string, n sourceZnode) error) (err error) {
+	var requests wire.Writer
+	for _, path := range paths {
+		named := wire.Writer{}.Text(path)
+		unwatched := wire.Writer{}.Text(path).Bool(false)
+		requests = requests.Request(1, wire.GetData, unwatched).Request(2, wire.GetACL, named).Request(3, wire.GetChildren, unwatched)
+	}
+	sent := make(chan struct{})
+	go func() { // the server may stop reading until we read
+		defer close(sent)
+		z.sock.Write(requests) // a failure shows in the answers
+	}()
+	defer func() { <-sent }()
+
+	var refusal error // all answers are read even after one, so that the session can be closed
+	for _, path := range paths {
+		var answers [3]*wire.Reader
+		for i := range answers {
+			var code wire.Code
+			if answers[i], code, err = z.next(); err != nil {
+				z.sock.Close()
+				return err
+			}
+			if code != wire.OK && refusal == nil {
+				refusal = errCode(path, code)
+			}
+		}
+		if refusal != nil {
+			continue
+		}
+		n := sourceZnode{data: answers[0].Bytes(), stat: answers[0].Stat(), grants: answers[1].Grants(), children: answers[2].Texts()}
+		if answers[0].Bad() || answers[1].Bad() || answers[2].Bad() {
+			refusal = z.broke(errors.New("an answer is cut short"))
+		} else {
+			refusal = each(path, n)
+		}
+	}
+	return refusal
+}

@@ -1,0 +1,101 @@
+package tree
+
+import (
+	"bytes"
+	"fmt"
+	"unique"
+
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+// Encode returns the tree as a checkpoint stores it: its counters, its sessions, and its znodes with the
+// parents first.
+func (t *Tree) Encode() []byte {
+	w := make(wire.Writer, 0, t.size+int64(128*len(t.sessions))+64)
+	w = w.Int32(Format).Int64(t.zxid).Int64(t.offset).Int32(int32(t.sum))
+	w = w.Int32(int32(len(t.sessions)))
+	for _, s := range t.sessions {
+		w = w.Int64(s.ID).Int64(s.Conn).Int64(s.Lease).Int32(s.Timeout).Bytes(s.password).Identities(s.identities)
+	}
+	w = w.Int32(int32(len(t.znodes)))
+	for path, n := range t.Walk("/") {
+		w = w.Text(path).Bytes(n.data).Text(n.acl.encoded()).
+			Int64(n.czxid).Int64(n.mzxid).Int64(n.pzxid).Int64(n.ctime).Int64(n.mtime).
+			Int32(n.version).Int32(n.aversion).Int32(n.born).Int64(n.owner).Int64(n.ttl)
+	}
+	return w
+}
+
+// Decode is the opposite of Encode. It refuses whatever could make a later item panic.
+func Decode(b []byte) (*Tree, error) {
+	t, r := bare(), wire.Read(b)
+	if err := CheckFormat(r); err != nil {
+		return nil, err
+	}
+	t.zxid, t.offset, t.sum = r.Int64(), r.Int64(), uint32(r.Int32())
+	for left := r.Int32(); left > 0 && !r.Bad(); left-- {
+		s := &Session{
+			ID: r.Int64(), Conn: r.Int64(), Lease: r.Int64(), Timeout: r.Int32(),
+			password: bytes.Clone(r.Bytes()), identities: r.Identities(), ephemerals: map[string]struct{}{},
+		}
+		t.sessions[s.ID] = s
+	}
+	for left := r.Int32(); left > 0; left-- {
+		path := r.Text()
+		n := &Znode{
+			data: bytes.Clone(r.Bytes()), acl: ACL{unique.Make(r.Text())},
+			czxid: r.Int64(), mzxid: r.Int64(), pzxid: r.Int64(), ctime: r.Int64(), mtime: r.Int64(),
+			version: r.Int32(), aversion: r.Int32(), born: r.Int32(), owner: r.Int64(), ttl: r.Int64(),
+		}
+		if r.Bad() || !t.hasPlaceFor(path, n) {
+			return nil, fmt.Errorf("%w at the znode %.200q", ErrDamaged, path)
+		}
+		t.link(path, n)
+	}
+	if r.Bad() || len(r.Rest()) > 0 || t.znodes["/"] == nil {
+		return nil, ErrDamaged
+	}
+	return t, nil
+}
+
+func (t *Tree) hasPlaceFor(path string, n *Znode) bool {
+	if t.znodes[path] != nil || !validPath(path) || n.owner != 0 && t.sessions[n.owner] == nil {
+		return false
+	}
+	if path == "/" {
+		return n.owner == 0 && n.ttl == 0
+	}
+	dir, _ := Split(path)
+	parent := t.znodes[dir]
+	return parent != nil && parent.owner == 0
+}
+
+// Adopt adds a persistent znode of another ZooKeeper, with its Stat. It replaces a znode that is built in. It
+// reports false if the path is not valid here, or if the parent is missing.
+func (t *Tree) Adopt(path string, data []byte, grants []wire.Grant, stat wire.Stat) bool {
+	n := &Znode{
+		data: bytes.Clone(data), acl: pack(grants),
+		czxid: stat.Czxid, mzxid: stat.Mzxid, pzxid: stat.Pzxid, ctime: stat.Ctime, mtime: stat.Mtime,
+		version: stat.Version, aversion: stat.Aversion, born: int32((int64(uint32(stat.Cversion) + uint32(stat.Children))) / 2),
+	}
+	if len(grants) == 0 { // ZooKeeper lets everybody do everything then
+		n.acl = openACL
+	}
+	if old := t.znodes[path]; old != nil {
+		n.children = old.children
+		t.size -= old.cost(path)
+	} else if !t.hasPlaceFor(path, n) {
+		return false
+	}
+	t.link(path, n)
+	return true
+}
+
+// Replace prepares a tree of adopted znodes to take the place of old, at that revision of the store. All later
+// zxids are above those of old, and above the zxid of the other ZooKeeper. The sum differs from that of old, so
+// the nodes that have old notice.
+func (t *Tree) Replace(old *Tree, revision, zxid int64) {
+	t.offset = max(old.offset, zxid-revision*MostItems)
+	t.zxid = t.offset + revision*MostItems
+	t.sum = old.sum + 1
+}

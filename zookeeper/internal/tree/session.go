@@ -1,0 +1,89 @@
+package tree
+
+import (
+	"bytes"
+	"crypto/subtle"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+// A Session is a client's session. Only the tree changes its fields.
+type Session struct {
+	ID      int64
+	Conn    int64 // the only connection whose writes count
+	Lease   int64 // the session expires when this lease of the store has ended
+	Timeout int32 // in milliseconds
+
+	password   []byte
+	identities []wire.Identity // of the connection: its address, then the digests that it has sent
+	ephemerals map[string]struct{}
+	rights     map[ACL]wire.Rights // remembers what the identities may do
+}
+
+// Session returns the session with that ID, or nil.
+func (t *Tree) Session(id int64) *Session { return t.sessions[id] }
+
+// Sessions yields all sessions, in no order.
+func (t *Tree) Sessions() iter.Seq[*Session] { return maps.Values(t.sessions) }
+
+// Ephemerals returns the paths of the session's ephemerals, sorted.
+func (s *Session) Ephemerals() []string { return slices.Sorted(maps.Keys(s.ephemerals)) }
+
+// Identities returns who the session's connection is.
+func (s *Session) Identities() []wire.Identity { return slices.Clone(s.identities) }
+
+// Open returns the item that begins a session. ip is the client's address.
+func Open(h wire.Hello, conn, lease int64, ip string) Item {
+	return Item{h.Session, conn, OpOpen, wire.Writer{}.Bytes(h.Password).Text(ip).Int64(lease).Int32(h.Timeout)}
+}
+
+func (s *step) open(it Item, r *wire.Reader) wire.Code {
+	password, ip, lease, timeout := r.Bytes(), r.Text(), r.Int64(), r.Int32()
+	if r.Bad() || it.Session == 0 || s.session != nil {
+		return wire.SessionExpired
+	}
+	opened := &Session{ID: it.Session, Lease: lease, Timeout: timeout, password: bytes.Clone(password), ephemerals: map[string]struct{}{}}
+	opened.connect(it.Conn, ip)
+	s.sessions[opened.ID] = opened
+	return wire.OK
+}
+
+// Move returns the item that gives a session to another connection. It fails with SessionMoved unless
+// the session still has the connection former. So a move that was held up, and that its client has given
+// up, takes nothing away.
+func Move(h wire.Hello, conn, former int64, ip string) Item {
+	return Item{h.Session, conn, OpMove, wire.Writer{}.Bytes(h.Password).Text(ip).Int64(former)}
+}
+
+func (s *step) move(it Item, r *wire.Reader) wire.Code {
+	password, ip, former := r.Bytes(), r.Text(), r.Int64()
+	switch {
+	case r.Bad() || subtle.ConstantTimeCompare(password, s.session.password) != 1:
+		return wire.SessionExpired
+	case former != s.session.Conn:
+		return wire.SessionMoved
+	}
+	s.Ousted = former
+	s.session.connect(it.Conn, ip)
+	return wire.OK
+}
+
+// connect starts the identities anew, since clients send their digests on each connection.
+func (s *Session) connect(conn int64, ip string) {
+	s.Conn, s.identities, s.rights = conn, []wire.Identity{{Scheme: "ip", ID: ip}}, nil
+}
+
+// Expire returns the item that ends a session. Each node may write it; the first one counts.
+func Expire(session int64) Item { return Item{Session: session, Op: OpExpire} }
+
+func (s *step) end() wire.Code {
+	for _, path := range s.session.Ephemerals() {
+		s.remove(path)
+	}
+	delete(s.sessions, s.session.ID)
+	s.Ousted = s.session.Conn
+	return wire.OK
+}

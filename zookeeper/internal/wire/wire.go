@@ -1,0 +1,127 @@
+// Package wire reads and writes ZooKeeper's packets. The log and the checkpoints use the same encoding,
+// so it is also a stored format.
+//
+// Numbers are big-endian. A text, a buffer, a list and a packet begin with their length in 32 bits.
+package wire
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+)
+
+// A Reader decodes bytes that nobody has checked. It never panics, and never allocates by a length that
+// the bytes claim. After their end it returns zeros, so a caller reads all fields and then asks Bad.
+type Reader struct {
+	rest []byte
+	bad  bool
+}
+
+// Read returns a Reader of b.
+func Read(b []byte) *Reader { return &Reader{rest: b} }
+
+// Bad reports whether a field was cut short.
+func (r *Reader) Bad() bool { return r.bad }
+
+// Rest returns the bytes that were not read yet.
+func (r *Reader) Rest() []byte { return r.rest }
+
+// take returns the next n bytes, or nil.
+func (r *Reader) take(n int) []byte {
+	if n < 0 || n > len(r.rest) {
+		r.rest, r.bad = nil, true
+		return nil
+	}
+	b := r.rest[:n:n]
+	r.rest = r.rest[n:]
+	return b
+}
+
+func (r *Reader) Bool() bool {
+	b := r.take(1)
+	return b != nil && b[0] != 0
+}
+
+func (r *Reader) Int32() int32 {
+	if b := r.take(4); b != nil {
+		return int32(binary.BigEndian.Uint32(b))
+	}
+	return 0
+}
+
+func (r *Reader) Int64() int64 {
+	if b := r.take(8); b != nil {
+		return int64(binary.BigEndian.Uint64(b))
+	}
+	return 0
+}
+
+// Bytes returns a part of the Reader's own bytes. Clients tell "no data" from empty data; the first is nil.
+func (r *Reader) Bytes() []byte {
+	if n := r.Int32(); n != -1 {
+		return r.take(int(n))
+	}
+	return nil
+}
+
+func (r *Reader) Text() string { return string(r.Bytes()) }
+
+func (r *Reader) Texts() []string { return List(r, r.Text) }
+
+// List reads a list, and each element by calling one.
+func List[T any](r *Reader, one func() T) (list []T) {
+	for n := r.Int32(); n > 0 && !r.bad; n-- {
+		list = append(list, one())
+	}
+	return list
+}
+
+// A Writer encodes. Each method appends a field and returns the longer Writer, as append does.
+type Writer []byte
+
+func (w Writer) Bool(v bool) Writer {
+	if v {
+		return append(w, 1)
+	}
+	return append(w, 0)
+}
+
+func (w Writer) Int32(v int32) Writer { return binary.BigEndian.AppendUint32(w, uint32(v)) }
+
+func (w Writer) Int64(v int64) Writer { return binary.BigEndian.AppendUint64(w, uint64(v)) }
+
+func (w Writer) Bytes(b []byte) Writer {
+	if b == nil {
+		return w.Int32(-1)
+	}
+	return append(w.Int32(int32(len(b))), b...)
+}
+
+func (w Writer) Text(s string) Writer { return append(w.Int32(int32(len(s))), s...) }
+
+func (w Writer) Texts(list []string) Writer {
+	w = w.Int32(int32(len(list)))
+	for _, s := range list {
+		w = w.Text(s)
+	}
+	return w
+}
+
+// ErrTooLong is the error for a packet above the limit.
+var ErrTooLong = errors.New("the packet is too long")
+
+// ReadPacket reads one packet of at most so many bytes.
+func ReadPacket(from io.Reader, most int) ([]byte, error) {
+	var head [4]byte
+	if _, err := io.ReadFull(from, head[:]); err != nil {
+		return nil, err
+	}
+	n := int64(binary.BigEndian.Uint32(head[:]))
+	if n > int64(most) {
+		return nil, fmt.Errorf("%w: it has %d bytes, and the limit is %d", ErrTooLong, n, most)
+	}
+	packet := make([]byte, n)
+	_, err := io.ReadFull(from, packet)
+	return packet, err
+}

@@ -1,0 +1,156 @@
+package zookeeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+)
+
+// Each session has a lease, and the store is the only judge of when that ends. But the store deletes no znode. It
+// deletes the lease's key; the servers see that, and write the session's end into the log.
+
+const (
+	// clockMargin is kept between the time for which a client trusts its session, and the end of the lease.
+	clockMargin = 500 * time.Millisecond
+
+	// spareFor is how long the lease of a closed session waits for a new one.
+	spareFor = time.Second
+)
+
+// A lease is what a connection knows about the lease of its session.
+type lease struct {
+	id     int64
+	ttl    time.Duration
+	proven time.Time // the lease surely lasts for ttl from then
+}
+
+// ttlFor returns the TTL of the lease for a session with that timeout: a second more, in whole seconds.
+func ttlFor(timeout time.Duration) time.Duration {
+	return (timeout + 2*time.Second - 1).Truncate(time.Second)
+}
+
+// covers reports whether a packet may be sent now. A client trusts its session for two thirds of the timeout after
+// the last packet that it got, and holds its locks for that long. The lease must outlast that.
+func (l lease) covers(now time.Time, timeout time.Duration) bool {
+	return now.Add(timeout*2/3 + clockMargin).Before(l.proven.Add(l.ttl))
+}
+
+// tie makes a session end with its lease, which may be gone already.
+func (s *server) tie(session *tree.Session) {
+	if session == nil {
+		return
+	}
+	if _, lives := s.leases[session.Lease]; lives {
+		s.leases[session.Lease] = session.ID
+	} else {
+		s.urgent.add(&request{Item: tree.Expire(session.ID)})
+	}
+}
+
+func (s *server) sawLease(id int64, ended bool) {
+	last := s.leases[id]
+	if !ended {
+		s.leases[id] = last
+		return
+	}
+	delete(s.leases, id)
+	s.tie(s.tree.Session(last))
+}
+
+// A spare is the lease of a session that its client has closed. To make a lease and to revoke it takes four writes
+// of the store, and the session itself only two. So the next session takes the lease over, if it comes soon. A
+// late renewal for the former session does no harm, and a lease that is revoked is no spare any more.
+type spare struct {
+	lease
+	since time.Time
+}
+
+// newLease returns a lease that no session has.
+func (s *server) newLease(ctx context.Context, timeout time.Duration) (l lease, err error) {
+	ttl := ttlFor(timeout)
+	s.locked(func() {
+		fits := func(p spare) bool {
+			_, lives := s.leases[p.id]
+			return lives && p.ttl == ttl && time.Since(p.proven) < timeout/4
+		}
+		if i := slices.IndexFunc(s.spares, fits); i >= 0 {
+			l = s.spares[i].lease
+			s.spares = slices.Delete(s.spares, i, i+1)
+		}
+	})
+	if l.id != 0 {
+		return l, nil
+	}
+	ctx, began := space.Reserve(ctx), time.Now() // a client needs a session in order to delete
+	granted, err := s.client.Grant(ctx, int64(ttl.Seconds()))
+	if err == nil {
+		_, err = s.client.Put(ctx, leaseKeys+hex(int64(granted.ID)), "", clientv3.WithLease(granted.ID))
+	}
+	if err != nil {
+		return l, err
+	}
+	return lease{int64(granted.ID), ttl, began}, nil
+}
+
+// retireSpares revokes the leases that no session has asked for.
+func (s *server) retireSpares(now time.Time) {
+	var old []spare
+	for len(s.spares) > 0 && now.Sub(s.spares[0].since) >= spareFor {
+		old, s.spares = append(old, s.spares[0]), s.spares[1:]
+	}
+	if len(old) == 0 {
+		return
+	}
+	s.spawn(func() {
+		for _, p := range old {
+			ctx, cancel := context.WithTimeout(s.life, p.ttl)
+			_, _ = s.client.Revoke(ctx, clientv3.LeaseID(p.id)) // otherwise it expires
+			cancel()
+		}
+	})
+}
+
+var errOldLeader = errors.New("a former leader has answered the renewal")
+
+// renew extends a lease, and waits until the tree is current. It returns the time from which both are proven. It
+// tries again until ctx ends, or the lease is gone.
+func (s *server) renew(ctx context.Context, id int64) (proven time.Time, err error) {
+	for try := 0; ; try++ {
+		began := time.Now()
+		revision, err := s.renewOnce(ctx, try, id)
+		if err == nil {
+			if err := s.reach(ctx, revision, 0); err != nil {
+				return proven, fmt.Errorf("this node's tree lags behind: %w", err)
+			}
+			return began, nil
+		}
+		if errors.Is(err, rpctypes.ErrLeaseNotFound) || !wait.Pause(ctx, try) {
+			return proven, err
+		}
+	}
+}
+
+// renewOnce returns the store's revision. A leader that was deposed, and does not know it yet, still answers
+// renewals. The read before it tells the term of the true leader.
+func (s *server) renewOnce(ctx context.Context, try int, id int64) (revision int64, err error) {
+	ctx, cancel := forTry(ctx, try)
+	defer cancel()
+	revision, term, err := s.askMajority(ctx)
+	if err != nil {
+		return 0, err
+	}
+	renewed, err := s.client.KeepAliveOnce(ctx, clientv3.LeaseID(id))
+	if err == nil && renewed.RaftTerm < term {
+		err = errOldLeader
+	}
+	return revision, err
+}

@@ -1,0 +1,122 @@
+package zookeeper
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+)
+
+const loadWithin = 30 * time.Second
+
+// load computes the tree from the keys at one revision. If the application has no tree yet, it makes one.
+func (s *server) load() error {
+	ctx, cancel := context.WithTimeout(s.life, loadWithin)
+	defer cancel()
+	for {
+		all, err := s.client.Get(ctx, rootKey, clientv3.WithPrefix())
+		if err != nil {
+			return fmt.Errorf("read the log: %w", err)
+		}
+		if stored := sortKeys(all.Kvs); !stored.empty() {
+			s.locked(func() { err = s.restore(stored, all.Header.Revision) })
+			return cmp.Or(err, context.Cause(s.life))
+		}
+		_, err = s.client.Txn(space.Reserve(ctx)).
+			If(modifiedAt(cutKey, 0)).
+			Then(clientv3.OpPut(cutKey, ""), clientv3.OpPut(baseKey, base{}.encode())).Commit()
+		if err != nil {
+			return fmt.Errorf("begin the log: %w", err)
+		}
+	}
+}
+
+// storedKeys are the keys of a tree, by their kinds.
+type storedKeys struct {
+	base, cut              *mvccpb.KeyValue
+	entries, parts, leases []*mvccpb.KeyValue
+}
+
+func sortKeys(kvs []*mvccpb.KeyValue) (k storedKeys) {
+	for _, kv := range kvs {
+		switch key := string(kv.Key); {
+		case key == baseKey:
+			k.base = kv
+		case key == cutKey:
+			k.cut = kv
+		case strings.HasPrefix(key, logKeys):
+			k.entries = append(k.entries, kv)
+		case strings.HasPrefix(key, treeKeys):
+			k.parts = append(k.parts, kv)
+		case strings.HasPrefix(key, leaseKeys):
+			k.leases = append(k.leases, kv)
+		}
+	}
+	return k
+}
+
+func (k storedKeys) empty() bool {
+	return k.base == nil && k.cut == nil && len(k.entries)+len(k.parts) == 0
+}
+
+// restore reads the checkpoint, and applies the log behind it.
+func (s *server) restore(k storedKeys, revision int64) (err error) {
+	if k.base == nil || k.cut == nil {
+		return &brokenError{"the log", fmt.Errorf("%w: the key %s or %s is missing", tree.ErrDamaged, baseKey, cutKey)}
+	}
+	b, err := decodeBase(k.base.Value, k.base.ModRevision)
+	if err == nil && b.bytes > 0 {
+		s.tree, err = readCheckpoint(b, k.parts)
+	}
+	if err != nil {
+		return &brokenError{"the checkpoint", err}
+	}
+	s.log = logState{base: b, baseRevision: k.base.ModRevision, gen: b.gen}
+	for _, kv := range k.leases {
+		s.leases[numberAfter(leaseKeys, string(kv.Key))] = 0
+	}
+	for session := range s.tree.Sessions() {
+		s.tie(session)
+	}
+	replay := append(k.entries, k.cut)
+	slices.SortFunc(replay, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
+	for _, kv := range replay {
+		if kv == k.cut {
+			s.sawCut(kv)
+		} else if err := s.sawEntry(kv); err != nil {
+			return err
+		}
+	}
+	s.dropFenced()
+	s.revision, s.pace, s.troubles = revision, pace{}, troubles{} // what was replayed is no news
+	return nil
+}
+
+// announceFormat notes which format this node can read. A later version may write a newer format only once
+// all nodes have noted it; otherwise its first write would close the ports of all others.
+func (s *server) announceFormat() error {
+	ctx, cancel := context.WithTimeout(space.Reserve(s.life), loadWithin)
+	defer cancel()
+	key, format := portKeys+s.Node, strconv.Itoa(tree.Format)
+	noted, err := s.client.Get(ctx, key)
+	if err == nil && (len(noted.Kvs) == 0 || string(noted.Kvs[0].Value) != format) {
+		_, err = s.client.Put(ctx, key, format)
+	}
+	if err != nil {
+		return fmt.Errorf("note this node's format: %w", err)
+	}
+	return nil
+}
+
+func modifiedAt(key string, revision int64) clientv3.Cmp {
+	return clientv3.Compare(clientv3.ModRevision(key), "=", revision)
+}

@@ -1,0 +1,69 @@
+package zookeeper
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+// inNode starts a node whose application has the port.
+func inNode(t *testing.T) (*node.Node, *tcpPort) {
+	port, release, err := freeport.Block(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &tcpPort{t: t, work: new(sync.WaitGroup), address: fmt.Sprint("127.0.0.1:", port)}
+	t.Cleanup(release)
+	t.Cleanup(p.work.Wait)
+	return nodetest.New(t, node.Config{ZooKeeper: Serve, Apps: []node.App{{Name: "shop", ZooKeeper: port, Quota: smallQuota}}}), p
+}
+
+func TestTheNodeShowsAFullTree(t *testing.T) {
+	extent.Long(t)
+	n, p := inNode(t)
+	p.connect("/").fails(create("/large", strings.Repeat("x", smallQuota/treeShare), persistent), wire.SystemError)
+	for end := time.Now().Add(time.Minute); !slices.ContainsFunc(n.Status().Problems, func(p Problem) bool { return p.Code == "app-quota" }); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("problems: %v", n.Status().Problems)
+		}
+	}
+}
+
+func TestNoSessionSurvivesARestore(t *testing.T) {
+	extent.Long(t)
+	n, p := inNode(t)
+	c := p.connect("/")
+	c.do(create("/kept", "", persistent), create("/lock", "", ephemeral))
+	saved, err := n.SaveSnapshot(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	last := c.do(create("/later", "", persistent)).zxid
+	if _, err := n.Restore(t.Context(), saved.Name, node.RestoreOptions{NoWait: true}); err != nil {
+		t.Fatal(err)
+	}
+	for ok := true; ok; _, ok = c.next() { // until the node hangs up
+	}
+	after := p.connect("/kept")
+	sock, err := net.Dial("tcp", p.address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.greet(sock); !errors.Is(err, errExpired) {
+		t.Errorf("the session: %v", err)
+	}
+	if after.has("/later") || after.has("/lock") || after.hello.Seen <= last {
+		t.Errorf("the tree has %v, at zxid %d after %d", after.do(children("/")).Texts(), after.hello.Seen, last)
+	}
+}

@@ -1,0 +1,190 @@
+package zookeeper
+
+import (
+	"crypto/fips140"
+	"crypto/sha1"
+	"encoding/base64"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+// ZooKeeper promises that a client's requests take effect, and are answered, in the order in which it sent them.
+
+// mostWeight bounds the line of a connection: 1,024 small writes, or 1 MiB.
+const mostWeight = 1024
+
+// A line has the requests of one connection that wait: writes that are not applied yet, and the reads behind them.
+type line struct {
+	waiting []*request
+	passed  int   // so many at the front are reads, or writes that a lane has
+	inLane  int   // how many writes that lane has
+	lane    *lane // which lane that is
+	weight  int
+}
+
+func (l *line) full() bool { return l.weight >= mostWeight }
+
+func (l *line) pop() *request {
+	r := l.waiting[0]
+	l.waiting[0], l.waiting = nil, l.waiting[1:]
+	l.passed, l.weight = max(0, l.passed-1), l.weight-r.weight()
+	return r
+}
+
+func (r *request) weight() int {
+	if r.isWrite() {
+		return 1 + len(r.Body)>>10
+	}
+	return 16 + len(r.Body)>>10 // its answer may be large
+}
+
+// isWrite reports whether the request goes through the log.
+func (r *request) isWrite() bool {
+	switch r.Op {
+	case wire.Create, wire.Create2, wire.CreateContainer, wire.CreateTTL, wire.Delete, wire.SetData, wire.SetACL, wire.Multi,
+		wire.Sync, wire.Auth, wire.Close:
+		return r.refusal == wire.OK
+	}
+	return false
+}
+
+// newRequest makes a request of a packet. No password enters the log, and nothing that the store would refuse
+// for ever.
+func (c *conn) newRequest(xid int32, op wire.Op, body []byte) *request {
+	s := c.server
+	r := &request{Item: tree.Item{Conn: c.token, Op: op, Body: body}, conn: c, xid: xid}
+	scheme := "sasl"
+	switch op {
+	case wire.Close:
+		r.Body = nil
+	case wire.Auth:
+		auth := wire.Read(body)
+		auth.Int32()
+		if scheme = auth.Text(); scheme == "ip" { // each connection has that identity
+			r.Op = wire.Ping
+			break
+		}
+		if scheme == "digest" && !fips140.Enforced() { // FIPS forbids its SHA-1
+			r.Body = wire.Writer{}.Text(digest(auth.Text()))
+			break
+		}
+		fallthrough
+	case wire.SASL:
+		r.refusal = wire.AuthFailed
+		s.warn("a client of the ZooKeeper port wants a kind of authentication that is not offered: turn that off in the client, and guard the port with group in apps, or with the certificates of peer app cert",
+			"from", c.sock.RemoteAddr().String(), "scheme", scheme[:min(len(scheme), 32)])
+	}
+	if r.isWrite() && int64(len(r.Body)) > s.treeLimit() {
+		r.refusal = wire.SystemError
+	}
+	return r
+}
+
+// digest turns "USER:PASSWORD" into "USER:HASH", as ZooKeeper defines it.
+func digest(credentials string) string {
+	user, _, _ := strings.Cut(credentials, ":")
+	sum := sha1.Sum([]byte(credentials))
+	return user + ":" + base64.StdEncoding.EncodeToString(sum[:])
+}
+
+// take answers a request, or puts it in line. Only a ping passes the line, so a slow write costs no session.
+func (c *conn) take(r *request, ping bool) {
+	c.server.received++
+	if c.session != nil && (ping || len(c.line.waiting) == 0 && !r.isWrite()) {
+		c.answerRead(r)
+		return
+	}
+	r.Session = c.hello.Session
+	c.line.waiting, c.line.weight = append(c.line.waiting, r), c.line.weight+r.weight()
+	if c.session != nil {
+		c.advance()
+	}
+}
+
+// applied answers a request whose item has just been applied.
+func (c *conn) applied(r *request, result tree.Result) {
+	if r.Op == tree.OpOpen || r.Op == tree.OpMove {
+		c.welcome(result.Code)
+		return
+	}
+	if len(c.line.waiting) == 0 || c.line.waiting[0] != r { // an earlier write was dropped, since it was fenced
+		return
+	}
+	c.line.pop()
+	c.line.inLane--
+	c.reply(r.xid, result.Code, result.Answer)
+	if r.Op == wire.Close && result.Code == wire.OK {
+		c.server.spares = append(c.server.spares, spare{c.lease, time.Now()})
+		c.hangUp()
+	}
+	c.advance()
+}
+
+// advance answers the reads at the front of the line. It does so before the next item is applied, so they see the
+// write before them, and not the one behind them. Then it hands further writes to a lane.
+func (c *conn) advance() {
+	l := &c.line
+	for len(l.waiting) > 0 && !l.waiting[0].isWrite() {
+		c.answerRead(l.pop())
+	}
+	for ; l.passed < len(l.waiting); l.passed++ {
+		r := l.waiting[l.passed]
+		if !r.isWrite() {
+			continue
+		}
+		to := c.laneFor(r)
+		if to == nil {
+			break
+		}
+		l.lane, l.inLane = to, l.inLane+1
+		to.add(r)
+	}
+	if c.held {
+		wait.Poke(c.readable)
+	}
+}
+
+// laneFor returns the lane for a connection's next write, or nil if it must wait. The lanes overtake each other,
+// so the writes of a connection are in one lane at a time.
+func (c *conn) laneFor(r *request) *lane {
+	s, l := c.server, &c.line
+	switch {
+	case l.inLane > 0 && l.lane == &s.normal:
+		return &s.normal
+	case r.Op == wire.Close:
+		return &s.urgent
+	case r.addsNothing() && s.allowance.take(time.Now(), int64(r.Size()+keyBytes), s.Quota/allowanceShare):
+		return &s.urgent
+	case l.inLane == 0:
+		return &s.normal
+	}
+	return nil
+}
+
+// addsNothing reports whether a write cannot make the tree grow.
+func (r *request) addsNothing() bool {
+	if r.Op != wire.Multi {
+		return r.Op == wire.Delete || r.Op == wire.Sync || r.Op == wire.Auth
+	}
+	parts := wire.Read(r.Body)
+	for op, more := parts.Part(); more; op, more = parts.Part() {
+		if op != wire.Delete && op != wire.Check {
+			return false
+		}
+		parts.Bytes() // the path
+		parts.Int32() // the version
+	}
+	return true
+}
+
+// reply appends an answer to the buffer.
+func (c *conn) reply(xid int32, code wire.Code, body []byte) {
+	c.push(c.out.Answer(xid, c.server.tree.Zxid(), code, body))
+	if code == wire.AuthFailed {
+		c.hangUp()
+	}
+}

@@ -1,0 +1,73 @@
+package zookeeper
+
+import "time"
+
+// How the quota is shared out. The quota also counts what was deleted in the last minute, and then refuses all
+// writes for up to a minute. So the servers together stay below it: a flood is slowed down, and not stopped.
+const (
+	treeShare      = 8  // the tree may take an eighth
+	logShare       = 4  // normal writes stop while the log takes a quarter, so that a checkpoint has room
+	allowanceShare = 32 // see allowance
+)
+
+func (s *server) treeLimit() int64 { return s.Quota / treeShare }
+
+// budget returns the bytes by which the log may grow in a minute. A minute can see two budgets, a burst and the
+// steady flow, and the checkpoints add as much again.
+func (s *server) budget() int64 { return max(s.Quota-4*s.log.base.bytes, s.Quota/2) / 4 }
+
+// mayWrite returns how many bytes the normal lane may write now, or how long it must wait.
+func (s *server) mayWrite(now time.Time) (bytes int, pause time.Duration) {
+	if s.log.unsaved() > s.Quota/logShare {
+		s.troubles.unsaved = now
+		return 0, 50 * time.Millisecond
+	}
+	most, pause := s.pace.take(now, s.budget())
+	if pause > 0 {
+		s.troubles.paced = now.Add(pause)
+	}
+	return int(min(most, entryBytes)), pause
+}
+
+// A bucket holds the bytes that were written lately. One budget drains away in a minute.
+type bucket struct {
+	bytes float64
+	at    time.Time
+}
+
+func (b *bucket) spend(now time.Time, bytes, budget int64) {
+	b.bytes = max(0, b.bytes-now.Sub(b.at).Minutes()*float64(budget)) + float64(bytes)
+	b.at = now
+}
+
+// A pace slows down the normal lane. Its bucket has the entries of all servers.
+type pace struct {
+	bucket
+	turn time.Time // when this server may write again
+}
+
+// take returns how many bytes the server may write now, or how long it must wait.
+//
+// A server that finds a debt writes a little, and then waits for as long as that debt takes to drain. It does not
+// look again. Servers that waited for the debt to vanish would starve each other.
+func (p *pace) take(now time.Time, budget int64) (bytes int64, pause time.Duration) {
+	if now.Before(p.turn) {
+		return 0, p.turn.Sub(now)
+	}
+	p.spend(now, 0, budget)
+	debt := p.bytes - float64(budget)
+	p.turn = now.Add(time.Duration(debt / float64(budget) * float64(time.Minute)))
+	return max(int64(-debt), budget/600), 0
+}
+
+// An allowance bounds what the clients of one server send through the urgent lane, since any client can send
+// deletes without end. Its bucket has only their requests.
+type allowance struct{ bucket }
+
+func (a *allowance) take(now time.Time, bytes, budget int64) bool {
+	if a.spend(now, 0, budget); a.bytes+float64(bytes) > float64(budget) {
+		return false
+	}
+	a.spend(now, bytes, budget)
+	return true
+}

@@ -1,0 +1,131 @@
+package zookeeper
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// A Problem says what is wrong, why, and what to do. It is the same type as node.Problem.
+type Problem = problem.Problem
+
+// Options tell [Serve] about its surroundings. A node fills them in. The type has no name of its own, so
+// package node can declare it too, and need not link this package.
+type Options = struct {
+	// App is the application's name, for messages.
+	App string
+
+	// Node tells this server from the others of the application, and stays the same across restarts.
+	Node string
+
+	// Quota is the application's quota in bytes. The tree may take an eighth of it. If zero, 64 MiB.
+	Quota int64
+
+	// Log gets what no client is told. If nil, nothing is logged.
+	Log *slog.Logger
+
+	// Report is called with all present problems whenever they change. It must not block. If nil,
+	// problems are logged.
+	Report func([]Problem)
+}
+
+const (
+	defaultQuota = 64 << 20
+
+	loadWait    = 2 * time.Second  // how long a new connection waits for a tree that is being loaded
+	brokenPause = 10 * time.Second // between two tries to load data that cannot be used
+)
+
+// Serve answers ZooKeeper's clients on l, with a tree that is stored through client. It admits all who
+// connect, so l must do any checks. All servers on the same keys have the same tree and the same sessions.
+//
+// Serve outlasts every failure of the store. It returns nil when ctx has ended, or else the error with which
+// l has failed. It has then closed l and all connections. Sessions stay, so their clients can move to
+// another server.
+func Serve(ctx context.Context, client *clientv3.Client, l net.Listener, o Options) error {
+	p := newPort(client, o)
+	life, end := context.WithCancel(ctx)
+	defer end()
+	arrivals := make(chan net.Conn)
+	var work sync.WaitGroup
+	work.Go(func() {
+		p.run(life, arrivals)
+		l.Close()
+	})
+	for {
+		sock, err := l.Accept()
+		if err != nil {
+			end()
+			work.Wait()
+			if ctx.Err() != nil {
+				return nil
+			}
+			return err
+		}
+		work.Go(func() {
+			select {
+			case arrivals <- sock:
+			case <-time.After(loadWait): // the client tries another node
+				sock.Close()
+			case <-life.Done():
+				sock.Close()
+			}
+		})
+	}
+}
+
+// A port is what lasts while servers come and go.
+type port struct {
+	Options
+	client *clientv3.Client
+	shown  []Problem // what Report was told last
+
+	saidMu sync.Mutex
+	said   map[string]time.Time // when each warning was last logged
+}
+
+func newPort(client *clientv3.Client, o Options) *port {
+	o.Quota = cmp.Or(o.Quota, defaultQuota)
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
+	}
+	return &port{Options: o, client: client, said: map[string]time.Time{}}
+}
+
+// run starts one server after the other, until ctx ends. Whatever goes wrong with a server's tree, the cure
+// is the same: close its connections, and load the tree again.
+func (p *port) run(ctx context.Context, arrivals <-chan net.Conn) {
+	for try := 0; ctx.Err() == nil; try++ {
+		s := newServer(ctx, p)
+		s.guard(func() {
+			if err := s.start(); err != nil {
+				s.fail(err)
+				return
+			}
+			try = 0
+			s.serve(arrivals)
+		})
+		s.work.Wait()
+		var broken *brokenError
+		switch cause := context.Cause(s.life); {
+		case ctx.Err() != nil:
+		case errors.As(cause, &broken):
+			p.show([]Problem{broken.problem(p.App)})
+			wait.Sleep(ctx, brokenPause)
+		default:
+			if try == 0 {
+				p.Log.Info("the ZooKeeper port loads its tree again", "why", cause)
+			}
+			wait.Pause(ctx, try)
+		}
+	}
+}

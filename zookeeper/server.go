@@ -1,0 +1,132 @@
+package zookeeper
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+)
+
+const (
+	tendEvery = 250 * time.Millisecond
+	reapEvery = time.Minute // as in ZooKeeper
+)
+
+// A server lives from one load of the tree until it loses track of the log.
+type server struct {
+	*port
+	name string // random; it is in the keys of this server's entries, and in its cuts
+	life context.Context
+	fail context.CancelCauseFunc // ends the server
+	work sync.WaitGroup
+
+	// mu guards all that follows, and the state of all connections. One lock is what gives each client
+	// its events and answers in the order of the log. Nobody waits for the store or a client under it.
+	mu       sync.Mutex
+	tree     *tree.Tree
+	revision int64     // the store's revision up to which all is applied
+	moved    wait.News // the revision has grown
+	log      logState
+
+	normal, urgent lane
+	pace           pace
+	allowance      allowance
+
+	leases map[int64]int64 // those that live, each with its last session or 0
+	spares []spare
+
+	conns   map[int64]*conn // by their tokens
+	watches watches
+	unsent  int // bytes in the buffers of all connections
+
+	troubles       troubles
+	received, sent int64 // packets
+}
+
+func newServer(ctx context.Context, p *port) *server {
+	s := &server{
+		port: p, name: rand.Text()[:12], tree: tree.New(),
+		normal: newLane("n"), urgent: newLane("u"), leases: map[int64]int64{}, conns: map[int64]*conn{},
+	}
+	s.life, s.fail = context.WithCancelCause(ctx)
+	return s
+}
+
+// start loads the tree, and begins to follow and to write the log.
+func (s *server) start() error {
+	if err := s.load(); err != nil {
+		return err
+	}
+	if err := s.announceFormat(); err != nil {
+		return err
+	}
+	s.spawn(s.follow)
+	s.spawn(func() { s.write(&s.normal) })
+	s.spawn(func() { s.write(&s.urgent) })
+	s.spawn(s.tend)
+	s.spawn(s.cutWhenDue)
+	return nil
+}
+
+// serve takes connections until the server ends.
+func (s *server) serve(arrivals <-chan net.Conn) {
+	for {
+		select {
+		case sock := <-arrivals:
+			s.spawn(func() { s.converse(sock) })
+		case <-s.life.Done():
+			return
+		}
+	}
+}
+
+func (s *server) spawn(f func()) { s.work.Go(func() { s.guard(f) }) }
+
+// guard turns a panic into the end of this server. All nodes apply the same entries, also at each start. So an
+// entry that panics would otherwise end the whole cluster for good.
+func (s *server) guard(f func()) {
+	defer func() {
+		if v := recover(); v != nil {
+			s.Log.Error("the ZooKeeper port has met a bug: please report it", "panic", v, "stack", string(debug.Stack()))
+			s.fail(&brokenError{"the log", fmt.Errorf("%w: %v", errPanic, v)})
+		}
+	}()
+	f()
+}
+
+// locked calls f under the lock. If f panics, the tree may be half changed. So the server ends before anybody
+// else gets the lock, and from then on nothing is sent or stored.
+func (s *server) locked(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.guard(f)
+}
+
+// tend does the small chores. None of them waits for the store.
+func (s *server) tend() {
+	for reaped := time.Now(); ; {
+		var problems []Problem
+		s.locked(func() {
+			now := time.Now()
+			s.dropFenced()
+			s.retireSpares(now)
+			if now.Sub(reaped) >= reapEvery && len(s.urgent.queue) == 0 {
+				reaped = now
+				for _, item := range s.tree.Reapable(now.UnixMilli()) {
+					s.urgent.add(&request{Item: item})
+				}
+			}
+			problems = s.problems(now)
+		})
+		s.show(problems)
+		if !wait.Sleep(s.life, tendEvery) {
+			return
+		}
+	}
+}

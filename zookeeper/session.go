@@ -1,0 +1,163 @@
+package zookeeper
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"net/netip"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+const (
+	// The bounds of a session's timeout are ZooKeeper's defaults.
+	leastTimeout = 4 * time.Second
+	mostTimeout  = 40 * time.Second
+
+	// moveWithin is how long a node may take to move a session to itself. After that the client is better off
+	// at another node, since its lease runs.
+	moveWithin = 5 * time.Second
+
+	passwordBytes = 16
+)
+
+// greet asks the log for a new session, or for the one that the client names. When that item is applied, this
+// server has all that the client can have seen through another one.
+func (c *conn) greet(hello wire.Hello) error {
+	s := c.server
+	c.timeout = min(max(time.Duration(hello.Timeout)*time.Millisecond, leastTimeout), mostTimeout)
+	hello.Timeout = int32(c.timeout.Milliseconds())
+	if hello.Session != 0 {
+		s.locked(func() {
+			c.hello, s.conns[c.token] = hello, c
+			c.move()
+		})
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(s.life, c.timeout)
+	defer cancel()
+	l, err := s.newLease(ctx, c.timeout)
+	if err != nil {
+		return err
+	}
+	hello.Session, hello.Seen, hello.Password = randomID(), 0, make([]byte, passwordBytes)
+	rand.Read(hello.Password)
+	s.locked(func() {
+		c.hello, c.lease, s.conns[c.token] = hello, l, c
+		s.urgent.add(&request{Item: tree.Open(hello, c.token, l.id, c.ip()), conn: c})
+	})
+	return nil
+}
+
+func (c *conn) move() {
+	var former int64
+	if session := c.server.tree.Session(c.hello.Session); session != nil {
+		former = session.Conn
+	}
+	c.server.urgent.add(&request{Item: tree.Move(c.hello, c.token, former, c.ip()), conn: c})
+}
+
+// welcome answers the client's first packet, when its item has been applied.
+func (c *conn) welcome(code wire.Code) {
+	s := c.server
+	switch {
+	case c.closing:
+		return
+	case code == wire.SessionMoved: // this server had not seen the session's last move
+		c.move()
+		return
+	case code == wire.OK && c.hello.Seen > s.tree.Zxid(): // the store was put back, and the client knows a future
+		s.urgent.add(&request{Item: tree.Expire(c.hello.Session)})
+		fallthrough
+	case code != wire.OK:
+		c.push(c.out.Welcome(wire.Hello{Password: make([]byte, passwordBytes), Modern: c.hello.Modern}))
+		c.hangUp()
+		return
+	}
+	c.session = s.tree.Session(c.hello.Session)
+	granted := time.Duration(c.session.Timeout) * time.Millisecond
+	c.timeout = min(c.timeout, granted) // a lease cannot grow
+	c.hello.Timeout = int32(c.timeout.Milliseconds())
+	c.lease.id, c.lease.ttl = c.session.Lease, ttlFor(granted)
+	c.push(c.out.Welcome(c.hello))
+	close(c.welcomed)
+	wait.Poke(c.heard)
+	c.advance()
+}
+
+// keep renews the session's lease after each packet of the client, but at most eight times in a timeout. If a
+// renewal takes a third of the timeout, keep hangs up. The client then still has time to find another node.
+func (c *conn) keep(welcomeWithin time.Duration) {
+	defer c.drop()
+	s := c.server
+	select {
+	case <-c.welcomed:
+	case <-c.over:
+		<-c.flushed // the client may yet hear that its session has expired
+		return
+	case <-time.After(welcomeWithin):
+		return
+	}
+	for c.renewalDue() {
+		ctx, cancel := context.WithTimeout(s.life, c.timeout/3)
+		proven, err := s.renew(ctx, c.session.Lease)
+		cancel()
+		if err != nil {
+			if !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+				s.warn("the ZooKeeper port closes connections, since it cannot renew their sessions", "why", err)
+			}
+			return
+		}
+		s.locked(func() { c.lease.proven = proven })
+		wait.Poke(c.sendable)
+	}
+	<-c.flushed
+}
+
+// renewalDue waits until the lease should be renewed, or never again. The last packet of a connection that has
+// ended counts too, since its client has a whole timeout to come back.
+func (c *conn) renewalDue() (due bool) {
+	select { // only this goroutine changes the lease after the welcome
+	case <-time.After(time.Until(c.lease.proven.Add(c.timeout / 8))):
+	case <-c.over:
+	}
+	select {
+	case <-c.heard:
+	case <-c.over:
+		select {
+		case <-c.heard:
+		default:
+			return false
+		}
+	}
+	c.server.locked(func() { due = c.hasSession() })
+	return due
+}
+
+// hasSession reports whether the session lives, and is still this connection's.
+func (c *conn) hasSession() bool {
+	session := c.server.tree.Session(c.hello.Session)
+	return session != nil && session.Conn == c.token
+}
+
+// ip returns the client's address, in the spelling that ACLs need.
+func (c *conn) ip() string {
+	from, err := netip.ParseAddrPort(c.sock.RemoteAddr().String())
+	if err != nil {
+		return ""
+	}
+	return from.Addr().Unmap().WithZone("").String()
+}
+
+// randomID returns a positive number. ZooKeeper's tools take a negative owner for the mark of a container or a TTL.
+func randomID() int64 {
+	var b [8]byte
+	rand.Read(b[:])
+	return int64(binary.BigEndian.Uint64(b[:])>>1) | 1
+}

@@ -1,0 +1,315 @@
+package zookeeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+func TestASessionLastsForItsTimeoutAfterTheLastPacket(t *testing.T) {
+	for _, hangsUp := range []bool{false, true} {
+		onSite(t, 1, func(s *site) {
+			c, observer := s.port("a").connect(), s.port("b").connect()
+			c.do(create("/mine", "", ephemeral))
+			s.Elapse(3 * testTimeout)
+			c.silent.Store(true)
+			s.Elapse(testTimeout / 3)
+			c.do(get("/mine"))
+			s.Elapse(testTimeout/8 - 100*time.Millisecond) // too soon for another renewal
+			if c.do(get("/mine")); hangsUp {
+				c.sock.Close()
+			}
+			observer.do(watch(wire.Exists, "/mine"), watch(wire.GetChildren, "/"))
+			s.Elapse(testTimeout + 500*time.Millisecond)
+			observer.heard()
+			s.Elapse(3 * time.Second)
+			observer.heard("deleted /mine", "children /")
+			if err := c.greet(s.port("c").dial()); !errors.Is(err, errExpired) {
+				s.Errorf("the session comes back: %v", err)
+			}
+		})
+	}
+}
+
+func TestASessionExpiresWhileNoPortRuns(t *testing.T) {
+	for _, kib := range []int{0, 80} { // the session is in the log, or in a checkpoint
+		onSite(t, 1, func(s *site) {
+			s.quota = smallQuota
+			a := s.port("a")
+			c := a.connect()
+			c.do(create("/mine", "", ephemeral))
+			c.fill(kib)
+			s.Elapse(time.Second)
+			a.Crash()
+			s.Elapse(2 * testTimeout)
+			if s.port("a").connect().has("/mine") {
+				s.Error("the ephemeral stays")
+			}
+		})
+	}
+}
+
+func TestNoPacketLetsAClientOutliveItsSession(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		a := s.port("a")
+		holder, waiter := a.connect(), s.port("b").connect()
+		holder.do(create("/lock", "", ephemeral))
+		a.Pause() // its calls do not even time out
+		s.eventually(2*testTimeout, "the lock is free", func() bool { return !waiter.has("/lock") })
+		if trusts := holder.heardAt.Load().Add(testTimeout * 2 / 3); time.Now().Before(trusts) {
+			s.Errorf("the former holder trusts its session for another %v", time.Until(trusts))
+		}
+	})
+}
+
+func TestANodeThatCannotVouchHangsUpInTime(t *testing.T) {
+	for name, befall := range map[string]func(p *testPort){
+		"no leader":        func(p *testPort) { p.LoseLeader(time.Hour) },
+		"a tree that lags": func(p *testPort) { p.holdWatch() },
+		"a deposed leader": func(p *testPort) {
+			p.onRenewal.Store(new(func(answer *clientv3.LeaseKeepAliveResponse) { answer.RaftTerm-- }))
+		},
+	} {
+		onSite(t, 1, func(s *site) {
+			a, b := s.port("a"), s.port("b")
+			c := a.connect()
+			c.do(create("/mine", "", ephemeral))
+			befall(a)
+			b.connect()
+			s.eventually(testTimeout/2+time.Second, name+": the node hangs up", c.hungUp)
+			if c.moveTo(b); !c.has("/mine") {
+				s.Errorf("%s: the session has not survived", name)
+			}
+		})
+	}
+}
+
+func TestWritesOfOtherKeysAreNoLag(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		c := s.port("a").connect()
+		for range 30 {
+			s.Server().Put(context.Background(), "other", "")
+			s.Elapse(time.Second)
+		}
+		c.do(get("/"))
+	})
+}
+
+func TestHandshakes(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		a := s.port("a")
+		for asked, want := range map[int32]int32{-1: 4000, 5500: 5500, 1 << 30: 40000} {
+			c := &client{T: s.T, work: &s.work, hello: wire.Hello{Timeout: asked}}
+			if c.moveTo(a); c.hello.Timeout != want || c.hello.Modern {
+				s.Errorf("asked for %d ms, got %+v", asked, c.hello)
+			}
+			c.hello.Timeout = 40000
+			if c.moveTo(a); c.hello.Timeout != want {
+				s.Errorf("a move has raised the timeout from %d to %d ms, above the lease", want, c.hello.Timeout)
+			}
+		}
+		c := a.connect()
+		c.do(create("/mine", "", ephemeral))
+		stranger := &client{hello: wire.Hello{Session: c.hello.Session, Password: make([]byte, passwordBytes)}}
+		if err := stranger.greet(a.dial()); !errors.Is(err, errExpired) || !c.has("/mine") {
+			s.Errorf("with a wrong password: %v", err)
+		}
+		c.hello.Seen += 1 << 30
+		if err := c.greet(a.dial()); !errors.Is(err, errExpired) || a.connect().has("/mine") {
+			s.Errorf("a client that has seen more than the store has keeps its session: %v", err)
+		}
+	})
+}
+
+func TestTheLeaseOfAClosedSessionServesTheNext(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		a := s.port("a")
+		first := a.connect()
+		first.do(create("/first", "", ephemeral), bye)
+		second := a.connect()
+		second.do(create("/second", "", ephemeral))
+		if s.keys(leaseKeys) != 1 || second.has("/first") || !errors.Is(first.greet(a.dial()), errExpired) {
+			s.Errorf("%d leases, or the first session lives", s.keys(leaseKeys))
+		}
+		third := a.connect()
+		s.Elapse(3 * testTimeout)
+		if !third.has("/second") {
+			s.Error("the second session has ended with the first")
+		}
+		second.sock.Close()
+		s.eventually(2*testTimeout, "the second session expires", func() bool { return !third.has("/second") })
+		third.do(bye)
+		s.eventually(2*spareFor, "no lease is left", func() bool { return s.keys(leaseKeys) == 0 })
+	})
+}
+
+func TestRequestsKeepTheirOrder(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		c := s.port("a").connect()
+		asks := []ask{create("/n", "", persistent)}
+		for i := range 1500 { // more than an entry or the line takes
+			asks = append(asks, set("/n", fmt.Sprint(i)), get("/n"))
+		}
+		c.send(asks...)
+		c.expect(wire.OK)
+		for i := range 1500 {
+			if c.expect(wire.OK).xid != int32(2*i+2) || c.expect(wire.OK).Text() != fmt.Sprint(i) {
+				s.Fatalf("write %d or its read is out of order", i)
+			}
+		}
+	})
+}
+
+func TestAnEventComesBeforeItsData(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		c := s.port("a").connect()
+		c.do(create("/n", "", persistent), watch(wire.GetData, "/n"))
+		if c.do(set("/n", "x")); fmt.Sprint(c.events) != "[changed /n]" {
+			s.Errorf("events before the answer: %v", c.events)
+		}
+	})
+}
+
+func TestWatches(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		a := s.port("a")
+		c, writer := a.connect(), s.port("b").connect()
+		add := func(path string, mode int32) ask { return ask{wire.AddWatch, wire.Writer{}.Text(path).Int32(mode)} }
+		find := func(op wire.Op, path string, kind int32) ask { return ask{op, wire.Writer{}.Text(path).Int32(kind)} }
+
+		c.fails(watch(wire.Exists, "/n"), wire.NoNode)
+		c.fails(watch(wire.GetData, "/m"), wire.NoNode)
+		writer.do(create("/n", "", persistent), create("/m", "", persistent), set("/n", "x"))
+		c.heard("created /n")
+
+		c.do(watch(wire.GetData, "/n"), watch(wire.GetChildren, "/n"), watch(wire.GetData, "/m"), find(wire.CheckWatches, "/m", 2), find(wire.RemoveWatches, "/m", 3))
+		c.fails(find(wire.RemoveWatches, "/m", 3), wire.NoWatcher)
+		writer.do(remove("/n"), remove("/m"))
+		c.heard("deleted /n")
+
+		c.do(add("/p", 0), add("/r", 1))
+		writer.do(create("/p", "", persistent), create("/p/x", "", persistent), set("/p/x", ""), set("/p", ""))
+		c.heard("created /p", "children /p", "changed /p")
+		writer.do(create("/r", "", persistent), create("/r/x", "", persistent), set("/r/x", ""))
+		writer.do(login("digest", "u:p"), createWith("/r/secret", "", persistent, []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "auth"}}}))
+		c.heard("created /r", "created /r/x", "changed /r/x")
+
+		c.do(bye)
+		if got := a.figure("zk_watch_count"); got != "0" {
+			s.Errorf("%s watches are left", got)
+		}
+	})
+}
+
+func TestASessionThatMovesHearsWhatItMissed(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		a, b := s.port("a"), s.port("b")
+		c, writer := a.connect(), a.connect()
+		c.do(create("/changed", "", persistent), create("/gone", "", persistent), create("/parent", "", persistent), create("/same", "", persistent))
+		seen := c.hello.Seen
+		c.sock.Close()
+		writer.do(set("/changed", "x"), remove("/gone"), create("/new", "", persistent), create("/parent/x", "", persistent))
+		c.moveTo(b)
+		c.do(ask{wire.SetWatches2, wire.Writer{}.Int64(seen).Texts([]string{"/changed", "/gone", "/same"}).Texts([]string{"/new", "/later"}).
+			Texts([]string{"/parent", "/same"}).Texts([]string{"/new"}).Texts([]string{"/parent"})})
+		c.heard("changed /changed", "deleted /gone", "created /new", "children /parent")
+		writer.do(set("/same", "x"), create("/later", "", persistent), create("/same/x", "", persistent), set("/new", "x"), set("/parent/x", "x"))
+		c.heard("changed /same", "created /later", "children /same", "changed /new", "changed /parent/x")
+	})
+}
+
+func TestTooManyWatchesAreRefused(t *testing.T) {
+	c, w := &conn{}, &watches{count: mostWatches - 2}
+	if !w.add(c, "/a", onData) || w.add(c, strings.Repeat("x", 256), onData) || !w.add(c, "/b", onData) || w.add(c, "/c", onData) || !w.add(c, "/a", onChildren) {
+		t.Errorf("%d watches", w.count)
+	}
+}
+
+func TestEmptyContainersGo(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		c := s.port("a").connect()
+		c.do(ask{wire.CreateContainer, create("/locks", "", container).body}, create("/locks/x", "", ephemeral), remove("/locks/x"))
+		s.Elapse(reapEvery + time.Second)
+		c.fails(get("/locks"), wire.NoNode)
+	})
+}
+
+func TestLogins(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		a := s.port("a")
+		owner, c := a.connect(), a.connect()
+		acl := []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "auth"}}}
+		owner.do(login("ip", ""), login("digest", "bob:password"), createWith("/secret", "", persistent, acl))
+		owner.do(createWith("/public", "", persistent, append(acl, wire.Grant{Rights: wire.MayRead, Identity: openACL[0].Identity})))
+		c.fails(get("/secret"), wire.NoAuth)
+		c.fails(watch(wire.Exists, "/secret"), wire.NoAuth)
+		readACL := ask{wire.GetACL, wire.Writer{}.Text("/public")}
+		if full, hidden := owner.do(readACL).Grants()[0].ID, c.do(readACL).Grants()[0].ID; full != digest("bob:password") || hidden != "bob:x" {
+			s.Errorf("the owner sees %q, and others %q", full, hidden)
+		}
+		if got := digest("super:test"); got != "super:D/InIHSb7yEEbrWz8b9l71RjZJU=" {
+			s.Errorf("the digest differs from ZooKeeper's: %s", got)
+		}
+		log, _ := s.Server().Get(context.Background(), logKeys, clientv3.WithPrefix())
+		for _, kv := range log.Kvs {
+			if strings.Contains(string(kv.Value), "password") {
+				s.Error("a password is in the log")
+			}
+		}
+		for _, refused := range []ask{login("x509", ""), {op: wire.SASL}, login("digest", strings.Repeat("u", tree.MostDigestBytes)+":p")} {
+			c := a.connect()
+			c.fails(refused, wire.AuthFailed)
+			s.eventually(time.Second, "the connection ends", c.hungUp)
+		}
+	})
+}
+
+func TestOddPackets(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		a := s.port("a")
+		c := a.connect()
+		c.fails(ask{op: 16}, wire.Unimplemented) // reconfig
+		for _, op := range []wire.Op{tree.OpOpen, tree.OpMove, tree.OpExpire, tree.OpReap} {
+			c.fails(ask{op: op}, wire.Unimplemented)
+		}
+		random := s.Rand()
+		for range 3000 {
+			op := wire.Op([]int{1 + random.IntN(22), 101, 103 + random.IntN(5)}[random.IntN(3)])
+			body := append([]ask{get("/"), create("/a", "", persistent), {body: wire.Writer{}.Part(wire.GetData).Text("/")}}[random.IntN(3)].body, make([]byte, 40)...)
+			body[random.IntN(len(body))] = byte(random.IntN(3) - 1)
+			c.send(ask{op, body[:random.IntN(len(body))]})
+			if _, ok := c.next(); !ok {
+				s.Fatalf("operation %d has ended the connection: %v", op, a.problems.Load())
+			}
+		}
+		c.do(create("/large", strings.Repeat("x", maxPacket-100), persistent))
+		c.send(set("/large", strings.Repeat("x", maxPacket)))
+		s.eventually(time.Second, "a packet above the limit ends the connection", c.hungUp)
+	})
+}
+
+func TestWords(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		a := s.port("a")
+		a.connect().do(create("/n", "", ephemeral))
+		for word, want := range map[string]string{
+			"ruok": "imok", "isro": "rw", "srvr": "Node count: 5\n", "stat": "Clients:\n /", "mntr": "zk_ephemerals_count\t1\n",
+			"envi": "zookeeper.version=3.9", "conf": "maxSessionTimeout=40000\n", "dump": "knows only ruok",
+		} {
+			if got := a.word(word); !strings.Contains(got, want) {
+				s.Errorf("%s: %q", word, got)
+			}
+		}
+		if a.LoseLeader(time.Minute); a.word("srvr") != notServing {
+			s.Error("a node without a majority says that it serves")
+		}
+	})
+}

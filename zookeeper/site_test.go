@@ -1,0 +1,458 @@
+package zookeeper
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/leaktest"
+	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+func TestMain(m *testing.M) { leaktest.Main(parallel.Tests{M: m}) }
+
+// A site is a real etcd in virtual time, with any number of ports on it.
+type site struct {
+	*testing.T
+	*nodetest.VirtualNode
+	quota int64
+	work  sync.WaitGroup
+	ends  []func()
+}
+
+func onSite(t *testing.T, seeds int, f func(s *site)) {
+	nodetest.Virtual(t, seeds, func(t *testing.T, v *nodetest.VirtualNode) {
+		s := &site{T: t, VirtualNode: v, quota: defaultQuota}
+		defer s.work.Wait()
+		defer func() {
+			v.Heal()
+			for _, end := range s.ends {
+				end()
+			}
+		}()
+		f(s)
+	})
+}
+
+// eventually waits for a condition, for at most that long in virtual time.
+func (s *site) eventually(within time.Duration, what string, holds func() bool) {
+	s.Helper()
+	for end := time.Now().Add(within); !holds(); time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(end) {
+			s.Fatalf("not within %v: %s", within, what)
+		}
+	}
+}
+
+// keys returns how many keys of the store have that prefix.
+func (s *site) keys(prefix string) int64 {
+	s.Helper()
+	answer, err := s.Server().Get(context.Background(), prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err != nil {
+		s.Fatal(err)
+	}
+	return answer.Count
+}
+
+// A testPort is Serve in a process of its own. A test can come between it and the store.
+type testPort struct {
+	*nodetest.Process
+	site     *site
+	arrivals chan net.Conn
+	closed   chan struct{}
+	closing  sync.Once
+	stop     func()
+	problems atomic.Pointer[[]Problem]
+	loads    atomic.Int64
+
+	onTxn     atomic.Pointer[func(ctx context.Context, key string, commit commit) (*clientv3.TxnResponse, error)]
+	onAnswer  atomic.Pointer[func(ctx context.Context, answer *clientv3.WatchResponse)]
+	onRenewal atomic.Pointer[func(answer *clientv3.LeaseKeepAliveResponse)]
+}
+
+type commit func(context.Context) (*clientv3.TxnResponse, error)
+
+func (s *site) port(name string) *testPort {
+	p := &testPort{Process: s.Process(name), site: s, arrivals: make(chan net.Conn), closed: make(chan struct{})}
+	ctx, cancel := context.WithCancel(p.Context())
+	client := clientv3.NewCtxClient(ctx)
+	client.KV, client.Watcher, client.Lease = tappedKV{p.Etcd().KV, p}, tappedWatcher{p.Etcd().Watcher, p}, tappedLease{p.Etcd().Lease, p}
+	served := make(chan struct{})
+	o := Options{App: "shop", Node: name, Quota: s.quota, Report: func(all []Problem) { p.problems.Store(&all) }}
+	go func() {
+		defer close(served)
+		if err := Serve(ctx, client, p, o); err != nil {
+			s.Errorf("Serve: %v", err)
+		}
+	}()
+	p.stop = func() { cancel(); <-served }
+	s.ends = append(s.ends, p.stop)
+	return p
+}
+
+func (p *testPort) Accept() (net.Conn, error) {
+	select {
+	case sock := <-p.arrivals:
+		return sock, nil
+	case <-p.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (p *testPort) Close() error   { p.closing.Do(func() { close(p.closed) }); return nil }
+func (p *testPort) Addr() net.Addr { return &net.TCPAddr{} }
+
+func (p *testPort) dial() net.Conn {
+	ours, theirs := net.Pipe()
+	select {
+	case p.arrivals <- theirs:
+	case <-p.closed:
+		theirs.Close()
+	}
+	return ours
+}
+
+// shows reports whether the port has a problem with that code and those words.
+func (p *testPort) shows(code, words string) bool {
+	all := p.problems.Load()
+	return all != nil && slices.ContainsFunc(*all, func(one Problem) bool { return one.Code == code && strings.Contains(one.String(), words) })
+}
+
+func (p *testPort) word(word string) string {
+	sock := p.dial()
+	defer sock.Close()
+	sock.Write([]byte(word))
+	answer, _ := io.ReadAll(sock)
+	return string(answer)
+}
+
+// figure returns one line of mntr.
+func (p *testPort) figure(name string) string {
+	_, rest, _ := strings.Cut(p.word("mntr"), name+"\t")
+	value, _, _ := strings.Cut(rest, "\n")
+	return value
+}
+
+// tap lets f decide about each transaction. key is that of its first operation.
+func (p *testPort) tap(f func(ctx context.Context, key string, commit commit) (*clientv3.TxnResponse, error)) {
+	p.onTxn.Store(&f)
+}
+
+// refuse makes the store refuse the transactions for which f is true, until the returned function is called.
+func (p *testPort) refuse(f func(ctx context.Context, key string) bool) (end func()) {
+	p.tap(func(ctx context.Context, key string, commit commit) (*clientv3.TxnResponse, error) {
+		if f(ctx, key) {
+			return nil, errors.New("refused")
+		}
+		return commit(ctx)
+	})
+	return func() { p.onTxn.Store(nil) }
+}
+
+// holdWatch keeps the answers of the watch from the port, until the returned function is called.
+func (p *testPort) holdWatch() (release func()) {
+	released := make(chan struct{})
+	hold := func(ctx context.Context, _ *clientv3.WatchResponse) {
+		select {
+		case <-released:
+		case <-ctx.Done():
+		}
+	}
+	p.onAnswer.Store(&hold)
+	return func() { close(released) }
+}
+
+type tappedKV struct {
+	clientv3.KV
+	port *testPort
+}
+
+func (kv tappedKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	if key == rootKey {
+		kv.port.loads.Add(1)
+	}
+	return kv.KV.Get(ctx, key, opts...)
+}
+
+func (kv tappedKV) Txn(ctx context.Context) clientv3.Txn { return &tappedTxn{tappedKV: kv, ctx: ctx} }
+
+type tappedTxn struct {
+	tappedKV
+	ctx    context.Context
+	guards []clientv3.Cmp
+	ops    []clientv3.Op
+}
+
+func (t *tappedTxn) If(guards ...clientv3.Cmp) clientv3.Txn { t.guards = guards; return t }
+func (t *tappedTxn) Then(ops ...clientv3.Op) clientv3.Txn   { t.ops = ops; return t }
+func (t *tappedTxn) Else(...clientv3.Op) clientv3.Txn       { panic("not used") }
+
+func (t *tappedTxn) Commit() (*clientv3.TxnResponse, error) {
+	commit := func(ctx context.Context) (*clientv3.TxnResponse, error) {
+		return t.KV.Txn(ctx).If(t.guards...).Then(t.ops...).Commit()
+	}
+	if tap := t.port.onTxn.Load(); tap != nil {
+		return (*tap)(t.ctx, string(t.ops[0].KeyBytes()), commit)
+	}
+	return commit(t.ctx)
+}
+
+type tappedWatcher struct {
+	clientv3.Watcher
+	port *testPort
+}
+
+func (w tappedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	from, to := w.Watcher.Watch(ctx, key, opts...), make(chan clientv3.WatchResponse)
+	w.port.site.work.Go(func() {
+		defer close(to)
+		for answer := range from {
+			if tap := w.port.onAnswer.Load(); tap != nil {
+				(*tap)(ctx, &answer)
+			}
+			select {
+			case to <- answer:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return to
+}
+
+type tappedLease struct {
+	clientv3.Lease
+	port *testPort
+}
+
+func (l tappedLease) KeepAliveOnce(ctx context.Context, id clientv3.LeaseID) (*clientv3.LeaseKeepAliveResponse, error) {
+	answer, err := l.Lease.KeepAliveOnce(ctx, id)
+	if tap := l.port.onRenewal.Load(); tap != nil && err == nil {
+		(*tap)(answer)
+	}
+	return answer, err
+}
+
+// A client is a ZooKeeper client without any cleverness. It pings each second.
+type client struct {
+	*testing.T
+	work    *sync.WaitGroup
+	hello   wire.Hello
+	sock    net.Conn
+	packets chan packet // is closed when the connection ends
+	heardAt atomic.Pointer[time.Time]
+	silent  atomic.Bool
+	events  []string // those that next has passed over
+}
+
+type packet struct {
+	xid  int32
+	zxid int64
+	code wire.Code
+	*wire.Reader
+}
+
+const testTimeout = 12 * time.Second
+
+var errExpired = errors.New("the session has expired")
+
+// connect opens a session.
+func (p *testPort) connect() *client {
+	p.site.Helper()
+	c := &client{T: p.site.T, work: &p.site.work, hello: wire.Hello{Timeout: int32(testTimeout.Milliseconds()), Modern: true}}
+	c.moveTo(p)
+	return c
+}
+
+// moveTo takes the session to a port, and leaves the former connection open.
+func (c *client) moveTo(p *testPort) {
+	c.Helper()
+	if err := c.greet(p.dial()); err != nil {
+		c.Fatalf("connect to %s: %v", p.Name(), err)
+	}
+}
+
+func (c *client) greet(sock net.Conn) error {
+	from := bufio.NewReader(sock)
+	sock.Write(wire.Writer{}.Hello(c.hello))
+	first, err := wire.ReadPacket(from, maxHello)
+	welcome := wire.Read(first).Welcome()
+	if err != nil || welcome.Timeout == 0 {
+		sock.Close()
+		return cmp.Or(err, errExpired)
+	}
+	welcome.Seen = c.hello.Seen
+	packets, ended := make(chan packet, 1<<14), make(chan struct{})
+	c.hello, c.sock, c.packets = welcome, sock, packets
+	c.work.Go(func() {
+		defer close(packets)
+		defer close(ended)
+		for {
+			b, err := wire.ReadPacket(from, 64<<20)
+			if err != nil {
+				return
+			}
+			r := wire.Read(b)
+			c.heardAt.Store(new(time.Now()))
+			if p := (packet{r.Int32(), r.Int64(), wire.Code(r.Int32()), r}); p.xid != -2 {
+				packets <- p
+			}
+		}
+	})
+	c.work.Go(func() {
+		for {
+			select {
+			case <-ended:
+				return
+			case <-time.After(time.Second):
+				if !c.silent.Load() {
+					sock.Write(wire.Writer{}.Request(-2, wire.Ping, nil))
+				}
+			}
+		}
+	})
+	return nil
+}
+
+// An ask is a request without its number.
+type ask struct {
+	op   wire.Op
+	body wire.Writer
+}
+
+const (
+	persistent, ephemeral, sequential, container = 0, 1, 2, 4
+)
+
+var openACL = []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "world", ID: "anyone"}}}
+
+func createWith(path, data string, mode int32, acl []wire.Grant) ask {
+	return ask{wire.Create, wire.Writer{}.Text(path).Text(data).Grants(acl).Int32(mode)}
+}
+func create(path, data string, mode int32) ask { return createWith(path, data, mode, openACL) }
+func set(path, data string) ask {
+	return ask{wire.SetData, wire.Writer{}.Text(path).Text(data).Int32(-1)}
+}
+func remove(path string) ask            { return ask{wire.Delete, wire.Writer{}.Text(path).Int32(-1)} }
+func get(path string) ask               { return ask{wire.GetData, wire.Writer{}.Text(path).Bool(false)} }
+func children(path string) ask          { return ask{wire.GetChildren, get(path).body} }
+func watch(op wire.Op, path string) ask { return ask{op, wire.Writer{}.Text(path).Bool(true)} }
+func login(scheme, text string) ask {
+	return ask{wire.Auth, wire.Writer{}.Int32(0).Text(scheme).Text(text)}
+}
+
+var catchUp, bye = ask{wire.Sync, wire.Writer{}.Text("/")}, ask{op: wire.Close}
+
+// send writes requests without waiting for their answers.
+func (c *client) send(asks ...ask) {
+	var w wire.Writer
+	for i, a := range asks {
+		w = w.Request(int32(i+1), a.op, a.body)
+	}
+	c.sock.Write(w)
+}
+
+// next returns the next answer. ok is false if the connection has ended.
+func (c *client) next() (p packet, ok bool) {
+	for {
+		select {
+		case p, ok = <-c.packets:
+		case <-time.After(10 * time.Minute):
+			c.Error("no answer in ten minutes")
+		}
+		if !ok {
+			return p, false
+		}
+		if p.xid != wire.EventXid {
+			c.hello.Seen = p.zxid
+			return p, true
+		}
+		event, _, path := p.Int32(), p.Int32(), p.Text()
+		c.events = append(c.events, [...]string{1: "created", "deleted", "changed", "children"}[event]+" "+path)
+	}
+}
+
+// expect returns the next answer, which must have that code.
+func (c *client) expect(code wire.Code) packet {
+	c.Helper()
+	p, ok := c.next()
+	if !ok || p.code != code {
+		c.Fatalf("answer %d has the code %d, want %d; connected: %v", p.xid, p.code, code, ok)
+	}
+	return p
+}
+
+// do sends requests that must succeed, and returns the last answer.
+func (c *client) do(asks ...ask) (last packet) {
+	c.Helper()
+	c.send(asks...)
+	for range asks {
+		last = c.expect(wire.OK)
+	}
+	return last
+}
+
+func (c *client) fails(a ask, code wire.Code) {
+	c.Helper()
+	c.send(a)
+	c.expect(code)
+}
+
+// has reports whether a znode exists, after a sync.
+func (c *client) has(path string) bool {
+	c.Helper()
+	c.do(catchUp)
+	c.send(get(path))
+	p, ok := c.next()
+	if !ok {
+		c.Fatal("the connection has ended")
+	}
+	return p.code == wire.OK
+}
+
+// heard checks the events since its last call, after a sync.
+func (c *client) heard(want ...string) {
+	c.Helper()
+	if c.do(catchUp); !slices.Equal(c.events, want) {
+		c.Errorf("events %q, want %q", c.events, want)
+	}
+	c.events = nil
+}
+
+// hungUp reports whether the server has closed the connection. It passes over answers.
+func (c *client) hungUp() bool {
+	for {
+		select {
+		case _, ok := <-c.packets:
+			if !ok {
+				return true
+			}
+		default:
+			return false
+		}
+	}
+}
+
+// fill writes so many KiB into the log.
+func (c *client) fill(kib int) {
+	c.Helper()
+	path := c.do(create("/fill", "", sequential)).Text()
+	for i := range (kib + 15) / 16 {
+		c.do(set(path, fmt.Sprintf("%16384d", i)))
+	}
+	c.do(remove(path))
+}

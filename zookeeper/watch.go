@@ -1,0 +1,191 @@
+package zookeeper
+
+import (
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+// mostWatches bounds the watches of all connections of one port. Each 256 bytes of a path count as one more.
+const mostWatches = 500_000
+
+// watchKinds is a set of the ways in which one connection watches one path.
+type watchKinds uint8
+
+const (
+	onData     watchKinds = 1 << iota // once, for the znode's creation, data or deletion
+	onChildren                        // once, for its list of children or its deletion
+	lasting                           // for all of these, again and again
+	recursive                         // as onData, again and again, and for all znodes below it too
+
+	anyKind = onData | onChildren | lasting | recursive
+)
+
+// watches are those of all connections of a server. They are not in the log: a client that moves sets them again.
+type watches struct {
+	byPath map[string]map[*conn]watchKinds
+	count  int
+}
+
+func watchCost(path string) int { return 1 + len(path)/256 }
+
+// add reports false if there are too many watches.
+func (w *watches) add(c *conn, path string, kinds watchKinds) bool {
+	if w.byPath[path][c] == 0 {
+		if w.count+watchCost(path) > mostWatches {
+			return false
+		}
+		w.count += watchCost(path)
+	}
+	if w.byPath == nil {
+		w.byPath = map[string]map[*conn]watchKinds{}
+	}
+	if w.byPath[path] == nil {
+		w.byPath[path] = map[*conn]watchKinds{}
+	}
+	if c.watched == nil {
+		c.watched = map[string]struct{}{}
+	}
+	w.byPath[path][c] |= kinds
+	c.watched[path] = struct{}{}
+	return true
+}
+
+func (w *watches) remove(c *conn, path string, kinds watchKinds) {
+	all := w.byPath[path]
+	if all[c] == 0 {
+		return
+	}
+	if all[c] &^= kinds; all[c] != 0 {
+		return
+	}
+	w.count -= watchCost(path)
+	delete(c.watched, path)
+	if delete(all, c); len(all) == 0 {
+		delete(w.byPath, path)
+	}
+}
+
+// forget removes all watches of a connection.
+func (w *watches) forget(c *conn) {
+	for path := range c.watched {
+		w.remove(c, path, anyKind)
+	}
+}
+
+// fire tells each connection of an event once, however many of its watches match.
+func (w *watches) fire(e tree.Event) {
+	if w.count == 0 {
+		return
+	}
+	once := onData
+	switch e.Type {
+	case wire.ChildrenChanged:
+		once = onChildren
+	case wire.Deleted:
+		once = onData | onChildren
+	}
+	hearers := map[*conn]bool{}
+	for c, kinds := range w.byPath[e.Path] {
+		if kinds&(once|lasting) != 0 {
+			hearers[c] = true
+			w.remove(c, e.Path, once)
+		}
+	}
+	for path := e.Path; e.Type != wire.ChildrenChanged; path, _ = tree.Split(path) {
+		for c, kinds := range w.byPath[path] {
+			if kinds&recursive != 0 {
+				hearers[c] = true
+			}
+		}
+		if path == "/" {
+			break
+		}
+	}
+	for c := range hearers {
+		if c.session.May(wire.MayRead, e.ACL) {
+			c.tell(e.Type, e.Path)
+		}
+	}
+}
+
+func (c *conn) tell(event wire.EventType, path string) {
+	const connected = 3 // the state of the session
+	c.push(c.out.Answer(wire.EventXid, -1, wire.OK, wire.Writer{}.Int32(int32(event)).Int32(connected).Text(path)))
+}
+
+// watch sets a watch, and reports whether it could.
+func (c *conn) watch(path string, kinds watchKinds) bool {
+	s := c.server
+	if c.closing || s.watches.add(c, path, kinds) {
+		return true
+	}
+	s.warn("the ZooKeeper port refuses watches, since it has too many: watch a subtree with one recursive watch, or spread the clients over more nodes", "limit", mostWatches)
+	return false
+}
+
+func (c *conn) addWatch(path string, mode int32) wire.Code {
+	kind, ok := map[int32]watchKinds{0: lasting, 1: recursive}[mode]
+	switch {
+	case !ok:
+		return wire.BadArguments
+	case !c.watch(path, kind):
+		return wire.SystemError
+	}
+	return wire.OK
+}
+
+// findWatches looks for watches of this connection, by ZooKeeper's number for their type.
+func (c *conn) findWatches(path string, watcherType int32, remove bool) wire.Code {
+	w := &c.server.watches
+	kinds := map[int32]watchKinds{1: onChildren, 2: onData, 3: anyKind, 4: lasting, 5: recursive}[watcherType]
+	if w.byPath[path][c]&kinds == 0 {
+		return wire.NoWatcher
+	}
+	if remove {
+		w.remove(c, path, kinds)
+	}
+	return wire.OK
+}
+
+// resumeWatches sets the watches that a client had on its former connection. A watch whose znode has changed since
+// the client's last zxid fires at once. As in ZooKeeper, the lasting kinds do not tell what they have missed.
+func (c *conn) resumeWatches(r *wire.Reader, withLasting bool) wire.Code {
+	t, seen, ok := c.server.tree, r.Int64(), true
+	resume := func(kind watchKinds, missed func(now wire.Stat, exists bool) wire.EventType) {
+		for _, path := range r.Texts() {
+			if event := missed(stat(t, path)); event != 0 {
+				c.tell(event, path)
+			} else {
+				ok = ok && c.watch(path, kind)
+			}
+		}
+	}
+	changed := func(exists bool, zxid int64, event wire.EventType) wire.EventType {
+		switch {
+		case !exists:
+			return wire.Deleted
+		case zxid > seen:
+			return event
+		}
+		return 0
+	}
+	resume(onData, func(now wire.Stat, exists bool) wire.EventType { return changed(exists, now.Mzxid, wire.DataChanged) })
+	resume(onData, func(_ wire.Stat, exists bool) wire.EventType { // those on znodes that did not exist
+		if exists {
+			return wire.Created
+		}
+		return 0
+	})
+	resume(onChildren, func(now wire.Stat, exists bool) wire.EventType {
+		return changed(exists, now.Pzxid, wire.ChildrenChanged)
+	})
+	if withLasting {
+		nothing := func(wire.Stat, bool) wire.EventType { return 0 }
+		resume(lasting, nothing)
+		resume(recursive, nothing)
+	}
+	if !ok { // clients do not look at this answer, and would wait for events that never come
+		c.hangUp()
+	}
+	return wire.OK
+}

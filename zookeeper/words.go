@@ -1,0 +1,108 @@
+package zookeeper
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+)
+
+// version is that of the ZooKeeper whose answers this port gives. Clients choose their features by it.
+const version = "3.9.0-quorate"
+
+const (
+	wordWithin = 2 * time.Second
+	notServing = "This ZooKeeper instance is not currently serving requests\n" // health checks look for these words
+)
+
+// answerWord answers the commands of four letters that health checks and tools send.
+func (s *server) answerWord(word string, local net.Addr) (answer string) {
+	switch word {
+	case "ruok":
+		return "imok"
+	case "envi":
+		return "Environment:\nzookeeper.version=" + version + "\n"
+	case "conf":
+		_, port, _ := net.SplitHostPort(local.String())
+		return fmt.Sprintf("clientPort=%s\nminSessionTimeout=%d\nmaxSessionTimeout=%d\n", port, leastTimeout.Milliseconds(), mostTimeout.Milliseconds())
+	case "isro", "srvr", "stat", "mntr":
+	default:
+		return "This server knows only ruok, isro, srvr, stat, mntr, envi and conf.\n"
+	}
+	ctx, cancel := context.WithTimeout(s.life, wordWithin)
+	defer cancel()
+	if _, _, err := s.askMajority(ctx); err != nil {
+		return notServing
+	}
+	s.locked(func() {
+		switch word {
+		case "isro":
+			answer = "rw"
+		case "mntr":
+			answer = s.monitor()
+		default:
+			answer = s.describe(word == "stat")
+		}
+	})
+	return answer
+}
+
+// outstanding returns how many requests wait.
+func (s *server) outstanding() (n int) {
+	for _, c := range s.conns {
+		n += len(c.line.waiting)
+	}
+	return n
+}
+
+// describe answers srvr and stat. Tools parse that text, so it has all of ZooKeeper's lines, although latencies
+// are not measured. Each node has the whole tree and takes writes, which is nearest to the mode "standalone".
+func (s *server) describe(withClients bool) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "Zookeeper version: %s, built on 01/01/1970 00:00 UTC\n", version)
+	if withClients {
+		b.WriteString("Clients:\n")
+		for _, c := range s.conns {
+			fmt.Fprintf(&b, " /%s[1](queued=%d)\n", c.sock.RemoteAddr(), len(c.line.waiting))
+		}
+		b.WriteString("\n")
+	}
+	znodes, _ := s.tree.Count()
+	fmt.Fprintf(&b, "Latency min/avg/max: 0/0/0\nReceived: %d\nSent: %d\nConnections: %d\nOutstanding: %d\nZxid: 0x%x\nMode: standalone\nNode count: %d\n",
+		s.received, s.sent, len(s.conns), s.outstanding(), s.tree.Zxid(), znodes)
+	return b.String()
+}
+
+// monitor answers mntr.
+func (s *server) monitor() string {
+	znodes, sessions := s.tree.Count()
+	ephemerals := 0
+	for session := range s.tree.Sessions() {
+		ephemerals += len(session.Ephemerals())
+	}
+	var b strings.Builder
+	for _, line := range []struct {
+		name  string
+		value any
+	}{
+		{"zk_version", version},
+		{"zk_server_state", "standalone"},
+		{"zk_packets_received", s.received},
+		{"zk_packets_sent", s.sent},
+		{"zk_num_alive_connections", len(s.conns)},
+		{"zk_outstanding_requests", s.outstanding()},
+		{"zk_znode_count", znodes},
+		{"zk_watch_count", s.watches.count},
+		{"zk_ephemerals_count", ephemerals},
+		{"zk_global_sessions", sessions},
+		{"zk_approximate_data_size", s.tree.Size()},
+		{"quorate_data_size_limit", s.treeLimit()},
+		{"quorate_log_bytes", s.log.unsaved()},
+		{"quorate_checkpoint_bytes", s.log.base.bytes},
+		{"quorate_tree_sum", s.tree.Sum()},
+	} {
+		fmt.Fprintf(&b, "%s\t%v\n", line.name, line.value)
+	}
+	return b.String()
+}

@@ -1,0 +1,182 @@
+package zookeeper
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/zookeeper/internal/tree"
+	"github.com/quorate/quorate/zookeeper/internal/wire"
+)
+
+// entryBytes is the size at which an entry takes no further item.
+const entryBytes = 256 << 10
+
+// A request is one packet of a client, or an item of the server's own.
+type request struct {
+	tree.Item
+	conn    *conn // nil if nobody waits for the answer
+	xid     int32
+	refusal wire.Code // if set, this is the answer, and the request does not enter the log
+}
+
+// A lane carries requests into the log, in their order. It has one entry on its way at a time, and the next entry
+// takes all that has queued up meanwhile.
+//
+// A server has two lanes, because an entry that the store refuses must be sent until it is in. While that holds up
+// the normal lane, sessions still begin, move and end in the urgent one, and locks are released. The urgent lane
+// passes the pace, and may use the store's reserve.
+type lane struct {
+	letter string
+	queue  []*request
+	wake   chan struct{} // the queue has grown
+
+	flying []*request // those of the entry that is on its way
+	key    string     // that entry's key at the last try
+}
+
+func newLane(letter string) lane { return lane{letter: letter, wake: make(chan struct{}, 1)} }
+
+func (l *lane) add(r *request) {
+	l.queue = append(l.queue, r)
+	wait.Poke(l.wake)
+}
+
+// board moves requests from the queue into an entry: at least one, and then up to so many bytes.
+func (l *lane) board(bytes int) (items []tree.Item) {
+	for _, r := range l.queue {
+		if bytes -= r.Size(); len(items) == tree.MostItems || bytes < 0 && len(items) > 0 {
+			break
+		}
+		items = append(items, r.Item)
+	}
+	l.flying = slices.Clone(l.queue[:len(items)])
+	l.queue = slices.Delete(l.queue, 0, len(items))
+	return items
+}
+
+// land returns the requests of the entry with that key, if it is this lane's.
+func (l *lane) land(key string) (landed []*request) {
+	if key == l.key {
+		landed, l.flying = l.flying, nil
+	}
+	return landed
+}
+
+// write turns the queue of a lane into entries, until the server ends.
+func (s *server) write(l *lane) {
+	for n := int64(0); ; n++ {
+		entry, ok := s.nextEntry(l)
+		if !ok {
+			return
+		}
+		s.deliver(l, s.name+"-"+l.letter+strconv.FormatInt(n, 36), string(entry.Encode()))
+	}
+}
+
+// nextEntry waits until the lane has requests and may write. ok is false if the server has ended.
+func (s *server) nextEntry(l *lane) (entry tree.Entry, ok bool) {
+	for s.life.Err() == nil {
+		var turn <-chan time.Time
+		s.locked(func() {
+			if len(l.queue) == 0 {
+				return
+			}
+			now, bytes, pause := time.Now(), entryBytes, time.Duration(0)
+			if l == &s.normal {
+				bytes, pause = s.mayWrite(now)
+			}
+			if pause > 0 {
+				turn = time.After(pause)
+				return
+			}
+			entry = tree.Entry{Time: now.UnixMilli(), Limit: s.treeLimit(), Items: l.board(bytes)}
+		})
+		if entry.Items != nil {
+			return entry, true
+		}
+		select {
+		case <-l.wake:
+		case <-turn:
+		case <-s.life.Done():
+		}
+	}
+	return entry, false
+}
+
+// deliver returns once the watch has brought the entry, or the server has ended. The entry counts once, however
+// often it is sent and however late a try arrives:
+//
+//   - It is put only if its key is new.
+//   - A checkpoint deletes that key, but only after a cut. So it is also put only while its generation lasts. When
+//     the server sees a cut, it has seen all before it, and so knows whether the entry is in.
+//
+// A refusal proves nothing about an earlier try. So an entry is never given up, and never changed.
+func (s *server) deliver(l *lane, name, entry string) {
+	ctx := s.life
+	if l == &s.urgent {
+		ctx = space.Reserve(ctx)
+	}
+	var answered int64 // the generation for which the store has given an answer
+	for try := 0; s.life.Err() == nil; {
+		var gen int64
+		var key string
+		s.locked(func() {
+			if l.flying != nil {
+				gen, key = s.log.gen, logKeys+hex(s.log.gen)+"/"+name
+				l.key = key
+			}
+		})
+		if key == "" {
+			return
+		}
+		if gen == answered { // after an answer, the watch has brought neither the entry nor a cut
+			s.fail(errOtherData)
+			return
+		}
+		answer, err := s.commit(ctx, try, []clientv3.Cmp{modifiedAt(cutKey, gen), modifiedAt(key, 0)}, clientv3.OpPut(key, entry))
+		if err != nil {
+			wait.Pause(s.life, try)
+			try++
+		} else if s.reach(s.life, answer.Header.Revision, askProgressEvery) == nil {
+			answered = gen
+		}
+	}
+}
+
+// commit makes one try of a transaction.
+func (s *server) commit(ctx context.Context, try int, guards []clientv3.Cmp, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
+	ctx, cancel := forTry(ctx, try)
+	defer cancel()
+	return s.client.Txn(ctx).If(guards...).Then(ops...).Commit()
+}
+
+// forTry bounds one try of a call. The first is short, since a call to a leader that dies gets no answer. Later
+// ones are long enough for a slow disk.
+func forTry(ctx context.Context, try int) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, time.Second<<min(try, 3))
+}
+
+// dropFenced takes the requests out of the queues that could only fail: their session has ended, or has another
+// connection. So the queues stay bounded while the log stands still and clients connect again and again.
+func (s *server) dropFenced() {
+	fenced := func(r *request) bool {
+		session := s.tree.Session(r.Session)
+		switch r.Op {
+		case tree.OpReap:
+			return false
+		case tree.OpOpen, tree.OpMove:
+			return r.conn.closing
+		case tree.OpExpire:
+			return session == nil
+		}
+		return session == nil || session.Conn != r.Conn
+	}
+	s.normal.queue = slices.DeleteFunc(s.normal.queue, fenced)
+	s.urgent.queue = slices.DeleteFunc(s.urgent.queue, fenced)
+}
