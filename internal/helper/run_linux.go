@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
+	"time"
 )
 
 // strays returns the living processes that have the mark and left the group. Unless session is
@@ -38,17 +40,48 @@ func (r *Run) strays(session int, own bool) (all []*os.Process) {
 }
 
 func (r *Run) marked(pid int, own bool) bool {
-	env, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/environ")
-	if err != nil {
-		return false // it has ended, or is another user's
-	}
-	for v := range bytes.SplitSeq(env, []byte{0}) {
+	for v := range bytes.SplitSeq(environment(pid), []byte{0}) {
 		if marks, ok := strings.CutPrefix(string(v), markVariable+"="); ok {
 			all := strings.Split(marks, ":")
 			return slices.Contains(all, r.Mark) && (!own || all[len(all)-1] == r.Mark)
 		}
 	}
 	return false
+}
+
+// environment returns the environment of a process; nil if it has ended, or is another user's. In the
+// middle of exec a process shows none, and would pass for a stranger. So environment waits for that
+// to end, for about a second at most.
+func environment(pid int) []byte {
+	for range 1000 {
+		env, err := readAtOnce("/proc/" + strconv.Itoa(pid) + "/environ")
+		if err != nil || len(env) > 0 {
+			return env
+		}
+		// Zombies and the kernel's threads have no memory. exec enters the address of the code last.
+		const memory, code, envStart, envEnd = 20, 23, 47, 48
+		f := stat(pid)
+		if len(f) <= envEnd || string(f[memory]) == "0" || string(f[code]) != "0" && bytes.Equal(f[envStart], f[envEnd]) {
+			break
+		}
+		time.Sleep(time.Millisecond)
+	}
+	return nil
+}
+
+// readAtOnce reads a file of /proc with one call. An exec between two calls would cut the text short.
+func readAtOnce(path string) ([]byte, error) {
+	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer syscall.Close(fd)
+	for size := 8 << 10; ; size *= 4 {
+		text := make([]byte, size)
+		if n, err := syscall.Pread(fd, text, 0); err != nil || n < size {
+			return text[:max(n, 0)], err
+		}
+	}
 }
 
 // onlyZombies reports whether all processes left in the group are dead and only wait for their

@@ -3,8 +3,10 @@ package helper
 import (
 	"os"
 	"os/exec"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // The command of an inner run gets TERM from its own wrapper alone: with a second one, many programs give
@@ -33,5 +35,24 @@ func TestSignalsOfTheOuterRun(t *testing.T) {
 	command.Wait()
 	if s := command.ProcessState.Sys().(syscall.WaitStatus); s.Signal() != syscall.SIGKILL {
 		t.Errorf("the inner command ended by %v", s.Signal())
+	}
+}
+
+// A process belongs to its run also in the middle of exec, when it shows no environment.
+func TestStrayThatChangesItsProgram(t *testing.T) {
+	run, env := NewRun(append(os.Environ(), "LONG="+strings.Repeat("x", 20<<10)))
+	const again = `exec sh -c "$0" "$0"`
+	cmd := exec.Command("sh", "-c", again, again)
+	cmd.Env, cmd.SysProcAttr = env, &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer cmd.Wait()
+	defer cmd.Process.Kill()
+	for range 200 {
+		if !run.marked(cmd.Process.Pid, true) {
+			t.Fatal("a living process of the run passes for a stranger")
+		}
+		time.Sleep(50 * time.Microsecond) // on one processor, the shell goes on only now
 	}
 }
