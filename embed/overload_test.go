@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/space"
+	"go.etcd.io/etcd/api/v3/version"
 )
 
 // revokeMany ends 200 leases through c, and checks that they share the commits of m. The commits
@@ -94,6 +96,13 @@ func TestBacklogAndCopy(t *testing.T) {
 			}
 		}
 	}
+	// etcd applies names and the version under a lock that each arriving message needs. A member that
+	// was stalled there would hear nothing.
+	eventually(t, "it has applied the cluster's start", func() bool {
+		v := slow.Server().ClusterVersion()
+		return v != nil && v.String() == version.Cluster(version.Version)+".0" &&
+			!slices.ContainsFunc(slow.Members(), func(m embed.MemberInfo) bool { return m.Name == "" })
+	})
 	old := slow.Server().Backend()
 	resume := slow.Stall()
 	defer resume()
