@@ -31,7 +31,7 @@ func (l *lines) String() string {
 }
 
 // slow are the warnings of etcd's on a machine that is busy with other tests. They are right.
-var slow = regexp.MustCompile(`(?m)^.* msg="[^"]*took too long(, leader is overloaded[^"]*)?".*\n`)
+var slow = regexp.MustCompile(`(?m)^.* msg="([^"]*took too long(, leader is overloaded[^"]*)?|slow fdatasync)".*\n`)
 
 // A healthy start warns of nothing: that nodes wait for each other is over in seconds.
 func TestHealthyStartIsQuiet(t *testing.T) {

@@ -61,7 +61,7 @@ func TestMountedHandler(t *testing.T) {
 			{"localhost:8080", "", "same-origin", "GET", 200},
 			{"localhost:8080", "", "none", "GET", 200},
 		}},
-		{"Nothing can be changed, unless the program sets `Write` or `Hold`: other methods than GET, HEAD and OPTIONS get 405.", read, []request{
+		{"Nothing can be changed, unless the program sets `Write`, `Hold` or `Operate`: other methods than GET, HEAD and OPTIONS get 405.", read, []request{
 			{"localhost:8080", "", "", "POST", 405},
 			{"localhost:8080", "", "none", "DELETE", 405},
 			{"acme.example", "https://acme.example", "same-origin", "PUT", 405},
@@ -80,6 +80,7 @@ func TestMountedHandler(t *testing.T) {
 			{"acme.example", "https://evil.example", "cross-site", "POST", 403},
 			{"acme.example", "null", "", "DELETE", 403},
 		}},
+		{"With `Operate`, they may take locks and items from their holders, read earlier values of settings, and remove data.", write, nil}, // see TestHandlerOperates in node
 		{"Topics are served only with `Topics`. Then `Write` lets callers publish, and `Hold` lets them be subscribers.", write, nil}, // see TestHandlerTopics in node
 	}
 	page, err := os.ReadFile("../../SECURITY.md")

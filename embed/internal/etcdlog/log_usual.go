@@ -31,7 +31,8 @@ var usual = map[string]string{
 	"waiting for ReadIndex response took too long, retrying":                               "said twice a second while there is no leader, which Status says",
 	"ignored out-of-date read index response; local node read indexes queueing up and waiting to be in sync with leader": "the answer to a question that was asked again, as above",
 	"failed to receive lease keepalive request from gRPC stream":                                                         "a guest is sent to the leader, or has gone; it renews elsewhere or loses its lease",
-	"failed to find remote peer in cluster":                                                                              "said by a member that stops, of those it has just let go",
+	"request stats":                         "a slow request over gRPC; the server says itself that it took too long",
+	"failed to find remote peer in cluster": "said by a member that stops, of those it has just let go",
 }
 
 // stillApplying is the end of a raft warning whose beginning varies. raft logs it
