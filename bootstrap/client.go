@@ -62,8 +62,9 @@ type Client struct {
 
 // heard is the result of a request.
 type heard struct {
-	answer *Answer // the last answer; nil if there was never one
-	err    error   // why the last request failed
+	answer *Answer   // the last answer; nil if there was never one
+	when   time.Time // of that answer
+	err    error     // why the last request failed
 }
 
 func (h heard) member(home Hash) bool {
@@ -176,7 +177,7 @@ func (c *Client) ask(ctx context.Context, addrs []netip.AddrPort) {
 	for _, at := range addrs {
 		go func() {
 			a, err := c.cfg.Ask(ctx, at, Caller{})
-			results <- result{at, heard{&a, err}}
+			results <- result{at, heard{&a, time.Now(), err}}
 		}()
 	}
 	var late *time.Timer
@@ -184,7 +185,7 @@ func (c *Client) ask(ctx context.Context, addrs []netip.AddrPort) {
 		r := <-results
 		switch {
 		case r.err != nil:
-			r.answer = c.answers[r.at].answer
+			r.answer, r.when = c.answers[r.at].answer, c.answers[r.at].when
 		case late == nil && r.leads(c.home), late == nil && c.home == (Hash{}) && r.leads(r.answer.Member):
 			late = time.AfterFunc(clientMore, cancel)
 			defer late.Stop()

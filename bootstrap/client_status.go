@@ -51,11 +51,16 @@ func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
 // because the client then asks no other node.
 func (c *Client) nodeStatus(e ListEntry, led bool) NodeStatus {
 	n := NodeStatus{ID: e.Node, RPCAddr: e.RPC, Founder: Founder{ID: e.Node, RPC: e.RPC, PeerURL: e.URL}}
+	var newest heard // an older answer may be from an address that the node has left
 	for _, h := range c.answers {
-		if a := h.answer; a != nil && a.ID == e.Node {
-			n.Name, n.Version, n.Founder, n.Member, n.Voters = a.Name, a.Version, a.Advertise, a.Member, a.Voters
-			n.RPC = n.RPC || h.err == nil
+		if h.answer != nil && h.answer.ID == e.Node {
+			if n.RPC = n.RPC || h.err == nil; h.when.After(newest.when) {
+				newest = h
+			}
 		}
+	}
+	if a := newest.answer; a != nil {
+		n.Name, n.Version, n.Founder, n.Member, n.Voters = a.Name, a.Version, a.Advertise, a.Member, a.Voters
 	}
 	if led {
 		n.RPC = e.Silent == 0 && (n.RPC || e.Near)

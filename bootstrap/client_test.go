@@ -167,3 +167,32 @@ func TestClientProblems(t *testing.T) {
 		})
 	}
 }
+
+// The next leader has the address of the former one, and is of a version whose list has no addresses.
+func TestClientFollowsAnExchangeOfAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newAskedWorld()
+		w.cluster(1, true, 1, 2)
+		c := w.client(t, 1, 2)
+		time.Sleep(time.Second)
+		w.mu.Lock()
+		moved := w.answers[machineAt(2)]
+		moved.Advertise.RPC, moved.Leader, moved.Term = machineAt(1), 2, 3
+		w.answers[machineAt(1)] = moved
+		w.mu.Unlock()
+		for range 20 {
+			time.Sleep(2 * clientPace)
+			if s := c.Status(); s.Leader != 2 || s.Nodes[1].Founder.RPC != machineAt(1) {
+				t.Fatalf("%+v", s)
+			}
+		}
+	})
+}
+
+// A client asks only the leader, so it learns the members' addresses from that list alone.
+func TestLeaderTellsAddresses(t *testing.T) {
+	list := marked([]ListEntry{{ID: 1}, {ID: 2}}, []ListEntry{{ID: 1, RPC: machineAt(1)}})
+	if len(list) != 2 || list[0].RPC != machineAt(1) {
+		t.Errorf("%+v", list)
+	}
+}

@@ -25,15 +25,15 @@ func SafeToStop(l []ListEntry, id RaftID) bool {
 	return voters > 0 && well >= rules.Quorum(voters)
 }
 
-// marked returns a copy of list with the leader's counters from the last round. The copy includes
-// members that were admitted after that round. Otherwise their nodes would conclude that they
+// marked returns a copy of list with the leader's counters and addresses from the last round. The copy
+// includes members that were admitted after that round. Otherwise their nodes would conclude that they
 // were removed.
 func marked(list, round []ListEntry) []ListEntry {
 	list = slices.Clone(list)
 	for i := range list {
 		e := &list[i]
 		if at := slices.IndexFunc(round, func(x ListEntry) bool { return x.ID == e.ID }); at >= 0 {
-			e.Near, e.Silent, e.Late = round[at].Near, round[at].Silent, round[at].Late
+			e.Near, e.Silent, e.Late, e.RPC = round[at].Near, round[at].Silent, round[at].Late, round[at].RPC
 		}
 	}
 	return list
