@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -29,6 +30,7 @@ type fakeMember struct {
 	majority *atomic.Int64 // the cluster's revision
 	own      atomic.Int64  // that of its copy
 	hangs    atomic.Bool
+	full     atomic.Bool  // only its reserve is left
 	follows  atomic.Bool  // it refuses renewals
 	slow     atomic.Int64 // nanoseconds until it answers
 
@@ -61,7 +63,10 @@ func (m *fakeMember) Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, erro
 	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: m.own.Load()}}, nil
 }
 
-func (m *fakeMember) Put(context.Context, *pb.PutRequest) (*pb.PutResponse, error) {
+func (m *fakeMember) Put(ctx context.Context, _ *pb.PutRequest) (*pb.PutResponse, error) {
+	if m.full.Load() && !space.MayUseReserve(ctx) {
+		return nil, rpctypes.ErrGRPCNoSpace
+	}
 	return &pb.PutResponse{Header: &pb.ResponseHeader{Revision: m.majority.Add(1)}}, nil
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/space"
 )
 
 // Serve answers etcd's protocol on l until the returned function is called. Each call is routed
@@ -119,8 +120,12 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 	}
 }
 
-// passed returns the context for the relayed call. It keeps the caller's require-leader flag.
+// passed returns the context for the relayed call. It keeps the caller's marks: that the call may use the
+// reserve, and that it requires a leader.
 func passed(ctx context.Context) context.Context {
+	if space.MayUseReserve(ctx) {
+		ctx = space.Reserve(ctx)
+	}
 	if !inprocess.IncomingRequiresLeader(ctx) {
 		return ctx
 	}

@@ -11,6 +11,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/quorate/quorate/internal/space"
 )
 
 // A read of a member's own copy shows at least what this process has seen, whichever way it is made.
@@ -206,4 +209,18 @@ func TestWatchDropsOlderEvents(t *testing.T) {
 	if want := []int64{5, 6, 7}; !slices.Equal(told, want) {
 		t.Errorf("it tells %v, want %v", told, want)
 	}
+}
+
+// Another process of a served machine may use the leader's reserve, as this process may.
+func TestRelayKeepsReserve(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
+		c.members[0].full.Store(true)
+		marks, _ := metadata.FromOutgoingContext(space.Reserve(t.Context()))
+		if _, err := c.slot.RelayCall(metadata.NewIncomingContext(t.Context(), marks), pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k")}); err != nil {
+			t.Errorf("a write with the mark: %v", err)
+		}
+		if _, err := c.slot.RelayCall(t.Context(), pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k")}); space.Cause(err) == nil {
+			t.Errorf("a write without the mark: %v", err)
+		}
+	})
 }

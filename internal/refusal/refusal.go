@@ -35,7 +35,7 @@ func Full(err error) (string, problem.Problem) {
 	var full, why, do string
 	switch space.Cause(err) {
 	case space.ErrDiskFull:
-		full, why, do = "disk", "the disk of this node is nearly full", "free space on that disk, or write on another machine; peer status names the disk"
+		full, why, do = "disk", "the disk of the member that serves this node is nearly full", "free space on that disk, or write on another machine; peer status names the disk"
 	case space.ErrDatabaseFull:
 		full, why, do = "database", "the cluster's database is full", "make room first: peer status says what is full, and how much to delete"
 	case space.ErrQuotaFull:

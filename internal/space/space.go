@@ -17,7 +17,7 @@ import (
 
 // The three refusals. Each wraps etcd's own error, which programs already look for.
 var (
-	ErrDiskFull     = fmt.Errorf("the disk of this node is nearly full: %w", rpctypes.ErrNoSpace)
+	ErrDiskFull     = fmt.Errorf("the disk of the member that serves this node is nearly full: %w", rpctypes.ErrNoSpace)
 	ErrDatabaseFull = fmt.Errorf("the database is full: %w", rpctypes.ErrNoSpace)
 	ErrQuotaFull    = fmt.Errorf("the application's quota is used up: %w", rpctypes.ErrNoSpace)
 )
