@@ -211,3 +211,18 @@ func TestSlowWriteBlamesNoMajority(t *testing.T) {
 		}
 	})
 }
+
+// A consumer that gets no lease for lack of space says so, whenever its context ends.
+func TestReceiveSaysFull(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		c, f := w.process(recipes.Options{})
+		f.set(func(f *faults) { f.full = true })
+		for wait := 3 * time.Second; wait < 9*time.Second; wait += 700 * time.Millisecond {
+			ctx, cancel := context.WithTimeout(w.ctx, wait)
+			_, err := recipes.NewQueue[string](c, "a").Receive(ctx, 1)
+			if cancel(); !errors.Is(err, rpctypes.ErrNoSpace) || errors.Is(err, recipes.ErrNoQuorum) {
+				t.Errorf("after %v: %v", wait, err)
+			}
+		}
+	})
+}

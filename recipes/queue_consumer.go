@@ -81,19 +81,23 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 // presence acquires the consumer's presence. If the server has no space or is busy, it waits.
 func (q *queue) presence(ctx context.Context) (*Held, error) {
 	value := line.Value{Owner: q.opt.Owner, Obeys: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MostPerSecond)}
+	var full error // the last refusal for lack of space
 	for try := 1; ; try++ {
 		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, line: func() *line.Line { return q.c.openQueue(q.kind, q.name).line }})
 		if line.Busy(err) && wait.Pause(ctx, try) {
 			continue
 		}
-		if !line.NoSpace(err) {
+		switch {
+		case line.NoSpace(err):
+			if full == nil {
+				q.c.engine.Log.Warn("not a consumer yet", "queue", q.name, "error", err)
+			}
+			full = err
+		case err == nil || full == nil || ctx.Err() == nil:
 			return h, err
 		}
-		if try == 1 {
-			q.c.engine.Log.Warn("not a consumer yet", "queue", q.name, "error", err)
-		}
-		if !wait.Pause(ctx, try) {
-			return nil, fmt.Errorf("consume queue %q: %w: %w", q.name, context.Cause(ctx), err)
+		if !wait.Pause(ctx, try) { // also if ctx has ended before the next refusal
+			return nil, fmt.Errorf("consume queue %q: %w: %w", q.name, context.Cause(ctx), full)
 		}
 	}
 }

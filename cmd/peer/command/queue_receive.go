@@ -1,6 +1,7 @@
 package command
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"os/exec"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/internal/helper"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -87,10 +89,16 @@ func (c *call) nextItem(q *values, name string) (*recipes.Delivery[json.RawMessa
 		return ds[0], nil
 	case errors.Is(err, recipes.ErrOption) && errors.As(err, &p):
 		return nil, c.usage(p.What, p.Why)
-	case errors.Is(err, recipes.ErrNoQuorum), ctx.Err() == nil, c.ctx.Err() != nil:
+	case errors.Is(err, recipes.ErrNoQuorum), space.Cause(err) != nil, ctx.Err() == nil, c.ctx.Err() != nil:
 		return nil, c.takeError(err)
 	}
-	return nil, failure(codeFalse, "no item in queue "+quote(name)+" within "+c.flags.Duration("timeout").String(), "", "wait longer, or see "+c.self("queue show "+problem.Name(name)))
+	none := "no item in queue " + quote(name) + " within " + c.flags.Duration("timeout").String()
+	look, end := context.WithTimeout(c.ctx, 3*time.Second)
+	defer end()
+	if i, err := q.Info(look); err == nil && i.Paused {
+		return nil, failure(codeFalse, none, "the queue is paused", c.self("queue resume "+problem.Name(name)))
+	}
+	return nil, failure(codeFalse, none, "", "wait longer, or see "+c.self("queue show "+problem.Name(name)))
 }
 
 // handle runs CMD on one item, and marks the item as done or failed according to CMD's exit code. A
