@@ -124,3 +124,22 @@ func TestOneMachineCopies(t *testing.T) {
 		t.Errorf("%s has copied, though it is closed", by)
 	}
 }
+
+// The advice for a failed copy is to save a snapshot. That has the same name if nothing was written.
+func TestSaveCopiesAgain(t *testing.T) {
+	t.Parallel()
+	extent.Long(t)
+	var v vault
+	v.fail("box", func(context.Context) error { return errors.New("no route to the vault") })
+	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, CopySnapshot: v.from("box")})
+	save := func() {
+		if _, err := n.SaveSnapshot(within(t, time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	save()
+	shows(t, n, "snapshot-copy-failed", "no route to the vault")
+	v.fail("box", nil)
+	save()
+	eventually(t, "the problem is gone", n, func() bool { return !hasProblem(n, "snapshot-copy-failed") })
+}

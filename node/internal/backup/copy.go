@@ -33,6 +33,7 @@ type copier struct {
 	copied string    // the name of the snapshot that was copied last
 	tried  string    // and of the one that was tried last,
 	at     time.Time // at this time
+	saves  int64     // and after so many calls of Save
 	err    error     // why that try failed
 	owed   time.Time // since when a snapshot waits for its copy; zero if none does
 	each   time.Duration
@@ -140,7 +141,8 @@ func (n *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 		n.noteCopies(*c)
 		return
 	}
-	if s.Name == c.tried && time.Since(c.at) < min(copyAgain, c.each) {
+	saves := n.saves.Load() // without a write in between, a second save has the name of the first
+	if s.Name == c.tried && saves == c.saves && time.Since(c.at) < min(copyAgain, c.each) {
 		return
 	}
 	if c.owed.IsZero() {
@@ -159,7 +161,7 @@ func (n *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 		c.copied, c.err, c.owed = s.Name, nil, time.Time{}
 		n.Events.Add(events.Event{Type: "snapshot_copied", Name: s.Path, Text: "a snapshot was copied: " + s.Path})
 	}
-	c.tried, c.at = s.Name, time.Now()
+	c.tried, c.at, c.saves = s.Name, time.Now(), saves
 	n.noteCopies(*c)
 }
 

@@ -36,6 +36,7 @@ type Backup struct {
 	Copy  func(context.Context, replace.Snapshot) error // see node.Config.CopySnapshot; may be nil
 
 	copies   atomic.Pointer[copier]
+	saves    atomic.Int64 // how often a person has saved a snapshot
 	problems atomic.Pointer[[]problem.Problem]
 	unshared atomic.Pointer[problem.Problem] // about kept data; see findUnshared
 	reads    atomic.Pointer[string]          // the name of the snapshot that a restore is reading
@@ -47,6 +48,7 @@ func (n *Backup) Save(ctx context.Context) (replace.Snapshot, error) {
 	if err := n.catchUp(ctx); err != nil {
 		return replace.Snapshot{}, err
 	}
+	defer n.saves.Add(1)
 	return n.take(ctx, true)
 }
 
