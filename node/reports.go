@@ -59,7 +59,11 @@ func (n control) serveReport(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	for _, e := range sent.Events {
-		n.core.Events.Add(events.Event{Type: e.Type, Name: brief(e.Name), Text: strings.TrimSpace(brief(e.Text) + " by " + brief(sent.Owner) + " through the socket"), Fence: e.Fence})
+		text := brief(e.Text)
+		if strings.HasSuffix(e.Type, "_lost") && text != "" {
+			text += "; held" // the owner has lost it, and is not who took it away
+		}
+		n.core.Events.Add(events.Event{Type: e.Type, Name: brief(e.Name), Text: strings.TrimSpace(text + " by " + brief(sent.Owner) + " through the socket"), Fence: e.Fence})
 	}
 	for _, e := range sent.Failures {
 		if c := n.core.Started(); c != nil && observe.Failures[e.Type] != "" { // a newer program may know more types

@@ -268,6 +268,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: fmt.Sprintf("start it, or open its gossip, cluster RPC and raft ports (%d to %d, if the ports are consecutive)", r.Addr.Port(), r.Addr.Port()+2)}
 	},
 	"seed-other-secret": func(r Reason) problem.Problem {
+		r.Theirs = strings.TrimPrefix(r.Theirs, "its certificate is not one of ours: ")
 		return problem.Problem{What: r.where() + " has another cluster secret or cluster name", Why: "its certificate is not from our secret" + r.because(),
 			Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file if you use your own certificates"}
 	},

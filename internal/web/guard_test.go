@@ -81,7 +81,7 @@ func TestMountedHandler(t *testing.T) {
 			{"acme.example", "null", "", "DELETE", 403},
 		}},
 		{"With `Operate`, they may take locks and items from their holders, read earlier values of settings, and remove data.", write, nil}, // see TestHandlerOperates in node
-		{"Topics are served only with `Topics`. Then `Write` lets callers publish, and `Hold` lets them be subscribers.", write, nil}, // see TestHandlerTopics in node
+		{"Topics are served only with `Topics`. Then `Write` lets callers publish, and `Hold` lets them be subscribers.", write, nil},       // see TestHandlerTopics in node
 	}
 	page, err := os.ReadFile("../../SECURITY.md")
 	if err != nil {

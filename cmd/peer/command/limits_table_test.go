@@ -94,6 +94,9 @@ var limits = []limit{
 	{"bootstrap/rules MaxVoters", plainNumber, "voters", "`ErrConfig`", pastVoters},
 	{"node/internal/rollback MaxKeys", plainNumber, "keys that a restore changes while the cluster runs", "refused; restore with all nodes stopped", nil},
 	{"node/internal/rollback MaxBytes", inBytes, "data that a restore changes while the cluster runs", "refused; restore with all nodes stopped", nil},
+	{"node/internal/events journalMost", inBytes, "a node's journal", "the oldest events are dropped", nil},
+	{"node/internal/events fieldMost", inBytes, "a text in the journal", "it is cut", nil},
+	{"node/internal/records archiveMost", inBytes, "a report that is read", "`ErrReport`", nil},
 	{"node/internal/sockets maxPath", inBytes, "the path of a socket", "`ErrSocket`", pastSocket},
 	{"cmd/peer/command maxConfig", inBytes, "the configuration file", "exit code 78", pastConfig},
 }

@@ -39,7 +39,7 @@ func (c *call) runHolding(held *recipes.Held, cmd *exec.Cmd) error {
 	switch {
 	case errors.Is(err, recipes.ErrLost), errors.Is(err, recipes.ErrClosed):
 		c.lost = true
-		return failure(codeLost, "the lock was lost, and CMD was ended", err.Error(), "see "+c.self("status")+" and "+c.self("events")+"; a longer --ttl survives longer pauses")
+		return failure(codeLost, "the lock was lost, and CMD was ended", err.Error(), "see "+c.self("status")+" and "+c.self("events")+"; if the lease has expired, a longer --ttl survives longer pauses")
 	case code < 0 && c.ctx.Err() != nil:
 		return err
 	case code < 0:

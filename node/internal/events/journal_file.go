@@ -31,8 +31,11 @@ import (
 // needs no repair, and a reader needs no lock.
 const lineFormat = "1"
 
+// journalMost is the most bytes in both files together.
+const journalMost = 3 << 20
+
 // sizes are the most bytes in the file of events, and in that of repeats.
-var sizes = [2]int64{2 << 20, 1 << 20}
+var sizes = [2]int64{journalMost / 3 * 2, journalMost / 3}
 
 // fieldMost is the most bytes that a line keeps of one text.
 const fieldMost = 1024
