@@ -62,6 +62,9 @@ func etcdConfig(c Config, lg *zap.Logger, opts []grpc.ServerOption) (*etcdembed.
 	// of a commit each 100 ms, a member with a slow disk spends most of its time there, and cannot catch up.
 	// Rarer commits lose nothing: the log has each write. The limit keeps the buffer small that reads copy.
 	e.BackendBatchInterval, e.BackendBatchLimit = 500*time.Millisecond, 4000
+	// A compaction reads all keys, and commits after each batch. With etcd's batches of 1,000, a member with
+	// 100,000 keys and a slow disk does little else, and falls behind for ever. Writes pass in the pauses.
+	e.CompactionBatchLimit, e.CompactionSleepInterval = 10_000, 50*time.Millisecond
 
 	// There is no client port: this package serves Socket itself; see etcdSocket. A client URL
 	// is still advertised: etcd needs it to detect that a member tries to found its cluster a

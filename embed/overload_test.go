@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/api/v3/version"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/schema"
@@ -19,7 +20,6 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/space"
-	"go.etcd.io/etcd/api/v3/version"
 )
 
 // revokeMany ends 200 leases through c, and checks that they share the commits of m. The commits
@@ -73,6 +73,32 @@ func TestRevocationsShareCommits(t *testing.T) {
 		t.Fatal(err)
 	}
 	revokeMany(t, m.Client(), m)
+}
+
+// Each commit takes two syncs, in which nothing is applied. So a compaction must make few of them.
+func TestCompactionMakesFewCommits(t *testing.T) {
+	t.Parallel()
+	m := startReady(t, fast(t))
+	var puts []clientv3.Op
+	for i := range 100 {
+		puts = append(puts, clientv3.OpPut(fmt.Sprint(i), ""))
+	}
+	var revision int64
+	for range 300 {
+		r, err := m.Client().Txn(t.Context()).Then(puts...).Commit()
+		if err != nil {
+			t.Fatal(err)
+		}
+		revision = r.Header.Revision
+	}
+	commits := m.Server().Backend().(interface{ Commits() int64 }).Commits
+	before, began := commits(), time.Now()
+	if _, err := m.Client().Compact(t.Context(), revision, clientv3.WithCompactPhysical()); err != nil {
+		t.Fatal(err)
+	}
+	if got := commits() - before; got > 10+int64(time.Since(began)/(500*time.Millisecond)) {
+		t.Errorf("a compaction of 30,000 keys made %d commits", got)
+	}
 }
 
 // A member that is stalled takes no more of the log. It later gets a copy of the data, and its
