@@ -71,7 +71,7 @@ func Main() {
 	case len(os.Args) == 2 && os.Args[1] == Arg:
 		err = run(os.Stdin, os.Stdout)
 	case len(os.Args) > 2 && os.Args[1] == PeerArg:
-		os.Exit(command.Run(context.Background(), command.App(), append([]string{"peer"}, os.Args[2:]...)))
+		os.Exit(command.Run(whileWanted(os.Args[2]), command.App(), append([]string{"peer"}, os.Args[2:]...)))
 	case len(os.Args) > 3 && os.Args[1] == workArg:
 		err = labour(os.Args[2], os.Args[3], len(os.Args) > 4)
 	case len(os.Args) == 2 && os.Args[1] == DaemonArg:

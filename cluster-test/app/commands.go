@@ -74,6 +74,27 @@ func (c commands) run(ctx context.Context, args ...string) error {
 // afterFaults: a command gets its lock, whatever happened to earlier commands.
 func (c commands) afterFaults(ctx context.Context) error { return c.run(ctx, wrappers[0]...) }
 
+// orphanFor is how long a command outlives the application that has started it. It meets the node's
+// restart in that time. But schedule run never ends by itself, so each kill would add one for good.
+const orphanFor = 30 * time.Second
+
+// whileWanted returns the context of a command of peer.
+func whileWanted(command string) context.Context {
+	if command != "schedule" {
+		return context.Background()
+	}
+	ctx, end := context.WithCancel(context.Background())
+	parent := os.Getppid()
+	go func() { // as long as the process runs
+		defer end()
+		for os.Getppid() == parent {
+			time.Sleep(time.Second)
+		}
+		time.Sleep(orphanFor)
+	}()
+	return ctx
+}
+
 // labour is the program that the commands run, or its child.
 func labour(dir, name string, child bool) error {
 	signal.Ignore(syscall.SIGTERM) // only KILL ends it before its time
