@@ -24,9 +24,11 @@ func (k *slotKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallO
 
 // reread makes a read, and retries it if the member is removed from its cluster meanwhile.
 // After a removal, the process keeps running and empties the slot. The retry then waits for the
-// next occupant, as a later read would.
+// next occupant, as a later read would. The same holds for an occupant that was replaced, and then
+// stopped.
 func reread[T answer](ctx context.Context, s *Slot, serializable bool, read func(*occupant) (T, error)) (v T, err error) {
 	for {
+		asked := s.now()
 		if serializable {
 			v, err = forward(ctx, s, read)
 		} else {
@@ -38,7 +40,8 @@ func reread[T answer](ctx context.Context, s *Slot, serializable bool, read func
 				return v, err
 			})
 		}
-		if !errors.Is(err, failure.ErrRemoved) || s.life.Err() != nil {
+		replaced := errors.Is(err, failure.ErrStopped) && s.now() != asked
+		if !errors.Is(err, failure.ErrRemoved) && !replaced || s.life.Err() != nil {
 			return v, err
 		}
 		if !wait.Sleep(ctx, inprocess.FirstPause) {

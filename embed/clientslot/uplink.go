@@ -196,8 +196,11 @@ func led[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, erro
 		} else {
 			u.refusals.note(err)
 		}
-		if !isNotLeading(err) || ctx.Err() != nil {
+		if !isNotLeading(err) {
 			return v, err
+		}
+		if ctx.Err() != nil { // callers would take the refusal for a final one
+			return v, ctx.Err()
 		}
 		if u.dialed.Load() == dialed { // else another write has already reconnected
 			u.leaveFollower(ctx)

@@ -224,3 +224,36 @@ func TestRelayKeepsReserve(t *testing.T) {
 		}
 	})
 }
+
+// A node closes its uplink some seconds after its own member has taken over. A read that is still under
+// way there goes on at that member.
+func TestReadOutlivesItsUplink(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		old := c.slot.now().uplink
+		c.members[0].slow.Store(int64(100 * time.Millisecond))
+		read := make(chan error)
+		go func() { _, err := etcd.Get(t.Context(), "k"); read <- err }()
+		synctest.Wait()
+		next, err := NewUplink(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer next.Close()
+		c.slot.PutUplink(next)
+		old.Close()
+		if err := <-read; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A write whose context ends between two followers has timed out. It was not refused for good.
+func TestRefusalOfAFollowerStaysInside(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
+		ctx, cancel := context.WithCancel(t.Context())
+		_, err := led(ctx, c.slot.now().uplink, func(context.Context) (bool, error) { cancel(); return false, ErrNotLeading })
+		if !errors.Is(err, context.Canceled) {
+			t.Error(err)
+		}
+	})
+}
