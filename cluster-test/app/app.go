@@ -17,6 +17,8 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/resource"
@@ -212,8 +214,11 @@ func (a *app) watchAnswers(end <-chan struct{}) {
 		began := history.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), long)
 		_, err := a.node.Etcd().Get(ctx, "answers")
+		if err == nil { // the proof of a lease also takes a renewal, which only the leader answers
+			_, err = a.node.Etcd().KeepAliveOnce(ctx, 1)
+		}
 		cancel()
-		if err != nil {
+		if !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 			a.rec.Note(history.Op{Kind: judge.Slow, Call: began, Return: history.Now()})
 		}
 	}
