@@ -1,4 +1,4 @@
-package api
+package uptime
 
 import (
 	"time"
@@ -6,10 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// uptime returns the time since the machine started, including the time that it slept. Every
+// Now returns the time since the machine started, including the time that it slept. Every
 // program can read the same in /proc/uptime, or as CLOCK_BOOTTIME. It returns false where there is
 // no such clock.
-func uptime() (time.Duration, bool) {
+func Now() (time.Duration, bool) {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
 		return 0, false
