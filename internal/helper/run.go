@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // markVariable holds the marks of all runs of which a process is part, the innermost last. Processes
@@ -48,7 +49,8 @@ func (r *Run) SignalStrays(s syscall.Signal) { r.signal(s, r.Session) }
 // signal sends only KILL to the processes of a run within this one. The inner run's wrapper
 // forwards other signals itself, and many programs exit at once on a second TERM.
 func (r *Run) signal(s syscall.Signal, session int) {
-	for _, p := range r.strays(session, s != syscall.SIGKILL) {
+	all, _ := r.strays(processes(), session, s != syscall.SIGKILL) // callers repeat KILL until the run is over
+	for _, p := range all {
 		p.Signal(s)
 		p.Release()
 	}
@@ -67,8 +69,14 @@ func (r *Run) Over() bool { return r.groupOver() && r.none(anySession) }
 // SessionOver is like Over, but ignores processes with their own session, such as daemons.
 func (r *Run) SessionOver() bool { return r.groupOver() && r.none(r.Session) }
 
+// none reports whether there is no stray. If it finds none, nothing is left to kill, so it has time to wait
+// for the processes that are in the middle of exec. It waits for about a second at most.
 func (r *Run) none(session int) bool {
-	all := r.strays(session, false)
+	all, unsure := r.strays(processes(), session, false)
+	for try := 0; len(all) == 0 && len(unsure) > 0 && try < 1000; try++ {
+		time.Sleep(time.Millisecond)
+		all, unsure = r.strays(slices.Values(unsure), session, false)
+	}
 	for _, p := range all {
 		p.Release()
 	}

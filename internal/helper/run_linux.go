@@ -2,12 +2,12 @@ package helper
 
 import (
 	"bytes"
+	"iter"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 )
 
 // strays returns the living processes that have the mark and left the group. Unless session is
@@ -15,58 +15,68 @@ import (
 // runs nested in this one. Each is held by a descriptor, so that a signal reaches no other process
 // which gets its number. Processes of other users do not show their environment to a user without
 // privileges.
-func (r *Run) strays(session int, own bool) (all []*os.Process) {
+//
+// unsure are the processes, of any run or of none, that are in the middle of exec and show no
+// environment. strays does not wait for them, since a KILL may be due.
+func (r *Run) strays(among iter.Seq[int], session int, own bool) (all []*os.Process, unsure []int) {
 	if r.Mark == "" {
-		return nil
+		return nil, nil
 	}
-	for pid := range processes() {
-		if f := stat(pid); session != anySession && (len(f) < 4 || string(f[3]) != strconv.Itoa(session)) {
+	for pid := range among {
+		if pid == os.Getpid() || session != anySession && !inSession(pid, session) {
 			continue
 		}
-		if pid == os.Getpid() || !r.marked(pid, own) {
+		marked, known := r.marked(pid, own)
+		if !known {
+			unsure = append(unsure, pid)
+		}
+		if !marked {
 			continue
 		}
 		p, err := os.FindProcess(pid)
 		if err != nil {
 			continue
 		}
-		if f := stat(pid); r.marked(pid, own) && len(f) > 2 && string(f[2]) != strconv.Itoa(r.Group) {
+		f := stat(pid)
+		if marked, known = r.marked(pid, own); marked && len(f) > 2 && string(f[2]) != strconv.Itoa(r.Group) {
 			all = append(all, p)
-		} else {
-			p.Release()
+			continue
+		}
+		if p.Release(); !known {
+			unsure = append(unsure, pid)
 		}
 	}
-	return all
+	return all, unsure
 }
 
-func (r *Run) marked(pid int, own bool) bool {
-	for v := range bytes.SplitSeq(environment(pid), []byte{0}) {
+func inSession(pid, session int) bool {
+	f := stat(pid)
+	return len(f) > 3 && string(f[3]) == strconv.Itoa(session)
+}
+
+func (r *Run) marked(pid int, own bool) (marked, known bool) {
+	env, err := readAtOnce("/proc/" + strconv.Itoa(pid) + "/environ")
+	if err != nil {
+		return false, true // it has ended, or is another user's
+	}
+	if len(env) == 0 {
+		return false, lacksEnvironment(pid)
+	}
+	for v := range bytes.SplitSeq(env, []byte{0}) {
 		if marks, ok := strings.CutPrefix(string(v), markVariable+"="); ok {
 			all := strings.Split(marks, ":")
-			return slices.Contains(all, r.Mark) && (!own || all[len(all)-1] == r.Mark)
+			return slices.Contains(all, r.Mark) && (!own || all[len(all)-1] == r.Mark), true
 		}
 	}
-	return false
+	return false, true
 }
 
-// environment returns the environment of a process; nil if it has ended, or is another user's. In the
-// middle of exec a process shows none, and would pass for a stranger. So environment waits for that
-// to end, for about a second at most.
-func environment(pid int) []byte {
-	for range 1000 {
-		env, err := readAtOnce("/proc/" + strconv.Itoa(pid) + "/environ")
-		if err != nil || len(env) > 0 {
-			return env
-		}
-		// Zombies and the kernel's threads have no memory. exec enters the address of the code last.
-		const memory, code, envStart, envEnd = 20, 23, 47, 48
-		f := stat(pid)
-		if len(f) <= envEnd || string(f[memory]) == "0" || string(f[code]) != "0" && bytes.Equal(f[envStart], f[envEnd]) {
-			break
-		}
-		time.Sleep(time.Millisecond)
-	}
-	return nil
+// lacksEnvironment reports whether a process that has shown no environment really has none. Zombies and
+// the kernel's threads have no memory. exec enters the address of the code last.
+func lacksEnvironment(pid int) bool {
+	const memory, code, envStart, envEnd = 20, 23, 47, 48
+	f := stat(pid)
+	return len(f) <= envEnd || string(f[memory]) == "0" || string(f[code]) != "0" && bytes.Equal(f[envStart], f[envEnd])
 }
 
 // readAtOnce reads a file of /proc with one call. An exec between two calls would cut the text short.
@@ -103,7 +113,7 @@ func onlyZombies(group int) bool {
 }
 
 // processes returns the IDs of all processes.
-func processes() func(yield func(int) bool) {
+func processes() iter.Seq[int] {
 	return func(yield func(int) bool) {
 		dir, err := os.Open("/proc")
 		if err != nil {

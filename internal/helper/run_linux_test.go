@@ -23,6 +23,11 @@ func TestSignalsOfTheOuterRun(t *testing.T) {
 		return cmd
 	}
 	wrapper, command := start(env), start(both)
+	for _, cmd := range []*exec.Cmd{wrapper, command} { // in the middle of exec it would miss the signal
+		for _, known := outer.marked(cmd.Process.Pid, false); !known; _, known = outer.marked(cmd.Process.Pid, false) {
+			time.Sleep(time.Millisecond)
+		}
+	}
 	outer.Signal(syscall.SIGTERM)
 	wrapper.Wait()
 	if s := wrapper.ProcessState.Sys().(syscall.WaitStatus); s.Signal() != syscall.SIGTERM {
@@ -49,9 +54,9 @@ func TestStrayThatChangesItsProgram(t *testing.T) {
 	}
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
-	for range 200 {
-		if !run.marked(cmd.Process.Pid, true) {
-			t.Fatal("a living process of the run passes for a stranger")
+	for range 100 {
+		if run.Over() {
+			t.Fatal("a run is over while its process lives")
 		}
 		time.Sleep(50 * time.Microsecond) // on one processor, the shell goes on only now
 	}

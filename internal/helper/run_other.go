@@ -2,10 +2,16 @@
 
 package helper
 
-import "os"
+import (
+	"iter"
+	"os"
+)
 
 // strays returns none: this system does not tell.
-func (r *Run) strays(int, bool) []*os.Process { return nil }
+func (r *Run) strays(iter.Seq[int], int, bool) ([]*os.Process, []int) { return nil, nil }
+
+// processes returns nil, which strays does not read.
+func processes() iter.Seq[int] { return nil }
 
 // onlyZombies returns false: this system does not tell.
 func onlyZombies(int) bool { return false }
