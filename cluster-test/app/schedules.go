@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	scheduleEvery = time.Second // the shortest there is
-	scheduleEnds  = "ended/"    // the keys that runs leave
+	scheduleEvery   = time.Second // the shortest there is
+	scheduleBacklog = 20          // runs that wait, from which on none is triggered
+	scheduleEnds    = "ended/"    // the keys that runs leave
 )
 
 // schedules: all processes run the same two schedules. A run leaves a key with its end,
@@ -41,7 +42,10 @@ func (s schedules) work(ctx context.Context) {
 		r := rand.New(rand.NewPCG(s.Seed, uint64(s.Life)))
 		for ctx.Err() == nil {
 			sleep(ctx, upTo(r, 5*time.Second))
-			s.trigger(ctx, scheduleNames[0])
+			// Runs go one at a time. On a busy machine, more would come than can ever be worked off.
+			if n, err := s.queue(scheduleNames[0]).Len(ctx); err == nil && n < scheduleBacklog {
+				s.trigger(ctx, scheduleNames[0])
+			}
 		}
 	})
 }
@@ -116,7 +120,7 @@ func (s schedules) afterFaults(ctx context.Context) error {
 // drained waits until the queue of a schedule was empty once: what was triggered before
 // is over then.
 func (s schedules) drained(ctx context.Context, name string) error {
-	q := recipes.NewQueue[struct{}](s.node, "schedule/"+name, recipes.QueueOptions{Strict: true})
+	q := s.queue(name)
 	for {
 		info, err := q.Info(ctx)
 		if err != nil {
@@ -131,4 +135,8 @@ func (s schedules) drained(ctx context.Context, name string) error {
 			return fmt.Errorf("the schedule %q does not come to its end: %+v", name, info)
 		}
 	}
+}
+
+func (s schedules) queue(name string) *recipes.Queue[struct{}] {
+	return recipes.NewQueue[struct{}](s.node, "schedule/"+name, recipes.QueueOptions{Strict: true})
 }

@@ -34,8 +34,12 @@ func (s snapshots) work(ctx context.Context) {
 // afterFaults checks that a snapshot can be taken, and all can be read. A node without a member
 // has no data, and must say so.
 func (s snapshots) afterFaults(ctx context.Context) error {
-	err := s.save(ctx)
-	if served := s.node.Status().Etcd.MemberID == ""; served && !errors.Is(err, node.ErrSnapshot) {
+	err, served := s.save(ctx), s.node.Status().Etcd.MemberID == ""
+	for !served && errors.Is(err, node.ErrSnapshot) && ctx.Err() == nil { // its member still catches up, and says "later"
+		sleep(ctx, time.Second)
+		err = s.save(ctx)
+	}
+	if served && !errors.Is(err, node.ErrSnapshot) {
 		return errors.Join(errors.New("a node without a member did not refuse a snapshot"), err)
 	} else if !served && err != nil {
 		return err

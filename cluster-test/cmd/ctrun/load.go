@@ -32,6 +32,7 @@ type load struct {
 	enough   int           // operations of each recipe, or it is void
 	lenient  bool          // it is not void for anything else
 	deaths   bool          // guarded ones come all through it
+	once     bool          // it does not go on if it would be void: judging so much beside the load would starve the nodes for minutes
 	settle   time.Duration // how long the nodes have for their end; 0 = as a slow machine needs
 }
 
@@ -108,6 +109,9 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 		}
 		if time.Since(began) < l.least {
 			continue
+		}
+		if l.once {
+			break
 		}
 		err, looked = look(), true
 		say("%d operations", operations(r))

@@ -30,7 +30,7 @@ var shapes = []shape{
 		return []load{{name: "smoke", recipes: chosen, most: lasts, enough: 10, lenient: true}}
 	}},
 	{"soak", 10 * time.Minute, 0, func(chosen []app.Workload, lasts time.Duration) []load {
-		return []load{{name: "soak", recipes: chosen, least: lasts, most: 3 * lasts, enough: 5000, deaths: true}}
+		return []load{{name: "soak", recipes: chosen, least: lasts, most: 3 * lasts, enough: 5000, deaths: true, once: true}}
 	}},
 	{"full", 45 * time.Second, rig.Voters, func(chosen []app.Workload, lasts time.Duration) (all []load) {
 		for _, r := range chosen {
