@@ -30,6 +30,9 @@ func TestToy(t *testing.T) {
 		if !strings.EqualFold(string(o.verdict), want) {
 			t.Errorf("%s is %s: %s", o.mutant.Name, o.verdict, o.why)
 		}
+		if want := want == "red" && o.mutant.Name != "red-subtest-two-hunks"; o.shared != want { // that one adds a constant
+			t.Errorf("%s: in the shared build: %v, want %v", o.mutant.Name, o.shared, want)
+		}
 		if (o.why == "") != (o.verdict == red) {
 			t.Errorf("%s is %s and says %q", o.mutant.Name, o.verdict, o.why)
 		}

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -27,6 +28,7 @@ type Options struct {
 	Limit    time.Duration // longest time for one test; one that hangs counts as red
 	Budget   time.Duration // begin no further mutant after this time; 0 = run all
 	Newest   bool          // begin with those of the files that git saw change last
+	Progress *log.Logger   // gets a line for each mutant as it ends; may be nil
 }
 
 // A Sum counts the mutants of a run by their results.
@@ -54,7 +56,7 @@ func Run(ctx context.Context, o Options, w io.Writer) (Sum, error) {
 		return Sum{}, fmt.Errorf("make a directory for the changes: %w", err)
 	}
 	defer os.RemoveAll(tmp)
-	r := runner{root: root, tmp: tmp, limit: o.Limit}
+	r := runner{root: root, tmp: tmp, limit: o.Limit, progress: o.Progress}
 	begin := ctx
 	if o.Budget > 0 {
 		var cancel context.CancelFunc
@@ -162,20 +164,23 @@ func readList(root, path string) ([]mutant, error) {
 	return all, nil
 }
 
-// all runs the mutants in their order, n at once, and begins none once begin has
-// ended. The unchanged tests of a package are built once, and each runs once, for the first mutant
-// that needs it.
-func all(ctx, begin context.Context, r runner, ms []mutant, n int) []outcome {
-	built := map[string]func() (bin string, err error){}
-	sound := map[string]func() (time.Duration, error){}
+// A base is a build in which no mutant acts. It links each package's tests once, and runs each test
+// once, for the first mutant that needs it.
+type base struct {
+	built map[string]func() (bin string, err error)
+	sound map[string]func() (time.Duration, error)
+}
+
+func newBase(ctx context.Context, r runner, ms []mutant, name, overlay string) base {
+	b := base{map[string]func() (string, error){}, map[string]func() (time.Duration, error){}}
 	for i, m := range ms {
-		if built[m.Package] == nil {
-			bin := filepath.Join(r.tmp, fmt.Sprintf("sound%d.test", i))
-			built[m.Package] = sync.OnceValues(func() (string, error) { return bin, r.build(ctx, m.Package, "", bin) })
+		if b.built[m.Package] == nil {
+			bin := filepath.Join(r.tmp, fmt.Sprintf("%s.%d.test", name, i))
+			b.built[m.Package] = sync.OnceValues(func() (string, error) { return bin, r.build(ctx, m.Package, overlay, bin) })
 		}
-		if sound[m.By] == nil {
-			sound[m.By] = sync.OnceValues(func() (time.Duration, error) {
-				bin, err := built[m.Package]()
+		if b.sound[m.By] == nil {
+			b.sound[m.By] = sync.OnceValues(func() (time.Duration, error) {
+				bin, err := b.built[m.Package]()
 				if err != nil {
 					return 0, err
 				}
@@ -183,12 +188,33 @@ func all(ctx, begin context.Context, r runner, ms []mutant, n int) []outcome {
 			})
 		}
 	}
+	return b
+}
+
+// all runs the mutants in their order, n at once, and begins none once begin has ended. Only red is
+// taken from the shared build: any other verdict comes from a build with the one change.
+func all(ctx, begin context.Context, r runner, ms []mutant, n int) []outcome {
+	var s shared
+	if begin.Err() == nil {
+		s = r.share(ctx, ms)
+	}
+	plain, switched := newBase(ctx, r, ms, "plain", ""), newBase(ctx, r, ms, "shared", s.overlay)
 	one := func(m mutant) outcome {
-		usual, err := sound[m.By]()
+		usual, err := switched.sound[m.By]()
+		if number, ok := s.number[m.Name]; ok && err == nil {
+			from, _ := switched.built[m.Package]() // sound has reported its error
+			if o := r.try(ctx, m, usual, func(bin string) error { return switchTo(number, from, bin) }); o.verdict == red {
+				o.shared = true
+				return o
+			}
+		}
+		if err != nil && s.overlay != "" { // the copies may cost a function an allocation
+			usual, err = plain.sound[m.By]()
+		}
 		if err != nil {
 			return outcome{mutant: m, verdict: broken, why: err.Error()}
 		}
-		return r.try(ctx, m, usual)
+		return r.try(ctx, m, usual, func(bin string) error { return r.buildAlone(ctx, m, bin) })
 	}
 	out := make([]outcome, len(ms))
 	places := make(chan struct{}, n)
@@ -205,6 +231,9 @@ func all(ctx, begin context.Context, r runner, ms []mutant, n int) []outcome {
 		wg.Go(func() {
 			defer func() { <-places }()
 			out[i] = one(m)
+			if r.progress != nil {
+				r.progress.Printf("%d of %d: %s %s after %.1f s", i+1, len(ms), m.Name, out[i].verdict, out[i].took.Seconds())
+			}
 		})
 	}
 	wg.Wait()

@@ -152,6 +152,15 @@ func (h hunk) apply(src string) (string, error) {
 // Overlay writes the changed files of the module in root into dir, and the list that
 // puts them over the source: what `go build -overlay` takes. The module stays as it is.
 func (m Entry) Overlay(root, dir string) (list string, err error) {
+	changed, err := m.change(root)
+	if err != nil {
+		return "", err
+	}
+	return writeOverlay(dir, m.Name, changed)
+}
+
+// change returns the new text of each changed file, by its path.
+func (m Entry) change(root string) (map[string]string, error) {
 	changed := map[string]string{}
 	for _, h := range m.Hunks {
 		path := filepath.Join(root, filepath.FromSlash(h.File))
@@ -159,19 +168,23 @@ func (m Entry) Overlay(root, dir string) (list string, err error) {
 		if !again {
 			b, err := os.ReadFile(path)
 			if err != nil {
-				return "", fmt.Errorf("read the file to change: %w", err)
+				return nil, fmt.Errorf("read the file to change: %w", err)
 			}
 			src = string(b)
 		}
 		out, err := h.apply(src)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		changed[path] = out
 	}
+	return changed, nil
+}
+
+func writeOverlay(dir, name string, changed map[string]string) (list string, err error) {
 	replace := map[string]string{}
 	for path, src := range changed {
-		to := filepath.Join(dir, fmt.Sprintf("%s.%d.go", m.Name, len(replace)))
+		to := filepath.Join(dir, fmt.Sprintf("%s.%d.go", name, len(replace)))
 		if err := os.WriteFile(to, []byte(src), 0o600); err != nil {
 			return "", fmt.Errorf("write the changed file: %w", err)
 		}
@@ -181,7 +194,7 @@ func (m Entry) Overlay(root, dir string) (list string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("write the overlay: %w", err)
 	}
-	path := filepath.Join(dir, m.Name+".json")
+	path := filepath.Join(dir, name+".json")
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		return "", fmt.Errorf("write the overlay: %w", err)
 	}

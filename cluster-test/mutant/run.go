@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -36,6 +37,7 @@ type outcome struct {
 	verdict verdict
 	why     string
 	took    time.Duration
+	shared  bool // it needed no build of its own
 }
 
 // runner makes changes to the module in root and runs its tests, all through
@@ -44,6 +46,16 @@ type runner struct {
 	root  string        // the module's root
 	tmp   string        // for overlays and test binaries
 	limit time.Duration // of one test run
+
+	progress *log.Logger // may be nil
+}
+
+func (r runner) goCommand(ctx context.Context, args ...string) (output string, err error) {
+	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Dir = r.root
+	cmd.Env = append(os.Environ(), "GOWORK=off")
+	out, err := cmd.CombinedOutput()
+	return string(out), err
 }
 
 // build compiles the tests of pkg with the overlay ("" = the source as it is).
@@ -53,11 +65,8 @@ func (r runner) build(ctx context.Context, pkg, overlay, bin string) error {
 	if overlay != "" {
 		args = append(args, "-overlay", overlay)
 	}
-	cmd := exec.CommandContext(ctx, "go", append(args, pkg)...)
-	cmd.Dir = r.root
-	cmd.Env = append(os.Environ(), "GOWORK=off")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build the tests of %s: %w\n%s", pkg, err, tail(string(out)))
+	if out, err := r.goCommand(ctx, append(args, pkg)...); err != nil {
+		return fmt.Errorf("build the tests of %s: %w\n%s", pkg, err, tail(out))
 	}
 	if _, err := os.Stat(bin); err != nil {
 		return fmt.Errorf("%s has no tests: %w", pkg, err)
@@ -115,20 +124,24 @@ func (r runner) sound(ctx context.Context, m mutant, bin string) (time.Duration,
 	return time.Since(start), nil
 }
 
-// try applies the mutant and runs its test. usual is how long that takes without
-// the mutant: a change that makes its test hang need not be waited for longer
-// than several times that.
-func (r runner) try(ctx context.Context, m mutant, usual time.Duration) outcome {
-	start := time.Now()
-	o := outcome{mutant: m, verdict: broken}
+// buildAlone builds the mutant's test with this one change.
+func (r runner) buildAlone(ctx context.Context, m mutant, bin string) error {
 	overlay, err := m.Overlay(r.root, r.tmp)
 	if err != nil {
-		o.why = err.Error()
-		return o
+		return err
 	}
+	return r.build(ctx, m.Package, overlay, bin)
+}
+
+// try runs the mutant's test in the binary that build writes. usual is how long that takes without
+// the mutant: a change that makes its test hang need not be waited for longer
+// than several times that.
+func (r runner) try(ctx context.Context, m mutant, usual time.Duration, build func(bin string) error) outcome {
+	start := time.Now()
+	o := outcome{mutant: m, verdict: broken}
 	bin := filepath.Join(r.tmp, m.Name+".test")
 	defer os.Remove(bin) // a binary with an etcd server in it has 60 MB
-	if err := r.build(ctx, m.Package, overlay, bin); err != nil {
+	if err := build(bin); err != nil {
 		o.why = err.Error()
 		return o
 	}

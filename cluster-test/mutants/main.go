@@ -1,6 +1,6 @@
 // Mutants makes each change of the lists called mutants.txt and runs the test that must notice:
 //
-//	cd cluster-test && go run ./mutants [-run REGEXP] [-j N] [-budget D] [-newest] [-list]
+//	cd cluster-test && go run ./mutants [-run REGEXP] [-j N] [-budget D] [-newest] [-list] [-v]
 //
 // It exits 0 only if every mutant it ran turned its test red, and the same test
 // is green without it. Nothing in the module is written: changes go in by
@@ -12,6 +12,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"log"
 	"os"
 	"os/signal"
 	"syscall"
@@ -29,7 +30,11 @@ func main() {
 	list := flag.Bool("list", false, "list the promises and change nothing")
 	flag.DurationVar(&o.Budget, "budget", 0, "begin no further mutant after this time, in the order of the list; 0 = run all")
 	flag.DurationVar(&o.Limit, "limit", time.Minute, "longest time for one test; one that hangs counts as red")
+	verbose := flag.Bool("v", false, "name each mutant as it ends")
 	flag.Parse()
+	if *verbose {
+		o.Progress = log.New(os.Stderr, "", log.Ltime)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	run := func() error { _, err := mutant.Run(ctx, o, os.Stdout); return err }
