@@ -83,7 +83,7 @@ func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 // bytes, and does so only while it knows a leader. So a successful connection proves that the member
 // serves. Etcd fails for a member that is starting, cut off, stopped or of an older version. The error
 // for a member with too many guests wraps [ErrFull]. If accepted is not nil, Etcd calls it as soon as
-// the TCP connection is established.
+// the TCP connection is established. The handshake begins when that call returns.
 func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*EtcdConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, etcdWait)
 	defer cancel()
@@ -93,6 +93,10 @@ func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) 
 	}
 	if accepted != nil {
 		accepted()
+	}
+	if ctx.Err() != nil {
+		raw.Close()
+		return nil, fmt.Errorf("connect to the member at %s: %w", addr, classify(context.Cause(ctx)))
 	}
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	t := tls.Client(raw, a.config(EtcdProto))

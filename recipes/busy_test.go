@@ -84,6 +84,11 @@ func TestLocksAtAShutDoor(t *testing.T) {
 
 // A flood of tries is refused before it costs the process a read or a watch.
 func TestFloodOfTries(t *testing.T) {
+	t.Run("one client", func(t *testing.T) { floodOfTries(t, false) })
+	t.Run("new clients", func(t *testing.T) { floodOfTries(t, true) })
+}
+
+func floodOfTries(t *testing.T, eachNew bool) {
 	virtually(t, func(t *testing.T, w *world) {
 		kv := &slowReads{turn: make(chan struct{}, 1)}
 		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(k pb.KVClient) pb.KVClient { kv.KVClient = k; return kv }}), recipes.Options{CloseEtcd: true}))
@@ -95,6 +100,11 @@ func TestFloodOfTries(t *testing.T) {
 			flood.Go(func() {
 				ctx, cancel := context.WithTimeout(w.ctx, 3*time.Second)
 				defer cancel()
+				c := c
+				if eachNew {
+					c = must(recipes.New(c.Etcd()))
+					defer c.Close(w.ctx)
+				}
 				switch _, err := c.Mutex(fmt.Sprint(i)).TryLock(ctx); {
 				case err == nil:
 					good.Add(1)

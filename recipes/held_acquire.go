@@ -26,8 +26,9 @@ type request struct {
 	try        bool              // fail rather than wait
 	line       func() *line.Line // opens the line as part of another copy; nil: its own copy
 
-	began  line.Instant
-	keeper *line.Keeper
+	began   line.Instant
+	keeper  *line.Keeper
+	entered func() // says that a claim has been made, or has failed
 }
 
 // what names the request in messages: lock "x".
@@ -63,6 +64,9 @@ func (c *Client) acquire(ctx context.Context, r request) (h *Held, err error) {
 	r.value.Version, r.value.Node, r.value.Since = line.Version, c.Node(), time.Now().UTC().Truncate(time.Millisecond)
 	r.value.Owner = cmp.Or(r.value.Owner, c.opt.Owner)
 	r.value.Owner = r.value.Owner[:min(len(r.value.Owner), maxOwner)]
+	if r.entered, err = c.engine.AdmitFirst(ctx, r.try); err != nil {
+		return nil, c.notEntered(ctx, r, "other clients of this process were before it", err)
+	}
 	k := c.engine.Keeper(r.ttl, r.delay)
 	r.keeper = k
 	for try := 0; ; try++ {
@@ -79,6 +83,7 @@ func (c *Client) acquire(ctx context.Context, r request) (h *Held, err error) {
 // attempt makes one claim and follows it until it is granted or withdrawn.
 func (c *Client) attempt(ctx context.Context, k *line.Keeper, r request) (h *Held, err error) {
 	cl, err := c.enter(ctx, k, r)
+	r.entered()
 	if cl != nil {
 		defer func() {
 			if h == nil {

@@ -218,6 +218,9 @@ func (q *Queue[T]) EnqueueAll(ctx context.Context, vs []T, opts ...ItemOptions) 
 }
 
 func (q *Queue[T]) enqueue(ctx context.Context, vs []T, many bool, opts []ItemOptions) ([]Receipt, error) {
+	if err := q.q.c.queueing.writes.admit(ctx); err != nil { // first, since a flood gets no further
+		return nil, err
+	}
 	payloads := make([][]byte, len(vs))
 	for i, v := range vs {
 		b, err := encodeValue(v)

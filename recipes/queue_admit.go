@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/quorate/quorate/internal/admit"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/recipes/internal/line"
 )
@@ -20,7 +21,7 @@ const (
 // errCrowded is made once, since a flood gets it many times.
 var errCrowded = &problem.Error{Problem: problem.Problem{
 	Code: "busy", What: "the cluster is overloaded, and the request had no effect",
-	Why: fmt.Sprintf("this process writes faster than the members can apply; a write may wait for half of its caller's time and at most %v, behind at most %d writes and %d MiB",
+	Why: fmt.Sprintf("this process writes faster than the members can apply; a write may wait for a quarter of its caller's time and at most %v, behind at most %d writes and %d MiB",
 		longestWait, mostWaiting, mostWaitingBytes>>20),
 	Do: line.TryLater,
 }, Err: ErrBusy}
@@ -52,17 +53,16 @@ func (g *writes) admit(ctx context.Context) error {
 		l.round = 0 // this may be an election, after which all that waits is sent quickly
 	}
 	g.mu.Unlock()
-	if l.groups() == 0 {
-		return nil
-	}
-	patience := longestWait
-	if end, ok := ctx.Deadline(); ok {
-		patience = min(patience, max(time.Until(end)/2, 0))
-	}
-	if l.refuses(patience) {
+	if l.groups() > 0 && l.refuses(patienceOf(ctx)) {
 		return errCrowded
 	}
 	return nil
+}
+
+// patienceOf is the longest expected wait with which a write is accepted. As at a member's door, that is a
+// quarter of its caller's time.
+func patienceOf(ctx context.Context) time.Duration {
+	return max(admit.Patience(ctx, 4*longestWait)/2, 0)
 }
 
 // answering reports whether the cluster has answered a group since began, and lately. A caller

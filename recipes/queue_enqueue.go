@@ -43,9 +43,6 @@ func (q *queue) enqueue(ctx context.Context, payloads [][]byte, o ItemOptions, m
 		return nil, err
 	}
 	defer q.c.end()
-	if err := q.c.queueing.writes.admit(ctx); err != nil {
-		return nil, err
-	}
 	if len(o.After) > 0 {
 		if o.After, err = q.refsOf(ctx, o.After); err != nil {
 			return nil, err

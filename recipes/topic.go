@@ -128,6 +128,9 @@ type PublishOptions struct {
 // use, Publish waits, and the error wraps ErrFull if ctx ends meanwhile. If more messages arrive than the
 // cluster can take, the error wraps ErrBusy at once.
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id string, err error) {
+	if err := t.t.c.publishing.load.turnsAway(ctx); err != nil { // first, since a flood gets no further
+		return "", err
+	}
 	o := firstOption(opts)
 	e, err := t.t.entry(ctx, v, o)
 	if err != nil {

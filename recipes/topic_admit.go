@@ -12,7 +12,7 @@ const (
 	publishCost    = 1 << 10  // bytes that a waiting message counts beside its size
 
 	fewPublishing = 512 << 10              // bytes that may wait, however slow the cluster is
-	paceKnown     = 250 * time.Millisecond // after which a crowd's pace is judged
+	paceKnown     = 100 * time.Millisecond // after which a crowd's pace is judged
 	paceSpan      = 4 * time.Second        // over which it is measured, about
 )
 
@@ -39,6 +39,16 @@ func (l *publishLoad) refusal(cost int, now time.Time, patience time.Duration) s
 	return ""
 }
 
+// turnsAway returns an error if enter would refuse even the smallest message.
+func (l *publishLoad) turnsAway(ctx context.Context) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.since.IsZero() || l.refusal(publishCost, time.Now(), patienceOf(ctx)) == "" {
+		return nil
+	}
+	return errCrowded
+}
+
 // enter counts a message, unless it returns why that is refused. leave must follow.
 func (l *publishLoad) enter(ctx context.Context, cost int) (refusal string) {
 	l.mu.Lock()
@@ -47,16 +57,13 @@ func (l *publishLoad) enter(ctx context.Context, cost int) (refusal string) {
 		l.waiting += cost
 		return ""
 	}
-	now, patience := time.Now(), longestWait
-	if end, ok := ctx.Deadline(); ok {
-		patience = min(patience, end.Sub(now)/2)
-	}
+	now := time.Now()
 	if took := now.Sub(l.since); l.since.IsZero() {
 		l.since, l.done = now, 0
 	} else if took > paceSpan {
 		l.since, l.done = now.Add(-took/2), l.done/2
 	}
-	if refusal = l.refusal(cost, now, patience); refusal == "" {
+	if refusal = l.refusal(cost, now, patienceOf(ctx)); refusal == "" {
 		l.waiting += cost
 	}
 	return refusal

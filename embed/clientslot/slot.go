@@ -67,7 +67,7 @@ func New() *Slot {
 }
 
 func (s *Slot) newClient() *clientv3.Client {
-	c := inprocess.Connected(s.life, zap.NewNop(), slotConn{s})
+	c := inprocess.Connected(majority.WithSource(s.life, s), zap.NewNop(), slotConn{s})
 	c.KV = clientv3.NewKVFromKVClient(&slotKV{s}, c)
 	c.Lease = kept{s.lease}
 	c.Watcher = keptWatcher{s.watcher, s}

@@ -7,6 +7,7 @@
 package majority
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -38,6 +39,19 @@ type Source interface {
 	Refresh()
 	// OnOtherData makes the source call f before the process uses a cluster with other data.
 	OnOtherData(f func()) (stop func())
+}
+
+type sourceKey struct{}
+
+// WithSource adds s to the context of a node's etcd client, for all who use that client.
+func WithSource(ctx context.Context, s Source) context.Context {
+	return context.WithValue(ctx, sourceKey{}, s)
+}
+
+// SourceOf returns the Source of WithSource, or nil.
+func SourceOf(ctx context.Context) Source {
+	s, _ := ctx.Value(sourceKey{}).(Source)
+	return s
 }
 
 // A Record notes requests that need a majority, and their answers. Whoever calls Asked must go on

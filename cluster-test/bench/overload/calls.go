@@ -49,7 +49,14 @@ func plain(name string, callers int, f func(*clientv3.Client) call) kind {
 	return kind{name, callers, func(c *recipes.Client) call { return f(c.Etcd()) }, f}
 }
 
-func key(n int64) string { return fmt.Sprint("/flood/", n%500) }
+var keys = func() (all [500]string) {
+	for i := range all {
+		all[i] = fmt.Sprint("/flood/", i)
+	}
+	return all
+}()
+
+func key(n int64) string { return keys[n%int64(len(keys))] }
 
 func put(value string) func(*clientv3.Client) call {
 	return func(c *clientv3.Client) call {

@@ -60,42 +60,100 @@ func (t *tally) count(err error, took time.Duration) {
 func (f flood) run(ctx context.Context, do call) (t tally) {
 	var mu sync.Mutex
 	var calls sync.WaitGroup
-	var open atomic.Int64
 	began := time.Now()
 	var number atomic.Int64
 	number.Store(began.UnixMicro()) // no lock has the name of one in an earlier flood
 	t.Took = f.Lasts
-	once := func() error {
-		start := time.Now()
-		ctx, cancel := context.WithTimeout(ctx, deadline)
-		defer cancel()
+	once := func(ctx context.Context, due time.Time) error {
 		err := do(ctx, number.Add(1))
+		took := time.Since(due)
 		mu.Lock()
 		defer mu.Unlock()
-		if t.count(err, time.Since(start)); err == nil {
+		if t.count(err, took); err == nil {
 			t.Took = max(t.Took, time.Since(began))
 		}
 		return err
 	}
-	if f.Rate == 0 {
-		for range kinds[f.Kind].callers {
-			calls.Go(func() {
-				for time.Since(began) < f.Lasts {
-					if once() != nil {
-						wait.Sleep(ctx, 20*time.Millisecond)
-					}
-				}
-			})
-		}
+	if f.Rate > 0 {
+		f.offer(ctx, func(d due) { once(d.ctx, d.at) })
+		return t
 	}
-	for begun := 0.0; f.Rate > 0 && time.Since(began) < f.Lasts; wait.Sleep(ctx, 5*time.Millisecond) {
-		due := time.Since(began).Seconds() * f.Rate
-		// A program that had no processor for a while does not make up for all of that time.
-		for begun = max(begun, due-f.Rate/4); begun < due && open.Load() < mostOpen; begun++ {
-			open.Add(1)
-			calls.Go(func() { once(); open.Add(-1) })
-		}
+	for range kinds[f.Kind].callers {
+		calls.Go(func() {
+			for time.Since(began) < f.Lasts {
+				try, cancel := context.WithTimeout(ctx, deadline)
+				if once(try, time.Now()) != nil {
+					wait.Sleep(ctx, 20*time.Millisecond)
+				}
+				cancel()
+			}
+		})
 	}
 	calls.Wait()
 	return t
+}
+
+// due is the time of a call, and the context that ends at its deadline.
+type due struct {
+	ctx context.Context
+	at  time.Time
+}
+
+// offer begins calls at the flood's rate, and returns when all have ended.
+//
+// The program takes its processor time from its own node, so it is frugal: the calls of one moment share
+// a context, and a goroutine whose call has ended makes another. A new goroutine and a new timer for each
+// call would alone take most of a machine's share at ten times the capacity.
+func (f flood) offer(ctx context.Context, call func(due)) {
+	// A program that had no processor for a while does not make up for all of that time.
+	next := make(chan due, int(f.Rate/4)+1)
+	var callers sync.WaitGroup
+	var all atomic.Int64
+	var waking atomic.Bool // a goroutine is on its way to the calls that are due
+	idle, over := make(chan struct{}), make(chan struct{})
+	var wake func()
+	caller := func() {
+		for {
+			for waking.Store(false); len(next) > 0; {
+				select {
+				case d := <-next:
+					wake() // this call may wait
+					call(d)
+				default:
+				}
+			}
+			select {
+			case <-idle:
+			case <-over:
+				return
+			}
+		}
+	}
+	wake = func() {
+		if len(next) == 0 || !waking.CompareAndSwap(false, true) {
+			return
+		}
+		select {
+		case idle <- struct{}{}:
+		default:
+			if all.Add(1) <= mostOpen {
+				callers.Go(caller)
+			} else {
+				waking.Store(false)
+			}
+		}
+	}
+	for began, offered := time.Now(), 0.0; time.Since(began) < f.Lasts; wait.Sleep(ctx, 5*time.Millisecond) {
+		moment, cancel := context.WithTimeout(ctx, deadline)
+		defer cancel()
+		d := due{moment, time.Now()}
+		for end := d.at.Sub(began).Seconds() * f.Rate; offered < end; offered++ {
+			if len(next) < cap(next) {
+				next <- d
+			}
+		}
+		wake()
+	}
+	close(over)
+	callers.Wait()
 }

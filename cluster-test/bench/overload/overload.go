@@ -110,49 +110,65 @@ func either[T any](first bool, a, b T) T {
 // recovery is how long a cluster may take to calm down before the bench goes on without that.
 func (b *Bench) recovery() time.Duration { return either(b.short, 5*time.Second, 40*time.Second) }
 
-// floods has one program on a follower offer multiples of the capacity, while two other programs on each
-// machine hold locks.
+// A flooded cluster's figures.
+type flooded struct {
+	tally
+	mib  float64 // the most memory that a machine had
+	lost int64   // leases of other programs
+}
+
+// flood lets one program on a follower of a new cluster make the calls, while two other programs on each
+// machine hold locks. In a cluster that had other floods before, their data would count as this one's memory.
+func (b *Bench) flood(ctx context.Context, stock bool, f flood) (r flooded, err error) {
+	t, err := form(ctx, stock, limits{share: b.share, syncs: 5 * time.Millisecond, holders: 6})
+	defer func() { err = errors.Join(err, t.close()) }()
+	if err != nil {
+		return r, err
+	}
+	m, err := t.find(ctx, false)
+	if err != nil {
+		return r, err
+	}
+	if r.mib, err = t.peak(ctx, func() error {
+		s, err := m.ask(ctx, order{Flood: &f})
+		r.tally = s.Flood
+		return err
+	}); err != nil {
+		return r, err
+	}
+	if f.Rate == 0 && r.Good == 0 {
+		return r, m.Explain(errors.New("the capacity is unknown"))
+	}
+	if _, _, err := t.calm(ctx, b.recovery()); err != nil {
+		return r, err
+	}
+	r.lost, err = t.lost(ctx)
+	return r, err
+}
+
+// floods measures the capacity, and then offers multiples of it.
 func (b *Bench) floods(kind int) func(context.Context, bool) ([]figure.Row, error) {
 	return func(ctx context.Context, stock bool) (rows []figure.Row, err error) {
-		t, err := form(ctx, stock, limits{share: b.share, syncs: 5 * time.Millisecond, holders: 6})
-		defer func() { err = errors.Join(err, t.close()) }()
+		all, err := b.flood(ctx, stock, flood{Kind: kind, Lasts: max(b.lasts/2, deadline)})
 		if err != nil {
 			return nil, err
 		}
-		m, err := t.find(ctx, false)
-		if err != nil {
-			return nil, err
-		}
-		s, err := m.ask(ctx, order{Flood: &flood{Kind: kind, Lasts: max(b.lasts/2, deadline)}})
-		if err != nil || s.Flood.Good == 0 {
-			return nil, errors.Join(m.Explain(errors.New("the capacity is unknown")), err)
-		}
-		name, capacity := kinds[kind].name, s.Flood.rate()
-		rows = append(rows, figure.Print(name+": the capacity", capacity, "/s"))
-		var all tally
+		name, capacity, lost := kinds[kind].name, all.rate(), all.lost
+		rows, all = append(rows, figure.Print(name+": the capacity", capacity, "/s")), flooded{}
 		memory := map[float64]float64{}
 		for _, times := range either(b.short && kind > 0, []float64{10}, []float64{1, 2, 10}) {
-			if _, _, err := t.calm(ctx, b.recovery()); err != nil {
+			f, err := b.flood(ctx, stock, flood{Kind: kind, Rate: times * capacity, Lasts: b.lasts})
+			if err != nil {
 				return nil, err
 			}
-			if memory[times], err = t.peak(ctx, func() (err error) {
-				s, err = m.ask(ctx, order{Flood: &flood{Kind: kind, Rate: times * capacity, Lasts: b.lasts}})
-				return err
-			}); err != nil {
-				return nil, err
-			}
-			f := s.Flood
-			b.say("%s, %s, %v ×: %+v, %.0f MiB", name, either(stock, "stock", "ours"), times, f, memory[times])
+			memory[times], lost = f.mib, lost+f.lost
+			b.say("%s, %s, %v ×: %+v, %.0f MiB", name, either(stock, "stock", "ours"), times, f.tally, f.mib)
 			if all.Refused, all.Failed, all.Majority = all.Refused+f.Refused, all.Failed+f.Failed, all.Majority+f.Majority; times > 1 {
 				at := fmt.Sprintf("%s at %v ×: ", name, times)
 				rows = append(rows, figure.AtLeast(at+"good calls, against the capacity", f.rate()/capacity, "×", 0.8, ""),
 					figure.Print(at+"calls that the program could begin", float64(f.offered())/b.lasts.Seconds()/capacity, "×"))
 			}
 		}
-		if _, _, err := t.calm(ctx, b.recovery()); err != nil {
-			return nil, err
-		}
-		lost, err := t.lost(ctx)
 		refused := 100.0
 		if all.Refused+all.Failed > 0 {
 			refused = 100 * float64(all.Refused) / float64(all.Refused+all.Failed)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 
+	"github.com/quorate/quorate/internal/admit"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
@@ -25,7 +26,7 @@ const inProcess = "in-process"
 // ClientConnInterface. Services made by clientv3.NewKV and similar functions use
 // that connection. The caller must set the client's own services.
 func Connected(life context.Context, log *zap.Logger, to grpc.ClientConnInterface) *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{Context: life, Logger: log, Endpoints: []string{inProcess}, DialOptions: []grpc.DialOption{
+	c, err := clientv3.New(clientv3.Config{Context: admit.WithEntrance(life), Logger: log, Endpoints: []string{inProcess}, DialOptions: []grpc.DialOption{
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, in, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, o ...grpc.CallOption) error {
 			return to.Invoke(ctx, method, in, out, o...)
 		}),

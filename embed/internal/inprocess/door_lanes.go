@@ -57,7 +57,12 @@ func classify(ctx context.Context, req any) (l laneID, places int) {
 	if writes == 0 {
 		return laneData, 0
 	}
-	size := proto.Size(req.(proto.Message))
+	var size int
+	if r, ok := req.(*pb.PutRequest); ok { // the usual write of a flood
+		size = len(r.GetKey()) + len(r.GetValue())
+	} else {
+		size = proto.Size(req.(proto.Message))
+	}
 	places = 1 + size/placeBytes + writes/placeOps
 	switch small := size < placeBytes && w.ranges == 0; {
 	case small && w.deletes > 0 && w.voids == w.puts:

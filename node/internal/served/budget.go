@@ -72,11 +72,13 @@ func (b *budget) Etcd(ctx context.Context, at netip.AddrPort, accepted func()) (
 		}
 	}
 	return b.to.Etcd(ctx, at, func() {
-		b.mu.Lock()
-		b.spend()
-		b.mu.Unlock()
 		if accepted != nil {
 			accepted()
+		}
+		if ctx.Err() == nil { // otherwise no handshake follows
+			b.mu.Lock()
+			b.spend()
+			b.mu.Unlock()
 		}
 	})
 }

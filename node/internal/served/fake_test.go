@@ -26,12 +26,14 @@ type fakeMembers struct {
 	told    []int // who is on the list
 	asked   int   // questions by the cluster RPC
 	dialed  int   // connections for etcd
+	shaken  int   // those of them with a handshake
 }
 
 type fakeMember struct {
 	cluster uint64
 	leader  uint64 // as it knows it; without one it does not speak
 	hangs   bool
+	far     time.Duration // until the connection is accepted
 	busy    time.Duration // between the connection and the greeting
 	err     error
 }
@@ -73,11 +75,15 @@ func (f *fakeMembers) reach(ctx context.Context, addr netip.AddrPort) (m fakeMem
 }
 
 func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
-	var busy time.Duration
-	f.change(func() { f.dialed++; busy = f.at(addr).busy })
-	if busy > 0 && accepted != nil {
+	var far, busy time.Duration
+	f.change(func() { f.dialed++; far, busy = f.at(addr).far, f.at(addr).busy })
+	if wait.Sleep(ctx, far); busy > 0 && accepted != nil {
 		accepted()
 	}
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	f.change(func() { f.shaken++ })
 	wait.Sleep(ctx, busy)
 	m, err := f.reach(ctx, addr)
 	if err = cmp.Or(err, m.err); err != nil || m.leader == 0 {

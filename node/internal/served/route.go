@@ -304,14 +304,21 @@ func (w *route) race(ctx context.Context, addrs []netip.AddrPort, anyCluster boo
 	if len(addrs) == 0 {
 		return nil, errors.New("no member is known")
 	}
-	next, under := 0, 0
+	next, under, turn := 0, 0, make(chan struct{}, 1)
 	for {
 		accepted := make(chan struct{}, 1)
 		if next < len(addrs) {
 			at := addrs[next]
 			next, under = next+1, under+1
 			go func() {
-				c, err := w.connect(ctx, at, anyCluster, func() { accepted <- struct{}{} })
+				pass := func() {}
+				c, err := w.connect(ctx, at, anyCluster, func() {
+					accepted <- struct{}{}
+					pass = takeTurn(ctx, turn)
+				})
+				if err != nil {
+					pass()
+				}
 				results <- tried{c, err}
 			}()
 		} else if under == 0 {
@@ -334,6 +341,20 @@ func (w *route) race(ctx context.Context, addrs []netip.AddrPort, anyCluster boo
 		}()
 		return r.c, nil
 	}
+}
+
+// takeTurn waits until no other try of a race makes its handshake. A process that is short of processor
+// time learns late that a connection was accepted, and has begun the next tries by then. The turn ends with
+// pass, or after busyAfter.
+func takeTurn(ctx context.Context, turn chan struct{}) (pass func()) {
+	select {
+	case turn <- struct{}{}:
+	case <-ctx.Done():
+		return func() {}
+	}
+	pass = sync.OnceFunc(func() { <-turn })
+	time.AfterFunc(busyAfter, pass)
+	return pass
 }
 
 // tried is the result of one attempt to connect.

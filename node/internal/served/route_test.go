@@ -229,6 +229,28 @@ func TestRouteWaitsForBusyMember(t *testing.T) {
 	})
 }
 
+// Where connections are accepted late, the next tries have begun by then. Only one of them costs a handshake.
+func TestRouteShakesHandsOnce(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		w, f := newFakeRoute()
+		for i := range f.members {
+			f.members[i].far, f.members[i].busy = 4*nextAfter, busyAfter/2
+		}
+		reached(t)(w.Dial(t.Context()))
+		time.Sleep(time.Minute)
+		first := w.members()[0]
+		f.change(func() {
+			if f.at(first).err = bootstrap.ErrUnreachable; f.dialed != 3 || f.shaken != 1 {
+				t.Errorf("%d handshakes on %d connections", f.shaken, f.dialed)
+			}
+		})
+		began := time.Now()
+		if reached(t)(w.Dial(t.Context())); time.Since(began) != 4*nextAfter+busyAfter {
+			t.Errorf("after a failed handshake, the next member serves after %v", time.Since(began))
+		}
+	})
+}
+
 // A client asks all machines for the members only when the known ones have failed it, or stay silent.
 func TestRouteStranded(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/admit"
 	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -21,6 +22,8 @@ type Engine struct {
 	Hooks
 	Etcd  *clientv3.Client
 	Clock *Clock
+
+	shared *admit.Entrance // of all engines on Etcd; nil if it has none
 
 	Context     context.Context // ends when all background work must end
 	stopWorking context.CancelFunc
@@ -70,12 +73,18 @@ func New(c *clientv3.Client, h Hooks) *Engine {
 		Hooks: h, Etcd: c, Clock: NewClock(suspended),
 		keepers: map[terms]*Keeper{}, views: map[viewKey]*View{}, pending: map[*Withdrawal]struct{}{}, leases: map[clientv3.LeaseID]bool{},
 	}
+	if c != nil && c.Ctx() != nil { // a client that was made by hand has no context
+		ctx := c.Ctx()
+		if e.shared = admit.EntranceOf(ctx); e.Source == nil {
+			e.Source = majority.SourceOf(ctx)
+		}
+	}
 	e.Context, e.stopWorking = context.WithCancel(context.Background())
 	e.keep, e.endKeeping = context.WithCancel(e.Context)
 	e.Open, e.Shut = context.WithCancel(e.Context)
 	e.proof.own.OnChange(e.proof.changed)
-	if h.Source != nil {
-		context.AfterFunc(e.Context, h.Source.OnOtherData(func() {
+	if e.Source != nil {
+		context.AfterFunc(e.Context, e.Source.OnOtherData(func() {
 			e.source.Store(nil) // so that the next answer does not end the next sessions
 			e.forgetData()
 		}))
