@@ -256,11 +256,11 @@ func (f *fleet) backup(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	const command = "/bin/true"
+	const command = "-- /bin/true" // a comment names the program too
 	if !strings.Contains(unit, command) {
 		return "", fmt.Errorf("backup.service does not run %s", command)
 	}
-	unit = strings.Replace(unit, command, "/bin/sh -c 'echo done >>/var/backups/runs; sleep 3'", 1)
+	unit = strings.Replace(unit, command, "-- /bin/sh -c 'echo done >>/var/backups/runs; sleep 3'", 1)
 	err = f.each(func(h *host.Host) error {
 		if err := h.Put("/etc/systemd/system/backup.service", []byte(unit), 0o644); err != nil {
 			return err
