@@ -42,6 +42,7 @@ type Settings struct {
 	For      time.Duration `json:"for"`                // nanoseconds
 	Runs     int           `json:"runs,omitempty"`     // of first boots
 	Machines int           `json:"machines,omitempty"` // that run from the start; 0 = three
+	AtOnce   int           `json:"at_once,omitempty"`  // clusters; 0 = one
 	Seed     uint64        `json:"seed"`
 }
 

@@ -29,6 +29,7 @@ type Plan struct {
 	Machines  int      // that run from the start; 0 = the three voters. The fourth keeps a copy, and all further ones are served
 	Voters    int      // 0 = three. With one machine it is a single box. The faults of [Faults] are for three
 	Watched   bool     // see [app.Config]; each node then has a [Volume], and uses the recipes at a light pace
+	Beside    int      // other clusters that run at the same time; each slows its pace by that
 	SlowSyncs bool     // the syncs of each node can be given a time
 	Program   string   // that has the application; "" = this one
 
@@ -138,7 +139,7 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 		n := &Node{c: c, i: i, bin: p.Program, cfg: app.Config{
 			Node: nameOf(i), Dir: filepath.Join(dir, nameOf(i)), Secret: secret, Voters: voters, Watched: p.Watched, Machines: machines, BasePort: int(c.gossip(i).Port()),
 			Histories: c.Histories, Resource: filepath.Join(dir, "resource.sock"), Recipes: p.Recipes, Seed: p.Seed,
-			Pace: time.Duration(len(p.Recipes)*machines) * 10 * time.Millisecond / Voters, // together they load the machine as one recipe on three nodes does
+			Pace: time.Duration(len(p.Recipes)*machines*(1+p.Beside)) * 10 * time.Millisecond / Voters, // together they load the machine as one recipe on three nodes does
 		}}
 		if p.SlowSyncs {
 			n.syncs = &slowsync.Disk{}

@@ -118,7 +118,7 @@ func runFigures(ctx context.Context, args []string) error {
 	for i := range runs {
 		runs[i].History = nil // the page would have a dot for each of hundreds of thousands of writes
 	}
-	return errors.Join(err, save(r, runs, st.site, *dir, *all || err != nil), st.site.End(false))
+	return errors.Join(err, save(r, runs, *dir, *all || err != nil, st.site), st.site.End(false))
 }
 
 // skipped is why a scene cannot be played on this machine.

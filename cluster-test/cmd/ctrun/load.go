@@ -26,13 +26,14 @@ type load struct {
 	faults   []string // as --faults says them; none = all there are
 	seed     uint64
 	machines int           // that run from the start; 0 = three
+	beside   int           // other loads that run at the same time
 	fleet    bool          // the recipes are parts of one light load, and faults befall voters
 	least    time.Duration // it lasts that long,
 	most     time.Duration // and up to this if it would be void
 	enough   int           // operations of each recipe, or it is void
 	lenient  bool          // it is not void for anything else
 	deaths   bool          // guarded ones come all through it
-	once     bool          // it does not go on if it would be void: judging so much beside the load would starve the nodes for minutes
+	once     bool          // it is judged only in the end: judging so much beside the load would starve the nodes for minutes
 	settle   time.Duration // how long the nodes have for their end; 0 = as a slow machine needs
 }
 
@@ -49,7 +50,7 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 	if l.fleet {
 		names, site.Guarded = []string{fleetName, app.Members.Name}, false // a guard is one more process for each
 	}
-	c, err := site.Form(ctx, rig.Plan{Seed: l.seed, Recipes: names, Machines: l.machines, SharedDisk: l.fleet})
+	c, err := site.Form(ctx, rig.Plan{Seed: l.seed, Recipes: names, Machines: l.machines, Beside: l.beside, SharedDisk: l.fleet})
 	if err != nil {
 		return r, err
 	}
@@ -95,30 +96,35 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 		return err
 	}
 	schedule := rand.New(rand.NewPCG(l.seed, 1))
-	for round, looked := 0, false; err == nil; round++ {
-		err = c.Trouble(ctx, faults, schedule, func(f rig.Fault, n *rig.Node, lasts time.Duration) bool {
-			// Each kind of fault has had its turn after the first round, so the least time may be enough.
-			if time.Since(began) > l.most || round > 0 && !looked && time.Since(began) > l.least {
+	// round inflicts each of these once, but begins none after that time.
+	round := func(these []rig.Fault, until time.Duration) {
+		err = c.Trouble(ctx, these, schedule, func(f rig.Fault, n *rig.Node, lasts time.Duration) bool {
+			if time.Since(began) > min(until, l.most) {
 				return false
 			}
 			say("%s: %s for %.1f s", f.Kind, n.Name(), lasts.Seconds())
 			return true
 		})
-		if err != nil || time.Since(began) >= l.most {
+	}
+	goesOn := func() bool { return err == nil && time.Since(began) < l.most }
+	for round(faults, l.most); goesOn() && time.Since(began) < l.least; {
+		round(faults, l.least)
+	}
+	for try := 0; goesOn() && !l.lenient && try < repeats; try++ {
+		var again []rig.Fault
+		if again, err = l.unproven(c, faults); len(again) == 0 {
 			break
 		}
-		if time.Since(began) < l.least {
-			continue
-		}
-		if l.once {
-			break
-		}
-		err, looked = look(), true
+		round(again, l.most)
+	}
+	for goesOn() && !l.once {
+		err = look()
 		say("%d operations", operations(r))
 		// The members' data is compared only in the end.
-		if void(r.Parts[:len(l.recipes)]) == 0 {
+		if err != nil || void(r.Parts[:len(l.recipes)]) == 0 {
 			break
 		}
+		round(faults, time.Since(began)+time.Minute)
 	}
 	if err == nil && l.fleet {
 		err = awaitEveryMachine(ctx, c)
@@ -131,6 +137,27 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 	}
 	say("the work is over; judging it")
 	return r, errors.Join(err, c.Close(), look())
+}
+
+// repeats is how often a load repeats the faults that have proved nothing.
+const repeats = 3
+
+// unproven returns the faults that have not yet taken effect while each recipe was in use. A short one can
+// fall between two operations of a rare recipe.
+func (l load) unproven(c *rig.Cluster, faults []rig.Fault) (again []rig.Fault, err error) {
+	h, err := history.Read(c.Histories)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range l.recipes {
+		bit, _ := judge.Faults(history.Of(h, r.Name))
+		for _, f := range faults {
+			if bit[f.Kind] == 0 && !slices.ContainsFunc(again, func(a rig.Fault) bool { return a.Kind == f.Kind }) {
+				again = append(again, f)
+			}
+		}
+	}
+	return again, nil
 }
 
 // withDeaths adds guarded deaths until every fifth fault is one, half of them of raft

@@ -55,7 +55,7 @@ func runRestores(ctx context.Context, args []string) error {
 	r := &report.Report{Settings: report.Settings{Command: restoresName}, Commit: report.Commit(), Hardware: report.Hardware()}
 	r.Sum(runs)
 	err = errors.Join(err, report.Print(os.Stdout, r, runs), verdict(r))
-	return errors.Join(err, save(r, runs, site, *dir, *all || err != nil), site.End(false))
+	return errors.Join(err, save(r, runs, *dir, *all || err != nil, site), site.End(false))
 }
 
 // A restoring is a node alone, and the history of those who use it.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/app"
@@ -34,7 +35,7 @@ var shapes = []shape{
 	}},
 	{"full", 45 * time.Second, rig.Voters, func(chosen []app.Workload, lasts time.Duration) (all []load) {
 		for _, r := range chosen {
-			all = append(all, load{name: r.Name, recipes: []app.Workload{r}, least: lasts, most: 4 * lasts, enough: 20_000})
+			all = append(all, load{name: r.Name, recipes: []app.Workload{r}, least: lasts, most: 20*time.Minute + lasts, enough: 20_000})
 		}
 		return all
 	}},
@@ -66,6 +67,7 @@ func runShape(name string) func(context.Context, []string) error {
 		flags.Uint64Var(&r.Seed, "seed", 0, "the seed of the faults' schedule and the workload; 0 = a random one")
 		flags.DurationVar(&r.For, "for", s.lasts, "how long each cluster is under load")
 		flags.IntVar(&r.Machines, "machines", s.machines, "how many run from the start: three vote, the fourth keeps a copy, and all others are served")
+		flags.IntVar(&r.AtOnce, "at-once", 1, "how many clusters run at the same time; together they work as fast as one")
 		dir := reportFlag(flags)
 		settle := flags.Duration("settle", 0, "how long the nodes have for their end; 0 = as long as a slow machine needs")
 		all := flags.Bool("keep", false, "put histories and logs there although nothing is found")
@@ -95,14 +97,8 @@ func (s shape) run(ctx context.Context, r *report.Report, dir string, all bool, 
 	if err != nil {
 		return err
 	}
-	site, err := newSite()
-	if err != nil {
-		return err
-	}
-	site.Guarded = true
 	r.Commit, r.Hardware = report.Commit(), report.Hardware()
 	fmt.Printf("seed %d, commit %s, %s\n", r.Seed, r.Commit, r.Hardware)
-	var runs []report.Run
 	loads := s.loads(chosen, r.For)
 	for i := range loads {
 		loads[i].faults, loads[i].machines = kinds, r.Machines
@@ -110,23 +106,50 @@ func (s shape) run(ctx context.Context, r *report.Report, dir string, all bool, 
 	if s.machines == 0 && r.Machines == 0 && kinds == nil {
 		loads = append(loads, servedLoads(chosen, r.For)...)
 	}
-	for _, l := range loads {
-		l.seed, l.settle = r.Seed, settle
-		run, lerr := l.run(ctx, site)
-		runs = append(runs, run)
-		if lerr != nil {
-			err = fmt.Errorf("run %s: %w", l.name, lerr)
-			break
-		}
+	atOnce := min(max(r.AtOnce, 1), len(loads))
+	for i := range loads {
+		loads[i].seed, loads[i].settle, loads[i].beside = r.Seed, settle, atOnce-1
 	}
+	runs, sites, err := runLoads(ctx, loads, atOnce)
 	r.Sum(runs)
 	err = errors.Join(err, report.Print(os.Stdout, r, runs), verdict(r))
-	return errors.Join(err, save(r, runs, site, dir, all || err != nil), site.End(false))
+	err = errors.Join(err, save(r, runs, dir, all || err != nil, sites...))
+	for _, site := range sites {
+		err = errors.Join(err, site.End(false))
+	}
+	return err
+}
+
+// runLoads runs each load on a site of its own, also after one that fails. The caller ends the sites.
+func runLoads(ctx context.Context, loads []load, atOnce int) ([]report.Run, []*rig.Site, error) {
+	var sites []*rig.Site
+	runs, errs := make([]report.Run, len(loads)), make([]error, len(loads))
+	turn := make(chan struct{}, atOnce)
+	var running sync.WaitGroup
+	for i, l := range loads {
+		turn <- struct{}{}
+		if errs[i] = context.Cause(ctx); errs[i] != nil {
+			break
+		}
+		site, err := newSite()
+		if errs[i] = err; err != nil {
+			break
+		}
+		site.Guarded, sites = true, append(sites, site)
+		running.Go(func() {
+			defer func() { <-turn }()
+			if runs[i], errs[i] = l.run(ctx, site); errs[i] != nil {
+				errs[i] = fmt.Errorf("run %s: %w", l.name, errs[i])
+			}
+		})
+	}
+	running.Wait()
+	return runs[:len(sites)], sites, errors.Join(errs...)
 }
 
 // save writes the report, and with all also what a person needs to find the reason
 // of something.
-func save(r *report.Report, runs []report.Run, site *rig.Site, dir string, all bool) (err error) {
+func save(r *report.Report, runs []report.Run, dir string, all bool, sites ...*rig.Site) (err error) {
 	if dir == "" && !all {
 		return nil
 	}
@@ -135,8 +158,10 @@ func save(r *report.Report, runs []report.Run, site *rig.Site, dir string, all b
 			return err
 		}
 	}
-	if all {
-		err = keep(site, dir)
+	for _, site := range sites {
+		if all {
+			err = errors.Join(err, keep(site, dir))
+		}
 	}
 	fmt.Println("the report is in", dir)
 	return errors.Join(err, r.Write(dir, runs))
