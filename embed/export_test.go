@@ -8,6 +8,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/lease"
 	"golang.org/x/sys/unix"
 )
 
@@ -17,6 +18,33 @@ func init() { callSilence = 3 * time.Second } // tests have less time, and no sl
 func (m *Member) EndLease(ctx context.Context, lease int64) error {
 	_, err := m.srv.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease})
 	return err
+}
+
+// ListAsExpired does what the lessor does with leases that it finds overdue. It returns when the member
+// has dealt with them.
+func (m *Member) ListAsExpired(ids ...int64) {
+	var listed []*lease.Lease
+	for _, id := range ids {
+		listed = append(listed, lease.NewLease(lease.LeaseID(id), 0))
+	}
+	m.private.expired.mu.RLock()
+	c := *m.private.expired.c
+	m.private.expired.mu.RUnlock()
+	c <- listed
+	for range cap(c) + 1 {
+		c <- nil
+	}
+}
+
+// LeadsIn returns the term if the member leads, or 0.
+func (m *Member) LeadsIn() uint64 {
+	term, _ := m.overdue(nil)
+	return term
+}
+
+// RevokeInTerm proposes the end of a lease that the member found overdue in that term.
+func (m *Member) RevokeInTerm(term uint64, id int64) error {
+	return m.revokeInTerm(term, []lease.LeaseID{lease.LeaseID(id)})
 }
 
 // AnswerPeer answers a request of another member, also when the raft port is closed.

@@ -29,6 +29,21 @@ type private struct {
 	requests  *http.Transport      // sends renewals of leases to the leader; for detours
 	streams   *http.Transport      // opens the streams of raft messages; for Retrust
 	lessor    lease.Lessor         // for batchRevocations
+	expired   *expiredLeases       // for expireLeases
+}
+
+// expiredLeases is the channel on which etcd's lessor lists the leases that it finds overdue.
+type expiredLeases struct {
+	mu *sync.RWMutex // the lessor takes it before each use of the channel
+	c  *chan []*lease.Lease
+}
+
+// divert gives the lessor a new channel. etcd's main loop keeps the old one, so it ends no more leases.
+func (e *expiredLeases) divert() <-chan []*lease.Lease {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	*e.c = make(chan []*lease.Lease, cap(*e.c))
+	return *e.c
 }
 
 // privateOf reads the fields of srv. missing names the fields that this etcd lacks.
@@ -59,6 +74,11 @@ func privateOf(srv *etcdserver.EtcdServer) (p private, missing []string) {
 	lacks("EtcdServer.peerRt, an *http.Transport", p.requests == nil)
 	p.lessor = valueOf[lease.Lessor](server, "lessor")
 	lacks("EtcdServer.lessor, a lease.Lessor", p.lessor == nil)
+	lessor := reflect.Indirect(reflect.ValueOf(p.lessor))
+	if e := (expiredLeases{fieldOf[sync.RWMutex](lessor, "mu"), fieldOf[chan []*lease.Lease](lessor, "expiredC")}); e.mu != nil && e.c != nil {
+		p.expired = &e
+	}
+	lacks("lessor.expiredC, a chan []*lease.Lease under the sync.RWMutex mu", p.expired == nil)
 	lacks("batchTxBuffered.pendingDeleteOperations, an int", pendingDeletes(srv.Backend()) == nil)
 	return p, missing
 }

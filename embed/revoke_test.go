@@ -7,6 +7,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed"
 )
 
 // A member that does not lead ends no lease by itself, although it may think that it
@@ -44,6 +46,42 @@ func TestOverdueLeaseOfFormerLeader(t *testing.T) {
 			t.Errorf("it ended a lease that is kept alive: %v", err)
 		}
 		return
+	}
+}
+
+// A member that leads again ends no lease that it found overdue when it led before.
+func TestExpiryOfEarlierTerm(t *testing.T) {
+	t.Parallel()
+	ms := startCluster(t, 3)
+	l := leader(t, ms)
+	c, other, before := l.Client(), without(ms, l)[0], l.Status().Term
+	listed, proposed, overdue := grant(t, c), grant(t, c), grant(t, c)
+	lead := func(m *embed.Member) {
+		eventually(t, "the member leads", func() bool {
+			now := leader(t, ms)
+			return now == m || now.HandOn(t.Context(), m.Status().ID) == nil
+		})
+	}
+	lives := func(id clientv3.LeaseID) bool {
+		r, err := c.TimeToLive(t.Context(), id)
+		return err != nil || r.TTL > 0
+	}
+	lead(other)
+	l.ListAsExpired(int64(listed))
+	lead(l)
+	l.ListAsExpired(int64(listed))
+	if err := l.RevokeInTerm(before, int64(proposed)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "a lease ends that is overdue in this term", func() bool {
+		now := leader(t, ms)
+		return now.RevokeInTerm(now.LeadsIn(), int64(overdue)) == nil && !lives(overdue)
+	})
+	if !lives(listed) {
+		t.Error("a lease has ended that etcd listed as expired in an earlier term")
+	}
+	if !lives(proposed) {
+		t.Error("a revocation of an earlier term has taken effect")
 	}
 }
 

@@ -1,0 +1,86 @@
+package embed
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// A leader that was paused finds all leases overdue, although its successor has renewed them. etcd
+// lists them once and then revokes sixteen at a time, and each lost revocation takes seconds to time
+// out. If the member leads again meanwhile, the rest of the list ends leases whose holders still
+// work under them.
+//
+// So the member ends overdue leases itself. A lease is overdue only in the raft term in which the
+// leader found it so, and the revocation carries that term.
+
+// expireLeases takes the expiry of leases over from etcd, and ends overdue ones until the member stops.
+func (m *Member) expireLeases() {
+	if m.private.raft == nil || m.private.expired == nil {
+		return
+	}
+	// etcd's main loop has taken its channel before it applies an entry, and no lease expires before then.
+	if first := m.srv.FirstCommitInTermNotify(); m.srv.AppliedIndex() == 0 {
+		select {
+		case <-first:
+		case <-m.life.Done():
+			return
+		}
+	}
+	expired := m.private.expired.divert()
+	for {
+		var listed []*lease.Lease
+		select {
+		case listed = <-expired:
+		case <-m.life.Done():
+			return
+		}
+		select {
+		case <-m.srv.ApplyWaitCommit(): // a member that lags would propose the same revocations again and again
+		case <-m.life.Done():
+			return
+		}
+		// etcd lists a lease again after three seconds, so a revocation may get lost.
+		if err := m.revokeInTerm(m.overdue(listed)); err != nil && m.life.Err() == nil {
+			m.log.Warn("expired leases were not revoked; the member tries again", "err", err)
+		}
+	}
+}
+
+// overdue returns those of the listed leases that are overdue in a term in which this member leads.
+//
+// It reads the term first. A member forgets when leases expire as soon as it stops leading, and so before
+// it can ask for votes again. Thus no expiry that it reads afterwards is from an earlier term.
+func (m *Member) overdue(listed []*lease.Lease) (term uint64, ids []lease.LeaseID) {
+	s := m.private.raft.Status()
+	if s.RaftState != raft.StateLeader {
+		return 0, nil
+	}
+	for _, l := range listed {
+		if now := m.private.lessor.Lookup(l.ID); now != nil && now.Remaining() <= 0 {
+			ids = append(ids, l.ID)
+		}
+	}
+	return s.GetTerm(), ids
+}
+
+// revokeInTerm proposes the end of the leases. This member must have led in that term. raft ignores a
+// message of an earlier term than its own, so the revocations enter the log in that term or never. If
+// another leader has renewed the leases meanwhile, its entries replace them.
+func (m *Member) revokeInTerm(term uint64, ids []lease.LeaseID) error {
+	if len(ids) == 0 {
+		return nil
+	}
+	proposal := &raftpb.Message{Type: raftpb.MsgProp.Enum(), Term: &term}
+	for _, id := range ids {
+		// No call waits for the request ID 0.
+		data, err := proto.Marshal(&pb.InternalRaftRequest{Header: &pb.RequestHeader{}, LeaseRevoke: &pb.LeaseRevokeRequest{ID: int64(id)}})
+		if err != nil {
+			return err
+		}
+		proposal.Entries = append(proposal.Entries, &raftpb.Entry{Data: data})
+	}
+	return m.private.raft.Step(m.life, proposal)
+}
