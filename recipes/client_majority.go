@@ -2,6 +2,7 @@ package recipes
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"time"
 
@@ -19,7 +20,8 @@ type Majority struct {
 
 	// Err is nil while the process is current. It wraps ErrNoQuorum and names the cause until the first
 	// proof, and after requests have had no answer for three seconds. A cluster that refuses writes
-	// because it is busy or full has a majority.
+	// because it is busy or full has a majority. After Close, the error of Client.Majority also wraps
+	// ErrClosed.
 	Err error
 }
 
@@ -27,6 +29,9 @@ type Majority struct {
 // it asks for a new one in the background.
 func (c *Client) Majority() Majority {
 	m, _ := c.majority()
+	if c.engine.Open.Err() != nil {
+		m.Err = fmt.Errorf("%w: %w", ErrNoQuorum, line.ClosedError())
+	}
 	return m
 }
 

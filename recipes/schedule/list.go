@@ -36,7 +36,7 @@ type Info struct {
 
 // List asks the server for all schedules that were ever run, by name.
 func List(ctx context.Context, src recipes.Source) ([]Info, error) {
-	got, err := src.Recipes().Etcd().Get(ctx, root, clientv3.WithPrefix())
+	got, err := read(ctx, src.Recipes(), root, clientv3.WithPrefix())
 	if err != nil {
 		return nil, fmt.Errorf("list the schedules: %w", err)
 	}
@@ -72,7 +72,7 @@ func List(ctx context.Context, src recipes.Source) ([]Info, error) {
 // nobody has ever run that schedule.
 func Trigger(ctx context.Context, src recipes.Source, name string) error {
 	r := &runner{c: src.Recipes(), name: name}
-	got, err := r.c.Etcd().Get(ctx, dueKey(name), clientv3.WithKeysOnly())
+	got, err := read(ctx, r.c, dueKey(name), clientv3.WithKeysOnly())
 	if err != nil {
 		return fmt.Errorf("trigger schedule %q: %w", name, err)
 	}

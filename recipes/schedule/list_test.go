@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
 )
 
@@ -90,5 +91,23 @@ func TestTrigger(t *testing.T) {
 		}
 		p.Crash()
 		<-done
+	})
+}
+
+// A read outlasts a member that does not answer, and ends when the client is closed.
+func TestReadsOfAFailingMember(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		v.LoseLeader(3 * time.Second)
+		if err := schedule.Trigger(t.Context(), v, "report"); !errors.Is(err, schedule.ErrNotFound) {
+			t.Errorf("during an election: %v", err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		p := v.Process("ended")
+		p.Crash()
+		p.Recipes().Close(ctx)
+		if err := schedule.Trigger(ctx, p, "report"); !errors.Is(err, recipes.ErrClosed) {
+			t.Errorf("after the end of the client: %v", err)
+		}
 	})
 }

@@ -30,7 +30,7 @@ func Remove(ctx context.Context, src recipes.Source, name string) error {
 
 func (r *runner) remove(ctx context.Context) error {
 	prefix := strings.TrimSuffix(dueKey(r.name), "due")
-	got, err := r.c.Etcd().Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	got, err := read(ctx, r.c, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return err
 	}

@@ -26,13 +26,24 @@ func ask(ctx context.Context, src recipes.Source, what string, read func(context
 		tctx, cancel := context.WithTimeout(ctx, tryTimeout)
 		err := read(tctx)
 		cancel()
-		switch {
+		switch err = orClosed(src, err); {
 		case err == nil:
 			return nil
 		case isFinal(err) || !pause(ctx, try):
 			return fmt.Errorf("%s: %w", what, unanswered(ctx, src, began, err))
 		}
 	}
+}
+
+// orClosed returns ErrClosed in place of a failure of a closed client, which no further try would mend.
+func orClosed(src recipes.Source, err error) error {
+	if err == nil || isFinal(err) {
+		return err
+	}
+	if errors.Is(src.Recipes().Majority().Err, recipes.ErrClosed) {
+		return fmt.Errorf("%w: %w", recipes.ErrClosed, err)
+	}
+	return err
 }
 
 // unanswered adds to the error of a last try that the cluster did not answer, if that is so.

@@ -158,7 +158,7 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		}
 		var now, was *mvccpb.KeyValue
 		if now, was, last = s.stands(ctx, doubt); last != nil {
-			if isFinal(last) {
+			if last = orClosed(s.c, last); isFinal(last) {
 				return fail(last)
 			}
 			continue
