@@ -5,15 +5,15 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/quorate/quorate/internal/admit"
 )
 
 const (
 	mostPublishing = 64 << 20 // bytes of the messages that wait in one client; past it Publish returns ErrBusy
 	publishCost    = 1 << 10  // bytes that a waiting message counts beside its size
 
-	fewPublishing = 512 << 10              // bytes that may wait, however slow the cluster is
-	paceKnown     = 100 * time.Millisecond // after which a crowd's pace is judged
-	paceSpan      = 4 * time.Second        // over which it is measured, about
+	fewPublishing = 512 << 10 // bytes that may wait, however slow the cluster is
 )
 
 // A publishLoad is the messages of one client that are being published. Most of a flood waits for a trim or
@@ -23,17 +23,15 @@ type publishLoad struct {
 	waiting int // bytes
 
 	// The pace since more than a few wait. Before that it shows only how much the callers ask for.
-	since time.Time // zero while few wait
-	done  int       // bytes
+	pace admit.Pace // in bytes; zero while few wait
 }
 
 // refusal returns why one more message must not wait, or "". It may wait for patience.
-func (l *publishLoad) refusal(cost int, now time.Time, patience time.Duration) string {
-	switch took := now.Sub(l.since); {
+func (l *publishLoad) refusal(cost int, patience time.Duration) string {
+	switch {
 	case l.waiting > 0 && l.waiting+cost > mostPublishing:
 		return fmt.Sprintf("this process has %d MiB of messages that wait to be published, which is the limit", mostPublishing>>20)
-	case l.since.IsZero() || l.done == 0 || took < paceKnown: // it may be an election, after which all goes quickly
-	case took.Seconds()*float64(l.waiting)/float64(l.done) > patience.Seconds():
+	case l.pace.Wait(l.waiting) > patience:
 		return "this process publishes faster than the members can store, so the message would wait too long"
 	}
 	return ""
@@ -43,7 +41,7 @@ func (l *publishLoad) refusal(cost int, now time.Time, patience time.Duration) s
 func (l *publishLoad) turnsAway(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.since.IsZero() || l.refusal(publishCost, time.Now(), patienceOf(ctx)) == "" {
+	if l.pace == (admit.Pace{}) || l.refusal(publishCost, patienceOf(ctx)) == "" {
 		return nil
 	}
 	return errCrowded
@@ -57,13 +55,10 @@ func (l *publishLoad) enter(ctx context.Context, cost int) (refusal string) {
 		l.waiting += cost
 		return ""
 	}
-	now := time.Now()
-	if took := now.Sub(l.since); l.since.IsZero() {
-		l.since, l.done = now, 0
-	} else if took > paceSpan {
-		l.since, l.done = now.Add(-took/2), l.done/2
+	if l.pace == (admit.Pace{}) {
+		l.pace = admit.NewPace()
 	}
-	if refusal = l.refusal(cost, now, patienceOf(ctx)); refusal == "" {
+	if refusal = l.refusal(cost, patienceOf(ctx)); refusal == "" {
 		l.waiting += cost
 	}
 	return refusal
@@ -72,10 +67,10 @@ func (l *publishLoad) enter(ctx context.Context, cost int) (refusal string) {
 func (l *publishLoad) leave(cost int, published bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if published {
-		l.done += cost
+	if published && l.pace != (admit.Pace{}) {
+		l.pace.Note(cost)
 	}
 	if l.waiting -= cost; l.waiting <= fewPublishing {
-		l.since = time.Time{}
+		l.pace = admit.Pace{}
 	}
 }

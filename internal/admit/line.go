@@ -13,37 +13,12 @@ type Line struct {
 	ahead   int           // the places that the waiting calls need
 	took    time.Duration // the average time of a call
 	moved   time.Time     // when a call last left the line, or entered the empty line
-	pace    pace
+	pace    Pace
 }
 
 // A burst gets the benefit of the doubt: its first calls are quick, and the places may double. A long line
 // is judged by how fast it has really moved, since each call in it takes memory and time from the others.
-const (
-	longLine  = 2 * Most               // places
-	paceKnown = 100 * time.Millisecond // after which a line's pace is judged
-	paceSpan  = 2 * time.Second        // over which it is measured, about
-)
-
-// pace counts the places that waiting calls have got.
-type pace struct {
-	since  time.Time
-	places int
-}
-
-func (p *pace) note(now time.Time, places int) {
-	if took := now.Sub(p.since); took > paceSpan {
-		p.since, p.places = now.Add(-took/2), p.places/2
-	}
-	p.places += places
-}
-
-// wait estimates how long a call waits behind so many places, or returns 0 if that is unknown.
-func (p *pace) wait(ahead int) time.Duration {
-	if took := time.Since(p.since); took >= paceKnown && p.places > 0 {
-		return took * time.Duration(ahead) / time.Duration(p.places)
-	}
-	return 0
-}
+const longLine = 2 * Most // places
 
 // A Pass holds the places of one call.
 type Pass struct {
@@ -82,7 +57,7 @@ func (l *Line) take(b *Bound, places int) Pass {
 
 // Hopeless reports whether a new call would wait for more than half of its patience.
 func (l *Line) Hopeless(b *Bound, patience time.Duration) bool {
-	return l.ahead > longLine && l.pace.wait(l.ahead) > patience/2 ||
+	return l.ahead > longLine && l.pace.Wait(l.ahead) > patience/2 ||
 		l.ahead > 0 && b.wait(l.ahead, max(l.took, l.Still())) > patience/2
 }
 
@@ -90,7 +65,7 @@ func (l *Line) Hopeless(b *Bound, patience time.Duration) bool {
 func (l *Line) Join(places int) *Ticket {
 	t := &Ticket{In: make(chan struct{}), pass: Pass{places: places}}
 	if l.ahead == 0 {
-		l.pace = pace{since: time.Now()}
+		l.pace = NewPace()
 	}
 	t.at = l.waiting.PushBack(t)
 	l.ahead += places
@@ -121,7 +96,7 @@ func (l *Line) letIn(b *Bound) {
 		}
 		l.dequeue(t)
 		t.pass = l.take(b, t.pass.places)
-		l.pace.note(t.pass.began, t.pass.places)
+		l.pace.Note(t.pass.places)
 		close(t.In)
 	}
 }
