@@ -1,6 +1,7 @@
 package nameserver
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -204,4 +205,16 @@ func TestWithoutMajority(t *testing.T) {
 		})
 	}
 	both[0].expect("unasked.service.peer", dns.TypeA, "NOERROR 10.0.0.2")
+}
+
+// Only a current list of names can show that a name does not exist.
+func TestNamesThatAreNotCurrent(t *testing.T) {
+	t.Parallel()
+	z := &zone{cluster: newCluster(nodetest.New(t))}
+	nothing := func(context.Context, string, string) found { return found{} }
+	for current, want := range map[bool]int{true: dns.RcodeNameError, false: dns.RcodeServerFailure} {
+		if got := z.named(t.Context(), dns.Question{}, asker{}, &names{current: current}, "web", nothing); got.code != want {
+			t.Errorf("the names are current: %t; the answer is %s", current, dns.RcodeToString[got.code])
+		}
+	}
 }
