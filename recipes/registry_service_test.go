@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -302,6 +303,22 @@ func TestCopyAfterCompaction(t *testing.T) {
 			if list, fresh := s.List(); len(list) != 1 || list[0].Weight != i+2 || fresh.Err != nil {
 				t.Errorf("round %d: %v, %+v", i, list, fresh)
 			}
+		}
+	})
+}
+
+// A copy that cannot follow says so, also while its process has proof of a majority.
+func TestCopyThatCannotFollow(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		c, f := w.process(recipes.Options{})
+		must(c.Register(w.ctx, mail("a")))
+		s := c.Service("mail")
+		s.List()
+		f.set(func(f *faults) { f.failing = func(key string) bool { return strings.Contains(key, "/mail/") } })
+		f.loseWatches()
+		time.Sleep(time.Minute)
+		if list, fresh := s.List(); len(list) != 1 || fresh.Err == nil || fresh.StaleSince.IsZero() || c.Majority().Err != nil {
+			t.Errorf("%v, %+v; the majority: %v", list, fresh, c.Majority().Err)
 		}
 	})
 }
