@@ -17,7 +17,7 @@ import (
 const (
 	electionNames   = 30 // for those who lead for a moment
 	electionClients = 8  // in each process
-	longElections   = 3  // for those who lead for long, under Run, and who are observed
+	longElections   = 6  // for those who lead for long, under Run, and who are observed
 )
 
 // elections: a few candidates of each process lead for a moment; others campaign for as long as the

@@ -54,8 +54,11 @@ func (q *httpQueues) enqueue(ctx context.Context, key string) {
 		path += "?key=" + key
 	}
 	o := q.rec.Call(history.Op{Kind: judge.Enqueue, Name: lane(httpQueue, key), Item: item})
-	for {
+	for repeated := false; ; repeated = true {
 		o.Result, o.Error = answered(q.ask(ctx, http.MethodPost, path, strconv.Quote(item), http.Header{"Idempotency-Key": {item}}))
+		if repeated && o.Result == history.No { // a refusal says nothing about an earlier request
+			o.Result = history.Unknown
+		}
 		if o.Result != history.Unknown || ctx.Err() != nil {
 			q.rec.Return(o)
 			return

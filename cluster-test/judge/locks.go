@@ -44,7 +44,7 @@ func Locks(h []history.Op) Verdict {
 		v.resource(name, ops)
 	}
 	if v.Counts[refused] == 0 {
-		v.Missing = append(v.Missing, "no late write was refused: the fence was never needed")
+		v.Missing = append(v.Missing, NoLateWrite)
 	}
 	return *v
 }
@@ -179,3 +179,6 @@ func stalled(stalls []history.Op, at int64) bool {
 	}
 	return false
 }
+
+// NoLateWrite is what a run lacks if no holder was paused beyond its lease.
+const NoLateWrite = "no late write was refused: the fence was never needed"

@@ -134,7 +134,8 @@ func (s service) pages() {
 		at = min(at, first[rev].Return)
 		there[rev] = at
 	}
-	gone := map[string]bool{} // after it was closed
+	gone := map[string]bool{}    // after it was closed
+	expired := map[string]bool{} // perhaps it was gone only because its lease had ended
 	was, before := map[string]int64{}, history.Op{}
 	latest, where := map[string]int64{}, map[string]history.Op{} // also of those that were gone for a while
 	for _, rev := range order {
@@ -145,12 +146,14 @@ func (s service) pages() {
 				continue
 			}
 			c, ok := closed[id]
-			if gone[id] = ok && c.Call <= there[rev]; !gone[id] && !s.troubled(owners[id], before.Call, o.Return) && !s.dead(owners[id], o.Return) {
+			expired[id] = s.troubled(owners[id], before.Call, o.Return)
+			if gone[id] = ok && c.Call <= there[rev]; !gone[id] && !expired[id] && !s.dead(owners[id], o.Return) {
 				s.v.broken("an instance is registered while its process lives", "%s: %s is gone in %v, after %v", s.name, id, o, before)
 			}
 		}
 		for id, n := range now {
-			if gone[id] {
+			// A put that was under way may take effect until Close returns.
+			if gone[id] = gone[id] && (!expired[id] || there[rev] > closed[id].End()); gone[id] {
 				s.v.broken("who was closed never comes back", "%s: %s is back in %v", s.name, id, o)
 			}
 			if n < latest[id] {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/app"
@@ -124,7 +125,7 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 		if err != nil || void(r.Parts[:len(l.recipes)]) == 0 {
 			break
 		}
-		round(faults, time.Since(began)+time.Minute)
+		round(wanted(r.Parts, faults), time.Since(began)+time.Minute)
 	}
 	if err == nil && l.fleet {
 		err = awaitEveryMachine(ctx, c)
@@ -137,6 +138,18 @@ func (l load) run(ctx context.Context, site *rig.Site) (r report.Run, err error)
 	}
 	say("the work is over; judging it")
 	return r, errors.Join(err, c.Close(), look())
+}
+
+// wanted returns the faults for one more round of a void run. A late write needs a pause that meets a
+// holder, and few of all faults are such pauses.
+func wanted(parts []report.Part, faults []rig.Fault) []rig.Fault {
+	pauses := slices.DeleteFunc(slices.Clone(faults), func(f rig.Fault) bool {
+		return !strings.HasPrefix(f.Kind, "pause") || f.From <= app.TTL || f.Kind == "pause commands"
+	})
+	if len(pauses) > 0 && slices.ContainsFunc(parts, func(p report.Part) bool { return slices.Contains(p.Void, judge.NoLateWrite) }) {
+		return slices.Repeat(pauses, 4)
+	}
+	return faults
 }
 
 // repeats is how often a load repeats the faults that have proved nothing.
