@@ -53,7 +53,7 @@ func (n *Node) dismiss() error {
 const answerTime = 30 * time.Second
 
 // readSlowly is etcdctl snapshot save into a pipe that nobody reads, and then etcdctl defrag. Writes
-// through the node must go on.
+// through the node must go on, and its own member must answer.
 func (n *Node) readSlowly() error {
 	begun := make(chan error, 1)
 	conn, err := n.stockClient(func(ctx context.Context, conn *grpc.ClientConn) {
@@ -76,6 +76,9 @@ func (n *Node) readSlowly() error {
 	o := n.c.rec.Call(history.Op{Kind: judge.Answered, Name: n.cfg.Process(), Result: history.OK})
 	for err = errNotYet; err != nil && ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
 		_, err = pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: ballast})
+		if err == nil { // other members may have served the write, but only this one reports its status
+			_, err = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+		}
 	}
 	if err != nil {
 		o.Result, o.Error = history.No, err.Error()
