@@ -57,12 +57,14 @@ func TestQuota(t *testing.T) {
 	cfg.QuotaBytes = 1 << 20
 	m := startReady(t, cfg)
 	c, ctx := m.Client(), t.Context()
-	eventually(t, "a write is refused", func() bool { // the size counts from the next commit on
-		_, err := c.Put(ctx, "k", strings.Repeat("v", 10<<10))
-		return errors.Is(err, rpctypes.ErrNoSpace)
+	// Each write has its own key, so no compaction makes room. A first refusal may only expect a full database.
+	written := 0
+	eventually(t, "a write is refused, and the alarm shows", func() bool {
+		written++
+		_, err := c.Put(ctx, fmt.Sprint("k", written), strings.Repeat("v", 10<<10))
+		return errors.Is(err, rpctypes.ErrNoSpace) && slices.Equal(m.Status().Alarms, []string{"NOSPACE"})
 	})
-	eventually(t, "the alarm shows", func() bool { return slices.Equal(m.Status().Alarms, []string{"NOSPACE"}) })
-	gone, err := c.Delete(ctx, "k")
+	gone, err := c.Delete(ctx, "k", clientv3.WithPrefix())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -41,13 +41,13 @@ func TestSet(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	began := time.Now()
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer cmd.Wait()
 	defer in.Close()
 	lines := bufio.NewReader(out)
-	began := time.Now()
 	ask := func() (wrong, ran time.Duration) {
 		var wall, mono int64
 		asked := time.Now()
