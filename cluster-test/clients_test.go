@@ -181,7 +181,10 @@ func TestClients(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.first.says("done")
-		f.nodes[0].must(f.nodes[0].peer("lock", "--try", p.file, "--", "true")) // it was given back
+		eventually(t, func() (bool, string) { // the node gives it back when it sees the connection end
+			out, err := f.nodes[0].peer("lock", "--try", p.file, "--", "true")
+			return err == nil, out
+		})
 	}
 }
 
