@@ -122,13 +122,7 @@ func TestBacklogAndCopy(t *testing.T) {
 			}
 		}
 	}
-	// etcd applies names and the version under a lock that each arriving message needs. A member that
-	// was stalled there would hear nothing.
-	eventually(t, "it has applied the cluster's start", func() bool {
-		v := slow.Server().ClusterVersion()
-		return v != nil && v.String() == version.Cluster(version.Version)+".0" &&
-			!slices.ContainsFunc(slow.Members(), func(m embed.MemberInfo) bool { return m.Name == "" })
-	})
+	awaitStart(t, slow)
 	old := slow.Server().Backend()
 	resume := slow.Stall()
 	defer resume()
@@ -145,6 +139,47 @@ func TestBacklogAndCopy(t *testing.T) {
 	eventually(t, "it listens again", func() bool { return !slow.BoundBacklog(true, most) })
 	eventually(t, "it has a copy of the data", func() bool { return slow.Server().Backend() != old })
 	revokeMany(t, lead.Client(), slow)
+}
+
+// The leader brakes while both followers store the log and apply none of it, and not for one of them.
+func TestLeaderBrakesForMajority(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	ms := startCluster(t, 3)
+	lead := leader(t, ms)
+	followers := without(ms, lead)
+	ctx, cancel := context.WithCancel(t.Context())
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer cancel()
+	for range 32 {
+		writers.Go(func() {
+			for ctx.Err() == nil {
+				lead.Client().Put(ctx, "k", "")
+				time.Sleep(10 * time.Millisecond)
+			}
+		})
+	}
+	for _, m := range followers {
+		awaitStart(t, m)
+	}
+	defer followers[0].Stall()()
+	resume := followers[1].Stall()
+	defer resume()
+	eventually(t, "the leader brakes", func() bool { return lead.Load().Brake > 0 })
+	resume()
+	eventually(t, "the leader brakes no more", func() bool { return lead.Load().Brake == 0 })
+}
+
+// awaitStart waits until m has applied the names and the version of its cluster. etcd applies them under
+// a lock that each arriving message needs, so a member that was stalled there would hear nothing.
+func awaitStart(t *testing.T, m *embed.Member) {
+	t.Helper()
+	eventually(t, "it has applied the cluster's start", func() bool {
+		v := m.Server().ClusterVersion()
+		return v != nil && v.String() == version.Cluster(version.Version)+".0" &&
+			!slices.ContainsFunc(m.Members(), func(m embed.MemberInfo) bool { return m.Name == "" })
+	})
 }
 
 // What the door refuses is never stored, in process and on the socket.

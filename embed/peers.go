@@ -1,6 +1,7 @@
 package embed
 
 import (
+	"context"
 	"net/http"
 	"time"
 
@@ -13,10 +14,30 @@ import (
 // wrapped in ours.
 func (m *Member) peerHandler() http.Handler {
 	h := m.gates.Store.WhileOpen(raftport.Comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
-	h = m.answerFit(h)
+	h = m.answerApplied(m.answerFit(h))
 	sent := func(message []byte) { m.failover.sent(message); m.prover.sent(message) }
 	h = raftport.KeepLeases(h, m.gates.Revocations.IsAsked, sent, m.log)
 	return raftport.AfterData(m.failover.watch(h))
+}
+
+// askMember gets a path from the raft port of another member. It returns nil if there is no answer. The
+// answer's body is closed. Each question has its own connection, so none is left idle, or found dead.
+func (m *Member) askMember(ctx context.Context, id uint64, path string) *http.Response {
+	x := entry(m.Members(), id)
+	if x == nil || len(x.PeerURLs) == 0 || m.private.requests == nil {
+		return nil
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, x.PeerURLs[0]+path, nil)
+	if err != nil {
+		return nil
+	}
+	req.Close = true
+	resp, err := m.private.requests.RoundTrip(req)
+	if err != nil {
+		return nil
+	}
+	resp.Body.Close()
+	return resp
 }
 
 // otherPeerURLs are the addresses of the other members.

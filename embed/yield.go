@@ -174,22 +174,12 @@ const spaceHeader = "Quorate-Space-Low"
 // askFit reports whether another member is fit to lead, and whether its disk is nearly full. A member of
 // an older version does not know the question, and counts as fit.
 func (m *Member) askFit(id uint64) (fit, spaceLow, answered bool) {
-	x := entry(m.Members(), id)
-	if x == nil || len(x.PeerURLs) == 0 || m.private.requests == nil {
-		return false, false, false
-	}
 	ctx, cancel := context.WithTimeout(m.life, m.cfg.Election)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, x.PeerURLs[0]+fitPath, nil)
-	if err != nil {
+	resp := m.askMember(ctx, id, fitPath)
+	if resp == nil {
 		return false, false, false
 	}
-	req.Close = true
-	resp, err := m.private.requests.RoundTrip(req)
-	if err != nil {
-		return false, false, false
-	}
-	resp.Body.Close()
 	return resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotFound, resp.Header.Get(spaceHeader) != "", true
 }
 

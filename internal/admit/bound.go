@@ -23,6 +23,7 @@ type Bound struct {
 	// within a quarter of it, and late after half of it.
 	Scale time.Duration
 
+	held   bool          // see Hold
 	taken  int           // places, in all lines
 	extra  int           // places beyond Least
 	base   time.Duration // the average time of a call that had few others beside it
@@ -31,6 +32,14 @@ type Bound struct {
 
 // Places returns the present number of places.
 func (b *Bound) Places() int { return Least + b.extra }
+
+// Hold keeps the places at Least, until it is called with false. It is for work whose quick answers
+// hide a backlog elsewhere.
+func (b *Bound) Hold(held bool) {
+	if b.held = held; held {
+		b.extra = 0
+	}
+}
 
 // quick is the time of a call below which there is room for more. On a slow disk each write takes
 // long, however few there are. But the log must never lag by so much that proofs of leases fail.
@@ -48,7 +57,7 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	case p.began.Before(b.halved):
 	case took > b.late():
 		b.extra, b.halved = max(0, b.Places()/2-Least), at
-	case took < b.quick() && wanted:
+	case took < b.quick() && wanted && !b.held:
 		b.extra = min(b.extra+p.places, Most-Least)
 	}
 	if p.alone {
@@ -59,7 +68,7 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 // wait estimates how long a call waits behind so many places, if each call takes that long.
 func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 	places := b.Places()
-	if each < b.quick()/2 { // the places double with each round of answers, so a burst is no flood
+	if each < b.quick()/2 && !b.held { // the places double with each round of answers, so a burst is no flood
 		places = Most
 	}
 	return each * time.Duration(ahead) / time.Duration(places)

@@ -34,6 +34,7 @@ type door struct {
 	leaderships *leaderships
 	abandoned   chan struct{} // signals that a lane has orphans
 	crowd       atomic.Int64  // writes that wait, in all lanes
+	brake       atomic.Int64  // a time.Duration; see Brake
 
 	mu        sync.Mutex
 	bound     admit.Bound
@@ -62,6 +63,15 @@ func (d *door) Open(l Log) {
 	d.log.Store(&l)
 }
 
+// Brake slows the writes down: each lane keeps its fewest places, and each write waits that long in its
+// place before it is proposed. Releases do not wait. 0 ends the braking.
+func (d *door) Brake(each time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.bound.Hold(each > 0)
+	d.brake.Store(int64(each))
+}
+
 // through makes a call. A write that gets no place is refused with etcd's "too many requests".
 func through[T any](ctx context.Context, d *door, l laneID, places int, next func(context.Context) (T, error)) (v T, err error) {
 	log := d.log.Load()
@@ -71,6 +81,9 @@ func through[T any](ctx context.Context, d *door, l laneID, places int, next fun
 	p, err := d.enter(ctx, log, l, places)
 	if err != nil {
 		return v, err
+	}
+	if brake := time.Duration(d.brake.Load()); brake > 0 && !l.patient() {
+		wait.Sleep(ctx, min(brake, admit.Patience(ctx, log.Timeout)))
 	}
 	led := d.leaderships.now.Load()
 	defer func() {
@@ -218,7 +231,8 @@ func (d *door) catchUp(led context.Context) bool {
 
 // Load says how busy the door is.
 type Load struct {
-	Places int // of each lane
+	Places int           // of each lane
+	Brake  time.Duration // how long each write waits for the sake of members that lag
 	Lanes  []LaneLoad
 	// Overloaded: a leader is known, and writes were refused in the last 10 s, or have had no
 	// answer for three election timeouts.
@@ -244,7 +258,7 @@ func (d *door) Load() Load {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := Load{Places: d.bound.Places(), Lanes: make([]LaneLoad, laneCount), Overloaded: time.Since(d.refusedAt) < overloadedFor}
+	out := Load{Places: d.bound.Places(), Brake: time.Duration(d.brake.Load()), Lanes: make([]LaneLoad, laneCount), Overloaded: time.Since(d.refusedAt) < overloadedFor}
 	for i := range laneCount {
 		l := &d.lanes[i]
 		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused}

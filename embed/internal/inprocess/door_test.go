@@ -246,3 +246,26 @@ func TestClassify(t *testing.T) {
 		}
 	}
 }
+
+// A member that answers at once passes few writes while it brakes, and refuses the rest in time.
+func TestDoorBrakes(t *testing.T) {
+	withDoor(t, 0, time.Millisecond, func(t *testing.T, l *slowLog) {
+		d := &l.gates.Quota.Door
+		d.Brake(99 * time.Millisecond)
+		o := l.flood(1000, 10*time.Second, 2*time.Second)
+		if good, most := o.good.Load(), int64(admit.Least*10*11); good < most*3/4 || good > most || o.late.Load() > 0 {
+			t.Errorf("%d good writes, of at most %d; %d late ones", good, most, o.late.Load())
+		}
+		if err := l.write(&pb.PutRequest{Key: []byte("k")}, 50*time.Millisecond); err != nil {
+			t.Errorf("a write with less time than the brake takes: %v", err)
+		}
+		began := time.Now()
+		if err := l.write(&pb.DeleteRangeRequest{Key: []byte("k")}, time.Second); err != nil || time.Since(began) > time.Millisecond {
+			t.Errorf("a release: %v after %v", err, time.Since(began))
+		}
+		d.Brake(0)
+		if o := l.flood(1000, time.Second, 2*time.Second); o.good.Load() != 1000 {
+			t.Errorf("%d good writes without the brake", o.good.Load())
+		}
+	})
+}
