@@ -127,6 +127,9 @@ func (s *Session) End(why error) {
 	s.mu.Lock()
 	if s.why != nil {
 		s.mu.Unlock()
+		// After a pause, many goroutines find the deadline passed at once. The first may still be
+		// telling the holders, and a holder that does not know yet would report a release in time.
+		<-s.Gone.Done()
 		return
 	}
 	s.endLocked(why)
@@ -165,7 +168,8 @@ func (s *Session) endLocked(why error) {
 // A Holder holds something while its claim stands and its session lives.
 type Holder interface {
 	// Lose ends that. It returns true to the first caller only. That caller must call Report,
-	// after it has called Lose on every holder that loses something with this one.
+	// after it has called Lose on every holder that loses something with this one. Lose must not
+	// ask for the session's state: that waits until every holder knows.
 	Lose(why error) bool
 	// Report writes the log and the event, which may block.
 	Report(why error)
