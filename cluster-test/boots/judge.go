@@ -13,7 +13,7 @@ import (
 // too, and how the nodes are in the end.
 type Seen struct {
 	Voters int // that a cluster has
-	Spare  int // by how many more vote for a moment, since a successor votes before a dead one goes
+	Spare  int // by how many more vote for a moment: a successor before a dead one goes, or a surplus founder
 	Least  int // nodes that must serve, of each join list
 	Member []Membership
 	Nodes  []Node

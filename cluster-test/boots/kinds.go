@@ -165,10 +165,13 @@ func (b *boot) half() split {
 	}
 }
 
-// halves: a cluster of six forms with four at least, so neither half can form one.
+// halves: a cluster of six forms with four at least, so neither half can form one. If only three are to
+// vote, all four founders vote until the leader has removed one.
 func halves(b *boot) {
+	const founders = 4
 	voters := 3 + b.variant%4
 	all := b.add(6, voters, 6)
+	b.seen.Spare = max(0, founders-voters)
 	for _, m := range all {
 		m.want = either
 	}
