@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -18,7 +17,6 @@ func TestStartAgainWhileForking(t *testing.T) {
 	t.Parallel()
 	c := fast(t)
 	m := startReady(t, c)
-	syscall.ForkLock.Lock()
 	var copies []int
 	fds, err := filepath.Glob("/proc/self/fd/*")
 	if err != nil {
@@ -36,7 +34,6 @@ func TestStartAgainWhileForking(t *testing.T) {
 		for _, fd := range copies {
 			unix.Close(fd)
 		}
-		syscall.ForkLock.Unlock()
 	})
 	if len(copies) < 3 {
 		t.Errorf("only %d files are open: no lock, log and database", len(copies))

@@ -9,7 +9,6 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/listen"
 )
 
 // freshBytes is how many bytes a new member writes as soon as it starts: a log
@@ -23,13 +22,7 @@ const freshFiles = 16
 // the last function unlocks the socket's path.
 type locks []func()
 
-// unlock releases the locks. It first waits for child processes that are being started:
-// between fork and exec, a child still holds etcd's locked log files. The next member would
-// fail to lock those files and die, as if its data were damaged.
 func (l locks) unlock() {
-	if len(l) > 0 {
-		listen.Settle()
-	}
 	for _, unlock := range l {
 		unlock()
 	}

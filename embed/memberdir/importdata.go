@@ -74,6 +74,9 @@ func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int6
 	if err != nil {
 		return unreadable("the log in", log, err)
 	}
+	if err := at.AwaitLog(); err != nil {
+		return err
+	}
 	if err := play(room, end); err != nil {
 		return err
 	}
@@ -107,6 +110,9 @@ func commitAll(dir string) (end uint64, err error) {
 		if len(snaps) > 0 {
 			last := snaps[len(snaps)-1]
 			at = &walpb.Snapshot{Index: new(last.GetIndex()), Term: new(last.GetTerm())}
+		}
+		if err := awaitLog(dir); err != nil {
+			return 0, err
 		}
 		w, err := wal.Open(lg, dir, at)
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	bolterrors "go.etcd.io/bbolt/errors"
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/internal/problem"
@@ -135,7 +136,7 @@ func logGone(at Dir) error {
 // the data are damaged.
 func unreadable(what, path string, err error) error {
 	switch {
-	case errors.Is(err, bolterrors.ErrTimeout):
+	case errors.Is(err, bolterrors.ErrTimeout), errors.Is(err, fileutil.ErrLocked):
 		return problem.RefuseCause(failure.ErrDirInUse, err, "dir-in-use", fmt.Sprintf("%s %s is in use", what, path), "another program has it open",
 			"end that program (find it with: fuser "+problem.Word(path)+"), then start again")
 	case failure.IsScarce(err):

@@ -2,7 +2,6 @@ package listen
 
 import (
 	"errors"
-	"runtime"
 	"syscall"
 	"time"
 )
@@ -22,15 +21,5 @@ func Retry(listen func() error) error {
 		if !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(end) {
 			return err
 		}
-	}
-}
-
-// Settle returns when what this process has closed is closed in the programs too that it
-// is just starting. Linux lets a process go on only when the other is loaded; on other
-// systems it is a matter of luck.
-func Settle() {
-	if runtime.GOOS == "linux" {
-		syscall.ForkLock.RLock()
-		defer syscall.ForkLock.RUnlock()
 	}
 }

@@ -1,0 +1,43 @@
+package memberdir
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+)
+
+const (
+	lockStep  = 10 * time.Millisecond
+	lockSteps = 500
+)
+
+// AwaitLog waits until no file of the log is locked, for five seconds at most. After that the
+// error wraps embed.ErrDirInUse.
+//
+// A log that this process has closed can stay locked for a moment: a program that the process is
+// starting has copies of all open files until it is loaded. etcd does not wait for such a lock. It
+// dies, as if its data were damaged.
+func (at Dir) AwaitLog() error {
+	if err := awaitLog(at.WAL()); err != nil {
+		return unreadable("the log in", at.WAL(), err)
+	}
+	return nil
+}
+
+func awaitLog(dir string) error {
+	files, _ := os.ReadDir(dir) // the caller reports a log that cannot be read
+	locked := func(e os.DirEntry) bool {
+		return strings.HasSuffix(e.Name(), ".wal") && isLocked(filepath.Join(dir, e.Name()))
+	}
+	for range lockSteps {
+		if !slices.ContainsFunc(files, locked) {
+			return nil
+		}
+		time.Sleep(lockStep)
+	}
+	return fileutil.ErrLocked
+}

@@ -1,0 +1,21 @@
+//go:build !linux
+
+package memberdir
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// isLocked reports whether etcd's lock is on the file. It unlocks explicitly, because a new program
+// may have a copy of the probe.
+func isLocked(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	defer unix.Flock(int(f.Fd()), unix.LOCK_UN)
+	return unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) == unix.EWOULDBLOCK
+}

@@ -1,0 +1,35 @@
+package memberdir
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+)
+
+// A locked log is waited for. If it stays locked, it is in use and not damaged.
+func TestAwaitLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		at := Dir{Data: t.TempDir()}
+		if err := os.MkdirAll(at.WAL(), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		f, err := fileutil.TryLockFile(filepath.Join(at.WAL(), "0-0.wal"), os.O_WRONLY|os.O_CREATE, 0o600)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := at.AwaitLog(); !errors.Is(err, failure.ErrDirInUse) || errors.Is(err, failure.ErrDamaged) {
+			t.Errorf("a log that stays locked: %v", err)
+		}
+		time.AfterFunc(time.Second, func() { f.Close() })
+		if err := at.AwaitLog(); err != nil {
+			t.Errorf("a log that is locked for a second: %v", err)
+		}
+	})
+}
