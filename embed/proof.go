@@ -14,7 +14,8 @@ import (
 
 // A prover keeps a member's proof of a majority. While heartbeats pass and the log is applied, they
 // are the proof, and cost nothing more. Otherwise the prover makes a linearizable read. That takes the
-// way of a write: to the leader, to a majority, and through this member's log.
+// way of a write: to the leader, to a majority, and through this member's log. The member's own writes
+// keep the proof new in between.
 type prover struct {
 	record majority.Record
 	beat   atomic.Bool // a heartbeat was sent or answered since the last look

@@ -157,6 +157,17 @@ func (r *Record) Overheard(at time.Time) {
 	}
 }
 
+// Wrote notes that a write has succeeded. That makes a standing proof as new as it can be, so a call
+// that waits beside such writes does not blame the majority. It answers no request of Asked, and so it
+// neither saves the proof nor brings a lost one back.
+func (r *Record) Wrote() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.state.Fact().Lost == nil {
+		r.state.Proven = time.Now()
+	}
+}
+
 func (r *Record) update(f func(*State) (news bool)) {
 	r.mu.Lock()
 	news, changed := f(&r.state), r.changed

@@ -45,3 +45,21 @@ func TestRecord(t *testing.T) {
 		after(0, "answered", true, 3)
 	})
 }
+
+func TestWrote(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r Record
+		if r.Wrote(); r.Look().Fact().Lost == nil {
+			t.Error("a write gave the first proof, and nobody was told")
+		}
+		r.Proved()
+		r.Asked()
+		time.Sleep(Patience / 2)
+		r.Wrote()
+		wrote := time.Now()
+		time.Sleep(Patience)
+		if r.Wrote(); !r.Look().Lost || !r.Look().Proven.Equal(wrote) {
+			t.Errorf("%+v, want a proof of %v that is lost", r.Look(), wrote)
+		}
+	})
+}

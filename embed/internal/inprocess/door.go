@@ -24,6 +24,7 @@ type Log struct {
 	Election time.Duration
 	Timeout  time.Duration // how long etcd lets a write take
 	Led      func() bool   // reports whether a leader is known
+	Wrote    func()        // is called after each write that has succeeded; may be nil
 	// Barrier proposes an entry without effect, and waits until the member has applied it.
 	Barrier func(context.Context) error
 }
@@ -97,7 +98,10 @@ func through[T any](ctx context.Context, d *door, l laneID, places int, next fun
 		}
 		d.lanes[l].Leave(&d.bound, p, err == nil)
 	}()
-	return next(ctx)
+	if v, err = next(ctx); err == nil && log.Wrote != nil {
+		log.Wrote()
+	}
+	return v, err
 }
 
 // unanswered reports whether a write that ended with err may still be in the log.

@@ -56,10 +56,10 @@ func Spend[T any](ctx context.Context, g *quotaGate, req any, next func(context.
 }
 
 // LogOf describes the log of s for the door. Asking for the alarms is a proposal without effect.
-func LogOf(s *etcdserver.EtcdServer) Log {
+func LogOf(s *etcdserver.EtcdServer, wrote func()) Log {
 	return Log{
 		Election: s.Cfg.ElectionTimeout(), Timeout: s.Cfg.ReqTimeout(),
-		Led: func() bool { return s.Leader() != 0 },
+		Led: func() bool { return s.Leader() != 0 }, Wrote: wrote,
 		Barrier: func(ctx context.Context) error {
 			_, err := s.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
 			return err
