@@ -9,12 +9,15 @@ import (
 	"net/netip"
 	"net/url"
 	"path/filepath"
+	"regexp"
+	"runtime"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // unheard: the process may open no more files when another member calls. That is
@@ -30,6 +33,7 @@ func unheard(dir string) error {
 	told := make(hearer, 1)
 	c.Logger = slog.New(told)
 	m := begin(c)
+	must(awaitFileWork(m.ctx))
 
 	var callers [16]int // more than files that the process may close meanwhile
 	for i := range callers {
@@ -60,6 +64,20 @@ func unheard(dir string) error {
 	}
 	resp.Body.Close()
 	return m.stop()
+}
+
+// awaitFileWork waits until etcd has opened the files that it opens in the background after a start:
+// three goroutines list a directory each, and one prepares the next log file. If one of them finds no
+// file to open, the member dies. Only their stacks show that they are done.
+func awaitFileWork(ctx context.Context) error {
+	done := regexp.MustCompile(`\[select\]:\n\S+(fileutil\.purgeFile\.func|filePipeline\)\.run)`)
+	stacks := make([]byte, 1<<20)
+	for len(done.FindAll(stacks[:runtime.Stack(stacks, true)], -1)) < 4 {
+		if !wait.Sleep(ctx, time.Millisecond) {
+			return errors.New("etcd's work on files has not ended")
+		}
+	}
+	return nil
 }
 
 // hearer hears a log for the news that nobody gets in.
