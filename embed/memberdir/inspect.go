@@ -137,6 +137,9 @@ func logGone(at Dir) error {
 func unreadable(what, path string, err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout), errors.Is(err, fileutil.ErrLocked):
+		if file, ok := errors.AsType[*fs.PathError](err); ok {
+			path = file.Path // fuser does not look into a directory
+		}
 		return problem.RefuseCause(failure.ErrDirInUse, err, "dir-in-use", fmt.Sprintf("%s %s is in use", what, path), "another program has it open",
 			"end that program (find it with: fuser "+problem.Word(path)+"), then start again")
 	case failure.IsScarce(err):

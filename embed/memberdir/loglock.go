@@ -1,9 +1,9 @@
 package memberdir
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -28,16 +28,17 @@ func (at Dir) AwaitLog() error {
 	return nil
 }
 
+// awaitLog returns an *fs.PathError for a file that stays locked.
 func awaitLog(dir string) error {
 	files, _ := os.ReadDir(dir) // the caller reports a log that cannot be read
-	locked := func(e os.DirEntry) bool {
-		return strings.HasSuffix(e.Name(), ".wal") && isLocked(filepath.Join(dir, e.Name()))
-	}
-	for range lockSteps {
-		if !slices.ContainsFunc(files, locked) {
-			return nil
+	steps := 0
+	for _, f := range files {
+		path := filepath.Join(dir, f.Name())
+		for ; strings.HasSuffix(path, ".wal") && isLocked(path); time.Sleep(lockStep) {
+			if steps++; steps > lockSteps {
+				return &fs.PathError{Op: "lock", Path: path, Err: fileutil.ErrLocked}
+			}
 		}
-		time.Sleep(lockStep)
 	}
-	return fileutil.ErrLocked
+	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
 	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/internal/problem"
 )
 
 // A locked log is waited for. If it stays locked, it is in use and not damaged.
@@ -24,7 +26,8 @@ func TestAwaitLog(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := at.AwaitLog(); !errors.Is(err, failure.ErrDirInUse) || errors.Is(err, failure.ErrDamaged) {
+		err = at.AwaitLog()
+		if !errors.Is(err, failure.ErrDirInUse) || errors.Is(err, failure.ErrDamaged) || !strings.Contains(err.Error(), "fuser "+problem.Word(f.Name())) {
 			t.Errorf("a log that stays locked: %v", err)
 		}
 		time.AfterFunc(time.Second, func() { f.Close() })
