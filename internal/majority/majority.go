@@ -157,9 +157,9 @@ func (r *Record) Overheard(at time.Time) {
 	}
 }
 
-// Wrote notes that a write has succeeded. That makes a standing proof as new as it can be, so a call
-// that waits beside such writes does not blame the majority. It answers no request of Asked, and so it
-// neither saves the proof nor brings a lost one back.
+// Wrote notes that a write has succeeded. If the proof stands, Wrote sets its time to now. So a call that
+// waits beside such writes does not blame the majority. A write answers no request of Asked: the proof
+// can still be lost, and only Proved brings it back.
 func (r *Record) Wrote() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
