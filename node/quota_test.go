@@ -25,10 +25,11 @@ func TestQuotaAdvice(t *testing.T) {
 	c := nodetest.Cluster(t, 3, node.Config{EtcdConfig: func(e *embed.EtcdConfig) { e.QuotaBackendBytes = quota }})
 	ctx, value := within(t, time.Minute), strings.Repeat("x", 8<<10) // small, so that the file has no holes
 	n := c.Node((c.Leader() + 1) % 3)
-	// One refusal does not make the database full: the next commit may free some pages.
-	full := func(p node.Problem) bool { return p.Code == "quota-exceeded" }
+	// One refusal does not make the database full: the next commit may free some pages. And the node's own
+	// member must refuse: while it lags, another member serves, and the problem then has no figures.
+	full := func() bool { return slices.Contains(n.Status().Etcd.Alarms, "NOSPACE") }
 	var err error
-	for i := 0; !errors.Is(err, rpctypes.ErrNoSpace) || !slices.ContainsFunc(n.Status().Problems, full); i++ {
+	for i := 0; !errors.Is(err, rpctypes.ErrNoSpace) || !full(); i++ {
 		if ctx.Err() != nil {
 			t.Fatal(err)
 		}
