@@ -1,6 +1,7 @@
 package embed
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -64,6 +65,7 @@ func prepare(c Config) (held locks, err error) {
 			return held, failure.DirError(d, err)
 		}
 	}
+	c.dir().ForgetFailedWrites(c.Logger)
 	if err := checkData(c); err != nil {
 		return held, err
 	}
@@ -145,4 +147,11 @@ func (c Config) owner() memberdir.Owner {
 }
 
 // Look reads what is in the directories of c without changing them; see [memberdir.Look].
-func Look(c Config) (memberdir.Directory, error) { return memberdir.Look(c.dir()) }
+// If a member has died on them in this process, the error wraps [ErrRestartProcess].
+func Look(c Config) (memberdir.Directory, error) {
+	found, err := memberdir.Look(c.dir())
+	if errors.Is(err, ErrDirInUse) {
+		err = cmp.Or(checkDead(c.Dir), err) // a dead member keeps its files open
+	}
+	return found, err
+}

@@ -281,6 +281,15 @@ var rows = map[string]row{
 		is: embed.ErrRestartProcess, exit: 1,
 		what: []string{"died on this directory"}, why: []string{"still use", "disk is full"}, do: []string{"restart the process"},
 	},
+	"look after a death": {
+		play: func(dir string) error {
+			fill(begin(config(dir)))
+			_, err := embed.Look(config(dir))
+			return err
+		},
+		is: embed.ErrRestartProcess, exit: 1,
+		what: []string{"died on this directory"}, why: []string{"still use"}, do: []string{"restart the process"},
+	},
 	"start again after a refusal": {play: func(dir string) error {
 		stopped(dir)
 		b, err := os.ReadFile(dbFile(dir))

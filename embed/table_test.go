@@ -61,6 +61,7 @@ var required = []string{
 	"killed when it had just made its database",
 	"second start after a death",
 	"second start after a death in the start",
+	"look after a death",
 	"start again after a refusal",
 }
 

@@ -6,9 +6,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// forgetCached drops a synced file from the page cache, so that the next reader reads from
-// the disk.
-func forgetCached(f *os.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
+// forgetCached drops the first n bytes of a file from the page cache, or all if n is 0, so that the
+// next reader reads from the disk. Pages that are still to be written stay.
+func forgetCached(f *os.File, n int64) error {
+	return unix.Fadvise(int(f.Fd()), 0, n, unix.FADV_DONTNEED)
+}
 
 // writeOut makes the kernel write n bytes of the file to the disk, and waits until they are
 // written. This is not an fsync: the file can still be lost. If the file system does not

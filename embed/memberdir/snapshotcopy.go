@@ -159,7 +159,7 @@ func sealSnapshot(path string, p *throttle) error {
 	if err := f.Sync(); err != nil {
 		return err
 	}
-	return forgetCached(f)
+	return forgetCached(f, 0)
 }
 
 // FinishSnapshot makes a snapshot of the file that CopyDB has written. It syncs the file, reads it back

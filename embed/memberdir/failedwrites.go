@@ -1,0 +1,36 @@
+package memberdir
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+)
+
+// metaBytes covers the two meta pages of a database. The cache drops only whole units, which have up
+// to 2 MiB.
+const metaBytes = 2 << 20
+
+// ForgetFailedWrites makes the next reader of the log and the database see what the disk has.
+//
+// Linux may keep a write that the disk has refused in its page cache, and never writes it again. A member
+// that starts on that cache appends behind entries that are not on the disk. After the next reboot its log
+// would end at that hole, and all later writes would be lost.
+//
+// A member dies at its first failed write. So such a write can only be in the last segment of the log, in
+// a meta page of the database, or in pages to which no meta page points. It was never acknowledged.
+func (at Dir) ForgetFailedWrites(log *slog.Logger) {
+	files := map[string]int64{at.DB(): metaBytes}
+	if names, err := segments(at.WAL()); err == nil {
+		files[filepath.Join(at.WAL(), names[len(names)-1])] = 0
+	}
+	for path, n := range files {
+		f, err := os.Open(path)
+		if err != nil {
+			continue // Inspect reports a file that is missing or cannot be read
+		}
+		if err := forgetCached(f, n); err != nil { // a sandbox may forbid the call
+			log.Warn("drop a file from the page cache; after an error of the disk, reboot before this node starts", "file", path, "error", err)
+		}
+		f.Close()
+	}
+}
