@@ -66,7 +66,8 @@ type Uplink struct {
 	leases   *farLease
 	refusals refusals
 
-	reads, writes majority.Record // see uplink_proof.go
+	reads, writes majority.Record           // see uplink_proof.go
+	wrote         atomic.Pointer[time.Time] // see written
 	current       current
 	late, wayLate chan struct{} // a read is late; the leader is
 	wanted        chan struct{} // somebody wants a new proof

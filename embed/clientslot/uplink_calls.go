@@ -2,12 +2,23 @@ package clientslot
 
 import (
 	"context"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
+
+// written makes a call that goes through raft's log. Its success shows that a majority answers. It says
+// nothing of the member that serves reads and watches, so it does not renew their proof.
+func written[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
+	v, err := led(ctx, u, f)
+	if err == nil {
+		u.wrote.Store(new(time.Now()))
+	}
+	return v, err
+}
 
 // farKV is the KV service through an uplink. The embedded client is for reads.
 type farKV struct {
@@ -30,11 +41,11 @@ func (k *farKV) RangeStream(ctx context.Context, in *pb.RangeRequest, _ ...grpc.
 }
 
 func (k *farKV) Put(ctx context.Context, in *pb.PutRequest, _ ...grpc.CallOption) (*pb.PutResponse, error) {
-	return led(ctx, k.u, func(ctx context.Context) (*pb.PutResponse, error) { return k.leader.Put(ctx, in) })
+	return written(ctx, k.u, func(ctx context.Context) (*pb.PutResponse, error) { return k.leader.Put(ctx, in) })
 }
 
 func (k *farKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, _ ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
-	return led(ctx, k.u, func(ctx context.Context) (*pb.DeleteRangeResponse, error) { return k.leader.DeleteRange(ctx, in) })
+	return written(ctx, k.u, func(ctx context.Context) (*pb.DeleteRangeResponse, error) { return k.leader.DeleteRange(ctx, in) })
 }
 
 func (k *farKV) Txn(ctx context.Context, in *pb.TxnRequest, _ ...grpc.CallOption) (*pb.TxnResponse, error) {
@@ -45,7 +56,7 @@ func (k *farKV) Txn(ctx context.Context, in *pb.TxnRequest, _ ...grpc.CallOption
 		}
 		return linearizable(ctx, k.u, read)
 	}
-	return led(ctx, k.u, func(ctx context.Context) (*pb.TxnResponse, error) { return k.leader.Txn(ctx, in) })
+	return written(ctx, k.u, func(ctx context.Context) (*pb.TxnResponse, error) { return k.leader.Txn(ctx, in) })
 }
 
 func (k *farKV) Compact(ctx context.Context, in *pb.CompactionRequest, _ ...grpc.CallOption) (*pb.CompactionResponse, error) {
@@ -61,11 +72,11 @@ type farLease struct {
 }
 
 func (l *farLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, _ ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-	return led(ctx, l.u, func(ctx context.Context) (*pb.LeaseGrantResponse, error) { return l.leader.LeaseGrant(ctx, in) })
+	return written(ctx, l.u, func(ctx context.Context) (*pb.LeaseGrantResponse, error) { return l.leader.LeaseGrant(ctx, in) })
 }
 
 func (l *farLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, _ ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-	return led(ctx, l.u, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) { return l.leader.LeaseRevoke(ctx, in) })
+	return written(ctx, l.u, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) { return l.leader.LeaseRevoke(ctx, in) })
 }
 
 func (l *farLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLiveRequest, _ ...grpc.CallOption) (*pb.LeaseTimeToLiveResponse, error) {

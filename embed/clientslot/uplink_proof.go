@@ -38,7 +38,11 @@ type Reacher interface {
 
 // Fact says whether the process is current while u serves it.
 func (u *Uplink) Fact() majority.Fact {
-	return factOf(u.reads.Look(), u.writes.Look(), u.far.ActiveConnection().GetState() == connectivity.Ready, time.Now())
+	f := factOf(u.reads.Look(), u.writes.Look(), u.far.ActiveConnection().GetState() == connectivity.Ready, time.Now())
+	if at := u.wrote.Load(); at != nil {
+		f.Wrote = *at
+	}
+	return f
 }
 
 // factOf joins the records of both ways. connected says that there is a connection for reads.

@@ -95,6 +95,27 @@ func TestProofTakesWayOfWrites(t *testing.T) {
 	})
 }
 
+// In a flood, calls run out of time beside writes that succeed, and must not blame the majority. A renewal
+// needs no majority, so it shows none.
+func TestWriteShowsMajority(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		answered := func() bool { f, _ := c.slot.Majority(); return f.AnsweredWithin(time.Second) }
+		if err := c.slot.Prove(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		if _, err := etcd.KeepAliveOnce(t.Context(), 7); err != nil || answered() {
+			t.Errorf("a renewal passes for an answer of a majority: %v", err)
+		}
+		if _, err := etcd.Put(t.Context(), "k", ""); err != nil || !answered() {
+			t.Errorf("a write does not show the majority: %v", err)
+		}
+		if f, _ := c.slot.Majority(); time.Since(f.Proven) < 2*time.Second {
+			t.Error("a write has renewed the proof of the member that serves reads")
+		}
+	})
+}
+
 // When the data was set back, watches end and the process is told, before the read that shows it returns.
 func TestOtherDataEndsWatches(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {

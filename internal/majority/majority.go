@@ -29,6 +29,12 @@ var (
 type Fact struct {
 	Proven time.Time // when it last had proof; zero if it never had
 	Lost   error     // one of the causes; nil while the proof stands
+	Wrote  time.Time // when a write last succeeded, in a process whose writes take another way than its reads
+}
+
+// AnsweredWithin reports whether the proof stands, and a majority has answered in that time.
+func (f Fact) AnsweredWithin(d time.Duration) bool {
+	return f.Lost == nil && (time.Since(f.Proven) < d || time.Since(f.Wrote) < d)
 }
 
 // A Source knows the Fact of a process. Its methods never block.
@@ -84,7 +90,7 @@ func (s State) Waiting() time.Duration {
 // Fact returns what the state says if it is all that a process knows.
 func (s State) Fact() Fact {
 	if s.Lost || s.Proven.IsZero() {
-		return Fact{s.Proven, ErrSilent}
+		return Fact{Proven: s.Proven, Lost: ErrSilent}
 	}
 	return Fact{Proven: s.Proven}
 }

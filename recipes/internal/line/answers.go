@@ -44,7 +44,7 @@ func (e *Engine) LostMajority() bool {
 // began then and has no answer must not blame the majority.
 func (e *Engine) Slow(began Instant) bool {
 	f, _ := e.Majority()
-	return f.Lost == nil && time.Since(f.Proven) < min(time.Duration(e.Clock.Now()-began), majority.Patience)
+	return f.AnsweredWithin(min(time.Duration(e.Clock.Now()-began), majority.Patience))
 }
 
 // SlowToAnswer is the cause of a call that has no answer while Slow holds.
