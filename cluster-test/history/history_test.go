@@ -81,3 +81,28 @@ func TestManyWriters(t *testing.T) {
 		}
 	}
 }
+
+// TestSkim asks about the finished operations of recipes, and keeps all that concerns no recipe.
+func TestSkim(t *testing.T) {
+	dir := t.TempDir()
+	r, err := history.Create(dir, "n1.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Note(history.Op{Kind: "fault", Call: 1, Error: `"recipe":"lock"`})
+	wanted := r.Call(history.Op{Recipe: "lock", Kind: "wanted", Name: `"call":7`})
+	r.Return(wanted)
+	r.Call(history.Op{Recipe: "lock", Kind: "unfinished"})
+	r.Note(history.Op{Recipe: "queue", Kind: "other"})
+	if err := r.Close(); err != nil {
+		t.Fatal(err)
+	}
+	asked := 0
+	h, err := history.Skim(dir, func(recipe string, call, end int64) bool {
+		asked++
+		return recipe == "lock" && call == wanted.Call && end >= call
+	})
+	if err != nil || asked != 2 || len(h) != 2 || h[0].Kind != "fault" || h[1].Kind != "wanted" {
+		t.Errorf("after %d questions: %v, %v; want the fault and the wanted one", asked, h, err)
+	}
+}

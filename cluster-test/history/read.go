@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -16,7 +17,32 @@ const suffix = ".jsonl"
 func path(dir, name string) string { return filepath.Join(dir, name+suffix) }
 
 // Read merges all histories in dir, in the order in which operations began.
-func Read(dir string) ([]Op, error) {
+func Read(dir string) ([]Op, error) { return read(dir, func([]byte) bool { return true }) }
+
+// Skim is like Read, but of the operations of recipes it returns only finished ones that keep accepts. It
+// decodes no others. So it takes little from nodes that still run, whose disks and network the reader serves.
+func Skim(dir string, keep func(recipe string, call, end int64) bool) ([]Op, error) {
+	return read(dir, func(line []byte) bool {
+		head, rest, _ := bytes.Cut(line, []byte(`"call":`)) // in a text, quotes are escaped
+		_, recipe, ok := bytes.Cut(head, []byte(`"recipe":"`))
+		if !ok {
+			return true
+		}
+		recipe, _, _ = bytes.Cut(recipe, []byte(`"`))
+		call, rest := number(rest)
+		rest, ok = bytes.CutPrefix(rest, []byte(`,"return":`))
+		end, _ := number(rest)
+		return ok && keep(string(recipe), call, end)
+	})
+}
+
+func number(text []byte) (n int64, rest []byte) {
+	rest = bytes.TrimLeft(text, "0123456789")
+	n, _ = strconv.ParseInt(string(text[:len(text)-len(rest)]), 10, 64)
+	return n, rest
+}
+
+func read(dir string, wanted func(line []byte) bool) ([]Op, error) {
 	files, err := filepath.Glob(path(dir, "*"))
 	if err != nil {
 		return nil, err
@@ -27,7 +53,7 @@ func Read(dir string) ([]Op, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read a history: %w", err)
 		}
-		ops, err := parse(strings.TrimSuffix(filepath.Base(f), suffix), text)
+		ops, err := parse(strings.TrimSuffix(filepath.Base(f), suffix), text, wanted)
 		if err != nil {
 			return nil, fmt.Errorf("read the history %s: %w", f, err)
 		}
@@ -52,7 +78,7 @@ func Of(h []Op, recipe string) (some []Op) {
 
 // parse takes the last line of each operation: the one with its end, if there is
 // one. It ignores a line that a killed process left unfinished.
-func parse(process string, text []byte) ([]Op, error) {
+func parse(process string, text []byte, wanted func(line []byte) bool) ([]Op, error) {
 	var ops []Op
 	at := map[int64]int{}
 	for n := 1; ; n++ {
@@ -60,7 +86,9 @@ func parse(process string, text []byte) ([]Op, error) {
 		if !whole {
 			return ops, nil
 		}
-		text = rest
+		if text = rest; !wanted(line) {
+			continue
+		}
 		var o Op
 		if err := json.Unmarshal(line, &o); err != nil {
 			return nil, fmt.Errorf("line %d: %w", n, err)

@@ -158,7 +158,22 @@ const repeats = 3
 // unproven returns the faults that have not yet taken effect while each recipe was in use. A short one can
 // fall between two operations of a rare recipe.
 func (l load) unproven(c *rig.Cluster, faults []rig.Fault) (again []rig.Fault, err error) {
-	h, err := history.Read(c.Histories)
+	h, err := history.Skim(c.Histories, func(string, int64, int64) bool { return false })
+	if err != nil {
+		return nil, err
+	}
+	// The nodes still work. To decode all of a soak would starve them for minutes, and one operation of
+	// each recipe is enough for a fault.
+	inflicted := slices.DeleteFunc(h, func(o history.Op) bool { return o.Kind != judge.Fault })
+	unmet := map[string][]history.Op{}
+	for _, r := range l.recipes {
+		unmet[r.Name] = slices.Clone(inflicted)
+	}
+	h, err = history.Skim(c.Histories, func(recipe string, call, end int64) bool {
+		before := len(unmet[recipe])
+		unmet[recipe] = slices.DeleteFunc(unmet[recipe], func(f history.Op) bool { return call < f.End() && end > f.Call })
+		return len(unmet[recipe]) < before
+	})
 	if err != nil {
 		return nil, err
 	}
