@@ -79,6 +79,9 @@ func (k tree) follow(ctx context.Context) {
 func (k tree) until(ctx context.Context, over func(recipes.Freshness) bool) {
 	sum, turn := map[string]string{}, 0
 	for changes, fresh := range k.node.Keys(treeRoot).Watch(ctx) {
+		if turn == 0 && fresh.Revision == 0 && fresh.Err != nil { // a new reader has no copy yet
+			continue
+		}
 		for _, c := range changes {
 			if sum[c.Key] = judge.Event(c.Revision, c.Key, string(c.Value)); c.Gone {
 				delete(sum, c.Key)

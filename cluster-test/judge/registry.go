@@ -106,17 +106,18 @@ func (s service) copies() {
 }
 
 // pages goes through all revisions that anybody saw: an instance that disappears was closed, or its
-// process had a fault. A closed instance never comes back, nor does an old version.
+// process had a fault. A closed instance never comes back, nor does an old version. Only if a process with a
+// newer registration of an ID has had a fault, the older registration may show again.
 func (s service) pages() {
 	first := map[int64]history.Op{}
 	var order []int64
-	closed, owners := map[string]history.Op{}, map[string][]string{}
+	closed, owners, registered := map[string]history.Op{}, map[string][]string{}, map[string][]history.Op{}
 	for _, o := range s.ops {
 		switch {
 		case over(o):
 			closed[o.Item] = o
 		case o.Kind == Register:
-			owners[o.Item] = append(owners[o.Item], o.Process)
+			owners[o.Item], registered[o.Item] = append(owners[o.Item], o.Process), append(registered[o.Item], o)
 		case o.Kind == Seen || o.Kind == Final:
 			f, ok := first[o.N]
 			if !ok {
@@ -138,6 +139,7 @@ func (s service) pages() {
 	expired := map[string]bool{} // perhaps it was gone only because its lease had ended
 	was, before := map[string]int64{}, history.Op{}
 	latest, where := map[string]int64{}, map[string]history.Op{} // also of those that were gone for a while
+	latestOf := map[[2]string]int64{}                            // by ID and process
 	for _, rev := range order {
 		o := first[rev]
 		now := versions(o.Items)
@@ -156,14 +158,27 @@ func (s service) pages() {
 			if gone[id] = gone[id] && (!expired[id] || there[rev] > closed[id].End()); gone[id] {
 				s.v.broken("who was closed never comes back", "%s: %s is back in %v", s.name, id, o)
 			}
-			if n < latest[id] {
+			newer, own := registrant(registered[id], latest[id]), [2]string{id, registrant(registered[id], n)}
+			uncovered := newer != own[1] && n >= latestOf[own] && s.troubled([]string{newer}, where[id].Call, o.Return)
+			if n < latest[id] && !uncovered {
 				s.v.broken("an old version never comes back", "%s: %s in %v, after %v", s.name, id, o, where[id])
 				continue
 			}
-			latest[id], where[id] = n, o
+			latest[id], where[id], latestOf[own] = n, o, n
 		}
 		was, before = now, o
 	}
+}
+
+// registrant returns the process that has declared a version, given the registrations of its ID in their
+// order. Each later process begins with a higher version.
+func registrant(registrations []history.Op, version int64) (process string) {
+	for _, o := range registrations {
+		if o.N <= version {
+			process = o.Process
+		}
+	}
+	return process
 }
 
 // dead says whether none of the processes was left at that time.
