@@ -53,7 +53,9 @@ func pairedBoxes(t *testing.T, n int, configure func(i int, c *Config)) []*box {
 					voters++
 				}
 			}
-			return s.Quorum && members == n && (n < 3 || voters == 3)
+			// A box reads a moment before it has saved that its copy is whole. Without that it cannot take over.
+			saved := slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.Self && m.Phase == "member" })
+			return s.Quorum && saved && members == n && (n < 3 || voters == 3)
 		})
 	}
 	return all
