@@ -17,7 +17,7 @@ func (m *Member) peerHandler() http.Handler {
 	h = m.answerApplied(m.answerFit(h))
 	sent := func(message []byte) { m.failover.sent(message); m.prover.sent(message) }
 	h = raftport.KeepLeases(h, m.gates.Revocations.IsAsked, sent, m.log)
-	return raftport.AfterData(m.failover.watch(h))
+	return raftport.OmitRepeats(raftport.AfterData(m.failover.watch(h)), m.cfg.Election)
 }
 
 // askMember gets a path from the raft port of another member. It returns nil if there is no answer. The

@@ -1,0 +1,161 @@
+package raftport
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"google.golang.org/protobuf/encoding/protowire"
+)
+
+// While the leader does not know where a member's log ends, it probes: it sends up to 1 MiB of entries.
+// raft repeats the probe for each answer to a heartbeat, and each linearizable read causes a heartbeat.
+// Heartbeats have their own stream, so nothing slows them down. A member behind a slow link, or with a
+// busy processor, would have to read thousands of copies before it gets the next entries.
+//
+// So the stream of entries leaves out a probe that it has just carried. That is safe: raft allows any
+// message to be lost, and repeats the probe until it has an answer.
+
+// OmitRepeats wraps the handler of the raft port. A stream of entries carries a large probe again only
+// after the pause.
+func OmitRepeats(h http.Handler, pause time.Duration) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if f, ok := w.(http.Flusher); ok && strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/msgapp/") {
+			w = &entryStream{ResponseWriter: w, Flusher: f, probes: probes{to: w, pause: pause}}
+		}
+		h.ServeHTTP(w, q)
+	})
+}
+
+type entryStream struct {
+	http.ResponseWriter
+	http.Flusher
+	probes probes
+}
+
+func (s *entryStream) Write(field []byte) (int, error) {
+	if err := s.probes.write(field); err != nil {
+		return 0, err
+	}
+	return len(field), nil
+}
+
+// The kinds of frames in etcd's stream of entries. etcd writes each field of a frame by one call.
+const (
+	aliveFrame = 0 // no further field
+	nextFrame  = 1 // a count, a size and the bytes of each entry, the commit index; it continues the frame before
+	wholeFrame = 2 // a size, and a raft message
+)
+
+// A part is the field that a stream expects.
+type part uint8
+
+const (
+	kindPart    part = iota
+	countPart        // of a nextFrame
+	entriesPart      // the rest of a nextFrame
+	sizePart         // of a wholeFrame
+	messagePart      // of a wholeFrame
+	unknownPart      // the stream is not as expected, and passes unchanged from here on
+)
+
+// smallProbe is the size below which a repeat passes. The probes after an election are small, so none of
+// them ever waits for the pause.
+const smallProbe = 4 << 10
+
+// probes follows the frames of one stream, and omits the repeated ones.
+type probes struct {
+	to    io.Writer
+	pause time.Duration
+
+	expects part
+	left    uint64 // fields of the nextFrame
+	head    []byte // the kind and the size of the wholeFrame, which wait for its message
+
+	place   []byte    // where in the log the last frame began, if that was a wholeFrame
+	sent    time.Time // when that frame had been written
+	omitted []byte    // the last frame, if it was omitted
+}
+
+func (p *probes) write(field []byte) error {
+	switch {
+	case p.expects == kindPart && bytes.Equal(field, []byte{aliveFrame}):
+	case p.expects == kindPart && bytes.Equal(field, []byte{nextFrame}):
+		p.expects = countPart
+		// The receiver numbers these entries from the end of the frame before, so it must have that frame.
+		if err := p.release(); err != nil {
+			return err
+		}
+	case p.expects == countPart && len(field) == 8:
+		p.expects, p.left = entriesPart, 2*binary.BigEndian.Uint64(field)+1
+	case p.expects == entriesPart:
+		if p.left--; p.left == 0 {
+			p.expects = kindPart
+		}
+	case p.expects == kindPart && bytes.Equal(field, []byte{wholeFrame}):
+		p.expects, p.head = sizePart, append(p.head, field...)
+		return nil
+	case p.expects == sizePart && len(field) == 8:
+		p.expects, p.head = messagePart, append(p.head, field...)
+		return nil
+	case p.expects == messagePart && uint64(len(field)) == binary.BigEndian.Uint64(p.head[1:]):
+		p.expects = kindPart
+		return p.writeWhole(field)
+	default:
+		p.expects = unknownPart
+		if err := p.release(); err != nil {
+			return err
+		}
+	}
+	_, err := p.to.Write(field)
+	return err
+}
+
+// writeWhole writes or omits a wholeFrame. Such a frame does not depend on the one before.
+func (p *probes) writeWhole(message []byte) error {
+	place := placeOf(message)
+	if len(message) >= smallProbe && place != nil && bytes.Equal(place, p.place) && time.Since(p.sent) < p.pause {
+		p.omitted, p.head = append(append(p.omitted[:0], p.head...), message...), p.head[:0]
+		return nil
+	}
+	p.omitted = nil
+	if err := p.release(); err != nil {
+		return err
+	}
+	_, err := p.to.Write(message)
+	p.place, p.sent = bytes.Clone(place), time.Now()
+	return err
+}
+
+// release writes all that was held back.
+func (p *probes) release() error {
+	held := append(p.omitted, p.head...)
+	p.place, p.omitted, p.head = nil, nil, p.head[:0]
+	if len(held) == 0 {
+		return nil
+	}
+	_, err := p.to.Write(held)
+	return err
+}
+
+// entriesField is the number of the entries in a raft message. The term and the index come before them.
+const entriesField = 7
+
+// placeOf returns the fields of a raft message before its entries, or nil if it has no entries.
+func placeOf(message []byte) []byte {
+	for at := 0; at < len(message); {
+		number, _, n := protowire.ConsumeField(message[at:])
+		if n < 0 {
+			break
+		}
+		if number == entriesField {
+			return message[:at]
+		}
+		at += n
+	}
+	return nil
+}

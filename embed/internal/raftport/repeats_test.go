@@ -1,0 +1,166 @@
+package raftport
+
+import (
+	"bytes"
+	"context"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+)
+
+// An inbox takes the place of a member's raft.
+type inbox chan *raftpb.Message
+
+func (i inbox) Process(_ context.Context, m *raftpb.Message) error { i <- m; return nil }
+func (inbox) IsIDRemoved(uint64) bool                              { return false }
+func (inbox) ReportUnreachable(uint64)                             {}
+func (inbox) ReportSnapshot(uint64, raft.SnapshotStatus)           {}
+
+// noting notes that a stream has carried something.
+type noting struct {
+	http.ResponseWriter
+	used *atomic.Bool
+}
+
+func (n noting) Write(b []byte) (int, error) { n.used.Store(true); return n.ResponseWriter.Write(b) }
+func (n noting) Flush()                      { n.ResponseWriter.(http.Flusher).Flush() }
+
+// streamed connects two of etcd's transports. The result sends messages over the stream of entries, and
+// returns those that arrive.
+func streamed(t *testing.T, pause time.Duration) func(...*raftpb.Message) []*raftpb.Message {
+	t.Helper()
+	arrived := make(inbox, 4096)
+	var ends []*rafthttp.Transport
+	var servers []*httptest.Server
+	var used atomic.Bool
+	for id := range types.ID(2) {
+		end := &rafthttp.Transport{
+			Logger: zap.NewNop(), ID: id + 1, ClusterID: 1, Raft: arrived,
+			ServerStats: stats.NewServerStats("", ""), LeaderStats: stats.NewLeaderStats(zap.NewNop(), ""),
+		}
+		if err := end.Start(); err != nil {
+			t.Fatal(err)
+		}
+		port := OmitRepeats(end.Handler(), pause)
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+			if id == 0 && strings.Contains(q.URL.Path, "/msgapp/") {
+				w = noting{w, &used}
+			}
+			port.ServeHTTP(w, q)
+		}))
+		t.Cleanup(server.Close)
+		ends, servers = append(ends, end), append(servers, server)
+	}
+	for i, end := range ends {
+		end.AddPeer(ends[1-i].ID, []string{"http://" + servers[1-i].Listener.Addr().String()})
+		servers[i].Start() // only now does it know the other one
+		t.Cleanup(end.Stop)
+	}
+	through := func(messages ...*raftpb.Message) (got []*raftpb.Message) {
+		last := appendAt(1000, 0, 0)
+		ends[0].Send(append(slices.Clone(messages), last))
+		for m := range arrived {
+			if m.GetIndex() == last.GetIndex() {
+				break
+			}
+			got = append(got, m)
+		}
+		return got
+	}
+	for !used.Load() { // etcd takes other ways until the stream is open
+		through()
+	}
+	return through
+}
+
+// appendAt returns a message with n entries of that size behind the index.
+func appendAt(index uint64, n, size int) *raftpb.Message {
+	one := new(uint64(1))
+	m := &raftpb.Message{Type: raftpb.MsgApp.Enum(), From: one, To: new(uint64(2)), Term: one, LogTerm: one, Index: &index, Commit: one}
+	for i := range uint64(n) {
+		m.Entries = append(m.Entries, &raftpb.Entry{Term: one, Index: new(index + i + 1), Data: make([]byte, size)})
+	}
+	return m
+}
+
+func TestRepeatedProbes(t *testing.T) {
+	for name, c := range map[string]struct {
+		pause      time.Duration
+		size, want int
+	}{
+		"a large probe passes once": {time.Hour, smallProbe, 1},
+		"and again after the pause": {0, smallProbe, 100},
+		"a small one always passes": {time.Hour, 10, 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var probes []*raftpb.Message
+			for i := range 100 { // the log grows meanwhile
+				probes = append(probes, appendAt(5, 1+i/10, c.size))
+			}
+			if got := streamed(t, c.pause)(probes...); len(got) != c.want {
+				t.Errorf("%d of 100 probes arrive, want %d", len(got), c.want)
+			}
+		})
+	}
+}
+
+// etcd's stream leaves out the index of a message that continues the one before. An omission must not
+// make the receiver compute another index.
+func TestOmissionChangesNoMessage(t *testing.T) {
+	through, random := streamed(t, time.Hour), rand.New(rand.NewPCG(1, 2))
+	var sent []*raftpb.Message
+	for i := range uint64(2000) {
+		m := appendAt(random.Uint64N(3), random.IntN(3), smallProbe)
+		m.Commit = new(i) // it names the message
+		sent = append(sent, m)
+	}
+	got := through(sent...)
+	if len(got) == len(sent) {
+		t.Error("nothing was omitted")
+	}
+	next := uint64(0)
+	for _, m := range got {
+		if want := sent[m.GetCommit()]; m.GetCommit() < next || !proto.Equal(m, want) {
+			t.Fatalf("message %d arrives with index %d; it was sent with %d, and %d is next", m.GetCommit(), m.GetIndex(), want.GetIndex(), next)
+		}
+		for ; next < m.GetCommit(); next++ {
+			if sent[next].GetIndex() != sent[next-1].GetIndex() {
+				t.Fatalf("message %d is lost, and repeats none", next)
+			}
+		}
+		next++
+	}
+}
+
+// A stream without large messages passes unchanged, however a later etcd divides or frames it.
+func FuzzUnknownStream(f *testing.F) {
+	f.Add([]byte("member not found\n"), []byte{17})
+	f.Add([]byte("\x02\x00\x00\x00\x00\x00\x00\x00\x03abc\x00"), []byte{1, 8, 2, 1, 1})
+	f.Add([]byte("\x01\x00\x00\x00\x00\x00\x00\x00\x0012345678\x02\x00"), []byte{1, 8, 8, 1, 1})
+	f.Fuzz(func(t *testing.T, stream, sizes []byte) {
+		var out bytes.Buffer
+		p, at := probes{to: &out, pause: time.Hour}, 0
+		for _, size := range sizes {
+			field := stream[at:min(at+int(size), len(stream))]
+			if at += len(field); p.write(field) != nil {
+				t.Fatal("a buffer has refused a write")
+			}
+		}
+		if got := append(out.Bytes(), p.head...); !bytes.Equal(got, stream[:at]) {
+			t.Errorf("%q became %q", stream[:at], got)
+		}
+	})
+}
