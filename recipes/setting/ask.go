@@ -54,10 +54,21 @@ func unanswered(ctx context.Context, src recipes.Source, began time.Time, last e
 	case refusal.Busy(last): // that is an answer
 		return fmt.Errorf("%w: %w", ctx.Err(), last)
 	}
-	if m := src.Recipes().Majority(); m.Err == nil && m.Proven.After(began) && time.Since(m.Proven) < majority.Patience {
+	if factOf(src.Recipes()).AnsweredWithin(min(time.Since(began), majority.Patience)) {
 		return fmt.Errorf("the cluster has a majority, but is slow to answer: %w", ctx.Err())
 	}
 	return fmt.Errorf("%w: %w: %w", recipes.ErrNoQuorum, ctx.Err(), last)
+}
+
+// factOf returns what c knows of the majority. On a served machine, only the node knows of its last write.
+func factOf(c *recipes.Client) majority.Fact {
+	m := c.Majority()
+	fact := majority.Fact{Proven: m.Proven, Lost: m.Err}
+	if ctx := c.Etcd().Ctx(); ctx != nil && majority.SourceOf(ctx) != nil {
+		node, _ := majority.SourceOf(ctx).Majority()
+		fact.Wrote = node.Wrote
+	}
+	return fact
 }
 
 // isFinal reports whether asking again is useless.
