@@ -80,7 +80,9 @@ func Child(stdin io.Reader) error {
 		case o.Holders > 0:
 			c.startHolders(ctx, o.Holders)
 		case o.Flood != nil:
-			s.Flood = o.Flood.run(ctx, c.call(o.Flood.Kind))
+			if s.Flood, err = o.Flood.profiled(ctx, c.call(o.Flood.Kind)); err != nil {
+				return err
+			}
 		case o.Write:
 			try, cancel := context.WithTimeout(ctx, deadline/2)
 			_, err = c.etcd.Put(try, "/calm", "")

@@ -1,10 +1,12 @@
 package overload
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"runtime/pprof"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +26,22 @@ type flood struct {
 	Kind  int     // in kinds
 	Rate  float64 // calls begun in a second, whether or not earlier ones have ended; 0: the kind's callers, each in a loop
 	Lasts time.Duration
+
+	Profile string // the file for a profile of the program's process; may be empty
+}
+
+// profiled is run, with a profile if one is wanted.
+func (f flood) profiled(ctx context.Context, do call) (tally, error) {
+	if f.Profile == "" {
+		return f.run(ctx, do), nil
+	}
+	var profile bytes.Buffer
+	if err := pprof.StartCPUProfile(&profile); err != nil {
+		return tally{}, err
+	}
+	t := f.run(ctx, do)
+	pprof.StopCPUProfile()
+	return t, os.WriteFile(f.Profile, profile.Bytes(), 0o644)
 }
 
 // A tally says how the calls of a flood ended.

@@ -10,6 +10,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
@@ -24,6 +26,7 @@ import (
 // Bench has the flags of the bench.
 type Bench struct {
 	only         string
+	profiles     string
 	short, stock bool
 	share        float64
 	lasts        time.Duration
@@ -33,6 +36,7 @@ type Bench struct {
 // Flags adds them to f.
 func (b *Bench) Flags(f *flag.FlagSet) {
 	f.StringVar(&b.only, "only", "", "measure only the parts whose name matches this `regexp`")
+	f.StringVar(&b.profiles, "profile", "", "write a profile of each flooding process of ours into this `directory`")
 	f.BoolVar(&b.short, "short", false, "a look in three minutes: floods of 3 s, 150 sessions, no served machines, and stock etcd for puts alone")
 	f.BoolVar(&b.stock, "stock", true, "measure stock etcd too")
 	f.Float64Var(&b.share, "cpu", 0.25, "the `share` of a processor that each machine has in a flood; 0 = no limit")
@@ -128,6 +132,12 @@ func (b *Bench) flood(ctx context.Context, stock bool, f flood) (r flooded, err 
 	m, err := t.find(ctx, false)
 	if err != nil {
 		return r, err
+	}
+	if b.profiles != "" && !stock {
+		if err := os.MkdirAll(b.profiles, 0o755); err != nil {
+			return r, err
+		}
+		f.Profile = filepath.Join(b.profiles, fmt.Sprintf("%s-%.0f.pprof", kinds[f.Kind].name, f.Rate))
 	}
 	if r.mib, err = t.peak(ctx, func() error {
 		s, err := m.ask(ctx, order{Flood: &f})
