@@ -37,7 +37,9 @@ func (c *slogCore) With(fields []zapcore.Field) zapcore.Core {
 }
 
 func (c *slogCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	e.Level = calm(e)
+	if e.Level = calm(e); c.repeats.slowAgain(e) {
+		e.Level = zapcore.DebugLevel
+	}
 	if c.Enabled(e.Level) {
 		return ce.AddCore(e, c)
 	}
@@ -45,7 +47,7 @@ func (c *slogCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Che
 }
 
 func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
-	if c.repeats.again(e, fields) || waited(e, fields) {
+	if waited(e, fields) || c.repeats.again(e, fields) {
 		if e.Level = zapcore.DebugLevel; !c.Enabled(e.Level) {
 			return nil
 		}

@@ -22,6 +22,13 @@ var lasting = map[string]bool{
 
 const lastingAgain = time.Hour
 
+// etcd warns of each request that takes 100 ms. In an overload that is every request, and the warnings
+// would take the processor and the disk that are short already. One is logged in each slowRequestAgain.
+const (
+	slowRequest      = "apply request took too long"
+	slowRequestAgain = 10 * time.Second
+)
+
 // repeats records when each lasting warning was logged. Its size grows only
 // with the number of members.
 type repeats struct {
@@ -29,9 +36,26 @@ type repeats struct {
 	logged map[string]time.Time
 }
 
-// again says whether a warning is a lasting one that was logged recently.
+// slowAgain says whether e is about a slow request, and another was logged recently. It needs no fields, so
+// zap can skip the entry before it looks for the caller.
+func (r *repeats) slowAgain(e zapcore.Entry) bool {
+	if e.Message != slowRequest {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return e.Time.Sub(r.logged[slowRequest]) < slowRequestAgain
+}
+
+// again says whether a warning is one that etcd repeats, and was logged recently.
 func (r *repeats) again(e zapcore.Entry, fields []zapcore.Field) bool {
-	if e.Level != zapcore.WarnLevel || !lasting[e.Message] {
+	pause := lastingAgain
+	switch {
+	case e.Level != zapcore.WarnLevel:
+		return false
+	case e.Message == slowRequest:
+		pause = slowRequestAgain
+	case !lasting[e.Message]:
 		return false
 	}
 	kind := e.Message
@@ -43,7 +67,7 @@ func (r *repeats) again(e zapcore.Entry, fields []zapcore.Field) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if at, ok := r.logged[kind]; ok && e.Time.Sub(at) < lastingAgain {
+	if at, ok := r.logged[kind]; ok && e.Time.Sub(at) < pause {
 		return true
 	}
 	if r.logged == nil {

@@ -37,3 +37,20 @@ func TestLastingWarnings(t *testing.T) {
 		}
 	})
 }
+
+// A minute in which all requests are slow leaves six warnings. The debug level still has every request.
+func TestSlowRequests(t *testing.T) {
+	for level, lines := range map[slog.Level]int{slog.LevelInfo: 6, slog.LevelDebug: 600} {
+		synctest.Test(t, func(t *testing.T) {
+			var b bytes.Buffer
+			l := New(slog.New(slog.NewTextHandler(&b, &slog.HandlerOptions{Level: level})), noHook{})
+			for range 600 {
+				l.Warn(slowRequest)
+				time.Sleep(100 * time.Millisecond)
+			}
+			if all, warnings := strings.Count(b.String(), "\n"), strings.Count(b.String(), "level=WARN"); all != lines || warnings != 6 {
+				t.Errorf("at %v: %d lines with %d warnings, want %d with 6", level, all, warnings, lines)
+			}
+		})
+	}
+}

@@ -43,7 +43,7 @@ const stillApplying = " since there are still pending configuration changes to a
 // waited reports whether a slow request only waited for a leader, as reads do during the first
 // election. If the wait lasts, there is no quorum, and Status reports it.
 func waited(e zapcore.Entry, fields []zapcore.Field) bool {
-	return e.Message == "apply request took too long" && slices.ContainsFunc(fields, func(f zapcore.Field) bool {
+	return e.Message == slowRequest && slices.ContainsFunc(fields, func(f zapcore.Field) bool {
 		err, ok := f.Interface.(error)
 		return f.Key == "error" && ok && err.Error() == etcderrors.ErrLeaderChanged.Error()
 	})
