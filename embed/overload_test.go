@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/space"
 )
@@ -188,7 +189,10 @@ func TestDoorRefusesWithoutEffect(t *testing.T) {
 	cfg := fast(t)
 	cfg.Socket = shortDir(t) + "/s"
 	m := startReady(t, cfg)
-	for name, c := range map[string]*clientv3.Client{"in process": m.Client(), "socket": dial(t, cfg.Socket)} {
+	slot := clientslot.New()
+	defer slot.Close()
+	slot.Put(m)
+	for name, c := range map[string]*clientv3.Client{"in process": m.Client(), "slot": slot.Client(), "socket": dial(t, cfg.Socket)} {
 		if _, err := c.Put(t.Context(), "k", ""); err != nil {
 			t.Fatal(err)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -37,10 +38,10 @@ type Slot struct {
 
 	mu     sync.Mutex
 	client *clientv3.Client
-	served *occupant
-	taken  chan struct{} // closed while the slot has an occupant
-	proven time.Time     // the last proof of a majority that an earlier occupant had
-	news   wait.News     // of that proof
+	served atomic.Pointer[occupant] // calls read it without mu
+	taken  chan struct{}            // closed while the slot has an occupant
+	proven time.Time                // the last proof of a majority that an earlier occupant had
+	news   wait.News                // of that proof
 
 	dismissed       chan struct{} // closed at the next Dismiss
 	namespaceClosed chan struct{} // closed at the next Close of a namespace's watcher
@@ -68,7 +69,7 @@ func New() *Slot {
 
 func (s *Slot) newClient() *clientv3.Client {
 	c := inprocess.Connected(majority.WithSource(s.life, s), zap.NewNop(), slotConn{s})
-	c.KV = clientv3.NewKVFromKVClient(&slotKV{s}, c)
+	c.KV = refusingKV{clientv3.NewKVFromKVClient(&slotKV{s}, c), s}
 	c.Lease = kept{s.lease}
 	c.Watcher = keptWatcher{s.watcher, s}
 	c.Cluster = clientv3.NewClusterFromClusterClient(pb.NewClusterClient(slotConn{s}), c)
@@ -104,8 +105,8 @@ func (s *Slot) Client() *clientv3.Client {
 
 // tell sets the client's endpoint to the member's socket.
 func (s *Slot) tell() {
-	if s.served != nil {
-		s.client.SetEndpoints(s.served.calls.Endpoint)
+	if s.now() != nil {
+		s.client.SetEndpoints(s.now().calls.Endpoint)
 	}
 }
 
@@ -125,11 +126,11 @@ func (s *Slot) Put(m LocalMember) {
 func (s *Slot) put(o *occupant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.served == nil {
+	if s.now() == nil {
 		close(s.taken)
 	}
 	s.proven = s.factLocked().Proven
-	s.served = o
+	s.served.Store(o)
 	s.news.Tell()
 	s.tell()
 }
@@ -139,9 +140,10 @@ func (s *Slot) put(o *occupant) {
 func (s *Slot) Clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.served != nil {
+	if s.now() != nil {
 		s.proven = s.factLocked().Proven
-		s.served, s.taken = nil, make(chan struct{})
+		s.served.Store(nil)
+		s.taken = make(chan struct{})
 		s.news.Tell()
 	}
 }
@@ -158,17 +160,16 @@ func (s *Slot) Close() {
 }
 
 // now returns the slot's occupant, or nil.
-func (s *Slot) now() *occupant {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.served
-}
+func (s *Slot) now() *occupant { return s.served.Load() }
 
 // wait returns the slot's occupant as soon as there is one.
 func (s *Slot) wait(ctx context.Context) (*occupant, error) {
+	if m := s.now(); m != nil {
+		return m, nil
+	}
 	for {
 		s.mu.Lock()
-		m, taken := s.served, s.taken
+		m, taken := s.now(), s.taken
 		s.mu.Unlock()
 		if m != nil {
 			return m, nil

@@ -5,6 +5,8 @@ import (
 	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed/internal/failure"
@@ -14,6 +16,21 @@ import (
 
 // This file has the services of a slot's client. Each call goes to the slot's
 // occupant, with the same rules as on the member's own client.
+
+// refusingKV asks the door before clientv3 copies a put's key and value. A flooding program shares its
+// processor with its member. At ten times the capacity, those copies and the conversion of the errors would
+// take more time than the puts that pass.
+type refusingKV struct {
+	clientv3.KV
+	slot *Slot
+}
+
+func (k refusingKV) Put(ctx context.Context, key, value string, opts ...clientv3.OpOption) (*clientv3.PutResponse, error) {
+	if m := k.slot.now(); len(opts) == 0 && m != nil && m.calls.RefusesPut != nil && m.calls.RefusesPut(ctx, key) {
+		return nil, rpctypes.ErrTooManyRequests
+	}
+	return k.KV.Put(ctx, key, value, opts...)
+}
 
 type slotKV struct{ slot *Slot }
 

@@ -34,10 +34,10 @@ func (s *Slot) Majority() (majority.Fact, <-chan struct{}) {
 }
 
 func (s *Slot) factLocked() majority.Fact {
-	if s.served == nil {
+	if s.now() == nil {
 		return majority.Fact{Proven: s.proven, Lost: majority.ErrNoMember}
 	}
-	f := s.served.fact()
+	f := s.now().fact()
 	if f.Proven.IsZero() {
 		f.Proven = s.proven
 	}

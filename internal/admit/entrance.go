@@ -22,6 +22,9 @@ type Entrance struct {
 //
 // If patience is not 0, and the wait would take much of it, Enter returns ErrHopeless at once.
 func (e *Entrance) Enter(ctx context.Context, patience time.Duration) (leave func(), err error) {
+	if patience != 0 && e.line.WasHopeless(patience) {
+		return nil, ErrHopeless
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.bound.Scale = time.Second

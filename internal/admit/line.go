@@ -2,6 +2,7 @@ package admit
 
 import (
 	"container/list"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,6 +15,7 @@ type Line struct {
 	took    time.Duration // the average time of a call
 	moved   time.Time     // when a call last left the line, or entered the empty line
 	pace    Pace
+	wait    atomic.Int64 // a time.Duration; see estimate
 }
 
 // A burst gets the benefit of the doubt: its first calls are quick, and the places may double. A long line
@@ -57,8 +59,27 @@ func (l *Line) take(b *Bound, places int) Pass {
 
 // Hopeless reports whether a new call would wait for more than half of its patience.
 func (l *Line) Hopeless(b *Bound, patience time.Duration) bool {
-	return l.ahead > longLine && l.pace.Wait(l.ahead) > patience/2 ||
-		l.ahead > 0 && b.wait(l.ahead, max(l.took, l.Still())) > patience/2
+	l.estimate(b)
+	return l.WasHopeless(patience)
+}
+
+// WasHopeless is Hopeless as of the line's last move, or the last Hopeless. It is the only method that needs
+// no lock. Otherwise the calls that free their places would wait for that lock behind a flood of refusals.
+func (l *Line) WasHopeless(patience time.Duration) bool {
+	wait := time.Duration(l.wait.Load())
+	return wait > 0 && wait > patience/2
+}
+
+// estimate notes how long a new call would wait.
+func (l *Line) estimate(b *Bound) {
+	var wait time.Duration
+	if l.ahead > 0 {
+		wait = b.wait(l.ahead, max(l.took, l.Still()))
+	}
+	if l.ahead > longLine {
+		wait = max(wait, l.pace.Wait(l.ahead))
+	}
+	l.wait.Store(int64(wait))
 }
 
 // Join puts a call at the end of the line. The caller must call Redeem when it has stopped waiting.
@@ -89,6 +110,7 @@ func (l *Line) dequeue(t *Ticket) {
 }
 
 func (l *Line) letIn(b *Bound) {
+	defer l.estimate(b)
 	for at := l.waiting.Front(); at != nil; at = l.waiting.Front() {
 		t := at.Value.(*Ticket)
 		if !l.fits(b, t.pass.places) {

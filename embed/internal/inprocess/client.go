@@ -121,6 +121,10 @@ type Calls struct {
 	Health      *health.Server
 	Life        context.Context
 	Endpoint    string // the endpoint that clients report
+
+	// RefusesPut reports whether the door has refused a put without options. It is nil if the door is in
+	// another process.
+	RefusesPut func(ctx context.Context, key string) bool
 }
 
 // calls wraps the server's services for a client. The seam is innermost. Around
@@ -150,7 +154,8 @@ func (v *Server) calls(seam Seam) *Calls {
 			MaintenanceClient: pb.NewMaintenanceClient(service{v.Caller, &v.Store, v.s, &pb.Maintenance_ServiceDesc, m}),
 			Caller:            v.Caller, store: &v.Store, s: v.s, rewrites: &v.Rewrites, quota: &v.Quota, server: m,
 		},
-		Auth: service{v.Caller, &v.Store, v.s, &pb.Auth_ServiceDesc, v3rpc.NewAuthServer(v.s)},
+		Auth:       service{v.Caller, &v.Store, v.s, &pb.Auth_ServiceDesc, v3rpc.NewAuthServer(v.s)},
+		RefusesPut: v.Quota.Door.refusesPut,
 	}
 	w := newWatcher(v.s, v.Life.Done(), v.election)
 	w.virtual = v.virtual

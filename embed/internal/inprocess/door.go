@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/internal/admit"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -36,17 +38,18 @@ type door struct {
 	abandoned   chan struct{} // signals that a lane has orphans
 	crowd       atomic.Int64  // writes that wait, in all lanes
 	brake       atomic.Int64  // a time.Duration; see Brake
+	opened      time.Time     // is set before log
+	calmAt      atomic.Int64  // overloadedFor after the last refusal, as the time since opened
 
-	mu        sync.Mutex
-	bound     admit.Bound
-	lanes     [laneCount]lane
-	orphans   []orphan
-	refusedAt time.Time // the last refusal
+	mu      sync.Mutex
+	bound   admit.Bound
+	lanes   [laneCount]lane
+	orphans []orphan
 }
 
 type lane struct {
 	admit.Line
-	refused uint64
+	refused atomic.Uint64
 }
 
 // An orphan is a write that may be in the log, and whose caller has given up.
@@ -60,7 +63,7 @@ type orphan struct {
 func (d *door) Open(l Log) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.bound.Scale = l.Election
+	d.bound.Scale, d.opened = l.Election, time.Now()
 	d.log.Store(&l)
 }
 
@@ -124,7 +127,7 @@ func (d *door) enter(ctx context.Context, log *Log, id laneID, places int) (p ad
 	switch {
 	case ok:
 		return p, nil
-	case d.hopeless(ctx, log, id):
+	case mayRefuse(log, id) && l.Hopeless(&d.bound, admit.Patience(ctx, log.Timeout)):
 		return p, d.refuse(l)
 	}
 	t := l.Join(places)
@@ -170,29 +173,37 @@ func await(ctx context.Context, log *Log, id laneID, t *admit.Ticket) error {
 	}
 }
 
-// hopeless reports whether the line is too long for the time that a write may wait.
-func (d *door) hopeless(ctx context.Context, log *Log, id laneID) bool {
-	return !id.patient() && log.Led() && d.lanes[id].Hopeless(&d.bound, admit.Patience(ctx, log.Timeout))
-}
+// mayRefuse reports whether a long line is a reason to refuse a write of that lane.
+func mayRefuse(log *Log, id laneID) bool { return !id.patient() && log.Led() }
 
 // TurnsAway refuses a write that enter would refuse at once. In a flood most writes end here, before
-// anything is allocated for them.
+// anything is allocated for them. It takes no lock.
 func (d *door) TurnsAway(ctx context.Context, req any) error {
 	if d.crowd.Load() == 0 {
 		return nil
 	}
-	l, places := classify(ctx, req)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if places > 0 && d.hopeless(ctx, d.log.Load(), l) {
-		return d.refuse(&d.lanes[l])
+	if l, places := classify(ctx, req); places > 0 {
+		return d.turnsAway(ctx, l)
+	}
+	return nil
+}
+
+// refusesPut is TurnsAway for a put without options, before there is a request. It leaves the puts of
+// other lanes to TurnsAway.
+func (d *door) refusesPut(ctx context.Context, key string) bool {
+	return d.crowd.Load() > 0 && !strings.HasPrefix(key, ownPrefix) && !space.MayUseReserve(ctx) && d.turnsAway(ctx, laneData) != nil
+}
+
+func (d *door) turnsAway(ctx context.Context, id laneID) error {
+	if log, l := d.log.Load(), &d.lanes[id]; mayRefuse(log, id) && l.WasHopeless(admit.Patience(ctx, log.Timeout)) {
+		return d.refuse(l)
 	}
 	return nil
 }
 
 func (d *door) refuse(l *lane) error {
-	l.refused++
-	d.refusedAt = time.Now()
+	l.refused.Add(1)
+	d.calmAt.Store(int64(time.Since(d.opened) + overloadedFor))
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
@@ -262,10 +273,10 @@ func (d *door) Load() Load {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := Load{Places: d.bound.Places(), Brake: time.Duration(d.brake.Load()), Lanes: make([]LaneLoad, laneCount), Overloaded: time.Since(d.refusedAt) < overloadedFor}
+	out := Load{Places: d.bound.Places(), Brake: time.Duration(d.brake.Load()), Lanes: make([]LaneLoad, laneCount), Overloaded: time.Since(d.opened) < time.Duration(d.calmAt.Load())}
 	for i := range laneCount {
 		l := &d.lanes[i]
-		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused}
+		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused.Load()}
 		out.Overloaded = out.Overloaded || l.Still() > 3*log.Election
 	}
 	out.Overloaded = out.Overloaded && log.Led()

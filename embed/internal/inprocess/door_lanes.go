@@ -38,6 +38,9 @@ const (
 	placeOps   = 16      // and one more for so many operations
 )
 
+// ownPrefix begins the cluster's own keys, and those of the recipes.
+const ownPrefix = "/quorate/v1/"
+
 // classify returns the lane of a request, and how many places it takes. A read takes none.
 func classify(ctx context.Context, req any) (l laneID, places int) {
 	var w contents
@@ -106,7 +109,7 @@ func (w *contents) delete(r *pb.DeleteRangeRequest) {
 }
 
 func (w *contents) key(key []byte) {
-	rest, ok := bytes.CutPrefix(key, []byte("/quorate/v1/"))
+	rest, ok := bytes.CutPrefix(key, []byte(ownPrefix))
 	if !ok {
 		return
 	}

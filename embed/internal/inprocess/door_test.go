@@ -269,3 +269,29 @@ func TestDoorBrakes(t *testing.T) {
 		}
 	})
 }
+
+// The refusals of a flood do not wait for the door's lock, spare the other lanes, and end with the flood.
+func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
+	withDoor(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+		d := &l.gates.Quota.Door
+		var flood sync.WaitGroup
+		flood.Go(func() { l.flood(1000, 2*time.Second, 2*time.Second) })
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		d.mu.Lock()
+		if !d.refusesPut(ctx, "k") || d.TurnsAway(ctx, &pb.PutRequest{Key: []byte("k")}) == nil {
+			t.Error("a put with little time may join the flood's line")
+		}
+		if d.refusesPut(ctx, ownPrefix+"members/voters") || d.refusesPut(space.Reserve(ctx), "k") {
+			t.Error("a put of another lane is refused")
+		}
+		if d.refusesPut(t.Context(), "k") {
+			t.Error("a put that has the time to wait is refused")
+		}
+		d.mu.Unlock()
+		if flood.Wait(); d.lanes[laneData].WasHopeless(0) {
+			t.Error("the empty line is still hopeless")
+		}
+	})
+}
