@@ -22,6 +22,7 @@ import (
 // A fakeMember answers etcd's protocol in virtual time. It can be behind the others, or hang, for as
 // long as a test wants; a real member cannot. The tests of package embed have real ones.
 type fakeMember struct {
+	pb.UnimplementedClusterServer
 	pb.UnimplementedKVServer
 	pb.UnimplementedLeaseServer
 	pb.UnimplementedMaintenanceServer
@@ -30,9 +31,11 @@ type fakeMember struct {
 	majority *atomic.Int64 // the cluster's revision
 	own      atomic.Int64  // that of its copy
 	hangs    atomic.Bool
+	cutOff   atomic.Bool  // it answers only from its own copy
 	full     atomic.Bool  // only its reserve is left
 	follows  atomic.Bool  // it refuses renewals
 	slow     atomic.Int64 // nanoseconds until it answers
+	scan     atomic.Int64 // more nanoseconds for a range of keys
 
 	reads, streams, renewals atomic.Int64 // reads on a majority; of renewals
 }
@@ -49,7 +52,14 @@ func (m *fakeMember) Range(ctx context.Context, in *pb.RangeRequest) (*pb.RangeR
 	if err := m.answers(ctx); err != nil {
 		return nil, err
 	}
+	if len(in.RangeEnd) > 0 {
+		wait.Sleep(ctx, time.Duration(m.scan.Load()))
+	}
 	if !in.Serializable {
+		if m.cutOff.Load() {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
 		m.reads.Add(1)
 		m.own.Store(m.majority.Load())
 	}
@@ -72,6 +82,18 @@ func (m *fakeMember) Put(ctx context.Context, _ *pb.PutRequest) (*pb.PutResponse
 
 func (m *fakeMember) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	return &pb.StatusResponse{}, m.answers(ctx)
+}
+
+func (m *fakeMember) HashKV(ctx context.Context, _ *pb.HashKVRequest) (*pb.HashKVResponse, error) {
+	return &pb.HashKVResponse{}, m.answers(ctx)
+}
+
+func (m *fakeMember) Alarm(ctx context.Context, _ *pb.AlarmRequest) (*pb.AlarmResponse, error) {
+	return &pb.AlarmResponse{}, m.answers(ctx)
+}
+
+func (m *fakeMember) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
+	return &pb.MemberListResponse{}, m.answers(ctx)
 }
 
 // LeaseKeepAlive answers with the number of the renewal as the TTL.
@@ -113,6 +135,7 @@ func withCluster(t *testing.T, test func(*testing.T, *fakeCluster, *clientv3.Cli
 		defer c.slot.Close()
 		for i := range c.members {
 			m, s := &fakeMember{l: bufconn.Listen(1 << 16), majority: &c.revision}, grpc.NewServer()
+			pb.RegisterClusterServer(s, m)
 			pb.RegisterKVServer(s, m)
 			pb.RegisterLeaseServer(s, m)
 			pb.RegisterMaintenanceServer(s, m)

@@ -75,9 +75,7 @@ type Uplink struct {
 	slot     atomic.Pointer[Slot] // nil before PutUplink
 	revision atomic.Int64         // of the newest linearizable read
 
-	began   time.Time
 	dialed  atomic.Int64 // how often the leader was dialed
-	heard   atomic.Int64 // the time of the last answered read, relative to began
 	doubted atomic.Bool  // a second opinion (a test read on another member) is under way
 	excused time.Time    // rate limit of needless second opinions; owned by the goroutine that set doubted
 }
@@ -100,7 +98,7 @@ const Window = 4 << 20
 
 // NewUplink returns an Uplink to these members. The caller closes it.
 func NewUplink(to Members) (*Uplink, error) {
-	u := &Uplink{to: to, began: time.Now(), late: make(chan struct{}, 1), wayLate: make(chan struct{}, 1), wanted: make(chan struct{}, 1)}
+	u := &Uplink{to: to, late: make(chan struct{}, 1), wayLate: make(chan struct{}, 1), wanted: make(chan struct{}, 1)}
 	u.life, u.end = context.WithCancelCause(context.Background())
 	u.current.ctx, u.current.end = context.WithCancel(u.life)
 	u.reads.OnChange(u.factChanged)
@@ -130,7 +128,8 @@ func NewUplink(to Members) (*Uplink, error) {
 	u.watches = &countingWatcher{Watcher: u.far.Watcher}
 	u.leases = &farLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.lead), u}
 	u.calls = &inprocess.Calls{
-		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.watches, Auth: conn, Cluster: pb.NewClusterClient(conn), Maintenance: pb.NewMaintenanceClient(conn),
+		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.watches, Auth: conn,
+		Cluster: pb.NewClusterClient(farConn{conn, u}), Maintenance: pb.NewMaintenanceClient(farConn{conn, u}),
 		KV: &farKV{pb.NewKVClient(conn), pb.NewKVClient(u.lead), u}, Lease: u.leases,
 	}
 	u.calls.Client(zap.NewNop()) // for etcd's lock and election services
@@ -165,7 +164,6 @@ func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T,
 	for pause := time.Millisecond; ; pause = min(2*pause, inprocess.MaxPause) {
 		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.life}, f)
 		if err == nil {
-			u.heard.Store(int64(time.Since(u.began)))
 			return v, nil
 		}
 		if ctx.Err() != nil || u.life.Err() != nil || status.Code(err) != codes.Unavailable && !inprocess.Passing(err) {
@@ -222,7 +220,7 @@ func (u *Uplink) leaveFollower(ctx context.Context) {
 // leader.
 func (u *Uplink) Leader(ctx context.Context) (uint64, error) {
 	defer u.whenLate(u.compare)() // the serving member may itself be a hung leader
-	s, err := u.calls.Maintenance.Status(ctx, &pb.StatusRequest{})
+	s, err := pb.NewMaintenanceClient(u.far.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	return s.GetLeader(), err
 }
 

@@ -88,3 +88,30 @@ func (l *farLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLiveRe
 func (l *farLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, _ ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
 	return repeated(ctx, l.u, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) { return l.LeaseClient.LeaseLeases(ctx, in) })
 }
+
+// farConn carries the cluster and maintenance services. It repeats their reads, because the uplink itself
+// ends the connection whenever it moves to another member. All other calls are sent once.
+type farConn struct {
+	grpc.ClientConnInterface
+	u *Uplink
+}
+
+func (c farConn) Invoke(ctx context.Context, method string, in, out any, opts ...grpc.CallOption) error {
+	if !changesNothing(in) {
+		return c.ClientConnInterface.Invoke(ctx, method, in, out, opts...)
+	}
+	_, err := repeated(ctx, c.u, func(ctx context.Context) (any, error) {
+		return nil, c.ClientConnInterface.Invoke(ctx, method, in, out, opts...)
+	})
+	return err
+}
+
+func changesNothing(request any) bool {
+	switch in := request.(type) {
+	case *pb.MemberListRequest, *pb.StatusRequest, *pb.HashRequest, *pb.HashKVRequest:
+		return true
+	case *pb.AlarmRequest:
+		return in.Action == pb.AlarmRequest_GET
+	}
+	return false
+}

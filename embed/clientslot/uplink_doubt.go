@@ -45,26 +45,30 @@ func (u *Uplink) whenLate(look func(since time.Time)) (done func()) {
 	return func() { t.Stop(); cancel() }
 }
 
-// compare runs when the serving member has answered no read since the given time. compare then
-// makes a test read on another member, and leaves the serving member if that read succeeds.
+// compare runs when a call is late. If the serving member has answered no read since the given time,
+// compare makes a test read on another member, and leaves the serving member if that read succeeds.
 func (u *Uplink) compare(since time.Time) {
 	if !u.doubted.CompareAndSwap(false, true) {
 		return
 	}
 	defer u.doubted.Store(false)
-	served := func() bool { return u.heard.Load() > int64(since.Sub(u.began)) }
+	// Only linearizable reads count: a member that is cut off still answers from its own copy.
+	served := func() bool { return u.reads.Look().Proven.After(since) }
 	far := u.far.ActiveConnection()
-	for time.Since(since) < noService {
+	for {
 		if far.GetState() != connectivity.Ready {
 			return // no member serves yet, and Dial is already trying all of them
 		}
 		ctx, cancel := context.WithTimeout(u.life, noAnswer)
 		_, err := pb.NewMaintenanceClient(far).Status(ctx, &pb.StatusRequest{})
+		if err == nil && !served() {
+			u.Read(ctx) // the late call may only be large, and would take as long on another member
+		}
 		cancel()
 		if served() || u.life.Err() != nil {
 			return
 		}
-		if err != nil {
+		if err != nil || time.Since(since) >= noService {
 			break
 		}
 		wait.Sleep(u.life, noAnswer/3)

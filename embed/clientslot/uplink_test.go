@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // A read of a member's own copy shows at least what this process has seen, whichever way it is made.
@@ -73,14 +75,67 @@ func TestReadsOfNewCluster(t *testing.T) {
 	})
 }
 
-// A read leaves a member that hangs within half a second.
+// Each kind of read leaves a member that hangs within half a second.
 func TestLeavesMemberThatHangs(t *testing.T) {
+	for name, read := range map[string]func(context.Context, *clientv3.Client) (any, error){
+		"key":      func(ctx context.Context, c *clientv3.Client) (any, error) { return c.Get(ctx, "k") },
+		"members":  func(ctx context.Context, c *clientv3.Client) (any, error) { return c.MemberList(ctx) },
+		"status":   func(ctx context.Context, c *clientv3.Client) (any, error) { return c.Status(ctx, "") },
+		"checksum": func(ctx context.Context, c *clientv3.Client) (any, error) { return c.HashKV(ctx, "", 0) },
+		"alarms":   func(ctx context.Context, c *clientv3.Client) (any, error) { return c.AlarmList(ctx) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+				c.members[0].hangs.Store(true)
+				ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+				defer cancel()
+				if _, err := read(ctx, etcd); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+// A call that changes an alarm is sent once. A second one could clear a newer alarm.
+func TestAlarmIsClearedOnce(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.members[0].hangs.Store(true)
-		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		if _, err := etcd.AlarmDisarm(t.Context(), &clientv3.AlarmMember{MemberID: 1, Alarm: pb.AlarmType_NOSPACE}); err == nil {
+			t.Error("the call was repeated on another member")
+		}
+	})
+}
+
+// A member that is cut off still answers from its own copy. Such answers are no reason to stay with it.
+func TestLeavesMemberThatIsCutOff(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		c.members[0].cutOff.Store(true)
+		var reader sync.WaitGroup
+		defer reader.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*noService)
 		defer cancel()
+		reader.Go(func() {
+			for wait.Sleep(ctx, 100*time.Millisecond) {
+				etcd.Get(ctx, "k", clientv3.WithSerializable())
+			}
+		})
 		if _, err := etcd.Get(ctx, "k"); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// A read that takes long on every member is not cut short by a move to another one.
+func TestLongReadKeepsItsMember(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
+		for _, m := range c.members {
+			m.scan.Store(int64(5 * time.Second))
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := etcd.Get(ctx, "k", clientv3.WithPrefix()); err != nil || c.opinions.Load() != 0 {
+			t.Errorf("the read ends with %v, after %d second opinions", err, c.opinions.Load())
 		}
 	})
 }
