@@ -56,6 +56,7 @@ func TestFullMember(t *testing.T) {
 // A leader that was paused may have been replaced without knowing it. It takes no write of a guest
 // before a majority has confirmed it. Once it knows that it has no majority, it speaks to no new guest.
 func TestGuestOfDeposedLeader(t *testing.T) {
+	t.Parallel()
 	ms := startCluster(t, 3)
 	m := leader(t, ms)
 	kv := pb.NewKVClient(guestOf(t, m))
@@ -85,6 +86,7 @@ func TestGuestOfDeposedLeader(t *testing.T) {
 
 // Only the leader renews the leases of guests. The others send them there.
 func TestGuestRenewals(t *testing.T) {
+	t.Parallel()
 	ms := startCluster(t, 3)
 	leader(t, ms)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

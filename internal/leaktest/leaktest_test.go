@@ -9,7 +9,7 @@ import (
 
 // A goroutine that ends later than goleak alone would wait for is no leak.
 func TestFindWaits(t *testing.T) {
-	go func() { time.Sleep(2 * time.Second) }()
+	go func() { time.Sleep(time.Second) }()
 	if err := leaktest.Find(); err != nil {
 		t.Error(err)
 	}

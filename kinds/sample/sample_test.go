@@ -39,6 +39,7 @@ func TestDataOfFormerVersions(t *testing.T) {
 	}
 	for _, archive := range archives {
 		t.Run(strings.TrimSuffix(filepath.Base(archive), ".tar.bz2"), func(t *testing.T) {
+			t.Parallel()
 			dir := t.TempDir()
 			if err := unpack(archive, dir); err != nil {
 				t.Fatal(err)
