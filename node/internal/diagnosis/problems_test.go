@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -146,6 +147,38 @@ func TestVotesFail(t *testing.T) {
 		if _, slow := f.memberSlow(); slow != tt.slow {
 			t.Errorf("%s: member-slow is %t", name, slow)
 		}
+	}
+}
+
+// Reads and writes that have waited for an election are no sign of load or of a slow disk.
+func TestQuorumReturns(t *testing.T) {
+	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	for led, want := range map[time.Duration]string{
+		0:                   "[no-quorum]",
+		LeaderlessGrace - 1: "[no-quorum]",
+		LeaderlessGrace:     "[member-slow overloaded]",
+	} {
+		f := Facts{Running: true, Phase: Running, Now: now, Led: led, Member: embed.Status{ID: 1, Leader: 1}}
+		f.List, f.Driver = voters(0, 0)
+		f.Proof = majority.Fact{Proven: now.Add(-time.Minute), Lost: majority.ErrSilent}
+		f.Load.Overloaded = true
+		var codes []string
+		for _, p := range diagnose(f) {
+			codes = append(codes, p.Code)
+		}
+		if fmt.Sprint(codes) != want {
+			t.Errorf("%v after the election: %v, want %s", led, codes, want)
+		}
+	}
+}
+
+func TestDoubtOutlastsTheLeader(t *testing.T) {
+	r := Reporter{was: Status{Quorum: true, Problems: []problem.Problem{{Code: "no-quorum"}}}}
+	if got := r.lasting(Status{}, time.Millisecond); len(got) != 1 {
+		t.Errorf("after the leader has stepped down: %v", got)
+	}
+	if got := r.lasting(Status{Quorum: true}, 0); len(got) != 0 {
+		t.Errorf("after the voters have answered: %v", got)
 	}
 }
 

@@ -123,6 +123,10 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 	case f.Member.Leader != 0 && !f.lostProof():
 		return f.inDoubt(t)
 	case f.Member.Leader != 0 && (t.majority() || len(t.absent) == 0):
+		if f.unanswered() && f.newLeader() && !f.Served.Is {
+			return problem.Problem{Code: "no-quorum", What: "a raft leader was just elected, and has not answered yet",
+				Why: "it first commits what the last leader has left", Do: "wait a second and look again with peer status"}, true
+		}
 		return problem.Problem{}, false // see memberSlow
 	case f.Member.Leader == 0 && f.Unfit == standin.CutOff && f.Proof.Lost == nil:
 		return problem.Problem{Code: "no-quorum", What: "no raft leader is known to this member, so other members serve this node",
@@ -147,6 +151,16 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 // lostProof reports whether this node has had proof of a majority, and has lost it.
 func (f Facts) lostProof() bool { return f.Proof.Lost != nil && !f.Proof.Proven.IsZero() }
 
+// unanswered reports whether this node has lost its proof by waiting. A member that has just restarted, as
+// for a restore, has no proof either.
+func (f Facts) unanswered() bool {
+	return f.lostProof() && f.Now.Sub(f.Proof.Proven) >= majority.Patience
+}
+
+// newLeader reports whether this member has only just learned of a leader. Reads and writes that have waited
+// long have then waited for the election. They say nothing about load or disks.
+func (f Facts) newLeader() bool { return f.Led < LeaderlessGrace }
+
 // votesFail reports whether elections begin and choose no leader. A vote, unlike a pre-vote, must be on
 // disk before it is sent, so slow disks are the likely cause.
 func (f Facts) votesFail() bool {
@@ -167,9 +181,8 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 		return problem.Problem{Code: "member-slow", What: "this node's member lags, so other members serve its programs",
 			Why: "it answers reads much later than another member; it serves again when it has kept up for a while", Do: do}, true
 	}
-	// A member that has just restarted, as for a restore, has no proof either.
-	unanswered := f.lostProof() && f.Now.Sub(f.Proof.Proven) >= majority.Patience
-	if t := f.votersPresent(); !unanswered && !f.Slow || f.Served.Is || !t.majority() && len(t.absent) > 0 {
+	late := f.Slow || f.unanswered() && !f.newLeader()
+	if t := f.votersPresent(); !late || f.Served.Is || !t.majority() && len(t.absent) > 0 {
 		return problem.Problem{}, false
 	}
 	return problem.Problem{Code: "member-slow", What: "this node's member answers reads late or not at all, although a raft leader is known",

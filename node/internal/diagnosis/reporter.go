@@ -51,7 +51,12 @@ func (r *Reporter) lasting(now Status, leaderless time.Duration) []problem.Probl
 	isQuorum := func(p problem.Problem) bool { return p.Code == "no-quorum" }
 	lacks := slices.ContainsFunc(now.Problems, isQuorum)
 	r.doubt.Note(lacks && now.Quorum)
-	if !lacks || slices.ContainsFunc(r.was.Problems, isQuorum) || r.doubt.For() >= doubtFor || leaderless >= absentGrace {
+	reported := slices.IndexFunc(r.was.Problems, isQuorum)
+	if !lacks && reported >= 0 && !now.Quorum && leaderless > 0 {
+		// A leader that steps down solves no doubt, though the first moments of an election are no problem.
+		return append(now.Problems, r.was.Problems[reported])
+	}
+	if !lacks || reported >= 0 || r.doubt.For() >= doubtFor || leaderless >= absentGrace {
 		return now.Problems
 	}
 	return slices.DeleteFunc(now.Problems, isQuorum)
