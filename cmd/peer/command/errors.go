@@ -124,7 +124,7 @@ func codeOf(err error) int {
 		return codeLost
 	case errors.Is(err, recipes.ErrNoQuorum):
 		return codeNoQuorum
-	case errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.DeadlineExceeded) && space.Cause(err) == nil: // a full store is no empty queue
 		return codeFalse
 	case errors.Is(err, context.Canceled): // the product's main cancelled ctx
 		return codeSignal + int(syscall.SIGINT)

@@ -51,6 +51,30 @@ func TestRefusalsNameTheirCause(t *testing.T) {
 	}
 }
 
+type refusingLeases struct {
+	etcdserverpb.UnimplementedLeaseServer
+	err error
+}
+
+func (r *refusingLeases) LeaseGrant(context.Context, *etcdserverpb.LeaseGrantRequest) (*etcdserverpb.LeaseGrantResponse, error) {
+	return nil, r.err
+}
+
+// Exit code 3 would tell a script that the queue is empty.
+func TestReceiveFailsOnFullDisk(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	server := grpc.NewServer()
+	defer server.Stop()
+	etcdserverpb.RegisterLeaseServer(server, &refusingLeases{err: status.Error(codes.ResourceExhausted, space.DiskRefusal)})
+	socket := nodeWith(t, true, func(l net.Listener) { go server.Serve(l) })
+	app, _, errs := acme()
+	code := command.Run(t.Context(), app, strings.Fields("acme cluster queue receive q --timeout 3s --socket "+socket+" -- cat"))
+	if code != 1 || !strings.Contains(errs.String(), "do: free space on that disk") {
+		t.Errorf("code %d: %s", code, errs)
+	}
+}
+
 func TestSettingWithoutMajority(t *testing.T) {
 	extent.Long(t)
 	t.Parallel()
