@@ -83,8 +83,8 @@ func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, 
 		Name: "break", Usage: "take a " + n.name + " away from its holder", ArgsUsage: "NAME FENCE",
 		Description: "Use this for a holder that hangs. First make sure that the holder can do no more harm.\n" +
 			"The holder is told at once that it no longer holds NAME, and the next waiter takes\n" +
-			"over. FENCE is the number that show prints. If the holder has a different fence,\n" +
-			"nothing happens, and the exit code is 3.",
+			"over. FENCE is the number that show prints. A waiter's fence sends that waiter to the\n" +
+			"end of the line. If nobody has FENCE, nothing happens, and the exit code is 3.",
 		Flags: askFlags(o),
 	}, func(c *call) error {
 		name, err := c.name()
