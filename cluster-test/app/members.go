@@ -25,14 +25,14 @@ func newMembers(a *app) use { return &members{app: a, etcd: a.node.Etcd()} }
 
 func (m *members) work(ctx context.Context) {
 	for ctx.Err() == nil {
-		m.look(ctx)
+		try, cancel := context.WithTimeout(ctx, time.Second)
+		m.look(try)
+		cancel()
 		sleep(ctx, time.Duration(max(m.Machines, m.Voters))*100*time.Millisecond)
 	}
 }
 
 func (m *members) look(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
 	o := m.rec.Call(history.Op{Kind: judge.Voters})
 	list, err := m.etcd.MemberList(ctx)
 	if err != nil {

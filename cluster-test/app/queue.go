@@ -176,10 +176,12 @@ func (q *queues) afterFaults(ctx context.Context) error {
 			if info.Dead > 0 && queue != q.graph {
 				return fmt.Errorf("there are dead letters: %+v", info)
 			}
-			if info.Ready+info.Taken+info.Delayed+info.Waiting+info.Dead == 0 {
+			left := info.Ready + info.Taken + info.Delayed + info.Waiting + info.Dead
+			if left == 0 {
 				break
 			}
-			sleep(ctx, 20*time.Millisecond)
+			// Counting a long queue takes processor time from its consumers.
+			sleep(ctx, min(time.Duration(20+2*left)*time.Millisecond, 3*time.Second))
 		}
 	}
 	q.rec.Note(history.Op{Kind: judge.Emptied, Result: history.OK})
