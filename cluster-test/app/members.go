@@ -25,14 +25,14 @@ func newMembers(a *app) use { return &members{app: a, etcd: a.node.Etcd()} }
 
 func (m *members) work(ctx context.Context) {
 	for ctx.Err() == nil {
-		try, cancel := context.WithTimeout(ctx, time.Second)
-		m.look(try)
-		cancel()
+		m.look(ctx)
 		sleep(ctx, time.Duration(max(m.Machines, m.Voters))*100*time.Millisecond)
 	}
 }
 
 func (m *members) look(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
 	o := m.rec.Call(history.Op{Kind: judge.Voters})
 	list, err := m.etcd.MemberList(ctx)
 	if err != nil {
@@ -56,10 +56,10 @@ func id(n uint64) string { return strconv.FormatUint(n, 16) }
 // afterFaults compares the data by a checksum at one revision. The first process to get here fixes
 // that revision by writing a key.
 func (m *members) afterFaults(ctx context.Context) error {
+	m.settled++ // also if this round fails, so that all nodes use the same mark in the next one
 	if err := m.look(ctx); err != nil {
 		return err
 	}
-	m.settled++
 	mark := fmt.Sprint("members/", m.settled)
 	answer, err := m.etcd.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(mark), "=", 0)).
 		Then(clientv3.OpPut(mark, "")).Else(clientv3.OpGet(mark)).Commit()
