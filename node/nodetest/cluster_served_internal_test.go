@@ -83,7 +83,9 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	for name, w := range watches {
 		seen := ""
 		for r := range w {
-			must(nil, r.Err())
+			if r.Err() != nil {
+				t.Fatalf("the watch %s has ended after %q: %v", name, seen, r.Err())
+			}
 			for _, e := range r.Events {
 				seen += string(e.Kv.Value)
 			}
