@@ -53,7 +53,7 @@ func (r *Reporter) lasting(now Status, leaderless time.Duration) []problem.Probl
 	r.doubt.Note(lacks && now.Quorum)
 	reported := slices.IndexFunc(r.was.Problems, isQuorum)
 	if !lacks && reported >= 0 && !now.Quorum && leaderless > 0 {
-		// A leader that steps down solves no doubt, though the first moments of an election are no problem.
+		// Status shows no problem at the start of an election. The reported problem is not solved by that.
 		return append(now.Problems, r.was.Problems[reported])
 	}
 	if !lacks || reported >= 0 || r.doubt.For() >= doubtFor || leaderless >= absentGrace {
