@@ -116,9 +116,9 @@ func TestBacklogAndCopy(t *testing.T) {
 	})
 	lead := leader(t, ms)
 	slow := without(ms, lead)[0]
-	write := func(n int) {
+	write := func(n, size int) {
 		for range n {
-			if _, err := lead.Client().Put(t.Context(), "k", strings.Repeat("x", 16<<10)); err != nil {
+			if _, err := lead.Client().Put(t.Context(), "k", strings.Repeat("x", size)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -130,9 +130,9 @@ func TestBacklogAndCopy(t *testing.T) {
 	if slow.BoundBacklog(false, most) {
 		t.Error("a member without a backlog stops listening")
 	}
-	write(100)
+	write(6, most/4) // fewer entries than the leader keeps, or a member that hears them late gets the copy now
 	eventually(t, "it stops listening", func() bool { return slow.BoundBacklog(false, most) })
-	write(600)
+	write(600, 16<<10)
 	if size := slow.LogSize(); size > 3*most {
 		t.Errorf("%d bytes of the log are in its memory", size)
 	}
