@@ -46,7 +46,8 @@ func (m *Member) boundBacklog(stopped bool, most int) bool {
 // committedBytes returns the size of the entries after applied up to committed. It stops counting at
 // most. Only committed entries count, since a member that hears nothing never applies the others.
 func committedBytes(log *raft.MemoryStorage, applied, committed uint64, most int) (size int) {
-	for from := applied + 1; size < most; {
+	first, _ := log.FirstIndex() // later than applied while the member installs a copy of the database
+	for from := max(applied+1, first); size < most; {
 		last, _ := log.LastIndex()
 		if last = min(last, committed); from > last {
 			break
