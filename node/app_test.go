@@ -93,7 +93,9 @@ func TestAppsAreApart(t *testing.T) {
 	remote := node.Remote{Socket: n.Socket()}
 	sure(n.Etcd().Put(ctx, "/quorate/app/elsewhere/k", "v"))
 	all := sure(remote.Apps(ctx))
-	if len(all) != 3 || all[0].Name != "elsewhere" || all[0].Socket != "" || all[1].Keys == 0 || all[1].Leases != 1 || all[1].Quota != 64<<20 {
+	// A grant that was answered too late leaves an empty lease, which expires.
+	eventually(t, "the shop has one lease", n, func() bool { return sure(remote.Apps(ctx))[1].Leases == 1 })
+	if len(all) != 3 || all[0].Name != "elsewhere" || all[0].Socket != "" || all[1].Keys == 0 || all[1].Quota != 64<<20 {
 		t.Errorf("the applications: %+v", all)
 	}
 	for _, name := range []string{"shop", "shpo", "", "shop/"} {
