@@ -82,7 +82,7 @@ func PhaseOf(d *bootstrap.DriverStatus, served bool) Phase {
 		return Blocked
 	case d.State.Member || served:
 		return Running
-	case d.State.Pledge != nil:
+	case d.State.Pledge != nil && d.State.Home == (bootstrap.Hash{}): // a removed founder keeps its pledge
 		return Forming
 	}
 	return Waiting

@@ -36,6 +36,10 @@ func TestPhaseOfServed(t *testing.T) {
 	if p := PhaseOf(founder, false); p != Forming {
 		t.Errorf("a founder that nobody serves is %s", p)
 	}
+	founder.State.Home = bootstrap.Hash{1}
+	if p := PhaseOf(founder, false); p != Waiting {
+		t.Errorf("a founder that has left is %s", p)
+	}
 }
 
 // A served node does not ask most members, so gossip decides whether they are silent.
