@@ -50,6 +50,13 @@ func Full(err error) (string, problem.Problem) {
 	if p.Code != "no-space" && !strings.HasPrefix(p.Do, "make room first") {
 		return full, p // it knows more, such as the directory
 	}
+	// A socket carries the member's problem as one text. Its advice names the right disk, which in a pair
+	// may be that of the other machine.
+	_, said, _ := strings.Cut(p.Why, "desc = "+space.DiskRefusal+": ")
+	if cause, advice, ok := strings.Cut(said, "; "); ok {
+		p.Why, p.Do = "a disk is nearly full: "+cause, advice
+		return full, p
+	}
 	if p.Do = do; !strings.Contains(p.Why, why) {
 		p.Why = why + " (" + p.Why + ")"
 	}

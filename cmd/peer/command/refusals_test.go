@@ -38,6 +38,8 @@ func TestRefusalsNameTheirCause(t *testing.T) {
 		"do: try again after a pause":         rpctypes.ErrGRPCRequestTooManyRequests,
 		"why: the cluster's database is full": rpctypes.ErrGRPCNoSpace,
 		"do: free space on that disk":         status.Error(codes.ResourceExhausted, space.DiskRefusal),
+		"do: free space on that machine": status.Error(codes.ResourceExhausted,
+			space.DiskRefusal+": it is the disk of the only voter; free space on that machine; see there how much: peer status"),
 	} {
 		server := grpc.NewServer()
 		defer server.Stop()
