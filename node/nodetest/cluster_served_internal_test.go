@@ -46,6 +46,7 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	socket, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + n.Status().Etcd.Socket}})
 	must(socket, err)
 	defer socket.Close()
+	awaitStatus(t, ctx, n, "its own member serves it", func(s node.Status) bool { return s.Quorum && s.ServedBy == "" })
 	watches := map[string]clientv3.WatchChan{}
 	for name, etcd := range map[string]*clientv3.Client{"in process": n.Etcd(), "on the socket": socket} {
 		watches[name] = etcd.Watch(clientv3.WithRequireLeader(ctx), "k", clientv3.WithCreatedNotify())
@@ -58,15 +59,16 @@ func TestClusterServesLaggingMember(t *testing.T) {
 		_, err := n.Mutex("m").Lock(ctx)
 		got <- err
 	}()
+	// The member itself must have this revision: no watch can resume before it.
+	m, _ := c.at(i).hook.Member()
 	var rev int64
 	for range 3 {
-		r, err := n.Etcd().Put(ctx, "elsewhere", "")
+		r, err := m.Client().Put(ctx, "elsewhere", "")
 		must(r, err)
 		rev = r.Header.Revision
 	}
-	must(n.Etcd().Compact(ctx, rev, clientv3.WithCompactPhysical()))
+	must(m.Client().Compact(ctx, rev, clientv3.WithCompactPhysical()))
 
-	m, _ := c.at(i).hook.Member()
 	tx := m.Server().Backend().BatchTx()
 	tx.Lock()
 	apply := sync.OnceFunc(tx.Unlock)

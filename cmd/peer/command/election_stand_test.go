@@ -8,7 +8,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/quorate/quorate/cmd/peer/command"
 	"github.com/quorate/quorate/node/nodetest"
@@ -82,9 +81,8 @@ func TestStandPort(t *testing.T) {
 	if got := <-code; got != 130 {
 		t.Errorf("ended with %d", got)
 	}
-	began := time.Now()
-	if l, err := n.Election("a/b").Campaign(t.Context(), ""); err != nil || time.Since(began) > 5*time.Second {
-		t.Errorf("the next leader, after %v: %v, %v", time.Since(began), l, err)
+	if info, err := n.Election("a/b").Info(t.Context()); err != nil || info.Leader != nil {
+		t.Errorf("the leader after the command's end: %+v, %v", info.Leader, err)
 	}
 }
 
