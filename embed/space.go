@@ -82,7 +82,7 @@ func (g *spaceGuard) refusal() error {
 	case g.low.Load():
 		return g.tooLittle()
 	case g.voterLow.Load():
-		return problem.Refuse(ErrNoSpace, "leader-space-low", space.DiskRefusal, "it is the disk of the only voter, which stores every write too",
+		return problem.Refuse(ErrNoSpace, "leader-space-low", space.DiskRefusal, space.VoterDisk,
 			"free space on that machine; see there how much: peer status")
 	case !g.written.Load():
 		g.written.Store(true)

@@ -54,7 +54,10 @@ func Full(err error) (string, problem.Problem) {
 	// may be that of the other machine.
 	_, said, _ := strings.Cut(p.Why, "desc = "+space.DiskRefusal+": ")
 	if cause, advice, ok := strings.Cut(said, "; "); ok {
-		p.Why, p.Do = "a disk is nearly full: "+cause, advice
+		if cause == space.VoterDisk {
+			why = "a disk is nearly full"
+		}
+		p.Why, p.Do = why+": "+cause, advice
 		return full, p
 	}
 	if p.Do = do; !strings.Contains(p.Why, why) {

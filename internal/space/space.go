@@ -26,6 +26,9 @@ var (
 // error, so [Cause] looks for these words. Members of all versions use them.
 const DiskRefusal = "writes are refused because the disk is nearly full"
 
+// VoterDisk follows DiskRefusal when the second machine of a pair refuses for the first one.
+const VoterDisk = "it is the disk of the only voter, which stores every write too"
+
 // Cause returns the one of the three refusals that err stands for, or nil.
 func Cause(err error) error {
 	switch {

@@ -34,12 +34,16 @@ func (r *refusingKV) Put(context.Context, *etcdserverpb.PutRequest) (*etcdserver
 // A refusal names its cause and the next step, even if the node has lost its quorum since.
 func TestRefusalsNameTheirCause(t *testing.T) {
 	t.Parallel()
+	full := func(why string) error {
+		return status.Error(codes.ResourceExhausted, space.DiskRefusal+": "+why+"; remove files; see: peer status")
+	}
 	for want, err := range map[string]error{
 		"do: try again after a pause":         rpctypes.ErrGRPCRequestTooManyRequests,
 		"why: the cluster's database is full": rpctypes.ErrGRPCNoSpace,
 		"do: free space on that disk":         status.Error(codes.ResourceExhausted, space.DiskRefusal),
-		"do: free space on that machine": status.Error(codes.ResourceExhausted,
-			space.DiskRefusal+": it is the disk of the only voter; free space on that machine; see there how much: peer status"),
+		"why: a disk is nearly full: it is":   full(space.VoterDisk),
+		"this node is nearly full: 5 MiB":     full("5 MiB are free"),
+		"do: remove files":                    full("its inodes are nearly used up"),
 	} {
 		server := grpc.NewServer()
 		defer server.Stop()
