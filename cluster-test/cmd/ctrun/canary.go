@@ -211,7 +211,11 @@ func (f *flight) build(ctx context.Context, bin, program string) error {
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-ldflags=-s -w", "-o", bin, program)
+	// Each package above the change compiles the generic types of recipes again, which takes longer than
+	// the run. That is quicker without inlining and debug information, and with fewer garbage collections.
+	cmd := exec.CommandContext(ctx, "go", "build", "-overlay", overlay,
+		"-gcflags=github.com/quorate/quorate/...=-l -dwarf=false", "-ldflags=-s -w", "-o", bin, program)
+	cmd.Env = append(os.Environ(), "GOGC=400")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build it: %w: %s", err, out)
 	}
