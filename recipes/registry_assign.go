@@ -1,6 +1,6 @@
 package recipes
 
-import "github.com/quorate/quorate/recipes/internal/rendezvous"
+import "github.com/quorate/quorate/internal/rendezvous"
 
 // Assign returns the instance that is responsible for the key, from the local copy. It chooses
 // among all instances that are not NotServing, whatever their zone and address. Every process that

@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/rendezvous"
 	"github.com/quorate/quorate/recipes/internal/line"
-	"github.com/quorate/quorate/recipes/internal/rendezvous"
 )
 
 // A Backlog is this process's copy of a queue. It is pure: it has no clock and does no I/O.

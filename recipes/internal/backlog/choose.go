@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/quorate/quorate/internal/rendezvous"
 	"github.com/quorate/quorate/recipes/internal/line"
-	"github.com/quorate/quorate/recipes/internal/rendezvous"
 )
 
 // All consumers see the same queue at about the same time, and would all ask for its first

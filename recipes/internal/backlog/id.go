@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/quorate/quorate/recipes/internal/rendezvous"
+	"github.com/quorate/quorate/internal/rendezvous"
 )
 
 // An item's ID is the last part of its key, so the store has the items in the order of their

@@ -3,10 +3,11 @@ package store
 import (
 	"cmp"
 	"encoding/binary"
-	"hash/fnv"
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/quorate/quorate/internal/rendezvous"
 )
 
 const (
@@ -24,27 +25,14 @@ type Peer struct {
 	Whole    bool
 }
 
-func hashOf(id string) uint64 {
-	h := fnv.New64a()
-	h.Write([]byte(id))
-	return h.Sum64()
-}
-
-// weight is the score of a pair of hashes, for rendezvous hashing. Machines that run different releases
-// must compute the same shares from it, so it must never change.
-func weight(a, b uint64) uint64 {
-	x := a ^ b
-	x = (x ^ x>>33) * 0xff51afd7ed558ccd
-	x = (x ^ x>>33) * 0xc4ceb9fe1a85ec53
-	return x ^ x>>33
-}
-
 // choose returns the peers that self fetches from, those with the whole version first. Each machine
 // chooses a different set, so that no peer is asked by all. salt changes the choice, for a retry.
 func choose(self string, salt uint64, all []Peer) []Peer {
-	own := hashOf(self) + salt
+	own := rendezvous.Hash(self) + salt
 	all = slices.Clone(all)
-	slices.SortFunc(all, func(a, b Peer) int { return cmp.Compare(weight(own, hashOf(a.ID)), weight(own, hashOf(b.ID))) })
+	slices.SortFunc(all, func(a, b Peer) int {
+		return cmp.Compare(rendezvous.Weight(own, rendezvous.Hash(a.ID)), rendezvous.Weight(own, rendezvous.Hash(b.ID)))
+	})
 	var whole, others []Peer
 	for _, p := range all {
 		if p.Whole {
@@ -122,15 +110,15 @@ func (s *shares) update(peers []Peer) {
 func (s *shares) divide() {
 	s.all = slices.DeleteFunc(s.all, func(w *wanted) bool { return w.done })
 	s.queues = map[string][]*wanted{}
-	own, hashes := hashOf(s.self), make([]uint64, len(s.owners))
+	own, hashes := rendezvous.Hash(s.self), make([]uint64, len(s.owners))
 	for i, id := range s.owners {
-		hashes[i] = hashOf(id)
+		hashes[i] = rendezvous.Hash(id)
 	}
 	for _, w := range s.all {
 		key := binary.BigEndian.Uint64(w.hash[:])
-		owner, best := "", weight(key, own)
+		owner, best := "", rendezvous.Weight(key, own)
 		for i, h := range hashes {
-			if x := weight(key, h); x > best {
+			if x := rendezvous.Weight(key, h); x > best {
 				owner, best = s.owners[i], x
 			}
 		}

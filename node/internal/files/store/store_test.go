@@ -19,6 +19,7 @@ import (
 
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/rendezvous"
 )
 
 // content is a directory: paths and what is in them. "->x" is a link, and "/" a directory.
@@ -248,7 +249,7 @@ func TestListFormat(t *testing.T) {
 	if got := string(m.listText("x", sum)); got != want || sum != sumOf([]byte(want)) {
 		t.Errorf("the list is\n%s", got)
 	}
-	if w := weight(hashOf("a"), hashOf("b")); w != 0xaab973e67fc1c13c {
+	if w := rendezvous.Weight(rendezvous.Hash("a"), rendezvous.Hash("b")); w != 0xaab973e67fc1c13c {
 		t.Errorf("shares are divided in another way: %#x", w)
 	}
 }
