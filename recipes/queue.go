@@ -201,7 +201,7 @@ type Receipt struct {
 // repeats unanswered requests until ctx ends.
 //
 // If the error wraps ErrBusy, the cluster is overloaded, and v is not in the queue. That error comes
-// at once if v would have to wait behind other writes for half of the time of ctx, or for 3.5 s.
+// at once if v would have to wait behind other writes for a quarter of the time of ctx, or for 3.5 s.
 func (q *Queue[T]) Enqueue(ctx context.Context, v T, opts ...ItemOptions) (Receipt, error) {
 	rs, err := q.enqueue(ctx, []T{v}, false, opts)
 	if err != nil {
