@@ -121,7 +121,7 @@ func neighbours(own netip.Addr) []netip.Addr {
 		addrs, _ := i.Addrs()
 		for _, a := range addrs {
 			if n, ok := a.(*net.IPNet); ok && n.IP.Equal(own.AsSlice()) {
-				if to := everybody(n, i.Name); to.IsValid() {
+				if to := Broadcast(n, i.Name); to.IsValid() {
 					all = append(all, to)
 				}
 			}
@@ -130,9 +130,9 @@ func neighbours(own netip.Addr) []netip.Addr {
 	return all
 }
 
-// everybody returns the broadcast address of a network, or the all-nodes address for IPv6.
+// Broadcast returns the broadcast address of a network, or the all-nodes address for IPv6.
 // For a point-to-point link it returns the zero Addr.
-func everybody(n *net.IPNet, zone string) netip.Addr {
+func Broadcast(n *net.IPNet, zone string) netip.Addr {
 	ip := n.IP.To4()
 	if ip == nil {
 		return netip.IPv6LinkLocalAllNodes().WithZone(zone)

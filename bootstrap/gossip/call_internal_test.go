@@ -59,7 +59,7 @@ func TestEverybody(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := everybody(&net.IPNet{IP: ip, Mask: n.Mask}, "eth0").String(); got != want {
+		if got := Broadcast(&net.IPNet{IP: ip, Mask: n.Mask}, "eth0").String(); got != want {
 			t.Errorf("%s: %s, want %s", network, got, want)
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/gossip"
 )
 
 // No memberlist packet begins with these strings: a memberlist packet with a label begins with the byte 244.
@@ -135,30 +137,13 @@ func Neighbours(port uint16) (all []netip.AddrPort) {
 		addrs, _ := i.Addrs()
 		for _, a := range addrs {
 			if n, ok := a.(*net.IPNet); ok {
-				if to := netip.AddrPortFrom(everybody(n, i.Name), port); to.IsValid() && !slices.Contains(all, to) {
+				if to := netip.AddrPortFrom(gossip.Broadcast(n, i.Name), port); to.IsValid() && !slices.Contains(all, to) {
 					all = append(all, to)
 				}
 			}
 		}
 	}
 	return all
-}
-
-// everybody returns the broadcast address of a network, or ff02::1. A point-to-point link has no
-// such address.
-func everybody(n *net.IPNet, zone string) netip.Addr {
-	ip := n.IP.To4()
-	if ip == nil {
-		return netip.IPv6LinkLocalAllNodes().WithZone(zone)
-	}
-	if ones, bits := n.Mask.Size(); bits-ones < 2 {
-		return netip.Addr{}
-	}
-	var all [4]byte
-	for i := range all {
-		all[i] = ip[i] | ^n.Mask[len(n.Mask)-4+i]
-	}
-	return netip.AddrFrom4(all)
 }
 
 // Listen passes the packets of udp to Hear, until udp is closed.
