@@ -92,29 +92,39 @@ func (a *Asker) Close() {
 // [ErrOtherSecret], [ErrCertDates], [ErrStranger] and [ErrVersion], wrapped with details.
 func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) {
 	nonce := rand.Text()
-	body, err := json.Marshal(request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from})
+	status, b, err := a.post(ctx, addr, rpcPath, request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from}, rpcBody+1)
 	if err != nil {
 		return Answer{}, fmt.Errorf("ask %s: %w", addr, err)
 	}
-	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+addr.String()+rpcPath, bytes.NewReader(body))
-	if err != nil {
-		return Answer{}, fmt.Errorf("ask %s: %w", addr, err)
-	}
-	q.Header.Set("Content-Type", "application/json")
-	resp, err := a.t.RoundTrip(q)
-	if err != nil {
-		return Answer{}, fmt.Errorf("ask %s: %w", addr, a.failure(addr.String(), err))
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, rpcBody+1))
-	if err != nil {
-		return Answer{}, fmt.Errorf("ask %s: %w", addr, classify(err))
-	}
-	ans, err := readResponse(resp.StatusCode, b, a.cfg.Cluster, nonce)
+	ans, err := readResponse(status, b, a.cfg.Cluster, nonce)
 	if err != nil {
 		return Answer{}, fmt.Errorf("ask %s: %w", addr, err)
 	}
 	return ans, nil
+}
+
+// post sends v as JSON, and returns the answer's status and up to most bytes of its body. If only
+// the body is lost, the status comes with the error.
+func (a *Asker) post(ctx context.Context, addr netip.AddrPort, path string, v any, most int64) (int, []byte, error) {
+	body, err := json.Marshal(v)
+	if err != nil {
+		return 0, nil, err
+	}
+	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+addr.String()+path, bytes.NewReader(body))
+	if err != nil {
+		return 0, nil, err
+	}
+	q.Header.Set("Content-Type", "application/json")
+	resp, err := a.t.RoundTrip(q)
+	if err != nil {
+		return 0, nil, a.failure(addr.String(), err)
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(resp.Body, most))
+	if err != nil {
+		err = classify(err)
+	}
+	return resp.StatusCode, b, err
 }
 
 // readResponse parses the response to Ask. It does not use the network.

@@ -71,22 +71,10 @@ var ErrNotEnded = errors.New("bootstrap: leases were not ended")
 // TellEnded makes the node at addr revoke the leases of a dead node, and returns when
 // that is done. The errors are those of [Asker.Ask], and [ErrNotEnded].
 func (a *Asker) TellEnded(ctx context.Context, addr netip.AddrPort, e Ended) error {
-	body, err := json.Marshal(endedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Ended: e})
-	if err != nil {
+	status, why, err := a.post(ctx, addr, endedPath, endedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Ended: e}, 1<<10)
+	switch status {
+	case 0:
 		return fmt.Errorf("tell %s: %w", addr, err)
-	}
-	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+addr.String()+endedPath, bytes.NewReader(body))
-	if err != nil {
-		return fmt.Errorf("tell %s: %w", addr, err)
-	}
-	q.Header.Set("Content-Type", "application/json")
-	resp, err := a.t.RoundTrip(q)
-	if err != nil {
-		return fmt.Errorf("tell %s: %w", addr, classify(err))
-	}
-	defer resp.Body.Close()
-	why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // read it all, so that the connection can be reused
-	switch resp.StatusCode {
 	case http.StatusOK:
 		return nil
 	case http.StatusNotFound:

@@ -1,11 +1,9 @@
 package bootstrap
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/netip"
 	"time"
@@ -55,28 +53,14 @@ func (r *RPC) routeRecords(mux *http.ServeMux) {
 // there. The errors are those of [Asker.Ask].
 func (a *Asker) Records(ctx context.Context, addr netip.AddrPort, node string, ask []byte) ([]byte, error) {
 	fail := func(err error) ([]byte, error) { return nil, fmt.Errorf("ask %s: %w", addr, err) }
-	body, err := json.Marshal(recordsRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Ask: ask})
-	if err != nil {
-		return fail(err)
-	}
-	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+addr.String()+recordsPath, bytes.NewReader(body))
-	if err != nil {
-		return fail(err)
-	}
-	q.Header.Set("Content-Type", "application/json")
-	resp, err := a.t.RoundTrip(q)
-	if err != nil {
-		return fail(classify(err))
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, recordsMost+1))
+	status, b, err := a.post(ctx, addr, recordsPath, recordsRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Ask: ask}, recordsMost+1)
 	switch {
 	case err != nil:
-		return fail(classify(err))
-	case resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusUpgradeRequired:
+		return fail(err)
+	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:
 		return fail(fmt.Errorf("%w: it keeps no journal", ErrVersion))
-	case resp.StatusCode != http.StatusOK || len(b) > recordsMost:
-		return fail(fmt.Errorf("%w: it answers with status %d and %d bytes", ErrStranger, resp.StatusCode, len(b)))
+	case status != http.StatusOK || len(b) > recordsMost:
+		return fail(fmt.Errorf("%w: it answers with status %d and %d bytes", ErrStranger, status, len(b)))
 	}
 	return b, nil
 }

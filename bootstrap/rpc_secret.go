@@ -1,11 +1,9 @@
 package bootstrap
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/netip"
 
@@ -65,29 +63,15 @@ func (r *RPC) routeSecret(mux *http.ServeMux) {
 // its answer is lost. The errors are those of [Asker.Ask].
 func (a *Asker) Secret(ctx context.Context, addr netip.AddrPort, s SecretRequest) (SecretAnswer, error) {
 	fail := func(err error) (SecretAnswer, error) { return SecretAnswer{}, fmt.Errorf("ask %s: %w", addr, err) }
-	body, err := json.Marshal(secretRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, SecretRequest: s})
-	if err != nil {
-		return fail(err)
-	}
-	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+addr.String()+secretPath, bytes.NewReader(body))
-	if err != nil {
-		return fail(err)
-	}
-	q.Header.Set("Content-Type", "application/json")
-	resp, err := a.t.RoundTrip(q)
-	if err != nil {
-		return fail(classify(err))
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, rpcBody))
+	status, b, err := a.post(ctx, addr, secretPath, secretRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, SecretRequest: s}, rpcBody)
 	var ans SecretAnswer
 	switch {
 	case err != nil:
-		return fail(classify(err))
-	case resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusUpgradeRequired:
+		return fail(err)
+	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:
 		return fail(fmt.Errorf("%w: it cannot change its secret", ErrVersion))
-	case resp.StatusCode != http.StatusOK || json.Unmarshal(b, &ans) != nil || !rules.ValidID(ans.ID):
-		return fail(fmt.Errorf("%w: it answers with status %d and an unknown format", ErrStranger, resp.StatusCode))
+	case status != http.StatusOK || json.Unmarshal(b, &ans) != nil || !rules.ValidID(ans.ID):
+		return fail(fmt.Errorf("%w: it answers with status %d and an unknown format", ErrStranger, status))
 	}
 	ans.Failed = rules.Tidy(ans.Failed, 500)
 	return ans, nil
