@@ -19,24 +19,22 @@ var ErrCluster = errors.New("unusable cluster name")
 // These strings are fixed for good. A change of one of these strings is a new format, because every
 // node of a cluster must come to the same keys.
 const (
-	format         = "quorate/v1"
-	labelGossip    = "gossip"
-	labelFormation = "formation"
-	labelSeed      = "ca-ed25519"
-	labelSerial    = "ca-serial"
-	labelToken     = "app-token"
+	format      = "quorate/v1"
+	labelGossip = "gossip"
+	labelSeed   = "ca-ed25519"
+	labelSerial = "ca-serial"
+	labelToken  = "app-token"
 )
 
 // Keys has the keys that are derived from a secret and a cluster name. It does not print its keys.
 type Keys struct {
-	cluster   string
-	gossip    hidden
-	formation hidden
-	token     hidden
-	seed      hidden // of the CA's Ed25519 key
-	ca        *x509.Certificate
-	secret    string // the fingerprint of the secret
-	also      *Keys  // of a second secret that is trusted too; else nil
+	cluster string
+	gossip  hidden
+	token   hidden
+	seed    hidden // of the CA's Ed25519 key
+	ca      *x509.Certificate
+	secret  string // the fingerprint of the secret
+	also    *Keys  // of a second secret that is trusted too; else nil
 }
 
 // CheckCluster refuses a cluster name that is not 1 to 63 of a-z, 0-9 and "-",
@@ -85,7 +83,7 @@ func Derive(s Secret, cluster string) (*Keys, error) {
 	for _, d := range []struct {
 		label string
 		to    *hidden
-	}{{labelGossip, &k.gossip}, {labelFormation, &k.formation}, {labelSeed, &k.seed}, {labelToken, &k.token}} {
+	}{{labelGossip, &k.gossip}, {labelSeed, &k.seed}, {labelToken, &k.token}} {
 		b, err := hkdf.Expand(sha256.New, prk, d.label, 32)
 		if err != nil {
 			return nil, broken("derive the key "+d.label, err)
@@ -111,10 +109,6 @@ func (k *Keys) ServerName() string { return "peer." + k.cluster }
 
 // GossipKey is the AES-256 key of the gossip.
 func (k *Keys) GossipKey() [32]byte { return k.gossip.reveal() }
-
-// FormationKey is the key that authenticates votes on forming a cluster. A holder of only the
-// gossip key must not be able to forge those votes.
-func (k *Keys) FormationKey() [32]byte { return k.formation.reveal() }
 
 // String is "pki.Keys(<cluster>, <fingerprint of the CA>)".
 func (k *Keys) String() string {

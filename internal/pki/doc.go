@@ -1,5 +1,5 @@
 // Package pki makes everything that a cluster derives from its one secret: the
-// gossip key, the formation key, the certificate authority and the leaf
+// gossip key, the certificate authority and the leaf
 // certificates with which members speak TLS to each other. It also checks certificates from a
 // user's own CA.
 //

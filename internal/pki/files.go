@@ -24,17 +24,6 @@ type Files struct {
 	NotAfter                      time.Time // when the first of the certificates ends
 }
 
-// RenewAt is the time at which certificates of this lifetime are due for
-// renewal: when two thirds have passed. Without a lifetime it is the zero time:
-// never. Compare the wall clock with it at least every few minutes; a timer set to it does not see
-// that the clock was set.
-func (f Files) RenewAt(lifetime time.Duration) time.Time {
-	if lifetime == 0 {
-		return time.Time{}
-	}
-	return f.NotAfter.Add(-lifetime / 3)
-}
-
 // WriteFiles mints a voter's leaves (see [Keys.Mint]) and writes them with the
 // CA certificate into dir, which it makes if need be: files 0600 in a directory
 // 0700, each replaced at once. A directory or key that is open to others is

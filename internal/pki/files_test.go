@@ -28,7 +28,7 @@ func TestWriteFiles(t *testing.T) {
 	want := pki.Files{CAFile: dir + "/ca.pem", CertFile: dir + "/server.pem", KeyFile: dir + "/server-key.pem",
 		ClientCertFile: dir + "/client.pem", ClientKeyFile: dir + "/client-key.pem",
 		ServerName: "peer.acme", AllowedCNs: []string{"voter"}, NotAfter: time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)}
-	if f.ServerName != want.ServerName || len(f.AllowedCNs) != 1 || f.AllowedCNs[0] != "voter" || !f.NotAfter.Equal(want.NotAfter) || !f.RenewAt(0).IsZero() {
+	if f.ServerName != want.ServerName || len(f.AllowedCNs) != 1 || f.AllowedCNs[0] != "voter" || !f.NotAfter.Equal(want.NotAfter) {
 		t.Errorf("files %+v", f)
 	}
 	names := 0
@@ -92,8 +92,8 @@ func TestRenewalKeepsKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := f.RenewAt(30*time.Hour), now.Add(20*time.Hour).Truncate(time.Second); !got.Equal(want) {
-		t.Errorf("due at %s, want %s", got, want)
+	if got, want := f.NotAfter, now.Add(30*time.Hour).Truncate(time.Second); !got.Equal(want) {
+		t.Errorf("valid until %s, want %s", got, want)
 	}
 	before := map[string][]byte{}
 	for _, n := range []string{f.CertFile, f.KeyFile, f.ClientCertFile, f.ClientKeyFile} {

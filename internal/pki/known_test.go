@@ -26,30 +26,28 @@ var update = flag.Bool("update", false, "write testdata anew; doing so breaks ev
 // Python's hmac and the openssl command, not with this package; openssl also
 // verified the certificates in testdata.
 var known = []struct {
-	file, text, cluster, print               string
-	gossip, formation, seed, serial, pub, id string
-	ca                                       string
+	file, text, cluster, print    string
+	gossip, seed, serial, pub, id string
+	ca                            string
 }{
 	{
 		file: "ca-acme.pem", text: counting, cluster: "acme", print: "pki.Secret(7bcada3e)",
-		gossip:    "3c42f9fee459bf09b248ef737a921784f60d904e35b0fc3f142f662bbcdfcb19",
-		formation: "f15cb645490b4e59aa14f6e3d4b10c556884b4dd07ca506a404cb76b12c63526",
-		seed:      "8bee6cdd121ab5bf6339f94694a62ba589c908cf78841d946760a7db8b9a1a93",
-		serial:    "58614763b95cf6799665f65aba9d0f79", // 98 with its upper bits set to 01
-		pub:       "561de55a1bf4303095833710668fc39df8b0f127250d50a64f2512903a6b884a",
-		id:        "5e75d25b1896e00727e42dee3a0a22d490f98a6b",
-		ca:        "43360f5eab0eea1c5b84bab92d97d1b788ca096d5ce14fc98f32c2cd50c621a9",
+		gossip: "3c42f9fee459bf09b248ef737a921784f60d904e35b0fc3f142f662bbcdfcb19",
+		seed:   "8bee6cdd121ab5bf6339f94694a62ba589c908cf78841d946760a7db8b9a1a93",
+		serial: "58614763b95cf6799665f65aba9d0f79", // 98 with its upper bits set to 01
+		pub:    "561de55a1bf4303095833710668fc39df8b0f127250d50a64f2512903a6b884a",
+		id:     "5e75d25b1896e00727e42dee3a0a22d490f98a6b",
+		ca:     "43360f5eab0eea1c5b84bab92d97d1b788ca096d5ce14fc98f32c2cd50c621a9",
 	},
 	{
 		file: "ca-long.pem", text: "quorate1-777777777777777777777777777777777777777777777777777q-mwaxtmmr",
 		cluster: strings.Repeat("a", 63), print: "pki.Secret(774a1ef0)",
-		gossip:    "5eb38e77247de16ce14a9d3d8aac6a9f3b62c341dd07b64e000a2d02112ea0ab",
-		formation: "8ee7a37650c34e194f010b933cf0bfe490a5d61211dba813af44b0a573fb1f69",
-		seed:      "03572a8cd51270d636c84d70059feef744e7a689fd8efb6f65b378ece6a0f951",
-		serial:    "74895e172bcac6cee2fc0c71c8edafec",
-		pub:       "abcf02ebd73487038d431df1bc1749aee656ae77ef78dddd979e9f72dc95085e",
-		id:        "e94ab197b1ab12ca4b7de78da505f471fd6bd049",
-		ca:        "0b56e7128021fe3edca822dc7ae85998a4ff694c634cd157db8a901390a83b40",
+		gossip: "5eb38e77247de16ce14a9d3d8aac6a9f3b62c341dd07b64e000a2d02112ea0ab",
+		seed:   "03572a8cd51270d636c84d70059feef744e7a689fd8efb6f65b378ece6a0f951",
+		serial: "74895e172bcac6cee2fc0c71c8edafec",
+		pub:    "abcf02ebd73487038d431df1bc1749aee656ae77ef78dddd979e9f72dc95085e",
+		id:     "e94ab197b1ab12ca4b7de78da505f471fd6bd049",
+		ca:     "0b56e7128021fe3edca822dc7ae85998a4ff694c634cd157db8a901390a83b40",
 	},
 }
 
@@ -70,9 +68,8 @@ func TestKnownAnswers(t *testing.T) {
 					t.Errorf("%s is %x, want %s", what, got, want)
 				}
 			}
-			gossip, formation, seed := k.GossipKey(), k.FormationKey(), pki.Seed(k)
+			gossip, seed := k.GossipKey(), pki.Seed(k)
 			same("gossip key", gossip[:], want.gossip)
-			same("formation key", formation[:], want.formation)
 			same("seed of the CA", seed[:], want.seed)
 
 			file := filepath.Join("testdata", want.file)
@@ -178,7 +175,6 @@ func TestDeriveSeparates(t *testing.T) {
 			k := derive(t, secret, cluster)
 			at := secret[9:12] + "/" + cluster + " "
 			once(at+"gossip", k.GossipKey())
-			once(at+"formation", k.FormationKey())
 			once(at+"seed", pki.Seed(k))
 		}
 	}

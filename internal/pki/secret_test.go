@@ -171,9 +171,9 @@ func TestNothingPrintsASecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	raw := secretBytes(t, s)
-	gossip, formation, seed := k.GossipKey(), k.FormationKey(), pki.Seed(k)
+	gossip, seed := k.GossipKey(), pki.Seed(k)
 	needles := []string{s.Text(), s.Text()[9:25], string(keyPEM[40:80])}
-	for _, b := range [][]byte{raw, gossip[:], formation[:], seed[:]} {
+	for _, b := range [][]byte{raw, gossip[:], seed[:]} {
 		needles = append(needles, hex.EncodeToString(b[:8]), strings.ToUpper(hex.EncodeToString(b[:8])),
 			strings.Trim(fmt.Sprint(b[:6]), "[]"), strings.Trim(fmt.Sprintf("%#v", b[:4])[len("[]byte{"):], "{}"), string(b[:8]))
 	}
