@@ -89,17 +89,21 @@ func TestStatusOfMembers(t *testing.T) {
 		}
 	}
 	n := c.Node(0)
+	away := 1
+	if member(n, away).Leader { // without its leader the cluster has no quorum for a moment
+		away = 2
+	}
 	// Of one that was killed gossip takes seconds to notice. Who asks is told at once.
-	c.Kill(1)
+	c.Kill(away)
 	s, err := (node.Remote{Socket: n.Socket()}).Status(within(t, 10*time.Second))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return m.Name == c.Config(1).Name && m.Silent && m.State == "silent" }) {
+	if !slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return m.Name == c.Config(away).Name && m.Silent && m.State == "silent" }) {
 		t.Errorf("one was killed: %+v", s.Members)
 	}
 	// All that judge the status say the same, and at once.
-	name := c.Config(1).Name
+	name := c.Config(away).Name
 	if h := s.Health(); h.Well || h.Text != "needs attention" || len(h.Missing) != 1 || h.Missing[0].Name != name {
 		t.Errorf("one was killed: %+v", h)
 	}
@@ -127,16 +131,16 @@ func TestStatusOfMembers(t *testing.T) {
 			t.Errorf("it may be a restart, and is an event already: %+v", e)
 		}
 	}
-	c.Restart(1)
-	eventually(t, "it was started again", n, func() bool { return whole(member(n, 1), 1) && n.Status().Quorum })
-	c.Stop(1)
+	c.Restart(away)
+	eventually(t, "it was started again", n, func() bool { return whole(member(n, away), away) && n.Status().Quorum })
+	c.Stop(away)
 	eventually(t, "one has left", n, func() bool {
-		m := member(n, 1)
+		m := member(n, away)
 		return m.Role == "voter" && m.Gossip == "dead" && m.RPC != "ok" && m.RPC != "" && m.Since != nil
 	})
 	if s := n.Status(); s.Phase != node.Running {
 		t.Errorf("two of three: %+v", s)
 	}
-	c.Restart(1)
-	eventually(t, "it is back", n, func() bool { return whole(member(n, 1), 1) && n.Status().Quorum })
+	c.Restart(away)
+	eventually(t, "it is back", n, func() bool { return whole(member(n, away), away) && n.Status().Quorum })
 }
