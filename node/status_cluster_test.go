@@ -99,7 +99,9 @@ func TestStatusOfMembers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return m.Name == c.Config(away).Name && m.Silent && m.State == "silent" }) {
+	if !slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool {
+		return m.Name == c.Config(away).Name && m.Silent && m.State == "silent"
+	}) {
 		t.Errorf("one was killed: %+v", s.Members)
 	}
 	// All that judge the status say the same, and at once.
