@@ -109,7 +109,9 @@ func startWatchMembers(t *testing.T, n int) []*watchMember {
 	var ms []*watchMember
 	for i, l := range ls {
 		m := newWatchMember(t, fmt.Sprintf("m%d", i), strings.Join(names, ","), 10*watchTick) // or a busy machine never ends an election
-		srv := &http.Server{Handler: etcdhttp.NewPeerHandler(zap.NewNop(), m)}
+		var open store // the others go on asking a member that a test has stopped
+		open.Keep(m.EtcdServer)
+		srv := &http.Server{Handler: open.WhileOpen(etcdhttp.NewPeerHandler(zap.NewNop(), m))}
 		go srv.Serve(l)
 		t.Cleanup(func() { srv.Close() })
 		ms = append(ms, m)
