@@ -6,7 +6,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -111,7 +110,7 @@ func (w *leavingWatches) RecvMsg(to any) error {
 
 func (w *leavingWatches) SendMsg(m any) error {
 	err := w.ServerStream.SendMsg(m)
-	if r, ok := m.(*pb.WatchResponse); ok && r.WatchId == clientv3.InvalidWatchID && !r.Created && isClosed(w.dismissed) {
+	if r, ok := m.(*pb.WatchResponse); ok && isStreamProgress(r) && isClosed(w.dismissed) {
 		signal(w.told)
 	}
 	return err

@@ -1,0 +1,95 @@
+package embed
+
+import (
+	"cmp"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
+)
+
+// orderedProgress is a stream of watches that drops outdated progress responses.
+//
+// etcd answers a progress request once for all watches of a stream. The created response of a later
+// watch may overtake that answer, because the two wait in different queues. If that watch starts in
+// the past, its client then takes it for current, and may skip its events.
+//
+// To drop an answer is safe: etcd itself ignores progress requests while a watch is behind.
+type orderedProgress struct {
+	grpc.ServerStream
+	revision func() (int64, error) // of the store
+
+	// Owned by the caller of RecvMsg.
+	asking bool         // the last request was for progress
+	asked  progressMark // no answer to the requests so far has a later mark
+
+	mu       sync.Mutex
+	outdated progressMark // the value of asked when the newest watch with a start revision was requested
+	answered progressMark
+}
+
+// A progressMark names the nth request or answer at a revision. The count tells them apart in a store
+// that does not change.
+type progressMark struct{ revision, n int64 }
+
+func (m *progressMark) count(revision int64) {
+	if revision != m.revision {
+		*m = progressMark{revision: revision}
+	}
+	m.n++
+}
+
+func (m progressMark) after(o progressMark) bool {
+	return cmp.Or(cmp.Compare(m.revision, o.revision), cmp.Compare(m.n, o.n)) > 0
+}
+
+func (m *Member) orderProgress(ss grpc.ServerStream) grpc.ServerStream {
+	return &orderedProgress{ServerStream: ss, revision: func() (int64, error) {
+		select {
+		case <-m.runs:
+			return inprocess.Reading(&m.gates.Store, func() (int64, error) { return m.srv.KV().Rev(), nil })
+		case <-ss.Context().Done():
+			return 0, ss.Context().Err()
+		}
+	}}
+}
+
+func (s *orderedProgress) RecvMsg(to any) error {
+	if s.asking { // etcd handles one request at a time, so its answer has no later revision than this
+		revision, err := s.revision()
+		if err != nil {
+			return err
+		}
+		s.asked.count(revision)
+	}
+	err := s.ServerStream.RecvMsg(to)
+	r, _ := to.(*pb.WatchRequest)
+	s.asking = r.GetProgressRequest() != nil
+	if r.GetCreateRequest().GetStartRevision() > 0 {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.outdated = s.asked
+	}
+	return err
+}
+
+func (s *orderedProgress) SendMsg(m any) error {
+	if r, ok := m.(*pb.WatchResponse); ok && isStreamProgress(r) {
+		s.mu.Lock()
+		s.answered.count(r.Header.GetRevision())
+		current := s.answered.after(s.outdated)
+		s.mu.Unlock()
+		if !current {
+			return nil
+		}
+	}
+	return s.ServerStream.SendMsg(m)
+}
+
+// isStreamProgress reports whether r is a progress response for all watches of its stream.
+func isStreamProgress(r *pb.WatchResponse) bool {
+	return r.WatchId == clientv3.InvalidWatchID && !r.Created
+}
