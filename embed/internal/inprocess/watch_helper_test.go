@@ -109,7 +109,9 @@ func startWatchMembers(t *testing.T, n int) []*watchMember {
 	var ms []*watchMember
 	for i, l := range ls {
 		m := newWatchMember(t, fmt.Sprintf("m%d", i), strings.Join(names, ","), 10*watchTick) // or a busy machine never ends an election
-		var open store                                                                        // the others go on asking a member that a test has stopped
+
+		// The others go on asking a member that a test has stopped.
+		var open store
 		open.Keep(m.EtcdServer)
 		srv := &http.Server{Handler: open.WhileOpen(etcdhttp.NewPeerHandler(zap.NewNop(), m))}
 		go srv.Serve(l)
