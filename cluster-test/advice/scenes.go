@@ -397,6 +397,7 @@ func newSecret(s *stage) {
 func lostFiles(s *stage) {
 	voter, spare := s.pair()
 	s.sh(voter, "mkdir site && echo 1 >site/page && peer files put site site --copies 2")
+	s.sh(spare, "until test -e data/files/site/current; do sleep 0.1; done") // the link changes after the put
 	s.off(spare)
 	s.sh(voter, "echo 2 >site/page && peer files put site site --copies 1")
 	s.off(voter)
