@@ -89,7 +89,7 @@ func (c *Cluster) Working(ctx context.Context) error {
 				return c.stuck(ctx, n.explain(fmt.Errorf("the process of %s has ended", n.Name())))
 			}
 		}
-		h, err := history.Read(c.Histories)
+		h, err := history.Skim(c.Histories, func(recipe string, _, _ int64) bool { return recipe == app.Witness.Name })
 		if err != nil {
 			return err
 		}
