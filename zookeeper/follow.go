@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 	"time"
 
@@ -110,6 +111,8 @@ func (s *server) sawEntry(kv *mvccpb.KeyValue) error {
 		s.troubles.otherQuota, s.troubles.otherLimit = now, entry.Limit
 	}
 	mine := s.normal.land(key)
+	writer, _, _ := strings.Cut(path.Base(key), "-")
+	s.pace.wrote(now, writer, bytes, mine != nil)
 	if mine == nil {
 		mine = s.urgent.land(key)
 	}

@@ -43,20 +43,45 @@ func (b *bucket) spend(now time.Time, bytes, budget int64) {
 // A pace slows down the normal lane. Its bucket has the entries of all servers.
 type pace struct {
 	bucket
-	turn time.Time // when this server may write again
+	turn time.Time // when the debt that this server found last has drained
+
+	writers  map[string]bool // the servers that have written since this one last found no debt
+	ownAt    time.Time       // when this server's last normal entry came
+	ownBytes int64           // and its size
+}
+
+// wrote takes note of a server's entry. own is set for those of this server's normal lane.
+func (p *pace) wrote(now time.Time, server string, bytes int64, own bool) {
+	if p.writers == nil {
+		p.writers = map[string]bool{}
+	}
+	p.writers[server] = true
+	if own {
+		p.ownAt, p.ownBytes = now, bytes
+	}
 }
 
 // take returns how many bytes the server may write now, or how long it must wait.
 //
 // A server that finds a debt writes a little, and then waits for as long as that debt takes to drain. It does not
 // look again. Servers that waited for the debt to vanish would starve each other.
+//
+// The buckets differ, since a server starts with an empty one. That server may then keep the others in debt for
+// ever. So half of the budget is split evenly among the writers, and a server may use its share despite any debt.
 func (p *pace) take(now time.Time, budget int64) (bytes int64, pause time.Duration) {
-	if now.Before(p.turn) {
-		return 0, p.turn.Sub(now)
+	drains := func(bytes float64) time.Duration {
+		return time.Duration(bytes / float64(budget) * float64(time.Minute))
+	}
+	share := p.ownAt.Add(drains(float64(2 * int64(len(p.writers)) * p.ownBytes)))
+	if pause := min(p.turn.Sub(now), share.Sub(now)); pause > 0 {
+		return 0, pause
 	}
 	p.spend(now, 0, budget)
 	debt := p.bytes - float64(budget)
-	p.turn = now.Add(time.Duration(debt / float64(budget) * float64(time.Minute)))
+	if debt < 0 {
+		clear(p.writers)
+	}
+	p.turn = now.Add(drains(debt))
 	return max(int64(-debt), budget/600), 0
 }
 

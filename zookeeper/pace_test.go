@@ -1,0 +1,65 @@
+package zookeeper
+
+import (
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// A server that starts has an empty bucket. So the others find a debt for as long as it writes all that it may.
+func TestAServerThatStartsInAFloodStarvesNoOther(t *testing.T) {
+	onSite(t, 1, func(s *site) {
+		s.quota = smallQuota
+		old := s.port("old").connect()
+		old.do(create("/n", "", persistent))
+		large := set("/n", strings.Repeat("x", 4<<10))
+		for range smallQuota / 4 / (4 << 10) {
+			old.do(large)
+		}
+		young, began := s.port("young").connect(), time.Now()
+		var flood sync.WaitGroup
+		defer flood.Wait()
+		flood.Go(func() {
+			for ok := true; ok && time.Since(began) < time.Minute; _, ok = young.next() {
+				young.send(large)
+			}
+		})
+		s.Elapse(10 * time.Second)
+		for range 10 {
+			asked := time.Now()
+			if old.do(set("/n", "small")); time.Since(asked) > time.Second {
+				s.Errorf("a small write took %v", time.Since(asked))
+				return
+			}
+		}
+	})
+}
+
+func TestManyServersKeepToOneBudget(t *testing.T) {
+	const budget, minutes = 1 << 20, 30
+	for _, servers := range []int{1, 2, 5, 20} {
+		for _, size := range []int64{budget / 100, budget / 2} {
+			paces := make([]pace, servers)
+			var sum int64
+			began := time.Unix(0, 0)
+			for now := began; now.Sub(began) < minutes*time.Minute; now = now.Add(100 * time.Millisecond) {
+				for writer := range paces {
+					if _, pause := paces[writer].take(now, budget); pause > 0 {
+						continue
+					}
+					sum += size
+					for i := range paces {
+						paces[i].spend(now, size, budget)
+						paces[i].wrote(now, strconv.Itoa(writer), size, i == writer)
+					}
+				}
+			}
+			// Beside the burst, each server may be two entries ahead.
+			if most := (minutes+1)*budget + 2*int64(servers)*size; sum > most || sum < minutes*budget {
+				t.Errorf("%d servers wrote %.1f budgets in %d minutes, in entries of %d bytes", servers, float64(sum)/budget, minutes, size)
+			}
+		}
+	}
+}
