@@ -40,6 +40,7 @@ public class Recipes {
         final AtomicInteger locks = new AtomicInteger(), terms = new AtomicInteger(), writes = new AtomicInteger();
         volatile int heldSince = -1; // the count of breaks at which it made sure that it holds the lock
         volatile LeaderLatch latch;
+        volatile boolean finished; // its last write has ended
         int tries;
 
         Client(String servers) {
@@ -94,7 +95,8 @@ public class Recipes {
 
         void write() throws Exception {
             Thread.sleep(200);
-            if (!writing) return;
+            finished = !writing;
+            if (finished) return;
             String path = "/items/" + number + "-" + tries++;
             curator.create().creatingParentsIfNeeded().forPath(path, new byte[0]);
             acknowledged.add(path);
@@ -155,6 +157,7 @@ public class Recipes {
 
     static String judge() throws Exception {
         writing = false;
+        await("all writes have ended", () -> clients.stream().allMatch(c -> c.finished));
         Thread.sleep(2000);
         CuratorFramework reader = clients.get(0).curator;
         Map<String, String> stored = new TreeMap<>();
