@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/node"
@@ -40,32 +41,30 @@ func (n *Node) compact() error {
 	return forgotten(ctx, c.Etcd())
 }
 
-func forget(ctx context.Context, c *clientv3.Client) error {
-	now, err := c.Get(ctx, "now")
+// forget compacts the history, and returns the oldest revision that may be left.
+func forget(ctx context.Context, c *clientv3.Client) (int64, error) {
+	now, err := c.Get(ctx, "now", clientv3.WithSerializable())
 	if err != nil {
-		return err
+		return 0, err
 	}
-	_, err = c.Compact(ctx, now.Header.Revision)
-	return err
+	if _, err = c.Compact(ctx, now.Header.Revision); errors.Is(err, rpctypes.ErrCompacted) {
+		err = nil
+	}
+	return now.Header.Revision, err
 }
 
-// forgotten: a watch from a second ago is told that its revision was compacted.
+// forgotten checks that a watch from before a compaction is told that its revision is gone.
 func forgotten(ctx context.Context, c *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	before, err := c.Get(ctx, "now")
+	oldest, err := forget(ctx, c)
 	if err != nil {
-		return fmt.Errorf("read the revision: %w", err)
+		return fmt.Errorf("compact: %w", err)
 	}
-	for ctx.Err() == nil {
-		try, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
-		answer := <-c.Watch(try, "now", clientv3.WithRev(before.Header.Revision))
-		cancel()
-		if answer.CompactRevision > before.Header.Revision {
-			return nil
-		}
+	if answer := <-c.Watch(ctx, "now", clientv3.WithRev(oldest-1)); answer.CompactRevision < oldest {
+		return errors.New("the past is still there")
 	}
-	return errors.New("the past is still there")
+	return nil
 }
 
 // keep stops the compactions.
