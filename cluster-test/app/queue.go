@@ -61,7 +61,7 @@ func (q *queues) work(ctx context.Context) {
 	for i := range producers {
 		produce(i, q.jobs, "jobs", queueKeys, 2*q.Pace)
 	}
-	produce(producers, q.strict, "strict", 0, 300*time.Millisecond)
+	produce(producers, q.strict, "strict", 0, max(q.Pace/2, 300*time.Millisecond))
 	for range receivers {
 		clients.Go(func() { q.receive(ctx, q.jobs, "jobs") })
 	}

@@ -149,7 +149,8 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 			return nil, err
 		}
 		if p.Watched {
-			n.cfg.Pace = 2 * time.Second
+			// Each member applies the calls of all machines. Five machines are to load the processors as three do.
+			n.cfg.Pace = 2 * time.Second * time.Duration(max(machines*min(machines, Voters+1), Voters*Voters)) / (Voters * Voters)
 			if err := Volume(n.cfg.Data()).Mount(); err != nil {
 				return nil, err
 			}
@@ -251,11 +252,11 @@ func (n *Node) launch() error {
 	return nil
 }
 
-// nice is the priority of a node. All packets pass the switch in this process, and all calls pass
+// nice is the priority of a node in a fleet. All packets pass the switch in this process, and all calls pass
 // the members. With a fortieth of two processors each, they would be slower than any real machine.
 func (c *Cluster) nice(member bool) int {
 	switch {
-	case len(c.all) <= Voters+2:
+	case len(c.all) <= Voters+3:
 		return 0
 	case member:
 		return 5
