@@ -148,7 +148,8 @@ func (s service) pages() {
 				continue
 			}
 			c, ok := closed[id]
-			expired[id] = s.troubled(owners[id], before.Call, o.Return)
+			// A copy that lags may show the earlier revision long after the later one was seen.
+			expired[id] = s.troubled(owners[id], min(before.Call, there[before.N]), o.Return)
 			if gone[id] = ok && c.Call <= there[rev]; !gone[id] && !expired[id] && !s.dead(owners[id], o.Return) {
 				s.v.broken("an instance is registered while its process lives", "%s: %s is gone in %v, after %v", s.name, id, o, before)
 			}

@@ -47,6 +47,8 @@ func TestRegistry(t *testing.T) {
 		{"one is gone, comes back, and closes", concat(both, ops(trouble("b", "pause", 12, 19), sees("a", 20, 7, "a@1"), sees("a", 30, 8, "a@1", "b@1"), declare("b", Deregister, "b", 40, 1))), ""},
 		{"one is gone long after its process", concat(both, ops(trouble("b", "kill", 12, 13), sees("a", 3000, 6, "a@1", "b@1"), trouble("a", "isolate leader", 3100, 4000, led), sees("a", 12000, 7, "a@1"))), ""},
 		{"one is gone long after a pause of its process", concat(both, ops(trouble("b", "pause", 12, 13), sees("a", 10500, 6, "a@1", "b@1"), sees("a", 12000, 7, "a@1"))), lives},
+		{"one was in trouble, and a copy that lags shows it later", concat(both, ops(op("b", Slow, 12, 19), sees("a", 20, 7, "a@1"), sees("c", 20000, 6, "a@1", "b@1"))), ""},
+		{"one is gone without trouble, and a copy that lags shows it later", concat(both, ops(sees("a", 20, 7, "a@1"), sees("c", 20000, 6, "a@1", "b@1"))), lives},
 		{"one is gone before it closes", concat(both, ops(sees("a", 20, 7, "a@1"), declare("b", Deregister, "b", 30, 1))), lives},
 		{"one is closed and comes back", concat(both, ops(declare("b", Deregister, "b", 12, 1), sees("a", 20, 7, "a@1"), sees("a", 30, 8, "a@1", "b@1"))), "who was closed never comes back"},
 		{"one comes back while it is closed", concat(both, ops(op("b", Deregister, 12, 40, value("b")), sees("a", 20, 7, "a@1"), sees("a", 30, 8, "a@1", "b@1"))), "who was closed never comes back"},
