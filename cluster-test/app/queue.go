@@ -61,7 +61,7 @@ func (q *queues) work(ctx context.Context) {
 	for i := range producers {
 		produce(i, q.jobs, "jobs", queueKeys, 2*q.Pace)
 	}
-	produce(producers, q.strict, "strict", 0, max(q.Pace/2, 300*time.Millisecond))
+	produce(producers, q.strict, "strict", 0, q.orderedPace()/2)
 	for range receivers {
 		clients.Go(func() { q.receive(ctx, q.jobs, "jobs") })
 	}
@@ -75,6 +75,14 @@ func (q *queues) work(ctx context.Context) {
 			q.requeueGraphs(ctx)
 		}
 	})
+}
+
+// orderedPace is the longest rest between two graphs. The strict queue gets items twice as often.
+func (q *queues) orderedPace() time.Duration {
+	if q.Watched && q.Machines > 3 { // more would overload two processors before any fault
+		return q.Pace
+	}
+	return 600 * time.Millisecond
 }
 
 // lane names the items that are kept in order: those of one key, and all of a

@@ -32,7 +32,7 @@ func (q *queues) produceGraphs(ctx context.Context) {
 				earlier = append(earlier, e)
 			}
 		}
-		sleep(ctx, upTo(r, max(q.Pace, 600*time.Millisecond)))
+		sleep(ctx, upTo(r, q.orderedPace()))
 	}
 }
 
