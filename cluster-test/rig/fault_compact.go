@@ -3,10 +3,8 @@ package rig
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/node"
@@ -21,7 +19,7 @@ func (n *Node) compact() error {
 		cancel()
 		return err
 	}
-	done := make(chan struct{})
+	done, compacted := make(chan struct{}), make(chan int64, 1)
 	n.compacts = func() {
 		cancel()
 		<-done
@@ -30,7 +28,10 @@ func (n *Node) compact() error {
 	go func() {
 		defer close(done)
 		for every := time.NewTicker(100 * time.Millisecond); ctx.Err() == nil; {
-			forget(ctx, c.Etcd()) // the next one makes up for it
+			// The next compaction makes up for one that fails.
+			if oldest, err := forget(ctx, c.Etcd()); err == nil && len(compacted) == 0 {
+				compacted <- oldest
+			}
 			select {
 			case <-every.C:
 			case <-ctx.Done():
@@ -38,7 +39,7 @@ func (n *Node) compact() error {
 			}
 		}
 	}()
-	return forgotten(ctx, c.Etcd())
+	return forgotten(ctx, c.Etcd(), compacted)
 }
 
 // forget compacts the history, and returns the oldest revision that may be left.
@@ -47,24 +48,23 @@ func forget(ctx context.Context, c *clientv3.Client) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if _, err = c.Compact(ctx, now.Header.Revision); errors.Is(err, rpctypes.ErrCompacted) {
-		err = nil
-	}
+	_, err = c.Compact(ctx, now.Header.Revision)
 	return now.Header.Revision, err
 }
 
 // forgotten checks that a watch from before a compaction is told that its revision is gone.
-func forgotten(ctx context.Context, c *clientv3.Client) error {
+func forgotten(ctx context.Context, c *clientv3.Client, compacted <-chan int64) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	oldest, err := forget(ctx, c)
-	if err != nil {
-		return fmt.Errorf("compact: %w", err)
+	select {
+	case oldest := <-compacted:
+		if answer := <-c.Watch(ctx, "now", clientv3.WithRev(oldest-1)); answer.CompactRevision < oldest {
+			return errors.New("the past is still there")
+		}
+		return nil
+	case <-ctx.Done():
+		return errors.New("no compaction has succeeded")
 	}
-	if answer := <-c.Watch(ctx, "now", clientv3.WithRev(oldest-1)); answer.CompactRevision < oldest {
-		return errors.New("the past is still there")
-	}
-	return nil
 }
 
 // keep stops the compactions.
