@@ -91,7 +91,8 @@ func digest(credentials string) string {
 	return user + ":" + base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// take answers a request, or puts it in line. Only a ping passes the line, so a slow write costs no session.
+// take answers a request, or puts it in line. Only a ping passes the line, so a slow write costs no session
+// unless the line is full.
 func (c *conn) take(r *request, ping bool) {
 	c.server.received++
 	if c.session != nil && (ping || len(c.line.waiting) == 0 && !r.isWrite()) {

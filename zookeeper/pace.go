@@ -63,7 +63,7 @@ func (p *pace) wrote(now time.Time, server string, bytes int64, own bool) {
 
 // take returns how many bytes the server may write now, or how long it must wait.
 //
-// A server that finds a debt writes a little, and then waits for as long as that debt takes to drain. It does not
+// A server that finds a debt writes a little, and then waits at most until that debt has drained. It does not
 // look again. Servers that waited for the debt to vanish would starve each other.
 //
 // The buckets differ, since a server starts with an empty one. That server may then keep the others in debt for
