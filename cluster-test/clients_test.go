@@ -60,7 +60,7 @@ func (c client) start(t *testing.T, dir string, args ...string) *child {
 	return startCommand(t, cmd)
 }
 
-var heldFence = regexp.MustCompile(`(?m)^held (\d+)$`)
+var heldFence = regexp.MustCompile(`(?m)^held (\d+)\n`)
 
 // fence waits until the client holds the lock.
 func (c *child) fence() int64 {
@@ -240,7 +240,7 @@ func TestClientForks(t *testing.T) {
 	fmt.Sscan(text, &pid)
 	child, err := os.FindProcess(pid)
 	if err != nil || pid == 0 {
-		t.Fatal(pid, err)
+		t.Fatalf("forks.py names no child: %v; it said:\n%s", err, p.output())
 	}
 	defer child.Kill()
 	p.cmd.Process.Kill()

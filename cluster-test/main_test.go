@@ -197,11 +197,13 @@ func (c *child) wait() error {
 	return c.err
 }
 
-// says waits until the program's output contains text.
+// says waits until the program has written text and ended that line. A program may write a line
+// in pieces, and callers read what follows text.
 func (c *child) says(text string) {
 	c.t.Helper()
 	eventually(c.t, func() (bool, string) {
-		return strings.Contains(c.output(), text), fmt.Sprintf("%s never said %q; it said:\n%s", c.cmd, text, c.output())
+		_, rest, _ := strings.Cut(c.output(), text)
+		return strings.Contains(rest, "\n"), fmt.Sprintf("%s never said %q; it said:\n%s", c.cmd, text, c.output())
 	})
 }
 
