@@ -1,6 +1,7 @@
 package embed
 
 import (
+	"context"
 	"net"
 	"net/http"
 	"os"
@@ -28,6 +29,9 @@ type etcdSocket struct {
 	now    *listen.Socket // nil if there is none
 	calls  *grpc.Server   // nil until the member runs
 	closed bool
+
+	conns    context.Context // its end closes all connections; set together with calls
+	endConns context.CancelFunc
 }
 
 // open listens at the member's socket. Clients that connect wait until serveSocket has run.
@@ -65,7 +69,11 @@ func (d *etcdSocket) hangUp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.calls != nil {
-		t := time.AfterFunc(inprocess.DeadPatience, d.calls.Stop) // in case a client never reads its answer
+		defer d.endConns()                                   // gRPC does not know the connections that have sent nothing
+		t := time.AfterFunc(inprocess.DeadPatience, func() { // a client is silent, or never reads its answer
+			d.endConns()
+			d.calls.Stop()
+		})
 		defer t.Stop()
 		d.calls.GracefulStop()
 	}
@@ -106,6 +114,7 @@ func (m *Member) serveSocket() {
 	v3lockpb.RegisterLockServer(g, m.calls.Locks)
 	m.register(g)
 	m.socket.calls = g
+	m.socket.conns, m.socket.endConns = context.WithCancel(context.Background())
 	m.answer(m.socket.now)
 }
 
@@ -120,7 +129,7 @@ func (m *Member) answer(l net.Listener) {
 	etcdhttp.HandleMetrics(pages)
 	etcdhttp.HandleHealth(m.etcd.GetLogger(), pages, m.srv)
 	web := &http.Server{Handler: pages, ReadHeaderTimeout: time.Minute}
-	split := cmux.New(in)
+	split := cmux.New(listen.Until(m.socket.conns, in))
 	http1, http2 := split.Match(cmux.HTTP1()), split.Match(cmux.HTTP2())
 	calls := m.socket.calls
 	m.tasks.Go(func() { web.Serve(http1) })

@@ -88,6 +88,9 @@ func (m *Member) BreakPort() error {
 	return broken
 }
 
+// HadGuests reports whether a stopped member has ever started its server for guests.
+func (m *Member) HadGuests() bool { return !m.guests.steps.began.IsZero() }
+
 // TakeGuests has the member take only that many connections of guests.
 func (m *Member) TakeGuests(most int64) { m.guests.most.Store(most) }
 

@@ -14,14 +14,14 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // guests are the nodes without a member that this member serves, on connections which the caller
 // has accepted. Guests get a separate gRPC server: the server on the socket is etcd's, and etcd
 // may run a second server that requires certificates which guests lack.
 type guests struct {
-	mu    sync.Mutex
-	conns chan net.Conn // nil until the first guest connects
+	conns chan net.Conn // to serveGuests
 	count atomic.Int64
 	most  atomic.Int64 // see guestPlaces
 	steps steps
@@ -35,8 +35,8 @@ const guestsMost = 2048
 // files stay free: a member that cannot open its next log file dies.
 func guestPlaces(files uint64) int64 { return int64(min(files/2, guestsMost)) }
 
-// ServeGuest serves etcd's protocol on one connection of another node, until the connection ends.
-// The caller closes c.
+// ServeGuest serves etcd's protocol on one connection of another node, until the connection or the
+// member ends. The caller closes c.
 //
 // ServeGuest returns without sending anything if the member has had no quorum yet, or finds no leader
 // within half an election timeout. Otherwise it first calls greet, with full set if the member has
@@ -55,7 +55,7 @@ func (m *Member) ServeGuest(c net.Conn, greet func(full bool) error) {
 	}
 	h := &handed{Conn: c, closed: make(chan struct{})}
 	select {
-	case m.guests.listener(m) <- h:
+	case m.guests.conns <- h:
 		<-h.closed
 	case <-m.life.Done():
 	}
@@ -91,27 +91,26 @@ func (g *guests) enter() bool {
 	return false
 }
 
-// listener returns the channel that passes connections to the server for guests. The first call
-// starts that server.
-func (g *guests) listener(m *Member) chan<- net.Conn {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.conns == nil {
-		g.conns = make(chan net.Conn)
-		s := v3rpc.Server(m.srv, nil, nil, append(m.chained(), grpc.UnaryInterceptor(m.fromGuest), grpc.StreamInterceptor(m.guestStream),
-			grpc.StaticStreamWindowSize(clientslot.Window), grpc.StaticConnWindowSize(clientslot.Window))...)
-		v3lockpb.RegisterLockServer(s, m.calls.Locks)
-		v3electionpb.RegisterElectionServer(s, m.calls.Elections)
-		g.steps.began = time.Now().Add(-time.Minute) // so stood returns true until walk has run
-		g.steps.most = min(stoodFor, m.cfg.Election/3)
-		m.tasks.Go(func() { s.Serve(&handedListener{g.conns, m.life}) })
-		m.tasks.Go(func() {
-			<-m.life.Done()
-			s.Stop()
-		})
-		m.tasks.Go(func() { g.steps.walk(m.life) })
+// serveGuests runs the server for guests, from the first guest until the member ends. A guest may
+// arrive during Stop, which already waits for the member's tasks. So only this task starts others.
+func (m *Member) serveGuests() {
+	g := &m.guests
+	l := &handedListener{conns: g.conns, life: m.life}
+	first, err := l.Accept()
+	if err != nil {
+		return
 	}
-	return g.conns
+	defer first.Close() // a server that is stopped at once accepts nothing
+	l.first = first
+	s := v3rpc.Server(m.srv, nil, nil, append(m.chained(), grpc.UnaryInterceptor(m.fromGuest), grpc.StreamInterceptor(m.guestStream),
+		grpc.StaticStreamWindowSize(clientslot.Window), grpc.StaticConnWindowSize(clientslot.Window))...)
+	defer s.Stop()
+	v3lockpb.RegisterLockServer(s, m.calls.Locks)
+	v3electionpb.RegisterElectionServer(s, m.calls.Elections)
+	g.steps.began = time.Now().Add(-time.Minute) // so stood returns true until walk has run
+	g.steps.most = min(stoodFor, m.cfg.Election/3)
+	m.tasks.Go(func() { s.Serve(listen.Until(m.life, l)) })
+	g.steps.walk(m.life)
 }
 
 // fromGuest refuses a guest's write if this member is not the leader.
@@ -155,11 +154,16 @@ func (s whileLeading) RecvMsg(req any) error {
 
 // handedListener takes connections that were accepted elsewhere.
 type handedListener struct {
+	first net.Conn // comes before conns, if set
 	conns chan net.Conn
 	life  context.Context
 }
 
 func (l *handedListener) Accept() (net.Conn, error) {
+	if c := l.first; c != nil {
+		l.first = nil
+		return c, nil
+	}
 	select {
 	case c := <-l.conns:
 		return c, nil

@@ -53,6 +53,25 @@ func TestFullMember(t *testing.T) {
 	eventually(t, "it takes a guest again", func() bool { return greeting(m) == "serves" })
 }
 
+// A guest that is greeted while the member stops starts no server, since Stop would not wait for it.
+func TestFirstGuestDuringStop(t *testing.T) {
+	t.Parallel()
+	m := startReady(t, fast(t))
+	ours, theirs := net.Pipe()
+	theirs.Close()
+	stopped := errors.New("the member does not greet")
+	m.ServeGuest(ours, func(bool) error {
+		stopped = m.Stop(t.Context())
+		return nil
+	})
+	if stopped != nil {
+		t.Fatal(stopped)
+	}
+	if m.HadGuests() {
+		t.Error("the member has started a server after its stop")
+	}
+}
+
 // A leader that was paused may have been replaced without knowing it. It takes no write of a guest
 // before a majority has confirmed it. Once it knows that it has no majority, it speaks to no new guest.
 func TestGuestOfDeposedLeader(t *testing.T) {

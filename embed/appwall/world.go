@@ -39,6 +39,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/bounds"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/space"
 )
 
@@ -156,7 +157,7 @@ func New(cfg Config) (*World, error) {
 
 // Serve answers gRPC on l, until l or the world is closed.
 func (w *World) Serve(l net.Listener) {
-	w.work.Go(func() { w.server.Serve(countingListener{l, &w.memory.arriving}) })
+	w.work.Go(func() { w.server.Serve(countingListener{listen.Until(w.life, l), &w.memory.arriving}) })
 }
 
 // Client returns an etcd client that sees only the application's keys. It ends when the world is closed.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/space"
 )
 
@@ -26,12 +27,14 @@ import (
 // neither a local member nor their own connection to a remote member.
 func (s *Slot) Serve(l net.Listener) (stop func()) {
 	srv := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, from grpc.ServerStream) error { return s.Relay(from) }), grpc.MaxRecvMsgSize(math.MaxInt32))
+	open, hangUp := context.WithCancel(context.Background())
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		srv.Serve(l)
+		srv.Serve(listen.Until(open, l))
 	}()
 	return func() {
+		hangUp()
 		srv.Stop()
 		<-served
 	}

@@ -1,0 +1,91 @@
+package embed_test
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/embed/appwall"
+	"github.com/quorate/quorate/embed/clientslot"
+)
+
+func listenUnix(t *testing.T) net.Listener {
+	t.Helper()
+	l, err := net.Listen("unix", filepath.Join(shortDir(t), "s"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+func connectUnix(t *testing.T, path string) net.Conn {
+	t.Helper()
+	c, err := net.Dial("unix", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// stopsDespite leaves c in the middle of gRPC's handshake, like a client that is paused or cut off.
+// Then stop must return. gRPC itself would wait two minutes for c.
+func stopsDespite(t *testing.T, c net.Conn, stop func()) {
+	t.Helper()
+	defer c.Close()
+	c.SetDeadline(time.Now().Add(time.Minute))
+	io.WriteString(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+	if _, err := c.Read(make([]byte, 1)); err != nil {
+		t.Errorf("the server does not begin its handshake: %v", err)
+	}
+	stopped := make(chan struct{})
+	go func() {
+		defer close(stopped)
+		stop()
+	}()
+	select {
+	case <-stopped:
+	case <-time.After(30 * time.Second):
+		t.Error("the stop waits for a silent client")
+	}
+}
+
+func TestStopWithSilentGuest(t *testing.T) {
+	t.Parallel()
+	m := startReady(t, fast(t))
+	c, err := doorOf(t, m)(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	stopsDespite(t, c, func() { m.Stop(t.Context()) })
+}
+
+func TestStopWithSilentSocket(t *testing.T) {
+	t.Parallel()
+	cfg := fast(t)
+	cfg.Socket = filepath.Join(shortDir(t), "s")
+	m := startReady(t, cfg)
+	connectUnix(t, cfg.Socket) // this client does not even show which protocol it speaks
+	stopsDespite(t, connectUnix(t, cfg.Socket), func() { m.Stop(t.Context()) })
+}
+
+func TestStopWithSilentRelay(t *testing.T) {
+	t.Parallel()
+	slot, l := clientslot.New(), listenUnix(t)
+	defer slot.Close()
+	stopsDespite(t, connectUnix(t, l.Addr().String()), slot.Serve(l))
+}
+
+func TestStopWithSilentApplication(t *testing.T) {
+	t.Parallel()
+	m, l := startReady(t, fast(t)), listenUnix(t)
+	w, err := appwall.New(appwall.Config{Name: "shop", Quota: 1 << 20, Store: m.Client().ActiveConnection(), Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Serve(l)
+	stopsDespite(t, connectUnix(t, l.Addr().String()), w.Close)
+}
