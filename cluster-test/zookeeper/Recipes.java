@@ -142,6 +142,12 @@ public class Recipes {
             Thread.sleep(200);
             await("the favoured client has the lock and the latch", () -> favoured.holds() && favoured.leads());
             return "";
+        case "keep": // for three timeouts of a session
+            int locks = favoured.locks.get(), terms = favoured.terms.get(), writes = favoured.writes.get();
+            Thread.sleep(3 * SESSION_MS);
+            if (!favoured.holds() || favoured.locks.get() != locks) fail("the favoured client lost the lock");
+            if (!favoured.leads() || favoured.terms.get() != terms) fail("the favoured client lost the latch");
+            return " the holder kept both, and wrote " + (favoured.writes.get() - writes) + " times";
         case "takeover":
             long began = System.nanoTime();
             await("the favoured client gives up", () -> !favoured.holds() && !favoured.leads());

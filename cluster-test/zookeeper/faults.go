@@ -28,8 +28,8 @@ const (
 )
 
 // faults lets Curator's recipes work through members and served machines. Before each fault, the lock and the latch
-// go to a client that knows only the victim's port. That client cannot move, so others must take both over, and it
-// must have given them up by then.
+// go to a client that knows only the victim's port. That client cannot move. If its node is gone, others must take
+// both over, and it must have given them up by then. If the disk is only slow or full, it must keep both.
 func (r run) faults(ctx context.Context, kinds, victims []string) error {
 	if err := rig.Equipped(); err != nil {
 		return err
@@ -38,7 +38,7 @@ func (r run) faults(ctx context.Context, kinds, victims []string) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := r.startMachines(ctx, machines)
+	nodes, disks, err := r.startMachines(ctx, machines)
 	if err != nil {
 		return err
 	}
@@ -65,12 +65,15 @@ func (r run) faults(ctx context.Context, kinds, victims []string) error {
 		return nil
 	}
 	for _, f := range []struct {
-		kind       string
-		begin, end func(victim int) error
+		kind, outcome string
+		begin, end    func(victim int) error
 	}{
-		{"kill", func(i int) error { return nodes[i].Kill() }, func(i int) error { return nodes[i].Start(r.peer) }},
-		{"pause", func(i int) error { nodes[i].Signal(syscall.SIGSTOP); return nil }, func(i int) error { nodes[i].Signal(syscall.SIGCONT); return nil }},
-		{"cut", func(i int) error { return cut(i, true) }, func(i int) error { return cut(i, false) }},
+		{"kill", "takeover", func(i int) error { return nodes[i].Kill() }, func(i int) error { return nodes[i].Start(r.peer) }},
+		{"pause", "takeover", func(i int) error { nodes[i].Signal(syscall.SIGSTOP); return nil }, func(i int) error { nodes[i].Signal(syscall.SIGCONT); return nil }},
+		{"cut", "takeover", func(i int) error { return cut(i, true) }, func(i int) error { return cut(i, false) }},
+		{"power", "takeover", func(i int) error { return disks[i].cutPower(nodes[i]) }, func(i int) error { return nodes[i].Start(r.peer) }},
+		{"slow", "keep", func(i int) error { return disks[i].slow() }, func(i int) error { return disks[i].mend() }},
+		{"full", "keep", func(i int) error { return disks[i].fill() }, func(i int) error { return disks[i].mend() }},
 	} {
 		for _, role := range victims {
 			if len(kinds) > 0 && !slices.Contains(kinds, f.kind) {
@@ -80,11 +83,11 @@ func (r run) faults(ctx context.Context, kinds, victims []string) error {
 			if err != nil {
 				return err
 			}
-			say("%s the %s node %s", f.kind, role, nodes[victim].Name)
+			say("%s: the %s node %s", f.kind, role, nodes[victim].Name)
 			for _, step := range []func() error{
 				func() error { return java.ask(ctx, fmt.Sprint("favour ", slices.Index(pinned, victim))) },
 				func() error { return f.begin(victim) },
-				func() error { return java.ask(ctx, "takeover") },
+				func() error { return java.ask(ctx, f.outcome) },
 				func() error { return f.end(victim) },
 				func() error { return java.ask(ctx, "work") },
 			} {
@@ -97,22 +100,26 @@ func (r run) faults(ctx context.Context, kinds, victims []string) error {
 	return java.ask(ctx, "judge")
 }
 
-func (r run) startMachines(ctx context.Context, machines *rig.Machines) ([]*rig.Daemon, error) {
+func (r run) startMachines(ctx context.Context, machines *rig.Machines) ([]*rig.Daemon, []disk, error) {
 	var addresses []netip.AddrPort
 	for i := range javaHost {
 		addresses = append(addresses, netip.AddrPortFrom(machines.Address(i), 7946))
 	}
 	nodes, err := r.NewDaemons(r.Dir, "zoo", addresses, rig.Voters)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	nodes[clientNode].Config["client"] = "true"
 	delete(nodes[clientNode].Config, "base_port")
+	disks := make([]disk, len(nodes))
 	for i, d := range nodes {
+		if disks[i], err = mount(d); err != nil {
+			return nil, nil, err
+		}
 		// The small quota makes for many checkpoints.
 		d.Machine, d.Config["apps"] = machines.On(i), fmt.Sprintf("{shop: {zookeeper: 2181, listen: 0.0.0.0, plain: %s/32, quota: 8MiB}}", machines.Address(javaHost))
 		if err := d.Start(r.peer); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if i < rig.Voters-1 {
 			continue
@@ -125,10 +132,10 @@ func (r run) startMachines(ctx context.Context, machines *rig.Machines) ([]*rig.
 			}
 			return err
 		})); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
-	return nodes, nil
+	return nodes, disks, nil
 }
 
 // cast returns a node that has the role now.

@@ -2,13 +2,13 @@
 //
 //	cd cluster-test
 //	go run ./zookeeper compare [--seed N] [--rounds N]
-//	go run ./zookeeper faults [--only kill,pause,cut] [--on leader,follower,served]
+//	go run ./zookeeper faults [--only kill,pause,cut,power,slow,full] [--on leader,follower,served]
 //	go run ./zookeeper figures [--json FILE]
 //
 // compare sends the same random requests to a ZooKeeper and to three nodes, and compares the answers, the events
 // and their order. Then it imports that ZooKeeper, and compares the copy. faults runs Curator's lock, leader latch
-// and cache while nodes are killed, paused and cut off; it needs root. figures measures three nodes beside three
-// ZooKeeper servers.
+// and cache while nodes are killed, paused and cut off, lose power, and have slow and full disks; it needs root.
+// figures measures three nodes beside three ZooKeeper servers.
 //
 // It ends with 1 if the port is wrong, and with 2 if it could not be run. Missing packages are installed from Debian.
 package main

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/quorate/quorate/cluster-test/faultfs"
+	"github.com/quorate/quorate/cluster-test/rig"
+)
+
+// A disk has the data of one node. The site unmounts it when the run ends.
+type disk struct{ *faultfs.Disk }
+
+func mount(d *rig.Daemon) (disk, error) {
+	store := filepath.Join(d.Dir, "store")
+	if err := errors.Join(os.Mkdir(store, 0o700), os.Mkdir(d.Data(), 0o700)); err != nil {
+		return disk{}, err
+	}
+	mounted, err := faultfs.Mount(store, d.Data(), 1)
+	return disk{mounted}, err
+}
+
+// cutPower ends the node, and drops what it has not synced.
+func (d disk) cutPower(node *rig.Daemon) error {
+	if err := node.Kill(); err != nil {
+		return err
+	}
+	_, err := d.Cut()
+	return err
+}
+
+func (d disk) slow() error {
+	d.Set(faultfs.Trouble{Delay: 100 * time.Millisecond})
+	return nil
+}
+
+// fill leaves less room than a member demands.
+func (d disk) fill() error {
+	used, err := d.Used()
+	d.Set(faultfs.Trouble{Size: used + 110<<20})
+	return err
+}
+
+func (d disk) mend() error {
+	d.Set(faultfs.Trouble{})
+	return nil
+}
