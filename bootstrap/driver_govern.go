@@ -205,7 +205,7 @@ func (d *Driver) nameOf(node string) string {
 var stepWhy = map[string]string{
 	"surplus": "the cluster has more voters than it should have", "makes-room": "it is gone, and another node takes its place", "leaves": "a person is removing it",
 	"corrupt": "its copy of the data is damaged", "copy-too-big": "copying the data to it would stop all writes", "late": "it does not catch up, and other nodes are waiting to join",
-	"silent": "it is silent", "id-spent": "its first start was interrupted; it will be admitted again",
+	"heals": "its data is damaged or old, and it gets a fresh copy", "silent": "it is silent", "id-spent": "its first start was interrupted; it will be admitted again",
 }
 
 func stepEvent(s Step, who string) DriverEvent {

@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -27,11 +28,15 @@ type DriverStatus struct {
 	Phase    string // "waiting", "pledged", "started", "member", "joining", [Served], "left", "blocked"
 	Plan     rules.Kind
 	Running  bool              // the member was started
-	Guest    bool              // the cluster needs no member here: other nodes' members may serve this node
+	Guest    bool              // the cluster needs no member here, or its data is damaged: other nodes' members may serve this node
 	Problems []problem.Problem // what the node waits for, then what should be fixed
 	Nodes    []NodeStatus      // the other nodes, sorted by ID
 	Seeds    []rules.Seed      // the machines of the join list that have an address
 	Asked    time.Time         // start of the round whose answers led to Plan
+
+	// Damage is that of the plan. Disputed is the result of [rules.Disputed].
+	Damage   string
+	Disputed bool
 
 	// List is the member list from the leader's answer. If the leader has not answered,
 	// the list comes from the local member and does not show which members run. Callers
@@ -93,7 +98,7 @@ func (d *Driver) show() {
 		d.cfg.Gossip.SetPhase(d.phase(), member)
 	}
 	now := time.Now()
-	s := &DriverStatus{State: d.state, Phase: d.phase(), Plan: d.plan.Kind, Running: d.running, Guest: d.guest(), Asked: d.judged}
+	s := &DriverStatus{State: d.state, Phase: d.phase(), Plan: d.plan.Kind, Running: d.running, Guest: d.guest() || d.standsAside(), Asked: d.judged}
 	s.Seeds = slices.DeleteFunc(slices.Clone(d.view.Seeds), func(x rules.Seed) bool { return !x.Addr.IsValid() })
 	peers := map[string]Peer{}
 	for _, p := range d.peers() {
@@ -112,6 +117,7 @@ func (d *Driver) show() {
 	s.List, s.Leader = d.members()
 	s.Gathered, s.Majority = d.gathered, d.majority
 	s.round = d.lastRound()
+	s.Damage, s.Disputed = d.plan.Damage, rules.Disputed(d.state, s.round.view)
 	slices.SortStableFunc(s.Nodes, func(a, b NodeStatus) int { return strings.Compare(a.ID, b.ID) })
 	s.Problems = append(d.refusals(), d.plan.Problems()...)
 	s.Problems = append(s.Problems, d.searchProblems()...)
@@ -133,6 +139,12 @@ func (d *Driver) show() {
 		if p, ok := n.gossipProblem(now, silence); ok {
 			s.Problems = append(s.Problems, p)
 		}
+	}
+	if r := d.checks.differ; r != nil && d.running {
+		s.Problems = append(s.Problems, r.Problem())
+	}
+	for i := range s.Problems {
+		s.Problems[i].Do = strings.ReplaceAll(s.Problems[i].Do, rules.Reset, cmp.Or(d.cfg.Reset, rules.Reset))
 	}
 	d.shown.Store(s)
 	d.mu.Lock()

@@ -38,6 +38,9 @@ func classify(msg string, cause error, dir string) error {
 		strings.Contains(msg, "failed to open database"),
 		strings.Contains(msg, "recover v3 backend from snapshot"),
 		strings.Contains(msg, "unmarshal"),
+		strings.Contains(msg, unreadableDB),
+		strings.Contains(msg, "failed to find revision pair"),
+		strings.Contains(msg, "unexpected smaller revision"),
 		strings.Contains(msg, "out of range"): // raft: tocommit(n) is out of range: the log lost entries
 		return failure.Damaged(why, cause)
 	case strings.Contains(msg, "invalid downgrade"):

@@ -104,6 +104,9 @@ type Config struct {
 	// refused with [ErrGoverned]. If Governed is nil, etcd's clients may change the
 	// member list, and etcd's check applies.
 	Governed func(ctx context.Context, remove uint64) error
+	// BeforeCopy, if set, is called before a copy from the leader replaces data that this member has. The
+	// copy is refused if the member has been stopped by the time that it returns. ctx ends with the member.
+	BeforeCopy func(ctx context.Context)
 	// NoFsync makes the member never wait for the disk. A crash of the machine
 	// then loses acknowledged writes, so use NoFsync only in tests.
 	NoFsync bool

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/memberdir"
@@ -19,7 +20,7 @@ const freshBytes = 160 << 20
 // freshFiles is how many files and directories a new member creates.
 const freshFiles = 16
 
-// locks are the functions that unlock a member's directories. If the member has a socket,
+// locks are the functions that unlock a member's Dir and WALDir. If the member has a socket,
 // the last function unlocks the socket's path.
 type locks []func()
 
@@ -60,7 +61,7 @@ func prepare(c Config) (held locks, err error) {
 		if err != nil {
 			return held, failure.DirError(d, err)
 		}
-		held = append(held, func() { lock.Unlock() })
+		held = append(held, sync.OnceFunc(func() { lock.Unlock() }))
 		if err := tryWrite(d); err != nil {
 			return held, failure.DirError(d, err)
 		}

@@ -149,6 +149,7 @@ type sampled struct {
 	learner         bool
 	alarms          []string
 	members         []MemberInfo
+	applied         uint64 // read before members
 }
 
 func (s *sampled) voters() (n int) {
@@ -169,7 +170,7 @@ func newSampler(s *etcdserver.EtcdServer) *sampler {
 
 func (p *sampler) look() {
 	be := p.s.Backend()
-	at := &sampled{dbSize: be.Size(), dbInUse: be.SizeInUse(), alarms: p.last.Load().alarms}
+	at := &sampled{dbSize: be.Size(), dbInUse: be.SizeInUse(), alarms: p.last.Load().alarms, applied: p.s.AppliedIndex()}
 	select {
 	case <-p.s.ReadyNotify():
 		at.alarms = p.alarms()
@@ -214,6 +215,7 @@ func (m *Member) sample() {
 		case <-t.C:
 			m.guard.look()
 		}
+		m.fillSnapshot()
 		m.samples.look()
 	}
 }

@@ -62,7 +62,7 @@ func (m *Member) stoppedItself() {
 	err := problem.Refuse(ErrFatal, "member-died", "the member stopped unexpectedly", "etcd's server ended", "restart the process; etcd's log has the reason")
 	if m.removed.Load() || m.srv.IsIDRemoved(uint64(m.srv.MemberID())) {
 		err = problem.Refuse(ErrRemoved, "member-removed", "this member was removed from the cluster",
-			"another node or person removed it", "add the member again under a new raft ID, with an empty directory")
+			"another node or person removed it", "add the member again under a new raft ID, without its data")
 	}
 	m.fail(err)
 }
@@ -112,6 +112,9 @@ func (m *Member) tellFatal(err error) {
 
 // reportEnd reports the cause before etcd's panic ends the process.
 func (m *Member) reportEnd(err error) {
+	if p, ok := errors.AsType[*problem.Error](err); ok {
+		err = &problem.Error{Problem: p.Problem, Err: errors.Join(err, ErrRestartProcess)}
+	}
 	m.finish(err)
 	m.tellFatal(err)
 }

@@ -48,6 +48,7 @@ type Counter struct {
 	ID     string   `json:"id"`
 	Starts uint64   `json:"starts"`
 	Boots  []string `json:"boots"`
+	Healed int64    `json:"healed,omitempty"` // the time of its last healing, as the node itself attested it
 }
 
 // An Answer is what a node attests (reports about itself) over the cluster RPC, at the
@@ -90,6 +91,14 @@ type Answer struct {
 	Yields   Hash       `json:"yields,omitzero"`     // it has stopped its member in favour of this cluster
 	End      uint64     `json:"end,omitempty"`       // index of its last log entry; set even while no member runs
 
+	// For damaged and old data; older builds leave these out.
+	History *History `json:"history,omitempty"`
+	Check   *Check   `json:"check,omitempty"`
+	Damage  string   `json:"damage,omitempty"` // why its member stays stopped; see [Plan]
+	Heals   bool     `json:"heals,omitempty"`  // it asks the leader to remove its member
+	Healed  int64    `json:"healed,omitempty"` // the time of its last healing
+	Manual  bool     `json:"manual,omitempty"` // see [Own]
+
 	// Database is the size limit of its database in bytes, if that is above [DefaultDatabase].
 	Database int64 `json:"database,omitempty"`
 
@@ -114,6 +123,7 @@ type Own struct {
 	Join      []string // the machines of the join list in canonical form, or [OpenList] alone; empty for a single node
 	Is        string   // the host name in Join that stands for this machine; empty if there is none
 	JoinOnly  bool     // the node never forms a cluster, it only joins one
+	Manual    bool     // the node never heals by itself
 	Database  int64    // see Answer.Database
 	Name      string   // for people
 	Version   string   // of the program
@@ -128,7 +138,10 @@ func Attest(s State, o Own) Answer {
 		Cluster: o.Cluster, Voters: o.Voters, Seeds: HashSeeds(o.Join), Join: o.Join, Advertise: o.Advertise, JoinOnly: o.JoinOnly, Is: o.Is,
 		Attempt: s.Attempt, Pledge: s.Pledge, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Member: s.MemberOf(),
 		Home: s.Home, Applies: s.applies(), New: s.Born != "" && s.Born == o.Advertise.PeerURL, RaftID: s.RaftID, Leaving: s.Left,
-		TookOver: s.TookOver, Database: o.Database,
+		TookOver: s.TookOver, Database: o.Database, Manual: o.Manual,
+	}
+	if s.Healed != nil {
+		a.Healed = s.Healed.At
 	}
 	if s.Yields != nil {
 		a.Yields = s.Yields.Home
@@ -141,7 +154,7 @@ func Attest(s State, o Own) Answer {
 	}
 	for _, p := range s.Peers {
 		if p.Starts > 0 {
-			a.Known = append(a.Known, Counter{p.ID, p.Starts, p.Boots})
+			a.Known = append(a.Known, Counter{p.ID, p.Starts, p.Boots, p.Healed})
 		}
 	}
 	return a
@@ -194,7 +207,8 @@ func (a Answer) check() error {
 		return errors.New("a text in it is empty or too long")
 	case a.Advertise.ID != a.ID:
 		return fmt.Errorf("it comes from %s and advertises %.32q", a.ID, a.Advertise.ID)
-	case len(a.Aborted) > maxAborted || len(a.Known) > MaxKnown || len(a.Join) > MaxKnown || len(a.List) > MaxKnown || len(a.TookOver) > MaxKnown:
+	case len(a.Aborted) > maxAborted || len(a.Known) > MaxKnown || len(a.Join) > MaxKnown || len(a.List) > MaxKnown || len(a.TookOver) > MaxKnown,
+		a.History != nil && (len(a.History.Marks) > maxMarks || len(a.History.Voters) > MaxKnown):
 		return errors.New("a list in it is too long")
 	case a.Started && a.Pledge == nil && a.Member == (Hash{}): // a member has no roster if its cluster began as a single node
 		return errors.New("it is marked as started but has no roster")

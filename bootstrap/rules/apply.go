@@ -15,6 +15,9 @@ const keepAborted = 128
 // could reach State.Doubt, and the disk would look current again.
 func Apply(s State, p Plan) State {
 	t := s.apply(p)
+	if p.Kind == Expel && p.Damage == DamageOld {
+		t = t.renew()
+	}
 	if t.Doubt > t.Starts {
 		return t
 	}
@@ -35,6 +38,10 @@ func (s State) apply(p Plan) State {
 	}
 	if p.Kind == Expel && p.Home != (Hash{}) && p.Home != s.Home { // TookOver belonged to the node's old cluster
 		s.TookOver = nil
+	}
+	s.Differs = p.Kind != Expel && (s.Differs || p.Damage == DamageDiffers)
+	if p.Healed != nil {
+		s.Healed = p.Healed
 	}
 	if p.took != nil {
 		s.TookOver = p.took

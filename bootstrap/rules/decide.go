@@ -88,15 +88,24 @@ func (d *decision) evidence(a *Answer) *Evidence {
 }
 
 func (d *decision) choose() (Kind, []Reason) {
+	blocked := d.blocked()
+	damage, how := d.damage(blocked)
+	d.plan.Damage = damage
 	if d.v.GiveUp != (Hash{}) {
 		d.plan.Home = d.v.GiveUp
 		return Expel, nil
 	}
-	if r := d.blocked(); r != nil {
-		return Blocked, r
+	if blocked != nil && damage == "" {
+		return Blocked, blocked
 	}
 	if kind, r := d.overtaken(); kind != "" {
 		return kind, r
+	}
+	if kind, r := d.history(); kind != "" {
+		return kind, r
+	}
+	if damage != "" {
+		return d.heal(damage, how)
 	}
 	if kind, r := d.changes(); kind != "" {
 		return kind, r

@@ -22,11 +22,11 @@ func (d *decision) overtaken() (Kind, []Reason) {
 	case s.Yields != nil && winner == nil && d.released():
 		d.plan.released = true
 		return "", nil
-	case s.Yields != nil:
+	case s.Yields != nil && (s.Yields.Member == 0 || winner == nil): // a take-over ends a dispute about the logs
 		return d.yield(s.Yields)
 	case winner == nil:
 		return "", nil
-	case !s.Member || d.covered(winner):
+	case !s.Member || d.covered(winner) && (s.Yields == nil || s.Yields.Ours == 0):
 		d.plan.Home, d.plan.Overtaken = winner.Member, true
 		d.plan.Unshared = d.unshared(winner)
 		return Expel, []Reason{{Code: "replaced", Nodes: []NodeRef{d.ref(winner.ID)}}}
@@ -66,9 +66,7 @@ func (d *decision) yield(y *Yield) (Kind, []Reason) {
 	d.plan.yields, d.plan.Overtaken = y, true
 	// Drop the notice "foreign-cluster": its advice differs from the advice of "taken-over".
 	d.plan.Notices = slices.DeleteFunc(d.plan.Notices, func(r Reason) bool { return r.Code == "foreign-cluster" })
-	by := d.ref(y.By)
-	by.Name = cmp.Or(by.Name, y.Name)
-	return Blocked, []Reason{{Code: "taken-over", Nodes: []NodeRef{by}, Roster: y.Home}}
+	return Blocked, []Reason{d.yielded(y)}
 }
 
 // goesOn reports whether the node is a member that has not yielded.
@@ -164,6 +162,9 @@ func (d *decision) covered(a *Answer) bool {
 // released reports whether this node yielded to a node that has since given way to this node's
 // cluster. If both nodes yielded at the same moment, the contest releases only one of them.
 func (d *decision) released() bool {
+	if d.s.Yields.Member != 0 {
+		return d.withdrawn(d.s.Yields)
+	}
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == d.s.Yields.By {
 			_, weStay := d.rival(a)

@@ -58,7 +58,8 @@ func (g *governing) choose() Step {
 			return Step{Kind: StepReturned, Node: node, Why: "returned"}
 		}
 	}
-	if step := g.count(); step.Kind != StepNone {
+	count := g.count()
+	if step := cmp.Or(g.healer(), count); step.Kind != StepNone {
 		return step
 	}
 	n := len(g.voters)
@@ -180,7 +181,7 @@ func (g *governing) out() (out ListEntry, goes bool) {
 func (g *governing) useless(e ListEntry, needed bool) string {
 	a := g.of(e.Node)
 	switch {
-	case slices.Contains(g.l.Corrupt, e.ID):
+	case slices.Contains(g.l.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual): // else the comparison decides
 		return "corrupt"
 	case g.leaves(e):
 		return "leaves"

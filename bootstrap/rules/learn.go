@@ -85,6 +85,9 @@ func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
 		// Another process has the same counter, or the counter has gone backwards.
 		k.Boots = append(slices.Clip(k.Boots), a.Boot)
 	}
+	if a.Healed != 0 && a.Starts == k.Starts { // an old disk has an old record
+		k.Healed = a.Healed
+	}
 	if a.Applied > 0 {
 		k.Old = a.End == 0
 	}

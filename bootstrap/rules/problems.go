@@ -26,6 +26,9 @@ func (r Reason) Problem() problem.Problem {
 	if !ok {
 		tell, ok = takeOverTexts[r.Code]
 	}
+	if !ok {
+		tell, ok = healTexts[r.Code]
+	}
 	if ok {
 		p := tell(r)
 		p.Code = r.Code
@@ -90,7 +93,7 @@ func (r Reason) because() string {
 // hold acknowledged writes that the other lacks. Both logs are prefixes of the same log, so the
 // longer one has everything.
 func (r Reason) keepLast() string {
-	return "stop both; keep the data directory whose log ends last, comparing terms first and then entry numbers" + r.logEnd() + ": only that one is sure to have all acknowledged writes; empty the other, and start the node on the one you kept"
+	return "stop both; keep the data directory whose log ends last, comparing terms first and then entry numbers" + r.logEnd() + ": only that one is sure to have all acknowledged writes; on the other: " + Reset + "; then start both"
 }
 
 func (r Reason) logEnd() string {
@@ -99,6 +102,9 @@ func (r Reason) logEnd() string {
 	}
 	return " (this one's: " + r.Ours + "; peer status shows the other's)"
 }
+
+// Reset stands in advice for the command that makes a stopped node a new one. The Driver fills in the directory.
+const Reset = "peer reset --data-dir DIR"
 
 // StartThem is the advice for machines that do not answer, if no better cause is known.
 const StartThem = startThem
@@ -144,7 +150,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	"aborts-missing": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("roster %s failed, waiting until enough of its nodes have aborted it", r.Roster.Short()),
 			Why: fmt.Sprintf("%d of its nodes must confirm that they will not start it, and %d have done so; still missing: %s", r.Want, r.Have, r.who()),
-			Do:  "start those nodes; if their disks are permanently lost, this roster never became a cluster: empty the data directory of this node"}
+			Do:  "start those nodes; if their disks are permanently lost, this roster never became a cluster: stop this node, run " + Reset + " and start it again"}
 	},
 	"quorum-missing": func(r Reason) problem.Problem {
 		if r.Have >= r.Want {
@@ -341,7 +347,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"founder-replaced": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " of roster " + r.Roster.Short() + " is gone: another node answers at " + r.Addr.String(), Why: "its disk was replaced or wiped (the new one is " + r.Theirs + ")",
-			Do: "nothing: the next roster will include the new node; if there is no new roster within minutes, and no node of the old roster is a member, empty the data directories of all its nodes"}
+			Do: "nothing: the next roster will include the new node; if there is no new roster within minutes, and no node of the old roster is a member, stop all its nodes, run " + Reset + " on each, and start them again"}
 	},
 	"founder-silent": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " agreed on a roster and does not answer" + r.since(), Why: "a cluster starts only when all its nodes are present", Do: "start it; the others agree on a new roster, with or without it"}
@@ -374,24 +380,22 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: r.keepLast()}
 	},
 	"disk-copied": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this node runs twice", Why: r.who() + " has seen another process with our node ID and start counter " + fmt.Sprint(r.Have) + ": its data directory is a copy of ours, or the other way round",
-			Do: r.keepLast()}
+		return problem.Problem{What: "this node runs twice", Why: r.who() + " has seen another process with our node ID and start counter " + fmt.Sprint(r.Have) + ": its data directory is a copy of ours, or the other way round, or this disk was set back",
+			Do: r.cure(r.keepLast())}
 	},
 	"disk-old": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node's disk is an old copy", Why: fmt.Sprintf("%s saw this node's start counter at %d, but the disk has %d: a snapshot or backup was restored, or a copy runs elsewhere", r.who(), r.Want, r.Have),
-			// The advice about a copy comes first: the disk that ran last may have the shorter log.
-			Do: fmt.Sprintf("if a copy of this disk ran elsewhere, stop both and keep the one whose log ends last, comparing terms first and then entry numbers%s; if that is this one, set \"starts\" to %d in its state.json. If no copy ran, put back the data directory that this node ran on last; if that is lost, empty the data directory: "+problem.AsNew,
-				r.logEnd(), r.Want)}
+			Do: r.cure("if a copy of this disk ran elsewhere, " + r.keepLast() + "; otherwise stop this node, run " + Reset + " and start it again: " + problem.AsNew)}
 	},
 	"data-lost": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the member's directory is gone", Why: "state.json says that this node is a member; with an empty directory it would forget what it promised the others",
 			Do: "mount the directory, and also wal_dir if the log is kept there; set wal_dir as it was; or restore what is gone. If it is permanently lost: peer join --give-up-data; the node gets a copy of the data"}
 	},
 	"data-unknown": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the member's directory is not this node's", Why: "there is data, but state.json knows of no member", Do: "restore the state.json that belongs to this data, or empty the data directory, and wal_dir too if it is set"}
+		return problem.Problem{What: "the member's directory is not this node's", Why: "there is data, but state.json knows of no member", Do: "stop this node, run " + Reset + " and start it again: " + problem.AsNew}
 	},
 	"data-other": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the member's directory belongs to another node or cluster", Why: "its IDs are not those in state.json", Do: "restore the directory that belongs to this node; if it is lost: peer join --give-up-data, which moves the current directory aside"}
+		return problem.Problem{What: "the member's directory belongs to another node or cluster", Why: "its IDs are not those in state.json", Do: "mount the disk that belongs to this node; if it is lost: peer join --give-up-data, which keeps the present data under another name"}
 	},
 }
 

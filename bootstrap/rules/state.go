@@ -52,7 +52,8 @@ type KnownNode struct {
 	RPC    netip.AddrPort `json:"rpc"`
 	Starts uint64         `json:"starts,omitempty"`
 	Boots  []string       `json:"boots,omitempty"`
-	Old    bool           `json:"old,omitempty"` // its build does not support take-overs
+	Old    bool           `json:"old,omitempty"`    // its build does not support take-overs
+	Healed int64          `json:"healed,omitempty"` // see [Counter]
 }
 
 // State is what a node must remember across restarts, kept in one small file in
@@ -101,6 +102,9 @@ type State struct {
 
 	TookOver []TookOver // the clusters that its cluster took over from, oldest first
 	Yields   *Yield     // its member stays stopped until a person chooses between two clusters; needs file format 4
+
+	Differs bool     // a majority has other data, so its member stays stopped
+	Healed  *Healing // its last healing
 
 	Peers []KnownNode // other nodes, sorted by ID; at most 64
 

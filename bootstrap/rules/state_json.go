@@ -33,6 +33,8 @@ type stateJSON struct {
 	Born        string      `json:"born,omitempty"`
 	TookOver    []TookOver  `json:"took_over,omitempty"`
 	Yields      *Yield      `json:"yields,omitempty"`
+	Differs     bool        `json:"differs,omitempty"`
+	Healed      *Healing    `json:"healed,omitempty"`
 	Peers       []KnownNode `json:"peers,omitempty"`
 }
 
@@ -54,7 +56,7 @@ func (h *hexID) UnmarshalText(b []byte) error {
 // stateKeys are the fields of all formats up to the current one. Any other field in the file is
 // preserved unchanged.
 var stateKeys = []string{"format", "id", "starts", "boot", "doubt", "ports", "raft_port", "attempt", "pledge", "started", "member", "aborted", "floor",
-	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "took_over", "yields", "peers"}
+	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "took_over", "yields", "differs", "healed", "peers"}
 
 // Encode returns the content of the state file.
 func (s State) Encode() ([]byte, error) {
@@ -65,7 +67,8 @@ func (s State) Encode() ([]byte, error) {
 		Format: s.writes(), ID: s.ID, Starts: s.Starts, Boot: s.Boot, Doubt: s.Doubt, Ports: s.Ports, Attempt: s.Attempt, Pledge: s.Pledge,
 		Started: s.Started, Member: s.Member, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Discard: s.Discard,
 		EtcdCluster: hexID(s.EtcdCluster), EtcdMember: hexID(s.EtcdMember), WALDir: s.WALDir,
-		Home: s.Home, RaftID: s.RaftID, Left: s.Left, Returns: s.Returns, Born: s.Born, TookOver: s.TookOver, Yields: s.Yields, Peers: s.Peers,
+		Home: s.Home, RaftID: s.RaftID, Left: s.Left, Returns: s.Returns, Born: s.Born, TookOver: s.TookOver, Yields: s.Yields,
+		Differs: s.Differs, Healed: s.Healed, Peers: s.Peers,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode state: %w", err)
@@ -107,7 +110,8 @@ func ParseState(b []byte) (State, error) {
 		ID: j.ID, Starts: j.Starts, Boot: j.Boot, Doubt: j.Doubt, Ports: j.Ports, Attempt: j.Attempt, Pledge: j.Pledge,
 		Started: j.Started, Member: j.Member, Aborted: j.Aborted, Floor: j.Floor, Evidence: j.Evidence, Discard: j.Discard,
 		EtcdCluster: uint64(j.EtcdCluster), EtcdMember: uint64(j.EtcdMember), WALDir: j.WALDir,
-		Home: j.Home, RaftID: j.RaftID, Left: j.Left, Returns: j.Returns, Born: j.Born, TookOver: j.TookOver, Yields: j.Yields, Peers: j.Peers, format: head.Format,
+		Home: j.Home, RaftID: j.RaftID, Left: j.Left, Returns: j.Returns, Born: j.Born, TookOver: j.TookOver, Yields: j.Yields,
+		Differs: j.Differs, Healed: j.Healed, Peers: j.Peers, format: head.Format,
 	}
 	if j.Pledge != nil {
 		s.bind(j.Pledge)

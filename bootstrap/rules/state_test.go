@@ -139,18 +139,18 @@ func TestStateRefused(t *testing.T) {
 		want       error
 		do         string
 	}{
-		{"empty", ``, rules.ErrStateDamaged, "restore it from a backup"},
-		{"cut", `{"format":1,"id":"00c0f`, rules.ErrStateDamaged, "restore it from a backup"},
-		{"no format", `{"id":"00c0ffee12345678"}`, rules.ErrStateDamaged, "restore it"},
-		{"no id", `{"format":1}`, rules.ErrStateDamaged, "restore it"},
-		{"id of a host name", `{"format":1,"id":"gw-a"}`, rules.ErrStateDamaged, "restore it"},
-		{"roster edited", strings.Replace(goldenState(t), "10.0.0.2:4782", "10.0.0.9:4782", 1), rules.ErrStateDamaged, "restore it"},
-		{"roster of others", strings.Replace(goldenState(t), "00c0ffee12345678", "00c0ffee12345679", 1), rules.ErrStateDamaged, "restore it"},
-		{"member that never started", `{"format":2,"id":"00c0ffee12345678","member":true}`, rules.ErrStateDamaged, "restore it"},
-		{"started on nothing", `{"format":2,"id":"00c0ffee12345678","started":true}`, rules.ErrStateDamaged, "restore it"},
-		{"attempt", `{"format":2,"id":"00c0ffee12345678","attempt":-1}`, rules.ErrStateDamaged, "restore it"},
-		{"port", `{"format":1,"id":"00c0ffee12345678","raft_port":70000}`, rules.ErrStateDamaged, "restore it"},
-		{"raft ID of no cluster", `{"format":3,"id":"00c0ffee12345678","raft_id":"1f"}`, rules.ErrStateDamaged, "restore it"},
+		{"empty", ``, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"cut", `{"format":1,"id":"00c0f`, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"no format", `{"id":"00c0ffee12345678"}`, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"no id", `{"format":1}`, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"id of a host name", `{"format":1,"id":"gw-a"}`, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"roster edited", strings.Replace(goldenState(t), "10.0.0.2:4782", "10.0.0.9:4782", 1), rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"roster of others", strings.Replace(goldenState(t), "00c0ffee12345678", "00c0ffee12345679", 1), rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"member that never started", `{"format":2,"id":"00c0ffee12345678","member":true}`, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"started on nothing", `{"format":2,"id":"00c0ffee12345678","started":true}`, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"attempt", `{"format":2,"id":"00c0ffee12345678","attempt":-1}`, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"port", `{"format":1,"id":"00c0ffee12345678","raft_port":70000}`, rules.ErrStateDamaged, "peer reset --data-dir"},
+		{"raft ID of no cluster", `{"format":3,"id":"00c0ffee12345678","raft_id":"1f"}`, rules.ErrStateDamaged, "peer reset --data-dir"},
 		{"newer", `{"format":5,"id":"00c0ffee12345678"}`, rules.ErrStateNewer, "start the version that wrote it"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -46,7 +46,10 @@ type LostNode struct {
 func MayTakeOver(s State, v View, w Word) Verdict {
 	t := taking{governing: governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}, w: &w}
 	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
-	if s.Yields != nil { // the node overrules a running cluster, so no node has to be silent
+	switch {
+	case s.Yields != nil && s.Yields.Member != 0: // a person chooses between two logs, whichever is longer or has a leader
+		checks = []func() *Reason{t.hasCopy, t.overrule, t.namesKnown, t.allNamed}
+	case s.Yields != nil: // the node overrules a running cluster, so no node has to be silent
 		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}
 	}
 	for _, check := range checks {
@@ -61,8 +64,9 @@ func MayTakeOver(s State, v View, w Word) Verdict {
 type taking struct {
 	governing
 	Verdict
-	w     *Word
-	named []string // the node IDs for the entries of w.Lost
+	w       *Word
+	named   []string // the node IDs for the entries of w.Lost
+	damaged string   // the kind of this node's damage
 }
 
 func (t *taking) about(code string, ids ...string) *Reason {
@@ -119,17 +123,19 @@ func (t *taking) called(word string) []string {
 	return ids
 }
 
-// hasCopy refuses if this node never had all the data, or is blocked, for example because its disk may
-// be an old copy.
+// hasCopy refuses if this node never had all the data, cannot read it, or is blocked. Data that is old or
+// differs may be the best that is left: the other checks refuse if a node with better data answers.
 func (t *taking) hasCopy() *Reason {
+	blocked := t.blocked()
+	t.damaged, _ = t.damage(blocked)
 	switch {
-	case !t.s.Member || t.v.Data != DataWhole:
+	case !t.s.Member || t.v.Data != DataWhole || t.damaged == DamageFiles:
 		r := t.about("take-over-no-copy")
 		if a := t.longest(); a != nil {
 			r = t.about("take-over-no-copy", a.ID)
 		}
 		return r
-	case t.blocked() != nil:
+	case blocked != nil && t.damaged == "":
 		return t.about("take-over-blocked")
 	}
 	return nil
@@ -138,7 +144,8 @@ func (t *taking) hasCopy() *Reason {
 // longest returns the other member of this cluster with the longest log, or nil.
 func (t *taking) longest() (best *Answer) {
 	for i := range t.v.Nodes {
-		if a := t.fresh(i); a != nil && a.Member != (Hash{}) && a.Member == t.s.Cluster() && (best == nil || a.end() > best.end()) {
+		if a := t.fresh(i); a != nil && a.Member != (Hash{}) && a.Member == t.s.Cluster() && a.Damage != DamageFiles && a.Damage != DamageDiffers &&
+			(best == nil || a.end() > best.end()) {
 			best = a
 		}
 	}
@@ -158,11 +165,16 @@ func (t *taking) majorityGone() *Reason {
 	var here []string
 	voters := 0
 	for _, e := range t.w.List {
+		a := t.of(e.Node)
 		if e.Learner {
+			if t.damaged != "" && e.Node != t.s.ID && (a == nil || a.Runs != e.ID) { // it may have better data
+				t.lose(e.Node)
+			}
 			continue
 		}
 		voters++
-		switch a := t.of(e.Node); {
+		switch {
+		case e.Node == t.s.ID && t.damaged != "":
 		case e.Node == t.s.ID || a != nil && a.Member == t.home && (!a.Changes || a.Runs == e.ID):
 			here = append(here, e.Node)
 		default:
@@ -172,6 +184,9 @@ func (t *taking) majorityGone() *Reason {
 	if len(here) >= Quorum(voters) {
 		t.Lost = nil
 		return t.about("take-over-needless", here...)
+	}
+	if a := t.longest(); t.damaged != "" && a != nil && a.Runs != 0 && (t.Lost == nil || t.damaged == DamageDiffers) {
+		return t.about("take-over-no-copy", a.ID)
 	}
 	return nil
 }
@@ -186,7 +201,7 @@ func (t *taking) rivals() []string {
 			}
 		}
 	}
-	if ids == nil {
+	if ids == nil || t.s.Yields.Member != 0 {
 		return []string{t.s.Yields.By}
 	}
 	return ids
@@ -238,7 +253,7 @@ func (t *taking) lostIDs() (ids []string) {
 // resigned reports whether the node says that its member of this cluster has stopped permanently.
 func (t *taking) resigned(id string) bool {
 	a := t.of(id)
-	return a != nil && (a.Applies || a.Yields != (Hash{}) || a.Home != (Hash{}) && a.Home != t.home)
+	return a != nil && (a.Applies || a.Damage != "" && a.Runs == 0 || a.Yields != (Hash{}) || a.Home != (Hash{}) && a.Home != t.home)
 }
 
 // allSilent refuses if a lost or named node shows any sign of life, or showed one a moment ago.

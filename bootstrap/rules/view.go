@@ -48,6 +48,16 @@ type View struct {
 	// yet.
 	Blind bool
 
+	// For damaged and old data; see heal.go. Without Checked, a node neither heals nor compares.
+	Checked bool      // its member can report its log and compare its data
+	Log     *History  // its log, read after the round, with a mark for each index of the answers; nil if it has none
+	Earlier []*Answer // the answers of the round before
+	Check   *Check    // its part in the present comparison
+	Odd     bool      // [Compare] has found that its member is one of the odd ones
+	Damaged string    // what is wrong with the member's files; empty if nothing is
+	Alone   bool      // its disk has been in doubt for some seconds, and no other process with its ID was noticed
+	Now     time.Time // the wall clock, only for [HealsEvery]
+
 	Seeds []Seed // the machines of the join list, each once
 	Nodes []Seen // other nodes, and this one if another process answers with its ID
 }
@@ -172,6 +182,10 @@ type Plan struct {
 	// from a take-over.
 	Unshared uint64
 
+	Damage string   // why the member must not run on its data: DamageFiles, DamageDiffers or DamageOld
+	Heals  bool     // Blocked: the node asks the leader to remove its member
+	Healed *Healing // Expel: the node gives up its data in order to heal
+
 	took     []TookOver // the take-overs of the node's cluster after this plan; nil if no answer has them
 	yields   *Yield     // Blocked
 	released bool       // the node no longer yields to another cluster
@@ -192,6 +206,7 @@ type Reason struct {
 	Theirs string         // the other node's value
 	Roster Hash
 	For    time.Duration // how long the condition has lasted, if known
+	Cure   string        // advice that depends on what the other nodes have
 }
 
 // A NodeRef identifies a node in messages for operators.

@@ -33,7 +33,9 @@ const (
 var (
 	apart = []string{"no-quorum", "unserved", "leader-unreachable", "leader-missing", "leader-silent", "members-silent", "quorum-missing", "asking-first"}
 	slow  = []string{"member-slow", "overloaded"}
-	full  = []string{"space-low", "leader-space-low", "files-behind", "files-copies"}
+	// noticed are the problems that may be the first sign of a flipped bit.
+	noticed = []string{"data-corrupt", "data-differs", "data-damaged", "healing"}
+	full    = []string{"space-low", "leader-space-low", "files-behind", "files-copies"}
 )
 
 // naming has the codes that name a cause: on its victim, and on the others. Those cannot tell a voter that
@@ -51,7 +53,8 @@ var naming = map[string]struct{ own, others []string }{
 var blaming = []struct {
 	codes, causes []string
 }{
-	{[]string{"damaged", "corrupt", "data-lost", "data-other", "data-unknown", "data-gone", "disk-old", "disk-copied", "id-twice"}, []string{Damage, BrokenDisk}},
+	{[]string{"damaged", "corrupt", "data-lost", "data-other", "data-unknown", "data-gone", "disk-old", "disk-copied", "id-twice", "data-differs", "history-", "healing"},
+		[]string{Damage, BrokenDisk}},
 	{[]string{"space-low"}, []string{DiskLow, DiskFull}},
 	{[]string{"quota-exceeded", "app-space"}, []string{DatabaseFull}},
 	{[]string{"app-quota"}, []string{QuotaFull}},
@@ -111,7 +114,7 @@ type truth struct {
 // blames checks that the problem with that code names a cause that the plan has.
 func (t truth) blames(o history.Op, code string) {
 	felt := t.causes.felt(o.Call, o.Return, ToForget)
-	if code == "data-corrupt" && slices.ContainsFunc(t.causes, func(c cause) bool { return c.Error == "flip bit" && c.Call < o.Call }) {
+	if slices.Contains(noticed, code) && slices.ContainsFunc(t.causes, func(c cause) bool { return c.Error == "flip bit" && c.Call < o.Call }) {
 		return // the bit stays until the members are compared, however late that is
 	}
 	fits := len(felt.harmful()) > 0 || code == Standing

@@ -123,13 +123,13 @@ func dbGone(at Dir) error {
 		return failure.Damaged(why, nil)
 	}
 	return failure.DamagedSo(why, nil,
-		"if the data directory was emptied to start from scratch, empty "+at.Log+" too; otherwise restore a snapshot into an empty data directory, or let this node join as a new member")
+		"check that the disk of the data directory is mounted; "+failure.Replace)
 }
 
 // logGone returns the error for a database without its log.
 func logGone(at Dir) error {
 	return failure.DamagedSo(fmt.Sprintf("there is a database at %s, but no log in %s", at.DB(), at.WAL()), nil,
-		"if the log has a directory of its own, set WALDir to it and check that its disk is mounted; if the log is lost, move the data directory aside and restore a snapshot, or let this node join as a new member")
+		"if the log has a directory of its own, set WALDir to it and check that its disk is mounted; "+failure.Replace)
 }
 
 // unreadable returns the error for data that cannot be read. Only some causes mean that
@@ -170,6 +170,10 @@ type Directory struct {
 	LastIndex, LastTerm uint64 // index and term of the log's last entry; an unreadable term is 0
 
 	Members []Listed // the member list in the database; after a kill the last change may be only in the log
+
+	// The entries up to Committed are committed, and Members is no older than that entry.
+	Committed uint64
+	Marks     Marks // committed entries: the last ones, and those of [Marks.Brief]
 }
 
 // Listed is one entry of the member list.
@@ -200,6 +204,7 @@ func Look(at Dir) (Directory, error) {
 		return Directory{}, unreadable("the log in", at.WAL(), err)
 	}
 	d := Directory{Log: true, ClusterID: uint64(log.cluster), MemberID: uint64(log.member), LastIndex: log.last, LastTerm: log.term}
+	d.Marks = log.marks.committed(log.commit)
 	if !hasDB {
 		d.Unborn = log.unborn()
 		return d, nil
@@ -209,5 +214,10 @@ func Look(at Dir) (Directory, error) {
 		return d, unreadable("the database", at.DB(), err)
 	}
 	d.Unborn, d.Members = unborn(db, log), db.members
+	d.Committed = min(max(log.commit, db.applied), log.last)
+	d.Marks = log.marks.committed(d.Committed)
+	if log.changed > db.applied {
+		d.Committed = min(d.Committed, db.applied)
+	}
 	return d, nil
 }

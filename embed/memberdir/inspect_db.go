@@ -1,8 +1,10 @@
 package memberdir
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -98,7 +100,7 @@ func readDB(path string) (*dbFacts, error) {
 	err := viewDB(path, func(tx *bolt.Tx) error {
 		// etcd walks over all pages when it opens the file, but on a goroutine where a
 		// panic cannot be recovered.
-		if err := tx.ForEach(func(_ []byte, b *bolt.Bucket) error { b.Stats(); return nil }); err != nil {
+		if err := tx.ForEach(func(_ []byte, b *bolt.Bucket) error { b.Stats(); return checkOrder(b) }); err != nil {
 			return err
 		}
 		return facts.read(tx)
@@ -107,6 +109,20 @@ func readDB(path string) (*dbFacts, error) {
 		return nil, err
 	}
 	return facts, nil
+}
+
+// checkOrder refuses a bucket whose keys are out of order, or cannot be found by a search. bolt checks the same when
+// etcd opens the file, and ends the process.
+func checkOrder(b *bolt.Bucket) error {
+	var last []byte
+	search := b.Cursor()
+	return b.ForEach(func(k, _ []byte) error {
+		if found, _ := search.Seek(k); bytes.Compare(last, k) >= 0 || !bytes.Equal(found, k) {
+			return errors.New("its keys are out of order")
+		}
+		last = k
+		return nil
+	})
 }
 
 // ViewDB calls look with a database that no member has open. It changes nothing, and damage becomes an error.

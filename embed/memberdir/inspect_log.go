@@ -25,6 +25,10 @@ type logFacts struct {
 	term    uint64   // the term of that entry; 0 if it is not known
 	voted   bool     // the log has a term, and perhaps a vote
 	clean   bool     // the log could be read to its end
+
+	marks   Marks  // of the entries in the last segment
+	commit  uint64 // the last entry that is known to be committed
+	changed uint64 // the last entry that changes the members
 }
 
 // readLog reads the last segment of the log. A torn write can only be there, and
@@ -88,12 +92,23 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 			return fmt.Errorf("decode log entry: %w", err)
 		}
 		l.last, l.term = e.GetIndex(), e.GetTerm() // an entry replaces all entries at or above its index
+		if l.marks = append(l.marks.before(l.last), MarkOf(&e)); e.GetType() != raftpb.EntryNormal {
+			l.changed = l.last
+		}
 	case wal.StateType:
-		l.voted = true
+		var s raftpb.HardState
+		if err := proto.Unmarshal(rec.Data, &s); err != nil {
+			return fmt.Errorf("decode log state: %w", err)
+		}
+		l.voted, l.commit = true, s.GetCommit()
 	case wal.SnapshotType:
 		var s walpb.Snapshot
 		if err := proto.Unmarshal(rec.Data, &s); err != nil {
 			return fmt.Errorf("decode log snapshot: %w", err)
+		}
+		// A copy from the leader replaces the log, whose entries may never have been committed.
+		if at, ok := l.marks.find(s.GetIndex()); s.GetIndex() > l.last || ok && l.marks[at].Term != s.GetTerm() {
+			l.marks, l.changed = Marks{{Index: s.GetIndex(), Term: s.GetTerm()}}, s.GetIndex()
 		}
 		if s.GetIndex() > l.last {
 			l.last, l.term = s.GetIndex(), s.GetTerm()

@@ -4,7 +4,6 @@ package site
 
 import (
 	"errors"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,18 +18,14 @@ import (
 // An action is a part of an advice that changes something, and the machine that it is for.
 type action struct {
 	on        *box
-	command   string // of peer, without that word; or byHand
+	command   string // of peer, without that word
 	then      string // the command that follows it, if any
 	namesLoss bool
 }
 
-// byHand stands for advice to move the data directory away.
-const byHand = "(empty the data directory)"
-
 var (
 	changes     = regexp.MustCompile(`^peer (join|leave|reset|take-over|unpair|invite|secret change|member remove|snapshot (restore|rm|save))\b`)
 	placeholder = regexp.MustCompile(`\b(FILE|NAME|CODE)\b|…`)
-	manual      = regexp.MustCompile(`empty (the )?data directory|data directory aside`)
 	machine     = regexp.MustCompile(`\bon (n\d+)\b`)
 	saysLoss    = regexp.MustCompile(`with nothing|with no data|will no longer be used`)
 )
@@ -38,16 +33,10 @@ var (
 // actions returns what a problem that b shows says to do, in its order. All faults are over when a person
 // reads it, so what is still missing is lost for good, and each "if it is lost" applies.
 func actions(b *box, p node.Problem) (all []action) {
-	for _, step := range problem.Steps(strings.ReplaceAll(p.Do, " DIR", " "+b.cfg.DataDir)) {
+	for _, step := range problem.Steps(p.Do) {
 		a := action{on: b, namesLoss: saysLoss.MatchString(step.Text)}
 		if name := machine.FindStringSubmatch(step.Text); name != nil {
 			a.on = b.s.all[slices.IndexFunc(b.s.all, func(o *box) bool { return o.Name == name[1] })]
-		} else if strings.Contains(step.Text, "the one that differs") && b.s.hurt != nil {
-			a.on = b.s.hurt
-		}
-		if manual.MatchString(step.Text) {
-			a.command = byHand
-			all = append(all, a)
 		}
 		for i, command := range step.Commands {
 			if changes.MatchString(command) && !placeholder.MatchString(command) {
@@ -102,8 +91,7 @@ func (s *site) carryOut(p node.Problem, a action) (err error) {
 	in := &incident{site: s, Step: plan.Step{Kind: "advice"}, b: b}
 	in.work()
 	defer in.over()
-	// A machine without a join list founds a new cluster on an empty directory.
-	if alone := len(s.boxes()) == 1 || a.command == byHand && unlisted(s.shape); alone || strings.HasPrefix(a.command, "take-over") || strings.HasPrefix(a.command, "snapshot restore") {
+	if alone := len(s.boxes()) == 1; alone || strings.HasPrefix(a.command, "take-over") || strings.HasPrefix(a.command, "snapshot restore") {
 		loss := history.Op{Kind: judge.Loss, Item: a.command}
 		for _, o := range s.boxes() {
 			if !o.damaged && !a.namesLoss {
@@ -113,13 +101,8 @@ func (s *site) carryOut(p node.Problem, a action) (err error) {
 		loss.Live = alone && !strings.HasPrefix(a.command, "snapshot") // an empty store knows no earlier fence
 		defer s.rec.Return(s.rec.Call(loss))
 	}
-	if a.command == byHand || strings.Contains(a.command, "--data-dir") {
+	if strings.Contains(a.command, "--data-dir") {
 		defer b.switchOff()()
-	}
-	if a.command == byHand {
-		s.say("%s: the data directory is moved away", b.Name)
-		defer b.Disk.Recount()
-		return b.Run(func() error { return errors.Join(os.RemoveAll(b.cfg.DataDir), os.RemoveAll(b.cfg.WALDir)) })
 	}
 	out, err := b.peer(a.command)
 	if _, next, ok := strings.Cut(out, "\n  peer "); ok && err == nil { // a preview ends with the line to type

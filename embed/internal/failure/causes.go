@@ -31,8 +31,11 @@ func Scarce(err error) error {
 }
 
 func Damaged(why string, cause error) error {
-	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); move the data directory aside and restore a snapshot, or let this node join as a new member")
+	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); "+Replace)
 }
+
+// Replace is the advice for data that is lost. Package node puts its own commands in its place.
+const Replace = "if the data is lost, restore a snapshot, or let this node join as a new member"
 
 // DamagedSo is like Damaged, but takes the advice as an argument.
 func DamagedSo(why string, cause error, do string) error {

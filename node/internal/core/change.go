@@ -265,7 +265,6 @@ func (n *Core) startAgain() error {
 		return err
 	}
 	if n.ID() != id { // what was known of the old data no longer applies
-		n.found.Store(nil)
 		n.SawVoters.Store(false)
 		n.leases.ForgetInherited()
 	}

@@ -87,8 +87,9 @@ func (n *Core) startCluster(ctx context.Context) error {
 	f.route = n.parts.Connect(f.Asker)
 	hadData := n.state.Started || n.state.Member
 	n.state.WALDir = cfg.WALDir // the driver saves it
+	n.Runner.saved.Store(new(n.state))
 	f.Member, err = bootstrap.StartDriver(bootstrap.DriverConfig{
-		State: n.state, Boot: boot, Save: n.Dir.SaveState,
+		State: n.state, Boot: boot, Save: n.Runner.save, Reset: resetCommand(n.Dir),
 		Own: own, Seeds: seeds, Search: search, Member: n.Runner, Ask: f.route.Ask, NextLeader: f.route.NextLeader, Gossip: f.gossip, Logger: n.Log,
 		Notify: n.noteStep,
 	})
@@ -216,7 +217,7 @@ func (n *Core) ownAddresses(ctx context.Context, listen netip.Addr, list bootstr
 		return bootstrap.Own{}, err
 	}
 	return bootstrap.Own{
-		Cluster: cfg.Cluster, Voters: cfg.Voters, JoinOnly: cfg.StartAlone, Join: list.Texts(), Is: is, Name: cfg.Name, Version: diagnosis.BuildVersion(), Database: cfg.Database,
+		Cluster: cfg.Cluster, Voters: cfg.Voters, JoinOnly: cfg.StartAlone, Manual: cfg.NoHeal, Join: list.Texts(), Is: is, Name: cfg.Name, Version: diagnosis.BuildVersion(), Database: cfg.Database,
 		Advertise: bootstrap.Founder{
 			ID: n.state.ID, Gossip: netip.AddrPortFrom(addr, uint16(p.Gossip)), RPC: netip.AddrPortFrom(addr, uint16(p.RPC)),
 			PeerURL: address.RaftURL(netip.AddrPortFrom(addr, uint16(p.Raft))),

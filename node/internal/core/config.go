@@ -27,6 +27,7 @@ type Config struct {
 	Join               []string
 	Discover           func(context.Context) ([]string, error)
 	StartAlone, Client bool
+	NoHeal             bool
 	Voters             int
 	Secret, AlsoTrust  identity.Source
 	Listen, Advertise  string

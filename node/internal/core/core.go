@@ -89,7 +89,6 @@ type Core struct {
 	served       diagnosis.ServedMachines          // the served machines that this node has seen
 	beat         atomic.Int64                      // when the state loop last ran, in nanoseconds since processStart
 	phase        atomic.Value                      // a Phase
-	found        atomic.Pointer[error]             // what the corruption check found
 	led          diagnosis.Since                   // since when a raft leader has been known
 	leaderless   diagnosis.Since                   // since when the member has known no leader
 	placed       atomic.Pointer[embed.Member]      // the member for which hasPlace was true; see Settled

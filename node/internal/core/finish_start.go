@@ -18,8 +18,7 @@ import (
 )
 
 // finishStart waits for quorum, and then does the steps of a start that need quorum. It revokes the
-// leases that a killed process of this node left, compares the data with other members, and
-// corrects this member's peer URL.
+// leases that a killed process of this node left, and corrects this member's peer URL.
 func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
 	if err := n.Ready(ctx); err != nil {
 		return
@@ -30,20 +29,6 @@ func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
 		if err := n.Dir.ForgetKept(m.Status().ClusterID); err != nil {
 			n.Log.Warn("remove the kept data, which this node no longer needs: the next start tries again", "err", err)
 		}
-	}
-	// The check takes no ctx. A silent member delays it for seconds, and it blocks for ever if
-	// this member has died. So it runs on its own goroutine.
-	checked := make(chan error, 1)
-	go func() { checked <- m.CheckCorruption() }()
-	select {
-	case err := <-checked:
-		if errors.Is(err, embed.ErrDamaged) && ctx.Err() == nil {
-			n.found.Store(&err)
-		} else if err == nil {
-			n.found.Store(nil) // damage found in an earlier member's data no longer applies
-		}
-	case <-ctx.Done():
-		return
 	}
 	n.publishAddress(ctx, m)
 }
@@ -88,6 +73,9 @@ func (n *Core) publishAddress(ctx context.Context, m *embed.Member) {
 
 // RevokeInherited frees what a killed process of this node held.
 func (n *Core) RevokeInherited(ctx context.Context) {
+	if n.Runner.oldDisk.Load() { // the process that wrote the list may live, on another copy of this disk
+		n.leases.ForgetInherited()
+	}
 	old := n.leases.Inherited()
 	if len(old) == 0 {
 		return

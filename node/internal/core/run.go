@@ -27,6 +27,7 @@ func (n *Core) run(ctx context.Context) {
 	defer t.Stop()
 	n.reporter.Begin()
 	var served *embed.Member
+	alarmed := false
 	for {
 		n.beat.Store(int64(time.Since(processStart)))
 		m, exchanged := n.Runner.Current()
@@ -91,7 +92,8 @@ func (n *Core) run(ctx context.Context) {
 		case <-lost:
 			n.Cluster().Driver.Hurry() // to see which nodes still answer
 		case <-t.C:
-			if now.InDoubt() {
+			if now.InDoubt() || n.Cluster() != nil && n.Runner.Alarmed() != alarmed {
+				alarmed = n.Runner.Alarmed()
 				n.Cluster().Driver.Hurry()
 			}
 			if n.Identity.Renew() {
@@ -103,9 +105,9 @@ func (n *Core) run(ctx context.Context) {
 }
 
 // fatal tells the program that the member has died. A removed member is not reported, because its
-// node keeps running.
+// node keeps running. Nor is a damaged one that can heal.
 func (n *Core) fatal(err error) {
-	if n.cfg.OnFatal != nil && !errors.Is(err, embed.ErrRemoved) {
+	if n.cfg.OnFatal != nil && !errors.Is(err, embed.ErrRemoved) && !n.standsAside(err) {
 		n.cfg.OnFatal(err)
 	}
 }
@@ -140,6 +142,9 @@ const (
 // died and their answers have not blocked this node, or verdictMost has passed.
 func (n *Core) unblamed(died time.Time) bool {
 	age := time.Since(died)
+	if n.Runner.Damage() != "" { // the driver is about to block this node
+		return false
+	}
 	if age < verdictWait || age > verdictMost {
 		return age > verdictMost
 	}

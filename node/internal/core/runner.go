@@ -10,6 +10,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -30,6 +31,12 @@ type Runner struct {
 	removed atomic.Bool                      // the most recent member ended because it was taken off the list
 	empty   atomic.Bool                      // the most recent member joined a running cluster with an empty directory
 	formed  atomic.Pointer[bootstrap.Roster] // the roster on which the cluster formed; nil if it formed without this node
+
+	// For healing; see runner_heal.go.
+	log     atomic.Pointer[logReader]
+	damage  atomic.Pointer[string]          // what is wrong with the member's files
+	saved   atomic.Pointer[bootstrap.State] // the driver's state
+	oldDisk atomic.Bool                     // the disk was set back or copied before this process started
 
 	mu      sync.Mutex
 	member  *embed.Member
@@ -63,11 +70,25 @@ func (h *Runner) set(m *embed.Member, ready <-chan struct{}) {
 }
 
 // Look says what the member directory holds.
-func (h *Runner) Look() (bootstrap.MemberData, error) { return LookAt(h.n.Dir) }
+func (h *Runner) Look() (bootstrap.MemberData, error) {
+	d, err := embed.Look(embed.Config{Dir: h.n.Dir.Member(), WALDir: h.n.Dir.WAL})
+	if !errors.Is(err, embed.ErrRestartProcess) { // else the dead member knows more
+		h.readLog(stoppedLog(d))
+	}
+	data := memberData(d)
+	if h.noteDamage(err) || h.damage.Load() != nil {
+		data.Data, err = bootstrap.DataWhole, nil
+	}
+	return data, err
+}
 
 // LookAt says what the member directory of dir holds.
 func LookAt(dir datadir.Dir) (bootstrap.MemberData, error) {
 	d, err := embed.Look(embed.Config{Dir: dir.Member(), WALDir: dir.WAL})
+	return memberData(d), err
+}
+
+func memberData(d memberdir.Directory) bootstrap.MemberData {
 	data := bootstrap.MemberData{EtcdCluster: d.ClusterID, EtcdMember: d.MemberID}
 	data.End, data.List = logAndList(d)
 	if d.LastIndex > 0 {
@@ -79,7 +100,7 @@ func LookAt(dir datadir.Dir) (bootstrap.MemberData, error) {
 	case d.Log:
 		data.Data = bootstrap.DataWhole
 	}
-	return data, err
+	return data
 }
 
 // Start runs the member on the roster r, or as a single node if r is nil.
@@ -112,8 +133,10 @@ func (h *Runner) try(start func() error) error {
 
 func (h *Runner) run(ctx context.Context, c embed.Config) error {
 	h.Socket.Yield()
+	h.readLog(nil)
 	m, err := embed.Start(ctx, c)
 	if err != nil {
+		h.noteDamage(err)
 		h.Socket.Free()
 		return h.n.withAdvice(err)
 	}
@@ -126,6 +149,7 @@ func (h *Runner) run(ctx context.Context, c embed.Config) error {
 		ready = h.serving(m)
 	}
 	h.removed.Store(false)
+	h.readLog(m.History)
 	h.set(m, ready)
 	return nil
 }
@@ -212,6 +236,7 @@ func (h *Runner) letGo() {
 func (h *Runner) reset() {
 	h.letGo()
 	h.removed.Store(false)
+	h.damage.Store(nil)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.tried, h.first = make(chan struct{}), nil
@@ -258,6 +283,7 @@ func (n *Core) memberConfig(r *bootstrap.Roster) embed.Config {
 		Socket: n.Sockets.Etcd, SocketMode: n.Sockets.Mode, Meanwhile: n.Slot,
 		Tick: n.Config().Timing.Tick, Election: n.Config().Timing.Election, MinFreeBytes: diagnosis.MinFreeBytes, QuotaBytes: n.Config().Database,
 		Logger: n.Log, OnFatal: n.fatal, EtcdConfig: n.cfg.EtcdConfig, Governed: n.parts.Remove, LargeRequests: n.cfg.LargeRequests,
+		BeforeCopy: n.compareFirst,
 	}
 	if n.peerURL != "" {
 		c.PeerURL = n.peerURL

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/bootstrap"
@@ -102,7 +102,9 @@ func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 	if err != nil {
 		return bootstrap.Leading{}, fmt.Errorf("read what is wanted of the members: %w", err)
 	}
-	corrupt, err := alarmed(ctx, m, list)
+	corrupt, err := lift(ctx, m, func(id uint64) bool { // the alarm of a removed member would stop writes for ever
+		return id != 0 && !slices.ContainsFunc(list, func(x embed.MemberInfo) bool { return x.ID == id })
+	})
 	if err != nil {
 		return bootstrap.Leading{}, err
 	}
@@ -130,37 +132,6 @@ func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 		}
 	}
 	return l, nil
-}
-
-// isCorrupt reports whether etcd refuses writes because the data of a member is damaged.
-func isCorrupt(m *embed.Member) bool {
-	return slices.Contains(m.Status().Alarms, pb.AlarmType_CORRUPT.String())
-}
-
-// alarmed returns the members on the list whose data is damaged, according to etcd's alarms. An
-// alarm for a removed member would stop writes for ever, so alarmed disarms it.
-func alarmed(ctx context.Context, m *embed.Member, list []embed.MemberInfo) ([]bootstrap.RaftID, error) {
-	if !isCorrupt(m) {
-		return nil, nil
-	}
-	alarms, err := m.Client().AlarmList(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read the alarms: %w", err)
-	}
-	var ids []bootstrap.RaftID
-	for _, a := range alarms.Alarms {
-		if a.Alarm != pb.AlarmType_CORRUPT {
-			continue
-		}
-		if slices.ContainsFunc(list, func(x embed.MemberInfo) bool { return x.ID == a.MemberID }) {
-			ids = append(ids, bootstrap.RaftID(a.MemberID))
-			continue
-		}
-		if _, err := m.Client().AlarmDisarm(ctx, &clientv3.AlarmMember{MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
-			return nil, fmt.Errorf("lift the alarm of a member that is gone: %w", err)
-		}
-	}
-	return ids, nil
 }
 
 // Change makes one change of membership.
@@ -195,7 +166,8 @@ func (h *Runner) Change(ctx context.Context, s bootstrap.Step) error {
 		if err := m.Remove(ctx, id); err != nil {
 			return err
 		}
-		_, err := alarmed(ctx, m, slices.DeleteFunc(m.Members(), func(x embed.MemberInfo) bool { return x.ID == id }))
+		// An alarm without a name may have meant this member. If those that are left differ, it is raised again.
+		_, err := lift(ctx, m, func(of uint64) bool { return of == id || of == 0 })
 		return err
 	}
 	return nil
@@ -224,7 +196,11 @@ func (h *Runner) Expel(ctx context.Context) error {
 		return err
 	}
 	h.letGo()
-	return h.n.Dir.Keep(data.EtcdCluster, time.Now())
+	if err := h.n.Dir.Keep(cmp.Or(data.EtcdCluster, h.n.state.EtcdCluster), time.Now()); err != nil {
+		return err
+	}
+	h.damage.Store(nil)
+	return nil
 }
 
 // WantedByOthers returns the other voters' setting of Voters; 0 if their settings differ.
@@ -251,6 +227,3 @@ func (n *Core) Rejoin(ctx context.Context, c *Cluster) error {
 	n.Resume()
 	return nil
 }
-
-// ForgetDamage ends the problem of damaged data, after the node has given that data up.
-func (n *Core) ForgetDamage() { n.found.Store(nil) }

@@ -14,8 +14,12 @@ import (
 // another node's.
 func (n *Core) loadState() error {
 	s, found, err := ReadState(*n.Config(), n.Dir)
+	if n.state = s; found && !n.Dir.StateTwice() {
+		if err := n.saveState(); err != nil { // a node must start on a full disk too
+			n.Log.Warn("write the second copy of the state file", "err", err)
+		}
+	}
 	if found || err != nil {
-		n.state = s
 		return err
 	}
 	n.state = bootstrap.NewState()
@@ -55,13 +59,13 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 	switch {
 	case letIn && len(cfg.Join) == 0:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
-			"set Cluster, Join and Secret as they were, or give the node an empty data directory", nil)
+			"set Cluster, Join and Secret as they were; to begin with nothing: "+resetCommand(dir), nil)
 	case s.Pledge != nil && len(cfg.Join) == 0:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of cluster "+s.Pledge.Cluster, "without Join this would be a single node",
-			"set Cluster, Join and Secret as they were, or give the node an empty data directory", nil)
+			"set Cluster, Join and Secret as they were; to begin with nothing: "+resetCommand(dir), nil)
 	case s.Started && s.Pledge != nil && s.Pledge.Cluster != cfg.Cluster:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
-			"set Cluster to "+s.Pledge.Cluster+", or give the node an empty data directory: it then joins as a new node", nil)
+			"set Cluster to "+s.Pledge.Cluster+"; to join as a new node: "+resetCommand(dir), nil)
 	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
 		if dir.MemberEmpty() {
 			return false, datadir.Refuse("the data of this node is gone from "+dir.Member(), "state.json says that the node had data, but it would now start with none",

@@ -50,9 +50,6 @@ func (n *Core) Facts() diagnosis.Facts {
 	f.TTL, f.LeastTTL = n.cfg.TTL, diagnosis.LeastTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
 	f.Led, f.Leaderless = n.led.For(), n.leaderless.For()
 	f.Missed, f.Address = n.served.Problems(f.Now), n.address.Problem()
-	if err := n.found.Load(); err != nil {
-		f.Corrupt = *err
-	}
 	if ps := n.missingFiles.Load(); ps != nil {
 		f.Urgent = slices.Clone(*ps)
 	}

@@ -2,6 +2,7 @@
 // private, and does every rename in it. No other package builds a path in the directory.
 //
 //	state.json          the node's identity; see package bootstrap
+//	state.copy          the same, in case that state.json is damaged
 //	etcd/               the member's data; its log is in WAL/wal if the node has a directory for that
 //	etcd.discarded/     data that were never part of a quorum
 //	etcd.next/          data that a restore is about to put in place
@@ -28,7 +29,6 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
@@ -42,6 +42,7 @@ var (
 
 const (
 	stateName     = "state.json"
+	stateCopyName = "state.copy"
 	memberName    = "etcd"
 	logName       = "wal"
 	discardedEnd  = ".discarded"
@@ -115,17 +116,6 @@ func (d Dir) HasMember() bool {
 func (d Dir) MemberEmpty() bool {
 	_, err := os.Stat(d.join(memberName, "member"))
 	return errors.Is(err, fs.ErrNotExist)
-}
-
-// LoadState reads the state file.
-func (d Dir) LoadState() (bootstrap.State, error) { return bootstrap.LoadState(d.Path) }
-
-// SaveState replaces the state file.
-func (d Dir) SaveState(s bootstrap.State) error { return bootstrap.SaveState(d.Path, s) }
-
-// SetStateAside renames a damaged state file. The file stays for diagnosis.
-func (d Dir) SetStateAside() error {
-	return os.Rename(d.join(stateName), d.join(stateName+damagedEnd))
 }
 
 // Create makes the directory if it is missing.

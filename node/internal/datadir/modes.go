@@ -112,6 +112,10 @@ func (d Dir) GiveFiles(log *slog.Logger) {
 // node could not read the files that any other user writes.
 func (d Dir) CheckOwner() error {
 	fi, err := os.Stat(d.Path)
+	if errors.Is(err, fs.ErrNotExist) { // only the person knows which user the node will run as
+		return Refuse("there is no data directory "+d.Path, "no node has run there yet",
+			"check the name; on a new machine, make it for the user of the node, which is peer in the packages: install -d -m 0700 -o peer "+problem.Word(d.Path), err)
+	}
 	if err != nil {
 		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), "name the directory of a node", err)
 	}

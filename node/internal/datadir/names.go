@@ -39,6 +39,7 @@ var fates = []struct {
 	{tlsName, madeAnew},
 	{secretName, comesBack},
 	{stateName + damagedEnd, madeAnew},
+	{stateCopyName, comesBack},
 	{stateName, comesBack},
 
 	{nextDir, ofMachine},     // each start finishes or removes it

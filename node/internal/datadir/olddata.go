@@ -89,16 +89,18 @@ func moveTo(from, to string) error {
 }
 
 // ForgetKept deletes the data that was kept on this machine when its member was removed from
-// this cluster. The member that runs now has a copy of all that was ever acknowledged.
+// this cluster. The member that runs now has a copy of all that was ever acknowledged. The data of the last
+// healing stays, since no person has looked at it.
 func (d Dir) ForgetKept(cluster uint64) error {
 	var errs []error
+	healed := d.Healed()
 	for _, dir := range []string{d.Path, d.WAL} {
 		if dir == "" {
 			continue
 		}
 		for _, name := range named(dir, keptOf(cluster)) {
-			if there(d.join(name, stateName)) {
-				continue // Reset made this directory, and only a person may delete it
+			if name == healed || there(d.join(name, stateName)) {
+				continue // only a person may delete what Reset has kept
 			}
 			errs = append(errs, os.RemoveAll(filepath.Join(dir, name)))
 		}

@@ -78,7 +78,7 @@ const MinFreeBytes = 128 << 20
 // serves this node. A founder that was removed can also be served in this way.
 func PhaseOf(d *bootstrap.DriverStatus, served bool) Phase {
 	switch {
-	case d.Plan == bootstrap.Blocked:
+	case d.Plan == bootstrap.Blocked && !(d.Guest && served): // a damaged member stands aside
 		return Blocked
 	case d.State.Member || served:
 		return Running

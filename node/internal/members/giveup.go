@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/node/internal/core"
 )
 
@@ -36,7 +37,6 @@ func (n *Members) GiveUpData(ctx context.Context) error {
 	if err := c.Member.GiveUp(ctx, home); err != nil {
 		return fmt.Errorf("give up the data: %w", err)
 	}
-	n.ForgetDamage()
 	if err := n.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool { return !d.State.Started || d.State.RaftID != was.State.RaftID }); err != nil {
 		return n.unfinished("give up the data", err)
 	}
@@ -56,9 +56,15 @@ func GivenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 		}
 	}
 	for _, p := range d.Problems {
-		if slices.Contains([]string{"id-twice", "disk-copied", "disk-old"}, p.Code) {
-			return own, refused(p.Code, p.What, "another disk has this node's ID, so this node must join as a new one", "stop it, peer reset --data-dir DIR, and start it again")
+		if p.Code == "id-twice" || d.Damage == "" && (p.Code == "disk-copied" || p.Code == "disk-old") {
+			return own, refused(p.Code, p.What, "another disk has this node's ID, so this node must join as a new one", p.Do)
 		}
+	}
+	if d.Damage == rules.DamageOld && len(others) == 0 && !d.State.Member && d.Leader != 0 {
+		return own, nil
+	}
+	if d.Disputed && len(others) == 0 { // the person chooses the other history, with or without a majority
+		return own, nil
 	}
 	switch blocked := d.Plan == bootstrap.Blocked && d.State.Yields == nil; {
 	case !blocked && len(others) == 1:

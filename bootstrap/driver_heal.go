@@ -1,0 +1,273 @@
+package bootstrap
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// A CheckedMember is a [ChangingMember] whose log and data can be compared with those of the others. Only with
+// such a member does a node heal. History may be called from any goroutine, and Sum has its own. The other
+// calls come from the Driver's goroutine.
+type CheckedMember interface {
+	// History describes the log, whether the member runs or not, with a mark for each index in at that is
+	// committed and known. It returns nil if there is no log that can be read. It does not block.
+	History(at []uint64) *rules.History
+
+	// Damage says what is wrong with the member's files, if they have failed their checks. Look must then
+	// report DataWhole without an error. Expel ends the damage.
+	Damage() string
+
+	// Revision returns the present revision of the running member's data.
+	Revision() int64
+
+	// Sum returns a checksum of the data at that revision, which is never 0, and [rules.Check.Witness].
+	Sum(ctx context.Context, revision int64) (sum uint64, witness bool, err error)
+
+	// Agreed says that all members have reported the checksum that Sum has returned last.
+	Agreed()
+
+	// Alarmed reports whether writes are refused because members differ.
+	Alarmed() bool
+
+	// Alarm raises that alarm for the given members, or for none in particular. Without raise it lifts all of them.
+	Alarm(ctx context.Context, raise bool, odd []RaftID) error
+
+	// Unsound is called before a plan with a Damage is saved.
+	Unsound(damage string, heals bool)
+}
+
+const (
+	compareEvery = 30 * time.Minute // damage is noticed within an hour, even if one comparison fails
+	compareAgain = 5 * time.Second  // the first pause after a comparison without agreement; it doubles
+	sumWait      = 5 * time.Minute
+	aloneAfter   = 3 * time.Second // a second process with this node's ID has shown itself by then
+	toldMost     = 16
+)
+
+// checks is the Driver's part of healing and of the comparisons.
+type checks struct {
+	member CheckedMember // nil if the member is none
+
+	// For answers.
+	own   atomic.Pointer[rules.Check]
+	plan  atomic.Pointer[rules.Plan]
+	marks atomic.Pointer[[]rules.Mark] // of this log, where another one differs
+
+	// Owned by the Driver's goroutine.
+	earlier []*Answer
+	damaged time.Time // since when the plan has had a Damage
+	cancel  func()    // ends the computation of own
+	began   time.Time // of the present comparison
+	pause   time.Duration
+	alarmed bool // the present comparison began during an alarm
+	odd     bool
+	differ  *rules.Reason
+}
+
+// attest adds what the node says of its data to an answer.
+func (c *checks) attest(a *Answer) {
+	if c.member == nil {
+		return
+	}
+	if a.History = c.member.History(nil); a.History != nil && c.marks.Load() != nil {
+		a.History.Marks = append(a.History.Marks, *c.marks.Load()...)
+	}
+	if a.Runs != 0 {
+		a.Check = c.own.Load()
+	}
+	if p := c.plan.Load(); p != nil {
+		a.Damage, a.Heals = p.Damage, p.Heals
+	}
+}
+
+// seeData adds the facts about the member's log and data to the view.
+func (d *Driver) seeData() {
+	c, v := &d.checks, &d.view
+	if c.member == nil {
+		return
+	}
+	var theirs []rules.Mark
+	var at []uint64
+	own := c.member.History(nil)
+	for _, n := range v.Nodes {
+		if own != nil && n.Answer != nil && n.Answer.History != nil && n.Answer.History.Cluster == own.Cluster {
+			theirs = append(theirs, n.Answer.History.Marks...)
+		}
+	}
+	for _, m := range theirs {
+		at = append(at, m.Index)
+	}
+	v.Checked, v.Log, v.Earlier, v.Odd, v.Damaged, v.Now = true, c.member.History(at), c.earlier, c.odd && d.running, c.member.Damage(), time.Now()
+	v.Alone = d.plan.Damage != "" && time.Since(c.damaged) >= aloneAfter && !d.twinSeen()
+	var differ []rules.Mark
+	if v.Log != nil {
+		for _, m := range v.Log.Marks {
+			if len(differ) < toldMost && slices.ContainsFunc(theirs, m.Contradicts) {
+				differ = append(differ, m)
+			}
+		}
+	}
+	c.marks.Store(&differ)
+}
+
+// twinSeen reports whether gossip has lately seen this node's ID at two addresses.
+func (d *Driver) twinSeen() bool {
+	return d.cfg.Gossip != nil && slices.ContainsFunc(d.cfg.Gossip.Conflicts(), func(c gossip.Conflict) bool {
+		return c.ID == d.state.ID && time.Since(c.Seen) < conflictFor
+	})
+}
+
+// noteDamage runs before the plan is saved: after a crash, the data is set aside without such a plan.
+func (d *Driver) noteDamage(p rules.Plan) {
+	if p.Damage != "" {
+		d.checks.member.Unsound(p.Damage, p.Healed != nil)
+	}
+}
+
+// showDamage puts the plan into the answers, and makes the others ask if it is news.
+func (d *Driver) showDamage(p rules.Plan) {
+	if p.Kind == rules.Expel {
+		p.Damage = ""
+	}
+	was := d.checks.plan.Swap(&p)
+	if was == nil {
+		was = &rules.Plan{}
+	}
+	if was.Damage == "" && p.Damage != "" {
+		d.checks.damaged = time.Now()
+	}
+	if was.Damage != p.Damage || was.Heals != p.Heals {
+		d.announce()
+	}
+}
+
+// announce makes the other nodes ask this one at once.
+func (d *Driver) announce() {
+	d.news.Add(1)
+	d.wake()
+}
+
+// standsAside reports whether other members should serve this node in the place of its damaged one. A copy of a
+// disk is not served: the programs of both machines would take themselves for one.
+func (d *Driver) standsAside() bool {
+	if d.plan.Kind == Join {
+		return d.state.Healed.Within(time.Minute, time.Now())
+	}
+	_, leader := d.members()
+	return d.plan.Damage != "" && leader != 0 && !d.cfg.Own.Manual && d.state.Yields == nil && !d.plan.Overtaken && (d.plan.Damage != rules.DamageOld || d.view.Alone)
+}
+
+// compare takes part in the comparison that the leader's node has named, and draws the conclusions.
+func (d *Driver) compare(heard []rules.Seen) {
+	c := &d.checks
+	if c.member == nil {
+		return
+	}
+	if c.earlier == nil && d.state.Member { // voters that are behind need two rounds to know it, and must not elect a leader first
+		d.wake()
+	}
+	c.earlier = []*Answer{}
+	for _, n := range heard {
+		if n.Fresh && n.Answer != nil && n.ID != d.state.ID {
+			c.earlier = append(c.earlier, n.Answer)
+		}
+	}
+	if !d.running || !d.state.Member {
+		d.beginCheck(nil)
+		c.differ = nil
+		return
+	}
+	r, leads := d.leads()
+	v := d.view
+	v.Nodes, v.Check = heard, c.own.Load()
+	found, alarmed := rules.Compare(d.state, v, r.List), c.member.Alarmed()
+	d.conclude(found, r.ID, alarmed)
+	if leads {
+		d.direct(found, alarmed)
+		return
+	}
+	for _, a := range c.earlier {
+		if a.Member == d.state.MemberOf() && a.Runs != 0 && a.Runs == r.Leader && a.Check != nil && (v.Check == nil || v.Check.ID != a.Check.ID) {
+			d.beginCheck(&rules.Check{ID: a.Check.ID, Revision: a.Check.Revision})
+			return
+		}
+	}
+}
+
+func (d *Driver) conclude(found rules.Comparison, self RaftID, alarmed bool) {
+	c := &d.checks
+	if c.odd = slices.Contains(found.Odd, self); c.odd && !d.cfg.Own.Manual {
+		d.wake()
+	}
+	if found.All {
+		c.member.Agreed()
+	}
+	was := c.differ
+	switch {
+	case found.Alarm:
+		c.differ = found.Differ
+	case found.Agree || found.Done && !alarmed:
+		c.differ = nil
+	}
+	if (was == nil) != (c.differ == nil) {
+		d.show()
+	}
+}
+
+// direct is the leader's part: it keeps etcd's alarm true, and begins the next comparison when one is due.
+func (d *Driver) direct(found rules.Comparison, alarmed bool) {
+	c := &d.checks
+	// Only a comparison that began during the alarm may lift it: the damage may be newer than an earlier one.
+	if raise := found.Alarm && !alarmed; raise || found.Agree && alarmed && c.alarmed {
+		ctx, cancel := context.WithTimeout(d.ctx, changeWait)
+		defer cancel()
+		if err := c.member.Alarm(ctx, raise, found.Odd); err != nil && d.ctx.Err() == nil {
+			d.log.Warn("change the alarm for damaged data", "raise", raise, "err", err)
+		}
+		c.alarmed = false
+		return
+	}
+	own, age := c.own.Load(), time.Since(c.began)
+	failed := own != nil && (own.Failed || slices.ContainsFunc(c.earlier, func(a *Answer) bool { return a.Check != nil && a.Check.ID == own.ID && a.Check.Failed }))
+	switch {
+	case own == nil, age >= compareEvery, alarmed && !c.alarmed:
+		c.pause = compareAgain
+	case (failed || alarmed) && found.Done && age >= c.pause:
+		c.pause = min(max(2*c.pause, compareAgain), compareEvery)
+	default:
+		return
+	}
+	d.beginCheck(&rules.Check{ID: RaftID(rand.Uint64()), Revision: c.member.Revision()})
+	d.announce()
+}
+
+// beginCheck makes that check this member's, and computes its sum. nil ends the present one.
+func (d *Driver) beginCheck(next *rules.Check) {
+	c := &d.checks
+	if c.cancel != nil {
+		c.cancel()
+	}
+	c.cancel, c.odd = nil, false
+	if c.own.Store(next); next == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(d.ctx, sumWait)
+	c.cancel, c.began, c.alarmed = cancel, time.Now(), c.member.Alarmed()
+	d.wg.Go(func() {
+		done := *next
+		var err error
+		if done.Sum, done.Witness, err = c.member.Sum(ctx, next.Revision); err != nil {
+			d.log.Debug("compute the checksum of the data", "revision", next.Revision, "err", err)
+			done.Sum, done.Failed = 0, true
+		}
+		if c.own.CompareAndSwap(next, &done) {
+			d.announce()
+		}
+	})
+}

@@ -1,0 +1,192 @@
+package rules
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// A member whose data cannot be trusted stops. If the other voters alone have all committed writes, it heals: they
+// remove it, it moves its data aside, and it joins again. DESIGN.md says why each condition is needed.
+
+// The kinds of damage, in [Answer.Damage] and [Healing].
+const (
+	DamageFiles   = "files"   // its files fail their checks, or its log lacks entries that it has acknowledged
+	DamageDiffers = "differs" // a majority has other data
+	DamageOld     = "old"     // the others have seen later starts of this node
+)
+
+// HealsEvery is the least time between two healings of one machine, since its disk may be dying.
+const HealsEvery = 24 * time.Hour
+
+// A Healing records that a node has given up its data by itself.
+type Healing struct {
+	At     int64  `json:"at"` // in seconds since 1970, by that node's clock
+	Damage string `json:"damage"`
+}
+
+// Within reports whether the healing was less than d before now. It holds for d into the future too: a clock that
+// is a little behind must not allow the next healing, and one that was far ahead must not forbid it for years.
+func (h *Healing) Within(d time.Duration, now time.Time) bool {
+	return h != nil && now.Sub(time.Unix(h.At, 0)).Abs() < d
+}
+
+// oldDisk reports whether the reasons of blocked say only that the disk may be an earlier state of itself.
+func oldDisk(why []Reason) bool {
+	return why != nil && !slices.ContainsFunc(why, func(r Reason) bool { return r.Code != "disk-old" && r.Code != "disk-copied" })
+}
+
+// damage returns the kind of damage, and the reason that describes it. why is the result of blocked.
+func (d *decision) damage(why []Reason) (string, Reason) {
+	s, v := d.s, d.v
+	switch {
+	case !v.Checked || s.Cluster() == (Hash{}):
+	case oldDisk(why):
+		return DamageOld, why[0]
+	case why != nil || !s.Started:
+	case s.Differs || v.Odd && !v.Manual:
+		return DamageDiffers, Reason{Code: "data-differs"}
+	case v.Damaged != "":
+		return DamageFiles, Reason{Code: "data-damaged", Theirs: v.Damaged}
+	}
+	return "", Reason{}
+}
+
+// heal decides for a node with that damage.
+func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
+	lead, obstacle := d.mayHeal(damage)
+	if obstacle != "" {
+		r.Cure = d.cure(damage, obstacle)
+		return Blocked, []Reason{r}
+	}
+	healing := []Reason{{Code: "healing", Theirs: r.Problem().What + ": " + r.Problem().Why}}
+	if _, listed := lead.entry(d.s.ID); listed {
+		d.plan.Heals = true
+		return Blocked, healing
+	}
+	d.plan.Home, d.plan.Healed = d.s.Cluster(), &Healing{At: d.v.Now.Unix(), Damage: damage}
+	return Expel, healing
+}
+
+// mayHeal returns the leader's answer, and what keeps this node from healing, if anything does.
+func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
+	s, v := d.s, d.v
+	lead = d.leader()
+	switch {
+	case v.Manual:
+		return lead, "healing is switched off"
+	case v.Runs:
+		return lead, "the member is stopping"
+	case lead == nil:
+		return lead, "the other voters have no leader"
+	case lead.History == nil:
+		return lead, "another machine has an older version"
+	case s.EtcdCluster != 0 && uint64(lead.History.Cluster) != s.EtcdCluster:
+		return lead, "the other machines have the data of another cluster"
+	case v.Log != nil && (v.Log.Committed > lead.History.End || v.Log.parts(lead.History) != 0):
+		return lead, "this machine has writes that the others lack"
+	case damage == DamageOld && !v.Alone:
+		return lead, "a copy of this disk may run elsewhere"
+	case d.healedLately():
+		return lead, "this machine has healed less than a day ago, so its disk may be dying"
+	}
+	g := governing{decision: *d, home: s.Cluster()}
+	voters, well := 0, 0
+	for _, e := range lead.List {
+		if e.Learner {
+			continue
+		}
+		voters++
+		if a := g.of(e.Node); a != nil && a.Runs == e.ID && a.Leader == lead.Runs && a.Damage == "" {
+			if well++; a.Version != Tidy(v.Version, maxVersion) {
+				return lead, "the machines have different versions"
+			}
+		}
+	}
+	if well < Quorum(voters) {
+		return lead, "the other voters that work are no majority"
+	}
+	return lead, ""
+}
+
+// healedLately asks the others too, since this node's own record is lost when its disk is set back.
+func (d *decision) healedLately() bool {
+	for i := range d.v.Nodes {
+		if a := d.answer(i); a != nil && slices.ContainsFunc(a.Known, func(k Counter) bool {
+			return k.ID == d.s.ID && k.Healed != 0 && (&Healing{At: k.Healed}).Within(HealsEvery, d.v.Now)
+		}) {
+			return true
+		}
+	}
+	return d.s.Healed.Within(HealsEvery, d.v.Now)
+}
+
+// cure returns what a person can do for a node that cannot heal. It never names a step that loses a write which
+// a machine that answers still has.
+func (d *decision) cure(damage, obstacle string) string {
+	if d.leader() != nil {
+		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"
+	}
+	var best *Answer
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.Member == d.s.Cluster() && a.Damage == "" && (best == nil || a.end() > best.end()) {
+			best = a
+		}
+	}
+	const first = "start the machines that are missing, and it heals by itself if the other voters are a majority; otherwise "
+	switch {
+	case best != nil:
+		return first + "go on with the data that is left: peer take-over on " + cmp.Or(best.Name, best.ID)
+	case damage == DamageFiles:
+		return first + "see which machine has data: peer status there; if none has, restore a snapshot as \"All machines are lost\" in docs/operations.md says"
+	}
+	return first + "see which machine has data: peer status there; if all others are lost for good, go on with this data: peer take-over"
+}
+
+// renew returns the state with counters above all that a later state of its disk can have had. The node is then
+// no old copy any more, and never enters under a raft ID that it may have voted with. Each admission raises the
+// start counter, and the raft ID by at most 2⁴⁴. The margin is for starts that only a silent node has seen.
+func (s State) renew() State {
+	const margin = 64
+	lost := max(s.Doubt, s.Starts) - s.Starts + margin
+	s.Starts += lost
+	s.RaftID += RaftID(min(lost, 1024)) << 44
+	return s
+}
+
+// healer returns the step that removes a member which asks for it in order to heal. Only one heals at a time: none
+// while a vote is missing from the list, or while another node gets its copy or waits for one. The list shows that
+// to each later leader too, and no write is needed, which etcd's alarm would refuse.
+func (g *governing) healer() Step {
+	var asks []ListEntry
+	for i := range g.v.Nodes {
+		if a := g.fresh(i); a != nil && a.Heals && a.Runs == 0 && cmp.Or(a.Home, a.Member) == g.home {
+			e, listed := onList(g.l.List, a.ID)
+			if !listed { // it was removed a moment ago
+				return Step{}
+			}
+			asks = append(asks, e)
+		}
+	}
+	if asks == nil {
+		return Step{}
+	}
+	e, well := asks[0], 0
+	if at := slices.IndexFunc(asks, func(x ListEntry) bool { return x.Learner }); at >= 0 { // a learner holds the only place for a copy
+		e = asks[at]
+	}
+	for _, o := range g.voters {
+		if o.Node == g.s.ID || o.ID != e.ID && o.Near && g.alive(o) {
+			well++
+		}
+	}
+	n := len(g.voters)
+	copying := len(g.learners) == 0 && len(g.waiting) > 0 || slices.ContainsFunc(g.learners, func(l ListEntry) bool {
+		a := g.of(l.Node)
+		return !l.Near && a != nil && a.Damage == ""
+	})
+	if well < Quorum(n) || !e.Learner && (copying || n%2 == 0 && n < g.want) {
+		return Step{}
+	}
+	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: "heals"}
+}

@@ -1,0 +1,58 @@
+package rules
+
+import (
+	"fmt"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// healTexts has the texts for the reasons that concern damaged and old data.
+var healTexts = map[string]func(Reason) problem.Problem{
+	"healing": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this machine heals itself with a fresh copy of the data", Why: r.Theirs,
+			Do: "nothing: the other machines serve its programs meanwhile, and its old data is kept"}
+	},
+	"data-damaged": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this machine's data is damaged", Why: r.Theirs, Do: r.cure("look at the other machines: peer status there")}
+	},
+	"data-differs": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this machine's data is damaged", Why: "it differs from the data on which a majority of the machines agree",
+			Do: r.cure("look at the other machines: peer status there")}
+	},
+	"data-corrupt": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the data of " + r.names() + " differs from that of " + r.Theirs, Why: "a disk has damaged it; writes are refused until one side is given up",
+			Do: "look for disk errors on these machines: dmesg; " + r.Cure}
+	},
+	"history-lost": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this machine has stopped, because it lacks writes that " + r.names() + " has",
+			Why: "its disk was set back to an earlier state, or has lost the end of its log; it lacks " + writes(r.Want),
+			Do:  "to lose nothing: peer take-over on " + r.names() + "; if that machine is lost for good, go on with this one, and these writes will no longer be used: peer take-over"}
+	},
+	"history-lost-there": func(r Reason) problem.Problem {
+		return problem.Problem{What: r.names() + " has stopped, because it lacks writes that this machine has",
+			Why: "its disk was set back to an earlier state, or has lost the end of its log; it lacks " + writes(r.Have),
+			Do:  "go on with the data of this machine, which loses nothing: peer take-over"}
+	},
+	"history-differs": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this machine has stopped, because its history contradicts that of " + r.names(),
+			Why: "a disk was set back to an earlier state, and work went on from there; since then each side has made changes that the other lacks",
+			Do: "choose whose data to use; to use that of " + r.names() + ", so that the last " + writes(r.Have) + " of this machine will no longer be used: peer join --give-up-data" +
+				"; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"}
+	},
+	"history-differs-there": func(r Reason) problem.Problem {
+		return problem.Problem{What: "the history of " + r.names() + " contradicts that of this machine",
+			Why: "a disk was set back to an earlier state, and work went on from there; only that machine has its last " + writes(r.Want) + ", and it lacks the last " + writes(r.Have) + " of this one",
+			Do:  "go to " + r.names() + " and choose there whose data to use: peer status there"}
+	},
+}
+
+// cure returns the advice that fits the other machines' answers, or else the general one.
+func (r Reason) cure(general string) string {
+	if r.Cure != "" {
+		return r.Cure
+	}
+	return general
+}
+
+// writes counts log entries, which also include the grants of leases. The logs may have parted earlier than is known.
+func writes(n int) string { return fmt.Sprintf("%d or more writes", n) }

@@ -1,0 +1,266 @@
+package rules
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/extent"
+)
+
+// A box is one machine of the search. Its data is a set of faults: 0 is the right data, and each flipped bit
+// adds one that a copy inherits.
+type box struct {
+	data            uint8
+	witness         bool
+	runs            bool
+	listed, learner bool
+	member          bool // it has data
+	differs, asks   bool
+	healed          bool
+}
+
+type site struct {
+	n, want int
+	boxes   [6]box
+	leader  int
+	flips   int
+	copies  int
+}
+
+var searchNow = time.Unix(1_800_000_000, 0)
+
+func (w site) list() (l []ListEntry) {
+	for i, b := range w.boxes[:w.n] {
+		if b.listed {
+			l = append(l, ListEntry{ID: RaftID(i + 1), Node: healID(i), URL: healView(i).Advertise.PeerURL, Learner: b.learner, Near: b.runs})
+		}
+	}
+	return l
+}
+
+func (w site) count(is func(box) bool) (n int) {
+	for _, b := range w.boxes[:w.n] {
+		if is(b) {
+			n++
+		}
+	}
+	return n
+}
+
+func votes(b box) bool { return b.listed && !b.learner }
+
+func (w site) led() bool {
+	b := w.boxes[w.leader]
+	return b.runs && votes(b) && w.count(func(b box) bool { return b.runs && votes(b) }) >= Quorum(w.count(votes))
+}
+
+func (w site) state(i int) State {
+	s, b := healState(i), w.boxes[i]
+	s.Started, s.Member, s.Differs = b.member, b.member, b.differs
+	if b.healed {
+		s.Healed = &Healing{At: searchNow.Unix() - 60}
+	}
+	return s
+}
+
+// view returns what the node i hears in a round, in which each member that runs has computed its sum.
+func (w site) view(i int) View {
+	check := func(b box) *Check { return &Check{ID: 1, Sum: 1 + uint64(b.data), Witness: b.witness} }
+	log := func(j int) *History { return &History{Cluster: 9, Member: RaftID(j + 1)} }
+	v := healView(i)
+	v.Voters, v.Now, v.Runs, v.Log, v.Check = w.want, searchNow, w.boxes[i].runs, log(i), check(w.boxes[i])
+	for j, b := range w.boxes[:w.n] {
+		own := healView(j).Own
+		own.Voters = w.want
+		a := Attest(w.state(j), own)
+		a.Changes, a.History, a.Heals = true, log(j), b.asks
+		if b.differs {
+			a.Damage = DamageDiffers
+		}
+		if b.runs {
+			a.Runs, a.List, a.Check = RaftID(j+1), w.list(), check(b)
+		}
+		if b.runs && w.led() {
+			a.Leader = RaftID(w.leader + 1)
+		}
+		if j != i {
+			v.Nodes = append(v.Nodes, heard(&a)...)
+		}
+	}
+	return v
+}
+
+// next calls visit with each site that one event leads to. It returns a promise that is broken, or "".
+func (w site) next(visit func(site)) string {
+	with := func(i int, change func(*site, *box)) {
+		next := w
+		change(&next, &next.boxes[i])
+		visit(next)
+	}
+	for i, b := range w.boxes[:w.n] {
+		if b.member && w.flips < 2 {
+			with(i, func(w *site, b *box) { w.flips++; b.data |= uint8(w.flips) })
+		}
+		if b.runs && votes(b) {
+			with(i, func(w *site, _ *box) { w.leader = i })
+		}
+		if b.listed && !b.differs && w.led() && i != w.leader && (!b.member || w.copies < 2) {
+			with(i, func(w *site, b *box) {
+				if b.member {
+					w.copies++
+				}
+				b.data, b.witness, b.member, b.runs = w.boxes[w.leader].data, false, true, true
+			})
+		}
+		if !b.member {
+			continue
+		}
+		v := w.view(i)
+		if b.runs && w.led() {
+			found := Compare(w.state(i), v, w.list())
+			if found.Agree && w.count(func(o box) bool { return o.runs && o.data != b.data }) > 0 {
+				return "members that differ are said to agree"
+			}
+			if found.Differ != nil && !found.Alarm && found.Odd == nil {
+				return "members differ, and nothing happens"
+			}
+			if found.All {
+				with(i, func(w *site, _ *box) {
+					for j := range w.boxes[:w.n] {
+						w.boxes[j].witness = w.boxes[j].runs
+					}
+				})
+			}
+			v.Odd = slices.Contains(found.Odd, RaftID(i+1))
+		}
+		p := Decide(w.state(i), v)
+		switch {
+		case p.Damage != "" && b.data == 0:
+			return "the right data is called damaged"
+		case p.Kind == Expel && b.listed:
+			return "data is set aside before its member is removed"
+		case p.Kind == Expel && b.healed:
+			return "a machine heals twice in a day"
+		case p.Kind == Expel:
+			with(i, func(_ *site, b *box) { *b = box{healed: p.Healed != nil} })
+		case p.Kind == Blocked:
+			with(i, func(w *site, b *box) { b.runs, b.asks, b.differs = false, p.Heals, Apply(w.state(i), p).Differs })
+		}
+	}
+	if !w.led() {
+		return ""
+	}
+	step, _ := Govern(w.state(w.leader), w.view(w.leader), Leading{List: w.list(), Voters: w.want})
+	i := slices.IndexFunc([]int{0, 1, 2, 3, 4, 5}, func(i int) bool { return healID(i) == step.Node })
+	switch step.Kind {
+	case StepAdmit:
+		with(i, func(_ *site, b *box) { b.listed, b.learner = true, true })
+	case StepPromote:
+		with(i, func(_ *site, b *box) { b.learner = false })
+	case StepRemove:
+		if step.Why == "heals" && !w.boxes[i].learner && w.count(func(b box) bool { return b.asks && !b.listed || !b.member && b.listed })+w.want-w.count(votes) > 0 {
+			return "two voters heal at once"
+		}
+		if step.Why == "heals" {
+			with(i, func(_ *site, b *box) { b.listed, b.learner = false, false })
+		}
+	}
+	return ""
+}
+
+// TestSearchHealing tries each order of flipped bits, copies from the leader, changes of the leader, comparisons
+// and steps of a healing. Nodes and leaders do what Compare, Decide, Apply and Govern say.
+func TestSearchHealing(t *testing.T) {
+	for _, shape := range []struct {
+		voters, copies int
+		heals          bool
+	}{{1, 1, false}, {2, 0, false}, {2, 1, true}, {3, 0, true}, {3, 1, true}, {5, 0, true}} {
+		t.Run(fmt.Sprintf("%d voters and %d copies", shape.voters, shape.copies), func(t *testing.T) {
+			first := site{n: shape.voters + shape.copies, want: shape.voters}
+			for i := range first.n {
+				first.boxes[i] = box{witness: true, runs: true, listed: true, learner: i >= shape.voters, member: true}
+			}
+			if first.n > 3 {
+				extent.Long(t)
+			}
+			if first.n > 4 || first.n > 3 && !extent.All() { // no copies but those of a healing
+				first.copies = 2
+			}
+			seen, todo, whole := map[site]bool{first: true}, []site{first}, false
+			for ; len(todo) > 0; todo = todo[1:] {
+				w := todo[0]
+				// All agree on a fault that each has copied, so nobody can know of it any more.
+				if w.count(func(b box) bool { return b.data != 0 && b.witness }) > w.flips {
+					continue
+				}
+				whole = whole || w.count(func(b box) bool { return b.healed }) > 0 && w.count(votes) == w.want && w.count(func(b box) bool { return b.runs && b.data == 0 }) == w.n
+				broken := w.next(func(next site) {
+					if !seen[next] {
+						seen[next], todo = true, append(todo, next)
+					}
+				})
+				if broken != "" {
+					t.Fatalf("%s: %+v", broken, w)
+				}
+			}
+			if t.Log(len(seen), "states"); whole != shape.heals {
+				t.Errorf("whole again after a healing: %t", whole)
+			}
+		})
+	}
+}
+
+// Each condition keeps a member with damaged files from healing, and its problem then says so.
+func TestWhatKeepsFromHealing(t *testing.T) {
+	lately := searchNow.Add(-23 * time.Hour).Unix()
+	for name, change := range map[string]func(*State, *View){
+		"":                  func(*State, *View) {},
+		"switched off":      func(_ *State, v *View) { v.Manual = true },
+		"it still runs":     func(_ *State, v *View) { v.Runs = true },
+		"no majority":       func(_ *State, v *View) { v.Nodes = v.Nodes[:1] },
+		"no leader":         func(_ *State, v *View) { v.Nodes[0].Answer.Leader = 0 },
+		"an older build":    func(_ *State, v *View) { v.Nodes[0].Answer.History = nil },
+		"another version":   func(_ *State, v *View) { v.Nodes[1].Answer.Version = "2" },
+		"another cluster":   func(_ *State, v *View) { v.Nodes[0].Answer.History.Cluster = 10 },
+		"a longer log":      func(_ *State, v *View) { v.Log.Committed, v.Log.End = 1, 1 },
+		"healed lately":     func(s *State, _ *View) { s.Healed = &Healing{At: lately} },
+		"the others recall": func(s *State, v *View) { v.Nodes[1].Answer.Known = []Counter{{ID: s.ID, Healed: lately}} },
+		"a copy may run":    func(s *State, _ *View) { s.Doubt = s.Starts + 1 },
+		"id-twice": func(s *State, v *View) {
+			v.Alone, v.Nodes = true, append(v.Nodes, heard(&Answer{ID: s.ID, Boot: "other"})...)
+		},
+	} {
+		w := site{n: 3, want: 3}
+		for i := range 3 {
+			w.boxes[i] = box{runs: i < 2, listed: true, member: true}
+		}
+		s, v := w.state(2), w.view(2)
+		v.Damaged = "a page is unreadable"
+		change(&s, &v)
+		if p := Decide(s, v); p.Kind != Blocked || p.Heals != (name == "") || (p.Waiting[0].Code == "healing") != p.Heals {
+			t.Errorf("%s: %+v", name, p)
+		}
+	}
+}
+
+// A disk that was set back has forgotten under which raft IDs it voted, and when it healed.
+func TestOldDiskHeals(t *testing.T) {
+	w := site{n: 3, want: 3}
+	w.boxes[0], w.boxes[1] = box{runs: true, listed: true, member: true}, box{runs: true, listed: true, member: true}
+	w.boxes[2].member = true
+	s, v := w.state(2), w.view(2)
+	later := KnownNode{ID: s.ID, Starts: s.Starts + 3, Boots: []string{"later"}}
+	v.Alone, v.Nodes[0].Answer.Known = true, []Counter{{ID: later.ID, Starts: later.Starts, Boots: later.Boots}}
+	healed := Apply(s, Decide(s, v))
+	if healed.Member || healed.Healed == nil || healed.Starts <= later.Starts || healed.RaftID < s.RaftID+3<<44 {
+		t.Fatalf("%+v", healed)
+	}
+	answer := Attest(healed, v.Own)
+	other := Learn(State{ID: healID(0), Peers: []KnownNode{later}}, heard(&answer))
+	old := Attest(s, v.Own)
+	if known := Attest(Learn(other, heard(&old)), v.Own).Known; known[0].Healed != searchNow.Unix() {
+		t.Errorf("the others forget the healing: %+v", known)
+	}
+}

@@ -1,0 +1,107 @@
+package embed
+
+import (
+	"sort"
+	"sync"
+
+	"github.com/quorate/quorate/embed/memberdir"
+)
+
+// history remembers what History has found, since raft keeps only the last entries in memory.
+type history struct {
+	mu    sync.Mutex
+	seen  uint64          // the applied index at the last call
+	brief memberdir.Marks // see [memberdir.Marks.Brief]
+}
+
+// History describes the member's log as [Look] does for a stopped member. Its marks are the brief ones, followed by
+// those of at that are committed and still in memory. It never blocks, and also works after the member has ended.
+// ok is false if this version of etcd hides its log.
+func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
+	if m.private.log == nil {
+		return log, false
+	}
+	h := &m.history
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.extend(m, m.stored())
+	log = memberdir.Directory{Log: true, ClusterID: uint64(m.srv.Cluster().ID()), MemberID: uint64(m.srv.MemberID()), Marks: append(memberdir.Marks(nil), h.brief...)}
+	for _, index := range at {
+		if n := len(h.brief); n > 0 && index < h.brief[n-1].Index {
+			if mark, ok := m.mark(index); ok {
+				log.Marks = append(log.Marks, mark)
+			}
+		}
+	}
+	sample := m.samples.last.Load()
+	log.Committed = sample.applied
+	for _, x := range sample.members {
+		log.Members = append(log.Members, memberdir.Listed{ID: x.ID, Name: x.Name, Learner: x.Learner})
+	}
+	log.LastIndex, _ = m.private.log.LastIndex() // raft acknowledges an entry only after it is here
+	return log, true
+}
+
+// stored returns an index up to which the log in memory has committed entries, or 0. The applied index alone is
+// not enough: etcd applies entries while it stores them, and the log may still have those that they replace. An
+// entry with the term of an applied one is the right one. etcd publishes that term a moment after the index, so
+// the newest entry counts only at the second look.
+func (m *Member) stored() uint64 {
+	applied := m.srv.AppliedIndex()
+	index := applied
+	if applied != m.history.seen && applied > 0 {
+		index--
+	}
+	m.history.seen = applied
+	if term, err := m.private.log.Term(index); err != nil || term != m.srv.Term() {
+		return 0
+	}
+	return index
+}
+
+// extend adds the first entry of each new term, and the entry at the index last.
+func (h *history) extend(m *Member, last uint64) {
+	from, _ := m.private.log.FirstIndex()
+	from = max(from-1, 1) // the term of the entry before the first is known too
+	if n := len(h.brief); n > 0 {
+		from = max(from, h.brief[n-1].Index+1)
+	}
+	for from <= last {
+		first, ok := m.mark(from)
+		if !ok {
+			break // the log was cut meanwhile
+		}
+		h.brief = append(h.brief, first)
+		from += uint64(sort.Search(int(last-from+1), func(i int) bool {
+			term, err := m.private.log.Term(from + uint64(i))
+			return err == nil && term > first.Term
+		}))
+	}
+	if mark, ok := m.mark(last); ok && len(h.brief) > 0 && h.brief[len(h.brief)-1].Index < last {
+		h.brief = append(h.brief, mark)
+	}
+	h.brief = h.brief.Brief()
+}
+
+// mark returns the mark of a committed entry.
+func (m *Member) mark(index uint64) (memberdir.Mark, bool) {
+	term, err := m.private.log.Term(index)
+	if err != nil || index == 0 {
+		return memberdir.Mark{}, false
+	}
+	if e, err := m.private.log.Entries(index, index+1, 0); err == nil && len(e) == 1 {
+		return memberdir.MarkOf(e[0]), true
+	}
+	return memberdir.Mark{Index: index, Term: term}, true
+}
+
+// fillSnapshot gives a young log a snapshot, as it gets after 100 entries. A member whose log is longer than the
+// leader's makes raft send one, and raft ends the process if there is none. That happens if the leader's disk was set
+// back. etcd uses only the index of a snapshot in memory, and makes the one that it sends anew.
+func (m *Member) fillSnapshot() {
+	if log := m.private.log; log != nil && m.srv.AppliedIndex() > 0 { // etcd has read the snapshot of its start
+		if _, err := log.Term(1); err == nil {
+			_, _ = log.CreateSnapshot(1, nil, nil) // it fails only if there is one
+		}
+	}
+}

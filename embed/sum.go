@@ -1,0 +1,176 @@
+package embed
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash"
+	"hash/crc32"
+	"net/http"
+	"runtime/debug"
+	"sync"
+
+	"go.etcd.io/etcd/pkg/v3/traceutil"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.uber.org/zap"
+)
+
+// etcd's own hash covers the history too, so it depends on when a member has compacted. It also blocks all writes
+// while it reads. Sum covers the keys and values at one revision, and reads them in short stints.
+const (
+	sumKeys  = 1000
+	sumBytes = 4 << 20
+
+	sumShort = 1 // the sum of data that lacks the revision
+)
+
+// witness orders the copies from the leader and the note that the data is none; see [memberdir.Dir.Witness].
+type witness struct {
+	mu      sync.Mutex
+	changes uint64 // how often a copy has begun or ended
+	copying int
+	summed  uint64 // changes when Sum last began, plus one; 0 if Agreed has nothing to do
+}
+
+// Sum returns a checksum of all keys and values at a revision that some member has reached. Members with the same
+// data return the same sum, which is never 0. Sum needs a quorum, and fails if the revision is compacted. It reads
+// the whole database and writes nothing. If the database cannot be read, the member dies with ErrDamaged.
+//
+// witness says that the data was not copied from another member since [Member.Agreed].
+func (m *Member) Sum(ctx context.Context, revision int64) (sum uint64, witness bool, err error) {
+	if err := m.srv.LinearizableReadNotify(ctx); err != nil {
+		return 0, false, fmt.Errorf("catch up for a checksum: %w", err)
+	}
+	w := &m.witness
+	w.mu.Lock()
+	began := w.changes
+	w.summed = 0
+	w.mu.Unlock()
+	m.cfg.dir().ReadAhead(ctx, nil)
+
+	// The reader has its own goroutine, since etcd holds that for ever if it finds damage.
+	result := make(chan error, 1)
+	h := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	m.srv.GoAttach(func() { result <- m.readAll(ctx, revision, h) })
+	select {
+	case err = <-result:
+	case <-m.life.Done():
+		return 0, false, context.Cause(m.life)
+	}
+	switch sum = 1<<32 | uint64(h.Sum32()); {
+	case errors.Is(err, mvcc.ErrFutureRev): // it has applied the same entries, with another result
+		sum = sumShort
+	case err != nil:
+		return 0, false, fmt.Errorf("read the data at revision %d: %w", revision, err)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.copying == 0 {
+		w.summed = began + 1
+	}
+	return sum, m.cfg.dir().Witness(), nil
+}
+
+func (m *Member) readAll(ctx context.Context, revision int64, h hash.Hash) (err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	for from := []byte{0}; from != nil && err == nil; {
+		var damage any
+		func() {
+			defer func() { damage = recover() }()
+			from, err = m.readSome(ctx, revision, from, h)
+		}()
+		if damage != nil {
+			m.zap().Fatal(unreadableDB, zap.Any("panic", damage))
+		}
+		if err == nil {
+			err = errors.Join(ctx.Err(), m.life.Err())
+		}
+	}
+	return err
+}
+
+// unreadableDB is the message with which a member dies if a page of its database is damaged.
+const unreadableDB = "failed to read the database"
+
+// readSome adds the keys that begin at from to h. It returns the next key, or nil after the last.
+func (m *Member) readSome(ctx context.Context, revision int64, from []byte, h hash.Hash) ([]byte, error) {
+	txn := m.srv.KV().Read(mvcc.ConcurrentReadTxMode, traceutil.TODO())
+	defer txn.End()
+	keys, err := txn.Range(ctx, from, []byte{}, mvcc.RangeOptions{Rev: revision, Limit: sumKeys + 1, FastKeysOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	var head []byte
+	read := 0
+	for i, key := range keys.KVs {
+		if i == sumKeys || read >= sumBytes {
+			return key.Key, nil
+		}
+		one, err := txn.Range(ctx, key.Key, nil, mvcc.RangeOptions{Rev: revision})
+		if err != nil {
+			return nil, err
+		}
+		for _, kv := range one.KVs {
+			head = head[:0]
+			for _, n := range []int64{int64(len(kv.Key)), int64(len(kv.Value)), kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease} {
+				head = binary.AppendVarint(head, n)
+			}
+			h.Write(append(append(head, key.Key...), kv.Key...)) // the index has its own copy of the key
+			h.Write(kv.Value)
+			read += len(kv.Value)
+		}
+	}
+	return nil, nil
+}
+
+// Agreed says that all members have the data of which Sum was last called. The member is then a witness, unless it
+// has got a copy since.
+func (m *Member) Agreed() {
+	w := &m.witness
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.summed == w.changes+1 && !m.cfg.dir().Witness() {
+		m.noteWitness()
+	}
+	w.summed = 0
+}
+
+func (m *Member) noteWitness() {
+	if err := m.cfg.dir().NoteWitness(); err != nil {
+		m.log.Warn("note that the data is no copy", "err", err)
+	}
+}
+
+// beforeCopies wraps the handler of the raft port. A copy from the leader replaces all data, so Config.BeforeCopy
+// may stop the member first.
+func (m *Member) beforeCopies(h http.Handler) http.Handler {
+	w := &m.witness
+	count := func(n int) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.changes++
+		w.copying += n
+	}
+	return http.HandlerFunc(func(out http.ResponseWriter, q *http.Request) {
+		if q.URL.Path != rafthttp.RaftSnapshotPrefix {
+			h.ServeHTTP(out, q)
+			return
+		}
+		if m.cfg.BeforeCopy != nil && m.srv.AppliedIndex() > 0 {
+			m.cfg.BeforeCopy(m.life)
+		}
+		count(1)
+		defer count(-1)
+		err := m.life.Err()
+		if err == nil {
+			err = m.cfg.dir().ForgetWitness()
+		}
+		if err != nil {
+			http.Error(out, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		h.ServeHTTP(out, q)
+	})
+}

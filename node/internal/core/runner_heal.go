@@ -1,0 +1,215 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// This file lets the driver compare the member's log and data with the others', and heal it.
+var _ bootstrap.CheckedMember = (*Runner)(nil)
+
+// A logReader describes a log, as [embed.Member.History] does.
+type logReader func(at []uint64) (memberdir.Directory, bool)
+
+// readLog makes r the source of History. It is nil while a member starts: an earlier end of the log would make
+// other nodes believe that entries are lost.
+func (h *Runner) readLog(r logReader) { h.log.Store(&r) }
+
+// stoppedLog returns the reader of a log that Look has found.
+func stoppedLog(d memberdir.Directory) logReader {
+	all := d.Marks
+	return func(at []uint64) (memberdir.Directory, bool) {
+		d := d
+		d.Marks = append(all.Brief(), all.At(at)...)
+		return d, d.Log && !d.Unborn
+	}
+}
+
+// History implements [bootstrap.CheckedMember].
+func (h *Runner) History(at []uint64) *rules.History {
+	read := h.log.Load()
+	if read == nil || *read == nil {
+		return nil
+	}
+	d, ok := (*read)(at)
+	if !ok {
+		return nil
+	}
+	log := &rules.History{Cluster: rules.RaftID(d.ClusterID), Member: rules.RaftID(d.MemberID), End: d.LastIndex, Committed: d.Committed}
+	for _, m := range d.Members {
+		if !m.Learner {
+			log.Voters = append(log.Voters, rules.RaftID(m.ID))
+		}
+	}
+	for _, m := range d.Marks {
+		log.Marks = append(log.Marks, rules.Mark(m))
+	}
+	return log
+}
+
+// standsAside reports whether the node outlives that error of its member, so that it can heal, or say which
+// machine has the data. A file that is missing altogether is no damage: its disk may not be mounted.
+func (n *Core) standsAside(err error) bool {
+	cfg := n.Config()
+	if !errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRestartProcess) || cfg.NoHeal || len(cfg.Join) == 0 {
+		return false
+	}
+	if m := n.Member(); m != nil && strings.Contains(err.Error(), "tocommit") && oneOfTwo(m) {
+		return false // the other voter has the lost entries, and sends them once this process has restarted
+	}
+	s := n.Runner.saved.Load()
+	return s != nil && s.Cluster() != (bootstrap.Hash{}) && len(s.Peers) > 0 && (memberdir.Dir{Data: n.Dir.Member(), Log: n.Dir.WAL}).Misplaced() == ""
+}
+
+// oneOfTwo reports whether the member is one of two voters.
+func oneOfTwo(m *embed.Member) bool {
+	voters := slices.DeleteFunc(m.Members(), func(x embed.MemberInfo) bool { return x.Learner })
+	return len(voters) == 2 && !m.Status().Learner
+}
+
+// save is the driver's way to the state file.
+func (h *Runner) save(s bootstrap.State) error {
+	err := h.n.Dir.SaveState(s)
+	if err == nil {
+		h.saved.Store(&s)
+	}
+	return err
+}
+
+// noteDamage records err, if the node outlives it.
+func (h *Runner) noteDamage(err error) bool {
+	if !h.n.standsAside(err) {
+		return false
+	}
+	why := err.Error()
+	if p, ok := errors.AsType[*problem.Error](err); ok {
+		why = p.Why
+	}
+	h.damage.CompareAndSwap(nil, &why)
+	return true
+}
+
+// Damage implements [bootstrap.CheckedMember].
+func (h *Runner) Damage() string {
+	if m, _ := h.Current(); m != nil {
+		h.noteDamage(m.Err())
+	}
+	if why := h.damage.Load(); why != nil {
+		return *why
+	}
+	return ""
+}
+
+// Revision implements [bootstrap.CheckedMember].
+func (h *Runner) Revision() int64 {
+	if m, _ := h.Current(); m != nil {
+		return m.Revision()
+	}
+	return 0
+}
+
+// Sum implements [bootstrap.CheckedMember].
+func (h *Runner) Sum(ctx context.Context, revision int64) (uint64, bool, error) {
+	m, _ := h.Current()
+	if m == nil || revision == 0 {
+		return 0, false, errNoMember
+	}
+	return m.Sum(ctx, revision)
+}
+
+// Agreed implements [bootstrap.CheckedMember].
+func (h *Runner) Agreed() {
+	if m, _ := h.Current(); m != nil {
+		m.Agreed()
+	}
+}
+
+// Alarmed implements [bootstrap.CheckedMember].
+func (h *Runner) Alarmed() bool {
+	m, _ := h.Current()
+	return m != nil && isCorrupt(m)
+}
+
+// isCorrupt reports whether etcd refuses writes because the data of a member is damaged.
+func isCorrupt(m *embed.Member) bool {
+	return slices.Contains(m.Status().Alarms, pb.AlarmType_CORRUPT.String())
+}
+
+// Alarm implements [bootstrap.CheckedMember].
+func (h *Runner) Alarm(ctx context.Context, raise bool, odd []bootstrap.RaftID) error {
+	m, _ := h.Current()
+	if m == nil {
+		return errNoMember
+	}
+	if !raise {
+		_, err := lift(ctx, m, func(uint64) bool { return true })
+		return err
+	}
+	if odd == nil {
+		odd = []bootstrap.RaftID{0}
+	}
+	for _, id := range odd {
+		if _, err := m.Server().Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT, MemberID: uint64(id)}); err != nil {
+			return fmt.Errorf("raise the alarm: %w", err)
+		}
+	}
+	return nil
+}
+
+// lift ends the alarms for damaged data of those members for which ends is true, and returns the other members
+// that have one. The ID is 0 if nobody knows which member is the damaged one.
+func lift(ctx context.Context, m *embed.Member, ends func(id uint64) bool) (left []bootstrap.RaftID, err error) {
+	if !isCorrupt(m) {
+		return nil, nil
+	}
+	alarms, err := m.Client().AlarmList(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read the alarms: %w", err)
+	}
+	for _, a := range alarms.Alarms {
+		switch {
+		case a.Alarm != pb.AlarmType_CORRUPT:
+		case !ends(a.MemberID):
+			left = append(left, bootstrap.RaftID(a.MemberID))
+		default:
+			if _, err := m.Client().AlarmDisarm(ctx, &clientv3.AlarmMember{MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
+				return nil, fmt.Errorf("lift the alarm: %w", err)
+			}
+		}
+	}
+	return left, nil
+}
+
+// Unsound implements [bootstrap.CheckedMember].
+func (h *Runner) Unsound(damage string, heals bool) {
+	if damage == rules.DamageOld {
+		h.oldDisk.Store(true)
+	}
+	if !heals {
+		return
+	}
+	if err := h.n.Dir.NoteHealed(); err != nil {
+		h.n.Log.Warn("note that the old data is to be kept", "err", err)
+	}
+}
+
+// compareFirst is called before a copy from the leader replaces the data. If this member has writes that the leader
+// lacks, the driver stops it meanwhile.
+func (n *Core) compareFirst(ctx context.Context) {
+	if n.Cluster() != nil {
+		n.AskOthers(ctx, time.Now(), refreshWait)
+	}
+}
