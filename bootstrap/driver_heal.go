@@ -2,6 +2,7 @@ package bootstrap
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
@@ -64,6 +65,7 @@ type checks struct {
 	damaged time.Time // since when the plan has had a Damage
 	cancel  func()    // ends the computation of own
 	began   time.Time // of the present comparison
+	covered []string  // what running returned then
 	pause   time.Duration
 	alarmed bool // the present comparison began during an alarm
 	odd     bool
@@ -235,8 +237,9 @@ func (d *Driver) direct(found rules.Comparison, alarmed bool) {
 	}
 	own, age := c.own.Load(), time.Since(c.began)
 	failed := own != nil && (own.Failed || slices.ContainsFunc(c.earlier, func(a *Answer) bool { return a.Check != nil && a.Check.ID == own.ID && a.Check.Failed }))
+	started := slices.ContainsFunc(c.running(), func(m string) bool { return !slices.Contains(c.covered, m) })
 	switch {
-	case own == nil, age >= compareEvery, alarmed && !c.alarmed:
+	case own == nil, age >= compareEvery, alarmed && !c.alarmed, started && found.Done:
 		c.pause = compareAgain
 	case (failed || alarmed) && found.Done && age >= c.pause:
 		c.pause = min(max(2*c.pause, compareAgain), compareEvery)
@@ -245,6 +248,16 @@ func (d *Driver) direct(found rules.Comparison, alarmed bool) {
 	}
 	d.beginCheck(&rules.Check{ID: RaftID(rand.Uint64()), Revision: c.member.Revision()})
 	d.announce()
+}
+
+// running names the other members that serve, each with its process.
+func (c *checks) running() (members []string) {
+	for _, a := range c.earlier {
+		if a.Runs != 0 && a.Leader != 0 && a.Member != (Hash{}) && a.History != nil {
+			members = append(members, fmt.Sprint(a.Boot, a.Runs))
+		}
+	}
+	return members
 }
 
 // beginCheck makes that check this member's, and computes its sum. nil ends the present one.
@@ -258,7 +271,7 @@ func (d *Driver) beginCheck(next *rules.Check) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(d.ctx, sumWait)
-	c.cancel, c.began, c.alarmed = cancel, time.Now(), c.member.Alarmed()
+	c.cancel, c.began, c.alarmed, c.covered = cancel, time.Now(), c.member.Alarmed(), c.running()
 	d.wg.Go(func() {
 		done := *next
 		var err error

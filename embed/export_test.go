@@ -109,3 +109,9 @@ func (m *Member) Stall() (resume func()) {
 	tx.LockOutsideApply()
 	return sync.OnceFunc(tx.Unlock)
 }
+
+// HasSnapshot reports whether raft's log in memory has a snapshot.
+func (m *Member) HasSnapshot() bool {
+	s, err := m.private.log.Snapshot()
+	return err == nil && s.GetMetadata().GetIndex() > 0
+}

@@ -60,8 +60,8 @@ func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 		return Blocked, []Reason{r}
 	}
 	healing := []Reason{{Code: "healing", Theirs: r.Problem().What + ": " + r.Problem().Why}}
-	if _, listed := lead.entry(d.s.ID); listed {
-		d.plan.Heals = true
+	if _, listed := lead.entry(d.s.ID); listed || d.v.Runs { // the log of a running member may still grow
+		d.plan.Heals = !d.v.Runs
 		return Blocked, healing
 	}
 	d.plan.Home, d.plan.Healed = d.s.Cluster(), &Healing{At: d.v.Now.Unix(), Damage: damage}
@@ -75,8 +75,6 @@ func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	switch {
 	case v.Manual:
 		return lead, "healing is switched off"
-	case v.Runs:
-		return lead, "the member is stopping"
 	case lead == nil:
 		return lead, "the other voters have no leader"
 	case lead.History == nil:

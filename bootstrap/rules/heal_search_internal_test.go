@@ -239,7 +239,7 @@ func TestWhatKeepsFromHealing(t *testing.T) {
 		s, v := w.state(2), w.view(2)
 		v.Damaged = "a page is unreadable"
 		change(&s, &v)
-		if p := Decide(s, v); p.Kind != Blocked || p.Heals != (name == "") || (p.Waiting[0].Code == "healing") != p.Heals {
+		if p := Decide(s, v); p.Kind != Blocked || p.Heals != (name == "") || (p.Waiting[0].Code == "healing") != (p.Heals || v.Runs) {
 			t.Errorf("%s: %+v", name, p)
 		}
 	}

@@ -160,3 +160,16 @@ func TestVoterThatLostWrites(t *testing.T) {
 		}
 	}
 }
+
+// Two of three went on without writes that the third has. They stop as long as their log is the shorter one.
+func TestShorterMajorityStops(t *testing.T) {
+	voters := []RaftID{1, 2, 3}
+	third := withLog(2, &History{Cluster: 9, Member: 3, End: 315, Committed: 315, Voters: voters, Marks: []Mark{{315, 2, 1}}})
+	for end, want := range map[uint64]Kind{314: Blocked, 315: Restart} {
+		v := healView(0)
+		v.Log, v.Nodes = &History{Cluster: 9, Member: 1, End: end, Committed: end, Voters: voters, Marks: []Mark{{255, 3, 1}}}, heard(third)
+		if p := Decide(healState(0), v); p.Kind != want || len(p.Problems()) != 1 {
+			t.Errorf("with %d entries: %+v", end, p)
+		}
+	}
+}

@@ -113,7 +113,7 @@ func checkLogPlace(at Dir) error {
 	}
 	return problem.Refuse(failure.ErrConfig, "wal-dir", "WALDir is "+at.Log+", and the member's log is not there",
 		"the member first started without WALDir, and its log is still in "+inside,
-		fmt.Sprintf("move the log while the member is stopped: mkdir -pm 0700 %s && mv %s %s; or leave WALDir out", problem.Word(at.Log), problem.Word(inside), problem.Word(at.WAL())))
+		"leave WALDir out")
 }
 
 // dbGone returns the error for a log without its database.

@@ -31,7 +31,7 @@ func Name(s string) string {
 	return Word(s)
 }
 
-// AsNew says what happens to a node whose data directory was emptied. Emptying a second node before
+// AsNew says what happens to a node that was reset. Resetting a second node before
 // the first is back may destroy the cluster.
 const AsNew = "the node comes back as a new one and gets a copy of the data; do so on one node at a time"
 

@@ -111,7 +111,7 @@ func (c *call) startError(err error) error {
 	}
 	told := p.Problem
 	told.Do = strings.NewReplacer("DataDir", "--dir", // name this command's flag instead of the Go field
-		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program", "give the node an empty data directory", "name another --dir").Replace(told.Do)
+		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program", "; to begin with nothing: ", "; or name another --dir; to begin with nothing: ").Replace(told.Do)
 	return &coded{codeMend, &problem.Error{Problem: told, Err: err}}
 }
 

@@ -29,7 +29,9 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 		first, _, _ := strings.Cut(e.Do, "; ") // what follows is the member's own advice
 		p.Do = first + "; if the data is lost, " + recovery(cfg, dir)
 	case errors.Is(err, bootstrap.ErrStateDamaged):
-		p.Do = recovery(cfg, dir)
+		p.Do = anew(cfg, dir)
+	case e.Code == "wal-dir":
+		p.Do += "; to put the log there all the same, stop the node, then " + anew(cfg, dir)
 	case errors.Is(err, embed.ErrVersion):
 		p.Do = "install that version again; else " + recovery(cfg, dir)
 	case errors.Is(err, embed.ErrOtherMember):
@@ -54,11 +56,28 @@ func withRoom(dir string, err error) error {
 
 // recovery returns the command that recovers this node's data.
 func recovery(cfg Config, dir datadir.Dir) string {
-	s, _ := dir.LoadState()
-	if p, _ := dir.ReadPaired(); len(cfg.Join) > 0 && (p == nil || !s.Member || len(s.Peers) > 0) { // else it has only invited
+	if hasOthers(cfg, dir) {
 		return AdviceInCluster(dir)
 	}
 	return recoveryOfOne(dir)
+}
+
+// anew returns the commands that make this node a new one, if its data is whole. They lose no write.
+func anew(cfg Config, dir datadir.Dir) string {
+	switch {
+	case hasOthers(cfg, dir):
+		return AdviceInCluster(dir)
+	case dir.MemberEmpty():
+		return recoveryOfOne(dir)
+	}
+	return "run " + resetCommand(dir) + "; bring its data back under the name that this prints: peer snapshot restore kept-… " + dirFlags(dir)
+}
+
+// hasOthers reports whether other nodes may have this node's data.
+func hasOthers(cfg Config, dir datadir.Dir) bool {
+	s, _ := dir.LoadState()
+	p, _ := dir.ReadPaired()
+	return len(cfg.Join) > 0 && (p == nil || !s.Member || len(s.Peers) > 0) // else it has only invited
 }
 
 // AdviceInCluster returns the advice for a node of a cluster, where other nodes have the data.
@@ -66,12 +85,14 @@ func AdviceInCluster(dir datadir.Dir) string {
 	return resetCommand(dir) + " and start it again: " + problem.AsNew
 }
 
-func resetCommand(dir datadir.Dir) string {
-	reset := "peer reset --data-dir " + problem.Word(dir.Path)
+func resetCommand(dir datadir.Dir) string { return "peer reset " + dirFlags(dir) }
+
+func dirFlags(dir datadir.Dir) string {
+	flags := "--data-dir " + problem.Word(dir.Path)
 	if dir.WAL != "" {
-		reset += " --wal-dir " + problem.Word(dir.WAL)
+		flags += " --wal-dir " + problem.Word(dir.WAL)
 	}
-	return reset
+	return flags
 }
 
 // recoveryOfOne returns the advice for a single node. It names the newest intact snapshot.

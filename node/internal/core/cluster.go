@@ -94,7 +94,7 @@ func (n *Core) startCluster(ctx context.Context) error {
 		Notify: n.noteStep,
 	})
 	if err != nil {
-		return err
+		return n.withAdvice(err)
 	}
 	f.Driver = f.Member
 	n.publish(func(s *Setup) { s.Cluster = f })

@@ -38,7 +38,7 @@ func ReadState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 		return s, false, WithAdvice(cfg, dir, err)
 	}
 	if dir.HasMember() {
-		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which says whose data it is, is gone", recovery(cfg, dir), nil)
+		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which says whose data it is, is gone", anew(cfg, dir), nil)
 	}
 	return s, false, nil
 }

@@ -1,0 +1,175 @@
+package node_test
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/nodetest"
+)
+
+const price = "AMOUNT-1000"
+
+// priced returns machines that all have a key with the price.
+func priced(t *testing.T, machines int, cfg node.Config) (*nodetest.Machines, context.Context) {
+	extent.Long(t)
+	t.Parallel()
+	c, ctx := nodetest.Cluster(t, cmp.Or(cfg.Voters, machines), cfg), within(t, time.Minute)
+	for len(c.Nodes()) < machines {
+		c.Add()
+	}
+	put(t, ctx, c.Node(0))
+	if _, err := c.Node(0).Etcd().Put(ctx, "price", price); err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range c.Nodes() {
+		eventually(t, "it has the price in a member of its own", n, func() bool {
+			s := n.Status()
+			return s.Etcd.MemberID != "" && s.ServedBy == "" && priceOn(ctx, n) == price
+		})
+	}
+	return c, ctx
+}
+
+func priceOn(ctx context.Context, n *node.Node) string {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if r, err := n.Etcd().Get(ctx, "price"); err == nil && len(r.Kvs) == 1 {
+		return string(r.Kvs[0].Value)
+	}
+	return ""
+}
+
+// spoil stops node i, changes its database, and starts it again.
+func spoil(t *testing.T, c *nodetest.Machines, i int, change func([]byte) []byte) *node.Node {
+	c.Stop(i)
+	path := filepath.Join(c.Config(i).DataDir, "etcd", "member", "snap", "db")
+	db, err := os.ReadFile(path)
+	if err == nil {
+		err = os.WriteFile(path, change(db), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c.Restart(i)
+}
+
+func flipPrice(db []byte) []byte { return bytes.ReplaceAll(db, []byte(price), []byte("@"+price[1:])) }
+func cutShort(db []byte) []byte  { return db[:len(db)/8] }
+
+func follower(c *nodetest.Machines) int { return (c.Leader() + 1) % len(c.Nodes()) }
+
+// One of three heals and keeps its old data. The second damage of the day waits for a person, while other members
+// serve the node.
+func TestDamagedMemberHeals(t *testing.T) {
+	c, ctx := priced(t, 3, node.Config{})
+	i := follower(c)
+	was := c.Node(i).Status().Etcd.MemberID
+	votesAnew := func(n *node.Node) {
+		eventually(t, "it votes under a new ID", n, func() bool {
+			s := n.Status()
+			return s.Etcd.MemberID != "" && s.Etcd.MemberID != was && roles(n)[s.Name] == "voter" && s.ServedBy == "" && len(s.Problems) == 0
+		})
+		if was = n.Status().Etcd.MemberID; priceOn(ctx, n) != price {
+			t.Errorf("it reads %q", priceOn(ctx, n))
+		}
+		put(t, ctx, n)
+	}
+	n := spoil(t, c, i, flipPrice)
+	votesAnew(n)
+	healed, _ := filepath.Glob(filepath.Join(c.Config(i).DataDir, "kept-*"))
+	if len(healed) != 1 {
+		t.Fatalf("kept: %q", healed)
+	}
+
+	n = spoil(t, c, i, cutShort)
+	shows(t, n, "data-damaged", "less than a day ago", "peer join --give-up-data")
+	put(t, ctx, n)
+	eventually(t, "the command works", n, func() bool { return n.GiveUpData(ctx) == nil })
+	votesAnew(n)
+	eventually(t, "only the data of the healing stays", n, func() bool {
+		kept, _ := filepath.Glob(filepath.Join(c.Config(i).DataDir, "kept-*"))
+		return len(kept) == 1 && kept[0] == healed[0]
+	})
+}
+
+// A member that may not heal makes the cluster refuse writes, until a person gives its data up.
+func TestDamagedMemberWaitsForPerson(t *testing.T) {
+	for name, tt := range map[string]struct {
+		machines int
+		cfg      node.Config
+	}{"pair": {2, node.Config{Voters: 1}}, "three that must not heal": {3, node.Config{NoHeal: true}}} {
+		t.Run(name, func(t *testing.T) {
+			c, ctx := priced(t, tt.machines, tt.cfg)
+			l, i := c.Node(c.Leader()), follower(c)
+			n := spoil(t, c, i, flipPrice)
+			for _, on := range []*node.Node{l, n} {
+				shows(t, on, "data-corrupt", "the data of "+c.Config(i).Name+" differs", "on "+c.Config(i).Name+": peer join --give-up-data")
+			}
+			eventually(t, "writes are refused", l, func() bool {
+				_, err := l.Etcd().Put(ctx, "k", "v")
+				return errors.Is(err, rpctypes.ErrCorrupt)
+			})
+			eventually(t, "the command works", n, func() bool { return n.GiveUpData(ctx) == nil })
+			for _, on := range []*node.Node{l, n} {
+				eventually(t, "the problem has gone", on, func() bool { return len(on.Status().Problems) == 0 && priceOn(ctx, on) == price })
+			}
+			put(t, ctx, l)
+		})
+	}
+}
+
+// The voter of a pair does not serve a disk that was set back, and the advice loses nothing.
+func TestVoterOfPairIsSetBack(t *testing.T) {
+	c, ctx := priced(t, 2, node.Config{Voters: 1})
+	voter, copied := c.Leader(), c.Node(follower(c))
+	etcd, photo := filepath.Join(c.Config(voter).DataDir, "etcd"), t.TempDir()
+	c.Stop(voter)
+	copyDir(t, etcd, photo) // without the state file, so that its start counter shows nothing
+	n := c.Restart(voter)
+	put(t, ctx, n)
+	if _, err := n.Etcd().Put(ctx, "price", "new"); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the copy has the new price", copied, func() bool { return priceOn(ctx, copied) == "new" })
+	c.Stop(voter)
+	copyDir(t, photo, etcd)
+	copied = c.Restart(1 - voter)
+	n = c.Restart(voter)
+	shows(t, n, "history-lost", "peer take-over on "+copied.Status().Name)
+	shows(t, copied, "history-lost-there", "peer take-over")
+	if got := priceOn(ctx, n); got != "" {
+		t.Fatalf("the voter reads %q", got)
+	}
+	if _, err := copied.TakeOver(ctx, node.TakeOverOptions{Lost: []string{c.Config(voter).Name}}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the former voter has the new price", n, func() bool { return priceOn(ctx, n) == "new" })
+}
+
+// A state file that is empty or gone costs no write.
+func TestStateFileIsLost(t *testing.T) {
+	t.Parallel()
+	cfg, ctx := node.Config{DataDir: filepath.Join(t.TempDir(), "d")}, within(t, time.Minute)
+	n := start(t, cfg)
+	put(t, ctx, n)
+	id := n.Status().ID
+	for _, lose := range []func(string) error{os.Remove, func(path string) error { return os.Truncate(path, 0) }} {
+		if err := errors.Join(n.Close(), lose(filepath.Join(cfg.DataDir, "state.json"))); err != nil {
+			t.Fatal(err)
+		}
+		n = start(t, cfg)
+		if r, err := n.Etcd().Get(ctx, "k"); err != nil || len(r.Kvs) != 1 || n.Status().ID != id {
+			t.Fatalf("%v, %v, node %s", r, err, n.Status().ID)
+		}
+	}
+}
