@@ -1,8 +1,12 @@
 package embed
 
 import (
+	"math"
+	"slices"
 	"sort"
 	"sync"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quorate/quorate/embed/memberdir"
 )
@@ -35,11 +39,23 @@ func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
 	}
 	sample := m.samples.last.Load()
 	log.Committed = sample.applied
+	if n := len(h.brief); n > 0 && m.sameMembers(sample.applied, h.brief[n-1].Index) {
+		log.Committed = h.brief[n-1].Index
+	}
 	for _, x := range sample.members {
 		log.Members = append(log.Members, memberdir.Listed{ID: x.ID, Name: x.Name, Learner: x.Learner})
 	}
 	log.LastIndex, _ = m.private.log.LastIndex() // raft acknowledges an entry only after it is here
 	return log, true
+}
+
+// sameMembers reports whether there are committed entries after from and up to to, and none of them changes the members.
+func (m *Member) sameMembers(from, to uint64) bool {
+	if to <= from {
+		return false
+	}
+	entries, err := m.private.log.Entries(from+1, to+1, math.MaxUint64)
+	return err == nil && !slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 }
 
 // stored returns an index up to which the log in memory has committed entries, or 0. The applied index alone is

@@ -133,7 +133,7 @@ func (h *Runner) try(start func() error) error {
 
 func (h *Runner) run(ctx context.Context, c embed.Config) error {
 	h.Socket.Yield()
-	h.readLog(nil)
+	started := h.startLog()
 	m, err := embed.Start(ctx, c)
 	if err != nil {
 		h.noteDamage(err)
@@ -149,7 +149,7 @@ func (h *Runner) run(ctx context.Context, c embed.Config) error {
 		ready = h.serving(m)
 	}
 	h.removed.Store(false)
-	h.readLog(m.History)
+	started(m)
 	h.set(m, ready)
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -24,9 +25,30 @@ var _ bootstrap.CheckedMember = (*Runner)(nil)
 // A logReader describes a log, as [embed.Member.History] does.
 type logReader func(at []uint64) (memberdir.Directory, bool)
 
-// readLog makes r the source of History. It is nil while a member starts: an earlier end of the log would make
-// other nodes believe that entries are lost.
+// readLog makes r the source of History.
 func (h *Runner) readLog(r logReader) { h.log.Store(&r) }
+
+// startLog is called before a member starts, and returns what to call with that member. What was committed stays
+// known meanwhile, and until the member has read its log again: a voter that asks must learn of it. The end of the
+// log is not known meanwhile, and an earlier one would make other nodes believe that entries are lost.
+func (h *Runner) startLog() (started func(*embed.Member)) {
+	var before memberdir.Directory
+	var known bool
+	if read := h.log.Load(); read != nil {
+		before, known = (*read)(nil)
+	}
+	before.LastIndex = math.MaxUint64
+	h.readLog(func([]uint64) (memberdir.Directory, bool) { return before, known })
+	return func(m *embed.Member) {
+		h.readLog(func(at []uint64) (memberdir.Directory, bool) {
+			d, ok := m.History(at)
+			if known && d.MemberID == before.MemberID && d.ClusterID == before.ClusterID && d.Committed < before.Committed {
+				d.Committed, d.Members, d.Marks = before.Committed, before.Members, append(d.Marks, before.Marks...)
+			}
+			return d, ok
+		})
+	}
+}
 
 // stoppedLog returns the reader of a log that Look has found.
 func stoppedLog(d memberdir.Directory) logReader {
@@ -41,7 +63,7 @@ func stoppedLog(d memberdir.Directory) logReader {
 // History implements [bootstrap.CheckedMember].
 func (h *Runner) History(at []uint64) *rules.History {
 	read := h.log.Load()
-	if read == nil || *read == nil {
+	if read == nil {
 		return nil
 	}
 	d, ok := (*read)(at)
