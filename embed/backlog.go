@@ -1,6 +1,9 @@
 package embed
 
 import (
+	"net/http"
+	"slices"
+
 	"go.etcd.io/raft/v3"
 	"google.golang.org/protobuf/proto"
 )
@@ -9,27 +12,44 @@ import (
 // keeps the entries in memory until then. The door of another member does not notice that. So a
 // member that has too much to apply stops listening for a while. It later gets the entries that it
 // has missed, or a copy of the data.
+//
+// A voter that stops listening is lost to the majority. So it needs the leader's leave, and asks for it again
+// each second. A voter that must go on listening is spared in another way: see judgeVoters.
 
 // backlogMost is how many bytes of entries may wait to be applied.
 const backlogMost = 64 << 20
 
-// stopsListening decides whether a member takes no messages. It resumes at half of the limit. spare
-// says that the other voters are a majority without it, as far as it knows.
-func stopsListening(stopped bool, backlog, most int, spare bool) bool {
-	if stopped {
-		return backlog >= most/2
-	}
-	return spare && backlog >= most
+// spare reports whether the voters that listen are a majority without that member. If so, the member counts as
+// deaf from now on, so no other one gets the same leave.
+func (m *Member) spare(id uint64) bool {
+	m.notices.judging.Lock()
+	defer m.notices.judging.Unlock()
+	m.notices.set(id, deaf, true)
+	spared := m.majorityLacks(deaf) == nil
+	m.notices.set(id, deaf, spared)
+	return spared
 }
 
-// boundBacklog looks at the backlog once, and returns whether the member has stopped listening.
+// mayStop reads the answers to the notice of a voter that is behind. A leader of an older version gives no
+// leave, so the voter then judges by what the others have told it.
+func (m *Member) mayStop(answers []*http.Response) bool {
+	if i := slices.IndexFunc(answers, func(r *http.Response) bool { return r.Header.Get(stopHeader) != "" }); i >= 0 {
+		return answers[i].Header.Get(stopHeader) == "true"
+	}
+	older := slices.ContainsFunc(answers, func(r *http.Response) bool { return r.StatusCode == http.StatusNotFound })
+	return older && m.spare(uint64(m.srv.MemberID()))
+}
+
+// boundBacklog looks at the backlog once, and returns whether the member has stopped listening. It
+// listens again at half of the limit.
 func (m *Member) boundBacklog(stopped bool, most int) bool {
 	backlog := committedBytes(m.private.log, m.srv.AppliedIndex(), m.srv.CommittedIndex(), most)
-	leads, at := m.srv.Leader() == m.srv.MemberID(), m.samples.last.Load()
-	if leads && backlog >= most {
+	lags, leads := backlog >= most || stopped && backlog >= most/2, m.srv.Leader() == m.srv.MemberID()
+	if leads && lags {
 		m.Yield("it applies the log more slowly than the others")
 	}
-	stop := stopsListening(stopped, backlog, most, backlog >= most && !leads && (at.learner || at.voters() >= 3 && m.reachesVoters()))
+	answers := m.tell(map[lack]bool{behind: lags, deaf: lags && stopped})
+	stop := lags && !leads && (m.samples.last.Load().learner || m.mayStop(answers))
 	switch {
 	case stop && !stopped:
 		m.log.Warn("this member applies the log too slowly, and takes no more of it until it has caught up", "member", m.cfg.Name)

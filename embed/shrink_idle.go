@@ -140,7 +140,7 @@ func (m *Member) reachesVoters() bool {
 		if x.Learner || x.ID == uint64(m.srv.MemberID()) {
 			continue
 		}
-		if m.private.transport == nil || m.private.transport.ActiveSince(types.ID(x.ID)).IsZero() {
+		if !m.reaches(types.ID(x.ID)) {
 			return false
 		}
 	}

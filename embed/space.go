@@ -26,8 +26,23 @@ type spaceGuard struct {
 	noFiles atomic.Bool  // inodes are nearly used up
 	low     atomic.Bool  // space or inodes are low
 
-	voterLow atomic.Bool // this member is a copy, and the disk of the only voter is low; see watchVoter
-	written  atomic.Bool // a write has come since watchVoter last looked
+	voters  atomic.Pointer[lowVoters] // nil while the voters that have room are a majority
+	written atomic.Bool               // a write has come since watchDisks last looked
+}
+
+// lowVoters are voters with nearly full disks, without which there is no majority.
+type lowVoters struct {
+	ids  []uint64
+	sole bool // the cluster has no other voter
+}
+
+func (v *lowVoters) refusal() error {
+	if v.sole {
+		return problem.Refuse(ErrNoSpace, "leader-space-low", space.DiskRefusal, space.VoterDisk,
+			"free space on that machine; see there how much: peer status")
+	}
+	return problem.Refuse(ErrNoSpace, "leader-space-low", space.DiskRefusal, space.VotersDisks,
+		"free space on the voters that lack it; see on any voter which they are: peer status")
 }
 
 func newSpaceGuard(min int64, dirs ...string) *spaceGuard {
@@ -78,12 +93,11 @@ func spaceLow(was bool, free, min int64) bool {
 // refusal returns the error for a write that needs space, or nil if there is enough
 // space.
 func (g *spaceGuard) refusal() error {
-	switch {
+	switch voters := g.voters.Load(); {
 	case g.low.Load():
 		return g.tooLittle()
-	case g.voterLow.Load():
-		return problem.Refuse(ErrNoSpace, "leader-space-low", space.DiskRefusal, space.VoterDisk,
-			"free space on that machine; see there how much: peer status")
+	case voters != nil:
+		return voters.refusal()
 	case !g.written.Load():
 		g.written.Store(true)
 	}
@@ -96,7 +110,7 @@ func (g *spaceGuard) admit(ctx context.Context, req any) error {
 	if g.low.Load() && !g.noFiles.Load() && g.free.Load() >= g.min/8*5 && inprocess.MayUseReserve(ctx, req) {
 		return nil
 	}
-	if (standsForDelete(req) || g.voterLow.Load() && !g.low.Load()) && inprocess.MayUseReserve(ctx, req) {
+	if (standsForDelete(req) || g.voters.Load() != nil && !g.low.Load()) && inprocess.MayUseReserve(ctx, req) {
 		return nil
 	}
 	return g.refusal()
@@ -115,18 +129,20 @@ func standsForDelete(req any) bool {
 	})
 }
 
-// watchVoter lets the copy of a sole voter refuse writes while that voter's disk is nearly full, until the
-// member ends. They would use up the voter's reserve, and the cluster ends with its only voter. The copy
-// asks only while writes come or are refused, so an idle pair pays nothing.
-func (m *Member) watchVoter() {
-	for g := m.guard; wait.Sleep(m.life, sampleEvery); {
-		if at := m.samples.last.Load(); !at.learner || at.voters() != 1 {
-			g.voterLow.Store(false)
-		} else if g.written.Swap(false) || g.voterLow.Load() {
-			if _, low, answered := m.askFit(uint64(m.srv.Leader())); answered || m.srv.Leader() == 0 {
-				g.voterLow.Store(low)
+// watchDisks tells the other members while this one's disk is nearly full, and follows what they tell, until the
+// member ends.
+func (m *Member) watchDisks() {
+	for g := m.guard; m.life.Err() == nil; wait.Sleep(m.life, sampleEvery) {
+		// A voter of an older version tells nothing. The copy of a pair asks it while writes come or are refused.
+		if at := m.samples.last.Load(); at.learner && at.voters() == 1 && (g.written.Swap(false) || g.voters.Load() != nil) {
+			voter := uint64(m.srv.Leader())
+			if _, low, answered := m.askFit(voter); answered {
+				m.notices.set(voter, lowDisk, low)
 			}
 		}
+		m.tell(map[lack]bool{lowDisk: g.low.Load()})
+		m.callAbsent()
+		m.judgeVoters()
 	}
 }
 

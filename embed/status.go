@@ -32,10 +32,11 @@ type Status struct {
 	FreeBytes     int64 // on the fullest of the member's disks; -1: not measured
 	FreeFiles     int64 // how many more files can be made there: free inodes; -1: not measured
 	SpaceLow      bool  // writes are refused for lack of FreeBytes or FreeFiles
-	VoterSpaceLow bool  // writes are refused because the only voter, of which this member is a copy, lacks space
+	VoterSpaceLow bool  // writes are refused because other voters lack space, and the rest are no majority
 	Learner       bool
 	Alarms        []string // "CORRUPT" of any member; "NOSPACE" while the database refuses writes that add
 	Version       string   // of etcd
+	LowVoters     []uint64 // the voters that lack space, while the rest are no majority
 }
 
 // MemberInfo is a member of the cluster as the local member knows it. Name is
@@ -53,8 +54,12 @@ func (m *Member) Status() Status {
 		ID: uint64(m.srv.MemberID()), ClusterID: uint64(m.srv.Cluster().ID()),
 		Leader: uint64(m.srv.Leader()), Term: m.srv.Term(),
 		Applied: m.srv.AppliedIndex(), Committed: m.srv.CommittedIndex(),
-		Quota: max(0, m.quota()), FreeBytes: m.guard.free.Load(), FreeFiles: m.guard.files.Load(), SpaceLow: m.guard.low.Load(), VoterSpaceLow: m.guard.voterLow.Load(),
+		Quota: max(0, m.quota()), FreeBytes: m.guard.free.Load(), FreeFiles: m.guard.files.Load(), SpaceLow: m.guard.low.Load(),
 		Version: version.Version,
+	}
+	if low := m.guard.voters.Load(); low != nil {
+		s.LowVoters = slices.Clone(low.ids)
+		s.VoterSpaceLow = slices.ContainsFunc(low.ids, func(id uint64) bool { return id != s.ID })
 	}
 	if at := m.samples.last.Load(); at != nil {
 		s.DBSize, s.DBInUse, s.Learner, s.Alarms = at.dbSize, at.dbInUse, at.learner, slices.Clone(at.alarms)
@@ -84,7 +89,14 @@ func (m *Member) Members() []MemberInfo {
 type Load = inprocess.Load
 
 // Load returns how busy the member is. It never blocks.
-func (m *Member) Load() Load { return m.gates.Quota.Door.Load() }
+func (m *Member) Load() Load {
+	l := m.gates.Quota.Door.Load()
+	// A follower names a leader that has gone for a while. Writes then wait for that leader, and not for load.
+	if heard := m.prover.beaten.Load(); heard != nil && m.srv.Leader() != m.srv.MemberID() && time.Since(*heard) > 2*m.cfg.Election {
+		l.Overloaded = false
+	}
+	return l
+}
 
 // LeaderChanged is closed when this member next learns of a new leader.
 func (m *Member) LeaderChanged() <-chan struct{} { return m.srv.LeaderChangedNotify() }

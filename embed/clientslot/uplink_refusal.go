@@ -2,6 +2,7 @@ package clientslot
 
 import (
 	"errors"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,10 +16,13 @@ import (
 const refusalLasts = 10 * time.Second
 
 // Refusals says why the leader has refused writes of this process in the last ten seconds.
-type Refusals struct{ Busy, DatabaseFull, DiskFull bool }
+type Refusals struct {
+	Busy, DatabaseFull, DiskFull bool
+	VotersFull                   bool // DiskFull is about other voters than the leader
+}
 
 // refusals has the time of the last refusal of each kind.
-type refusals struct{ busy, database, disk atomic.Pointer[time.Time] }
+type refusals struct{ busy, database, disk, voters atomic.Pointer[time.Time] }
 
 func (r *refusals) note(err error) {
 	switch cause := space.Cause(err); {
@@ -28,6 +32,9 @@ func (r *refusals) note(err error) {
 		r.database.Store(new(time.Now()))
 	case cause == space.ErrDiskFull:
 		r.disk.Store(new(time.Now()))
+		if strings.Contains(err.Error(), space.VotersDisks) {
+			r.voters.Store(r.disk.Load())
+		}
 	}
 }
 
@@ -43,5 +50,5 @@ func (s *Slot) Refusals() Refusals {
 		return t != nil && time.Since(*t) < refusalLasts
 	}
 	r := &o.uplink.refusals
-	return Refusals{Busy: lately(&r.busy), DatabaseFull: lately(&r.database), DiskFull: lately(&r.disk)}
+	return Refusals{Busy: lately(&r.busy), DatabaseFull: lately(&r.database), DiskFull: lately(&r.disk), VotersFull: lately(&r.voters)}
 }

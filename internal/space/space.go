@@ -29,6 +29,9 @@ const DiskRefusal = "writes are refused because the disk is nearly full"
 // VoterDisk follows DiskRefusal when the second machine of a pair refuses for the first one.
 const VoterDisk = "it is the disk of the only voter, which stores every write too"
 
+// VotersDisks follows DiskRefusal when a member refuses for the sake of several voters; see [MajorityShort].
+const VotersDisks = "the voters that have room are no majority, and each voter stores every write"
+
 // Cause returns the one of the three refusals that err stands for, or nil.
 func Cause(err error) error {
 	switch {

@@ -38,6 +38,7 @@ type door struct {
 	abandoned   chan struct{} // signals that a lane has orphans
 	crowd       atomic.Int64  // writes that wait, in all lanes
 	brake       atomic.Int64  // a time.Duration; see Brake
+	shut        atomic.Bool   // see Shut
 	opened      time.Time     // is set before log
 	calmAt      atomic.Int64  // overloadedFor after the last refusal, as the time since opened
 
@@ -76,6 +77,10 @@ func (d *door) Brake(each time.Duration) {
 	d.bound.Hold(each > 0)
 	d.brake.Store(int64(each))
 }
+
+// Shut refuses the writes that could fill the memory of other members, while shut is true. Small writes of
+// leases, claims and draining go on.
+func (d *door) Shut(shut bool) { d.shut.Store(shut) }
 
 // through makes a call. A write that gets no place is refused with etcd's "too many requests".
 func through[T any](ctx context.Context, d *door, l laneID, places int, next func(context.Context) (T, error)) (v T, err error) {
@@ -124,6 +129,9 @@ func (d *door) enter(ctx context.Context, log *Log, id laneID, places int) (p ad
 		return p, err
 	}
 	l := &d.lanes[id]
+	if d.shut.Load() && mayRefuse(log, id) && (id == laneData || places > 1) {
+		return p, d.refuse(l)
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p, ok := l.Take(&d.bound, places)

@@ -1,0 +1,51 @@
+package embed_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quorate/quorate/internal/extent"
+)
+
+// Of two followers that apply nothing, only one stops listening. The leader refuses writes for the other's sake.
+func TestOneFollowerListensOn(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	const most = 64 << 10
+	ms := startCluster(t, 3)
+	for _, m := range ms {
+		awaitStart(t, m)
+	}
+	lead := leader(t, ms)
+	a, b := without(ms, lead)[0], without(ms, lead)[1]
+	defer a.Stall()()
+	defer b.Stall()()
+	put := func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		_, err := lead.Client().Put(ctx, "k", strings.Repeat("x", most/2))
+		return err
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the leader: %+v\nthe followers: %+v\n%+v", lead.Status(), a.Status(), b.Status())
+		}
+	})
+	eventually(t, "one follower stops listening", func() bool { _ = put(); return a.BoundBacklog(false, most) })
+	eventually(t, "writes are refused", func() bool {
+		if a.BoundBacklog(true, most) && b.BoundBacklog(false, most) {
+			t.Fatal("both followers have stopped listening")
+		}
+		return errors.Is(put(), rpctypes.ErrTooManyRequests)
+	})
+	eventually(t, "a lease is granted", func() bool { _, err := lead.Client().Grant(t.Context(), 60); return err == nil })
+	if err := lead.Abandon(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the follower that is needed listens again", func() bool { return !a.BoundBacklog(true, most) })
+}

@@ -1,0 +1,30 @@
+package space
+
+import (
+	"math/bits"
+	"slices"
+	"testing"
+)
+
+// For all states of up to seven voters: a write passes beside a short voter only if some quorum has no short
+// and no absent voter. Nothing else is refused.
+func TestMajorityShort(t *testing.T) {
+	var search func(voters []Voter)
+	search = func(voters []Voter) {
+		outlasts := false
+		for quorum := range uint(1) << len(voters) {
+			whole := 2*bits.OnesCount(quorum) > len(voters)
+			for i, v := range voters {
+				whole = whole && (quorum>>i&1 == 0 || v == Roomy)
+			}
+			outlasts = outlasts || whole
+		}
+		if got, want := MajorityShort(voters), slices.Contains(voters, Short) && !outlasts; got != want {
+			t.Errorf("%v: refused is %t", voters, got)
+		}
+		for v := Roomy; v <= Absent && len(voters) < 7; v++ {
+			search(append(slices.Clip(voters), v))
+		}
+	}
+	search(nil)
+}
