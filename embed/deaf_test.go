@@ -4,18 +4,19 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
+	"io/fs"
 	"log/slog"
 	"net/http"
 	"net/netip"
 	"net/url"
 	"path/filepath"
-	"regexp"
-	"runtime"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -30,10 +31,9 @@ func unheard(dir string) error {
 	c := config(dir)
 	c.PeerURL = strings.Replace(c.PeerURL, "http:", "https:", 1)
 	c.PeerTLS = peerTLS(f)
-	told := make(hearer, 1)
+	told := hearer{"no other member can connect", make(chan struct{}, 1)}
 	c.Logger = slog.New(told)
 	m := begin(c)
-	must(awaitFileWork(m.ctx))
 
 	var callers [16]int // more than files that the process may close meanwhile
 	for i := range callers {
@@ -47,7 +47,7 @@ func unheard(dir string) error {
 		must(unix.Connect(c, sockaddr(u.Host)))
 	}
 	select {
-	case <-told:
+	case <-told.heard:
 	case <-m.ctx.Done():
 		return errors.New("nobody was told")
 	}
@@ -66,32 +66,66 @@ func unheard(dir string) error {
 	return m.stop()
 }
 
-// awaitFileWork waits until etcd has opened the files that it opens in the background after a start:
-// three goroutines list a directory each, and one prepares the next log file. If one of them finds no
-// file to open, the member dies. Only their stacks show that they are done.
-func awaitFileWork(ctx context.Context) error {
-	done := regexp.MustCompile(`\[select\]:\n\S+(fileutil\.purgeFile\.func|filePipeline\)\.run)`)
-	stacks := make([]byte, 1<<20)
-	for len(done.FindAll(stacks[:runtime.Stack(stacks, true)], -1)) < 4 {
-		if !wait.Sleep(ctx, time.Millisecond) {
-			return errors.New("etcd's work on files has not ended")
+// outOfFiles: the process may open no more files while etcd saves snapshots, prepares a segment and purges. The
+// member writes on, catches up with that work later, and starts again with all its data.
+func outOfFiles(dir string) error {
+	embed.SmallSegments()
+	c := config(dir)
+	c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.MaxWalFiles = 20, 1 }
+	told := hearer{"the next file of the log", make(chan struct{}, 1)}
+	c.Logger = slog.New(told)
+	m := begin(c)
+	large := func(n int) {
+		for range n {
+			_, err := m.Client().Put(m.ctx, "large", strings.Repeat("x", 100<<10))
+			must(err)
 		}
 	}
-	return nil
+	large(10) // several segments, and no snapshot of them
+
+	var was unix.Rlimit
+	must(unix.Getrlimit(unix.RLIMIT_NOFILE, &was))
+	must(unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Max: was.Max}))
+	taken := m.TakeNextSegment()
+	m.write(100)
+	if m.Purge() == nil {
+		return errors.New("a directory was read without a file descriptor")
+	}
+	select {
+	case <-told.heard:
+	case <-m.Done():
+		return m.Err()
+	case <-m.ctx.Done():
+		return errors.New("nobody prepares the next segment")
+	}
+	must(unix.Setrlimit(unix.RLIMIT_NOFILE, &was))
+	must(taken.Close())
+	must(m.Purge()) // etcd has unlocked segments that the next start needs
+	large(6)
+	must(m.stop())
+
+	m = begin(c)
+	if got, err := m.Client().Get(m.ctx, "large"); err != nil || got.Count != 1 || got.Kvs[0].Version != 16 {
+		return fmt.Errorf("writes are lost: %v", err)
+	}
+	if err := m.write(100).Purge(); err != nil && !errors.Is(err, fs.ErrNotExist) || strings.Contains(walFile(dir), "/0000000000000000-") {
+		return fmt.Errorf("old segments stay: %v", err)
+	}
+	return m.stop()
 }
 
-// hearer hears a log for the news that nobody gets in.
-type hearer chan struct{}
+// hearer hears a log for a text.
+type hearer struct {
+	text  string
+	heard chan struct{}
+}
 
 func (h hearer) Enabled(context.Context, slog.Level) bool { return true }
 func (h hearer) WithAttrs([]slog.Attr) slog.Handler       { return h }
 func (h hearer) WithGroup(string) slog.Handler            { return h }
 func (h hearer) Handle(_ context.Context, r slog.Record) error {
-	if strings.Contains(r.Message, "no other member can connect") {
-		select {
-		case h <- struct{}{}:
-		default:
-		}
+	if strings.Contains(r.Message, h.text) {
+		wait.Poke(h.heard)
 	}
 	return nil
 }

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"go.uber.org/zap/zapcore"
+
+	"github.com/quorate/quorate/embed/internal/failure"
 )
 
 // lastWord is what etcd's logger calls after a Fatal or Panic entry, in place of
 // os.Exit or panic. It records the first such entry and then holds (blocks) the
-// calling goroutine for ever.
+// calling goroutine for ever. For the exception, see outlasts.
 //
 // Holding is safe. To every other goroutine a held goroutine is just slow, which etcd
 // must tolerate anyway. A held goroutine releases no lock and runs no deferred call.
@@ -38,6 +40,9 @@ func newLastWord() *lastWord {
 
 // OnWrite implements zapcore.CheckWriteHook.
 func (w *lastWord) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
+	if outlasts(ce.Message, errorField(fields)) {
+		return
+	}
 	err := classify(ce.Message, errorField(fields), w.dir)
 	if ce.Level == zapcore.PanicLevel && panicking() {
 		// etcd's scheduler recovers a Go panic of the apply loop and logs it with Panic. By
@@ -51,6 +56,13 @@ func (w *lastWord) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
 	}
 	w.say(err)
 	w.hold()
+}
+
+// outlasts reports whether etcd may go on after a fatal entry. That is so if it had no file descriptor for work
+// that its next snapshot does again. A snapshot only lets the log get shorter, and the log has every write.
+// etcd then unlocks segments that a start still needs, but purge keeps them.
+func outlasts(msg string, cause error) bool {
+	return failure.IsNoFiles(cause) && (msg == "failed to save snapshot" || msg == "failed to release wal" || msg == "failed to release Raft wal")
 }
 
 func (w *lastWord) say(err error) {
