@@ -3,6 +3,9 @@ package failure
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/quorate/quorate/internal/disk"
@@ -31,13 +34,53 @@ func Scarce(err error) error {
 }
 
 func Damaged(why string, cause error) error {
-	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); move the data directory aside and restore a snapshot, or let this node join as a new member")
+	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); then restore a snapshot, or let this node join as a new member")
 }
 
-// DamagedSo is like Damaged, but takes the advice as an argument.
+// DamagedSo is like Damaged, but takes the advice as an argument. Neither calls a lack of space, files, memory or
+// rights damage: people and nodes give damaged data up.
 func DamagedSo(why string, cause error, do string) error {
+	if err := lacking(why, cause); err != nil {
+		return err
+	}
 	return problem.RefuseCause(ErrDamaged, cause, "data-damaged", "the member's data is damaged", why, do)
 }
+
+// lacking returns the refusal for a failure that says nothing about the data, or nil. etcd often passes on
+// only the text of an error, so the text counts too.
+func lacking(why string, cause error) error {
+	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES, syscall.EPERM, syscall.EROFS} {
+		if !errors.Is(cause, errno) && !strings.Contains(why, errno.Error()) {
+			continue
+		}
+		err := &lack{why, []error{errno}}
+		if cause != nil {
+			err.causes = append(err.causes, cause)
+		}
+		if IsScarce(errno) {
+			return Scarce(err)
+		}
+		if file, ok := errors.AsType[*fs.PathError](cause); ok {
+			return DirError(filepath.Dir(file.Path), err)
+		}
+		if disk.IsFull(errno) {
+			return problem.RefuseCause(ErrNoSpace, err, "disk-full", "the member cannot start because the disk is full", why,
+				"free space on the disk of its data (see: df -h), then start again")
+		}
+		return problem.RefuseCause(ErrDir, err, "dir-not-writable", "the member may not use its files", why,
+			"check that the node's user owns the data directory, and that its disk is writable (see: findmnt), then start again")
+	}
+	return nil
+}
+
+// A lack has the text of a failure, and the system's error that was found in it.
+type lack struct {
+	text   string
+	causes []error
+}
+
+func (l *lack) Error() string   { return l.text }
+func (l *lack) Unwrap() []error { return l.causes }
 
 func NewerVersion(why string, cause error) error {
 	return problem.RefuseCause(ErrVersion, cause, "data-newer", "the data was written by a newer version", why,

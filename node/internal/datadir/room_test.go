@@ -5,6 +5,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // However little space there is, two are left until there is another one.
@@ -26,5 +28,28 @@ func TestRoomLeavesTwo(t *testing.T) {
 	d.MakeRoom(1<<60, log)
 	if files, err := d.ListSnapshots(); err != nil || len(files) != 2 || files[0].Revision != 4 || files[1].Revision != 3 {
 		t.Errorf("without room %v are left, %v", files, err)
+	}
+}
+
+// On one disk, scratch files are gone before the log is made. Each figure counts.
+func TestLacks(t *testing.T) {
+	d := Dir{Path: t.TempDir()}
+	free, err := disk.Look(d.Path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	most := free.Bytes / 4 * 3 // other tests use the disk too
+	for need, fits := range map[Need]bool{
+		{}: true, {Scratch: most, Log: most}: true,
+		{Data: 2 * most}: false, {Data: most, Scratch: most}: false, {Data: most, Log: most}: false,
+	} {
+		for _, d.WAL = range []string{"", d.Path} {
+			if why, do := d.Lacks(need); (why == "") != fits || (do == "") != fits {
+				t.Errorf("%+v of %d: %q, %q", need, free.Bytes, why, do)
+			}
+		}
+	}
+	if why, _ := lacks(d.Path, disk.Free{Bytes: 1 << 40, Files: needFiles - 1}, 1); why == "" {
+		t.Error("inodes do not count")
 	}
 }

@@ -124,7 +124,7 @@ func (t *takingOver) checkRoom() (err error) {
 	}
 	var p *problem.Error
 	if errors.As(t.data.Check(0), &p) {
-		return refused(p.Code, "this machine cannot go on alone, since it must copy its data first", p.What+": "+p.Why, p.Do)
+		return refused(p.Code, "this machine cannot go on alone, since it must copy its data first", strings.Replace(p.What, "to restore", "for the copy", 1)+": "+p.Why, p.Do)
 	}
 	return nil
 }

@@ -1,0 +1,33 @@
+package memberdir
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+
+	"go.etcd.io/etcd/server/v3/storage/wal"
+)
+
+// NewLogRoom returns the bytes that a new log takes when its member starts: a segment, the next one, and half a
+// segment for the first writes beside them.
+func NewLogRoom() int64 { return wal.SegmentSizeBytes * 5 / 2 }
+
+// ReplayRoom returns the bytes that [ImportKept] takes beside the database, until it returns. These are copies
+// of the other files, the next segment, and the copy that the repair of a torn write makes. running says that
+// the member of k still runs; it removes its own next segment when it stops.
+func (k Kept) ReplayRoom(running bool) int64 {
+	at := Dir{Data: k.Dir}
+	bytes := 2 * wal.SegmentSizeBytes
+	for _, dir := range []string{filepath.Dir(at.DB()), cmp.Or(k.Log, at.WAL())} {
+		entries, _ := os.ReadDir(dir) // the copy reports a directory that cannot be read
+		for _, e := range entries {
+			if filepath.Join(dir, e.Name()) == at.DB() || running && filepath.Ext(e.Name()) == ".tmp" {
+				continue
+			}
+			if fi, err := e.Info(); err == nil {
+				bytes += fi.Size()
+			}
+		}
+	}
+	return bytes
+}

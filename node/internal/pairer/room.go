@@ -1,0 +1,15 @@
+package pairer
+
+import (
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+// checkRoom refuses to set this node's data aside if no other member could start beside it.
+func (n *Pairer) checkRoom() error {
+	if why, do := n.Dir.Lacks(datadir.Need{Log: memberdir.NewLogRoom()}); why != "" {
+		return problem.Refuse(ErrPairing, "disk-full", "there is no room for other data on this machine, so nothing was changed", why+", for a new log", do+", then run the command again")
+	}
+	return nil
+}
