@@ -224,6 +224,10 @@ func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) e
 	}
 	for i := range l {
 		if e := &l[i]; e.Link != "" {
+			b.room.expectLinks(-1)
+			if err := b.room.spend(block); err != nil {
+				return err
+			}
 			if to, _ := os.Readlink(b.path(e)); to == e.Link { // an earlier try made it
 				continue
 			}

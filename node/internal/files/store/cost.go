@@ -87,14 +87,18 @@ func (s *Store) used(butName, butSum string) (bytes int64) {
 
 // addNames reserves what the entries need apart from the contents of their files.
 func (c *claim) addNames(l List) error {
-	var cost, onDisk int64
+	var cost, links int64
 	for i := range l {
-		cost, onDisk = cost+l[i].nameCost(), onDisk+l[i].lineBytes()
-		if l[i].Dir {
-			onDisk += block
+		if cost += l[i].nameCost(); l[i].Link != "" {
+			links++
 		}
 	}
-	return c.add(cost, cost-onDisk, int64(len(l)))
+	// A name is on the disk twice: in the list, and in its directory. A long target of a link takes a block.
+	err := c.add(cost, int64(len(l))*nameBytes, int64(len(l)))
+	if err == nil {
+		c.expectLinks(links)
+	}
+	return err
 }
 
 // addFile reserves the space for a new file.

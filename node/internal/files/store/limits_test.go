@@ -182,3 +182,22 @@ func TestTidy(t *testing.T) {
 		t.Errorf("left are %q, and %d names in memory", left, len(m.names))
 	}
 }
+
+// Links are made last, and their blocks and inodes count from the start.
+func TestLinksKeepTheReserve(t *testing.T) {
+	t.Parallel()
+	for lacking, free := range map[string]disk.Free{
+		"are free": {Bytes: freeBytes + 100*block, Files: disk.Unlimited},
+		"inodes":   {Bytes: 1 << 40, Files: freeInodes + 100},
+	} {
+		m := newMachine(t, "")
+		m.cfg.Look = func(string) (disk.Free, error) { return free, nil }
+		in := endless(t, func(i int) tar.Header {
+			return tar.Header{Name: fmt.Sprint(i), Typeflag: tar.TypeSymlink, Linkname: "0"}
+		})
+		_, err := m.TakeTar(t.Context(), "x", in, Base{})
+		if !errors.Is(err, filekeys.ErrNoRoom) || !strings.Contains(err.Error(), lacking) || in.n > 200*512 || m.room.links != 0 {
+			t.Errorf("%+v: after %d bytes: %v", free, in.n, err)
+		}
+	}
+}

@@ -20,6 +20,7 @@ const slice = 128 << 10 // the size of one write while others need the disk
 type room struct {
 	mu     sync.Mutex
 	bytes  int64
+	links  int64 // inodes; links are made last, so the disk does not show them yet
 	claims map[*claim]bool
 }
 
@@ -30,6 +31,7 @@ type claim struct {
 	total   int64 // reserved so far
 	coming  int64 // the part of total that is not written yet
 	written int64 // bytes written since the last check of the free space
+	links   int64 // that are reserved and not made yet
 	hasLog  bool  // raft's log may be on the same disk
 
 	failed atomic.Bool // a write has failed, so the disk may not have what a read returns
@@ -75,6 +77,13 @@ func (c *claim) add(bytes, there, inodes int64) error {
 	return nil
 }
 
+// expectLinks counts links that will be made. A negative number says that they are there.
+func (c *claim) expectLinks(n int64) {
+	c.s.room.mu.Lock()
+	defer c.s.room.mu.Unlock()
+	c.links, c.s.room.links = c.links+n, c.s.room.links+n
+}
+
 // giveBack takes back the reservation for a file that was written, and then replaced by a hard link.
 func (c *claim) giveBack(bytes int64) {
 	c.s.room.mu.Lock()
@@ -94,7 +103,7 @@ func (c *claim) look(bytes, inodes int64) error {
 		return noRoom(fmt.Sprintf("%s are needed, %s are free, and %s must stay free", filekeys.Bytes(max(bytes, bytes+c.s.room.bytes)), filekeys.Bytes(free.Bytes), filekeys.Bytes(keepBytes)),
 			disk.Room(dir, nil))
 	}
-	if free.Files-inodes < keepInodes {
+	if inodes += c.s.room.links; free.Files-inodes < keepInodes {
 		return noRoom(fmt.Sprintf("%d files are needed, the disk has inodes for %d, and %d must stay free", inodes, free.Files, keepInodes),
 			"remove files on that disk, however small (see: df -i "+problem.Word(dir)+")")
 	}
@@ -125,7 +134,7 @@ func (c *claim) end(kept bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.claims, c)
-	r.bytes -= c.coming
+	r.bytes, r.links = r.bytes-c.coming, r.links-c.links
 	for other := range r.claims {
 		if kept && other.s == c.s {
 			other.used += c.total

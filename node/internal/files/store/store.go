@@ -396,10 +396,10 @@ func (e *entry) readUnchecked(f io.ReaderAt, i int, buf []byte) ([]byte, error) 
 	return b, err
 }
 
-// damage marks a whole version as damaged. It ignores a lack of file descriptors, which says nothing about
-// the files.
+// damage marks a whole version as damaged. It ignores a lack of file descriptors, memory or space, which says
+// nothing about the files.
 func (s *Store) damage(t *tree, why error) {
-	if errors.Is(why, syscall.EMFILE) || errors.Is(why, syscall.ENFILE) {
+	if errors.Is(why, syscall.EMFILE) || errors.Is(why, syscall.ENFILE) || errors.Is(why, syscall.ENOMEM) || disk.IsFull(why) {
 		return
 	}
 	sh := s.lock(t.name, false)
