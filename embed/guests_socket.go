@@ -22,6 +22,17 @@ var errDismissed = status.Error(codes.Unavailable, "quorate: another member serv
 // progressWait is how long the end of a watch stream waits for its last progress response.
 const progressWait = time.Second
 
+// awaitFirstLeader holds back a stream that requires a leader for the time of an election, if the member has only
+// just started. etcd would not have accepted the connection yet, so its clients lose no watch by a restart.
+func (m *Member) awaitFirstLeader(ctx context.Context) {
+	if m.hadQuorum() || !inprocess.IncomingRequiresLeader(ctx) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*m.cfg.Election)
+	defer cancel()
+	_ = m.awaitQuorum(ctx, nil) // without a leader the stream is refused as usual
+}
+
 // untilDismissed serves a stream of watches or renewals until the channel is closed.
 func untilDismissed(dismissed <-chan struct{}, ss grpc.ServerStream, method string, serve func(grpc.ServerStream) error) error {
 	if method != pb.Watch_Watch_FullMethodName && method != pb.Lease_LeaseKeepAlive_FullMethodName {

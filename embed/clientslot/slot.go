@@ -35,6 +35,7 @@ type Slot struct {
 	end     context.CancelCauseFunc
 	seen    revisions
 	era     era
+	stay    atomic.Pointer[stay]
 
 	mu     sync.Mutex
 	client *clientv3.Client
@@ -43,7 +44,6 @@ type Slot struct {
 	proven time.Time                // the last proof of a majority that an earlier occupant had
 	news   wait.News                // of that proof
 
-	dismissed       chan struct{} // closed at the next Dismiss
 	namespaceClosed chan struct{} // closed at the next Close of a namespace's watcher
 	returned        wait.News     // of each Put
 }
@@ -55,13 +55,15 @@ type occupant struct {
 
 	uplink *Uplink          // if far
 	proof  *majority.Record // if not far
+	member LocalMember      // if not far
 
 	returned <-chan struct{} // if far: closed when this process's member takes the slot
 }
 
 // New returns an empty slot. The caller closes it.
 func New() *Slot {
-	s := &Slot{taken: make(chan struct{}), dismissed: make(chan struct{}), namespaceClosed: make(chan struct{})}
+	s := &Slot{taken: make(chan struct{}), namespaceClosed: make(chan struct{})}
+	s.stay.Store(newStay())
 	s.life, s.end = context.WithCancelCause(context.Background())
 	s.watcher = &slotWatcher{slot: s, closing: make(chan struct{})}
 	s.client = s.newClient()
@@ -118,7 +120,7 @@ type LocalMember interface{ Calls() *inprocess.Calls }
 
 // Put makes m the slot's occupant. Waiting calls then proceed.
 func (s *Slot) Put(m LocalMember) {
-	o := &occupant{calls: m.Calls(), proof: new(majority.Record)}
+	o := &occupant{calls: m.Calls(), member: m, proof: new(majority.Record)}
 	if p, ok := m.(interface{ Proof() *majority.Record }); ok {
 		o.proof = p.Proof()
 	}
@@ -208,21 +210,14 @@ func (s *Slot) Remote() bool {
 	return o != nil && o.far
 }
 
-// Dismiss makes the watches that are open on the member m go on at the slot's occupant. Call it when an
-// [Uplink] has taken the slot because m does not hear of new writes in time.
+// Dismiss makes the watches and reads that are open on the member m go on at the slot's occupant. Call it when
+// an [Uplink] has taken the slot because m does not hear of new writes in time.
 func (s *Slot) Dismiss(m LocalMember) {
-	s.mu.Lock()
-	close(s.dismissed)
-	s.dismissed = make(chan struct{})
-	s.mu.Unlock()
+	s.stay.Swap(newStay()).end()
 	if w, ok := m.Calls().Watcher.(mover); ok {
 		w.Move()
 	}
 }
 
 // Dismissed returns a channel that the next Dismiss closes, for the streams on the member's socket.
-func (s *Slot) Dismissed() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.dismissed
-}
+func (s *Slot) Dismissed() <-chan struct{} { return s.stay.Load().ctx.Done() }

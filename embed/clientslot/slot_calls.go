@@ -35,22 +35,25 @@ func (k refusingKV) Put(ctx context.Context, key, value string, opts ...clientv3
 type slotKV struct{ slot *Slot }
 
 func (k *slotKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
-	read := func(m *occupant) (*pb.RangeResponse, error) { return m.calls.KV.Range(ctx, in, o...) }
-	return reread(ctx, k.slot, in.Serializable, read)
+	read := func(ctx context.Context, m *occupant) (*pb.RangeResponse, error) {
+		return m.calls.KV.Range(ctx, in, o...)
+	}
+	return reread(ctx, k.slot, in, in.Serializable, read)
 }
 
 // reread makes a read, and retries it if the member is removed from its cluster meanwhile.
 // After a removal, the process keeps running and empties the slot. The retry then waits for the
 // next occupant, as a later read would. The same holds for an occupant that was replaced, and then
 // stopped.
-func reread[T answer](ctx context.Context, s *Slot, serializable bool, read func(*occupant) (T, error)) (v T, err error) {
+func reread[T answer](ctx context.Context, s *Slot, req any, serializable bool, read func(context.Context, *occupant) (T, error)) (v T, err error) {
 	for {
 		asked := s.now()
 		if serializable {
-			v, err = forward(ctx, s, read)
+			v, err = forward(ctx, s, func(by *occupant) (T, error) { return read(ctx, by) })
 		} else {
-			v, err = noted(ctx, s, func(by *occupant) (T, error) {
-				v, err := read(by)
+			v, err = movable(ctx, s, req, func(ctx context.Context, by *occupant) (T, error) {
+				v, err := read(ctx, by)
+				s.seen.note(by, v.GetHeader().GetRevision())
 				if err == nil {
 					by.answered()
 				}
@@ -87,11 +90,11 @@ func (k *slotKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o .
 }
 
 func (k *slotKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
-	call := func(m *occupant) (*pb.TxnResponse, error) { return m.calls.KV.Txn(ctx, in, o...) }
+	call := func(ctx context.Context, m *occupant) (*pb.TxnResponse, error) { return m.calls.KV.Txn(ctx, in, o...) }
 	if inprocess.OnlyReads(in) {
-		return reread(ctx, k.slot, isSerializable(in), call)
+		return reread(ctx, k.slot, in, isSerializable(in), call)
 	}
-	return noted(ctx, k.slot, call)
+	return noted(ctx, k.slot, func(m *occupant) (*pb.TxnResponse, error) { return call(ctx, m) })
 }
 
 func (k *slotKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...grpc.CallOption) (*pb.CompactionResponse, error) {
@@ -153,6 +156,9 @@ func (c slotConn) Invoke(ctx context.Context, method string, in, out any, o ...g
 
 // NewStream opens a stream. Its watches survive a change of member, like the client's own.
 func (c slotConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
+	if err := c.slot.awaitStart(ctx); err != nil {
+		return nil, err
+	}
 	if method == pb.Watch_Watch_FullMethodName {
 		return inprocess.NewWatches(ctx, c.slot.watcher), nil
 	}

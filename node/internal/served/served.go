@@ -83,6 +83,7 @@ func (n *Served) Run(ctx context.Context) {
 		}
 		w.bind(m != nil && core.Closed(ready))
 		next := up
+		var due <-chan time.Time // the member may turn out slow before the next tick
 		switch {
 		case m == nil:
 			in = standIn{route: w}
@@ -93,7 +94,10 @@ func (n *Served) Run(ctx context.Context) {
 			}
 		case !core.Closed(ready):
 		case up == nil:
-			next = in.try(ctx, m, in.signs(m, n.Leaderless()))
+			signs := in.signs(m, n.Leaderless())
+			if next = in.try(ctx, m, signs); signs.Due() > 0 {
+				due = time.After(signs.Due())
+			}
 		case in.Cause() == standin.None && !core.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
 		case in.Cause() == standin.None || in.returns(ctx, m, in.signs(m, n.Leaderless()), up):
 			next = nil
@@ -121,6 +125,7 @@ func (n *Served) Run(ctx context.Context) {
 		case <-ready:
 		case <-exchanged:
 		case <-rounds:
+		case <-due:
 		case <-t.C:
 		}
 	}

@@ -3,7 +3,6 @@ package served
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/quorate/quorate/embed"
@@ -64,7 +63,7 @@ func isBetter(ctx context.Context, up *clientslot.Uplink, m *embed.Member, cause
 		return false
 	case cause == standin.CutOff:
 		return m.Status().Leader == 0 // else it was only an election
-	case cause == standin.Slow && !race(ctx, m, up).Lags():
+	case cause == standin.Slow && !race(ctx, m.Prove, up.Read).Lags():
 		return false
 	case leads: // all writes and renewals would still wait for this member
 		m.Yield("it answers reads much later than another member")
@@ -85,23 +84,25 @@ func (s *standIn) returns(ctx context.Context, m *embed.Member, signs standin.Si
 	case lost != nil || s.route.stranded():
 		others = standin.Fail
 	}
-	return s.Returns(signs, others, func() standin.Race { return race(ctx, m, up) }, time.Now())
+	return s.Returns(signs, others, func() standin.Race { return race(ctx, m.Prove, up.Read) }, time.Now())
 }
 
-// race makes a linearizable read on m and one through up.
-func race(ctx context.Context, m *embed.Member, up *clientslot.Uplink) (r standin.Race) {
+// race makes a linearizable read on the own member, and one on another. It ends as soon as the own one lags for
+// sure, since the leases of this process run out meanwhile.
+func race(ctx context.Context, own, other func(context.Context) error) (r standin.Race) {
 	ctx, cancel := context.WithTimeout(ctx, standin.RaceLimit)
 	defer cancel()
+	began := time.Now()
 	took := func(read func(context.Context) error) time.Duration {
-		began := time.Now()
 		if read(ctx) != nil {
 			return standin.RaceLimit
 		}
 		return time.Since(began)
 	}
-	var other sync.WaitGroup
-	other.Go(func() { r.Other = took(up.Read) })
-	r.Own = took(m.Prove)
-	other.Wait()
+	ownTime := make(chan time.Duration, 1)
+	go func() { ownTime <- took(own) }()
+	r.Other = took(other)
+	defer time.AfterFunc(standin.Decided(r.Other)-time.Since(began), cancel).Stop()
+	r.Own = <-ownTime
 	return r
 }

@@ -57,12 +57,23 @@ func (s Signs) cause() Cause {
 	return None
 }
 
+// Due returns how soon the member counts as slow if its read stays unanswered; 0 if there is nothing to wait for.
+func (s Signs) Due() time.Duration {
+	if s.Unanswered == 0 {
+		return 0
+	}
+	return max(0, slowAfter-s.Unanswered)
+}
+
 // A Race is the times of two linearizable reads that began together: on this node's member, and on
 // another one.
 type Race struct{ Own, Other time.Duration }
 
 // Lags reports whether the own member is the slow one. If all are slow, a move would only add work.
 func (r Race) Lags() bool { return r.Own >= slowAfter && r.Other <= r.Own/2 }
+
+// Decided returns after what time the own read lags for sure, if the other one has taken so long.
+func Decided(other time.Duration) time.Duration { return max(slowAfter, 2*other) }
 
 // keepsUp is stricter than the opposite of Lags, so that a member in between stays where it is.
 func (r Race) keepsUp() bool { return r.Own < quick || r.Own <= r.Other*5/4 }

@@ -1,0 +1,80 @@
+package clientslot
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
+)
+
+// frozen is a member whose disk hangs. Its reads wait for raft, or for the database if that is locked.
+type frozen struct {
+	pb.KVClient
+	locked bool
+	ready  chan struct{}
+}
+
+func (f frozen) Calls() *inprocess.Calls { return &inprocess.Calls{KV: f, Endpoint: anyMember} }
+func (f frozen) Ready() <-chan struct{}  { return f.ready }
+
+func (f frozen) Answers(ctx context.Context) error {
+	if f.locked {
+		<-ctx.Done()
+	}
+	return ctx.Err()
+}
+
+func (f frozen) Range(ctx context.Context, _ *pb.RangeRequest, _ ...grpc.CallOption) (*pb.RangeResponse, error) {
+	if f.locked {
+		time.Sleep(time.Hour)
+	}
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// A read that waits for a frozen member is answered by others as soon as they serve the process.
+func TestReadsLeaveFrozenMember(t *testing.T) {
+	for key, m := range map[string]frozen{"k": {}, string(proofKey): {locked: true}} {
+		withCluster(t, func(t *testing.T, c *fakeCluster, client *clientv3.Client) {
+			others := c.slot.now().uplink
+			c.slot.Put(m)
+			time.AfterFunc(time.Second, func() { c.slot.PutUplink(others); c.slot.Dismiss(m) })
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			if _, err := client.Get(ctx, key); err != nil {
+				t.Errorf("%s: %v", key, err)
+			}
+		})
+	}
+}
+
+// A stream that requires a leader waits for the first one. Without one, its client is told to try again.
+func TestStreamsAwaitFirstLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := New(), frozen{ready: make(chan struct{})}
+		defer s.Close()
+		open := func(ctx context.Context) (time.Duration, error) {
+			began := time.Now()
+			_, err := slotConn{s}.NewStream(ctx, nil, pb.Watch_Watch_FullMethodName)
+			return time.Since(began), err
+		}
+		led := clientv3.WithRequireLeader(t.Context())
+		if took, err := open(t.Context()); took != 0 || err != nil {
+			t.Errorf("a plain stream: %v after %v", err, took)
+		}
+		time.AfterFunc(time.Second, func() { s.Put(m) })
+		if _, err := open(led); err != errStarting {
+			t.Errorf("without a leader: %v", err)
+		}
+		time.AfterFunc(time.Second, func() { close(m.ready) })
+		if took, err := open(led); took != time.Second || err != nil {
+			t.Errorf("with a leader: %v after %v", err, took)
+		}
+	})
+}

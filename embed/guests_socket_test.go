@@ -1,0 +1,73 @@
+package embed_test
+
+import (
+	"context"
+	"path/filepath"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/extent"
+)
+
+// A read on the socket that waits for the member is answered by others as soon as they serve the machine.
+func TestSocketReadsMove(t *testing.T) {
+	t.Parallel()
+	u, err := clientslot.NewUplink(&one{dial: doorOf(t, startReady(t, fast(t)))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	slot := clientslot.New()
+	t.Cleanup(func() { slot.Close(); u.Close() })
+	own := fast(t)
+	own.Socket, own.Meanwhile = filepath.Join(shortDir(t), "s"), slot
+	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t)} // that one never comes
+	m := start(t, own)
+	c := dial(t, own.Socket)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if _, err := c.Get(ctx, "k", clientv3.WithSerializable()); err != nil {
+		t.Fatal(err)
+	}
+	read := make(chan error, 1)
+	go func() { _, err := c.Get(ctx, "k"); read <- err }()
+	for { // as the node does, since a read may begin during the move
+		select {
+		case err := <-read:
+			if err != nil {
+				t.Error(err)
+			}
+			return
+		case <-time.After(100 * time.Millisecond):
+			slot.PutUplink(u)
+			slot.Dismiss(m)
+		}
+	}
+}
+
+// A watch that requires a leader is not refused by a member that is about to have its first one.
+func TestSocketWatchAwaitsFirstLeader(t *testing.T) {
+	extent.Long(t)
+	t.Parallel()
+	a, b := fast(t), fast(t)
+	a.Socket, b.Name = filepath.Join(shortDir(t), "s"), "b"
+	a.Tick, a.Election = 200*time.Millisecond, 2*time.Second // the watch waits for five such timeouts
+	a.InitialCluster = map[string]string{a.Name: a.PeerURL, b.Name: b.PeerURL}
+	b.InitialCluster = a.InitialCluster
+	start(t, a)
+	c := dial(t, a.Socket)
+	if _, err := c.Get(t.Context(), "k", clientv3.WithSerializable()); err != nil {
+		t.Fatal(err)
+	}
+	first := make(chan error, 1)
+	go func() {
+		r := <-c.Watch(clientv3.WithRequireLeader(t.Context()), "k", clientv3.WithCreatedNotify())
+		first <- r.Err()
+	}()
+	start(t, b)
+	if err := <-first; err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,30 @@
+package served
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/standin"
+)
+
+// A race ends as soon as its result is certain, and that result is the one of a whole race.
+func TestRaceEndsEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ms = time.Millisecond
+		read := func(d time.Duration) func(context.Context) error {
+			return func(ctx context.Context) error { wait.Sleep(ctx, d); return ctx.Err() }
+		}
+		for own := 3 * ms; own < 1200*ms; own += 50 * ms {
+			for other := ms; other < 1200*ms; other += 50 * ms {
+				began := time.Now()
+				got, whole := race(t.Context(), read(own), read(other)), standin.Race{Own: min(own, standin.RaceLimit), Other: min(other, standin.RaceLimit)}
+				if took := time.Since(began); got.Lags() != whole.Lags() || other <= 250*ms && took > 500*ms {
+					t.Errorf("%+v ends after %v as %+v", whole, took, got)
+				}
+			}
+		}
+	})
+}
