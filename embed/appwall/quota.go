@@ -2,6 +2,7 @@ package appwall
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ const (
 	leastReserve, mostReserve = 1 << 20, 16 << 20      // bytes; see reserve
 
 	countPerSecond = 4 << 20         // limit on the average read rate of counts, in bytes
+	countRefused   = 5 * time.Second // the least time between two counts while writes are refused
 	countAtLeast   = 5 * time.Minute // however large the data is
 	quickCount     = 32 << 20        // bytes in use up to which a count takes only moments
 
@@ -54,6 +56,7 @@ type quota struct {
 	wrote    time.Time // when the last write was charged
 	size     int64     // bytes without history, at the last count
 	past     int64     // upper bound for the bytes of history, at the last count
+	drops    []drop    // what past is made of, oldest first
 	written  int64     // bytes written since the last count
 
 	// What writes that free space have taken beyond the quota.
@@ -71,6 +74,13 @@ type quota struct {
 
 	short   Shortage // the reason for the last refusal of a write
 	shortAt time.Time
+	refused int64 // the cost of that write
+}
+
+// A drop is bytes that were overwritten or deleted before a count. They are history for a while.
+type drop struct {
+	bytes   int64
+	counted time.Time
 }
 
 // A count is one reading of the application's bytes.
@@ -113,7 +123,7 @@ func (q *quota) take(ctx context.Context, cost int64) error {
 		q.largest = max(q.largest, min(cost, max(q.request, bounds.UsualRequest)))
 		return nil
 	}
-	if q.short, q.shortAt = short, q.now(); short == OverQuota {
+	if q.short, q.shortAt, q.refused = short, q.now(), cost; short == OverQuota {
 		return space.ErrQuotaFull
 	}
 	return rpctypes.ErrGRPCNoSpace
@@ -130,10 +140,12 @@ func (q *quota) every() time.Duration {
 }
 
 // due reports whether the bytes must be counted before a write of that cost. Only a count finds out that history
-// is gone, so it comes early when writes have taken half of what was free.
+// is gone, so it comes early when writes have taken half of what was free. While writes are refused it comes
+// often, so that they resume soon after a delete.
 func (q *quota) due(cost int64) bool {
 	age, tight := q.now().Sub(q.counted), 2*(q.past+q.written+cost) >= q.most-q.size || q.borrowed > 0
-	return q.counted.IsZero() || age >= q.every() || age >= history && tight
+	return q.counted.IsZero() || age >= q.every() || age >= history && tight ||
+		cost > 0 && q.over(cost) && age >= max(countRefused, time.Duration(q.size/countPerSecond)*time.Second)
 }
 
 // sizes returns upper bounds for the bytes of all keys, and of the largest one. They lack what other nodes
@@ -204,9 +216,13 @@ func (q *quota) begin() {
 		if q.counting, c.err = nil, err; err != nil {
 			return
 		}
-		q.past = 0
+		q.drops = slices.DeleteFunc(q.drops, func(d drop) bool { return now.Sub(d.counted) >= history })
 		if now.Sub(last) < 2*history || now.Sub(wrote) < history { // otherwise the history of the last write is already gone
-			q.past = max(0, q.size+before-size)
+			q.drops = append(q.drops, drop{max(0, q.size+before-size), now})
+		}
+		q.past = 0
+		for _, d := range q.drops {
+			q.past += d.bytes
 		}
 		if q.kept = max(0, q.kept+min(q.borrowed, size-q.size)); size <= q.most && q.room > 0 {
 			q.kept = 0
@@ -226,12 +242,13 @@ func (q *quota) used(ctx context.Context) (int64, error) {
 	return q.size + q.past + q.written, nil
 }
 
-// Shortage says why this node has refused a write of the application in the last 30 s.
+// Shortage says why this node has refused a write of the application in the last 30 s, unless that write
+// would fit now.
 func (w *World) Shortage() Shortage {
 	q := &w.quota
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.now().Sub(q.shortAt) >= history {
+	if q.now().Sub(q.shortAt) >= history || q.short == OverQuota && !q.over(q.refused) {
 		return NoShortage
 	}
 	return q.short

@@ -44,6 +44,25 @@ func TestQuotaInTime(t *testing.T) {
 	}
 }
 
+// Whenever a delete falls between two counts, writes resume soon after its history is gone, and not before.
+func TestQuotaIsFreedInTime(t *testing.T) {
+	for deleted := 1; deleted <= 40; deleted++ {
+		now, stored := time.Unix(1, 0), int64(100)
+		w := &World{quota: quota{most: 100, apart: inBackground, now: func() time.Time { return now },
+			count: func(context.Context) (int64, error) { return stored, nil },
+			fill:  func(context.Context) (int64, int64, error) { return 0, 0, nil }}}
+		second := 0
+		for ; second < 200 && w.quota.take(t.Context(), 10) != nil; second++ {
+			if now = now.Add(time.Second); second+1 == deleted {
+				stored = 0
+			}
+		}
+		if took := time.Duration(second-deleted) * time.Second; took < history || took > history+countRefused || w.Shortage() != NoShortage {
+			t.Errorf("deleted after %d s: writes resume %v later, and the shortage is %d", deleted, took, w.Shortage())
+		}
+	}
+}
+
 func inBackground(do func(context.Context)) { go do(context.Background()) }
 
 // In a large store no write that fits waits for a count, and counts are rare until the quota gets near.
