@@ -34,9 +34,16 @@ func aboutData(method string) bool {
 }
 
 func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
-	s := m.meanwhile(info.FullMethod)
+	local := func(ctx context.Context) (any, error) { return m.learnerUnary(ctx, req, info, next) }
+	if m.cfg.Meanwhile == nil || !isClosed(m.runs) {
+		return local(ctx)
+	}
+	s, moved := m.meanwhile(info.FullMethod), false
 	if s == nil {
-		return m.learnerUnary(ctx, req, info, next)
+		s = m.cfg.Meanwhile
+		if resp, moved, err = clientslot.TryLocal(ctx, s, m, req, local); !moved {
+			return resp, err
+		}
 	}
 	err = m.whileAlive(ctx, func(ctx context.Context) (err error) {
 		resp, err = s.RelayCall(ctx, info.FullMethod, req)
@@ -46,6 +53,9 @@ func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServe
 }
 
 func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if m.meanwhile(info.FullMethod) == nil {
+		m.awaitFirstLeader(ss.Context())
+	}
 	if m.cfg.Meanwhile == nil {
 		return m.learnerStream(srv, ss, info, next)
 	}

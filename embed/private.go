@@ -8,11 +8,14 @@ import (
 	"sync/atomic"
 	"unsafe"
 
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage"
 	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/raft/v3"
 )
 
@@ -30,6 +33,7 @@ type private struct {
 	streams   *http.Transport      // opens the streams of raft messages; for Retrust
 	lessor    lease.Lessor         // for batchRevocations
 	expired   *expiredLeases       // for expireLeases
+	segments  *segmentSupply       // for supplySegments
 }
 
 // expiredLeases is the channel on which etcd's lessor lists the leases that it finds overdue.
@@ -79,8 +83,27 @@ func privateOf(srv *etcdserver.EtcdServer) (p private, missing []string) {
 		p.expired = &e
 	}
 	lacks("lessor.expiredC, a chan []*lease.Lease under the sync.RWMutex mu", p.expired == nil)
+	p.segments = supplyOf(valueOf[*wal.WAL](reflect.Indirect(reflect.ValueOf(valueOf[storage.Storage](node, "storage"))), "w"))
+	lacks("EtcdServer.r.storage.w.fp, the filePipeline of a *wal.WAL", p.segments == nil)
 	lacks("batchTxBuffered.pendingDeleteOperations, an int", pendingDeletes(srv.Backend()) == nil)
 	return p, missing
+}
+
+// supplyOf returns what prepares the segments of a log, or nil.
+func supplyOf(w *wal.WAL) *segmentSupply {
+	if w == nil {
+		return nil
+	}
+	log := reflect.ValueOf(w).Elem()
+	fp := reflect.Indirect(log.FieldByName("fp"))
+	s := &segmentSupply{
+		mu: fieldOf[sync.Mutex](log, "mu"), files: valueOf[chan *fileutil.LockedFile](fp, "filec"), failed: fieldOf[chan error](fp, "errc"),
+		closed: valueOf[chan struct{}](fp, "donec"), dir: valueOf[string](fp, "dir"), size: valueOf[int64](fp, "size"), count: fieldOf[int](fp, "count"),
+	}
+	if s.mu == nil || s.files == nil || s.failed == nil || s.closed == nil || s.dir == "" || s.size == 0 || s.count == nil {
+		return nil
+	}
+	return s
 }
 
 // pendingDeletes returns etcd's count of the deletes that force a commit, or nil. The database's write

@@ -18,7 +18,8 @@ import (
 // keep the proof new in between.
 type prover struct {
 	record majority.Record
-	beat   atomic.Bool // a heartbeat was sent or answered since the last look
+	beat   atomic.Bool               // a heartbeat was sent or answered since the last look
+	beaten atomic.Pointer[time.Time] // when that last happened
 	late   atomic.Pointer[lateness]
 	voted  atomic.Pointer[time.Time] // see Voted
 }
@@ -66,6 +67,7 @@ func (p *prover) sent(message []byte) {
 	switch kind, _ := raftport.MessageType(message); kind {
 	case raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp:
 		p.beat.Store(true)
+		p.beaten.Store(new(time.Now()))
 	case raftpb.MsgVote, raftpb.MsgVoteResp:
 		p.voted.Store(new(time.Now()))
 	}

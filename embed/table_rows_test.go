@@ -211,6 +211,7 @@ var rows = map[string]row{
 		what: []string{"http://127.0.0.1:", "is in use"}, why: []string{"bind"}, do: []string{"ss -lptn"},
 	},
 	"no file left to open at the raft port": {play: unheard},
+	"no file left to open for a while":      {play: outOfFiles},
 	"no file left to open at the start": {
 		play: withoutFiles,
 		is:   embed.ErrConfig, exit: 1,

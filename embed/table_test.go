@@ -56,6 +56,7 @@ var required = []string{
 	"socket of a killed process",
 	"socket of a living process",
 	"socket of a living process that is busy",
+	"no file left to open for a while",
 	"no file left to open at the start",
 	"database open in another program",
 	"killed when it had just made its database",

@@ -54,7 +54,7 @@ func Full(err error) (string, problem.Problem) {
 	// may be that of the other machine.
 	_, said, _ := strings.Cut(p.Why, "desc = "+space.DiskRefusal+": ")
 	if cause, advice, ok := strings.Cut(said, "; "); ok {
-		if cause == space.VoterDisk {
+		if cause == space.VoterDisk || cause == space.VotersDisks {
 			why = "a disk is nearly full"
 		}
 		p.Why, p.Do = why+": "+cause, advice

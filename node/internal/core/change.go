@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/recipes"
 )
@@ -243,7 +244,8 @@ func (n *Core) suspend() error {
 			n.state = c.Member.State()
 		}
 	}
-	if died, err := n.Runner.stop(context.Background()); err != nil && !died {
+	// A dead member cannot start again in this process. Only one that was removed or is damaged gets other data.
+	if died, err := n.Runner.stop(context.Background()); err != nil && !(died && (errors.Is(err, embed.ErrRemoved) || errors.Is(err, embed.ErrDamaged))) {
 		return err
 	}
 	n.Runner.reset()

@@ -68,7 +68,7 @@ func (n *Pairer) mayMove(ctx context.Context, giveUpData bool) error {
 		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own", "the other machine's data would replace this data, which would be moved aside and kept",
 			"to use the other machine's data, accept with --give-up-data; to use this machine's data, invite here and accept there")
 	}
-	return nil
+	return n.checkRoom()
 }
 
 func errBeside(others []string) error {

@@ -48,6 +48,8 @@ func (n *Pairer) mayUnpair(wasOwn bool) error {
 	case s.member && s.votes && !s.own:
 		return problem.Refuse(ErrPairing, "pair-last", "this machine has the only copy of its cluster's data", "unpairing would move that data aside",
 			"leave it paired: it works alone as it is, and can invite others")
+	case !s.own:
+		return n.checkRoom()
 	}
 	return nil
 }
