@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -305,14 +304,19 @@ func TestLogDirectorySetLater(t *testing.T) {
 			if !errors.As(err, &p) || !strings.Contains(p.What, "WALDir is "+c.WALDir) {
 				t.Fatalf("err = %v", err)
 			}
-			_, command, _ := strings.Cut(p.Do, "stopped: ")
-			command, _, _ = strings.Cut(command, "; or ")
-			if out, err := exec.Command("sh", "-c", command).CombinedOutput(); err != nil {
-				t.Fatalf("%s: %v: %s", command, err, out)
+			if !strings.HasPrefix(p.Do, "leave WALDir out") || strings.Contains(p.Do, "peer snapshot restore kept-") != (c.Join == nil) {
+				t.Fatal(p.Do)
+			}
+			if c.Join != nil { // no other voter has its data
+				c.WALDir = ""
+			} else if kept, err := node.Reset(c); err != nil {
+				t.Fatal(err)
+			} else if _, err := node.Restore(ctx, c, filepath.Base(kept)); err != nil {
+				t.Fatal(err)
 			}
 			r, err := start(t, c).Etcd().Get(ctx, "k")
 			if err != nil || len(r.Kvs) != 1 {
-				t.Errorf("after the log was moved: %v, %v", r, err)
+				t.Errorf("after the advice: %v, %v", r, err)
 			}
 		})
 	}

@@ -36,7 +36,7 @@ func TestAcceptInterrupted(t *testing.T) {
 			}
 		}
 	}
-	away, back := []string{"etcd", "tls", "cluster.secret", "state.json"}, []string{"etcd", "cluster.secret", "state.json"}
+	away, back := []string{"etcd", "tls", "cluster.secret", "state.copy", "state.json"}, []string{"etcd", "cluster.secret", "state.copy", "state.json"}
 	for done := range len(away) + 1 {
 		must(datadir.Paired{Cluster: "boxes", Secret: NewSecret(), Anew: true, Own: true}.Write(dir))
 		if done > 0 {

@@ -314,7 +314,7 @@ func TestRestoreOfKeptWithoutItsLog(t *testing.T) {
 	}
 	kept, err := node.Reset(node.Config{DataDir: cfg.DataDir}) // it knows where the log is
 	if err == nil {
-		err = os.Remove(filepath.Join(kept, "state.json"))
+		err = errors.Join(os.Remove(filepath.Join(kept, "state.json")), os.Remove(filepath.Join(kept, "state.copy")))
 	}
 	if err != nil {
 		t.Fatal(err)

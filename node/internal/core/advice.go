@@ -30,8 +30,10 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 		p.Do = first + "; if the data is lost, " + recovery(cfg, dir)
 	case errors.Is(err, bootstrap.ErrStateDamaged):
 		p.Do = anew(cfg, dir)
+	case e.Code == "wal-dir" && len(cfg.Join) == 0:
+		p.Do += "; to put the log there all the same, " + anew(cfg, dir)
 	case e.Code == "wal-dir":
-		p.Do += "; to put the log there all the same, stop the node, then " + anew(cfg, dir)
+		p.Do += "; to put the log there all the same, if the other voters are a majority: " + AdviceInCluster(dir)
 	case errors.Is(err, embed.ErrVersion):
 		p.Do = "install that version again; else " + recovery(cfg, dir)
 	case errors.Is(err, embed.ErrOtherMember):
