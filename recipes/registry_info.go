@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes/internal/line"
 )
 
@@ -45,14 +46,16 @@ func (s *Service) Info(ctx context.Context) (info ServiceInfo, err error) {
 }
 
 // Services asks the cluster for all services with a registered instance, sorted by name and all
-// as of one moment.
+// as of one moment. It leaves out refused-settings, which is how package setting stores refusals.
 func (c *Client) Services(ctx context.Context) ([]ServiceInfo, error) {
 	prefix := line.Service.All()
 	all := []ServiceInfo{}
 	err := c.engine.Ask(ctx, "list the services", func(ctx context.Context) error {
 		kvs, _, err := c.engine.Snapshot(ctx, prefix)
 		for name, own := range lines(prefix, kvs) {
-			all = append(all, serviceInfo(name, line.Service.Prefix(name), own))
+			if name != settingform.Refusers {
+				all = append(all, serviceInfo(name, line.Service.Prefix(name), own))
+			}
 		}
 		return err
 	})

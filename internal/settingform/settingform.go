@@ -20,6 +20,11 @@ const (
 	// Refusers is the service in which a process is registered while it refuses a version.
 	Refusers = "refused-settings"
 
+	// Marked is the value of a key that marks a setting as secret. Only the key's existence counts.
+	Marked = `{"v":1}`
+	// Withheld stands in place of an error's text that may quote a secret value.
+	Withheld = "the reason is not shown, since it may quote a secret value"
+
 	Format = 1
 	Kept   = 20 // former versions
 )
@@ -64,6 +69,16 @@ func Decode(b []byte) (h Head, body []byte, err error) {
 
 // IsNow reports whether key holds the present version of a setting.
 func IsNow(key string) bool { return strings.HasPrefix(key, NowRoot) && strings.HasSuffix(key, "/now") }
+
+// Mark is the key that marks as secret the setting whose present version is at key. It is beside that key,
+// so one watch has both. Writers that do not know it leave it alone.
+func Mark(key string) string { return strings.TrimSuffix(key, "now") + "secret" }
+
+// IsMark reports whether key is such a mark.
+func IsMark(key string) bool {
+	name, ok := strings.CutPrefix(key, NowRoot)
+	return ok && strings.HasSuffix(name, "/secret")
+}
 
 // Former is the key of a former version of the setting whose present version is at key.
 func Former(key string, version int64) string {

@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
@@ -213,8 +214,16 @@ func settings(ctx context.Context, c *recipes.Client, s Section, now time.Time) 
 		return s, err
 	}
 	agents, err := kinds.Services.List(ctx, c)
+	refusers, rerr := c.Service(settingform.Refusers).Info(ctx) // lists leave it out
+	for i, in := range refusers.All {
+		refusers.All[i].ID = cmp.Or(in.Metadata["owner"], in.ID)
+	}
+	agents, err = append(agents, refusers), cmp.Or(err, rerr)
 	return rows(s, all, func(i setting.Info) []Cell {
 		value := Text(short(legible.Replace(string(i.Value))))
+		if i.Secret {
+			value = Text("secret", "not shown")
+		}
 		if i.Deleted {
 			value = Text("deleted", "the default counts")
 		}
@@ -236,7 +245,9 @@ func applied(i setting.Info, agents []recipes.ServiceInfo) Cell {
 			if !told {
 				continue
 			}
-			if all++; a.Error != "" {
+			if all++; a.Error != "" && i.Secret { // the text may quote the value
+				behind = append(behind, in.ID+" failed")
+			} else if a.Error != "" {
 				behind = append(behind, in.ID+" failed: "+short(a.Error))
 			} else if a.Version != i.Number {
 				behind = append(behind, fmt.Sprintf("%s has version %d", in.ID, a.Version))

@@ -20,7 +20,8 @@ func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def
 	return func(yield func(map[string]Version[T], error) bool) {
 		known := map[string]int64{} // revisions
 		f := newForm(def)
-		for changed, fresh := range src.Recipes().Keys(nowRoot + url.PathEscape(prefix)).Watch(ctx) {
+		keys := src.Recipes().Keys(nowRoot + url.PathEscape(prefix))
+		for changed, fresh := range keys.Watch(ctx) {
 			all, errs := map[string]Version[T]{}, []error{}
 			if fresh.Err != nil {
 				errs = append(errs, fmt.Errorf("the settings under %q may be out of date: %w", prefix, fresh.Err))
@@ -31,7 +32,7 @@ func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def
 					continue
 				}
 				known[name] = c.Revision
-				s := Setting[T]{name: name, form: f}
+				s := Setting[T]{name: name, key: c.Key, form: f, keys: keys}
 				if v, err := s.read(c.Value); err != nil {
 					errs = append(errs, err)
 				} else {

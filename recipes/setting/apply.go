@@ -66,6 +66,7 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 				if ctx.Err() != nil {
 					return ctx.Err()
 				}
+				err = s.discreet(err)
 				fails, why = fails+1, err
 				if now.err == nil {
 					s.c.NoteSetting(s.label(), reportOf(now.newest, err))
@@ -140,6 +141,9 @@ func reportOf(v stamp, why error) recipes.Applied {
 	}
 	return a
 }
+
+// told returns the error in an agent's report. The agent may be older than marks, or have reported before the mark.
+func (s *Setting[T]) told(a recipes.Applied) string { return s.discreet(errors.New(a.Error)).Error() }
 
 // label is the setting's name as text.
 func (s *Setting[T]) label() string {
@@ -237,7 +241,7 @@ func (s *Setting[T]) refusal(all []recipes.Instance, version int64, stands func(
 		case err != nil:
 			return err
 		case is:
-			who = append(who, fmt.Sprintf("%s refuses version %d: %s", in.ID, a.Version, a.Error))
+			who = append(who, fmt.Sprintf("%s refuses version %d: %s", in.ID, a.Version, s.told(a)))
 		}
 	}
 	if len(who) == 0 {
@@ -257,7 +261,7 @@ func (s *Setting[T]) late(all []recipes.Instance, version int64) (who []string) 
 		case !told:
 			who = append(who, in.ID+" has not applied any version")
 		case a.Error != "":
-			who = append(who, fmt.Sprintf("%s failed at version %d: %s", in.ID, a.Version, a.Error))
+			who = append(who, fmt.Sprintf("%s failed at version %d: %s", in.ID, a.Version, s.told(a)))
 		case a.Version < version:
 			who = append(who, fmt.Sprintf("%s is at version %d", in.ID, a.Version))
 		}

@@ -29,7 +29,7 @@ func (s *Setting[T]) read(b []byte) (Version[T], error) {
 		return v, refused(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), err, "update this program")
 	}
 	if err != nil {
-		return v, refused(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), err, "set a good value, or roll back to one")
+		return v, refused(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), s.discreet(err), "set a good value, or roll back to one")
 	}
 	return v, nil
 }
@@ -125,17 +125,17 @@ func (f form[T]) encode(v T) ([]byte, error) {
 		return nil, err
 	}
 	if len(b) > largest {
-		return nil, fmt.Errorf("it takes %d bytes, and the limit is %d", len(b), largest)
+		return nil, harmless{fmt.Errorf("it takes %d bytes, and the limit is %d", len(b), largest)}
 	}
 	if d := values.Depth(b); d > values.MaxDepth {
-		return nil, fmt.Errorf("it has %d levels of lists and objects, and the limit is %d", d, values.MaxDepth)
+		return nil, harmless{fmt.Errorf("it has %d levels of lists and objects, and the limit is %d", d, values.MaxDepth)}
 	}
 	back, err := f.decode(b)
 	if err != nil {
 		return nil, err
 	}
 	if again, err := json.Marshal(back); err != nil || !bytes.Equal(again, b) {
-		return nil, errors.New("it would read back as another value: an empty field with omitempty is left out, and then takes the default")
+		return nil, harmless{errors.New("it would read back as another value: an empty field with omitempty is left out, and then takes the default")}
 	}
 	return b, nil
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -63,6 +64,7 @@ func Follow(ctx context.Context, src recipes.Source, name string) iter.Seq2[Info
 		if b, _ := s.keys.Get(s.key); b != nil {
 			one.Version, err = s.read(b)
 		}
+		one.Secret = s.marked()
 		return one, err
 	})
 }
@@ -74,7 +76,8 @@ func FollowAll(ctx context.Context, src recipes.Source) iter.Seq2[[]Info, error]
 		all := []Info{}
 		for key, b := range keys.All() {
 			if one, ok := infoOf(key, b); ok {
-				one.Stale = stale
+				_, marked := keys.Get(settingform.Mark(key))
+				one.Stale, one.Secret = stale, marked != 0
 				all = append(all, one)
 			}
 		}

@@ -22,6 +22,9 @@ type Info struct {
 	Name string `json:"name"`
 	Version[json.RawMessage]
 
+	// Secret says that the setting is marked as secret: do not show Value to people who have not asked for it.
+	Secret bool `json:"secret,omitempty"`
+
 	// Stale says that no majority has confirmed it, so there may be a newer version. Get and List never
 	// set it.
 	Stale bool `json:"stale,omitempty"`
@@ -66,11 +69,15 @@ func Get(ctx context.Context, src recipes.Source, name string) (Info, error) {
 	}
 	var value []byte
 	err := ask(ctx, src, fmt.Sprintf("read setting %q", name), func(ctx context.Context) error {
-		now, _, err := s.stands(ctx, 0)
-		if now != nil {
+		r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key), clientv3.OpGet(s.mark())).Commit()
+		if err != nil {
+			return err
+		}
+		for _, now := range r.Responses[0].GetResponseRange().Kvs {
 			value = now.Value
 		}
-		return err
+		all.Secret = len(r.Responses[1].GetResponseRange().Kvs) > 0
+		return nil
 	})
 	if err == nil && value != nil {
 		all.Version, err = s.read(value)
@@ -91,9 +98,14 @@ func List(ctx context.Context, src recipes.Source, prefix string) ([]Info, error
 			if err != nil {
 				return err
 			}
-			for _, kv := range r.Kvs {
+			kvs := r.Kvs
+			if n := len(kvs); r.More && n > 1 && settingform.IsNow(string(kvs[n-1].Key)) {
+				kvs = kvs[:n-1] // its mark may be the next key, and both must be read at one revision
+			}
+			for i, kv := range kvs {
 				key = string(kv.Key) + "\x00"
 				if one, ok := infoOf(string(kv.Key), kv.Value); ok {
+					one.Secret = i+1 < len(kvs) && string(kvs[i+1].Key) == settingform.Mark(string(kv.Key))
 					all = append(all, one)
 				}
 			}

@@ -11,8 +11,9 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Purge removes the setting with all its versions, as if it had never been set. It only deletes, so it
-// also works while the database is full. It cannot be rolled back, and later versions begin at 1 again.
+// Purge removes the setting with all its versions and its mark, as if it had never been set. It only
+// deletes, so it also works while the database is full. It cannot be rolled back, and later versions begin
+// at 1 again.
 //
 // A process that runs keeps the value that it has, as when the store was emptied. If such processes
 // should use their default, call Delete first, and let them read that version.
@@ -42,7 +43,7 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 			guards = append(guards, o.Guard.Guard())
 		}
 		r, err := s.c.Etcd().Txn(ctx).If(append(guards, same)...).
-			Then(clientv3.OpDelete(s.key), clientv3.OpDelete(s.was, clientv3.WithPrefix())).
+			Then(clientv3.OpDelete(s.key), clientv3.OpDelete(s.mark()), clientv3.OpDelete(s.was, clientv3.WithPrefix())).
 			Else(clientv3.OpTxn(guards, nil, nil)).Commit()
 		switch {
 		case err != nil:

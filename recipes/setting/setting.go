@@ -7,7 +7,8 @@
 // because its store was emptied: only Delete does that. A value that does not decode, or that
 // Validate refuses, is not shown; the last good one stays.
 //
-// Not promised: that all processes change at the same moment; that a value is secret.
+// Not promised: that all processes change at the same moment; that a value is kept from those who
+// may read settings. [Setting.MarkSecret] only keeps it off the status page and out of errors and logs.
 //
 // It is for up to 700 KiB a value, and 20 former versions are kept.
 package setting

@@ -32,6 +32,10 @@ type SetOptions struct {
 	// Guard is a Held, a Leadership or a Delivery. If the guard is lost, nothing is written, and
 	// the error wraps recipes.ErrLost.
 	Guard interface{ Guard() clientv3.Cmp }
+
+	// Secret marks the setting as secret, in the same transaction; see [Setting.MarkSecret]. If false, a
+	// mark stays as it is.
+	Secret bool
 }
 
 // Set gives the setting a value, and returns its version once Load returns it, or a later one.
@@ -41,7 +45,7 @@ type SetOptions struct {
 func (s *Setting[T]) Set(ctx context.Context, v T, opts ...SetOptions) (int64, error) {
 	body, err := s.form.encode(v)
 	if err != nil {
-		return 0, s.refuse(err)
+		return 0, s.refuse(err, opts)
 	}
 	return s.write(ctx, opts, func(*mvccpb.KeyValue, head, []byte) ([]byte, bool, error) { return body, false, nil })
 }
@@ -66,7 +70,7 @@ func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOp
 			err = json.Unmarshal(was, &v)
 		}
 		if err != nil {
-			return nil, false, s.refuse(err)
+			return nil, false, s.refuse(err, opts)
 		}
 		own, _ := json.Marshal(v) // it came from JSON
 		if err := f(&v); err != nil {
@@ -74,7 +78,7 @@ func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOp
 		}
 		next, err := s.form.encode(v)
 		if err != nil {
-			return nil, false, s.refuse(err)
+			return nil, false, s.refuse(err, opts)
 		}
 		return s.form.keep(old, own, next), false, nil
 	})
@@ -112,7 +116,12 @@ func (s *Setting[T]) Rollback(ctx context.Context, version int64, opts ...SetOpt
 	return s.write(ctx, opts, func(*mvccpb.KeyValue, head, []byte) ([]byte, bool, error) { return body, deleted, nil })
 }
 
-func (s *Setting[T]) refuse(why error) error {
+func (s *Setting[T]) refuse(why error, opts []SetOptions) error {
+	if len(opts) > 0 && opts[0].Secret {
+		why = withhold(why)
+	} else {
+		why = s.discreet(why)
+	}
 	return refused(fmt.Sprintf("the value for setting %q is refused", s.name), why, "give another value")
 }
 
@@ -189,6 +198,9 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 			doubt = 0 // it demands what is not there any more
 		}
 		if stop, err := o.decide(s.name, h); stop {
+			if err == nil && o.Secret && !s.marked() { // an earlier build may have seeded it
+				err = s.MarkSecret(ctx, true)
+			}
 			return h.Version, err
 		}
 		value, deleted, err := next(now, h, body)
@@ -246,6 +258,9 @@ func (s *Setting[T]) put(ctx context.Context, o SetOptions, now *mvccpb.KeyValue
 		conds = append(conds, o.Guard.Guard())
 	}
 	ops := settingform.Replace(s.key, now.GetValue(), version, value)
+	if o.Secret {
+		ops = append(ops, s.marking())
+	}
 	r, err := s.c.Etcd().Txn(ctx).If(conds...).Then(ops...).Else(clientv3.OpGet(s.key, clientv3.WithKeysOnly())).Commit()
 	switch {
 	case err != nil:

@@ -17,7 +17,7 @@ import (
 // They tell the node afterwards. The number is the index of an argument that the journal has too: a fence, a version
 // or a limit. It has no ID of an item, since users may choose those.
 var changes = map[string]int{
-	"setting set": 0, "setting delete": 0, "setting rollback": 1,
+	"setting set": 0, "setting secret": 0, "setting delete": 0, "setting rollback": 1,
 	"lock break": 1, "semaphore break": 1, "semaphore limit": 1, "semaphore rm": 0, "election resign": 0, "election transfer": 0,
 	"queue break": 2, "queue remove": 0, "queue purge": 0, "queue limit": 0, "queue pause": 0, "queue resume": 0,
 	"queue dead requeue": 0, "queue dead waive": 0, "queue dead drop": 0,

@@ -35,8 +35,20 @@ func settingCommand(o Options) *cli.Command {
 			Flags: askFlags(o,
 				&cli.StringFlag{Name: "file", Usage: "read the value from `FILE`", TakesFile: true},
 				&cli.BoolFlag{Name: "text", Usage: "the value is text, even if it looks like JSON", DisableDefaultText: true},
+				&cli.BoolFlag{Name: "secret", Usage: "also mark the setting as secret; see setting secret", DisableDefaultText: true},
 				ifVersion),
 		}, runSettingSet),
+		command(&cli.Command{
+			Name: "secret", Usage: "keep a setting's value off the status page, and out of errors and logs", ArgsUsage: "NAME",
+			Description: "The mark stays through all later versions. It is no protection: commands, programs and\n" +
+				"HTTP still read the value, and snapshots have it. Nodes and programs of versions\n" +
+				"before 1.0.0 keep the mark, but ignore it.",
+			Flags: askFlags(o, &cli.BoolFlag{Name: "clear", Usage: "take the mark away", DisableDefaultText: true}),
+		}, func(c *call) error {
+			return c.changeSetting("mark", func(ctx context.Context, s *anySetting, _ setting.SetOptions) (int64, error) {
+				return 0, s.MarkSecret(ctx, !c.flags.Bool("clear"))
+			})
+		}),
 		command(&cli.Command{
 			Name: "delete", Usage: "delete the value, so that each program uses its default", ArgsUsage: "NAME",
 			Description: "The deletion is a version too, and can be rolled back. Prints the number of that\n" +
@@ -110,6 +122,7 @@ func runSettingSet(c *call) error {
 		return err
 	}
 	return c.changeSetting("set", func(ctx context.Context, s *anySetting, o setting.SetOptions) (int64, error) {
+		o.Secret = c.flags.Bool("secret")
 		return s.Set(ctx, value, o)
 	})
 }
@@ -141,7 +154,7 @@ func runSettingHistory(c *call) error {
 func runSettingRollback(c *call) error {
 	version, err := strconv.ParseInt(c.arg(1), 10, 64)
 	if err != nil || version < 1 {
-		return c.usage("VERSION is "+quote(c.arg(1)), "it must be a number that "+c.self("setting history")+" prints")
+		return c.usage("VERSION is "+quote(c.arg(1)), "it must be a number that "+c.self("setting history "+problem.Name(c.arg(0)))+" prints")
 	}
 	return c.changeSetting("roll back", func(ctx context.Context, s *anySetting, o setting.SetOptions) (int64, error) {
 		return s.Rollback(ctx, version, o)

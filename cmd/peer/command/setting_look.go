@@ -65,6 +65,9 @@ func settingText(s setting.Info, now time.Time) string {
 	}
 	text := fmt.Sprintf("%s is at version %d%s: %s", plain(s.Name), s.Number, staleMark(s), valueCell(s.Version))
 	text += fmt.Sprintf("\n\nset %s ago by %s\n", since(s.At, now), orDash(plain(s.By)))
+	if s.Secret {
+		text += "marked as secret: the status page, errors and logs do not show it\n"
+	}
 	for _, r := range s.RefusedBy {
 		text += fmt.Sprintf("refused by %s: %s\n", plain(r.Owner), plain(r.Why))
 	}

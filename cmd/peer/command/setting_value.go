@@ -95,7 +95,7 @@ func mistaken(s, file string) (what, do string) {
 		return "is " + quote(s) + ", which JSON does not know", "write " + v
 	}
 	if fraction.MatchString(s) || s == "NaN" {
-		return "is " + quote(s) + ", which is not a number in JSON", "write it with digits on both sides of the point"
+		return "is not a number in JSON", "write it with digits on both sides of the point"
 	}
 	rest := s
 	for at := remarks.FindStringIndex(rest); at != nil; at = remarks.FindStringIndex(rest) {

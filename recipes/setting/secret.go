@@ -1,0 +1,75 @@
+package setting
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/settingform"
+)
+
+// MarkSecret marks the setting as secret, or takes that mark away. It makes no version, and may be called
+// before the first one. The mark stays through all writes, also those of older builds, until Purge.
+//
+// The status page does not show the value of a secret setting. Errors, logs, events and the journal leave
+// out why a value was refused or not applied, since such a text may quote it; errors.Is and errors.As
+// still find the cause. The mark is no protection: whoever may read settings gets the value, and
+// snapshots have it.
+func (s *Setting[T]) MarkSecret(ctx context.Context, secret bool) error {
+	if s.err != nil {
+		return s.err
+	}
+	op := clientv3.OpDelete(s.mark())
+	if secret {
+		op = s.marking()
+	}
+	var rev int64
+	err := ask(ctx, s.c, fmt.Sprintf("mark setting %q", s.name), func(ctx context.Context) error {
+		r, err := s.c.Etcd().Txn(ctx).Then(op).Commit()
+		if err == nil && (secret || r.Responses[0].GetResponseDeleteRange().GetDeleted() > 0) {
+			rev = r.Header.Revision
+		}
+		return err
+	})
+	if err != nil || rev == 0 {
+		return err
+	}
+	return s.await(ctx, rev)
+}
+
+func (s *Setting[T]) mark() string { return settingform.Mark(s.key) }
+
+func (s *Setting[T]) marking() clientv3.Op { return clientv3.OpPut(s.mark(), settingform.Marked) }
+
+// marked looks into this process's copy. Call it after the value was read: the mark is then as new as the value.
+func (s *Setting[T]) marked() bool {
+	_, rev := s.keys.Get(s.mark())
+	return rev != 0
+}
+
+// discreet returns why, without its text if the setting is secret. A copy that has read nothing cannot
+// rule that out.
+func (s *Setting[T]) discreet(why error) error {
+	if why == nil || s.keys != nil && s.keys.Fresh().Revision != 0 && !s.marked() {
+		return why
+	}
+	return withhold(why)
+}
+
+func withhold(why error) error {
+	if _, own := why.(harmless); own || errors.Is(why, settingform.ErrNewer) {
+		return why
+	}
+	return withheld{why}
+}
+
+// withheld is an error whose text may quote a secret value.
+type withheld struct{ cause error }
+
+func (withheld) Error() string   { return settingform.Withheld }
+func (w withheld) Unwrap() error { return w.cause }
+
+// harmless is an error of this package that quotes no value.
+type harmless struct{ error }

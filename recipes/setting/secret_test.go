@@ -1,0 +1,113 @@
+package setting_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/setting"
+)
+
+type password string
+
+var errWeak = errors.New("too weak")
+
+func (p password) Validate() error {
+	if strings.HasPrefix(string(p), "hunter") {
+		return fmt.Errorf("%q is %w", p, errWeak)
+	}
+	return nil
+}
+
+// No error, event or report quotes a secret value, and reads still return it.
+func TestSecret(t *testing.T) {
+	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		var mu sync.Mutex
+		var said []string
+		say := func(what any) {
+			mu.Lock()
+			defer mu.Unlock()
+			said = append(said, fmt.Sprintf("%+v", what))
+		}
+		p := v.Process("p", recipes.Options{Notify: func(e recipes.Event) { say(e) }})
+		s, raw := setting.New(p, "db/password", password("")), setting.New[json.RawMessage](v, "db/password", nil)
+		refused := func(err error) {
+			t.Helper()
+			if say(err); !errors.Is(err, setting.ErrRefused) || !errors.Is(err, errWeak) {
+				t.Errorf("the cause is lost: %v", err)
+			}
+		}
+		_, err := s.Set(ctx, "hunter1", setting.SetOptions{Secret: true})
+		refused(err)
+		must(s.Set(ctx, "good-hunter", setting.SetOptions{As: 1}))
+		must(s.Set(ctx, "good-hunter", setting.SetOptions{As: 1, Secret: true})) // no version, but the mark
+		_, err = s.Set(ctx, "hunter2")
+		refused(err)
+
+		me := must(p.Recipes().Register(ctx, recipes.Instance{Service: "agents", Addr: recipes.NoAddr}))
+		applying, stop := context.WithTimeout(ctx, time.Second/2)
+		defer stop()
+		s.Apply(applying, me, func(_ context.Context, v setting.Version[password]) error {
+			return fmt.Errorf("no login with %s", v.Value)
+		})
+		say(must(p.Recipes().Service("agents").Info(ctx)))
+
+		must(raw.Set(ctx, json.RawMessage(`"hunter3"`))) // as a writer that knows no marks
+		v.Elapse(time.Second)
+		_, err = s.Now()
+		refused(err)
+		for _, err := range setting.WatchAll(ctx, p, "db/", password("")) {
+			refused(err)
+			break
+		}
+		v.Elapse(time.Second)
+		info := must(setting.Get(ctx, v, "db/password"))
+		say(info.RefusedBy)
+		if !info.Secret || string(info.Value) != `"hunter3"` || len(info.RefusedBy) != 1 {
+			t.Errorf("Get returns %+v", info)
+		}
+		if all := must(v.Recipes().Services(ctx)); len(all) != 1 || all[0].Name != "agents" {
+			t.Errorf("a refusal shows among the services: %+v", all)
+		}
+		mu.Lock()
+		if text := strings.Join(said, "\n"); strings.Contains(text, "hunter") || !strings.Contains(text, "setting_failed") || !strings.Contains(text, "setting_refused") {
+			t.Errorf("this was said:\n%s", text)
+		}
+		mu.Unlock()
+
+		if err := s.MarkSecret(ctx, false); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.Set(ctx, "hunter4"); !strings.Contains(err.Error(), "hunter4") {
+			t.Errorf("without the mark: %v", err)
+		}
+	})
+}
+
+// A list is read in pages, which may end between a value and its mark.
+func TestSecretInLists(t *testing.T) {
+	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		for i := range 30 {
+			must(setting.New(v, fmt.Sprintf("s%02d", i), 0).Set(ctx, i, setting.SetOptions{Secret: i > 0}))
+		}
+		lists := [][]setting.Info{must(setting.List(ctx, v, ""))}
+		for all, err := range setting.FollowAll(ctx, v) {
+			lists = append(lists, must(all, err))
+			break
+		}
+		for _, all := range lists {
+			for i := range 30 {
+				if len(all) != 30 || all[i].Secret != (i > 0) {
+					t.Fatalf("of %d settings, number %d is wrong: %+v", len(all), i, all)
+				}
+			}
+		}
+	})
+}
