@@ -120,21 +120,21 @@ func TestTraceparent(t *testing.T) {
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	virtually(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
-		must(q.Enqueue(w.ctx, 1, recipes.ItemOptions{Traceparent: trace}))
+		must(q.Enqueue(w.ctx, 1, recipes.ItemOptions{Traceparent: trace, Tracestate: "acme=1"}))
 		for _, result := range []error{errors.New("once more"), nil} {
 			d := must(q.Receive(w.ctx, 1))[0]
-			if err := d.Settle(result); err != nil || d.Traceparent != trace {
+			if err := d.Settle(result); err != nil || d.Traceparent != trace || d.Tracestate != "acme=1" {
 				t.Errorf("%+v: %v", d.Item, err)
 			}
 		}
 		topic := recipes.NewTopic[string](w.any, "a")
 		var all sync.WaitGroup
 		for _, v := range slices.Repeat([]string{"", trace, ""}, 5) {
-			all.Go(func() { must(topic.Publish(w.ctx, v, recipes.PublishOptions{Traceparent: v})) })
+			all.Go(func() { must(topic.Publish(w.ctx, v, recipes.PublishOptions{Traceparent: v, Tracestate: "acme=1"})) })
 		}
 		all.Wait()
 		for _, m := range must(topic.Last(w.ctx, 15)) {
-			if m.Traceparent != m.Value {
+			if m.Traceparent != m.Value || (m.Tracestate == "acme=1") != (m.Value != "") {
 				t.Errorf("%+v", m)
 			}
 		}

@@ -184,6 +184,8 @@ type ItemOptions struct {
 	// Traceparent is a W3C traceparent, which goes with the item to its handler. If it is empty or not
 	// valid, the item gets that of the span in ctx, provided that the client has a TracerProvider.
 	Traceparent string
+	// Tracestate is the W3C tracestate that belongs to Traceparent. Entries beyond 512 bytes are dropped.
+	Tracestate string
 }
 
 // A Receipt is what an enqueue returns.

@@ -107,7 +107,7 @@ func (k *consumer) turn(ctx context.Context, w *handlerContext, p *pace, free ch
 
 func (k *consumer) work(w *handlerContext, t *take, p *pace, handle handler) {
 	ctx := w.parent
-	k.seen.Begin(&t.work, t.label.Trace)
+	k.seen.Begin(&t.work, t.label.Trace, t.label.TraceState)
 	var more []clientv3.Op
 	began, err := time.Now(), errNoReturn
 	defer func() {

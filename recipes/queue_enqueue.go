@@ -48,7 +48,7 @@ func (q *queue) enqueue(ctx context.Context, payloads [][]byte, o ItemOptions, m
 			return nil, err
 		}
 	}
-	o.Traceparent = q.c.observer.Carried(ctx, o.Traceparent)
+	o.Traceparent, o.Tracestate = q.c.observer.Carried(ctx, o.Traceparent, o.Tracestate)
 	after := afterSize(o)
 	for len(payloads) > 0 {
 		b := batch{q: q, o: o, began: q.c.engine.Clock.Now(), later: len(rs) > 0}
@@ -91,7 +91,7 @@ func (q *queue) checkItem(o ItemOptions) error {
 }
 
 // afterSize returns about how many bytes ItemOptions.After and the trace add to an item.
-func afterSize(o ItemOptions) int { return 60*len(o.After) + len(o.Traceparent) }
+func afterSize(o ItemOptions) int { return 60*len(o.After) + len(o.Traceparent) + len(o.Tracestate) }
 
 // A batch is what one write puts into a queue.
 type batch struct {
@@ -229,7 +229,7 @@ func (b *batch) pastGuard(a answer) answer {
 func (b *batch) put(it newItem, i int) clientv3.Op {
 	s := backlog.State{Version: backlog.Version}
 	s.Lasting(b.o.Delay)
-	l := backlog.Label{ID: line.Text(it.id), Priority: b.o.Priority, Key: line.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > mostInline, Trace: b.o.Traceparent}
+	l := backlog.Label{ID: line.Text(it.id), Priority: b.o.Priority, Key: line.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > mostInline, Trace: b.o.Traceparent, TraceState: b.o.Tracestate}
 	if len(b.o.After) > 0 {
 		s.Version, l.After = backlog.FollowerVersion, strings.Join(b.o.After, " ")
 	}

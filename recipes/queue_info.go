@@ -88,6 +88,7 @@ type Item[T any] struct {
 	Why      string    `json:"why,omitempty"`     // why the last attempt failed, or the item died
 
 	Traceparent string `json:"traceparent,omitempty"` // see ItemOptions.Traceparent
+	Tracestate  string `json:"tracestate,omitempty"`
 }
 
 // Len asks the server how many items there are, including taken, delayed and waiting ones,
@@ -196,7 +197,7 @@ func itemsOf[T any](ctx context.Context, q *queue, its []*backlog.Item) ([]Item[
 
 // itemOf returns an item as users see it. The error says why its value is not a T.
 func itemOf[T any](id string, s backlog.State, l backlog.Label, value []byte) (Item[T], error) {
-	it := Item[T]{ID: id, Priority: l.Priority, Key: string(l.Key), Attempt: s.Attempt, Why: s.Why, Traceparent: l.Trace}
+	it := Item[T]{ID: id, Priority: l.Priority, Key: string(l.Key), Attempt: s.Attempt, Why: s.Why, Traceparent: l.Trace, Tracestate: l.TraceState}
 	if l.ID != "" {
 		it.ID = string(l.ID)
 	}

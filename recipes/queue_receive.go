@@ -70,7 +70,7 @@ func (k *consumer) deliver(ctx context.Context, n int, deliver func(*take) error
 		if !k.fit(ctx, t) {
 			continue
 		}
-		k.seen.Begin(&t.work, t.label.Trace)
+		k.seen.Begin(&t.work, t.label.Trace, t.label.TraceState)
 		if err := deliver(t); err != nil {
 			k.carryOut(t, backlog.Judge(err, t.state.Attempt, false, k.of.retries()), nil)
 			continue

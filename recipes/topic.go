@@ -116,6 +116,8 @@ type PublishOptions struct {
 
 	// Traceparent goes with the message to its handlers, as ItemOptions.Traceparent does with an item.
 	Traceparent string
+	// Tracestate is the W3C tracestate that belongs to Traceparent.
+	Tracestate string
 }
 
 // Publish adds v to the topic, and returns its Message.ID. Then v is on the disks of a majority.
@@ -177,5 +179,6 @@ func (t *topic) entry(ctx context.Context, v any, o PublishOptions) (topiclog.En
 	if err != nil {
 		return topiclog.Entry{}, fmt.Errorf("encode a message for topic %q: %w", t.name, err)
 	}
-	return topiclog.Entry{Path: o.Path, Value: payload.OneLine(value), Trace: t.c.observer.Carried(ctx, o.Traceparent)}, nil
+	parent, state := t.c.observer.Carried(ctx, o.Traceparent, o.Tracestate)
+	return topiclog.Entry{Path: o.Path, Value: payload.OneLine(value), Trace: parent, TraceState: state}, nil
 }

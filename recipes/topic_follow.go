@@ -55,6 +55,7 @@ type Message[T any] struct {
 	Attempt int `json:"attempt,omitempty"`
 
 	Traceparent string `json:"traceparent,omitempty"` // see PublishOptions.Traceparent
+	Tracestate  string `json:"tracestate,omitempty"`
 
 	held *Held // the subscriber's lock; nil outside Subscribe
 	ops  []clientv3.Op
@@ -62,7 +63,7 @@ type Message[T any] struct {
 
 // messageOf returns a message as users see it. The error says why its value is not a T.
 func messageOf[T any](m topiclog.Message) (*Message[T], error) {
-	out := &Message[T]{ID: m.Place.ID(), Number: m.Number, Path: m.Path, At: time.UnixMilli(m.At), Missed: m.Missed, Traceparent: m.Trace}
+	out := &Message[T]{ID: m.Place.ID(), Number: m.Number, Path: m.Path, At: time.UnixMilli(m.At), Missed: m.Missed, Traceparent: m.Trace, Tracestate: m.TraceState}
 	stored := payload.FromLine(m.Value)
 	if shared, ok := any(&out.Value).(*payload.Shared); ok {
 		if json.Valid(stored) { // else it was written by hand

@@ -81,6 +81,7 @@ func TestTraceparentOverHTTP(t *testing.T) {
 	post := func(path, body, header string) *http.Response {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://node/v1/"+path, strings.NewReader(body))
 		r.Header.Set("traceparent", header)
+		r.Header["Tracestate"] = []string{"acme=1", "other=2"}
 		r.Close = true
 		answer, err := web.Unix(n.Socket()).RoundTrip(r)
 		must(answer, err)
@@ -92,7 +93,7 @@ func TestTraceparentOverHTTP(t *testing.T) {
 		lines := bufio.NewScanner(answer.Body)
 		for lines.Scan() && !strings.Contains(lines.Text(), `"hold"`) {
 		}
-		if !strings.Contains(lines.Text(), `"traceparent":"`+traceparent+`"`) {
+		if !strings.Contains(lines.Text(), `"traceparent":"`+traceparent+`","tracestate":"acme=1,other=2"`) {
 			t.Errorf("%s: %d %s", take, answer.StatusCode, lines.Text())
 		}
 		answer.Body.Close()

@@ -57,7 +57,7 @@ func TestStuck(t *testing.T) {
 			{time.Hour, nil},
 		} {
 			w := Work{ID: "x", Attempt: 1}
-			h.Begin(&w, "")
+			h.Begin(&w, "", "")
 			time.Sleep(step.takes)
 			h.End(&w, nil)
 			synctest.Wait()
@@ -98,7 +98,7 @@ func TestCarried(t *testing.T) {
 	const good = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	o, _ := listening()
 	for given, want := range map[string]string{good: good, "": "", "\"\n": "", strings.ToUpper(good): "", "00-00000000000000000000000000000000-b7ad6b7169203331-01": ""} {
-		if got := o.Carried(t.Context(), given); got != want {
+		if got, _ := o.Carried(t.Context(), given, ""); got != want {
 			t.Errorf("%q is carried as %q", given, got)
 		}
 	}
@@ -115,7 +115,8 @@ func TestNoCostWithoutProvider(t *testing.T) {
 		span.Within(ctx)
 		span.End(nil)
 		o.Meter.Series(Holds, "lock").Time(time.Second)
-		h.Begin(w, o.Carried(ctx, ""))
+		parent, state := o.Carried(ctx, "", "")
+		h.Begin(w, parent, state)
 		w.Context(ctx)
 		h.End(w, nil)
 		h.Count(Done)
@@ -129,7 +130,7 @@ func BenchmarkHandler(b *testing.B) {
 	h, w := o.Handlers(Items, "a", time.Hour), &Work{}
 	defer h.Close()
 	for b.Loop() {
-		h.Begin(w, "")
+		h.Begin(w, "", "")
 		h.End(w, nil)
 		h.Count(Done)
 	}

@@ -2,6 +2,10 @@ package observe
 
 import (
 	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -9,8 +13,25 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// Header is the name of the W3C header that carries a trace.
-const Header = "traceparent"
+// The headers of W3C Trace Context.
+const (
+	parentHeader = "traceparent"
+	stateHeader  = "tracestate"
+)
+
+const (
+	longestState = 512 // bytes of a tracestate that the standard asks to pass on
+	longestEntry = 128 // bytes of its entries; it asks to drop longer ones first
+
+	// longHold is the age from which a hold is no request any more, but a role. What begins under it
+	// then begins a trace of its own: a trace is complete only when all its spans have ended.
+	longHold = time.Minute
+)
+
+// OfHeader returns the trace of a request.
+func OfHeader(h http.Header) (parent, state string) {
+	return h.Get(parentHeader), strings.Join(h.Values(stateHeader), ",")
+}
 
 // Tracer returns the tracer of the recipes; nil without a provider.
 func Tracer(p trace.TracerProvider) trace.Tracer {
@@ -22,31 +43,45 @@ func Tracer(p trace.TracerProvider) trace.Tracer {
 
 // Continue returns ctx in the trace that a traceparent names. As the standard demands, it ignores one
 // that is not valid.
-func Continue(ctx context.Context, traceparent string) context.Context {
-	if traceparent == "" {
+func Continue(ctx context.Context, parent, state string) context.Context {
+	if parent == "" {
 		return ctx
 	}
-	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{Header: traceparent})
+	return propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier{parentHeader: parent, stateHeader: state})
 }
 
-// Carried returns the traceparent to store with an item or a message: the given one, or else that of
-// the span in ctx. The result is empty, or 55 bytes of hexadecimal digits and dashes.
-func (o *Observer) Carried(ctx context.Context, given string) string {
+// Carried returns the trace to store with an item or a message: the given one, or else that of the span
+// in ctx. The parent is empty, or 55 bytes of hexadecimal digits and dashes. The state has at most 512 bytes.
+func (o *Observer) Carried(ctx context.Context, givenParent, givenState string) (parent, state string) {
 	if o.Tracer == nil {
-		if given == "" {
-			return ""
+		if givenParent == "" {
+			return "", ""
 		}
 		ctx = context.Background()
 	}
 	c := propagation.MapCarrier{}
-	propagation.TraceContext{}.Inject(Continue(ctx, given), c)
-	return c[Header]
+	propagation.TraceContext{}.Inject(Continue(withoutLongHold(ctx), givenParent, givenState), c)
+	return c[parentHeader], shortened(c[stateHeader])
+}
+
+// shortened drops whole entries of a tracestate until it fits: the long ones first, then the oldest.
+func shortened(state string) string {
+	if len(state) <= longestState {
+		return state
+	}
+	entries := slices.DeleteFunc(strings.Split(state, ","), func(e string) bool { return len(e) > longestEntry })
+	for len(strings.Join(entries, ",")) > longestState {
+		entries = entries[:len(entries)-1]
+	}
+	return strings.Join(entries, ",")
 }
 
 // A Span is a span of OpenTelemetry. Without a provider it is nil, and its methods do nothing.
 type Span struct {
 	span  trace.Span
 	under trace.SpanID // the span that the context had before
+	began time.Time
+	term  bool // it is about a leadership, which is a role from its start
 }
 
 // Start begins a span about a lock or the like, under the span of ctx.
@@ -54,20 +89,41 @@ func (o *Observer) Start(ctx context.Context, verb, noun, name string) *Span {
 	if o.Tracer == nil {
 		return nil
 	}
-	return o.start(ctx, verb+" "+noun, trace.WithAttributes(attribute.String("quorate.name", Label(name))))
+	s := o.start(ctx, verb+" "+noun, trace.WithAttributes(attribute.String("quorate.name", Label(name))))
+	s.term = noun == "leadership"
+	return s
 }
 
 func (o *Observer) start(ctx context.Context, name string, opts ...trace.SpanStartOption) *Span {
-	_, span := o.Tracer.Start(ctx, name, opts...)
-	return &Span{span, trace.SpanContextFromContext(ctx).SpanID()}
+	_, span := o.Tracer.Start(withoutLongHold(ctx), name, opts...)
+	return &Span{span: span, under: trace.SpanContextFromContext(ctx).SpanID(), began: time.Now()}
 }
 
-// Within returns ctx with the span, unless the program has begun another span in ctx meanwhile.
+type holdKey struct{}
+
+// Within returns the context for a holder: ctx with the span of the hold, unless the program has begun
+// another span in ctx meanwhile. A leader's context has no span, since a term may last for months.
 func (s *Span) Within(ctx context.Context) context.Context {
-	if s == nil || trace.SpanContextFromContext(ctx).SpanID() != s.under {
+	switch {
+	case s == nil || trace.SpanContextFromContext(ctx).SpanID() != s.under:
+		return ctx
+	case s.term:
+		return withoutSpan(ctx)
+	}
+	return context.WithValue(trace.ContextWithSpan(ctx, s.span), holdKey{}, s)
+}
+
+func withoutSpan(ctx context.Context) context.Context {
+	return trace.ContextWithSpanContext(ctx, trace.SpanContext{})
+}
+
+// withoutLongHold takes the span out of ctx if it is that of a long hold.
+func withoutLongHold(ctx context.Context) context.Context {
+	s, _ := ctx.Value(holdKey{}).(*Span)
+	if s == nil || time.Since(s.began) < longHold || !s.span.SpanContext().Equal(trace.SpanContextFromContext(ctx)) {
 		return ctx
 	}
-	return trace.ContextWithSpan(ctx, s.span)
+	return withoutSpan(ctx)
 }
 
 // End ends the span. An error marks it as failed.

@@ -67,9 +67,9 @@ func (o *Observer) Handlers(what, name string, ttl time.Duration) *Handlers {
 
 // Begin notes that a handler begins. Its span continues the trace that came with the work, or else
 // begins a new one: the span of a consumer that runs for days would be no use as a parent.
-func (h *Handlers) Begin(w *Work, traceparent string) {
+func (h *Handlers) Begin(w *Work, traceparent, tracestate string) {
 	if h.o.Tracer != nil {
-		w.span = h.o.start(Continue(context.Background(), traceparent), "process "+Label(h.name), trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(
+		w.span = h.o.start(Continue(context.Background(), traceparent, tracestate), "process "+Label(h.name), trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(
 			attribute.String("messaging.system", "quorate"), attribute.String("messaging.destination.name", Label(h.name)),
 			attribute.String("messaging.message.id", Label(w.id())), attribute.Int("quorate.attempt", w.Attempt)))
 	}

@@ -73,7 +73,8 @@ func (hs *Holds) hold(w http.ResponseWriter, r *http.Request, first time.Duratio
 	hs.stream(w, r, first, func(c *recipes.Client, l *lines, quiet func()) error {
 		// A closed connection cancels only the wait for the hold. Once the hold is acquired,
 		// hold.serve decides when it ends.
-		ctx, cancel := context.WithCancel(observe.Continue(context.WithoutCancel(r.Context()), r.Header.Get(observe.Header)))
+		parent, state := observe.OfHeader(r.Header)
+		ctx, cancel := context.WithCancel(observe.Continue(context.WithoutCancel(r.Context()), parent, state))
 		defer cancel()
 		held := context.AfterFunc(r.Context(), cancel)
 		var h *hold

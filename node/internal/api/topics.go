@@ -220,7 +220,8 @@ func canFollow(ctx context.Context, t *recipes.Topic[payload.Shared], o recipes.
 }
 
 func (a API) servePublish(w http.ResponseWriter, r *http.Request) {
-	o := recipes.PublishOptions{Traceparent: r.Header.Get(observe.Header)}
+	var o recipes.PublishOptions
+	o.Traceparent, o.Tracestate = observe.OfHeader(r.Header)
 	err := parameters(r, "?path=web/box1/errors", map[string]func(string) error{"path": func(v string) error { o.Path = v; return notEmpty(v) }})
 	if err == nil {
 		o.ID, err = idempotencyKey(r)

@@ -65,6 +65,7 @@ func (a API) writeSetting(w http.ResponseWriter, r *http.Request, write func(con
 		refuse(w, err)
 		return
 	}
+	o.Secret = r.URL.Query().Get("secret") == "true" // Exact has refused other spellings, or made them this one
 	done := settingWritten{Name: r.PathValue("name")}
 	err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		done.Version, err = write(ctx, c, done.Name, o)
@@ -144,7 +145,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 	if o.ID, err = idempotencyKey(r); err != nil {
 		return o, err
 	}
-	o.Traceparent = r.Header.Get(observe.Header)
+	o.Traceparent, o.Tracestate = observe.OfHeader(r.Header)
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return o, requestError("the query of the URL cannot be read", err.Error(), "write each special character as %XX")

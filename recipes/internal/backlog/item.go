@@ -41,6 +41,8 @@ type Label struct {
 	Large    bool      `json:"large,omitempty"`  // the payload has a key of its own
 	After    string    `json:"after,omitempty"`  // IDs of the items that must be done before, with spaces between them
 	Trace    string    `json:"trace,omitempty"`  // the W3C traceparent of the enqueue
+
+	TraceState string `json:"tracestate,omitempty"`
 }
 
 // jsonLine returns v as one line of JSON, without the line break.

@@ -133,6 +133,9 @@ func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
 		if m.Entry = decodeEntry(text); line < len(b.traces) {
 			m.Trace = b.traces[line]
 		}
+		if line < len(b.states) {
+			m.TraceState = b.states[line]
+		}
 		room = append(room, c.pass(m))
 	}
 	return room, 0

@@ -34,13 +34,16 @@ type Entry struct {
 	Path  string
 	Value []byte // JSON without line breaks
 	Trace string // a W3C traceparent, or empty
+
+	TraceState string // the tracestate that belongs to it
 }
 
 // Size is about what the entry adds to a batch, in bytes.
-func (e Entry) Size() int { return len(e.Path) + len(e.Value) + len(e.Trace) + 3 }
+func (e Entry) Size() int { return len(e.Path) + len(e.Value) + len(e.Trace) + len(e.TraceState) + 3 }
 
 // Encode returns the value of a batch: a line about all messages, then one line for each. If any
-// message has a trace, the first line has "traces", with one text for each message.
+// message has a trace, the first line has "traces", with one text for each message. The same
+// holds for "tracestates".
 //
 //	{"v":1,"at":1766465696123}
 //	/web/box1/errors {"disk":"full"}
@@ -53,14 +56,8 @@ func Encode(at time.Time, entries ...Entry) string {
 	var b strings.Builder
 	b.Grow(size)
 	b.WriteString(`{"v":` + strconv.Itoa(Version) + `,"at":` + strconv.FormatInt(at.UnixMilli(), 10))
-	if slices.ContainsFunc(entries, func(e Entry) bool { return e.Trace != "" }) {
-		traces := make([]string, len(entries))
-		for i, e := range entries {
-			traces[i] = e.Trace
-		}
-		list, _ := json.Marshal(traces) // texts cannot fail
-		b.WriteString(`,"traces":` + string(list))
-	}
+	writeList(&b, "traces", entries, func(e Entry) string { return e.Trace })
+	writeList(&b, "tracestates", entries, func(e Entry) string { return e.TraceState })
 	b.WriteByte('}')
 	for _, e := range entries {
 		b.WriteByte('\n')
@@ -71,6 +68,19 @@ func Encode(at time.Time, entries ...Entry) string {
 		b.Write(e.Value)
 	}
 	return b.String()
+}
+
+// writeList adds a field with one text for each entry, unless all are empty.
+func writeList(b *strings.Builder, field string, entries []Entry, text func(Entry) string) {
+	if !slices.ContainsFunc(entries, func(e Entry) bool { return text(e) != "" }) {
+		return
+	}
+	texts := make([]string, len(entries))
+	for i, e := range entries {
+		texts[i] = text(e)
+	}
+	list, _ := json.Marshal(texts) // texts cannot fail
+	b.WriteString(`,"` + field + `":` + string(list))
 }
 
 func decodeEntry(text []byte) Entry {
@@ -89,6 +99,7 @@ type head struct {
 	Version int      `json:"v"`
 	At      int64    `json:"at"`
 	Traces  []string `json:"traces"`
+	States  []string `json:"tracestates"`
 }
 
 // A Place names a message. The zero value stands before all messages.

@@ -26,6 +26,7 @@ type Batch struct {
 	size   int      // of its value
 	lines  []byte   // the value behind its first line
 	traces []string // of its messages; nil if none has one
+	states []string // of these traces, likewise
 
 	// Sums over the batches before it. They begin anywhere: only differences count.
 	messagesBefore, bytesBefore int64
@@ -35,7 +36,7 @@ func newBatch(key string, kv *mvccpb.KeyValue) Batch {
 	first, lines, _ := bytes.Cut(kv.Value, newline)
 	var h head
 	_ = json.Unmarshal(first, &h) // without a time, the batch counts as old
-	return Batch{Rev: kv.CreateRevision, Key: key, At: h.At, Version: h.Version, N: bytes.Count(kv.Value, newline), size: len(kv.Value), lines: lines, traces: h.Traces}
+	return Batch{Rev: kv.CreateRevision, Key: key, At: h.At, Version: h.Version, N: bytes.Count(kv.Value, newline), size: len(kv.Value), lines: lines, traces: h.Traces, states: h.States}
 }
 
 // End is the place of its last message.
