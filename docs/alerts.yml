@@ -1,8 +1,16 @@
 # Alarms for Prometheus; alerts.md says why, and what to do. Check changes with
 # promtool check rules alerts.yml
+#
+# Only raft's leader reports locks, queues, topics and schedules. Those alarms drop the label instance, and
+# look back two minutes, so that they go on while another machine becomes the leader.
 groups:
   - name: quorate
     rules:
+      - alert: QuorateDown
+        expr: up == 0 and on (job, instance) last_over_time(quorate_quorum[7d])
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} had a node, and does not answer Prometheus"}
       - alert: QuorateNoQuorum
         expr: quorate_quorum == 0
         for: 1m
@@ -27,36 +35,36 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} lost its locks {{ $value | humanize }} times in an hour"}
       - alert: QuorateLockWait
-        expr: time() - quorate_lock_waiting_since_timestamp_seconds{lock!~"topic/.*/.*"} > 3600 # a subscriber's standby waits on purpose
+        expr: time() - max by (job, lock) (last_over_time(quorate_lock_waiting_since_timestamp_seconds{lock!~"topic/.*/.*"}[2m])) > 3600 # a subscriber's standby waits on purpose
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "somebody waits for the lock {{ $labels.lock }} for {{ $value | humanizeDuration }}"}
       - alert: QuorateQueueWaits
-        expr: time() - quorate_queue_oldest_timestamp_seconds > 900
+        expr: time() - max by (job, queue) (last_over_time(quorate_queue_oldest_timestamp_seconds[2m])) > 900
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "an item of the queue {{ $labels.queue }} waits for {{ $value | humanizeDuration }}"}
       - alert: QuorateDeadLetters
-        expr: quorate_queue_items{state="dead"} > 0
+        expr: max by (job, queue) (last_over_time(quorate_queue_items{state="dead"}[2m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $value }} items of the queue {{ $labels.queue }} were given up"}
       - alert: QuorateTopicBehind
-        expr: quorate_topic_behind / ignoring(subscriber) group_left quorate_topic_messages * ignoring(subscriber) group_left quorate_topic_filled_ratio > 0.5
+        expr: max by (job, topic, subscriber) (last_over_time(quorate_topic_behind[2m]) / ignoring(subscriber) group_left last_over_time(quorate_topic_messages[2m]) * ignoring(subscriber) group_left last_over_time(quorate_topic_filled_ratio[2m])) > 0.5
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.subscriber }} is behind by {{ $value | humanizePercentage }} of what the topic {{ $labels.topic }} keeps"}
       - alert: QuorateTopicMissed
-        expr: max by (job, topic, subscriber) (quorate_topic_missed_total) - min by (job, topic, subscriber) (min_over_time(quorate_topic_missed_total[1h])) > 0
+        expr: max by (job, topic, subscriber) (last_over_time(quorate_topic_missed_total[2m])) - min by (job, topic, subscriber) (min_over_time(quorate_topic_missed_total[1h])) > 0
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.subscriber }} has missed {{ $value }} messages of the topic {{ $labels.topic }} in an hour"}
       - alert: QuorateScheduleLate
-        expr: time() - quorate_schedule_next_timestamp_seconds > 900 < 604800
+        expr: time() - max by (job, schedule) (last_over_time(quorate_schedule_next_timestamp_seconds[2m])) > 900 < 604800
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "the schedule {{ $labels.schedule }} is late by {{ $value | humanizeDuration }}"}
       - alert: QuorateScheduleFailed
-        expr: quorate_schedule_failed == 1
+        expr: max by (job, schedule) (last_over_time(quorate_schedule_failed[2m])) == 1
         labels: {severity: warning}
         annotations: {summary: "the last run of the schedule {{ $labels.schedule }} failed"}
       - alert: QuorateDatabaseFull

@@ -6,6 +6,9 @@ tests:
     interval: 1m
     input_series:
       - {series: 'quorate_quorum{instance="box1"}', values: '1x9 0x110'}
+      - {series: 'quorate_quorum{instance="box2"}', values: '1x9 stale'}
+      - {series: 'up{instance="box2"}', values: '1x9 0x110'}
+      - {series: 'up{instance="printer"}', values: '0x120'}
       - {series: 'quorate_problem{instance="box1", code="space-low"}', values: '_x9 1x110'}
       - {series: 'quorate_events_total{instance="box1", type="leader_changed"}', values: '1x70 2+1x49'}
       - {series: 'quorate_events_total{instance="box1", type="session_lost"}', values: '0x117 1 2 3'}
@@ -23,6 +26,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 2h
         exp_samples: # all that there are
+          - {labels: '{alertname="QuorateDown"}', value: 1}
           - {labels: '{alertname="QuorateNoQuorum"}', value: 1}
           - {labels: '{alertname="QuorateProblem"}', value: 1}
           - {labels: '{alertname="QuorateLeaderChanges"}', value: 1}
@@ -48,7 +52,7 @@ tests:
       - alertname: QuorateLockWait
         eval_time: 2h
         exp_alerts:
-          - exp_labels: {severity: warning, instance: box1, lock: nightly}
+          - exp_labels: {severity: warning, lock: nightly}
             exp_annotations: {summary: somebody waits for the lock nightly for 1h 50m 0s}
       - alertname: QuorateDiskFull
         eval_time: 2h
@@ -74,3 +78,28 @@ tests:
       - {series: 'quorate_events_total{instance="box5", type="session_lost"}', values: '0x240'}
     promql_expr_test:
       - {expr: 'max_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 1h, exp_samples: []}
+
+  # box1 leads for 30 minutes, one scrape finds no leader, and then box2 leads.
+  - name: alarms outlast a leader
+    interval: 1m
+    input_series:
+      - {series: 'quorate_lock_waiting_since_timestamp_seconds{instance="box1", lock="l"}', values: '-3600x30 stale'}
+      - {series: 'quorate_lock_waiting_since_timestamp_seconds{instance="box2", lock="l"}', values: '_x32 -3600x10'}
+      - {series: 'quorate_queue_oldest_timestamp_seconds{instance="box1", queue="q"}', values: '0x30 stale'}
+      - {series: 'quorate_queue_oldest_timestamp_seconds{instance="box2", queue="q"}', values: '_x32 0x10'}
+      - {series: 'quorate_queue_items{instance="box1", queue="q", state="dead"}', values: '2x30 stale'}
+      - {series: 'quorate_queue_items{instance="box2", queue="q", state="dead"}', values: '_x32 2x10'}
+      - {series: 'quorate_schedule_next_timestamp_seconds{instance="box1", schedule="s"}', values: '0x30 stale'}
+      - {series: 'quorate_schedule_next_timestamp_seconds{instance="box2", schedule="s"}', values: '_x32 0x10'}
+      - {series: 'quorate_schedule_failed{instance="box1", schedule="s"}', values: '1x30 stale'}
+      - {series: 'quorate_schedule_failed{instance="box2", schedule="s"}', values: '_x32 1x10'}
+      - {series: 'quorate_topic_behind{instance="box1", topic="t", subscriber="s"}', values: '9x30 stale'}
+      - {series: 'quorate_topic_behind{instance="box2", topic="t", subscriber="s"}', values: '_x32 9x10'}
+      - {series: 'quorate_topic_messages{instance="box1", topic="t"}', values: '9x30 stale'}
+      - {series: 'quorate_topic_messages{instance="box2", topic="t"}', values: '_x32 9x10'}
+      - {series: 'quorate_topic_filled_ratio{instance="box1", topic="t"}', values: '1x30 stale'}
+      - {series: 'quorate_topic_filled_ratio{instance="box2", topic="t"}', values: '_x32 1x10'}
+    promql_expr_test:
+      - expr: count(count_over_time(ALERTS{alertstate="firing"}[9m30s]) == 10) # in each of the last ten minutes
+        eval_time: 38m
+        exp_samples: [{labels: '{}', value: 6}]
