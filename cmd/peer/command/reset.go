@@ -1,7 +1,11 @@
 package command
 
 import (
+	"cmp"
 	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,14 +15,20 @@ import (
 
 func resetCommand() *cli.Command {
 	return command(&cli.Command{
-		Name: "reset", Usage: "reset a stopped node, and keep its old data aside",
+		Name: "reset", Usage: "reset a stopped node: keep its old data aside, or erase it",
 		Description: "Use this if the node's data is damaged, or to move the node to another cluster. At its\n" +
 			"next start the node has no data and asks to join its cluster, as a new machine does.\n" +
 			"Reset only one node at a time. Nothing is deleted: the command prints where the old\n" +
-			"data is kept.",
+			"data is kept.\n\n" +
+			"--erase is the factory reset. It lists the node's data, kept data, snapshots, files,\n" +
+			"journal and pairing, and exits with 3. With --yes it deletes them for good. What is not\n" +
+			"the node's stays. Run leave before you stop the node, or the other machines miss it.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Usage: "the node's data directory is `DIR`", TakesFile: true},
 			&cli.StringFlag{Name: "wal-dir", Usage: "the node's wal_dir is `DIR`; needed only if the node did not record it", TakesFile: true},
+			&cli.BoolFlag{Name: "erase", Usage: "delete all that the node has stored", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "yes", Usage: "confirm --erase", DisableDefaultText: true},
+			&cli.StringFlag{Name: "files-dir", Usage: "for --erase: the node's files.dir is `DIR`; needed unless " + defaultConfig + " has it", TakesFile: true},
 		},
 	}, runReset)
 }
@@ -28,17 +38,83 @@ func runReset(c *call) error {
 	if dir == "" {
 		return c.usage("--data-dir is missing", "it names the node to reset; peer run keeps its data in "+defaultDataDir)
 	}
-	kept, err := node.Reset(node.Config{DataDir: dir, WALDir: c.path("wal-dir")})
-	var p *problem.Error
+	cfg := node.Config{DataDir: dir, WALDir: c.path("wal-dir")}
+	if c.flags.Bool("erase") {
+		return c.erase(cfg)
+	}
+	for _, flag := range []string{"yes", "files-dir"} {
+		if c.flags.IsSet(flag) {
+			return c.usage("--"+flag+" is given without --erase", "a reset without --erase deletes nothing, and leaves the files")
+		}
+	}
+	kept, err := node.Reset(cfg)
 	switch {
-	case errors.Is(err, node.ErrInUse) && errors.As(err, &p):
-		return failure(codeError, p.What, p.Why, "stop that node first (systemctl stop peer, if systemd runs it)")
 	case err != nil:
-		return err
+		return stopFirst(err)
 	case kept == "":
 		c.note("there was nothing in %s: its node is already reset", plain(dir))
 		return nil
 	}
 	c.note("the node in %s will start without data; its old data is kept in:", plain(dir))
 	return c.printf("%s\n", kept)
+}
+
+// stopFirst gives the advice for a node that still runs.
+func stopFirst(err error) error {
+	if p := (*problem.Error)(nil); errors.Is(err, node.ErrInUse) && errors.As(err, &p) {
+		return failure(codeError, p.What, p.Why, "stop that node first (systemctl stop peer, if systemd runs it)")
+	}
+	return err
+}
+
+func (c *call) erase(cfg node.Config) error {
+	again := "reset --erase --yes"
+	for _, flag := range []string{"data-dir", "wal-dir", "files-dir"} {
+		switch path := c.path(flag); {
+		case path != "":
+			again += " --" + flag + "=" + problem.Word(path)
+		case c.flags.IsSet(flag):
+			return c.usage("--"+flag+" is empty", "an unset variable may be the cause")
+		}
+	}
+	cfg.Files.Dir = cmp.Or(c.path("files-dir"), configuredFiles(defaultConfig, cfg.DataDir))
+	yes := c.flags.Bool("yes")
+	did, err := node.Erase(cfg, node.EraseOptions{Confirmed: yes})
+	if err != nil {
+		return stopFirst(err)
+	}
+	for _, path := range did.Paths {
+		if err := c.printf("%s\n", plain(path)); err != nil {
+			return err
+		}
+	}
+	for _, path := range did.Left {
+		c.note("%s stays: it is not known to be the node's", plain(path))
+	}
+	switch {
+	case len(did.Paths) == 0:
+		c.note("there was nothing of a node in %s", plain(cfg.DataDir))
+	case yes:
+		c.note("the node in %s is erased; its next start is like the first", plain(cfg.DataDir))
+	default:
+		return failure(codeFalse, "nothing is erased yet", "the paths above would be deleted, and that cannot be undone", "to delete them: "+c.self(again))
+	}
+	return nil
+}
+
+// configuredFiles returns files.dir of a configuration, if that is the configuration of the node in dir. The node
+// does not record that directory. A node that cannot start for its configuration must still be erasable.
+func configuredFiles(file, dir string) string {
+	s := &settings{origins: map[string]string{}, base: file}
+	text, err := readConfig(file)
+	if err != nil || s.readFile(file, text) != nil {
+		return ""
+	}
+	if abs, _ := filepath.Abs(dir); abs != filepath.Clean(cmp.Or(s.DataDir, defaultDataDir)) {
+		return ""
+	}
+	if _, err := os.Stat(s.Files.Dir); errors.Is(err, fs.ErrNotExist) { // the node has never made it
+		return ""
+	}
+	return s.Files.Dir
 }

@@ -1,0 +1,81 @@
+package node
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+// EraseOptions are for [Erase].
+type EraseOptions struct {
+	// Confirmed says that a person has agreed to lose the data. If false, Erase changes nothing, and
+	// only says what it would delete.
+	Confirmed bool
+}
+
+// Erased says what [Erase] has deleted, or would delete.
+type Erased struct {
+	Paths []string `json:"paths"`          // each with all that is in it
+	Left  []string `json:"left,omitempty"` // what stays in DataDir and Files.Dir, since it is not known to be the node's
+}
+
+// Erase is the factory reset of a stopped node. It deletes the node's data, log, kept data, snapshots, files,
+// journal, pairing and the secret in DataDir. That cannot be undone. The next start is like the first one.
+// Erase uses only cfg.DataDir, cfg.WALDir and cfg.Files.Dir; if WALDir is empty, it uses the log directory that
+// the node has recorded. The error wraps [ErrInUse] if a node runs there.
+//
+// Erase deletes only names that a node makes, so the program's own files in these directories stay. It
+// refuses a directory in which no node has run. If it is interrupted, call it again before you start the node.
+// It does not overwrite the disk's blocks, and does not touch copies of snapshots.
+//
+// The other machines are not told: call [Node.Leave] before, or [Node.Remove] on another machine afterwards.
+// A node that still has Join and Secret in its Config joins again, and gets the data back.
+func Erase(cfg Config, o EraseOptions) (Erased, error) {
+	if cfg.DataDir == "" {
+		return Erased{}, refuse("DataDir is empty", "a node without a data directory stores nothing", "name the directory")
+	}
+	dir := datadir.Dir{Path: cfg.DataDir, WAL: cfg.WALDir, FilesAt: cfg.Files.Dir}
+	for _, path := range []*string{&dir.Path, &dir.WAL, &dir.FilesAt} {
+		if *path == "" {
+			continue
+		}
+		abs, err := filepath.Abs(*path)
+		if fi, serr := os.Stat(*path); serr != nil {
+			err = serr
+		} else if !fi.IsDir() {
+			err = fmt.Errorf("%s is a file", *path)
+		}
+		if err != nil { // a disk that is not mounted would keep its data
+			return Erased{}, datadir.Refuse("there is no directory "+*path+", so nothing was erased", err.Error(), "name the node's directories as its configuration has them, and mount their disks", err)
+		}
+		*path = abs
+	}
+	plan, err := dir.PlanErasure() // before the lock, which would leave a file in a stranger's directory
+	if err != nil {
+		return Erased{}, err
+	}
+	if len(plan.Paths) == 0 {
+		return Erased{Left: plan.Left}, nil
+	}
+	lock, err := dir.Lock()
+	if err != nil {
+		return Erased{}, err
+	}
+	defer lock.Unlock()
+	if dir.FilesAt != "" && dir.FilesAt != dir.Path {
+		unlock, err := datadir.LockFiles(dir.FilesAt)
+		if err != nil {
+			return Erased{}, err
+		}
+		defer unlock()
+	}
+	if plan, err = dir.PlanErasure(); err == nil && o.Confirmed {
+		err = plan.Do()
+	}
+	if err != nil {
+		return Erased{}, err
+	}
+	return Erased{Paths: plan.Paths, Left: plan.Left}, nil
+}

@@ -1,0 +1,299 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A factory reset is the one thing that deletes a node's data. A product may keep files of its own in the
+// same directories, and a person may name the wrong ones. So a directory must prove that it is a node's, and
+// only names that a node makes are deleted in it.
+
+var (
+	keptShape    = regexp.MustCompile(`^kept-[0-9a-f]+-\d{8}T\d{6}Z$`)
+	certShape    = regexp.MustCompile(`^(ca|server|client)(-key)?\.pem(\.tmp)?$`)
+	scratchShape = regexp.MustCompile(`^(new|sent\d+|app-\d+)\.tmp$`)
+	versionShape = regexp.MustCompile(`^(\.?[0-9a-f]{64}(\.(list|now)(\.\d+)?)?|\.(put|gone)-[A-Z2-7]+.*)$`) // see package store
+	memberShape  = regexp.MustCompile(`^([0-9a-f]{16}-[0-9a-f]{16}\.(wal|snap).*|\d+\.tmp|db|last-write|unshared|quota|restored(\.json)?)$`)
+	halfWritten  = regexp.MustCompile(`^\.(.+)\.\d+$`) // by package durable
+)
+
+// An Erasure is what a factory reset deletes.
+type Erasure struct {
+	Paths []string // in the order of deletion; each goes with all that is in it
+	Left  []string // what else is in the data directory and the directory for files
+
+	dir Dir
+	err error // the first directory that could not be read
+}
+
+// PlanErasure finds all that the node has stored. It changes nothing. d.WAL may be empty if the node has recorded it.
+func (d Dir) PlanErasure() (*Erasure, error) {
+	e := &Erasure{dir: d}
+	if err := e.findLog(); err != nil {
+		return nil, err
+	}
+	e.add(d.Paired()) // first, so that a machine which is half erased cannot join again
+	var last []string
+	for _, entry := range e.read(d.Path) {
+		name := entry.Name()
+		path := d.join(name)
+		if m := halfWritten.FindStringSubmatch(name); m != nil && Knows(m[1]) && entry.Type().IsRegular() {
+			e.add(path)
+			continue
+		}
+		switch {
+		case name == lockName || name == guardName || strings.HasSuffix(name, ".sock"): // they hold nothing, and may be in use
+		case name == pairedName || name == memberName:
+		case name == aliveName || name == stateName || name == stateName+damagedEnd:
+			last = append(last, path)
+		case name == snapshotsName:
+			e.sift(path, snapshots)
+		case name == filesName:
+			e.sift(path, shelves)
+		case name == tlsName:
+			e.sift(path, shaped(certShape))
+		case keptShape.MatchString(name):
+			e.keptLog(name)
+			e.data(path, false)
+		case Knows(name) && !IsKept(name):
+			e.data(path, false)
+		default:
+			e.Left = append(e.Left, path)
+		}
+	}
+	if d.FilesAt != "" && !sameDir(d.FilesAt, d.Files()) {
+		own, left := e.sifted(d.FilesAt, shelves)
+		e.Paths, e.Left = append(e.Paths, own...), append(e.Left, left...)
+	}
+	// A member without its state file keeps the node from starting, so it goes after all else. The files
+	// that prove whose directory this is go last, so that an interrupted erasure can be repeated.
+	if e.dir.WAL != "" && d.HasMember() {
+		for _, name := range []string{logName, logName + discardedEnd, logName + ".tmp", nextLog} {
+			e.data(filepath.Join(e.dir.WAL, name), false)
+		}
+	}
+	e.data(d.Member(), false)
+	e.Paths = append(e.Paths, last...)
+	switch {
+	case e.err != nil:
+		return nil, Refuse("the node's data cannot be listed, so nothing was erased", e.err.Error(), "run this as root, or as the node's user", e.err)
+	case len(e.Paths) > 0 && !d.provesNode():
+		return nil, Refuse(d.Path+" is not a node's data directory, so nothing was erased", "it has no file that only a node writes, such as a valid "+stateName,
+			"name the directory of the node, as its configuration has it", nil)
+	}
+	return e, nil
+}
+
+// stateAt reads a state file, also one that an interrupted erasure has renamed.
+func stateAt(dir string) (rules.State, bool) {
+	for _, name := range []string{stateName, stateName + damagedEnd} {
+		text, _ := os.ReadFile(filepath.Join(dir, name))
+		if s, err := rules.ParseState(text); err == nil {
+			return s, true
+		}
+	}
+	return rules.State{}, false
+}
+
+// provesNode goes by content, since other programs have an etcd or a state.json too.
+func (d Dir) provesNode() bool {
+	var a Alive
+	text, _ := os.ReadFile(d.join(aliveName))
+	if json.Unmarshal(text, &a) == nil && a.Format > 0 && a.Life != "" {
+		return true
+	}
+	return slices.ContainsFunc(append(named(d.Path, keptPrefix), "."), func(name string) bool {
+		_, ok := stateAt(d.join(name))
+		return ok
+	})
+}
+
+// findLog sets the log's directory, and refuses one that the node's own files contradict.
+func (e *Erasure) findLog() error {
+	d := e.dir
+	s, _ := stateAt(d.Path)
+	inside := there(memberdir.Dir{Data: d.Member()}.WAL())
+	switch {
+	case d.WAL == "" && !inside && filepath.IsAbs(s.WALDir):
+		e.dir.WAL = s.WALDir
+	case d.WAL != "" && (inside || s.WALDir != "" && !sameDir(s.WALDir, d.WAL)):
+		return Refuse(d.WAL+" does not have this node's log, so nothing was erased", "the node in "+d.Path+" has its log elsewhere", "leave the log's directory out: the node has recorded it", nil)
+	}
+	return nil
+}
+
+// keptLog adds the log of kept data. Its name is unique, so it is the node's even in a directory that the node has left.
+func (e *Erasure) keptLog(name string) {
+	dirs := []string{e.dir.WAL, e.dir.WALBeforeReset()}
+	if s, ok := stateAt(e.dir.join(name)); ok {
+		dirs = append(dirs, s.WALDir)
+	}
+	slices.Sort(dirs)
+	for _, dir := range slices.Compact(dirs) {
+		if filepath.IsAbs(dir) {
+			e.data(filepath.Join(dir, name), false)
+		}
+	}
+}
+
+// data adds a file, or a directory that only the member uses. People put parts of it on other disks, by a link or
+// a mount. Such a place stays, and loses only the member's files. covered says that a directory above is deleted.
+func (e *Erasure) data(path string, covered bool) {
+	fi, err := os.Stat(path)
+	apart := err == nil && fi.IsDir() && isApart(path)
+	if err == nil && fi.IsDir() {
+		for _, name := range []string{memberName, "member", logName, "snap"} {
+			e.data(filepath.Join(path, name), !apart)
+		}
+	}
+	if apart {
+		own, _ := e.sifted(path, shaped(memberShape))
+		e.Paths = append(e.Paths, own...)
+	} else if !covered {
+		e.add(path)
+	}
+}
+
+func (e *Erasure) add(path string) {
+	if there(path) {
+		e.Paths = append(e.Paths, path)
+	}
+}
+
+// A sieve says whether an entry of a directory is the node's. If only a part of it may be, below sifts that entry.
+type sieve func(path string) (own bool, below sieve)
+
+func shaped(shape *regexp.Regexp) sieve {
+	return func(path string) (bool, sieve) { return shape.MatchString(filepath.Base(path)), nil }
+}
+
+func snapshots(path string) (bool, sieve) {
+	name := filepath.Base(path)
+	if name == formerName {
+		return false, snapshots
+	}
+	_, ok := ParseSnapshot(name)
+	return ok || scratchShape.MatchString(name), nil
+}
+
+// shelves sifts a directory for files, with those of applications and of kept data.
+func shelves(path string) (bool, sieve) {
+	name := filepath.Base(path)
+	switch {
+	case strings.HasPrefix(name, "@") || keptShape.MatchString(strings.TrimPrefix(name, ".")):
+		return false, shelves
+	case !filekeys.ValidName(name):
+		return false, nil
+	}
+	return false, versions
+}
+
+func versions(path string) (bool, sieve) {
+	name := filepath.Base(path)
+	if name == "current" {
+		sum, _ := os.Readlink(path)
+		return filekeys.ValidSum(sum), nil
+	}
+	return versionShape.MatchString(name), nil
+}
+
+func (e *Erasure) sift(dir string, s sieve) {
+	own, left := e.sifted(dir, s)
+	if len(own) > 0 && len(left) == 0 && !isApart(dir) {
+		own = []string{dir}
+	}
+	e.Paths, e.Left = append(e.Paths, own...), append(e.Left, left...)
+}
+
+// sifted follows no link below dir. A directory counts as the node's if it has something, and nothing else.
+func (e *Erasure) sifted(dir string, s sieve) (own, left []string) {
+	for _, f := range e.read(dir) {
+		path := filepath.Join(dir, f.Name())
+		is, below := s(path)
+		var inner, others []string
+		if below != nil && f.IsDir() {
+			inner, others = e.sifted(path, below)
+		}
+		switch {
+		case is || len(inner) > 0 && len(others) == 0 && !isApart(path):
+			own = append(own, path)
+		case len(inner) > 0:
+			own, left = append(own, inner...), append(left, others...)
+		default:
+			left = append(left, path)
+		}
+	}
+	return own, left
+}
+
+func (e *Erasure) read(dir string) []fs.DirEntry {
+	entries, err := os.ReadDir(dir)
+	if err != nil && e.err == nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+		e.err = err
+	}
+	return entries
+}
+
+// isApart reports whether path is a link or a mount point.
+func isApart(path string) bool {
+	_, err := os.Readlink(path)
+	return err == nil || isMount(path)
+}
+
+func sameDir(a, b string) bool {
+	one, err := os.Stat(a)
+	two, _ := os.Stat(b)
+	return filepath.Clean(a) == filepath.Clean(b) || err == nil && os.SameFile(one, two)
+}
+
+// Do deletes it all, and returns when that is on disk. The caller holds the lock. It needs no free space.
+func (e *Erasure) Do() error {
+	d := e.dir
+	if d.WAL != "" { // a copy of a data directory names the log of the original, which may run
+		if err := (memberdir.Dir{Data: d.Member(), Log: d.WAL}).AwaitLog(); err != nil {
+			return problem.RefuseCause(ErrInUse, err, "in-use", "the log in "+d.WAL+" is in use, so nothing was erased", err.Error(), "stop the node that uses it")
+		}
+	}
+	if err := e.remove(); err != nil {
+		return Refuse("the node in "+d.Path+" is not fully erased", err.Error(), "mend that, and erase it again before you start it", err)
+	}
+	return nil
+}
+
+func (e *Erasure) remove() error {
+	d := e.dir
+	// From here on no node starts on a part of the data.
+	if err := d.SetStateAside(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := durable.SyncDir(d.Path); err != nil {
+		return err
+	}
+	parents := map[string]bool{}
+	for _, path := range append(slices.Clone(e.Paths), d.join(stateName+damagedEnd)) {
+		if err := os.RemoveAll(path); err != nil {
+			return err
+		}
+		parents[filepath.Dir(path)] = true
+	}
+	for dir := range parents {
+		if err := durable.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}

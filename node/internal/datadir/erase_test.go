@@ -1,0 +1,108 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap"
+)
+
+// scatter makes files below root. "A>B" is a link from A to B.
+func scatter(t *testing.T, root string, files ...string) {
+	t.Helper()
+	for _, f := range files {
+		name, to, link := strings.Cut(strings.ReplaceAll(f, "SUM", strings.Repeat("a", 64)), ">")
+		path := filepath.Join(root, name)
+		err := os.MkdirAll(filepath.Dir(path), 0o700)
+		if link {
+			err = errors.Join(err, os.Symlink(to, path))
+		} else {
+			err = errors.Join(err, os.WriteFile(path, []byte("{}"), 0o600))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// scattered is the reverse of scatter.
+func scattered(root string) (files []string) {
+	filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
+		if err == nil && !e.IsDir() {
+			name := strings.TrimPrefix(path, root+"/")
+			if to, err := os.Readlink(path); err == nil {
+				name += ">" + to
+			}
+			files = append(files, strings.ReplaceAll(name, strings.Repeat("a", 64), "SUM"))
+		}
+		return nil
+	})
+	slices.Sort(files)
+	return files
+}
+
+func plantState(t *testing.T, d Dir, wal string) {
+	t.Helper()
+	s := bootstrap.NewState()
+	s.WALDir = wal
+	if err := errors.Join(d.Create(), d.SaveState(s)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// All that is the node's goes, and nothing else. That holds wherever a first try has stopped.
+func TestErase(t *testing.T) {
+	const kept, snapshot, segment = "kept-1f-20260101T000000Z", "0000000000000005-20260101T0000.db", "0000000000000000-0000000000000000.wal"
+	own := []string{
+		"d/paired.json", "d/.paired.json.123", "d/cluster.secret", "d/retired.pem", "d/journal", "d/journal.repeats", "d/leases.json", "d/alive",
+		"d/tls/ca.pem", "d/etcd.next/member/snap/db", "d/etcd.discarded/quota", "d/" + kept + "/member/snap/db",
+		"ssd/member/snap/db", "ssd/last-write", "usb/" + snapshot, "usb/former/" + snapshot, "usb/new.tmp",
+		"w/wal/" + segment, "w/" + kept + "/" + segment,
+		"d/files/old/SUM/a", "f/site/SUM/index.html", "f/site/SUM.list", "f/site/SUM.now", "f/site/current>SUM", "f/@shop/x/.SUM/a", "f/." + kept + "/site/SUM/a",
+	}
+	others := []string{
+		"d/lock", "d/product.db", "d/kept-notes/a", "d/tls/product.pem", "d/files/uploads/a.png", "d/etcd>../ssd", "d/snapshots>../usb",
+		"ssd/photos/a", "usb/holiday.db", "usb/report.tmp", "w/other/a", "w/kept-2f-20260101T000000Z/a",
+		"f/site/notes", "f/release/current>v1", "f/linked>../elsewhere", "elsewhere/SUM/a",
+	}
+	slices.Sort(others)
+	for stop, more := 0, true; more; stop++ {
+		root := t.TempDir()
+		d := Dir{Path: root + "/d", FilesAt: root + "/f"}
+		plantState(t, d, root+"/w")
+		scatter(t, root, slices.Concat(own, others)...)
+		before := scattered(root)
+		e, err := d.PlanErasure()
+		if err != nil || !slices.Equal(scattered(root), before) || !slices.Contains(e.Left, root+"/d/product.db") {
+			t.Fatalf("the plan is %+v, %v", e, err)
+		}
+		more = stop < len(e.Paths)
+		d.SetStateAside()
+		for _, path := range e.Paths[:stop] {
+			os.RemoveAll(path)
+		}
+		if e, err = d.PlanErasure(); err == nil {
+			err = e.Do()
+		}
+		if got := scattered(root); err != nil || !slices.Equal(got, others) {
+			t.Fatalf("after a stop at step %d: %v\nleft %q\nwant %q", stop, err, got, others)
+		}
+	}
+}
+
+func TestEraseRefuses(t *testing.T) {
+	root := t.TempDir()
+	scatter(t, root, "lib/etcd/member/snap/db", "lib/state.json", "lib/alive", "lib/journal/a", "other/wal/a", "inside/etcd/member/wal/a", "apart/etcd/member/snap/db")
+	plantState(t, Dir{Path: root + "/inside"}, "")
+	plantState(t, Dir{Path: root + "/apart"}, root+"/w")
+	for _, d := range []Dir{{Path: root + "/lib"}, {Path: root + "/inside", WAL: root + "/other"}, {Path: root + "/apart", WAL: root + "/other"}} {
+		if e, err := d.PlanErasure(); !errors.Is(err, ErrRefused) {
+			t.Errorf("%+v: %+v, %v", d, e, err)
+		}
+	}
+}
