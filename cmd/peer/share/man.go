@@ -54,6 +54,9 @@ func manual() (map[string]string, error) {
 // entry is a line of a list in the help: a command or flag, and what it is for.
 var entry = regexp.MustCompile(`^   (\S.*?)(?:  +(.*))?$`)
 
+// listHeading is the line above such a list.
+var listHeading = regexp.MustCompile(`^[a-z ]+:$`)
+
 // section writes the help of one command under that heading.
 func section(b *strings.Builder, heading string, path []string) error {
 	help, err := run(append(path, "--help")...)
@@ -68,7 +71,7 @@ func section(b *strings.Builder, heading string, path []string) error {
 		line = strings.TrimSuffix(line, "\n")
 		m := entry.FindStringSubmatch(line)
 		switch {
-		case line == "commands:" || line == "flags:":
+		case listHeading.MatchString(line):
 			list = true
 			fmt.Fprintf(b, ".PP\n%s\n", line)
 		case line == "":

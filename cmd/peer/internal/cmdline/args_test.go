@@ -3,6 +3,7 @@ package cmdline_test
 import (
 	"errors"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -218,7 +219,7 @@ func TestParseRefuses(t *testing.T) {
 		{"peer dev --node 3", "unknown flag --node: the nearest is --nodes"},
 		{"peer dev -n 3", "unknown flag -n: the nearest is --nodes"},
 		{"peer --sokcet s status", "unknown flag --sokcet: the nearest is --socket"},
-		{"peer dev n1", `unknown command "n1": the nearest is kill`},
+		{"peer dev n1", `unknown command "n1"`},
 		{"peer dev kill", "NODE is missing"},
 		{"peer dev -- n1", "a command must come before --"},
 		{"peer stats", `unknown command "stats": the nearest is status`},
@@ -360,4 +361,44 @@ func subsequence(a, b []string) bool {
 		}
 	}
 	return len(a) == 0
+}
+
+// No word or flag that is mistyped is answered with one that destroys. The help says which commands do.
+func TestGuessesDestroyNothing(t *testing.T) {
+	for line, want := range map[string]string{
+		"peer leader": "here it is status", "peer health": "here it is status", "peer election leader": "here it is show",
+		"peer leaves": "", "peer rest": "", "peer leave --forse": "", "peer reset --eras": "", "peer join --give-up-dat": "",
+	} {
+		_, err := cmdline.Parse(peerLevel(), words(line))
+		if _, why, _ := strings.Cut(err.Error(), ": "); why != want {
+			t.Errorf("%s: %v", line, err)
+		}
+	}
+	destroys, found := regexp.MustCompile(`^(delete|remove|drop|reset|replace|restore|erase|forget)\b`), 0
+	var visit func(line string, commands []*cli.Command)
+	visit = func(line string, commands []*cli.Command) {
+		for _, c := range commands {
+			visit(line+" "+c.Name, c.Subcommands)
+			if !destroys.MatchString(c.Usage) {
+				continue
+			}
+			found++
+			if _, err := cmdline.Parse(peerLevel(), words(line+" "+c.Name+"x")); err != nil && strings.HasSuffix(err.Error(), " is "+c.Name) {
+				t.Errorf("%s: %v; add it to destroying", line, err)
+			}
+		}
+	}
+	if visit("peer", peerLevel().Commands); found < 10 {
+		t.Errorf("only %d commands destroy something", found)
+	}
+}
+
+func TestHelpHasGroups(t *testing.T) {
+	var help strings.Builder
+	cmdline.ShowHelp(&help, []cmdline.Level{peerLevel()})
+	for _, part := range strings.Split(help.String(), "\n\n") {
+		if n := strings.Count(part, "\n   "); n > 8 || strings.HasPrefix(part, "commands:") {
+			t.Errorf("%d commands stand under no heading, or under one:\n%s", n, part)
+		}
+	}
 }

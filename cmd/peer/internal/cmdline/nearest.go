@@ -17,8 +17,22 @@ func unknownCommand(at Level, word string) (what, why string) {
 			return "unknown command " + strconv.Quote(word), "here it is " + meant
 		}
 	}
-	return "unknown command " + strconv.Quote(word), "the nearest is " + Nearest(word, names)
+	return "unknown command " + strconv.Quote(word), guess(Nearest(word, names))
 }
+
+// guess proposes a name, unless it destroys something. People type what is proposed without reading its help.
+// The next nearest name would only mislead.
+func guess(name string) string {
+	if slices.Contains(destroying, name) {
+		return ""
+	}
+	return "the nearest is " + name
+}
+
+// destroying has the commands and flags that delete or replace data, take away what another holds, or
+// take a machine out of its cluster.
+var destroying = append(strings.Fields(`leave unpair accept take-over reset restore import rollback back purge drop waive forget
+	break resign revoke kill --force --give-up-data --erase --yes --purge --all --clear --lost --no-wait --without --without-users`), deleting...)
 
 // elsewhere maps command names of other tools to ours. This map is tried first, because the command
 // with the nearest spelling may do the opposite: the nearest to get would be set.
@@ -29,10 +43,12 @@ var elsewhere = map[string][]string{
 	"add":    {"enqueue", "put"},
 	"push":   {"enqueue"},
 	"pop":    {"receive"},
-	"delete": {"del", "remove", "rm"},
-	"del":    {"delete", "remove", "rm"},
-	"rm":     {"remove", "delete", "del"},
-	"remove": {"delete", "del", "rm"},
+	"leader": {"show", "status"},
+	"health": {"status"},
+	"info":   {"show", "status"},
+	"nodes":  {"member"},
+	"logs":   {"events"},
+	"backup": {"save", "snapshot"},
 }
 
 // unknownFlag names the unknown flag, and suggests the nearest flag that this command line accepts.
@@ -52,9 +68,9 @@ func unknownFlag(path []Level, word string) (what, why string) {
 			near = names[i]
 		}
 	}
-	why = "the nearest is " + near
+	why = guess(near)
 	if shapeOf(path[len(path)-1].Takes).max > 0 {
-		why += ", and an argument that begins with - comes after --"
+		why = strings.TrimPrefix(why+", and an argument that begins with - comes after --", ", and ")
 	}
 	return "unknown flag " + word, why
 }
