@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -88,6 +89,9 @@ func problemsOf(dir string) ([]string, error) {
 	if err := texts.read("internal/problem/*.go", "problem."); err != nil {
 		return nil, err
 	}
+	if err := texts.read("internal/disk/*.go", "disk."); err != nil {
+		return nil, err
+	}
 	if err := texts.read(filepath.Join(dir, "*.go"), ""); err != nil {
 		return nil, err
 	}
@@ -103,8 +107,14 @@ func problemsOf(dir string) ([]string, error) {
 		for code, lits := range literals(file) {
 			for _, l := range lits {
 				what, do := texts.say(l["What"]), texts.say(l["Do"])
-				if strings.Trim(what, "… ") == "" {
+				if blank(what) {
 					continue // told by what it carries
+				}
+				if blank(do) {
+					do = texts.advice(l["Do"], enclosing(file, l["What"]))
+				}
+				if blank(do) {
+					return nil, fmt.Errorf("%s: the page would have no advice for %s; give Do a text that the source knows", path, code)
 				}
 				rows = append(rows, fmt.Sprintf("| `%s` | %s | %s |\n", code, cell(what), cell(commands(do))))
 			}
@@ -163,7 +173,7 @@ func literals(file *ast.File) map[string][]map[string]ast.Expr {
 	return found
 }
 
-// constants are texts that have a name.
+// constants are texts that have a name. A function is there as a literal, under its name and "()".
 type constants map[string]ast.Expr
 
 func (c constants) read(pattern, prefix string) error {
@@ -177,6 +187,9 @@ func (c constants) read(pattern, prefix string) error {
 			return err
 		}
 		for _, d := range file.Decls {
+			if f, ok := d.(*ast.FuncDecl); ok && f.Body != nil {
+				c[prefix+f.Name.Name+"()"] = &ast.FuncLit{Type: f.Type, Body: f.Body}
+			}
 			d, ok := d.(*ast.GenDecl)
 			if !ok || d.Tok != token.CONST {
 				continue
@@ -216,6 +229,118 @@ func (c constants) say(e ast.Expr) string {
 		}
 	}
 	return "…"
+}
+
+func blank(text string) bool { return strings.Trim(text, "… ") == "" }
+
+// enclosing returns the body of the innermost function around e.
+func enclosing(file *ast.File, e ast.Expr) (body ast.Node) {
+	body = file
+	ast.Inspect(file, func(n ast.Node) bool {
+		if n == nil || n.Pos() > e.Pos() || n.End() < e.End() {
+			return false
+		}
+		switch f := n.(type) {
+		case *ast.FuncDecl:
+			body = f.Body
+		case *ast.FuncLit:
+			body = f.Body
+		}
+		return true
+	})
+	return body
+}
+
+// advice is for a Do that is put together at run time. It has each text that the code may choose.
+func (c constants) advice(do ast.Expr, body ast.Node) string {
+	if do == nil { // it is set after the literal
+		do = &ast.SelectorExpr{X: ast.NewIdent("p"), Sel: ast.NewIdent("Do")}
+	}
+	var all []string
+	for _, text := range c.choices(do, body, 0) {
+		if !blank(text) && !slices.Contains(all, text) {
+			all = append(all, text)
+		}
+	}
+	// Choices often begin alike. The clauses that an earlier one has are not repeated.
+	var clauses []string
+	for _, text := range all {
+		or := ""
+		if clauses != nil {
+			or = "in other cases: "
+		}
+		for clause := range strings.SplitSeq(text, "; ") {
+			if !slices.Contains(clauses, clause) {
+				clauses, or = append(clauses, or+clause), ""
+			}
+		}
+	}
+	return strings.Join(clauses, "; ")
+}
+
+// choices follows e through the assignments in body, and into the functions that it calls.
+func (c constants) choices(e ast.Expr, body ast.Node, depth int) (all []string) {
+	const deepest = 5
+	assigned := func(to, value ast.Expr, adds bool) {
+		if lastName(to) != lastName(e) {
+			return
+		}
+		texts := c.choices(value, body, depth+1)
+		if !adds {
+			all = append(all, texts...)
+		} else if all != nil {
+			all[0] += texts[0]
+		}
+	}
+	switch x := e.(type) {
+	case *ast.BinaryExpr:
+		return []string{c.choices(x.X, body, depth)[0] + c.choices(x.Y, body, depth)[0]}
+	case *ast.CallExpr:
+		f, _ := c[types.ExprString(x.Fun)+"()"].(*ast.FuncLit)
+		if f == nil {
+			f, _ = c[lastName(x.Fun)+"()"].(*ast.FuncLit)
+		}
+		if f == nil || depth >= deepest || !blank(c.say(e)) {
+			break
+		}
+		ast.Inspect(f.Body, func(n ast.Node) bool {
+			if r, ok := n.(*ast.ReturnStmt); ok && len(r.Results) == 1 {
+				all = append(all, c.choices(r.Results[0], f.Body, depth+1)...)
+			}
+			return true
+		})
+	case *ast.Ident, *ast.SelectorExpr:
+		if depth >= deepest {
+			break
+		}
+		ast.Inspect(body, func(n ast.Node) bool {
+			switch n := n.(type) {
+			case *ast.AssignStmt:
+				for i := range min(len(n.Lhs), len(n.Rhs)) {
+					assigned(n.Lhs[i], n.Rhs[i], n.Tok == token.ADD_ASSIGN)
+				}
+			case *ast.ValueSpec:
+				for i := range min(len(n.Names), len(n.Values)) {
+					assigned(n.Names[i], n.Values[i], false)
+				}
+			case *ast.KeyValueExpr:
+				if e.Pos().IsValid() { // as in Do: other.Do
+					assigned(n.Key, n.Value, false)
+				}
+			}
+			return true
+		})
+	}
+	if all == nil {
+		return []string{c.say(e)}
+	}
+	return all
+}
+
+// lastName is the name of a variable, field or method.
+func lastName(e ast.Expr) string {
+	name := types.ExprString(e)
+	return name[strings.LastIndexByte(name, '.')+1:]
 }
 
 // cell is the text as one cell of a table.
