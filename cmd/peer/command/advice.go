@@ -25,21 +25,27 @@ type line struct{ cmdline.Line }
 func (l line) here(text, flags string) string {
 	commands := Commands()
 	text = docPages.ReplaceAllStringFunc(text, installed)
-	names := regexp.MustCompile(`\b(?:peer|` + regexp.QuoteMeta(cmdline.PathName(l.Mounted())) + `) [a-z-]+( --socket)?`)
+	names := regexp.MustCompile(`\b(?:peer|` + regexp.QuoteMeta(cmdline.PathName(l.Mounted())) + `) ([a-z-]+)( --socket| (?:new|show)\b)?`)
 	return names.ReplaceAllStringFunc(text, func(found string) string {
-		words, has := strings.CutSuffix(found, " --socket")
-		word := words[strings.LastIndexByte(words, ' ')+1:]
+		m := names.FindStringSubmatch(found)
+		word, next := m[1], m[2]
 		i := slices.IndexFunc(commands, func(c *cli.Command) bool { return c.Name == word })
 		switch {
 		case i < 0:
 			return found
-		case has:
-			return l.Beside(word) + " --socket"
-		case flags != "" && word != "dev" && cmdline.CommandLevel(commands[i]).Knows("socket"):
-			return l.Beside(flags + " " + word)
+		case flags != "" && next != " --socket" && word != "dev" && asksNode(commands[i], strings.TrimSpace(next)):
+			return l.Beside(flags+" "+word) + next
 		}
-		return l.Beside(word)
+		return l.Beside(word) + next
 	})
+}
+
+// asksNode reports whether a command takes --socket. Some subcommands need no node, such as secret new.
+func asksNode(c *cli.Command, sub string) bool {
+	if below := c.Command(sub); below != nil && cmdline.FlagOf(c.Flags, "socket") == nil {
+		c = below
+	}
+	return cmdline.CommandLevel(c).Knows("socket")
 }
 
 // docPages matches the documentation pages that a text names.

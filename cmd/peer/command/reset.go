@@ -28,7 +28,7 @@ func resetCommand() *cli.Command {
 			&cli.StringFlag{Name: "wal-dir", Usage: "the node's wal_dir is `DIR`; needed only if the node did not record it", TakesFile: true},
 			&cli.BoolFlag{Name: "erase", Usage: "delete all that the node has stored", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "yes", Usage: "confirm --erase", DisableDefaultText: true},
-			&cli.StringFlag{Name: "files-dir", Usage: "for --erase: the node's files.dir is `DIR`; needed unless " + defaultConfig + " has it", TakesFile: true},
+			&cli.StringFlag{Name: "files-dir", Usage: "for --erase: the node's files.dir is `DIR`; needed unless the default configuration file has it", TakesFile: true},
 		},
 	}, runReset)
 }
