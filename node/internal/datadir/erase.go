@@ -81,7 +81,7 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 	}
 	// A member without its state file keeps the node from starting, so it goes after all else. The files
 	// that prove whose directory this is go last, so that an interrupted erasure can be repeated.
-	if e.dir.WAL != "" && d.HasMember() {
+	if s, _ := stateAt(d.Path); e.dir.WAL != "" && (s.WALDir != "" || d.HasMember()) { // else nothing says that the log is this node's
 		for _, name := range []string{logName, logName + discardedEnd, logName + ".tmp", nextLog} {
 			e.data(filepath.Join(e.dir.WAL, name), false)
 		}
