@@ -48,15 +48,14 @@ func TestReadmeCommands(t *testing.T) {
 	testscript.Run(t, params(testscript.Params{Files: []string{file}}))
 }
 
-// Every piece of Go in the README stands in an example, which is compiled and
-// run by its own test.
+// Every piece of Go in the README stands in an example, which is compiled.
 func TestReadmeCode(t *testing.T) {
 	var sources []string
 	files, err := filepath.Glob("../../examples/*/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range files {
+	for _, f := range append(files, "../../node/example_cluster_test.go") {
 		b, err := os.ReadFile(f)
 		if err != nil {
 			t.Fatal(err)

@@ -92,8 +92,8 @@ func (h *hosts) follow(sections []string) {
 			}
 		}
 		blocks := shBlock.FindAllStringSubmatch(s, -1)
-		// These sections have no commands for hosts. Pairing broadcasts, so cluster-test runs it in namespaces.
-		exempt := []string{"Restore", "Use the cluster from", "Pair machines"}
+		// These sections have no commands for hosts.
+		exempt := []string{"Restore", "Use the cluster from"}
 		if len(blocks) == 0 && !slices.ContainsFunc(exempt, func(p string) bool { return strings.HasPrefix(title, p) }) {
 			h.Errorf("%q has no commands", title)
 		}
