@@ -51,6 +51,7 @@ func TestGuide(t *testing.T) {
 		}
 		if strings.HasPrefix(section, "A box dies") {
 			s.stop(2, syscall.SIGKILL)
+			s.typeIn(0, "acme events --since 1h", "voter-missing") // the journal leaves out what is over within seconds
 		}
 		for _, b := range block.FindAllStringSubmatch(section, -1) {
 			for _, step := range strings.Split("\n"+b[1], "\nbox")[1:] {
@@ -118,7 +119,7 @@ var (
 	pairingCode = regexp.MustCompile(`\b\w{4}-\w{4}-\w{4}\b`)
 	gap         = regexp.MustCompile(` ?… ?`)
 	// A person repeats these until they show what has just been ordered.
-	looks = regexp.MustCompile(`^(curl|acme (status|member ls|election show))\b`)
+	looks = regexp.MustCompile(`^(curl|acme (status|member ls|events))\b`)
 )
 
 func (s *site) typeIn(box int, line, shown string) {
