@@ -21,6 +21,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has the problem {{ $labels.code }}: see peer status there"}
+      - alert: QuorateCallbackHangs
+        expr: quorate_callback_hung_seconds > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "a callback of the {{ $labels.kind }} {{ $labels.name }} on {{ $labels.instance }} has outlived its context by {{ $value | humanizeDuration }}"}
       - alert: QuorateOverloaded
         expr: increase(quorate_writes_refused_total[5m]) > 0
         for: 10m

@@ -7,6 +7,7 @@ tests:
     input_series:
       - {series: 'quorate_quorum{instance="box1"}', values: '1x9 0x110'}
       - {series: 'quorate_quorum{instance="box2"}', values: '1x9 stale'}
+      - {series: 'quorate_callback_hung_seconds{instance="box1", kind="queue", name="mail"}', values: '_x9 20+60x110'}
       - {series: 'up{instance="box2"}', values: '1x9 0x110'}
       - {series: 'up{instance="printer"}', values: '0x120'}
       - {series: 'quorate_problem{instance="box1", code="space-low"}', values: '_x9 1x110'}
@@ -26,6 +27,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 2h
         exp_samples: # all that there are
+          - {labels: '{alertname="QuorateCallbackHangs"}', value: 1}
           - {labels: '{alertname="QuorateDown"}', value: 1}
           - {labels: '{alertname="QuorateNoQuorum"}', value: 1}
           - {labels: '{alertname="QuorateProblem"}', value: 1}
