@@ -99,3 +99,27 @@ func TestTraceparentOverHTTP(t *testing.T) {
 		answer.Body.Close()
 	}
 }
+
+// Each item of a leader has a trace of its own, since a term may last for months.
+func TestTermIsNoTrace(t *testing.T) {
+	t.Parallel()
+	n, must := nodetest.New(t, node.Config{TracerProvider: sdk.NewTracerProvider()}), sure(t)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	q := recipes.NewQueue[int](n, "orders")
+	must(nil, n.Election("till").Run(ctx, "", func(ctx context.Context, _ *recipes.Leadership) error {
+		must(q.Enqueue(ctx, 1))
+		must(q.Enqueue(ctx, 2))
+		return recipes.ErrStandDown
+	}))
+	var traces []trace.TraceID
+	q.Consume(ctx, 1, func(ctx context.Context, _ *recipes.Delivery[int]) error {
+		if traces = append(traces, trace.SpanContextFromContext(ctx).TraceID()); len(traces) == 2 {
+			cancel()
+		}
+		return nil
+	})
+	if len(traces) != 2 || traces[0] == traces[1] {
+		t.Errorf("the traces are %v", traces)
+	}
+}
