@@ -81,8 +81,9 @@ func (h *Held) TTL() time.Duration { return h.s.TTL() }
 // before any channel or context can tell.
 func (h *Held) Valid() bool { return !h.ended.Load() && h.s.Alive() }
 
-// Deadline returns until when the lock is held if the cluster stops answering; it moves on
-// while the cluster answers. It is a tenth of the TTL, and at least 250 ms, before the earliest end
+// Deadline changes how the lock is freed: once it was called, a crash or Client.Close frees the lock
+// only after its TTL. It returns until when the lock is held if the cluster stops answering; that
+// time moves on while the cluster answers. It is a tenth of the TTL, and at least 250 ms, before the earliest end
 // of the lease on the server; below MinTTL, an eighth. After a loss or a release it does not change.
 //
 // You may give this time to something that outlives the process, such as an address with a

@@ -85,7 +85,7 @@ func Import(ctx context.Context, client *clientv3.Client, servers string, o Impo
 		znodes, sessions := s.tree.Count()
 		builtIn, _ := tree.New().Count()
 		return Imported{}, refuse(ErrInUse, "the application's ZooKeeper port is in use", fmt.Sprintf("it has %d znodes of clients, and %d sessions", znodes-builtIn, sessions),
-			"stop its clients, and wait until their sessions have ended, which takes their timeout; peer app rm deletes all data of an application")
+			"stop its clients, and wait until their sessions have ended, which takes their timeout; peer app rm NAME deletes all data of an application")
 	}
 	from, err := dial(ctx, servers, o.Digests)
 	if err != nil {

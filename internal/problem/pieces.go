@@ -16,7 +16,8 @@ var (
 	// after a word such as "see".
 	begins = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on|then) )(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
 	// prose lists the words that end a command and continue the sentence.
-	prose = strings.Fields("again and both first for here if in it lists needs on once or says shows then there to until when where which who with")
+	prose = strings.Fields("again and both first for here if in it lists needs on once or says shows then there to until when where which who with " +
+		"brings deletes does has keeps makes names prints reads say starts without")
 )
 
 // Pieces splits what Do says into commands and text, so that a page can set the commands apart.
@@ -54,7 +55,7 @@ func Pieces(do string) []Piece {
 
 // ends reports whether a command has ended before s.
 func ends(s string) bool {
-	if strings.ContainsRune(";,)", rune(s[0])) || strings.HasPrefix(s, ": ") || strings.HasPrefix(s, " (") {
+	if strings.ContainsRune(";,)", rune(s[0])) || strings.HasPrefix(s, ": ") || strings.HasPrefix(s, ". ") || strings.HasPrefix(s, " (") {
 		return true
 	}
 	rest, ok := strings.CutPrefix(s, " ")

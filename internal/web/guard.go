@@ -31,7 +31,7 @@ func Guard(hosts []string, next http.Handler) http.Handler {
 		switch {
 		case !ownHost(r) && !named(r.Host, allowed):
 			Answer(w, http.StatusMisdirectedRequest, problem.Problem{Code: "host", What: fmt.Sprintf("%q is not a host name of this program", r.Host),
-				Why: "a web page whose host name resolves to this machine could read everything", Do: "use the address of the server, or localhost, with its port; other names are allowed by HandlerOptions.Hosts, or by --host of peer election stand"})
+				Why: "a web page whose host name resolves to this machine could read everything", Do: "use the address of the server, or localhost, with its port; other names are allowed by HandlerOptions.Hosts, or by peer election stand NAME --host HOST"})
 		case site != "" && site != "same-origin" && site != "none", origin != "" && !sameHost(origin, r.Host):
 			Answer(w, http.StatusForbidden, problem.Problem{Code: "cross-site", What: "the request comes from a page of another site",
 				Why: "it could read everything", Do: "open the address itself, or ask from a page of the same host and port"})

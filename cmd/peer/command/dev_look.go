@@ -65,9 +65,8 @@ func (f *fleet) welcome() string {
 	for _, words := range []string{"status", "lock demo -- sleep 30"} {
 		fmt.Fprintf(&b, "   %s\n", f.c.self(words))
 	}
-	for _, verb := range []string{"kill", "restart"} {
-		fmt.Fprintf(&b, "   %s\n", f.c.self("dev "+verb+" n2 --dir "+problem.Word(f.dir)))
-	}
+	fmt.Fprintf(&b, "   %s\n", f.c.self("dev kill n2 --dir "+problem.Word(f.dir)))
+	fmt.Fprintf(&b, "   %s\n", f.c.self("dev restart n2 --dir "+problem.Word(f.dir)))
 	fmt.Fprintf(&b, "\n%s\n", kept)
 	return b.String()
 }

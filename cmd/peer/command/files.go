@@ -99,7 +99,7 @@ func (c *call) putOptions() (o recipes.PutOptions, err error) {
 	if c.flags.Bool("guarded") {
 		g := filesGuard{key: os.Getenv(envKey)}
 		if g.fence, err = strconv.ParseInt(os.Getenv(envFence), 10, 64); err != nil || g.key == "" {
-			return o, c.usage("--guarded is given, and nothing is held", envKey+" and "+envFence+" are not set; "+c.self("lock")+" and "+c.self("election run")+" set them for their command")
+			return o, c.usage("--guarded is given, and nothing is held", envKey+" and "+envFence+" are not set; they are set for CMD by "+c.self("lock NAME -- CMD")+" and "+c.self("election run NAME -- CMD"))
 		}
 		o.Guard = g
 	}

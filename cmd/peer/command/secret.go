@@ -74,7 +74,7 @@ func runSecretChange(c *call) error {
 		fmt.Fprintf(w, "the secret is now %s, on %s\n", done.Fingerprint, plain(strings.Join(done.Machines, ", ")))
 		for _, name := range done.Without {
 			fmt.Fprintf(w, "%s is cut off; to let it in again: %s here, and %s there; if it is lost: %s %s\n",
-				plain(name), c.self("invite"), c.self("accept"), c.self("member remove"), plain(problem.Word(name)))
+				plain(name), c.self("invite"), c.self("accept CODE"), c.self("member remove"), plain(problem.Word(name)))
 		}
 		for _, app := range done.Apps {
 			fmt.Fprintf(w, "application %s needs a new certificate: see %s\n", app, c.self("app cert --help"))

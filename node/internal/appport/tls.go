@@ -48,7 +48,7 @@ func (p *Port) handshake(c *conn) error {
 				return fmt.Errorf("read whether the certificate was revoked: %w", err)
 			}
 			if has, want := s.PeerCertificates[0].Subject.CommonName, string(pki.AppRole(p.cfg.App, c.round)); has != want {
-				return fmt.Errorf("its certificate is for %q, but this port requires %q; run peer app cert to get such a certificate", has, want)
+				return fmt.Errorf("its certificate is for %q, but this port requires %q; run peer app cert NAME DIR to get such a certificate", has, want)
 			}
 			return nil
 		}

@@ -123,6 +123,6 @@ func (n *Core) lookForGuard() *problem.Problem {
 		return nil
 	}
 	return &problem.Problem{Code: "guard-gone", What: "this program is no longer guarded",
-		Why: "its peer guard has ended; if the program dies, its locks stay held until the TTL is over",
+		Why: "its guard has ended; if the program dies, its locks stay held until the TTL is over",
 		Do:  "restart the program under peer guard when it suits you"}
 }

@@ -211,13 +211,13 @@ func (c *change) missing() error {
 		}
 		names, whys = append(names, m.name), append(whys, m.name+": "+why)
 		if !m.self {
-			flags = append(flags, "--without "+problem.Word(word))
+			flags = append(flags, problem.Word(word))
 		}
 	}
 	p := problem.Problem{Code: "secret-waits", What: "the change of the secret needs " + strings.Join(names, ", "), Why: strings.Join(whys, "; "),
 		Do: "see peer status, and change the secret again when all machines are running"}
 	if len(flags) > 0 {
-		p.Do = "switch on the machine that is off, and change the secret again; or leave it out: peer secret change " + strings.Join(flags, " ") + "; it then needs a pairing code to join again"
+		p.Do = "switch on the machine that is off, and change the secret again; or leave it out: peer secret change --without " + strings.Join(flags, " --without ") + "; it then needs a pairing code to join again"
 	}
 	return &problem.Error{Problem: p, Err: ErrSecretChange}
 }

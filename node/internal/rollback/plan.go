@@ -33,7 +33,9 @@ var (
 func (s span) has(key string) bool { return key >= s.from && (s.end == "\x00" || key < s.end) }
 
 // Restores reports whether a restore sets this key back.
-func Restores(key string) bool { return isPlain(key) || settingform.IsNow(key) }
+func Restores(key string) bool {
+	return isPlain(key) || settingform.IsNow(key) || settingform.IsMark(key)
+}
 
 func isPlain(key string) bool { return !strings.HasPrefix(key, ownRoot) }
 
@@ -151,6 +153,9 @@ func (p *plan) addSettings(want map[string]string, now view, head settingform.He
 		next := head
 		next.Format, next.Version, next.As, next.Deleted = settingform.Format, is.Version+1, is.As, then.Deleted
 		p.settings++
+		if mark := settingform.Mark(key); want[mark] != "" && now.keys[mark] == nil { // a secret value comes back as secret
+			p.ops = append(p.ops, putOp(mark, want[mark]))
+		}
 		p.conds = append(p.conds, modified(key, kv.GetModRevision()))
 		for _, op := range settingform.Replace(key, kv.GetValue(), is.Version, next.Encode(thenBody)) {
 			if op.IsPut() {

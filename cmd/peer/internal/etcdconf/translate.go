@@ -315,7 +315,7 @@ func (t *translation) port(app string) {
 			t.warn("etcd had no CA for its clients' certificates, so the port needs a password: write it into /etc/peer/%s.password, or set ca_file", app)
 		}
 	case main.tls:
-		t.warn("etcd had no cert-file with a key-file: the port has the cluster's certificates, and clients need those of peer app cert")
+		t.warn("etcd had no cert-file with a key-file: the port has the cluster's certificates, and clients need those of peer app cert NAME DIR")
 	case !main.loopback():
 		t.add("    # plain: 10.0.0.0/24  # the network of the clients")
 		t.warn("etcd served the network without TLS: set plain to the network of its clients, or they will need certificates")

@@ -1,0 +1,22 @@
+package rollback
+
+import (
+	"slices"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quorate/quorate/internal/settingform"
+)
+
+// A secret setting that was purged comes back with its mark.
+func TestSecretComesBackSecret(t *testing.T) {
+	key := settingform.NowRoot + "password/now"
+	mark := settingform.Mark(key)
+	want := map[string]string{key: settingform.Head{Format: 1, Version: 1}.Encode([]byte("1")), mark: settingform.Marked}
+	var p plan
+	err := p.addSettings(want, view{}, settingform.Head{})
+	if err != nil || !Restores(mark) || !slices.ContainsFunc(p.ops, func(op *pb.RequestOp) bool { return string(op.GetRequestPut().GetKey()) == mark }) {
+		t.Errorf("%v, %v", p.ops, err)
+	}
+}
