@@ -81,6 +81,7 @@ func TestTraceparentOverHTTP(t *testing.T) {
 	post := func(path, body, header string) *http.Response {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://node/v1/"+path, strings.NewReader(body))
 		r.Header.Set("traceparent", header)
+		r.Header["Tracestate"] = []string{"acme=1", "other=2"}
 		r.Close = true
 		answer, err := web.Unix(n.Socket()).RoundTrip(r)
 		must(answer, err)
@@ -92,9 +93,33 @@ func TestTraceparentOverHTTP(t *testing.T) {
 		lines := bufio.NewScanner(answer.Body)
 		for lines.Scan() && !strings.Contains(lines.Text(), `"hold"`) {
 		}
-		if !strings.Contains(lines.Text(), `"traceparent":"`+traceparent+`"`) {
+		if !strings.Contains(lines.Text(), `"traceparent":"`+traceparent+`","tracestate":"acme=1,other=2"`) {
 			t.Errorf("%s: %d %s", take, answer.StatusCode, lines.Text())
 		}
 		answer.Body.Close()
+	}
+}
+
+// Each item of a leader has a trace of its own, since a term may last for months.
+func TestTermIsNoTrace(t *testing.T) {
+	t.Parallel()
+	n, must := nodetest.New(t, node.Config{TracerProvider: sdk.NewTracerProvider()}), sure(t)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	q := recipes.NewQueue[int](n, "orders")
+	must(nil, n.Election("till").Run(ctx, "", func(ctx context.Context, _ *recipes.Leadership) error {
+		must(q.Enqueue(ctx, 1))
+		must(q.Enqueue(ctx, 2))
+		return recipes.ErrStandDown
+	}))
+	var traces []trace.TraceID
+	q.Consume(ctx, 1, func(ctx context.Context, _ *recipes.Delivery[int]) error {
+		if traces = append(traces, trace.SpanContextFromContext(ctx).TraceID()); len(traces) == 2 {
+			cancel()
+		}
+		return nil
+	})
+	if len(traces) != 2 || traces[0] == traces[1] {
+		t.Errorf("the traces are %v", traces)
 	}
 }
