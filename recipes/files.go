@@ -215,7 +215,10 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 		})
 	}()
 	defer func() { cancel(); <-ended }()
-	r := reader{node: n, use: use, inUse: func() {}, failed: func() {}}
+	r := reader{node: n, inUse: func() {}, failed: func() {}, use: func(ctx context.Context, v FilesVersion) error {
+		defer f.c.Supervise(ctx, "files", f.name)()
+		return use(ctx, v)
+	}}
 	defer func() { r.inUse(); r.failed() }()
 	var newest, done filekeys.Version
 	var retry <-chan time.Time

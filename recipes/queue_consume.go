@@ -128,7 +128,9 @@ func (k *consumer) work(w *handlerContext, t *take, p *pace, handle handler) {
 		}
 		k.carryOut(t, v, more)
 	}()
-	more, err = handle(t.work.Context(w.contextFor(t)), t)
+	hctx := w.contextFor(t)
+	defer k.supervise(hctx)()
+	more, err = handle(t.work.Context(hctx), t)
 }
 
 // fit reports whether to handle the item: its payload exists, and not too many consumers have died

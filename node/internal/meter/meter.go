@@ -22,6 +22,7 @@ type State struct {
 	Problems []string          // their codes
 	Events   map[string]uint64 // the number of events so far, by type
 	Work     []observe.Row
+	Hung     []observe.Hang
 	Load     embed.Load // of the member; zero if there is none
 
 	Proven         time.Time // the last proof of a majority; zero if there was none
@@ -51,7 +52,7 @@ var (
 	quorum      = desc("quorum", "1 if this node reaches a majority of the voters, by the way that its writes take.")
 	proven      = desc("quorum_proven_timestamp_seconds", "When this node last had proof of that majority.")
 	leads       = desc("leads", "1 if this member is the raft leader. Only the leader reports locks, queues, topics and schedules.")
-	trouble     = desc("problem", "1 for each problem that peer status shows, by its code.", "code")
+	trouble     = desc("problem", "1 for each problem of this node that peer status shows, by its code.", "code")
 	events      = desc("events_total", "Events at this node since it started, by type.", "type")
 	places      = desc("write_places", "How many writes of each lane the member lets into its log at a time. A large write takes several places.")
 	taken       = desc("write_places_taken", "The places of writes that are in the log and not yet applied.", "lane")
@@ -122,6 +123,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	collectFiles(ch, c.Files)
 	collectWork(ch, now.Work)
+	collectHung(ch, now.Hung)
 	if client := c.Client(); now.Leads && client != nil {
 		for _, m := range c.cluster.metrics(client) {
 			ch <- m

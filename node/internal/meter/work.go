@@ -22,9 +22,11 @@ var (
 		observe.Waits:    desc("wait_seconds", "How long calls waited for a lock, a semaphore or a leadership, whether they got it or not.", "kind"),
 		observe.Holds:    desc("hold_seconds", "How long a lock, a semaphore or a leadership was held.", "kind"),
 	}
+	hung = desc("callback_hung_seconds", "How long ago the context of a callback ended that still runs here, if that is more than a TTL.", "kind", "name")
 )
 
 func describeWork(ch chan<- *prometheus.Desc) {
+	ch <- hung
 	for _, d := range results {
 		ch <- d
 	}
@@ -45,5 +47,16 @@ func collectWork(ch chan<- prometheus.Metric, rows []observe.Row) {
 			}
 		}
 		ch <- prometheus.MustNewConstHistogram(times[r.What], count, float64(r.Micros)/1e6, buckets, r.Name)
+	}
+}
+
+// collectHung reports the oldest hang of each recipe. They come in that order.
+func collectHung(ch chan<- prometheus.Metric, hangs []observe.Hang) {
+	seen := map[[2]string]bool{}
+	for _, h := range hangs {
+		if key := [2]string{h.Kind, h.Name}; !seen[key] {
+			seen[key] = true
+			ch <- prometheus.MustNewConstMetric(hung, prometheus.GaugeValue, h.Age.Seconds(), h.Kind, h.Name)
+		}
 	}
 }

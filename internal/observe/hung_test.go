@@ -1,0 +1,78 @@
+package observe
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// pass lets time pass, and waits for the timers that fall due.
+func pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func TestHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, told := listening()
+		ctx, cancel := context.WithCancel(t.Context())
+		of := Hang{Kind: "queue", Name: "jobs", Owner: "a:1"}
+		prompt, first, second := o.Watch(ctx, of, time.Minute), o.Watch(ctx, of, time.Minute), o.Watch(ctx, of, time.Minute)
+		pass(time.Hour)
+		cancel()
+		pass(time.Minute - 1)
+		if prompt(); o.Meter.Hangs() != nil {
+			t.Errorf("within the TTL: %v", o.Meter.Hangs())
+		}
+		pass(time.Hour + 1)
+		of.Count, of.Age = 2, time.Hour+time.Minute
+		if got := o.Meter.Hangs(); !slices.Equal(got, []Hang{of}) || len(*told) != 2 || (*told)[0].Type != "callback_hung" {
+			t.Errorf("after the TTL: %v, and the events %v", got, *told)
+		}
+		first()
+		if second(); o.Meter.Hangs() != nil {
+			t.Errorf("after they have returned: %v", o.Meter.Hangs())
+		}
+	})
+}
+
+// A process tells its node of a hang for as long as both last.
+func TestHangsOfOtherProcesses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var node Meter
+		o, _ := listening()
+		killed := make(chan struct{})
+		o.Meter.Moved = func() {
+			sent, _ := json.Marshal(o.Meter.Take())
+			var rows []Row
+			select {
+			case <-killed:
+			default:
+				json.Unmarshal(sent, &rows)
+			}
+			for _, r := range rows {
+				node.Add(r)
+			}
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		of := Hang{Kind: "lock", Name: "x\x1b", Owner: "a:1"}
+		returned := o.Watch(ctx, of, time.Second)
+		pass(time.Hour)
+		if got := node.Hangs(); len(got) != 1 || got[0].Age != time.Hour || got[0].Name != "x\uFFFD" || node.Rows() != nil {
+			t.Errorf("the node knows %v, and counts %v", got, node.Rows())
+		}
+		if returned(); node.Hangs() != nil {
+			t.Errorf("after it has returned: %v", node.Hangs())
+		}
+		defer o.Watch(ctx, of, time.Second)()
+		pass(time.Minute)
+		close(killed)
+		if pass(hangKept + 1); node.Hangs() != nil {
+			t.Errorf("after its process was killed: %v", node.Hangs())
+		}
+	})
+}
