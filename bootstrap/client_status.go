@@ -33,7 +33,7 @@ func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
 	}
 	for i := range s.List {
 		s.List[i].Near = s.List[i].Near && led
-		s.Nodes = append(s.Nodes, c.nodeStatus(s.List[i], led))
+		s.Nodes = append(s.Nodes, c.nodeStatus(s.List[i], led, asked))
 	}
 	slices.SortFunc(s.Nodes, func(a, b NodeStatus) int { return strings.Compare(a.ID, b.ID) })
 	s.Problems = c.problems(seeds)
@@ -49,7 +49,7 @@ func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
 
 // nodeStatus describes a member. While a leader is known, the status comes from the leader's list,
 // because the client then asks no other node.
-func (c *Client) nodeStatus(e ListEntry, led bool) NodeStatus {
+func (c *Client) nodeStatus(e ListEntry, led bool, asked time.Time) NodeStatus {
 	n := NodeStatus{ID: e.Node, RPCAddr: e.RPC, Founder: Founder{ID: e.Node, RPC: e.RPC, PeerURL: e.URL}}
 	var newest heard // an older answer may be from an address that the node has left
 	for _, h := range c.answers {
@@ -61,6 +61,9 @@ func (c *Client) nodeStatus(e ListEntry, led bool) NodeStatus {
 	}
 	if a := newest.answer; a != nil {
 		n.Name, n.Version, n.Founder, n.Member, n.Voters = a.Name, a.Version, a.Advertise, a.Member, a.Voters
+		if !newest.when.Before(asked) {
+			n.Answer = a
+		}
 	}
 	if led {
 		n.RPC = e.Silent == 0 && (n.RPC || e.Near)

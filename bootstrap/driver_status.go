@@ -70,6 +70,8 @@ type NodeStatus struct {
 
 	Leaderless bool // from its last answer
 	Yields     bool // from its last answer: it has stopped its member after a take-over
+
+	Answer *Answer // what it answered in the last round; nil if it was not asked, or did not answer
 }
 
 // Status returns the newest status. It does not block.
@@ -154,6 +156,9 @@ func (d *Driver) nodeStatus(v rules.Seen, p Peer) NodeStatus {
 		n.RPCFault, n.RPCText, n.RPCFor = rules.FaultNone, "", 0
 	}
 	if a := v.Answer; a != nil {
+		if n.RPC {
+			n.Answer = a
+		}
 		n.Name, n.Version, n.Boot, n.Starts, n.Member, n.Voters, n.Founder = a.Name, a.Version, a.Boot, a.Starts, a.Member, a.Voters, a.Advertise
 		n.Leaderless, n.Yields = a.Leaderless, a.Yields != (Hash{})
 		if n.Phase != Served || a.Member != (Hash{}) {
@@ -229,19 +234,29 @@ func (d *Driver) refusals() []problem.Problem {
 
 // conflicts reports node IDs that gossip recently saw alive at two addresses. If such a
 // conflict lasts, a disk was copied. A node that moved causes a conflict too, until
-// gossip declares its old address dead.
+// this node sees that its old address is dead.
 func (d *Driver) conflicts() []problem.Problem {
 	if d.cfg.Gossip == nil {
 		return nil
 	}
 	var ps []problem.Problem
 	for _, c := range d.cfg.Gossip.Conflicts() {
-		if time.Since(c.Seen) < conflictFor {
+		if time.Since(c.Seen) < conflictFor && !d.resolved(c) {
 			ps = append(ps, problem.Problem{Code: "gossip-conflict", What: fmt.Sprintf("node %s is at two addresses, %s and %s", c.ID, c.Have, c.Other), Why: "its data directory was copied, or its address has just changed",
 				Do: "if this lasts for a minute, run peer status on both machines: it shows which data directory to keep"})
 		}
 	}
 	return ps
+}
+
+// resolved reports whether the node of a conflict is known to have left one of the two addresses. Gossip
+// repeats an old address for a while, and says nothing when it stops.
+func (d *Driver) resolved(c gossip.Conflict) bool {
+	if c.ID != d.state.ID {
+		return !slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have })
+	}
+	m := d.addrs[netip.AddrPortFrom(c.Other.Addr(), c.Other.Port()+1)] // see twins
+	return m != nil && (m.bad > 0 || m.got != nil && m.got.answer != nil && m.got.answer.ID != c.ID)
 }
 
 func reasonsText(p rules.Plan) string {

@@ -52,10 +52,40 @@ func TestConflictsAreShown(t *testing.T) {
 	}
 }
 
+// A node that has moved causes a conflict only until its old address is known to be dead.
+func TestConflictEndsWithTheMove(t *testing.T) {
+	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
+	own, was, is := d.cfg.Own.Advertise.Gossip, netip.MustParseAddrPort("10.0.0.8:4780"), netip.MustParseAddrPort("10.0.0.9:4780")
+	ours, theirs := gossip.Conflict{ID: d.state.ID, Have: own, Other: was}, gossip.Conflict{ID: "b", Have: was, Other: is}
+	answers := func(id string) *addrMemory { return &addrMemory{got: &result{answer: &Answer{ID: id}}} }
+	for name, tt := range map[string]struct {
+		c     gossip.Conflict
+		peer  Peer
+		asked *addrMemory // at the old address
+		shown bool
+	}{
+		"it is still alive at the first address": {c: theirs, peer: Peer{ID: "b", Alive: true, Gossip: was}, shown: true},
+		"it is dead there":                       {c: theirs, peer: Peer{ID: "b", Gossip: was}},
+		"gossip has followed it":                 {c: theirs, peer: Peer{ID: "b", Alive: true, Gossip: is}},
+		"our twin answers":                       {c: ours, asked: answers(d.state.ID), shown: true},
+		"nobody answers at our old address":      {c: ours, asked: &addrMemory{bad: 1}},
+		"another node has our old address":       {c: ours, asked: answers("b")},
+	} {
+		tt.c.Seen = time.Now()
+		d.cfg.Gossip, d.addrs[netip.AddrPortFrom(was.Addr(), 4781)] = &conflicting{all: []gossip.Conflict{tt.c}, peers: []Peer{tt.peer}}, tt.asked
+		if got := d.conflicts(); (len(got) > 0) != tt.shown {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+}
+
 // conflicting is gossip that has seen only conflicts.
 type conflicting struct {
 	Finder
-	all []gossip.Conflict
+	all   []gossip.Conflict
+	peers []Peer
 }
+
+func (g *conflicting) Peers() []Peer { return g.peers }
 
 func (g *conflicting) Conflicts() []gossip.Conflict { return g.all }

@@ -6,15 +6,18 @@ import "slices"
 // use it, so they never disagree.
 type Health struct {
 	// Text is for people: "in order", "needs attention", "no quorum", "waiting", "forming",
-	// "blocked" or "not running".
+	// "blocked" or "not running". It speaks of the whole site: a problem of another machine needs
+	// attention too.
 	Text string
-	// Well says that no action is needed.
+	// Well says that this node needs no action. Other machines may: see Elsewhere.
 	Well bool
 	// Doubt says that raft still knows a leader, but too few voters answer. A leader without a
 	// majority steps down within an election time-out.
 	Doubt bool
 	// Missing are the members that do not answer this node. It is empty until the cluster has formed.
 	Missing []MemberStatus
+	// Elsewhere names the other machines that have a problem which this node does not have.
+	Elsewhere []string
 }
 
 // Health summarises the status.
@@ -24,6 +27,11 @@ func (s Status) Health() Health {
 		answers := m.RPC == "ok" || m.RPC == "" && m.Gossip == "alive"
 		if s.Phase == Running && m.Role != "" && !m.Self && !answers {
 			h.Missing = append(h.Missing, m)
+		}
+	}
+	for _, m := range s.Others {
+		if slices.ContainsFunc(m.Problems, func(p Problem) bool { return !slices.Contains(s.Problems, p) }) {
+			h.Elsewhere = append(h.Elsewhere, m.Name)
 		}
 	}
 	has := func(code string) bool {
@@ -41,6 +49,8 @@ func (s Status) Health() Health {
 		h.Text = "no quorum"
 	case len(s.Problems) > 0 || len(h.Missing) > 0: // a node of an older version reports a missing member only after ten seconds
 		h.Text = "needs attention"
+	case len(h.Elsewhere) > 0:
+		h.Text, h.Well = "needs attention", true
 	default:
 		h.Text, h.Well = "in order", true
 	}

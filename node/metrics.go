@@ -1,6 +1,8 @@
 package node
 
 import (
+	"slices"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -24,7 +26,10 @@ func Gatherer() prometheus.Gatherer { return embed.Gatherer() }
 // [Dial] or HTTP. The member that leads raft also reports on locks, queues, topics and schedules. For that it
 // queries the cluster. It spends at most a tenth of the time on these queries, and leaves out
 // metrics that get no answer within two seconds.
-func (n *Node) Collector() prometheus.Collector {
+func (n *Node) Collector() prometheus.Collector { return n.collector(kinds.All()) }
+
+// collector leaves out the names of hung callbacks whose kind is not shown.
+func (n *Node) collector(shown []kinds.Kind) prometheus.Collector {
 	return &meter.Collector{Client: n.core.Started, Files: n.core.Files.Keeper, Now: func() meter.State {
 		n.core.Slot.Refresh()
 		s := n.Status()
@@ -34,6 +39,12 @@ func (n *Node) Collector() prometheus.Collector {
 		}
 		for _, p := range s.Problems {
 			m.Problems = append(m.Problems, p.Code)
+		}
+		for _, h := range n.core.Config().Meter.Hangs() {
+			if !slices.ContainsFunc(shown, func(k kinds.Kind) bool { return k.Name == h.Kind }) {
+				h.Name = ""
+			}
+			m.Hung = append(m.Hung, h)
 		}
 		if member := n.core.Member(); member != nil {
 			m.Load = member.Load()
@@ -51,6 +62,6 @@ func (n *Node) Collector() prometheus.Collector {
 // routeMetrics serves the node's metrics, etcd's, and those of the process.
 func (n control) routeMetrics(mux api.Mux, shown []kinds.Kind) {
 	own := prometheus.NewRegistry()
-	own.MustRegister(n.Collector(), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	own.MustRegister(n.collector(shown), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{prometheus.GathererFunc(onlyOf(shown, own.Gather)), Gatherer()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))
 }

@@ -30,18 +30,29 @@ func (n control) onPage(ctx context.Context) page.Node {
 	n.core.Refresh(ctx)
 	s, now := n.Status(), time.Now()
 	p := page.Node{
-		Name: s.Name, Cluster: s.Cluster, Problems: s.Problems,
+		Name: s.Name, Cluster: s.Cluster, Problems: s.Problems, AlsoOn: map[Problem]string{},
 		Members: page.Section{ID: "members", Title: "Members", Heads: []string{"Name", "State", "Role", "Safe to stop", "Address"}},
 	}
 	p.Verdict, p.Well, p.Outdated = verdict(s)
+	for _, site := range s.SiteProblems() {
+		if site.Here {
+			p.AlsoOn[site.Problem] = site.Where()
+		} else {
+			p.Elsewhere = append(p.Elsewhere, page.Elsewhere{Problem: site.Problem, Where: site.Where()})
+		}
+	}
+	others := map[string]MachineProblems{}
+	for _, m := range s.Others {
+		others[m.ID] = m
+	}
 	for _, m := range s.Members {
-		p.Members.Rows = append(p.Members.Rows, memberCells(m, now))
+		p.Members.Rows = append(p.Members.Rows, memberCells(m, others[m.ID], now))
 	}
 	p.Events, p.LastEvent = n.eventsOnPage(now)
 	return p
 }
 
-// verdict returns the node's health in the page's words. silent says that the cluster exists, but
+// verdict returns the site's health in the page's words. silent says that the cluster exists, but
 // too few members answer.
 func verdict(s Status) (text string, well, silent bool) {
 	h := s.Health()
@@ -53,10 +64,10 @@ func verdict(s Status) (text string, well, silent bool) {
 	case s.Phase != Running && s.Phase != Blocked:
 		return "Not in a cluster yet", false, false
 	}
-	return strings.ToUpper(h.Text[:1]) + h.Text[1:], h.Well, false
+	return strings.ToUpper(h.Text[:1]) + h.Text[1:], h.Well && len(h.Elsewhere) == 0, false
 }
 
-func memberCells(m MemberStatus, now time.Time) []page.Cell {
+func memberCells(m MemberStatus, its MachineProblems, now time.Time) []page.Cell {
 	name, state := page.Text(cmp.Or(m.Name, m.ID), m.ID), page.Text(m.State).BadIf(m.Silent)
 	if m.Self {
 		name.More = append(name.More, "this node")
@@ -64,6 +75,14 @@ func memberCells(m MemberStatus, now time.Time) []page.Cell {
 	if m.Gossip == "dead" && m.Since != nil {
 		gone := page.Moment(*m.Since, now)
 		state.More = []string{"gone since " + gone.Main[0], gone.More[0]}
+	}
+	switch n := len(its.Problems) + its.More; {
+	case n == 1:
+		state.More = append(state.More, "1 problem")
+	case n > 1:
+		state.More = append(state.More, fmt.Sprintf("%d problems", n))
+	case its.ID != "" && !its.Known && !m.Silent:
+		state.More = append(state.More, "problems not known")
 	}
 	role, off := m.Role, page.Text("yes")
 	switch {

@@ -20,6 +20,8 @@ func TestVerdict(t *testing.T) {
 	}{
 		{Status{Phase: Running, Quorum: true}, "In order", true, false},
 		{Status{Phase: Running, Quorum: true, Problems: small}, "Needs attention", false, false},
+		{Status{Phase: Running, Quorum: true, Others: []MachineProblems{{Known: true, Problems: small}}}, "Needs attention", false, false},
+		{Status{Phase: Running, Quorum: true, Others: []MachineProblems{{}}}, "In order", true, false},
 		{Status{Phase: Running, Quorum: true, Problems: silent}, "No majority", false, true}, // raft has yet to notice
 		{Status{Phase: Running}, "No majority", false, true},
 		{Status{Phase: Waiting, Problems: []Problem{{Code: "unserved"}}}, "No majority", false, true},

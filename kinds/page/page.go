@@ -54,9 +54,17 @@ type Node struct {
 	Well          bool   // nobody need do anything
 	Outdated      bool   // no majority answers, so the lists are what this node knew last
 	Problems      []problem.Problem
+	AlsoOn        map[problem.Problem]string // the other machines that have one of these
+	Elsewhere     []Elsewhere
 	Members       Section
 	Events        Section
 	LastEvent     string // the ID of the newest one, behind which the script listens
+}
+
+// Elsewhere is a problem that only other machines have.
+type Elsewhere struct {
+	problem.Problem
+	Where string // their names
 }
 
 // view is what the template gets.

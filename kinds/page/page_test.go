@@ -59,8 +59,9 @@ func TestTextStaysText(t *testing.T) {
 	const odd = `</script><b title="x">'&`
 	s := page.Section{ID: "locks", Title: "Locks", Heads: []string{"Name", "Holder"}, Rows: [][]page.Cell{{page.Text(odd, odd), page.Text(odd, odd)}}}
 	p := problem.Problem{Code: odd, What: odd, Why: odd, Do: odd}
-	_, body := get(page.Node{Name: odd, Cluster: odd, Verdict: "In order", Problems: []problem.Problem{p}, Members: s, Events: s}, nil)
-	if n := strings.Count(body, "&lt;b title=&#34;x&#34;&gt;&#39;&amp;"); n != 14 {
+	_, body := get(page.Node{Name: odd, Cluster: odd, Verdict: "In order", Problems: []problem.Problem{p}, Members: s, Events: s,
+		AlsoOn: map[problem.Problem]string{p: odd}, Elsewhere: []page.Elsewhere{{Problem: p, Where: odd}}}, nil)
+	if n := strings.Count(body, "&lt;b title=&#34;x&#34;&gt;&#39;&amp;"); n != 20 {
 		t.Errorf("it is there %d times", n)
 	}
 	w := httptest.NewRecorder()

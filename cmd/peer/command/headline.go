@@ -46,6 +46,8 @@ func headline(s node.Status) string {
 			names[i] = called(m)
 		}
 		line += ", missing " + strings.Join(names, ", ")
+	} else if len(h.Elsewhere) > 0 {
+		line += ", problems on " + fewNames(h.Elsewhere)
 	}
 	return line
 }

@@ -110,7 +110,10 @@ func (n noun[T]) runShow(c *call) error {
 		if err != nil {
 			return err
 		}
-		return c.print(one, func(w io.Writer) { fmt.Fprintln(w, n.text(one, time.Now())) })
+		return c.print(one, func(w io.Writer) {
+			fmt.Fprintln(w, n.text(one, time.Now()))
+			c.showHung(ctx, w, strings.TrimPrefix(n.name, "name of "), name)
+		})
 	})
 }
 

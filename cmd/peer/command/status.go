@@ -17,7 +17,7 @@ import (
 func statusCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "status",
-		Usage: "show the node's state and its problems",
+		Usage: "show the node's state, and the problems of all machines",
 		Description: "The first line is a summary. Every problem comes with its cause and what to do. Exits\n" +
 			"with 0 whenever the node answers; to wait for a majority, use wait-ready --usable.",
 		Flags: []cli.Flag{outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o)},
@@ -78,9 +78,7 @@ func statusTable(s node.Status, now time.Time) string {
 	for _, m := range untold(s) {
 		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or look for the cause on that machine: peer status\n", called(m), at(m), silence(m, now))
 	}
-	for _, p := range s.Problems {
-		fmt.Fprintf(&b, "\nproblem %s: %s\n  why: %s\n  do:  %s\n", p.Code, p.What, p.Why, p.Do)
-	}
+	siteProblems(&b, s)
 	return b.String()
 }
 
@@ -162,8 +160,11 @@ func verdict(s node.Status, now time.Time) string {
 		parts = append(parts, "1 problem")
 	case n > 1:
 		parts = append(parts, fmt.Sprintf("%d problems", n))
-	case len(h.Missing) == 0:
+	case len(h.Missing)+len(h.Elsewhere) == 0:
 		parts = append(parts, "no problems")
+	}
+	if len(h.Elsewhere) > 0 {
+		parts = append(parts, "problems on "+fewNames(h.Elsewhere))
 	}
 	return strings.Join(parts, ", ")
 }

@@ -50,6 +50,8 @@ func (n *Core) Facts() diagnosis.Facts {
 	f.TTL, f.LeastTTL = n.cfg.TTL, diagnosis.LeastTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
 	f.Led, f.Leaderless = n.led.For(), n.leaderless.For()
 	f.Missed, f.Address = n.served.Problems(f.Now), n.address.Problem()
+	f.Spells, f.Pages = n.spells.All(), n.board.Pages()
+	f.Hung, f.Hunger = n.cfg.Meter.Hangs(), n.pulse.Hunger()
 	if err := n.found.Load(); err != nil {
 		f.Corrupt = *err
 	}
@@ -92,7 +94,7 @@ const (
 	refreshWait  = 1250 * time.Millisecond // one request may take a second
 )
 
-// Refresh asks the other members for their state, and waits up to refreshWait for the answers.
+// Refresh asks the other members for their state and their problems, and waits up to refreshWait for the answers.
 func (n *Core) Refresh(ctx context.Context) {
 	c := n.Cluster()
 	if n.phase.Load() != diagnosis.Running || c == nil || n.restarting.Load() {
@@ -102,7 +104,10 @@ func (n *Core) Refresh(ctx context.Context) {
 	if s := c.Driver.Status(); !n.cfg.Client && (!s.State.Member || !s.Running) {
 		return // while joining, the driver keeps its own schedule
 	}
+	ctx, cancel := context.WithTimeout(ctx, refreshWait)
+	defer cancel()
 	n.AskOthers(ctx, time.Now().Add(-refreshAfter), refreshWait)
+	n.awaitPages(ctx)
 }
 
 // AskOthers makes the driver ask the other nodes. It waits until the driver has asked them all at a

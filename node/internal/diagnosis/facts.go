@@ -16,6 +16,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/standin"
@@ -60,6 +61,12 @@ type Facts struct {
 	Own     netip.AddrPort          // this node's gossip address; not valid for a single node
 	Address *problem.Problem        // what is wrong with that address, or nil
 	Missed  []problem.Problem       // served machines that are gone
+	Spells  map[string]Spell        // of members that do not work, by node ID
+	Pages   map[string]Page         // what this node has read of their problems, by node ID
+
+	// Of the work on this machine:
+	Hung   []observe.Hang
+	Hunger Hunger
 
 	// Of the certificates:
 	Keys    *pki.Keys // derived from the secrets; nil if there is no secret

@@ -13,8 +13,9 @@ import (
 )
 
 // stand fills in the state of each member, and whether it may be switched off. It uses the
-// last report of the leader's node.
-func (f Facts) stand(all []Member) {
+// last report of the leader's node, and counts only the members that work.
+func (f Facts) stand(s Status) {
+	all := s.Members
 	if f.Driver == nil {
 		for i := range all {
 			all[i].State, all[i].Needed = "leads", "there is no other member"
@@ -23,6 +24,11 @@ func (f Facts) stand(all []Member) {
 	}
 	list, lead := f.Reported()
 	led := f.Phase != Stopped && slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.ID == lead && e.Near })
+	broken := f.broken(s)
+	working := slices.Clone(list)
+	for i, e := range list {
+		working[i].Near = e.Near && broken[e.Node] == ""
+	}
 	name := func(node string) string {
 		for _, m := range all {
 			if m.ID == node {
@@ -46,12 +52,18 @@ func (f Facts) stand(all []Member) {
 		default:
 			e := list[at]
 			m.State = stateOf(e, e.ID == lead)
+			switch why := broken[m.ID]; {
+			case why != "" && e.ID == lead:
+				m.State += "; " + why
+			case why != "":
+				m.State = why
+			}
 			if e.Silent > 0 && !e.Learner {
 				m.State += successor(list, e, name)
 			}
-			m.SafeToStop = bootstrap.SafeToStop(list, e.ID)
+			m.SafeToStop = bootstrap.SafeToStop(working, e.ID)
 			if !m.SafeToStop {
-				m.Needed = neededFor(list, e.ID, name)
+				m.Needed = neededFor(working, e.ID, name, broken)
 			}
 		}
 	}
@@ -141,27 +153,31 @@ func shortly(d time.Duration) string {
 	return fmt.Sprintf("%dm", int(d/time.Minute))
 }
 
-// neededFor says why the cluster needs that voter: which others are missing.
-func neededFor(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string) string) string {
-	var gone []string
+// neededFor says why the cluster needs that voter: which others are missing, or broken.
+func neededFor(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string) string, broken map[string]string) string {
+	var gone, whys []string
 	voters := 0
 	for _, e := range list {
 		if e.Learner || e.ID == id {
 			continue
 		}
-		if voters++; !e.Near {
+		if voters++; broken[e.Node] != "" {
+			whys = append(whys, name(e.Node)+" does not work")
+		} else if !e.Near {
 			gone = append(gone, name(e.Node))
 		}
 	}
 	switch {
 	case voters == 0:
 		return "no other votes"
-	case len(gone) == 0:
+	case len(gone)+len(whys) == 0:
 		return "the others are no majority without it"
 	case len(gone) == 1:
-		return gone[0] + " is missing"
+		whys = append(whys, gone[0]+" is missing")
+	case len(gone) > 1:
+		whys = append(whys, strings.Join(gone, ", ")+" are missing")
 	}
-	return strings.Join(gone, ", ") + " are missing"
+	return strings.Join(whys, ", ")
 }
 
 // Machines counts the hosts at which the members reach each other. Several nodes of one machine,

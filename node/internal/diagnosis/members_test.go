@@ -43,7 +43,7 @@ func TestStand(t *testing.T) {
 		}
 		all := f.Members()
 		all = all[:len(tt.list)] // the last is this node, which is on no list
-		f.stand(all)
+		f.stand(Status{Members: all})
 		var got []string
 		for _, m := range all {
 			safe := "yes"

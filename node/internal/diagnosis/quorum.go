@@ -21,14 +21,15 @@ type votersPresent struct {
 	voters  int
 	present int      // including this node
 	absent  []string // names, for people
-	cutOff  []string // present voters that raft's leader does not reach
+	out     int      // present voters whose members do not work
+	idle    []string // those of them that run no member
 }
 
 func (t votersPresent) majority() bool { return t.present > t.voters/2 }
 
 // more says, for people, how many further failures the cluster survives.
 func (t votersPresent) more() string {
-	switch spare := t.present - len(t.cutOff) - (t.voters/2 + 1); {
+	switch spare := t.present - t.out - (t.voters/2 + 1); {
 	case spare <= 0:
 		return "no further failure"
 	case spare == 1:
@@ -54,16 +55,18 @@ func (f Facts) votersPresent() votersPresent {
 		n := f.node(m)
 		if n != nil && n.RPC {
 			t.present++
-			// During an election no node knows a leader, so the lack of a leader is not yet a fault.
-			if asked := f.Now.Sub(f.Driver.Asked); n.Leaderless && f.Led-asked >= LeaderlessGrace {
-				t.cutOff = append(t.cutOff, nameOf(m, n))
+			if f.outageOf(n) != "" {
+				t.out++
+			}
+			if lacksMember(n) {
+				t.idle = append(t.idle, nameOf(m, n))
 			}
 			continue
 		}
 		t.absent = append(t.absent, nameOf(m, n))
 	}
 	slices.Sort(t.absent)
-	slices.Sort(t.cutOff)
+	slices.Sort(t.idle)
 	return t
 }
 
@@ -139,6 +142,8 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 			Do: "wait a second and look again with peer status; then see which members are down"}
 		if f.votesFail() {
 			p.Why, p.Do = "raft's messages pass, but each election takes longer than timing.election", "see the problem member-slow"
+		} else if len(t.idle) > 0 && t.present-len(t.idle) <= t.voters/2 {
+			p.Why, p.Do = "no member runs on "+strings.Join(t.idle, ", ")+"; writes need a majority", lookThere
 		} else if t.voters > 1 && t.majority() {
 			p.Why = fmt.Sprintf("%d of %d voters, a majority, answer the cluster RPC, so an election is going on or raft's port is blocked between them", t.present, t.voters)
 			p.Do = "wait a second and look again with peer status; then open the raft port (4782 by default) for TCP between the nodes"
@@ -186,7 +191,7 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 		return problem.Problem{}, false
 	}
 	return problem.Problem{Code: "member-slow", What: "this node's member answers reads late or not at all, although a raft leader is known",
-		Why: "the disk of this machine or of the leader is too slow, or raft's messages are lost on the way", Do: do}, true
+		Why: "the disk or the processors of this machine or of the leader are too slow, or raft's messages are lost on the way", Do: do}, true
 }
 
 // inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader
@@ -263,20 +268,6 @@ func (f Facts) silent(learners bool) (names []string, why string, of int) {
 	slices.Sort(names)
 	slices.Sort(whys)
 	return names, strings.Join(whys, "; "), of
-}
-
-// voterCutOff returns the problem of voters that run, but that raft's leader cannot reach.
-func (f Facts) voterCutOff() (problem.Problem, bool) {
-	if !f.Running || f.Phase == Stopped || f.Phase == Blocked || f.Member.Leader == 0 {
-		return problem.Problem{}, false
-	}
-	t := f.votersPresent()
-	if len(t.cutOff) == 0 {
-		return problem.Problem{}, false
-	}
-	return problem.Problem{Code: "voter-cut-off", What: fmt.Sprintf("raft does not reach %d of %d voters: %s", len(t.cutOff), t.voters, strings.Join(t.cutOff, ", ")),
-		Why: "they answer the cluster RPC, and say that they know no raft leader; the cluster works, and survives " + t.more(),
-		Do:  "open the raft port (4782 by default) for TCP between the nodes"}, true
 }
 
 // Missing names the missing nodes, for errors about quorum.

@@ -32,6 +32,7 @@ type Status struct {
 	ServedBy string
 	Members  []Member
 	Problems []problem.Problem
+	Others   []Machine
 }
 
 // Member has the fields of node.MemberStatus, which documents them.
@@ -88,7 +89,8 @@ func (f Facts) hasQuorum() bool {
 // Status computes the status. It is a pure function of the facts.
 func (f Facts) Status() Status {
 	s := Status{ID: f.ID, Phase: f.Phase, Members: f.Members(), Problems: f.explain(diagnose(f))}
-	f.stand(s.Members)
+	s.Others = f.others(s.Members)
+	f.stand(s)
 	f.fillSecrets(s.Members)
 	if f.Served.By.IsValid() {
 		s.ServedBy = f.nameAt(f.Served.By)

@@ -1,0 +1,57 @@
+package command
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node"
+)
+
+func TestStatusOfTheSite(t *testing.T) {
+	low, clock := node.Problem{Code: "space-low", What: "full\x1b[2J", Why: "20 MiB", Do: "free space"}, node.Problem{Code: "clock-wrong", What: "1970", Why: "not set", Do: "set it"}
+	s := node.Status{Name: "a", Cluster: "acme", Phase: node.Running, Quorum: true, Others: []node.MachineProblems{
+		{Name: "b", Known: true, Problems: []node.Problem{low, clock}, More: 2}, {Name: "c", Known: true, Problems: []node.Problem{clock}}, {Name: "d"}, {Name: "e", Known: true},
+	}}
+	if got := verdict(s, testNow); got != "needs attention: node a of cluster acme is running, quorum yes, problems on b, c" || !s.Health().Well || !strings.HasSuffix(headline(s), ", problems on b, c") {
+		t.Errorf("%s; %s; %+v", got, headline(s), s.Health())
+	}
+	s.Problems = []node.Problem{clock}
+	want := `needs attention: node a of cluster acme is running, quorum yes, 1 problem, problems on b
+
+problem clock-wrong: 1970
+  why: not set
+  do:  set it
+  also on b, c
+
+on b: problem space-low: "full\x1b[2J"
+  why: 20 MiB
+  do:  on b: free space
+
+on b: 2 more; see them there: peer status
+
+not known: how it is on d (an older version, or no answer)
+`
+	if got := statusTable(s, testNow); got != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
+	}
+	s.Problems, s.Others = nil, s.Others[2:]
+	if got := verdict(s, testNow); !strings.HasPrefix(got, "in order: ") {
+		t.Errorf("beside an older version: %s", got)
+	}
+}
+
+func TestShowHung(t *testing.T) {
+	all := []node.HungCallback{
+		{Kind: "queue", Name: "jobs", Machine: "b", Owner: "b:7", Count: 2, Since: testNow.Add(-time.Minute)},
+		{Kind: "queue", Name: "mail"}, {Kind: "lock", Name: "jobs"},
+	}
+	var b strings.Builder
+	if hungTable(&b, all, "topic", "jobs", testNow); b.Len() > 0 {
+		t.Errorf("of another recipe:\n%s", &b)
+	}
+	hungTable(&b, all, "queue", "jobs", testNow)
+	if !strings.HasPrefix(b.String(), "\nHUNG CALLBACKS  OF    MACHINE  PROCESS  FOR\n2               jobs  b        b:7      1m0s\n\n") {
+		t.Error(&b)
+	}
+}

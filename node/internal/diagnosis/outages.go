@@ -1,0 +1,183 @@
+package diagnosis
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// An outage is why a member does not work although its node answers. The texts are for Member.State.
+type outage string
+
+const (
+	noMember  outage = "its node runs without it"
+	unreached outage = "raft does not reach it"
+	stalled   outage = "applies nothing"
+)
+
+// How long the answers of a node must show an outage before it is a problem.
+const (
+	noMemberGrace = 3 * time.Second // a node answers a moment before its member has started
+	stalledGrace  = 8 * time.Second // more than a round, so that the last answer was not merely early
+)
+
+// A Spell is the time for which a node's answers have shown the same outage.
+type Spell struct {
+	outage  outage
+	applied uint64
+	since   time.Time
+}
+
+// Spells has the spells of the other members, by node ID. One goroutine calls Note, and any may call All.
+type Spells struct {
+	all atomic.Pointer[map[string]Spell]
+}
+
+// All returns the spells. The caller must not change them.
+func (s *Spells) All() map[string]Spell {
+	if all := s.all.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+// Note takes the answers of the driver's last round.
+func (s *Spells) Note(f Facts) {
+	was, all := s.All(), map[string]Spell{}
+	for _, m := range f.List {
+		n := f.node(m)
+		if n == nil || n.Answer == nil {
+			continue
+		}
+		now := Spell{applied: n.Answer.Applied, since: f.Now}
+		switch {
+		case lacksMember(n):
+			now.outage = noMember
+		case f.Member.Leader != 0 && now.applied != 0 && now.applied < f.Member.Applied: // 0: a new member gets its first copy
+			now.outage = stalled
+		default:
+			continue
+		}
+		if old := was[n.ID]; old.outage == now.outage && old.applied == now.applied {
+			now = old
+		}
+		all[n.ID] = now
+	}
+	s.all.Store(&all)
+}
+
+// lacksMember reports whether the node has just said that no member runs on it. Older builds do not say so.
+func lacksMember(n *bootstrap.NodeStatus) bool {
+	return n.Answer != nil && n.Answer.Changes && n.Answer.Runs == 0
+}
+
+// outageOf returns the lasting outage of another node's member, or "". Only the time up to the last answer
+// counts, so a node that has not been asked again is not blamed.
+func (f Facts) outageOf(n *bootstrap.NodeStatus) outage {
+	if n == nil || !n.RPC {
+		return ""
+	}
+	spell := f.Spells[n.ID]
+	switch lasted := f.Driver.Asked.Sub(spell.since); {
+	case spell.outage == noMember && lacksMember(n) && lasted >= max(noMemberGrace, f.Patience):
+		return noMember
+	case n.Leaderless && f.Led-f.Now.Sub(f.Driver.Asked) >= LeaderlessGrace: // during an election no node knows a leader
+		return unreached
+	case spell.outage == stalled && n.Answer != nil && n.Answer.Applied == spell.applied && lasted >= max(stalledGrace, f.Patience):
+		return stalled
+	}
+	return ""
+}
+
+// out returns the voters, or learners, that have this outage, as in "1 of 3 voters: box2"; "" if there is none.
+func (f Facts) out(why outage, role string) string {
+	var names []string
+	of := 0
+	for _, m := range f.List {
+		if m.Learner != (role == "learners") {
+			continue
+		}
+		if of++; m.ID != f.Member.ID && f.outageOf(f.node(m)) == why {
+			names = append(names, nameOf(m, f.node(m)))
+		}
+	}
+	if names == nil {
+		return ""
+	}
+	slices.Sort(names)
+	return fmt.Sprintf("%d of %d %s: %s", len(names), of, role, strings.Join(names, ", "))
+}
+
+const (
+	lookThere = "look for the cause on that machine: peer status"
+	openRaft  = "open the raft port (4782 by default) for TCP between the nodes"
+	checkWay  = "unless it is receiving a copy of a large database, check the disk of that machine and the network to it"
+)
+
+// outages returns the problems of a cluster that works without some members whose nodes answer.
+func (f Facts) outages() (ps []problem.Problem) {
+	if !f.Running || f.Phase == Stopped || f.Phase == Blocked || f.Member.Leader == 0 {
+		return nil
+	}
+	const (
+		without    = "they answer the cluster RPC, and say that their member has stopped or could not start"
+		leaderless = "they answer the cluster RPC, and say that they know no raft leader"
+		behind     = "they answer the cluster RPC, and stay at an old entry of raft's log"
+		noVote     = "; the cluster works: a learner has no vote"
+	)
+	works := "; the cluster works, and survives " + f.votersPresent().more()
+	if who := f.out(noMember, "voters"); who != "" {
+		ps = append(ps, problem.Problem{Code: "voter-no-member", What: "no member runs on " + who, Why: without + works, Do: lookThere})
+	}
+	if who := f.out(unreached, "voters"); who != "" {
+		ps = append(ps, problem.Problem{Code: "voter-cut-off", What: "raft does not reach " + who, Why: leaderless + works, Do: openRaft})
+	}
+	if who := f.out(stalled, "voters"); who != "" {
+		ps = append(ps, problem.Problem{Code: "voter-stalled", What: "no write arrives on " + who, Why: behind + works, Do: checkWay})
+	}
+	if who := f.out(noMember, "learners"); who != "" {
+		ps = append(ps, problem.Problem{Code: "learner-no-member", What: "no member runs on " + who, Why: without + noVote, Do: lookThere})
+	}
+	if who := f.out(unreached, "learners"); who != "" {
+		ps = append(ps, problem.Problem{Code: "learner-cut-off", What: "raft does not reach " + who, Why: leaderless + noVote, Do: openRaft})
+	}
+	if who := f.out(stalled, "learners"); who != "" {
+		ps = append(ps, problem.Problem{Code: "learner-stalled", What: "no write arrives on " + who, Why: behind + noVote, Do: checkWay})
+	}
+	return ps
+}
+
+// doomed has the problems of a member that still runs, but on which the cluster must not count.
+var doomed = map[string]string{
+	"space-low":   "its disk is nearly full",
+	"data-gone":   "its data is gone",
+	"data-shared": "another process uses its data",
+	"member-dead": "it has ended",
+}
+
+// broken returns, by node ID, why members do not work. The leader may still count them as up to date.
+func (f Facts) broken(s Status) map[string]string {
+	why := map[string]string{}
+	note := func(id string, ps []problem.Problem) {
+		for _, p := range ps {
+			why[id] = cmp.Or(why[id], doomed[p.Code])
+		}
+	}
+	for i := range f.Driver.Nodes {
+		n := &f.Driver.Nodes[i]
+		if why[n.ID] = string(f.outageOf(n)); lacksMember(n) { // at once: a person may be about to switch off
+			why[n.ID] = string(noMember)
+		}
+	}
+	note(s.ID, s.Problems)
+	for _, m := range s.Others {
+		note(m.ID, m.Problems)
+	}
+	return why
+}

@@ -1,0 +1,72 @@
+package diagnosis
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+)
+
+// A member whose node answers, and that does not work, is a problem on the other members.
+func TestOutages(t *testing.T) {
+	stopped := func(_ int, n *bootstrap.NodeStatus) { n.Answer.Runs = 0 }
+	leaderless := func(_ int, n *bootstrap.NodeStatus) { n.Leaderless, n.Answer.Applied = true, 7 }
+	still := func(_ int, n *bootstrap.NodeStatus) { n.Answer.Applied = 7 }
+	for _, tt := range []struct {
+		name    string
+		learner bool
+		rounds  int // five seconds apart; the status is read a minute after the last
+		answer  func(round int, n *bootstrap.NodeStatus)
+		want    string
+		safe    bool // another voter may be stopped
+	}{
+		{"a voter has no member", false, 2, stopped, "voter-no-member: no member runs on 1 of 3 voters: b", false},
+		{"it may be starting", false, 1, stopped, "", false},
+		{"an older version does not say", false, 3, func(_ int, n *bootstrap.NodeStatus) { *n.Answer = bootstrap.Answer{} }, "", true},
+		{"a copy has no member", true, 2, stopped, "learner-no-member: no member runs on 1 of 1 learners: b", false},
+		{"raft does not reach a voter", false, 3, leaderless, "voter-cut-off: raft does not reach 1 of 3 voters: b", false},
+		{"raft does not reach a copy", true, 3, leaderless, "learner-cut-off: raft does not reach 1 of 1 learners: b", false},
+		{"a voter gets only heartbeats", false, 3, still, "voter-stalled: no write arrives on 1 of 3 voters: b", false},
+		{"a copy gets only heartbeats", true, 3, still, "learner-stalled: no write arrives on 1 of 1 learners: b", false},
+		{"it was asked just before a write", false, 2, still, "", true},
+		{"it lags, and moves", false, 9, func(round int, n *bootstrap.NodeStatus) { n.Answer.Applied = uint64(1 + round) }, "", true},
+		{"nobody writes", false, 9, func(int, *bootstrap.NodeStatus) {}, "", true},
+		{"a new member gets its first copy", true, 9, func(_ int, n *bootstrap.NodeStatus) { n.Answer.Applied = 0 }, "", false},
+	} {
+		s, f := newSite(), Facts{}
+		var spells Spells
+		for round := range tt.rounds {
+			s.now = s.now.Add(5 * time.Second)
+			f = s.facts("a")
+			f.Member.Applied, f.Led, f.List[1].Learner, f.Driver.List[1].Learner = 100, time.Hour, tt.learner, tt.learner
+			for _, n := range f.Driver.Nodes {
+				n.Answer.Applied = 100
+			}
+			tt.answer(round, &f.Driver.Nodes[0])
+			spells.Note(f)
+		}
+		f.Now, f.Spells = f.Now.Add(time.Minute), spells.All()
+		status := f.Status()
+		var got []string
+		for _, p := range status.Problems {
+			if got = append(got, p.Code+": "+p.What); !tt.learner && !strings.HasSuffix(p.Why, "survives no further failure") {
+				t.Errorf("%s: %s", tt.name, p.Why)
+			}
+		}
+		if text := strings.Join(got, "; "); text != tt.want || status.Members[2].SafeToStop != tt.safe {
+			t.Errorf("%s: %q, and %+v", tt.name, text, status.Members[2])
+		}
+	}
+}
+
+// If the majority lacks a voter whose node answers, no port is blamed.
+func TestNoQuorumWithoutMembers(t *testing.T) {
+	f := newSite().facts("a")
+	f.Member.Leader, f.Leaderless = 0, time.Minute
+	f.Driver.Nodes[0].Answer.Runs, f.Driver.Nodes[1].Answer.Runs = 0, 0
+	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "no member runs on b, c") || strings.Contains(got, "port") {
+		t.Error(got)
+	}
+}

@@ -1,0 +1,161 @@
+package diagnosis
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// Each node shows the problems of all machines. A digest of a node's problems travels in its answers to the
+// cluster RPC, and in gossip. The texts are fetched only when a digest has changed, so a site without
+// problems sends no further message. A node reads them from the nodes that it asks anyway. The leader's node
+// also reads those of the served machines that nobody asks, and passes all on. So a served machine still
+// talks only to the leader's node.
+
+// A Machine is another machine of the site, with what is known of its problems.
+type Machine struct {
+	Name   string
+	Member bool
+	Sheet
+}
+
+// A Source is a node whose page this node needs.
+type Source struct {
+	ID     string
+	Addr   netip.AddrPort
+	Digest string // of the page, as the node has announced it
+}
+
+// A neighbour is another machine, before its problems are looked up.
+type neighbour struct {
+	Member
+	node    *bootstrap.NodeStatus
+	digest  string // as it announces it; empty if it runs an older version, or is not heard
+	present bool   // it has answered, or is alive in gossip
+}
+
+// neighbours returns the other machines of the site, members first. A machine that has left, and a member
+// of another cluster, do not belong to it.
+func (f Facts) neighbours(members []Member) (all []neighbour) {
+	if f.Driver == nil || f.Phase == Stopped {
+		return nil
+	}
+	nodes, marks := map[string]*bootstrap.NodeStatus{}, map[string]string{}
+	for i := range f.Driver.Nodes {
+		nodes[f.Driver.Nodes[i].ID] = &f.Driver.Nodes[i]
+	}
+	for _, p := range f.Peers {
+		if p.Alive {
+			marks[p.ID] = p.Problems
+		}
+	}
+	for _, m := range members {
+		n := neighbour{Member: m, node: nodes[m.ID]}
+		switch {
+		case m.Self || n.node == nil || m.Role == "" && (n.node.Foreign || hasLeft(n.node)):
+			continue
+		case n.node.Answer != nil:
+			n.digest, n.present = n.node.Answer.Problems, true
+		default:
+			n.digest, n.present = marks[m.ID]
+		}
+		all = append(all, n)
+	}
+	return all
+}
+
+func hasLeft(n *bootstrap.NodeStatus) bool {
+	if n.Answer != nil {
+		return n.Answer.Leaving
+	}
+	return n.Phase == "left"
+}
+
+func ails(digest string) bool { return digest != "" && digest != Well }
+
+func (f Facts) leads() bool {
+	return f.Running && f.Member.Leader != 0 && f.Member.Leader == f.Member.ID
+}
+
+// relays reports whether that node passes on the problems of the others. The leader's node takes nothing at
+// second hand, or two leaders could keep a solved problem alive between them.
+func (f Facts) relays(n neighbour) bool {
+	a := n.node.Answer
+	return !f.leads() && a != nil && a.Problems != "" && a.Runs != 0 && a.Runs == a.Leader
+}
+
+// Sources returns the nodes whose pages this node needs.
+func (f Facts) Sources(members []Member) (all []Source) {
+	for _, n := range f.neighbours(members) {
+		s := Source{ID: n.ID, Addr: n.node.RPCAddr, Digest: n.digest}
+		if !s.Addr.IsValid() {
+			s.Addr = n.node.Founder.RPC
+		}
+		if f.relays(n) {
+			s.Digest += n.node.Answer.Relays
+		}
+		if ails(s.Digest) && (n.node.Answer != nil || n.node.Unasked && f.leads()) && len(all) < mostSheets {
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// others returns the other machines with their problems.
+func (f Facts) others(members []Member) (all []Machine) {
+	neighbours := f.neighbours(members)
+	relayed, whole := f.relayed(neighbours)
+	for _, n := range neighbours {
+		sheet := Sheet{ID: n.ID}
+		read, at := f.Pages[n.ID].Own, slices.IndexFunc(relayed, func(s Sheet) bool { return s.ID == n.ID })
+		switch {
+		case n.present && !ails(n.digest):
+			if !n.Silent { // gossip shows a dead node as it was
+				sheet.Digest = n.digest
+			}
+		case n.present && len(read.Problems) > 0:
+			sheet = read
+		case at >= 0 && (!n.present || len(relayed[at].Problems) > 0):
+			sheet = relayed[at]
+		case n.present:
+			sheet.Digest, sheet.Problems = Mark(n.digest), []problem.Problem{{Code: "problems-unread", What: "it has problems that the node which shows this has not read",
+				Why: "they have just begun, or its cluster RPC port does not answer, or too many machines have problems", Do: "see them there: peer status"}}
+		case whole && n.Role != "":
+			sheet.Digest = Well
+		}
+		sheet.ID = n.ID
+		all = append(all, Machine{Name: rules.Tidy(Called(n.Member), longestWhat), Member: n.Role != "", Sheet: sheet.aged(f.Now)})
+	}
+	return all
+}
+
+// relayed returns what the leader's node passes on. whole says that the members which it leaves out are well.
+func (f Facts) relayed(neighbours []neighbour) (sheets []Sheet, whole bool) {
+	at := slices.IndexFunc(neighbours, f.relays)
+	switch {
+	case at < 0:
+		return nil, false
+	case neighbours[at].node.Answer.Relays == "":
+		return nil, true
+	}
+	page := f.Pages[neighbours[at].ID]
+	return page.Others, page.Relays != ""
+}
+
+// relay returns what this node passes on, with its digest: the machines that have problems, and the members
+// of which that is not known. Members come first, so the bound never cuts one off.
+func (f Facts) relay(others []Machine) (sheets []Sheet, sum string) {
+	var digests []string
+	for _, m := range others {
+		if f.leads() && len(sheets) < mostSheets && (ails(m.Digest) || m.Digest == "" && m.Member) {
+			sheets, digests = append(sheets, m.Sheet), append(digests, m.ID, m.Digest)
+		}
+	}
+	if sheets == nil {
+		return nil, ""
+	}
+	return sheets, digest(digests)
+}

@@ -1,0 +1,105 @@
+package diagnosis
+
+import (
+	"fmt"
+	"math/bits"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// This file has the problems of work that stands still while the cluster is well.
+
+// hungProblems returns a problem for each recipe whose callbacks hang. A report leaves out most causes, so
+// the recipe and the age are in What.
+func (f Facts) hungProblems() (ps []problem.Problem) {
+	if f.Phase == Stopped {
+		return nil
+	}
+	for _, h := range f.Hung[:min(len(f.Hung), mostProblems)] {
+		why := "it ignores its context, and the process " + h.Owner + " does no other work in its place"
+		if h.Count > 1 {
+			why += fmt.Sprintf("; %d of them hang there", h.Count)
+		}
+		ps = append(ps, problem.Problem{Code: "callback-hung", What: fmt.Sprintf("a callback of the %s %q hangs: it still runs %v after its context ended", h.Kind, h.Name, h.Age.Round(time.Second)),
+			Why: why, Do: "restart the process " + h.Owner + "; then change the callback, so that it returns when its context ends"})
+	}
+	return ps
+}
+
+// A Hunger says how much the process lacks processor time.
+type Hunger int
+
+const (
+	Fed     Hunger = iota
+	Hungry         // enough to explain a slow member. Alone that is no problem: many machines are just busy
+	Starved        // timers are so late that elections and leases fail
+)
+
+// The thresholds of one sample.
+const (
+	hungryLate  = 200 * time.Millisecond
+	starvedLate = time.Second
+	hungryShare = 4 // its threads have waited so many times as long as they ran
+	hungerSeen  = 3 // samples; a single one may be a pause of the machine
+)
+
+// A Sample says how the process was scheduled, usually in one second.
+type Sample struct {
+	Late time.Duration // how much later than it was due a goroutine ran, which waited for no disk
+	// The kernel's sums over all threads: how long they ran, and waited for a processor, in the time Over.
+	// They are zero if they were not read.
+	Ran, Waited, Over time.Duration
+}
+
+// Samples has the last sixteen samples, which outlast the problem member-slow. One goroutine calls Add,
+// and any may call Hunger.
+type Samples struct {
+	hungry  uint16
+	starved uint8
+	hunger  atomic.Int32
+}
+
+// Add takes the next sample.
+func (s *Samples) Add(x Sample) {
+	s.hungry, s.starved = s.hungry<<1, s.starved<<1
+	if x.Late >= hungryLate || x.Over > 0 && x.Waited >= x.Over*3/4 && x.Waited >= hungryShare*x.Ran {
+		s.hungry |= 1
+	}
+	if x.Late >= starvedLate {
+		s.starved |= 1
+	}
+	now := Fed
+	switch {
+	case bits.OnesCount8(s.starved) >= hungerSeen:
+		now = Starved
+	case bits.OnesCount16(s.hungry) >= hungerSeen:
+		now = Hungry
+	}
+	s.hunger.Store(int32(now))
+}
+
+// Hunger returns what the samples show.
+func (s *Samples) Hunger() Hunger { return Hunger(s.hunger.Load()) }
+
+// BlamesDisk reports whether the problem names disks as its cause, unless the process is starved.
+func BlamesDisk(p problem.Problem) bool { return p.Code == "member-slow" || p.Code == "overloaded" }
+
+// blameProcessors puts the lack of processor time first, and takes the blame off the disks. The codes of
+// the other problems stay, since programs and alerts rely on them.
+func (f Facts) blameProcessors(ps []problem.Problem) []problem.Problem {
+	if f.Phase == Stopped || f.Hunger == Fed || f.Hunger == Hungry && !slices.ContainsFunc(ps, BlamesDisk) {
+		return ps
+	}
+	starved := problem.Problem{Code: "starved", What: "this process gets too little processor time",
+		Why: "it is ready to run, and waits for a processor most of the time",
+		Do:  "stop what keeps the processors busy, in this program or beside it; or raise the limit or the priority of this process (CPUQuota=, CPUWeight=, nice), or of its virtual machine"}
+	for i, p := range ps {
+		if BlamesDisk(p) {
+			ps[i].Why, ps[i].Do = starved.What, "see the problem starved"
+		}
+	}
+	return slices.Insert(ps, 0, starved)
+}

@@ -1,0 +1,81 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+)
+
+// MachineProblems are the present problems of another machine, as its own Status has them. A problem arrives
+// here some seconds after it began, and its texts may be a minute old.
+type MachineProblems struct {
+	ID   string `json:"id"`   // the node ID
+	Name string `json:"name"` // what people call it; the ID if that is not known
+	// Known is false if the machine runs an older version, or does not answer. That is no problem in itself.
+	Known    bool      `json:"known"`
+	Problems []Problem `json:"problems"`       // up to eight; their advice is for that machine. Never nil
+	More     int       `json:"more,omitempty"` // how many were left out
+}
+
+// A HungCallback stands for the callbacks of one recipe in one process that still run more than a TTL after
+// their contexts ended. Its machine has the problem callback-hung.
+type HungCallback struct {
+	Kind    string    `json:"kind"`    // of the recipe: queue, topic, schedule, lock, semaphore, election, service, setting or files
+	Name    string    `json:"name"`    // of the recipe
+	Machine string    `json:"machine"` // the name of its node
+	Owner   string    `json:"owner"`   // the process, as in recipes.Options.Owner
+	Count   int       `json:"count"`   // how many hang
+	Since   time.Time `json:"since"`   // when the context of the oldest ended, by this machine's clock
+}
+
+// A SiteProblem is a problem with the machines that have it.
+type SiteProblem struct {
+	Problem Problem
+	Here    bool     // this node has it
+	Others  []string // the names of the other machines that have it
+}
+
+// SiteProblems returns the problems of all machines for display, this node's first. A problem that several
+// machines have in the same words is listed once.
+func (s Status) SiteProblems() (all []SiteProblem) {
+	for _, p := range s.Problems {
+		all = append(all, SiteProblem{Problem: p, Here: true})
+	}
+	for _, m := range s.Others {
+		for _, p := range m.Problems {
+			at := slices.IndexFunc(all, func(known SiteProblem) bool { return known.Problem == p })
+			if at < 0 {
+				at, all = len(all), append(all, SiteProblem{Problem: p})
+			}
+			all[at].Others = append(all[at].Others, m.Name)
+		}
+	}
+	return all
+}
+
+// Where names the other machines in a few words, such as "box2, box3".
+func (p SiteProblem) Where() string {
+	const most = 5
+	if len(p.Others) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(p.Others[:most], ", "), len(p.Others)-most)
+	}
+	return strings.Join(p.Others, ", ")
+}
+
+// addSite fills in what the status says of the whole site.
+func (s *Status) addSite(f diagnosis.Facts, others []diagnosis.Machine) {
+	hung := func(machine string, hangs []observe.Hang) {
+		for _, h := range hangs {
+			s.Hung = append(s.Hung, HungCallback{Kind: h.Kind, Name: h.Name, Machine: machine, Owner: h.Owner, Count: h.Count, Since: f.Now.Add(-h.Age).UTC()})
+		}
+	}
+	hung(f.Name, f.Hung)
+	for _, m := range others {
+		s.Others = append(s.Others, MachineProblems{ID: m.ID, Name: m.Name, Known: m.Digest != "", Problems: append([]Problem{}, m.Problems...), More: m.More})
+		hung(m.Name, m.Hung)
+	}
+}
