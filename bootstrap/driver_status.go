@@ -200,8 +200,12 @@ func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
 // for longer than the duration silence.
 func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (problem.Problem, bool) {
 	who := rules.NodeRef{ID: n.ID, Name: n.Name, Addr: n.Founder.Gossip}.String()
+	since := n.GossipSince
+	if !n.Gossip && !n.UDP.IsZero() && n.UDP.Before(since) { // gossip takes long to declare a node dead
+		since = n.UDP
+	}
 	switch {
-	case n.Foreign || n.GossipSince.IsZero() || now.Sub(n.GossipSince) < silence || !n.RPC:
+	case n.Foreign || since.IsZero() || now.Sub(since) < silence || !n.RPC:
 		return problem.Problem{}, false
 	case !n.Gossip:
 		return problem.Problem{Code: "gossip-dead", What: who + " is dead in gossip but answers the cluster RPC", Why: "gossip traffic does not arrive, although TCP to another port works",
