@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -25,6 +26,7 @@ const (
 	TryApp    = "application"
 	TryFiles  = "files"
 	Readyz    = "/readyz" // in the Item of Said: it was 200
+	SiteWell  = "site"    // likewise: the headline that people read was "in order"
 
 	// Standing is a problem of the configuration. A node that has no other counts as in order.
 	Standing = "voters-even"
@@ -74,11 +76,14 @@ const (
 //
 // It demands:
 //   - No node is in order for more than 30 s while its calls of one kind fail, or a voter applies nothing.
+//   - No machine calls the site in order for more than 30 s while another machine of its cluster has a problem, or
+//     that machine's calls of one kind fail.
 //   - Each problem names a cause that the plan has.
 //   - If calls have failed for ten seconds of a single cause, the node has a problem that names that cause.
 //   - If writes have failed for as long without a majority, nothing that the node serves passes for current.
 //   - A node that is busy or full is ready while it can read.
-//   - If all calls on all nodes have worked for 30 seconds without a fault, no problem is left.
+//   - If all calls on all nodes have worked for 30 seconds without a fault, no problem is left, and none is shown
+//     of another machine.
 func Truth(h []history.Op) Verdict {
 	t := truth{v: &Verdict{Counts: map[string]int{}}, causes: causesOf(h), streaks: streaks(h), applied: map[string][]history.Op{}}
 	looks := map[string][]history.Op{}
@@ -96,6 +101,9 @@ func Truth(h []history.Op) Verdict {
 		}
 	}
 	for _, p := range slices.Sorted(maps.Keys(looks)) {
+		t.troubles = append(t.troubles, t.troublesOf(looks[p])...)
+	}
+	for _, p := range slices.Sorted(maps.Keys(looks)) {
 		t.process(looks[p])
 	}
 	return *t.v
@@ -106,6 +114,52 @@ type truth struct {
 	causes  causes
 	streaks []streak
 	applied map[string][]history.Op // by node: the looks at which its member had applied more
+
+	troubles []trouble
+}
+
+// A trouble is a time in which one process had problems, or in which its calls of one kind failed.
+type trouble struct {
+	from, to int64
+	voters   string // of its cluster, as it knew them last
+	rule     string // that is broken by calling the site in order meanwhile
+	shown    history.Op
+}
+
+// troublesOf returns the troubles of the process with these looks. A machine that has left belongs to no site.
+func (t truth) troublesOf(looks []history.Op) (all []trouble) {
+	voters, open := "", map[string]int{}
+	for i, look := range looks {
+		if voters = cmp.Or(look.Name, voters); slices.Contains(look.Items, "left") {
+			voters = ""
+		}
+		now := map[string]history.Op{}
+		if len(look.Items) > 0 {
+			now[`no machine is "in order" while another has a problem`] = look
+		}
+		for _, s := range t.streaks {
+			if s.failed() && s.covers(look, 0, 0) {
+				now[`no machine is "in order" while the calls of another fail`] = s.last
+			}
+		}
+		next := map[string]int{}
+		for _, rule := range slices.Sorted(maps.Keys(now)) {
+			at, goesOn := open[rule]
+			if !goesOn || all[at].voters != voters || paused(looks[i-1], look) {
+				at, all = len(all), append(all, trouble{from: look.Call, voters: voters, rule: rule, shown: now[rule]})
+			}
+			all[at].to, next[rule] = look.Call, at
+		}
+		open = next
+	}
+	return all
+}
+
+// paused reports whether the process stood still between two looks.
+func paused(before, look history.Op) bool { return look.Call-before.Call > int64(5*time.Second) }
+
+func claims(look history.Op, what string) bool {
+	return slices.Contains(strings.Split(look.Item, ","), what)
 }
 
 // blames checks that the problem with that code names a cause that the plan has.
@@ -128,11 +182,14 @@ func (t truth) blames(o history.Op, code string) {
 
 func (t truth) process(looks []history.Op) {
 	found := map[string][][2]history.Op{} // by rule: looks, each with what shows the lie
-	well := int64(0)                      // since when it has been in order
+	var well, siteWell int64              // since when it has been in order, and has called the site so
 	for i, look := range looks {
 		// After a pause a process needs the same time as after a start.
-		if i == 0 || !looks[i-1].Live || look.Call-looks[i-1].Call > int64(5*time.Second) {
+		if i == 0 || !looks[i-1].Live || paused(looks[i-1], look) {
 			well = look.Call
+		}
+		if i == 0 || !claims(looks[i-1], SiteWell) || paused(looks[i-1], look) {
+			siteWell = look.Call
 		}
 		for _, code := range look.Items {
 			if i == 0 || !slices.Contains(looks[i-1].Items, code) {
@@ -143,7 +200,13 @@ func (t truth) process(looks []history.Op) {
 		if look.Live && look.Call-well > int64(ToAdmit) {
 			maps.Copy(wrong, t.inOrder(look))
 		}
-		if !(look.Live && strings.Contains(look.Item, Readyz)) && t.quiet(look) {
+		for _, other := range t.troubles {
+			if claims(look, SiteWell) && other.voters == look.Name && other.shown.Process != look.Process &&
+				look.Call-max(siteWell, other.from) > int64(ToAdmit) && look.Call <= other.to {
+				wrong[other.rule] = other.shown
+			}
+		}
+		if !(look.Live && claims(look, Readyz) && claims(look, SiteWell)) && t.quiet(look) {
 			wrong["no problem outlasts its fault"] = look
 		}
 		for rule, o := range wrong {

@@ -20,6 +20,8 @@ type story struct {
 	more          []history.Op
 }
 
+const well = Readyz + "," + SiteWell
+
 func (s story) history() []history.Op {
 	h := ops(op("plan", Calm, 1, 1), op("plan", Cause, 5000, 45_000, value(s.cause), name(cmp.Or(s.victim, "n1")), items(cmp.Or(s.victim, "n1"))), op("plan", Calm, 46_000, 46_000))
 	for at := int64(-60); at < 90; at++ {
@@ -31,12 +33,12 @@ func (s story) history() []history.Op {
 			}
 			h = append(h, o)
 		}
-		look := op("n1.1", Said, at*1000, at*1000+1, name("n1 n2"), value(Readyz), n(100+at), live)
+		look := op("n1.1", Said, at*1000, at*1000+1, name("n1 n2"), value(well), n(100+at), live)
 		if at >= 15 && at < s.until {
 			look.Item, look.Live, look.Items = s.current, s.code == "", strings.Fields(s.code)
 		}
 		if h = append(h, look); !during || !s.out {
-			h = append(h, op("n2.1", Said, at*1000, at*1000+1, name("n1"), value(Readyz), n(100+at), live))
+			h = append(h, op("n2.1", Said, at*1000, at*1000+1, name("n1"), value(well), n(100+at), live))
 		}
 	}
 	h[0].Call, h[0].Return = -60e9, -60e9 // the first boot is long over
@@ -65,6 +67,38 @@ func TestTruth(t *testing.T) {
 		{"for ever", story{cause: DiskLow, fails: writes, until: 99, code: "space-low", current: Readyz}.history(), "no problem outlasts its fault"},
 		{"a voter is out, and missed", story{cause: Down, victim: "n2", out: true, until: 45, code: "voter-missing", current: Readyz}.history(), ""},
 		{"a voter is out unseen", story{cause: Damage, victim: "n2", out: true}.history(), `no node is "in order" while a voter is out`},
+	})
+}
+
+// served returns the looks of the served machine n3, which has a trouble from second 5 to second 45.
+func served(voters, code string, fails bool) (h []history.Op) {
+	for at := int64(61); at < 140; at++ {
+		look, try := op("n3.1", Said, at*1000, at*1000+1, name(voters), value(well), live), op("n3.1", Try, at*1000, at*1000+2, name("queue"))
+		if at >= 66 && at < 106 {
+			look.Item, look.Live, look.Items = Readyz, false, strings.Fields(code)
+			if fails {
+				try.Result = history.No
+			}
+		}
+		h = append(h, look, try)
+	}
+	return h
+}
+
+func TestTruthOfTheSite(t *testing.T) {
+	const problem, calls = `no machine is "in order" while another has a problem`, `no machine is "in order" while the calls of another fail`
+	silent := story{cause: BadLink, victim: "n3"}
+	shown := story{cause: BadLink, victim: "n3", until: 45, current: Readyz}
+	with := func(s story, more []history.Op) []history.Op { return append(s.history(), more...) }
+	stale := shown
+	stale.until = 99
+	table(t, Truth, []row{
+		{"another's problem is not shown", with(silent, served("n1 n2", "callback-hung", false)), problem},
+		{"another's queue stands still", with(silent, served("n1 n2", "", true)), calls},
+		{"both are shown", with(shown, served("n1 n2", "callback-hung", true)), ""},
+		{"it is of another cluster", with(silent, served("n2", "callback-hung", true)), ""},
+		{"it has left", with(silent, served("n1 n2", "left", true)), ""},
+		{"it is shown for ever", with(stale, served("n1 n2", "callback-hung", false)), "no problem outlasts its fault"},
 	})
 }
 

@@ -203,8 +203,12 @@ func (b *box) readRevision(n *node.Node) {
 }
 
 func (b *box) workloads() app.Config {
-	// Each member applies the calls of all machines, so more machines rest longer.
+	// Each member applies the calls of all machines, so more machines rest longer. A few served machines
+	// come on top of the full load of three, as they do on a real site.
 	n := max(b.s.shape.machines, 2)
+	if b.s.shape.name == "served" {
+		n = b.s.shape.listed
+	}
 	scale := time.Duration(n * min(n, b.s.voters()+1))
 	return app.Config{
 		Node: b.Name, Life: b.life, Dir: b.Dir, Voters: b.s.voters(), Seed: b.s.plan.Seed, Light: true, Short: b.s.has(shortLeases),
