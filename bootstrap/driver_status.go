@@ -132,6 +132,9 @@ func (d *Driver) show() {
 		if p, ok := n.faultProblem(bound); ok && !slices.Contains(s.Problems, p) {
 			s.Problems = append(s.Problems, p)
 		}
+		if !n.Gossip && n.GossipSince.IsZero() && len(s.Nodes) < nodesMax { // with more nodes, gossip may have had no room for it
+			n.GossipSince = d.expectedInGossip(n)
+		}
 		if p, ok := n.gossipProblem(now, silence); ok {
 			s.Problems = append(s.Problems, p)
 		}
@@ -194,6 +197,15 @@ func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
 		at = n.RPCAddr
 	}
 	return rules.Reason{Code: "seed-" + string(n.RPCFault), Addr: at, Theirs: n.RPCText, For: n.RPCFor}.Problem(), true
+}
+
+// expectedInGossip returns since when gossip should have shown a fellow member; zero for any other node. If
+// the port was closed before this node started, gossip never sees that member, and never declares it dead.
+func (d *Driver) expectedInGossip(n NodeStatus) time.Time {
+	if m := d.nodes[n.ID]; m != nil && d.cfg.Gossip != nil && d.state.Member && n.Member == d.state.MemberOf() {
+		return m.first
+	}
+	return time.Time{}
 }
 
 // gossipProblem reports a node about which gossip and the cluster RPC have disagreed
