@@ -119,7 +119,7 @@ func (m *Member) yieldWhenUnfit() {
 		}
 		switch {
 		case slow.look(st):
-			why = "its disk is much slower than those of the others"
+			why = "it stores the log much later than the others: its disk or its processors are slow"
 		case m.guard.low.Load():
 			why = "its disk is nearly full"
 		}

@@ -36,6 +36,8 @@ type Peer struct {
 	// The fingerprints of its secrets; see [Secrets]. An older build sends none.
 	Shows, AlsoTrusts string
 
+	Problems string // a digest of its present problems. An older build sends none
+
 	Alive   bool      // gossip reaches it, by UDP or TCP
 	Foreign bool      // a member of another cluster with our name and secret; gossip keeps it out
 	Goodbye bool      // it has no data, and has said that it stops
@@ -63,6 +65,7 @@ type meta struct {
 	Raft    netip.AddrPort `json:"t"`
 	Shows   string         `json:"s,omitempty"`
 	Also    string         `json:"a,omitempty"`
+	Ails    string         `json:"q,omitempty"`
 }
 
 // The longest texts in a meta, in bytes.
@@ -84,7 +87,7 @@ func encodeMeta(cluster string, p Peer) []byte {
 	m := meta{
 		Format: MetaFormat, Cluster: clusterHash(cluster), Name: rules.Tidy(p.Name, NameMax), Boot: rules.Tidy(p.Boot, shortMax), Phase: rules.Tidy(p.Phase, shortMax),
 		Member: rules.Tidy(p.Member, HashLen), Version: rules.Tidy(p.Version, shortMax), RPC: p.RPC, Raft: p.Raft,
-		Shows: fingerprint(p.Shows), Also: fingerprint(p.AlsoTrusts),
+		Shows: fingerprint(p.Shows), Also: fingerprint(p.AlsoTrusts), Ails: rules.Tidy(p.Problems, HashLen),
 	}
 	for _, drop := range []func(){func() { m.Name = "" }, func() { m.Version, m.Phase = "", "" }, func() { m.Boot, m.Member = "", "" }} {
 		if b, err := json.Marshal(m); err == nil && len(b) <= memberlist.MetaMaxSize {
@@ -124,7 +127,7 @@ func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, erro
 	}
 	return Peer{
 		ID: id, Name: rules.Tidy(m.Name, NameMax), Boot: rules.Tidy(m.Boot, shortMax), Phase: rules.Tidy(m.Phase, shortMax), Member: m.Member, Version: rules.Tidy(m.Version, shortMax),
-		Gossip: unmap(gossip), RPC: unmap(m.RPC), Raft: unmap(m.Raft), Shows: fingerprint(m.Shows), AlsoTrusts: fingerprint(m.Also),
+		Gossip: unmap(gossip), RPC: unmap(m.RPC), Raft: unmap(m.Raft), Shows: fingerprint(m.Shows), AlsoTrusts: fingerprint(m.Also), Problems: rules.Tidy(m.Ails, HashLen),
 	}, nil
 }
 

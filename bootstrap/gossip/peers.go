@@ -19,7 +19,7 @@ func (g *Gossip) note(p Peer, alive bool) {
 		if old.Alive == alive && old.Boot == p.Boot { // a new Boot means a restart that nobody noticed
 			p.Since = old.Since
 		}
-		if alive && old.Boot == p.Boot {
+		if old.Boot == p.Boot {
 			p.UDP = old.UDP
 		}
 		p.Goodbye = old.Goodbye && old.Boot == p.Boot && (old.Alive || !alive)

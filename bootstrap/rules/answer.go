@@ -104,6 +104,11 @@ type Answer struct {
 	// election takes. It is meant for display. Decisions use it only for older builds,
 	// which do not send Leader.
 	Leaderless bool `json:"leaderless,omitempty"`
+
+	// Digests of its present problems, and of those of other nodes that it passes on. They are meant for
+	// display. Older builds leave them out.
+	Problems string `json:"problems,omitempty"`
+	Relays   string `json:"relays,omitempty"`
 }
 
 // Own is what a node knows about itself apart from its [State]: its configuration and

@@ -260,6 +260,11 @@ func (w *witness) look(outer context.Context, thorough bool) {
 			o.Items, o.Error, o.Live = append(o.Items, p.Code), o.Error+p.What+": "+p.Why+". ", false
 		}
 	}
+	for _, m := range s.Others {
+		for _, p := range m.Problems {
+			o.Error += "On " + m.Name + ": " + p.Code + ". "
+		}
+	}
 	for _, m := range s.Members {
 		if m.Role == "voter" {
 			o.Name += m.Name + " "
@@ -269,7 +274,7 @@ func (w *witness) look(outer context.Context, thorough bool) {
 	failing := w.results[judge.TryWrite].Result == history.No
 	_, listed := w.service.List()
 	current := map[string]bool{
-		"quorum": s.Quorum, "in order": s.Health().Well,
+		"quorum": s.Quorum, "in order": s.Health().Well, judge.SiteWell: s.Health().Text == "in order" || o.Live && onlyStanding(s),
 		"keys": fresh(w.keys.Fresh()), "setting": fresh(w.conf.Fresh()), "service": fresh(listed),
 		"DNS": failing && w.resolves(ctx), "metrics": failing && thorough && w.metricsSayQuorum(),
 		judge.Readyz: o.Live && !failing && !thorough || w.ask(ctx, http.MethodGet, "/readyz", "", nil) == nil,
@@ -284,6 +289,12 @@ func (w *witness) look(outer context.Context, thorough bool) {
 	if o.Item = strings.Join(claims, ","); outer.Err() == nil {
 		w.rec.Note(o)
 	}
+}
+
+// onlyStanding reports whether the site has problems, and all of them are that of the configuration.
+func onlyStanding(s node.Status) bool {
+	all := s.SiteProblems()
+	return all != nil && !slices.ContainsFunc(all, func(p node.SiteProblem) bool { return p.Problem.Code != judge.Standing })
 }
 
 func fresh(f recipes.Freshness) bool { return f.Err == nil && f.StaleSince.IsZero() }

@@ -47,6 +47,7 @@ type Meter struct {
 	mu     sync.RWMutex
 	series map[about]*Series
 	names  map[string]int // how many series each sort has
+	hangs  hangs
 }
 
 // A Series has the figures of one name. A nil Series measures nothing.
@@ -64,6 +65,8 @@ type Row struct {
 	Results [results]uint64         `json:"results"`
 	Buckets [len(Bounds) + 1]uint64 `json:"buckets"` // each time is in one bucket
 	Micros  uint64                  `json:"micros"`  // the sum of the times
+
+	Hung *[]Hang `json:"hung,omitempty"` // only in a row about hangs, which has no figures
 }
 
 // Label returns a name as valid UTF-8, which the labels of metrics and the names of spans must be.
@@ -133,7 +136,7 @@ func (m *Meter) Rows() []Row { return m.rows((*atomic.Uint64).Load) }
 func (m *Meter) Take() []Row {
 	m.moved.Store(false) // first, so that no change is left without a call of Moved
 	all := m.rows(func(n *atomic.Uint64) uint64 { return n.Swap(0) })
-	return slices.DeleteFunc(all, func(r Row) bool { return r == Row{What: r.What, Name: r.Name} })
+	return slices.DeleteFunc(append(all, m.hangs.take()...), func(r Row) bool { return r == Row{What: r.What, Name: r.Name} })
 }
 
 func (m *Meter) rows(read func(*atomic.Uint64) uint64) (all []Row) {
@@ -154,6 +157,9 @@ func (m *Meter) rows(read func(*atomic.Uint64) uint64) (all []Row) {
 
 // Add adds what another process has measured. It ignores a sort of series that it does not know.
 func (m *Meter) Add(r Row) {
+	if r.What == hangRow {
+		m.hangs.add(r)
+	}
 	if !slices.Contains([]string{Items, Messages, Waits, Holds}, r.What) {
 		return
 	}

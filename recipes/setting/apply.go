@@ -62,7 +62,7 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 		}
 		why := now.err // if that is set, the last good version is shown
 		if why == nil || now.Number != 0 && now.Number != done {
-			if err := f(ctx, now.Version); err != nil {
+			if err := s.call(ctx, f, now.Version); err != nil {
 				if ctx.Err() != nil {
 					return ctx.Err()
 				}
@@ -81,6 +81,12 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 			return err
 		}
 	}
+}
+
+// call runs the function of Apply.
+func (s *Setting[T]) call(ctx context.Context, f func(context.Context, Version[T]) error, v Version[T]) error {
+	defer s.c.Supervise(ctx, "setting", s.name)()
+	return f(ctx, v)
 }
 
 // due waits for a version other than the one that was tried. After failures it also returns when

@@ -77,7 +77,7 @@ func (n *Core) startCluster(ctx context.Context) error {
 	f.gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{
 		Cluster: cfg.Cluster, Key: key[:], TCP: f.Sockets.TCP, UDP: f.Sockets.UDP, Seeds: seeds, Named: cfg.namedPorts(list, f.Sockets.Ports.Gossip), Logger: n.Log, Gate: n.Hook.Gate,
 		Secrets: n.Identity.GossipSecrets(), Other: n.otherPackets(f),
-		Self: bootstrap.Peer{ID: n.state.ID, Name: cfg.Name, Boot: boot, Phase: "waiting", Version: own.Version,
+		Self: bootstrap.Peer{ID: n.state.ID, Name: cfg.Name, Boot: boot, Phase: "waiting", Version: own.Version, Problems: n.problemsMark(),
 			Gossip: own.Advertise.Gossip, RPC: own.Advertise.RPC, Raft: netip.AddrPortFrom(own.Advertise.Gossip.Addr(), uint16(f.Sockets.Ports.Raft))},
 	})
 	if err != nil {
@@ -99,7 +99,7 @@ func (n *Core) startCluster(ctx context.Context) error {
 	n.publish(func(s *Setup) { s.Cluster = f })
 	f.rpc, err = bootstrap.ServeRPC(bootstrap.RPCConfig{
 		Listener: f.Sockets.RPC, TLS: server, Cluster: cfg.Cluster, Answer: n.attest, Asked: f.Member.Asked, Ended: n.endLeases, Logger: n.Log, Gate: n.Hook.Gate,
-		Etcd: n.parts.Etcd, Files: n.Files.Serve, Secret: n.parts.Secret, Pair: n.parts.Pair, Records: n.parts.Records,
+		Etcd: n.parts.Etcd, Files: n.Files.Serve, Secret: n.parts.Secret, Pair: n.parts.Pair, Records: n.parts.Records, Problems: n.serveProblems,
 	})
 	if err != nil {
 		return err
@@ -158,6 +158,7 @@ func (n *Core) tapRaft(public netip.AddrPort, server, client *tls.Config) (netip
 func (n *Core) attest() bootstrap.Answer {
 	a := n.Cluster().Member.Answer()
 	a.Leaderless = n.leaderless.For() >= diagnosis.LeaderlessGrace
+	a.Problems, a.Relays = n.problemDigests()
 	return a
 }
 

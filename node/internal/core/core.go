@@ -87,6 +87,9 @@ type Core struct {
 	names        diagnosis.Names    // of the members, for the log
 	address      address.Own
 	served       diagnosis.ServedMachines          // the served machines that this node has seen
+	spells       diagnosis.Spells                  // of the other members that do not work
+	board        diagnosis.Board                   // the problems that this node tells, and has read
+	pulse        pulse                             // whether the process gets processor time
 	beat         atomic.Int64                      // when the state loop last ran, in nanoseconds since processStart
 	phase        atomic.Value                      // a Phase
 	found        atomic.Pointer[error]             // what the corruption check found

@@ -25,10 +25,12 @@ const (
 func (n *Core) run(ctx context.Context) {
 	t := time.NewTicker(loopPeriod)
 	defer t.Stop()
+	n.pulse.begin()
 	n.reporter.Begin()
 	var served *embed.Member
 	for {
 		n.beat.Store(int64(time.Since(processStart)))
+		n.pulse.wake()
 		m, exchanged := n.Runner.Current()
 		var led, ready, dead, rounds, lost <-chan struct{}
 		if m != nil {
@@ -47,6 +49,7 @@ func (n *Core) run(ctx context.Context) {
 		n.served.Note(n.ID(), f.Peers, f.Now)
 		now := n.StatusOf(f)
 		n.names.Learn(f, now)
+		n.share(ctx, f, now)
 		n.reporter.Round(f, now)
 		if m != nil && m != served {
 			ready = n.Runner.Ready()
@@ -60,6 +63,7 @@ func (n *Core) run(ctx context.Context) {
 				}
 			}
 		}
+		n.pulse.rest(now)
 		select {
 		case <-ctx.Done():
 			return
