@@ -75,6 +75,8 @@ type NodeStatus struct {
 
 	Leaderless bool // from its last answer
 	Yields     bool // from its last answer: it has stopped its member after a take-over
+
+	Answer *Answer // what it answered in the last round; nil if it was not asked, or did not answer
 }
 
 // Status returns the newest status. It does not block.
@@ -136,6 +138,9 @@ func (d *Driver) show() {
 		if p, ok := n.faultProblem(bound); ok && !slices.Contains(s.Problems, p) {
 			s.Problems = append(s.Problems, p)
 		}
+		if !n.Gossip && n.GossipSince.IsZero() && len(s.Nodes) < nodesMax { // with more nodes, gossip may have had no room for it
+			n.GossipSince = d.expectedInGossip(n)
+		}
 		if p, ok := n.gossipProblem(now, silence); ok {
 			s.Problems = append(s.Problems, p)
 		}
@@ -166,6 +171,9 @@ func (d *Driver) nodeStatus(v rules.Seen, p Peer) NodeStatus {
 		n.RPCFault, n.RPCText, n.RPCFor = rules.FaultNone, "", 0
 	}
 	if a := v.Answer; a != nil {
+		if n.RPC {
+			n.Answer = a
+		}
 		n.Name, n.Version, n.Boot, n.Starts, n.Member, n.Voters, n.Founder = a.Name, a.Version, a.Boot, a.Starts, a.Member, a.Voters, a.Advertise
 		n.Leaderless, n.Yields = a.Leaderless, a.Yields != (Hash{})
 		if n.Phase != Served || a.Member != (Hash{}) {
@@ -203,12 +211,25 @@ func (n *NodeStatus) faultProblem(bound bool) (problem.Problem, bool) {
 	return rules.Reason{Code: "seed-" + string(n.RPCFault), Addr: at, Theirs: n.RPCText, For: n.RPCFor}.Problem(), true
 }
 
+// expectedInGossip returns since when gossip should have shown a fellow member; zero for any other node. If
+// the port was closed before this node started, gossip never sees that member, and never declares it dead.
+func (d *Driver) expectedInGossip(n NodeStatus) time.Time {
+	if m := d.nodes[n.ID]; m != nil && d.cfg.Gossip != nil && d.state.Member && n.Member == d.state.MemberOf() {
+		return m.first
+	}
+	return time.Time{}
+}
+
 // gossipProblem reports a node about which gossip and the cluster RPC have disagreed
 // for longer than the duration silence.
 func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (problem.Problem, bool) {
 	who := rules.NodeRef{ID: n.ID, Name: n.Name, Addr: n.Founder.Gossip}.String()
+	since := n.GossipSince
+	if !n.Gossip && !n.UDP.IsZero() && n.UDP.Before(since) { // gossip takes long to declare a node dead
+		since = n.UDP
+	}
 	switch {
-	case n.Foreign || n.GossipSince.IsZero() || now.Sub(n.GossipSince) < silence || !n.RPC:
+	case n.Foreign || since.IsZero() || now.Sub(since) < silence || !n.RPC:
 		return problem.Problem{}, false
 	case !n.Gossip:
 		return problem.Problem{Code: "gossip-dead", What: who + " is dead in gossip but answers the cluster RPC", Why: "gossip traffic does not arrive, although TCP to another port works",
@@ -241,19 +262,29 @@ func (d *Driver) refusals() []problem.Problem {
 
 // conflicts reports node IDs that gossip recently saw alive at two addresses. If such a
 // conflict lasts, a disk was copied. A node that moved causes a conflict too, until
-// gossip declares its old address dead.
+// this node sees that its old address is dead.
 func (d *Driver) conflicts() []problem.Problem {
 	if d.cfg.Gossip == nil {
 		return nil
 	}
 	var ps []problem.Problem
 	for _, c := range d.cfg.Gossip.Conflicts() {
-		if time.Since(c.Seen) < conflictFor {
+		if time.Since(c.Seen) < conflictFor && !d.resolved(c) {
 			ps = append(ps, problem.Problem{Code: "gossip-conflict", What: fmt.Sprintf("node %s is at two addresses, %s and %s", c.ID, c.Have, c.Other), Why: "its data directory was copied, or its address has just changed",
 				Do: "if this lasts for a minute, run peer status on both machines: it shows which data directory to keep"})
 		}
 	}
 	return ps
+}
+
+// resolved reports whether the node of a conflict is known to have left one of the two addresses. Gossip
+// repeats an old address for a while, and says nothing when it stops.
+func (d *Driver) resolved(c gossip.Conflict) bool {
+	if c.ID != d.state.ID {
+		return !slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have })
+	}
+	m := d.addrs[netip.AddrPortFrom(c.Other.Addr(), c.Other.Port()+1)] // see twins
+	return m != nil && (m.bad > 0 || m.got != nil && m.got.answer != nil && m.got.answer.ID != c.ID)
 }
 
 func reasonsText(p rules.Plan) string {

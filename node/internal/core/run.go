@@ -25,11 +25,13 @@ const (
 func (n *Core) run(ctx context.Context) {
 	t := time.NewTicker(loopPeriod)
 	defer t.Stop()
+	n.pulse.begin()
 	n.reporter.Begin()
 	var served *embed.Member
 	alarmed := false
 	for {
 		n.beat.Store(int64(time.Since(processStart)))
+		n.pulse.wake()
 		m, exchanged := n.Runner.Current()
 		var led, ready, dead, rounds, lost <-chan struct{}
 		if m != nil {
@@ -48,6 +50,7 @@ func (n *Core) run(ctx context.Context) {
 		n.served.Note(n.ID(), f.Peers, f.Now)
 		now := n.StatusOf(f)
 		n.names.Learn(f, now)
+		n.share(ctx, f, now)
 		n.reporter.Round(f, now)
 		if m != nil && m != served {
 			ready = n.Runner.Ready()
@@ -61,6 +64,7 @@ func (n *Core) run(ctx context.Context) {
 				}
 			}
 		}
+		n.pulse.rest(now)
 		select {
 		case <-ctx.Done():
 			return
