@@ -45,7 +45,7 @@ func TestBuild(t *testing.T) {
 		{nil, "(devel)", "", "go1."},
 	} {
 		b := buildOf(tt.info)
-		if b.Version != tt.version || b.Revision != tt.revision || !strings.Contains(b.String(), tt.contains) {
+		if b.Version != tt.version || b.Revision != tt.revision || b.Quorate != node.QuorateVersion() || !strings.Contains(b.String(), tt.contains) {
 			t.Errorf("got %+v: %s", b, b)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 	etcdversion "go.etcd.io/etcd/api/v3/version"
+
+	"github.com/quorate/quorate/node"
 )
 
 const modulePath = "github.com/quorate/quorate"
@@ -20,6 +22,7 @@ type build struct {
 	Go       string `json:"go"`
 	Etcd     string `json:"etcd"`
 	Platform string `json:"platform"`
+	Quorate  string `json:"quorate"` // the library's own version, however it was linked
 }
 
 func versionCommand() *cli.Command {
@@ -45,7 +48,7 @@ func moduleVersion() string {
 // buildOf reads the build information. It also works in a product's binary, where Quorate is a
 // dependency and the revision is that of the product.
 func buildOf(info *debug.BuildInfo) build {
-	b := build{Version: "(devel)", Go: runtime.Version(), Etcd: etcdversion.Version, Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	b := build{Version: "(devel)", Quorate: node.QuorateVersion(), Go: runtime.Version(), Etcd: etcdversion.Version, Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	if info == nil {
 		return b
 	}
@@ -83,6 +86,6 @@ func (b build) String() string {
 		}
 		lines = append(lines, "revision "+rev)
 	}
-	lines = append(lines, "etcd "+b.Etcd, fmt.Sprintf("%s %s", b.Go, b.Platform))
+	lines = append(lines, "quorate "+b.Quorate, "etcd "+b.Etcd, fmt.Sprintf("%s %s", b.Go, b.Platform))
 	return strings.Join(lines, "\n")
 }
