@@ -1,22 +1,38 @@
 package appport
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"os"
 	"sync/atomic"
+	"time"
 )
 
 // OwnTLS returns the TLS of a port that has certificates of the user's own. Without caFile, callers show no
 // certificate. The files are read at each handshake, since the user renews them. While they cannot be used,
 // such as between the renewal of a certificate and of its key, their last good content applies.
 func OwnTLS(caFile, certFile, keyFile string) (*TLS, error) {
-	pair, err := latest(func() (tls.Certificate, error) { return tls.LoadX509KeyPair(certFile, keyFile) })
+	pair, err := latest(func() (tls.Certificate, error) {
+		pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+		if err != nil {
+			err = fmt.Errorf("%s with the key %s: %w", certFile, keyFile, err)
+		}
+		return pair, err
+	})
 	if err != nil {
-		return nil, fmt.Errorf("%s with the key %s: %w", certFile, keyFile, err)
+		return nil, err
 	}
-	t := &TLS{Certificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return pair(), nil }}
+	t := &TLS{Certificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		good, _ := pair()
+		return good, nil
+	}}
+	shown := func(time.Time) ([]Dated, error) {
+		good, err := pair()
+		return datedIn(certFile, good.Certificate), err
+	}
+	t.Check = shown
 	if caFile == "" {
 		return t, nil
 	}
@@ -30,19 +46,29 @@ func OwnTLS(caFile, certFile, keyFile string) (*TLS, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.CAs = func() []byte { return *cas() }
+	t.CAs = func() []byte {
+		good, _ := cas()
+		return *good
+	}
+	t.Check = func(now time.Time) ([]Dated, error) {
+		own, badPair := shown(now)
+		good, badCA := cas()
+		return append(own, bestCA(caFile, *good, now)...), cmp.Or(badPair, badCA)
+	}
 	return t, nil
 }
 
-// latest returns a function that calls read, and returns its last good result. The first read must succeed.
-func latest[T any](read func() (T, error)) (func() *T, error) {
+// latest returns a function that calls read, and returns its last good result and its present error. The first
+// read must succeed.
+func latest[T any](read func() (T, error)) (func() (*T, error), error) {
 	first, err := read()
 	var last atomic.Pointer[T]
 	last.Store(&first)
-	return func() *T {
-		if v, err := read(); err == nil {
+	return func() (*T, error) {
+		v, err := read()
+		if err == nil {
 			last.Store(&v)
 		}
-		return last.Load()
+		return last.Load(), err
 	}, err
 }

@@ -26,6 +26,9 @@ type TLS struct {
 	// it asks no other member. Only certificates that were issued for this application after the last
 	// revocation are admitted. If it is nil, each certificate of the CAs is admitted, as with etcd.
 	Revocations func(ctx context.Context, local bool) (int64, error)
+	// Check reads the files again. It returns the certificates in use, and why the files cannot replace them.
+	// It is nil unless the certificates are the user's own.
+	Check func(now time.Time) ([]Dated, error)
 }
 
 // handshake runs the TLS handshake on c, and records the revocation count in the caller's certificate.

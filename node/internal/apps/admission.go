@@ -122,7 +122,10 @@ func (s *app) admission(port int) (cfg appport.Config, err error) {
 	case appwall.GuardPlain:
 		cfg.From, err = netip.ParsePrefix(s.Plain)
 	case appwall.GuardOwnCA, appwall.GuardTLS:
-		cfg.TLS, err = s.ownTLS()
+		if s.own == nil { // its ports share them
+			s.own, err = s.ownTLS()
+		}
+		cfg.TLS = s.own
 	case appwall.GuardCluster:
 		cfg.TLS, err = s.portTLS()
 	}

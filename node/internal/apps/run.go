@@ -34,7 +34,7 @@ type Apps struct {
 	gate    *appwall.Gate   // nil if nothing can be shut
 	serving context.Context // ends with Stop
 	end     context.CancelFunc
-	work    sync.WaitGroup // the gate, and the servers for ZooKeeper
+	work    sync.WaitGroup // the gate, the servers for ZooKeeper, and watchCerts
 
 	all    []*app
 	status func(etcdSocket string, problems []problem.Problem) any
@@ -51,9 +51,11 @@ type app struct {
 	open    map[int]*appport.Port // its ports, by their numbers
 	http    *core.Server          // nil before start
 	started time.Time
+	own     *appport.TLS // nil unless its ports have certificates of their own
 
 	problems atomic.Pointer[[]problem.Problem] // the last result of keep
 	reported atomic.Pointer[[]problem.Problem] // by the server for ZooKeeper
+	certs    atomic.Pointer[[]problem.Problem] // by watchCerts
 
 	mu            sync.Mutex // prevents keep from running during stop
 	stopped       bool
@@ -90,6 +92,9 @@ func (n *Apps) Open() error {
 	}
 	for _, s := range n.all {
 		n.AddApp(s.callers, s.files)
+		if s.own != nil {
+			n.work.Go(func() { s.watchCerts(n.serving) })
+		}
 	}
 	n.keep() // this opens the ports
 	return nil
@@ -224,10 +229,13 @@ func (n *Apps) keep() {
 	}
 }
 
-// Problems returns the problems that remained after the last keep.
+// Problems returns the problems that remained after the last keep, and those of the certificates.
 func (n *Apps) Problems() (all []problem.Problem) {
 	for _, s := range n.all {
 		all = append(all, s.ownProblems()...)
+		if certs := s.certs.Load(); certs != nil { // they name paths, so the application's own socket lacks them
+			all = append(all, *certs...)
+		}
 	}
 	return all
 }
