@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/quorate/quorate/node/internal/backup"
 	"github.com/quorate/quorate/node/internal/replace"
 )
 
@@ -61,4 +62,17 @@ func (n *Node) RemoveSnapshot(ctx context.Context, name string) error {
 func CheckSnapshot(path string) (SnapshotInfo, error) {
 	in, _, err := replace.CheckSnapshot(path)
 	return SnapshotInfo(in), err
+}
+
+// CopyInto returns a [Config.CopySnapshot] that copies into the directory dir, which must exist. A copy gets its
+// name only when it is on the disk and matches its checksum. Nothing touches dir before the first copy, and a mount
+// that hangs holds up neither the node nor its Close. If dir is on the disk of DataDir, the node shows a Problem,
+// and still copies.
+//
+// If keep is above zero, only so many automatic copies stay. The oldest are deleted after a newer one is whole.
+// That covers only the copies that this cluster has made with a keep above zero; it keeps a list of them in dir.
+// Saved snapshots, those of other clusters and all other files stay.
+func CopyInto(dir string, keep int) func(ctx context.Context, s SnapshotInfo) error {
+	d := backup.NewDirectory(dir, keep)
+	return func(ctx context.Context, s SnapshotInfo) error { return d.Copy(ctx, replace.Snapshot(s)) }
 }

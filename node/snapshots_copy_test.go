@@ -3,6 +3,8 @@ package node_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
@@ -142,4 +144,45 @@ func TestSaveCopiesAgain(t *testing.T) {
 	v.fail("box", nil)
 	save()
 	eventually(t, "the problem is gone", n, func() bool { return !hasProblem(n, "snapshot-copy-failed") })
+}
+
+// An empty mount point is on the disk of the data.
+func TestCopiesOnOwnDisk(t *testing.T) {
+	t.Parallel()
+	extent.Long(t)
+	vault := shortDir(t)
+	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: node.CopyInto(vault, 1)})
+	last := ""
+	for _, value := range []string{"1", "2"} {
+		store(t, n, "k", value)
+		eventually(t, "a newer copy is the only one", n, func() bool {
+			all, _ := filepath.Glob(vault + "/*.db")
+			if len(all) != 1 || all[0] <= last {
+				return false
+			}
+			last = all[0]
+			return true
+		})
+	}
+	shows(t, n, "snapshot-same-disk", vault)
+}
+
+// The copier's calls hang, so it neither fails nor stops. Another takes the role, and then the cluster rests.
+func TestIdleCopierIsReplaced(t *testing.T) {
+	t.Parallel()
+	extent.Long(t)
+	var v vault
+	var nodes []*node.Node
+	for _, cfg := range machines(t, 3) {
+		cfg.EtcdConfig, cfg.Snapshots.Every, cfg.CopySnapshot = noFsync, time.Millisecond, v.from(cfg.Name)
+		nodes = append(nodes, start(t, cfg))
+	}
+	first := v.gets(t, nodes[0])
+	v.fail(first, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+	store(t, nodes[0], "k", "2")
+	v.gets(t, nodes[0])
+	eventually(t, "the mark is the last write, and follows its snapshot", nodes[0], func() bool {
+		r, err := nodes[0].Etcd().Get(within(t, time.Minute), "/quorate/v1/sys/copied")
+		return err == nil && len(r.Kvs) == 1 && r.Kvs[0].ModRevision == r.Header.Revision && string(r.Kvs[0].Value) == fmt.Sprint(r.Header.Revision-1)
+	})
 }

@@ -81,6 +81,9 @@ func runConfigCheck(c *call) error {
 	if err := c.checkAlsoTrust(s); err != nil {
 		return err
 	}
+	if err := s.checkCopying(c.ctx); err != nil {
+		return err
+	}
 	if err := s.Preflight(); err != nil {
 		return s.startError(err)
 	}

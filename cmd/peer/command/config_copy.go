@@ -4,47 +4,86 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/durable"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node"
 )
 
 // copying makes Config.CopySnapshot from snapshots.copy. A target that is missing now is no error: a node
-// must start while its backup server is down.
+// must start while its backup server is down. A look at such a target may wait for ever. So whether a path
+// names a directory or a program is found out at each copy, and not at the start.
 func (s *settings) copying() error {
+	keeps := s.origins["snapshots.keep_copies"] + ": snapshots.keep_copies is "
+	switch {
+	case s.keepCopies < 0:
+		return mend(fmt.Sprint(keeps, s.keepCopies), "it counts the copies that stay", "write a number such as 24, or leave it out to keep all")
+	case s.keepCopies > 0 && s.copyTo == "":
+		return mend(keeps+"set without snapshots.copy", "there are no copies to keep", "set snapshots.copy to a directory, or drop snapshots.keep_copies")
+	case s.copyTo == "":
+		return nil
+	}
+	path, _ := pathOf(s.copyTo)
+	into, turn := node.CopyInto(filepath.Clean(path), s.keepCopies), make(chan struct{}, 1)
+	s.CopySnapshot = func(ctx context.Context, in node.SnapshotInfo) error {
+		argv, err := wait.Apart(ctx, turn, s.copyCommand)
+		switch {
+		case err != nil && ctx.Err() != nil:
+			return errors.New("the target of snapshots.copy does not answer")
+		case err != nil:
+			return err
+		case argv == nil:
+			return into(ctx, in)
+		}
+		for i := 1; i < len(argv); i++ {
+			argv[i] = strings.ReplaceAll(argv[i], "{}", in.Path)
+		}
+		_, err = runConfigured(ctx, argv)
+		return err
+	}
+	if filepath.IsAbs(strings.Trim(path, `"'`)) && !strings.Contains(path, "{}") && !s.inDataDir(path) {
+		return nil
+	}
+	_, err := s.copyCommand() // this does not look at the target
+	return err
+}
+
+// copyCommand returns the command of snapshots.copy, or nil for a directory.
+func (s *settings) copyCommand() ([]string, error) {
+	dir, argv, err := copyTarget(s.copyTo)
+	if err == nil && dir != "" && s.inDataDir(dir) {
+		err = errors.New("it is inside data_dir, so the copies would be lost with the snapshots")
+	}
+	switch {
+	case err != nil: // the text may go into the status, and a command may have a password
+		return nil, mend(s.origins["snapshots.copy"]+": snapshots.copy cannot be used", err.Error(),
+			"write a directory, as in /mnt/backups, or a command with {} for the file, as in rclone copy {} remote:backups")
+	case argv != nil && s.keepCopies > 0:
+		return nil, mend(s.origins["snapshots.keep_copies"]+": snapshots.keep_copies is set, and snapshots.copy is a command", "the node can delete copies only in a directory",
+			"set snapshots.copy to a directory; or drop snapshots.keep_copies, and let the command delete old copies")
+	}
+	return argv, nil
+}
+
+func (s *settings) inDataDir(path string) bool {
+	data, _ := filepath.Abs(s.DataDir)
+	return s.DataDir != "" && strings.HasPrefix(filepath.Clean(path)+"/", data+"/")
+}
+
+// checkCopying returns the mistakes in snapshots.copy that a node would find only at its first copy. A target
+// that does not answer is none.
+func (s *settings) checkCopying(ctx context.Context) error {
 	if s.copyTo == "" {
 		return nil
 	}
-	dir, argv, err := copyTarget(s.copyTo)
-	if err == nil && dir != "" && s.DataDir != "" {
-		if data, _ := filepath.Abs(s.DataDir); strings.HasPrefix(dir+"/", data+"/") {
-			err = errors.New("it is inside data_dir, so the copies would be lost with the snapshots")
-		}
-	}
-	switch {
-	case err != nil:
-		return mend(s.origins["snapshots.copy"]+": snapshots.copy is "+shown(s.copyTo), err.Error(),
-			"write a directory, as in /mnt/backups, or a command with {} for the file, as in rclone copy {} remote:backups")
-	case dir != "":
-		s.CopySnapshot = copyInto(dir)
-	default:
-		s.CopySnapshot = func(ctx context.Context, in node.SnapshotInfo) error {
-			filled := slices.Clone(argv)
-			for i := 1; i < len(filled); i++ {
-				filled[i] = strings.ReplaceAll(filled[i], "{}", in.Path)
-			}
-			_, err := runConfigured(ctx, filled)
-			return err
-		}
+	ctx, cancel := context.WithTimeout(ctx, whyTimeout)
+	defer cancel()
+	if _, err := wait.Apart(ctx, make(chan struct{}, 1), s.copyCommand); ctx.Err() == nil {
+		return err
 	}
 	return nil
 }
@@ -75,43 +114,4 @@ func copyTarget(text string) (dir string, argv []string, err error) {
 		return "", nil, errors.New("no {} says which argument is the file")
 	}
 	return "", argv, nil
-}
-
-// copyInto returns a function that copies a snapshot into dir. A call on a dead network mount may never
-// return. So the copy is left behind when ctx ends, and the node can stop.
-func copyInto(dir string) func(context.Context, node.SnapshotInfo) error {
-	turn := make(chan struct{}, 1)
-	return func(ctx context.Context, in node.SnapshotInfo) error {
-		_, err := wait.Apart(ctx, turn, func() (any, error) { return nil, copyWhole(in.Path, filepath.Join(dir, in.Name)) })
-		switch {
-		case err != nil && ctx.Err() != nil:
-			return fmt.Errorf("%s does not answer", dir)
-		case errors.Is(err, syscall.EROFS):
-			return fmt.Errorf("%w; under systemd, the unit needs ReadWritePaths=%s", err, dir)
-		}
-		return err
-	}
-}
-
-// copyWhole gives the copy its name only when it is complete on the disk. It creates no directory, since
-// a missing one is usually a disk that is not mounted.
-func copyWhole(from, to string) error {
-	in, err := os.Open(from)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	out, err := os.CreateTemp(filepath.Dir(to), ".copy-*.tmp")
-	if err != nil {
-		return fmt.Errorf("write into %s: %w", filepath.Dir(to), errors.Unwrap(err))
-	}
-	defer os.Remove(out.Name())
-	_, err = io.Copy(out, in)
-	if err = errors.Join(err, out.Sync(), out.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(out.Name(), to); err != nil {
-		return err
-	}
-	return durable.SyncDir(filepath.Dir(to))
 }

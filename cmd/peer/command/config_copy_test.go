@@ -1,6 +1,7 @@
 package command
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -37,7 +38,9 @@ func TestCopying(t *testing.T) {
 	t.Parallel()
 	data, vault := t.TempDir(), t.TempDir()
 	in := node.SnapshotInfo{Name: "a $b.db", Path: filepath.Join(data, "a $b.db")}
-	if err := os.WriteFile(in.Path, []byte("keys"), 0o600); err != nil {
+	sum := sha256.Sum256([]byte("keys"))
+	content := "keys" + string(sum[:])
+	if err := os.WriteFile(in.Path, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for target, want := range map[string]string{
@@ -55,8 +58,35 @@ func TestCopying(t *testing.T) {
 		copied, _ := os.ReadFile(filepath.Join(vault, in.Name))
 		os.Remove(filepath.Join(vault, in.Name))
 		left, _ := os.ReadDir(vault)
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) || (string(copied) == "keys") != (want == "") || len(left) > 0 {
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) || (string(copied) == content) != (want == "") || len(left) > 0 {
 			t.Errorf("%s: %v, want %q; the copy has %q, and %v is left", target, err, want, copied, left)
+		}
+	}
+}
+
+// A look at a dead mount waits for ever, so a start must not look at the target. Here a look would find a mistake.
+func TestStartLeavesTargetAlone(t *testing.T) {
+	t.Parallel()
+	s := settings{copyTo: "/bin/sh -c true"}
+	if err := s.copying(); err != nil {
+		t.Fatalf("the start has looked: %v", err)
+	}
+	for _, err := range []error{s.checkCopying(t.Context()), s.CopySnapshot(t.Context(), node.SnapshotInfo{})} {
+		if err == nil || !strings.Contains(err.Error(), "no {} says") {
+			t.Errorf("a check or a copy says %v", err)
+		}
+	}
+}
+
+func TestKeepCopiesIsChecked(t *testing.T) {
+	t.Parallel()
+	for want, s := range map[string]settings{
+		"is -1":                  {copyTo: "/mnt", keepCopies: -1},
+		"without snapshots.copy": {keepCopies: 3},
+		"is a command":           {copyTo: "cp {} /mnt", keepCopies: 3},
+	} {
+		if err := s.copying(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
 		}
 	}
 }

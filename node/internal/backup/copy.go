@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -18,13 +19,16 @@ import (
 )
 
 // Each member takes snapshots, and one of them copies its own to another machine. copierKey has that
-// node's ID. The key has no lease and changes only with the copier. A write for each copy would make the
-// next snapshot due, and an idle cluster would never rest. Two copiers at a time do no harm.
+// node's ID. The key has no lease and changes only with the copier. Two copiers at a time do no harm.
 const copierKey = "/quorate/v1/sys/copier"
 
 const (
 	copyAgain = 5 * time.Minute // the longest pause after a failure
 	copyLimit = time.Hour       // the least time that a copy may take
+
+	// copyIdle is how many intervals a write may go uncopied before another node takes the role. The first is
+	// for the snapshot to become due, and the second for its copy.
+	copyIdle = 2
 )
 
 // A copier is what this node knows of its copies. Only CopyOut changes it.
@@ -37,6 +41,22 @@ type copier struct {
 	err    error     // why that try failed
 	owed   time.Time // since when a snapshot waits for its copy; zero if none does
 	each   time.Duration
+
+	member   *embed.Member // the fields below are about its data
+	revision int64         // of the snapshot that was copied last
+	mark     mark
+	backlog  backlog
+	role     sight // when copierKey was seen to change
+
+	sameDisk *Directory // the target, while it is on the disk of the data
+}
+
+// interval returns the time between two snapshots, but no less than the others need to learn of a copy.
+func (c *copier) interval() time.Duration { return max(c.each, snapshotLook) }
+
+// idle reports whether the node that has the role has had its time, and writes are still not copied.
+func (c *copier) idle(now time.Time) bool {
+	return min(c.backlog.age(now), now.Sub(c.role.at)) > copyIdle*c.interval()
 }
 
 // A turn is what a node does about the role of the copier.
@@ -50,10 +70,10 @@ const (
 )
 
 // turnOf decides for the node self. named is the value of copierKey. A node is able if it has a way to
-// copy, and its last snapshot and its last copy did not fail.
-func turnOf(self, named string, able bool, members []diagnosis.Member) turn {
+// copy, and its last snapshot and its last copy did not fail. idle is the result of copier.idle.
+func turnOf(self, named string, able, idle bool, members []diagnosis.Member) turn {
 	runs := func(m diagnosis.Member) bool {
-		return m.ID == named && m.Role != "" && m.Gossip == "alive" && !m.Silent
+		return !idle && m.ID == named && m.Role != "" && m.Gossip == "alive" && !m.Silent
 	}
 	switch {
 	case named == self && able:
@@ -78,40 +98,69 @@ func (n *Backup) CopyOut(ctx context.Context) {
 	}
 	for wait.Sleep(ctx, n.look()) {
 		m := n.Member()
+		if m != c.member {
+			c.member, c.copied, c.revision, c.mark, c.backlog = m, "", 0, mark{}, nil
+		}
 		if m == nil {
-			c.err, c.owed = nil, time.Time{}
+			c.err, c.owed, c.sameDisk = nil, time.Time{}, nil
 			n.noteCopies(c)
 			continue
 		}
+		status := m.Status()
+		c.each = datadir.SnapshotEach(max(n.Every, 0), status.DBInUse)
 		role := keep
 		if n.Cluster() != nil {
 			failed := n.problems.Load()
-			role = n.takeTurn(ctx, m.Client(), n.Copy != nil && c.err == nil && (failed == nil || len(*failed) == 0))
+			role = n.takeTurn(ctx, &c, n.Copy != nil && c.err == nil && (failed == nil || len(*failed) == 0))
 		}
-		if n.Copy != nil {
-			c.each = datadir.SnapshotEach(max(n.Every, 0), m.Status().DBInUse)
-			n.copyNewest(ctx, &c, role == keep || role == claim)
-		} else if role == leave && n.CaughtUp(m) {
-			return
+		if n.Copy == nil {
+			if role == leave && n.CaughtUp(m) {
+				return
+			}
+			continue
 		}
+		if c.sameDisk != nil && !c.sameDisk.sharesDisk(ctx, n.Dir.Path) {
+			c.sameDisk, c.copied = nil, "" // the disk is mounted now, and lacks the newest snapshot
+		}
+		n.copyNewest(ctx, &c, role == keep || role == claim)
+		if n.Cluster() != nil && status.Leader != 0 && c.revision > c.mark.covers() {
+			n.putMark(ctx, c.mark, c.revision)
+		}
+		if status.Leader == 0 || n.Every < 0 || n.Temporary { // it would not hear of a copy, or none is due
+			c.backlog = nil
+		} else {
+			c.backlog = c.backlog.note(n.withoutMark(m.Revision()), max(c.revision, c.mark.covers()), time.Now(), c.each)
+		}
+		n.noteCopies(c)
 	}
 }
 
-// takeTurn reads the role from the node's own member, and claims it or gives it up. If a claim gets no
-// answer, it returns claim all the same: without a majority, or in a full database, copies matter most.
-func (n *Backup) takeTurn(ctx context.Context, etcd *clientv3.Client, able bool) turn {
+// takeTurn reads the mark and the role from the node's own member, and claims the role or gives it up. If a claim
+// gets no answer, it returns claim all the same: without a majority, or in a full database, copies matter most.
+func (n *Backup) takeTurn(ctx context.Context, c *copier, able bool) turn {
 	ctx, cancel := context.WithTimeout(ctx, othersWait)
 	defer cancel()
-	r, err := etcd.Get(ctx, copierKey, clientv3.WithSerializable())
+	r, err := c.member.Client().Get(ctx, copiedKey, clientv3.WithRange(copierKey+"\x00"), clientv3.WithSerializable())
 	if err != nil {
 		return resign // so that it is read again
 	}
 	named, rev := "", int64(0)
-	if len(r.Kvs) > 0 {
-		named, rev = string(r.Kvs[0].Value), r.Kvs[0].ModRevision
+	c.mark = mark{}
+	for _, kv := range r.Kvs {
+		switch string(kv.Key) {
+		case copierKey:
+			named, rev = string(kv.Value), kv.ModRevision
+		case copiedKey:
+			c.mark = markOf(kv)
+		}
+	}
+	n.marked.Store(c.mark.at)
+	now := time.Now()
+	if c.backlog = c.backlog.note(0, c.mark.covers(), now, c.each); rev != c.role.revision {
+		c.role = sight{rev, now}
 	}
 	status := n.Status()
-	role, op := turnOf(status.ID, named, able, status.Members), clientv3.OpDelete(copierKey)
+	role, op := turnOf(status.ID, named, able, c.idle(now), status.Members), clientv3.OpDelete(copierKey)
 	switch role {
 	case keep, leave:
 		return role
@@ -151,14 +200,19 @@ func (n *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 	n.noteCopies(*c)
 	limited, cancel := context.WithTimeoutCause(ctx, max(copyLimit, c.each), errors.New("the copy has not ended in time"))
 	defer cancel()
-	switch err = n.Copy(limited, s); {
+	job := Job{Cluster: c.member.Status().ClusterID, Node: n.ID(), DataDir: n.Dir.Path, Log: n.Log}
+	err = n.Copy(job.With(limited), s)
+	if c.sameDisk = nil; job.used != nil && job.used.sharesDisk(ctx, n.Dir.Path) {
+		c.sameDisk = job.used
+	}
+	switch {
 	case ctx.Err() != nil:
 		return
 	case err != nil:
 		c.err = errors.Join(context.Cause(limited), err)
 		n.Log.Warn("copy a snapshot", "snapshot", s.Name, "err", c.err)
 	default:
-		c.copied, c.err, c.owed = s.Name, nil, time.Time{}
+		c.copied, c.revision, c.err, c.owed = s.Name, s.Revision, nil, time.Time{}
 		n.Events.Add(events.Event{Type: "snapshot_copied", Name: s.Path, Text: "a snapshot was copied: " + s.Path})
 	}
 	c.tried, c.at, c.saves = s.Name, time.Now(), saves
@@ -181,6 +235,16 @@ func (c *copier) problems(now time.Time) (all []problem.Problem) {
 	if old := now.Sub(c.owed); !c.owed.IsZero() && old > snapshotOld*c.each {
 		all = append(all, problem.Problem{Code: "snapshot-copy-old", What: fmt.Sprintf("this node has copied none of its snapshots of the last %v", rounded(old)), Why: why,
 			Do: "check that the target of snapshots.copy can be reached, and has room"})
+	} else if old := c.backlog.age(now); old > snapshotOld*c.interval() {
+		if c.err == nil && c.owed.IsZero() {
+			why = "no member has told of a copy, and this node has no newer snapshot"
+		}
+		all = append(all, problem.Problem{Code: "snapshot-copy-old", What: fmt.Sprintf("no copy of a snapshot has the writes of the last %v", rounded(old)), Why: why,
+			Do: "look for problems of snapshots on each machine: peer status; to take one and copy it now: peer snapshot save"})
+	}
+	if c.sameDisk != nil {
+		all = append(all, problem.Problem{Code: "snapshot-same-disk", What: "the copies of snapshots are on the same disk as the data, and would be lost with it",
+			Why: c.sameDisk.path + " is on that disk; a disk that belongs there may not be mounted", Do: "mount that disk, and the node copies its newest snapshot again; or set snapshots.copy to another disk or machine"})
 	}
 	return all
 }

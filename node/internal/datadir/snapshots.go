@@ -181,6 +181,9 @@ func (d Dir) SweepSnapshots() {
 // ListSnapshots returns the snapshots, newest first.
 func (d Dir) ListSnapshots() ([]Snapshot, error) { return listSnapshots(d.Snapshots()) }
 
+// ListSnapshots returns the files in dir that have the names of snapshots, newest first.
+func ListSnapshots(dir string) ([]Snapshot, error) { return listSnapshots(dir) }
+
 func listSnapshots(dir string) ([]Snapshot, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

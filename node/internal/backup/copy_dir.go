@@ -1,0 +1,217 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/replace"
+)
+
+// A Job is what a node tells a [Directory] about one copy, and learns from it. It travels in the context,
+// since the program's own function may stand between the two.
+type Job struct {
+	Cluster uint64 // etcd's ID of the cluster; 0 if it is not known
+	Node    string // the node ID
+	DataDir string
+	Log     *slog.Logger
+
+	used *Directory // set before Directory.Copy returns
+}
+
+type jobKey struct{}
+
+// With returns a context that carries the job.
+func (j *Job) With(ctx context.Context) context.Context { return context.WithValue(ctx, jobKey{}, j) }
+
+// A Directory takes copies of snapshots; see node.CopyInto.
+//
+// The name of a snapshot does not say whose it is, and several clusters may share a directory. So each automatic
+// copy gets a receipt: a file of the same name in .quorate-CLUSTER, with "1 SIZE CHECKSUM". A copy is deleted
+// only if it matches a receipt of this cluster.
+type Directory struct {
+	path string
+	keep int
+	turn chan struct{} // see wait.Apart
+}
+
+// NewDirectory touches no file: the directory may be a mount whose server is down.
+func NewDirectory(path string, keep int) *Directory {
+	return &Directory{path: path, keep: keep, turn: make(chan struct{}, 1)}
+}
+
+// Copy copies s, and then deletes the surplus copies. A call on a dead network mount may never return. So the
+// work is left behind when ctx ends, and the node can stop.
+func (d *Directory) Copy(ctx context.Context, s replace.Snapshot) error {
+	job := Job{Log: slog.New(slog.DiscardHandler)}
+	if given, ok := ctx.Value(jobKey{}).(*Job); ok {
+		job, given.used = *given, d
+	}
+	_, err := wait.Apart(ctx, d.turn, func() (any, error) { return nil, d.copy(job, s) })
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return fmt.Errorf("%s does not answer", d.path)
+	case errors.Is(err, syscall.EROFS):
+		return fmt.Errorf("%w; under systemd, the unit needs ReadWritePaths=%s", err, d.path)
+	}
+	return err
+}
+
+func (d *Directory) copy(job Job, s replace.Snapshot) error {
+	if free, err := disk.Look(d.path); err == nil && oneDisk(d.path, job.DataDir) && free.Bytes-s.Size < 2*diagnosis.MinFreeBytes {
+		return fmt.Errorf("%s is on the disk of the data, and a copy would take the space that the data needs", d.path)
+	}
+	// With one temporary name for each node, a crash leaves nothing behind for good.
+	if err := copyWhole(s.Path, filepath.Join(d.path, ".copy-"+job.Node+".tmp"), filepath.Join(d.path, s.Name)); err != nil {
+		return err
+	}
+	if d.keep > 0 && job.Cluster != 0 && !s.Saved {
+		if err := d.prune(filepath.Join(d.path, fmt.Sprintf(".quorate-%016x", job.Cluster)), s.Name); err != nil {
+			job.Log.Warn("delete old copies of snapshots", "dir", d.path, "err", err)
+		}
+	}
+	return nil
+}
+
+// copyWhole gives the copy its name only when it is on the disk, and matches its checksum. It creates no
+// directory, since a missing one is usually a disk that is not mounted.
+func copyWhole(from, tmp, to string) error {
+	in, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	os.Remove(tmp)
+	out, err := os.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return fmt.Errorf("write into %s: %w", filepath.Dir(to), errors.Unwrap(err))
+	}
+	defer os.Remove(tmp)
+	size, err := io.Copy(out, in)
+	if err = errors.Join(err, out.Sync()); err == nil {
+		err = checkSum(out, size)
+	}
+	if err = errors.Join(err, out.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(tmp, to); err != nil {
+		return err
+	}
+	return durable.SyncDir(filepath.Dir(to))
+}
+
+// sumOf returns the checksum with which a snapshot ends.
+func sumOf(f *os.File, size int64) ([]byte, error) {
+	sum := make([]byte, sha256.Size)
+	_, err := f.ReadAt(sum, max(0, size-sha256.Size))
+	return sum, err
+}
+
+func checkSum(f *os.File, size int64) error {
+	found := sha256.New()
+	if _, err := io.Copy(found, io.NewSectionReader(f, 0, max(0, size-sha256.Size))); err != nil {
+		return err
+	}
+	if want, _ := sumOf(f, size); !bytes.Equal(found.Sum(nil), want) {
+		return errors.New("the copy does not match its checksum, so the target's disk or that of the data has damaged it")
+	}
+	return nil
+}
+
+// receiptOf returns the receipt that the file would have.
+func receiptOf(path string) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	fi, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	sum, err := sumOf(f, fi.Size())
+	if errors.Is(err, io.EOF) {
+		err = nil // it is too short, and matches no receipt
+	}
+	return fmt.Appendf(nil, "1 %d %x\n", fi.Size(), sum), err
+}
+
+// prune writes the receipt of the copy that is whole. Then it deletes the copies beyond d.keep that are older
+// than that one. A copy that is gone or was replaced does not count.
+func (d *Directory) prune(receipts, whole string) error {
+	receipt, err := receiptOf(filepath.Join(d.path, whole))
+	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(receipts, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(receipts, whole), receipt, 0o600); err != nil { // a torn one only spares its copy
+		return err
+	}
+	all, err := datadir.ListSnapshots(receipts)
+	kept, older := 0, false
+	for _, s := range all {
+		path, proof := filepath.Join(d.path, s.Name()), filepath.Join(receipts, s.Name())
+		want, noProof := os.ReadFile(proof)
+		found, noCopy := receiptOf(path)
+		switch {
+		case errors.Is(noCopy, fs.ErrNotExist):
+			os.Remove(proof)
+		case noProof != nil || noCopy != nil:
+			err = errors.Join(err, noProof, noCopy)
+		case !bytes.Equal(found, want):
+		case kept < d.keep || !older:
+			kept++
+		default:
+			err = errors.Join(err, os.Remove(path)) // the next round removes its receipt
+		}
+		older = older || s.Name() == whole
+	}
+	return err
+}
+
+// sharesDisk reports whether the directory is on the disk of dir. One that does not answer in time is not.
+func (d *Directory) sharesDisk(ctx context.Context, dir string) bool {
+	ctx, cancel := context.WithTimeout(ctx, othersWait)
+	defer cancel()
+	same, _ := wait.Apart(ctx, d.turn, func() (bool, error) { return oneDisk(d.path, dir), nil })
+	return same
+}
+
+// oneDisk reports whether both paths are on one file system, or on two partitions of one disk.
+func oneDisk(a, b string) bool {
+	first := diskOf(a)
+	return first != "" && first == diskOf(b)
+}
+
+func diskOf(path string) string {
+	var st unix.Stat_t
+	if unix.Stat(path, &st) != nil {
+		return ""
+	}
+	device := fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(uint64(st.Dev)), unix.Minor(uint64(st.Dev))) // the type of Dev differs between systems
+	place, err := filepath.EvalSymlinks(device)
+	if err != nil {
+		return device
+	}
+	if _, err := os.Stat(place + "/partition"); err == nil {
+		return filepath.Dir(place)
+	}
+	return place
+}

@@ -1,0 +1,54 @@
+package backup
+
+import (
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/quorate/quorate/node/internal/diagnosis"
+)
+
+// The copier runs, and shows no fault. What counts is whether the writes get copied.
+func TestCopiesAreJudgedByResult(t *testing.T) {
+	zero := time.Now()
+	members := []diagnosis.Member{{ID: "copier", Role: "voter", Gossip: "alive"}}
+	for name, tt := range map[string]struct {
+		revision, copied func(minute int64) int64
+		claims, tells    int64 // the first minute; 0 if never
+	}{
+		"an empty store":    {func(int64) int64 { return 1 }, func(int64) int64 { return 0 }, 0, 0},
+		"idle":              {func(int64) int64 { return 9 }, func(int64) int64 { return 9 }, 0, 0},
+		"copied each hour":  {func(m int64) int64 { return m + 2 }, func(m int64) int64 { return m / 60 * 60 }, 0, 0},
+		"one write is left": {func(int64) int64 { return 10 }, func(int64) int64 { return 9 }, 121, 181},
+		"the copies stop":   {func(m int64) int64 { return m + 2 }, func(m int64) int64 { return min(m, 62) + 2 }, 184, 244},
+	} {
+		c := copier{each: time.Hour, role: sight{at: zero}}
+		var claims, tells int64
+		for minute := range int64(3000) {
+			now := zero.Add(time.Duration(minute) * time.Minute)
+			c.backlog = c.backlog.note(tt.revision(minute), tt.copied(minute), now, c.each)
+			if claims == 0 && turnOf("self", "copier", true, c.idle(now), members) == claim {
+				claims = minute
+			}
+			if ps := c.problems(now); tells == 0 && len(ps) == 1 && ps[0].Code == "snapshot-copy-old" {
+				tells = minute
+			}
+			if fresh := (copier{each: c.each, backlog: c.backlog, role: sight{at: now}}); fresh.idle(now) {
+				t.Fatalf("%s: a new copier gets no time", name)
+			}
+		}
+		if claims != tt.claims || tells != tt.tells || len(c.backlog) > sightsMost {
+			t.Errorf("%s: the role is claimed at minute %d, the problem comes at %d, and the backlog has %d", name, claims, tells, len(c.backlog))
+		}
+	}
+}
+
+// The mark of a copy is a write. It must not call for another copy, or an idle cluster would never rest.
+func TestMark(t *testing.T) {
+	for value, want := range map[string]int64{"9": 10, "7": 7, "10": 0, "999": 0, "x": 0} {
+		if got := markOf(&mvccpb.KeyValue{Value: []byte(value), ModRevision: 10}).covers(); got != want {
+			t.Errorf("the mark %s at revision 10 covers %d, want %d", value, got, want)
+		}
+	}
+}
