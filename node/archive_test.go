@@ -197,3 +197,56 @@ func TestReadReport(t *testing.T) {
 		}
 	}
 }
+
+// However small the file, what is kept of it has a bound.
+func TestReadReportIsBounded(t *testing.T) {
+	t.Parallel()
+	read := func(archive []byte) (node.Report, error) {
+		return node.ReadReport(bytes.NewReader(archive), int64(len(archive)))
+	}
+	long := strings.Repeat("x", 60_000)
+	index := `{"format": 1, "machines": [{"dir": "a", "name": "` + long + `"}` + strings.Repeat(`, {"missing": "off"}`, 999) + `]}`
+	for _, line := range []string{reportEvent, strings.Replace(reportEvent, "cut", long, 1)} {
+		r, err := read(zipOf("report.json", index, "a/journal.jsonl", strings.Repeat(line, 100)))
+		kept := 0
+		for _, e := range r.Events {
+			kept += len(e.Text) + len(e.Machine)
+		}
+		if err != nil || len(r.Events) == 0 || len(r.Events) > 64 || kept > 32<<10 {
+			t.Errorf("a thousandth of a report has %d events with %d bytes: %v", len(r.Events), kept, err)
+		}
+	}
+	if _, err := read(zipOf(slices.Repeat([]string{long, ""}, 100)...)); err == nil || !strings.Contains(err.Error(), "far more files") {
+		t.Errorf("a huge list of files: %v", err)
+	}
+}
+
+// The node does not start, which is when a report is needed.
+func TestReportStopped(t *testing.T) {
+	t.Parallel()
+	ctx, cfg := within(t, time.Minute), node.Config{Name: "box1", DataDir: shortDir(t)}
+	if err := node.ReportStopped(ctx, io.Discard, cfg.DataDir, nil); !errors.Is(err, node.ErrDataDir) {
+		t.Errorf("before the first start: %v", err)
+	}
+	n := start(t, cfg)
+	if s := n.Status(); s.Quorate != node.QuorateVersion() {
+		t.Errorf("the status has the version %q", s.Quorate)
+	}
+	if err := errors.Join(n.Close(), os.WriteFile(filepath.Join(cfg.DataDir, "state.json"), []byte("{"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for _, known := range []*node.Config{&cfg, nil} {
+		eventually(t, "the report tells why the node does not start", n, func() bool {
+			var b bytes.Buffer
+			if err := node.ReportStopped(ctx, &b, cfg.DataDir, known); err != nil {
+				t.Fatal(err)
+			}
+			r, err := node.ReadReport(bytes.NewReader(b.Bytes()), int64(b.Len()))
+			if err != nil || r.Machines[0].Quorate != node.QuorateVersion() || r.Machines[0].Version == r.Machines[0].Quorate {
+				t.Fatalf("%+v, %v", r, err)
+			}
+			return slices.ContainsFunc(r.Machines[0].Problems, func(p node.Problem) bool { return p.Code == "state-damaged" }) &&
+				slices.ContainsFunc(r.Incidents, func(in node.Incident) bool { return in.Machine == "box1" && in.End.IsZero() })
+		})
+	}
+}

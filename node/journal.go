@@ -17,6 +17,7 @@ import (
 	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/incident"
 	"github.com/quorate/quorate/node/internal/records"
 )
 
@@ -32,6 +33,8 @@ type JournalOptions struct {
 type Journal struct {
 	Events  []Event          `json:"events"`  // oldest first
 	Missing []MissingMachine `json:"missing"` // the machines whose events are not among them, or not all
+
+	Incidents []Incident `json:"incidents"` // in those events, by their start
 }
 
 // A MissingMachine has not answered, or could not read its journal.
@@ -49,22 +52,26 @@ type MissingMachine struct {
 // machine, so it stays through a restore, a take-over, a pairing and a reset. A node without DataDir has only its last
 // 1,024 events.
 //
+// The event problem comes again for each new cause of a problem. problem_solved comes only when the node sees
+// that the cause has gone, and not while something worse hides it.
+//
 // The events changed and change_failed say who has asked for a change. The journal of the node that was asked
 // has them. They cover the calls of Node that change members, data, secrets and applications; the requests
 // over HTTP that change a recipe; and the commands of peer that do so. They do not cover a program's own calls
 // of the recipes, nor plain keys.
 func (n *Node) Journal(ctx context.Context, opts ...JournalOptions) (Journal, error) {
-	all, missing := n.reports.Journal(ctx, first(opts).Since, first(opts).All)
+	all, found, missing := n.reports.Journal(ctx, first(opts).Since, first(opts).All)
 	if ctx.Err() != nil {
 		return Journal{}, context.Cause(ctx)
 	}
-	return journalOf(all, missing), nil
+	return journalOf(all, found, missing), nil
 }
 
-func journalOf(all []events.Event, missing []records.Missing) Journal {
+func journalOf(all []events.Event, found []incident.Incident, missing []records.Missing) Journal {
 	return Journal{
-		Events:  append([]Event{}, convert(all, eventOf)...),
-		Missing: append([]MissingMachine{}, convert(missing, func(m records.Missing) MissingMachine { return MissingMachine(m) })...),
+		Incidents: incidentsOf(found),
+		Events:    append([]Event{}, convert(all, eventOf)...),
+		Missing:   append([]MissingMachine{}, convert(missing, func(m records.Missing) MissingMachine { return MissingMachine(m) })...),
 	}
 }
 
@@ -83,7 +90,7 @@ func ReadJournal(dataDir string, since time.Time) (Journal, error) {
 	case err != nil:
 		return Journal{}, datadir.Refuse("there is no journal in "+dataDir, err.Error(), "name the data directory of a node that has run with this version", err)
 	}
-	return journalOf(all, nil), nil
+	return journalOf(all, incident.Find([][]events.Event{all}), nil), nil
 }
 
 const journalPath = "/v1/journal"

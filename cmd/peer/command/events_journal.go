@@ -67,9 +67,7 @@ func (c *call) journal(dir string, o node.JournalOptions) (node.Journal, error) 
 	if !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) {
 		return j, c.reach(ctx, "read the journal", err)
 	}
-	if dir = filepath.Dir(c.socket()); c.socket() == DefaultSocket {
-		dir = defaultDataDir
-	}
+	dir = c.usualDataDir()
 	j, err = node.ReadJournal(dir, o.Since)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -82,6 +80,14 @@ func (c *call) journal(dir string, o node.JournalOptions) (node.Journal, error) 
 	}
 	c.note("no node answers on %s; this is the journal in %s", plain(c.socket()), plain(dir))
 	return j, nil
+}
+
+// usualDataDir returns the directory that usually belongs to the socket.
+func (c *call) usualDataDir() string {
+	if c.socket() == DefaultSocket {
+		return defaultDataDir
+	}
+	return filepath.Dir(c.socket())
 }
 
 // machineWidth returns the width of the column of machines.

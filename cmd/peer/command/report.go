@@ -1,13 +1,17 @@
 package command
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,16 +28,20 @@ func reportCommand(o Options) *cli.Command {
 		Description: "Writes a zip file, and prints its path. For each machine that answers, it has the\n" +
 			"status, the journal, the configuration, versions, metrics, goroutines, a heap profile\n" +
 			"and figures of the disks. It needs no majority, and takes less than 10 s.\n\n" +
+			"If no node answers, or with --data-dir, it reads the data directory of this machine\n" +
+			"instead. So it also works while the node does not start.\n\n" +
 			"The file holds no secret, no private key, no stored value, no text of a program's\n" +
 			"errors, and no configured command. It does hold names: of machines, users and\n" +
 			"processes, of locks, queues, settings and the like, and paths and addresses.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "write to `FILE`; - is stdout", DefaultText: "report-DATE-TIME.zip", TakesFile: true},
+			&cli.StringFlag{Name: "data-dir", Usage: "report on the stopped node in `DIR`, and ask no node", TakesFile: true},
+			&cli.StringFlag{Name: "config", Usage: "the node's configuration is `FILE`", DefaultText: defaultConfig + ", if it exists", TakesFile: true},
 			timeoutFlag("give up after `D`", journalTimeout), socketFlag(o),
 		},
 	}, runReport,
 		command(&cli.Command{
-			Name: "show", Usage: "print the story in a report: problems first, then one timeline", ArgsUsage: "FILE",
+			Name: "show", Usage: "print the story in a report: incidents first, then problems, then one timeline", ArgsUsage: "FILE",
 			Description: "It needs no node. Times are in the time zone of the machine that made the report.\n" +
 				"To see the other files of a report, unzip it.",
 			Flags: []cli.Flag{outputFlag("table", "json", "yaml")},
@@ -58,8 +66,8 @@ func runReport(c *call) error {
 	}
 	defer cancel()
 	var archive bytes.Buffer // in memory, since the disk may be the full one
-	if err := c.remote().Report(ctx, &archive); err != nil {
-		return c.reach(ctx, "make the report", err)
+	if err := c.report(ctx, &archive); err != nil {
+		return err
 	}
 	if r, err := node.ReadReport(bytes.NewReader(archive.Bytes()), int64(archive.Len())); err == nil {
 		for _, m := range r.Machines {
@@ -76,6 +84,50 @@ func runReport(c *call) error {
 		return fileProblem(file, causeOf(err))
 	}
 	return c.printf("%s\n", file)
+}
+
+// report asks the node. If a directory is given, or no node answers, it reads the data directory.
+func (c *call) report(ctx context.Context, archive *bytes.Buffer) error {
+	dir, remote := c.path("data-dir"), c.remote()
+	if c.flags.IsSet("data-dir") && dir == "" {
+		return c.usage("--data-dir is empty", "an unset variable may be the cause")
+	}
+	s, bad := c.settings("data-dir", "socket")
+	if bad != nil && c.flags.IsSet("config") && dir == "" {
+		return bad
+	}
+	if c.flags.IsSet("config") && !c.flags.IsSet("socket") && bad == nil {
+		remote.Socket = cmp.Or(s.Socket, DefaultSocket)
+	}
+	asked := dir == ""
+	if asked {
+		err := remote.Report(ctx, archive)
+		if ctx.Err() != nil && c.ctx.Err() == nil {
+			return failure(codeFalse, "make the report: no answer within "+c.flags.Duration("timeout").String(), "the node on "+remote.Socket+" accepts connections but does not answer",
+				"try a longer --timeout, or name the node's data directory with --data-dir")
+		}
+		if !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) {
+			return err
+		}
+		archive.Reset()
+		dir = c.usualDataDir()
+		if bad == nil && (c.flags.IsSet("config") || s.DataDir != "" && cmp.Or(s.Socket, DefaultSocket) == remote.Socket) {
+			dir = cmp.Or(s.DataDir, defaultDataDir)
+		}
+	}
+	var cfg *node.Config // stays nil if the configuration is another node's, or is refused
+	if abs, _ := filepath.Abs(dir); bad == nil && s.demand() == nil && s.complete() == nil && s.DataDir == abs {
+		cfg = &s.Config
+	}
+	err := node.ReportStopped(ctx, archive, dir, cfg)
+	switch {
+	case asked && errors.Is(err, fs.ErrNotExist):
+		return failure(codeError, "no node answers on "+remote.Socket, "it is stopped, and no node has used "+dir,
+			"name the node's data directory with --data-dir, or its socket with --socket")
+	case asked && err == nil:
+		c.note("no node answers on %s; this is the report of %s", plain(remote.Socket), plain(dir))
+	}
+	return err
 }
 
 // causeOf leaves out the path, which the message has already.
@@ -107,7 +159,12 @@ func runReportShow(c *call) error {
 	if p := (*problem.Error)(nil); errors.As(err, &p) {
 		return failure(codeError, plain(file)+" is not a report that this program can read", p.Why, c.line.here(p.Do, ""))
 	}
-	return c.print(r, func(w io.Writer) { tellReport(w, r) })
+	if c.format() == "json" || c.format() == "yaml" {
+		return c.print(r, nil)
+	}
+	out := bufio.NewWriter(printer{c.app.Writer}) // the text of a large report is never all in memory
+	tellReport(out, r)
+	return out.Flush()
 }
 
 // clockSlack is how far a machine's clock may be from the time of the report, since machines take a while to answer.
@@ -121,7 +178,11 @@ func tellReport(w io.Writer, r node.Report) {
 	var now, machines []string
 	for _, m := range r.Machines {
 		say := func(text string) { now = append(now, plain(m.Name)+": "+text) }
-		machines = append(machines, fmt.Sprintf("%s  %s  %s", plain(m.Name), plain(m.ID), plain(cmp.Or(m.Version, "missing"))))
+		versions := plain(cmp.Or(m.Version, "missing"))
+		if m.Quorate != "" {
+			versions += ", with Quorate " + plain(m.Quorate)
+		}
+		machines = append(machines, fmt.Sprintf("%s  %s  %s", plain(m.Name), plain(m.ID), versions))
 		if m.Missing != "" {
 			say("missing from this report: " + plain(m.Missing))
 		}
@@ -136,20 +197,68 @@ func tellReport(w io.Writer, r node.Report) {
 		}
 	}
 	width := max(machineWidth(r.Events), 1)
-	var timeline []string
-	for _, e := range r.Events {
-		timeline = append(timeline, journalLine(e, zone, width))
+	section(w, "Incidents", r.Incidents, func(in node.Incident) string { return incidentLine(in, zone, width) })
+	section(w, "Problems now", now, strings.Clone)
+	section(w, "Problems before", failures(r.Events), func(f repeated) string {
+		line := journalLine(*f.last, zone, width)
+		if f.times > 1 {
+			line += fmt.Sprintf(" [%d times since %s]", f.times, f.since.In(zone).Format(time.DateTime))
+		}
+		return line
+	})
+	section(w, "Machines", machines, strings.Clone)
+	section(w, "Timeline", r.Events, func(e node.Event) string { return journalLine(e, zone, width) })
+}
+
+func section[T any](w io.Writer, title string, all []T, line func(T) string) {
+	fmt.Fprintf(w, "\n%s\n", title)
+	for _, one := range all {
+		fmt.Fprintf(w, "  %s\n", line(one))
 	}
-	for _, s := range []struct {
-		title string
-		lines []string
-	}{{"Problems now", now}, {"Problems before", failures(r.Events, zone, width)}, {"Machines", machines}, {"Timeline", timeline}} {
-		fmt.Fprintf(w, "\n%s\n  %s\n", s.title, cmp.Or(strings.Join(s.lines, "\n  "), "none"))
+	if len(all) == 0 {
+		fmt.Fprintln(w, "  none")
 	}
 }
 
-// failures returns one line for each kind of failure on each machine: the last time that it happened.
-func failures(all []node.Event, zone *time.Location, width int) (lines []string) {
+// incidentLine has the text of the main cause, and the codes of the others. The timeline has their texts.
+func incidentLine(in node.Incident, zone *time.Location, width int) string {
+	lasted := "not over"
+	if !in.End.IsZero() {
+		lasted = "until " + in.End.In(zone).Format(time.DateTime)
+	}
+	main := in.Causes[0]
+	line := fmt.Sprintf("%s  %-25s  %-*s  %s: %s", in.Start.In(zone).Format(time.DateTime), lasted, width, plain(in.Machine), plain(main.Code), plain(main.Text))
+	var notes []string
+	if in.Unseen {
+		notes = append(notes, "it may have begun later")
+	}
+	if main.SeenBy != in.Machine {
+		notes = append(notes, "says "+plain(main.SeenBy))
+	}
+	var codes []string
+	for _, c := range in.Causes[1:] {
+		if code := plain(c.Code); c.Code != main.Code && !slices.Contains(codes, code) {
+			codes = append(codes, code)
+		}
+	}
+	if codes != nil {
+		notes = append(notes, "also "+strings.Join(codes, ", "))
+	}
+	if notes != nil {
+		line += " [" + strings.Join(notes, "; ") + "]"
+	}
+	return line
+}
+
+// A repeated failure is one kind of failure on one machine.
+type repeated struct {
+	last  *node.Event
+	times int
+	since time.Time
+}
+
+// failures returns each kind of failure on each machine, by the last time that it happened.
+func failures(all []node.Event) (found []repeated) {
 	kind := func(e node.Event) [3]string { return [3]string{e.Machine, e.Type, e.Name} }
 	seen := map[[3]string][]int{}
 	for i, e := range all {
@@ -158,15 +267,9 @@ func failures(all []node.Event, zone *time.Location, width int) (lines []string)
 		}
 	}
 	for i, e := range all {
-		at := seen[kind(e)]
-		if len(at) == 0 || at[len(at)-1] != i {
-			continue
+		if at := seen[kind(e)]; len(at) > 0 && at[len(at)-1] == i {
+			found = append(found, repeated{&all[i], len(at), all[at[0]].Time})
 		}
-		line := journalLine(e, zone, width)
-		if len(at) > 1 {
-			line += fmt.Sprintf(" [%d times since %s]", len(at), all[at[0]].Time.In(zone).Format(time.DateTime))
-		}
-		lines = append(lines, line)
 	}
-	return lines
+	return found
 }

@@ -3,7 +3,6 @@ package diagnosis
 import (
 	"log/slog"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +20,7 @@ type Reporter struct {
 	wasReady  bool
 	doubt     Since // since when too few voters answer, though a leader is known
 	young     youngProblems
+	open      []*openProblem // oldest first
 }
 
 // Begin must be called before the first Round, and after each restart of the node.
@@ -31,12 +31,18 @@ func (r *Reporter) Begin() {
 
 // Round reports the status now, which has the facts f. It leaves out problems that may pass quickly.
 func (r *Reporter) Round(f Facts, now Status) {
+	blind := now.blind()
 	var begun []problem.Problem
 	now.Problems, begun = r.young.lasting(r.lasting(now, f.Leaderless), f.transient, f.Now)
 	for _, p := range begun {
 		r.Log.Info(p.What, "problem", p.Code)
 	}
-	r.Report(now)
+	r.report(f, now, blind)
+}
+
+// blind reports whether the node cannot judge the cluster. Its status then leaves out most problems of it.
+func (s *Status) blind() bool {
+	return s.Phase != Running || !s.Quorum || slices.ContainsFunc(s.Problems, withCode("no-quorum"))
 }
 
 // doubtFor is how long a majority must be unreachable, while raft still knows a leader, before
@@ -63,7 +69,9 @@ func (r *Reporter) lasting(now Status, leaderless time.Duration) []problem.Probl
 }
 
 // Report adds an event for each change since the last status that it got.
-func (r *Reporter) Report(now Status) {
+func (r *Reporter) Report(now Status) { r.report(Facts{}, now, now.blind()) }
+
+func (r *Reporter) report(f Facts, now Status, blind bool) {
 	was := r.was
 	r.was = now
 	if was.Quorum && !now.Quorum && now.Phase == Running {
@@ -82,28 +90,8 @@ func (r *Reporter) Report(now Status) {
 		}
 		r.wasReady = true
 	}
-	before := byCode(was.Problems)
-	for _, p := range now.Problems {
-		if old, ok := before[p.Code]; !ok || p.What != old.What && strings.HasPrefix(p.Code, "voter-") { // the missing voters have changed, and the cluster may survive no further failure
-			r.Log.Warn(p.What, "problem", p.Code, "why", p.Why, "do", p.Do)
-			r.Events.Add(events.Event{Type: "problem", Name: p.Code, Text: p.String(), Problem: &p})
-		}
-	}
-	after := byCode(now.Problems)
-	for _, p := range was.Problems {
-		if _, ok := after[p.Code]; !ok {
-			r.Log.Info("problem solved", "problem", p.Code)
-			r.Events.Add(events.Event{Type: "problem_solved", Name: p.Code, Text: "no longer: " + p.What})
-		}
-	}
-}
-
-func byCode(ps []problem.Problem) map[string]problem.Problem {
-	m := make(map[string]problem.Problem, len(ps))
-	for _, p := range ps {
-		m[p.Code] = p
-	}
-	return m
+	r.tell(f, now)
+	r.solve(f, now, blind)
 }
 
 // transientGrace is how long a problem with other nodes must last before it causes a warning and an

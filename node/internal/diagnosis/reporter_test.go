@@ -87,7 +87,7 @@ func TestPassing(t *testing.T) {
 }
 
 // The second of five voters that goes is told as the first was: no further one may. What
-// stays as it is, or only has another text, is told once.
+// stays as it is, is told once.
 func TestTellOfEachVoter(t *testing.T) {
 	r := &Reporter{Events: events.NewLog(), Log: slog.New(slog.DiscardHandler)}
 	for _, what := range []string{"1 of 5 voters not there: n4", "1 of 5 voters not there: n4", "2 of 5 voters not there: n4, n5"} {
@@ -98,7 +98,7 @@ func TestTellOfEachVoter(t *testing.T) {
 	for e := range r.Events.Stream(t.Context(), events.Options{Backlog: true}) {
 		got = append(got, e.Name)
 	}
-	if want := "[voter-missing seed-silent voter-missing]"; fmt.Sprint(got) != want {
+	if want := "[voter-missing seed-silent voter-missing seed-silent]"; fmt.Sprint(got) != want {
 		t.Errorf("told %v, want %s", got, want)
 	}
 }

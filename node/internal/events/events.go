@@ -32,7 +32,11 @@ type Event struct {
 	Machine string    `json:"machine,omitempty"`
 
 	Problem *problem.Problem `json:"problem,omitempty"` // the Problem behind Text, for the status page and for reports
+	About   []string         `json:"about,omitempty"`   // the other machines that the problems with that code name now
 }
+
+// AboutMost is the most names in Event.About.
+const AboutMost = 8
 
 // Options has the fields of node.EventOptions, which documents them.
 type Options struct {

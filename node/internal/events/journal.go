@@ -95,7 +95,18 @@ func crash(last record, now JournalConfig) string {
 	if now.Alive.After(last.Time) {
 		last.Time = now.Alive
 	}
-	return "the node did not stop in order: " + how + "; it still ran at " + last.Time.Format(time.RFC3339)
+	return "the node did not stop in order: " + how + stillRan + last.Time.Format(time.RFC3339)
+}
+
+const stillRan = "; it still ran at "
+
+// LastAlive returns when the node last surely ran before the event "crashed". Of other events it returns the time.
+func (e Event) LastAlive() time.Time {
+	_, text, _ := strings.Cut(e.Text, stillRan)
+	if at, err := time.Parse(time.RFC3339, text); e.Type == "crashed" && err == nil && at.Before(e.Time) {
+		return at
+	}
+	return e.Time
 }
 
 // UnknownBoot is JournalConfig.Boot on a system that does not tell its boots apart.

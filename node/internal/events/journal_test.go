@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -185,7 +186,7 @@ func TestJournalFormat(t *testing.T) {
 		t.Errorf("it is written as\n%s", got)
 	}
 	got := decode(scan([]byte(golden)))
-	if len(got) != 2 || got[0] != want[0] || *got[1].Problem != p || got[1].Text != p.String() {
+	if len(got) != 2 || !reflect.DeepEqual(got[0], want[0]) || *got[1].Problem != p || got[1].Text != p.String() {
 		t.Errorf("it is read as %+v", got)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+	"sync"
+	"syscall"
 
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/events"
@@ -19,7 +21,7 @@ var ownText = append(strings.Fields(`
 	leader_changed quorum_lost quorum_restored problem_solved snapshot_taken snapshot_copied restoring restored cert_renewed
 	address_changed secret_changed socket_reopened files_changed
 	pledged member_started member aborted released joining entered expelled removed blocked unblocked served other_data
-	invited invitation_used invitation_refused paired taking_over took_over
+	invited invitation_used invitation_refused paired taking_over took_over healed
 	member_admitted member_promoted member_removed leader_moved voters_changed
 	leadership_acquired leadership_released leadership_lost session_lost consumer_lost ttl_short
 	item_failed item_dead item_stuck item_broken item_timed_out message_failed message_rejected message_stuck
@@ -35,13 +37,39 @@ var ownWhy = strings.Fields(`
 	voter-cut-off voter-missing voters-missing voters-even voters-few voters-differ
 	cluster-lost cluster-replaced data-lost data-other disk-copied disk-old gossip-conflict gossip-dead gossip-udp
 	id-twice node-twice quorum-missing seed-dates seed-other-secret seed-silent seed-version state-damaged
-	state-write taken-over two-clusters`)
+	state-write taken-over two-clusters
+	healed healing heal-waits history-differs snapshot-same-disk
+	app-cert-expired app-cert-expires-soon app-cert-not-yet-valid`)
+
+// errnos are the system's texts for its errors, the longest first.
+var errnos = sync.OnceValue(func() (all []string) {
+	for n := syscall.Errno(1); n < 256; n++ {
+		if text := n.Error(); !strings.HasPrefix(text, "errno ") {
+			all = append(all, strings.ToLower(text))
+		}
+	}
+	slices.SortStableFunc(all, func(a, b string) int { return len(b) - len(a) })
+	return all
+})
+
+// errnosIn returns the errors of the system that a text quotes, such as "no space left on device". They are often
+// the whole cause. The result is made from the system's list, so nothing else of the text gets into it.
+func errnosIn(text string) string {
+	var found []string
+	text = strings.ToLower(text)
+	for _, errno := range errnos() {
+		if strings.Contains(text, errno) {
+			found, text = append(found, errno), strings.ReplaceAll(text, errno, "\n")
+		}
+	}
+	return strings.Join(found, ", ")
+}
 
 // Problems returns what an archive may say of the problems. The advice stays out: docs/problems.md has it.
 func Problems(all []problem.Problem) []problem.Problem {
 	allowed := []problem.Problem{}
 	for _, p := range all {
-		a := problem.Problem{Code: p.Code, What: p.What}
+		a := problem.Problem{Code: p.Code, What: p.What, Why: errnosIn(p.Why)}
 		if slices.Contains(ownWhy, p.Code) {
 			a.Why = p.Why
 		}
@@ -52,12 +80,15 @@ func Problems(all []problem.Problem) []problem.Problem {
 
 // allowed returns what an archive may say of an event.
 func allowed(e events.Event) events.Event {
-	a := events.Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Fence: e.Fence, By: e.By}
+	a := events.Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Fence: e.Fence, By: e.By, About: e.About, Error: errnosIn(e.Error)}
 	switch {
 	case e.Problem != nil:
 		a.Text = Problems([]problem.Problem{*e.Problem})[0].String()
 	case slices.Contains(ownText, e.Type):
 		a.Text = e.Text
+	}
+	if a.Text == "" && a.Error == "" {
+		a.Error = errnosIn(e.Text)
 	}
 	return a
 }

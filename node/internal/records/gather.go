@@ -22,6 +22,7 @@ import (
 	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/incident"
 )
 
 const (
@@ -66,7 +67,7 @@ func (r *Reports) Serve(ctx context.Context, request []byte) []byte {
 	switch err := json.Unmarshal(request, &a); {
 	case err != nil:
 	case a.Part:
-		return r.part(ctx)
+		return r.part(ctx, sources)
 	case a.Change != nil:
 		r.Core.Events.Add(core.Changed(a.Change.By, a.Change.Text, a.Change.Name, nil))
 	case a.Journal != nil:
@@ -165,8 +166,8 @@ func whyMissing(err error, at netip.AddrPort) string {
 
 const damaged = "its answer cannot be read"
 
-// Journal returns the events from that time on, of this machine or of all.
-func (r *Reports) Journal(ctx context.Context, since time.Time, ofAll bool) (all []events.Event, missing []Missing) {
+// Journal returns the events from that time on, of this machine or of all, and their incidents.
+func (r *Reports) Journal(ctx context.Context, since time.Time, ofAll bool) (all []events.Event, found []incident.Incident, missing []Missing) {
 	machines := r.machines()
 	if !ofAll {
 		machines = slices.DeleteFunc(machines, func(m *machine) bool { return !m.self })
@@ -182,7 +183,7 @@ func (r *Reports) Journal(ctx context.Context, since time.Time, ofAll bool) (all
 		}
 		journals = append(journals, called(m.name, j.Events))
 	}
-	return merge(journals), missing
+	return merge(journals), incident.Find(journals), missing
 }
 
 // called gives the events their machine's present name.

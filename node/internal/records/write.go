@@ -20,8 +20,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/version"
 	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/events"
 )
 
 // An archive is a zip file. It has an index, and a directory for each machine that has answered.
@@ -32,6 +35,8 @@ const (
 	statusName   = "status.json"
 	journalName  = "journal.jsonl"
 	versionsName = "versions.json"
+	configName   = "config.json"
+	diskName     = "disk.json"
 	troubleName  = "trouble.txt" // the files that the machine could not make, one a line
 )
 
@@ -52,6 +57,7 @@ type entry struct {
 type versions struct {
 	Time    time.Time `json:"time"` // by this machine's clock
 	Quorate string    `json:"quorate"`
+	Version string    `json:"version"` // of the program; a file without it has that in Quorate
 	Program string    `json:"program"`
 	Go      string    `json:"go"`
 	System  string    `json:"system"`
@@ -70,7 +76,7 @@ var sources = []source{
 		return indented(r.Status())
 	}},
 	{journalName, (*Reports).journal},
-	{"config.json", func(r *Reports, _ context.Context) ([]byte, error) { return indented(r.Config) }},
+	{configName, func(r *Reports, _ context.Context) ([]byte, error) { return indented(r.Config) }},
 	{versionsName, func(*Reports, context.Context) ([]byte, error) { return indented(ownVersions()) }},
 	{"metrics.txt", (*Reports).metrics},
 	{"goroutines.txt", func(*Reports, context.Context) ([]byte, error) {
@@ -78,7 +84,7 @@ var sources = []source{
 		return stacks(text), err
 	}},
 	{"heap.pprof", func(*Reports, context.Context) ([]byte, error) { return profile("heap", 0) }}, // calls and sizes, no contents
-	{"disk.json", (*Reports).disks},
+	{diskName, func(r *Reports, _ context.Context) ([]byte, error) { return disks(r.Core.Dir) }},
 }
 
 func indented(v any) ([]byte, error) {
@@ -96,17 +102,21 @@ func (r *Reports) journal(ctx context.Context) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, ownWait*2/3) // if the disk hangs, the events in memory still go in
 	defer cancel()
 	all, err := r.Core.Journal.Read(ctx, time.Time{})
+	return journalText(all), err
+}
+
+func journalText(all []events.Event) []byte {
 	var b bytes.Buffer
 	lines := json.NewEncoder(&b)
 	for _, e := range all {
 		lines.Encode(allowed(e))
 	}
-	return b.Bytes(), err
+	return b.Bytes()
 }
 
 // ownVersions leaves out the settings of the build, since linker flags may hold secrets.
 func ownVersions() versions {
-	v := versions{Time: time.Now(), Quorate: diagnosis.BuildVersion(), Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH, CPUs: runtime.GOMAXPROCS(0)}
+	v := versions{Time: time.Now(), Quorate: version.Quorate, Version: diagnosis.BuildVersion(), Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH, CPUs: runtime.GOMAXPROCS(0)}
 	if build, ok := debug.ReadBuildInfo(); ok {
 		v.Program = build.Path + " " + build.Main.Version
 	}
@@ -132,21 +142,21 @@ type body struct{ bytes.Buffer }
 func (*body) Header() http.Header { return http.Header{} }
 func (*body) WriteHeader(int)     {}
 
-func (r *Reports) disks(context.Context) ([]byte, error) {
+func disks(d datadir.Dir) ([]byte, error) {
 	disks := map[string]any{}
-	for name, dir := range map[string]string{"data_dir": r.Core.Dir.Path, "wal_dir": r.Core.Dir.WAL, "files_dir": r.Core.Dir.FilesAt} {
+	for name, dir := range map[string]string{"data_dir": d.Path, "wal_dir": d.WAL, "files_dir": d.FilesAt} {
 		if f, err := disk.Look(dir); err == nil {
 			disks[name] = map[string]int64{"bytes": f.Size, "free_bytes": f.Bytes, "inodes": f.Inodes, "free_inodes": min(f.Files, f.Inodes)}
 		}
 	}
-	sizes, err := r.Core.Dir.Sizes()
+	sizes, err := d.Sizes()
 	disks["bytes_in_data_dir"] = sizes
 	text, _ := indented(disks)
 	return text, err
 }
 
 // part returns this machine's files as a zip file. It does not wait for them longer than ctx lasts.
-func (r *Reports) part(ctx context.Context) []byte {
+func (r *Reports) part(ctx context.Context, sources []source) []byte {
 	made, errs := make([][]byte, len(sources)), make([]error, len(sources))
 	var making sync.WaitGroup
 	for i, s := range sources {
@@ -187,7 +197,11 @@ var notInPaths = regexp.MustCompile(`[^A-Za-z0-9_-]+`)
 // Write asks all machines for their parts, and writes the archive.
 func (r *Reports) Write(ctx context.Context, w io.Writer) error {
 	in := index{Format: format, Time: time.Now(), Cluster: r.Core.Config().ClusterName()}
-	machines := r.askAll(ctx, r.machines(), ask{Part: true})
+	return pack(ctx, w, in, r.askAll(ctx, r.machines(), ask{Part: true}))
+}
+
+// pack writes the archive that has the machines' answers.
+func pack(ctx context.Context, w io.Writer, in index, machines []*machine) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

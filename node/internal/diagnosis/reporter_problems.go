@@ -1,0 +1,154 @@
+package diagnosis
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/incident"
+)
+
+// An openProblem is a code that was told, and is not solved yet.
+type openProblem struct {
+	code   string
+	ofPart bool              // a part of the node reports it, whatever the cluster does
+	shown  []problem.Problem // with that code, when it was last shown
+	about  []string          // the other machines that those name
+	gists  []string          // of the last causes that were told
+	toldAt time.Time
+}
+
+// A text may change all the time, as when it quotes a command. After causesQuick causes, the next one of that code
+// is told only after causePause.
+const (
+	causesQuick = 16
+	causePause  = 10 * time.Minute
+)
+
+// tell adds an event for each new problem, and for each new cause of an open one.
+func (r *Reporter) tell(f Facts, now Status) {
+	for i, first := range now.Problems {
+		other := func(p problem.Problem) bool { return p.Code != first.Code }
+		if slices.ContainsFunc(now.Problems[:i], withCode(first.Code)) {
+			continue
+		}
+		at := slices.IndexFunc(r.open, func(o *openProblem) bool { return o.code == first.Code })
+		if at < 0 {
+			ofPart := slices.Contains(f.Urgent, first) || slices.Contains(f.Minor, first)
+			at, r.open = len(r.open), append(r.open, &openProblem{code: first.Code, ofPart: ofPart})
+		}
+		o, shown := r.open[at], slices.DeleteFunc(slices.Clone(now.Problems), other)
+		if slices.Equal(shown, o.shown) {
+			continue
+		}
+		about := now.namedIn(shown)
+		// If the missing voters have changed, the cluster may survive no further failure.
+		if o.shown != nil && incident.OfOthers(o.code) && (!slices.Equal(about, o.about) || strings.HasPrefix(o.code, "voter-") && first.What != o.shown[0].What) {
+			o.gists = nil
+		}
+		o.shown, o.about = shown, about
+		for _, p := range shown {
+			if o.isNew(p) {
+				r.Log.Warn(p.What, "problem", p.Code, "why", p.Why, "do", p.Do)
+				r.Events.Add(events.Event{Type: "problem", Name: p.Code, Text: p.String(), Problem: &p, About: about})
+			}
+		}
+	}
+}
+
+func withCode(code string) func(problem.Problem) bool {
+	return func(p problem.Problem) bool { return p.Code == code }
+}
+
+// isNew reports whether p has a cause that must be told, and then counts it as told.
+func (o *openProblem) isNew(p problem.Problem) bool {
+	gist := incident.Gist(p.What + ": " + p.Why)
+	if slices.Contains(o.gists, gist) || len(o.gists) == causesQuick && time.Since(o.toldAt) < causePause {
+		return false
+	}
+	o.gists, o.toldAt = append(o.gists[max(0, len(o.gists)-causesQuick+1):], gist), time.Now()
+	return true
+}
+
+var (
+	counts = regexp.MustCompile(`\b\d+ of \d+\b`)                       // a machine may be called 1
+	placed = regexp.MustCompile(`([^\s,:]+) \(\[?[0-9a-f.:]+\]?:\d+\)`) // a served machine that is gone is on no list
+)
+
+// namedIn returns the other machines that the problems name, sorted. It reads Why only if What names none.
+func (s *Status) namedIn(ps []problem.Problem) (names []string) {
+	for _, p := range ps {
+		for _, text := range []string{p.What, p.Why} {
+			had := len(names)
+			text = counts.ReplaceAllString(text, "")
+			for _, m := range s.Members {
+				if !m.Self && (incident.Names(text, Called(m)) || incident.Names(text, m.Address)) {
+					names = append(names, Called(m))
+				}
+			}
+			if p.Code == "served-missing" {
+				for _, found := range placed.FindAllStringSubmatch(text, -1) {
+					names = append(names, found[1])
+				}
+			}
+			if len(names) > had {
+				break
+			}
+		}
+	}
+	names = sortedOnce(names)
+	return names[:min(len(names), events.AboutMost)]
+}
+
+// solve adds an event for each open problem whose cause has gone. That a problem is no longer shown is not
+// enough: something worse may hide it. blind says that the node cannot judge the cluster now.
+func (r *Reporter) solve(f Facts, now Status, blind bool) {
+	var open []*openProblem
+	for i, o := range r.open {
+		if slices.ContainsFunc(now.Problems, withCode(o.code)) || now.Phase == Stopped || blind && !o.local(f) || o.replaced(now, r.open[i+1:]) {
+			open = append(open, o)
+			continue
+		}
+		r.Log.Info("problem solved", "problem", o.code)
+		r.Events.Add(events.Event{Type: "problem_solved", Name: o.code, Text: "no longer: " + o.shown[0].What})
+	}
+	r.open = open
+}
+
+// local reports whether the node can judge the problem without the cluster.
+func (o *openProblem) local(f Facts) bool {
+	return o.ofPart || o.code == "space-low" && f.Running || slices.Contains([]string{"clock-wrong", "cert-expired", "advertise", "state-write"}, o.code)
+}
+
+// worsening has rows of codes. The status shows a later one in the place of an earlier one, whose cause stays.
+var worsening = [][]string{
+	{"cert-expires-soon", "cert-expired", "cert-file"},
+	{"app-cert-expires-soon", "app-cert-expired"},
+	{"app-quota", "app-space"},
+	{"app-port", "app-waits", "app-moving"},
+	{"files-behind", "files-gone"},
+	{"no-quorum", "rpc-blocked"},
+	{"data-corrupt", "history-differs", "heal-waits", "healing"},
+}
+
+// replaced reports whether something worse stands in the place of the problem. later are the open problems that
+// began after it.
+func (o *openProblem) replaced(now Status, later []*openProblem) bool {
+	for _, row := range worsening {
+		if at := slices.Index(row, o.code); at >= 0 && slices.ContainsFunc(now.Problems, func(p problem.Problem) bool { return slices.Contains(row[at+1:], p.Code) }) {
+			return true
+		}
+	}
+	if !incident.OfOthers(o.code) {
+		return false
+	}
+	// A machine that was hard to reach is not well once it is silent, or has another such problem.
+	named := func(name string) bool { return slices.Contains(o.about, name) }
+	return slices.ContainsFunc(now.Members, func(m Member) bool { return m.Silent && m.Role != "" && named(Called(m)) }) ||
+		slices.ContainsFunc(later, func(l *openProblem) bool {
+			return incident.OfOthers(l.code) && slices.ContainsFunc(l.about, named) && slices.ContainsFunc(now.Problems, withCode(l.code))
+		})
+}

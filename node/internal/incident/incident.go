@@ -1,0 +1,181 @@
+// Package incident finds the incidents in the journals of a cluster's machines. It is pure, and stores nothing:
+// an incident is a reading of the events problem, problem_solved, stopped, crashed and started.
+//
+// One fault leaves many traces. A pulled cable gives its machine several problems, each other machine misses it,
+// and it misses all others. So each trace is first given to the machine that has the fault. Then the traces of
+// one machine are joined where they meet in time.
+package incident
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/node/internal/events"
+)
+
+// An Incident has the fields of node.Incident, which documents them.
+type Incident struct {
+	Machine    string
+	Start, End time.Time
+	Unseen     bool
+	Causes     []Cause
+}
+
+// A Cause has the fields of node.IncidentCause, which documents them.
+type Cause struct {
+	Time   time.Time
+	Code   string
+	Text   string
+	SeenBy string
+}
+
+const (
+	// near is how far apart two traces of one fault may be. A node takes that long to notice, and to recover.
+	near = 30 * time.Second
+
+	// A journal may come from anybody, so these bound time and memory.
+	spellsMost = 10_000 // of all machines; each has its share, from its newest events
+	causesMost = 32     // of one incident
+)
+
+// Find returns the incidents in the journals, by their start. Each journal is of one machine, oldest first.
+func Find(journals [][]events.Event) []Incident {
+	var all []*spell
+	for _, journal := range journals {
+		all = append(all, spellsOf(journal, spellsMost/len(journals))...)
+	}
+	return join(blame(all))
+}
+
+// blame gives each spell to the machines that have the fault.
+func blame(all []*spell) (blamed []spell) {
+	against, down := map[string][]*spell{}, map[string][]*spell{}
+	for _, s := range all {
+		if familyOf(s.code) == "" {
+			against[s.on] = append(against[s.on], s)
+		}
+		if s.code == "" {
+			down[s.on] = append(down[s.on], s)
+		}
+	}
+	for _, s := range all {
+		machines := []string{s.on}
+		switch {
+		case s.on != s.by:
+			// A machine that is cut off misses all others. So the word of more machines counts.
+			if voices(against[s.by], s.within) > voices(against[s.on], s.meets) {
+				machines[0] = s.by
+			}
+		case familyOf(s.code) == "" && s.waitsFor(down):
+			machines = s.named
+		}
+		for _, on := range machines {
+			blamed = append(blamed, *s)
+			blamed[len(blamed)-1].on = on
+		}
+	}
+	return blamed
+}
+
+// voices counts the machines that have told such a spell. The spells of one machine follow each other in all.
+func voices(all []*spell, such func(*spell) bool) (n int) {
+	var last *spell
+	for _, s := range all {
+		if (last == nil || last.by != s.by) && such(s) {
+			n, last = n+1, s
+		}
+	}
+	return n
+}
+
+func (s *spell) meets(o *spell) bool {
+	return s.from.Sub(o.to) <= near && o.from.Sub(s.to) <= near
+}
+
+func (s *spell) within(o *spell) bool {
+	return o.from.Sub(s.from) <= near && s.to.Sub(o.to) <= near
+}
+
+// waitsFor reports whether the spell only follows from the downtime of others: all machines that it names did
+// not run when it began, as their own journals show, and it ended when one of them was back.
+func (s *spell) waitsFor(down map[string][]*spell) (ends bool) {
+	for _, name := range s.named {
+		at := slices.IndexFunc(down[name], func(d *spell) bool { return !d.alive.After(s.from) && !d.to.Before(s.from) })
+		if at < 0 {
+			return false
+		}
+		ends = ends || down[name][at].to.Sub(s.to).Abs() <= near
+	}
+	return ends
+}
+
+// join makes one incident of the spells of one machine and family that meet.
+func join(all []spell) []Incident {
+	slices.SortStableFunc(all, func(a, b spell) int { return a.from.Compare(b.from) })
+	type group struct {
+		spells       []spell
+		earliest, to time.Time
+	}
+	var groups []*group
+	last := map[[2]string]*group{}
+	for _, s := range all {
+		key := [2]string{s.on, familyOf(s.code)}
+		g := last[key]
+		if g == nil || s.from.Sub(g.to) > near {
+			next := &group{to: s.to}
+			if g != nil {
+				next.earliest = g.to
+			}
+			g, last[key], groups = next, next, append(groups, next)
+		}
+		if g.spells = append(g.spells, s); s.to.After(g.to) {
+			g.to = s.to
+		}
+	}
+	found := []Incident{}
+	for _, g := range groups {
+		if !slices.ContainsFunc(g.spells, func(s spell) bool { return !s.orderly || s.to.Sub(s.from) > near }) {
+			continue // a restart is no incident
+		}
+		first := g.spells[0]
+		in := Incident{Machine: first.on, Start: first.from, Causes: causesOf(g.spells)}
+		if first.code == "" && first.alive.Before(first.from) { // a crash that no other machine has seen
+			in.Start, in.Unseen = slices.MaxFunc([]time.Time{first.alive, g.earliest}, time.Time.Compare), true
+		}
+		if g.to != never {
+			in.End = g.to
+		}
+		found = append(found, in)
+	}
+	slices.SortStableFunc(found, func(a, b Incident) int { return a.Start.Compare(b.Start) })
+	return found
+}
+
+// causesOf returns each cause once. The first is what the machine itself has said for the longest time: the
+// first text of a problem is often a guess.
+func causesOf(spells []spell) []Cause {
+	var all []cause
+	for _, s := range spells {
+		all = append(all, s.causes...)
+	}
+	rank := func(c cause) int {
+		if c.SeenBy == spells[0].on {
+			return 1
+		}
+		return 0
+	}
+	main := slices.MaxFunc(all, func(a, b cause) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.stood, b.stood)) })
+	slices.SortStableFunc(all, func(a, b cause) int { return a.Time.Compare(b.Time) })
+	var causes []Cause
+	seen := map[[2]string]bool{}
+	for _, c := range slices.Insert(all, 0, main) {
+		if key := [2]string{c.Code, Gist(c.Text)}; !seen[key] {
+			seen[key], causes = true, append(causes, c.Cause)
+		}
+		if len(causes) == causesMost {
+			break
+		}
+	}
+	return causes
+}
