@@ -56,7 +56,7 @@ const doubtFor = 1500 * time.Millisecond
 func (r *Reporter) lasting(now Status, leaderless time.Duration) []problem.Problem {
 	isQuorum := func(p problem.Problem) bool { return p.Code == "no-quorum" }
 	lacks := slices.ContainsFunc(now.Problems, isQuorum)
-	r.doubt.Note(lacks && now.Quorum)
+	r.doubt.Note(lacks && (now.Quorum || leaderless == 0)) // a learner never gives up its leader, and a served node has none
 	reported := slices.IndexFunc(r.was.Problems, isQuorum)
 	if !lacks && reported >= 0 && !now.Quorum && leaderless > 0 {
 		// Status shows no problem at the start of an election. The reported problem is not solved by that.

@@ -120,7 +120,7 @@ func (r *Reporter) solve(f Facts, now Status, blind bool) {
 
 // local reports whether the node can judge the problem without the cluster.
 func (o *openProblem) local(f Facts) bool {
-	return o.ofPart || o.code == "space-low" && f.Running || slices.Contains([]string{"clock-wrong", "cert-expired", "advertise", "state-write"}, o.code)
+	return o.ofPart || o.code == "space-low" && f.Running || slices.Contains([]string{"clock-wrong", "cert-expired", "advertise", "state-write", "callback-hung", "starved"}, o.code)
 }
 
 // worsening has rows of codes. The status shows a later one in the place of an earlier one, whose cause stays.
@@ -130,6 +130,7 @@ var worsening = [][]string{
 	{"app-quota", "app-space"},
 	{"app-port", "app-waits", "app-moving"},
 	{"files-behind", "files-gone"},
+	{"member-slow", "starved"},
 	{"no-quorum", "rpc-blocked"},
 	{"data-corrupt", "history-differs", "heal-waits", "healing"},
 }

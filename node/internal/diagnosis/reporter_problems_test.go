@@ -96,3 +96,16 @@ func TestEndlessCauses(t *testing.T) {
 		}
 	})
 }
+
+// A learner goes on knowing a leader that hangs. That it has no quorum must get into the journal all the same.
+func TestLearnerTellsOfNoQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r Reporter
+		for _, want := range []int{0, 1} {
+			if got := r.lasting(Status{Problems: []problem.Problem{{Code: "no-quorum"}}}, 0); len(got) != want {
+				t.Errorf("it tells %v, want %d", got, want)
+			}
+			time.Sleep(doubtFor)
+		}
+	})
+}

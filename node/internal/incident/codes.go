@@ -16,13 +16,20 @@ func OfOthers(code string) bool {
 	return slices.ContainsFunc(witnessed, func(begin string) bool { return strings.HasPrefix(code, begin) })
 }
 
+// The fault of one machine gives others these problems: their writes wait, or they apply for its place. Those in
+// doubtful are just as often a fault of the machine that has them.
+var (
+	following = strings.Fields("overloaded applies copying copy-silent files-copies")
+	doubtful  = strings.Fields("no-quorum member-slow")
+)
+
 // Some problems may stand for weeks while the machine works. They must not swallow the outages of that time,
 // so they are incidents of their own. These are the beginnings of their codes. The codes that share a beginning
 // in related have one cause.
 var (
 	related = strings.Fields("cert- app-cert- snapshot-copy-")
 	alone   = strings.Fields(`app- zookeeper- name- join- voters-even voters-few voters-differ database-differs snapshot-same-disk
-		ttl-lengthened clock-wrong no-redirect proxy changes-set-aside guard-gone files-gone files-copies healed`)
+		ttl-lengthened clock-wrong no-redirect proxy changes-set-aside guard-gone files-gone files-copies healed callback-hung`)
 )
 
 // familyOf returns "" for the problems of an outage, which are one incident if they meet on a machine.
@@ -40,8 +47,13 @@ func familyOf(code string) string {
 // figure matches an IPv4 address, or else a word that begins with a digit.
 var figure = regexp.MustCompile(`\b(\d+\.\d+\.\d+\.\d+)\b|\b\d[\w.]*`)
 
-// Gist returns the text without its counts, ages and ports. Texts with one gist tell the same cause.
-func Gist(text string) string { return figure.ReplaceAllString(text, "$1") }
+// Gist returns the words of the text, without counts, ages and ports, and sorted: a text may list machines in
+// any order. Texts with one gist tell the same cause.
+func Gist(text string) string {
+	words := strings.FieldsFunc(figure.ReplaceAllString(text, "$1"), func(r rune) bool { return strings.ContainsRune(" ,:;()", r) })
+	slices.Sort(words)
+	return strings.Join(slices.Compact(words), " ")
+}
 
 // Names reports whether the text has that name or address as a whole word.
 func Names(text, name string) bool {

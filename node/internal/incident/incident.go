@@ -3,7 +3,7 @@
 //
 // One fault leaves many traces. A pulled cable gives its machine several problems, each other machine misses it,
 // and it misses all others. So each trace is first given to the machine that has the fault. Then the traces of
-// one machine are joined where they meet in time.
+// one machine are joined where they meet in time. What that fault has done to other machines is added last.
 package incident
 
 import (
@@ -33,6 +33,8 @@ type Cause struct {
 const (
 	// near is how far apart two traces of one fault may be. A node takes that long to notice, and to recover.
 	near = 30 * time.Second
+	// election is how long the loss of a leader may trouble the other machines.
+	election = 15 * time.Second
 
 	// A journal may come from anybody, so these bound time and memory.
 	spellsMost = 10_000 // of all machines; each has its share, from its newest events
@@ -110,13 +112,45 @@ func (s *spell) waitsFor(down map[string][]*spell) (ends bool) {
 	return ends
 }
 
+// A group is the spells of one incident. The first is on its machine, and has its start.
+type group struct {
+	spells   []spell
+	earliest time.Time // the end of the group before it
+	to       time.Time
+	outage   bool // one of its own spells is a fault for sure
+}
+
+// follows reports whether the group has only what the outage of another machine has caused.
+func (g *group) follows(outage *group) bool {
+	first := outage.spells[0]
+	if !outage.outage || first.on == g.spells[0].on || g.spells[0].from.Sub(first.from).Abs() > near || g.to.Sub(outage.to) > near {
+		return false
+	}
+	waited := func(s spell) bool { return s.by == g.spells[0].on && !OfOthers(s.code) }
+	return !slices.ContainsFunc(g.spells, func(s spell) bool { return slices.Contains(doubtful, s.code) && s.to.Sub(s.from) > election }) ||
+		slices.ContainsFunc(outage.spells, waited)
+}
+
+// fold gives the groups that only follow from an outage to that outage.
+func fold(all []*group) (left []*group) {
+	for _, g := range all {
+		mere := !slices.ContainsFunc(g.spells, func(s spell) bool { return !s.mayFollow() })
+		if at := slices.IndexFunc(all, func(o *group) bool { return mere && g.follows(o) }); at >= 0 {
+			all[at].spells = append(all[at].spells, g.spells...)
+		} else {
+			left = append(left, g)
+		}
+	}
+	return left
+}
+
+func (s *spell) mayFollow() bool {
+	return slices.Contains(following, s.code) || slices.Contains(doubtful, s.code)
+}
+
 // join makes one incident of the spells of one machine and family that meet.
 func join(all []spell) []Incident {
 	slices.SortStableFunc(all, func(a, b spell) int { return a.from.Compare(b.from) })
-	type group struct {
-		spells       []spell
-		earliest, to time.Time
-	}
 	var groups []*group
 	last := map[[2]string]*group{}
 	for _, s := range all {
@@ -129,12 +163,13 @@ func join(all []spell) []Incident {
 			}
 			g, last[key], groups = next, next, append(groups, next)
 		}
+		g.outage = g.outage || key[1] == "" && !s.mayFollow()
 		if g.spells = append(g.spells, s); s.to.After(g.to) {
 			g.to = s.to
 		}
 	}
 	found := []Incident{}
-	for _, g := range groups {
+	for _, g := range fold(groups) {
 		if !slices.ContainsFunc(g.spells, func(s spell) bool { return !s.orderly || s.to.Sub(s.from) > near }) {
 			continue // a restart is no incident
 		}

@@ -81,13 +81,17 @@ var stories = map[string][2]string{
 	"the voter of a pair": {`a 99 crashed 0; a 100 started; b 3 +no-quorum a; b 102 -no-quorum`, "a 3-102 crashed no-quorum"},
 	"an idle machine crashes later": {`a 999 crashed 0; a 999 started; b 100 +no-quorum a; b 200 -no-quorum`,
 		"a 0?-999 crashed; b 100-200 no-quorum"},
-	"a restart":        {`a 10 stopped; a 15 started`, ""},
-	"a long stop":      {`a 10 stopped; a 100 started`, "a 10-100 stopped"},
-	"it cannot start":  {`a 10 stopped; a 12 failed; a 14 failed`, "a 10- stopped stopped"},
-	"a full disk":      {`a 10 +space-low; a 50 +member-dead; a 50 failed; a 50 stopped; a 52 started; a 53 +space-low; a 90 -space-low`, "a 10-90 space-low member-dead stopped"},
-	"twice":            {`a 10 +space-low; a 20 -space-low; a 30 +space-low; a 40 -space-low; a 100 +space-low`, "a 10-40 space-low; a 100- space-low"},
-	"one that stands":  {`a 0 +voters-even; a 100 +space-low; a 120 -space-low; a 500 stopped; a 502 started; a 507 +voters-even`, "a 0- voters-even; a 100-120 space-low"},
-	"a clock set back": {`a 100 +space-low; a 5 -space-low`, "a 100-100 space-low"},
+	"writes wait for it": {`a 99 crashed 0; a 100 started; b 2 +member-slow; b 2 +overloaded; b 5 +no-quorum a; b 102 -no-quorum; b 102 -overloaded; b 102 -member-slow`,
+		"a 5-102 crashed member-slow overloaded no-quorum"},
+	"an election":           {`b 2 +no-quorum; b 4 -no-quorum; b 10 +voter-missing a; b 99 -voter-missing`, "a 10-99 voter-missing no-quorum"},
+	"a slow disk meanwhile": {`b 2 +member-slow; b 90 -member-slow; b 10 +voter-missing a; b 99 -voter-missing`, "b 2-90 member-slow; a 10-99 voter-missing"},
+	"a restart":             {`a 10 stopped; a 15 started`, ""},
+	"a long stop":           {`a 10 stopped; a 100 started`, "a 10-100 stopped"},
+	"it cannot start":       {`a 10 stopped; a 12 failed; a 14 failed`, "a 10- stopped stopped"},
+	"a full disk":           {`a 10 +space-low; a 50 +member-dead; a 50 failed; a 50 stopped; a 52 started; a 53 +space-low; a 90 -space-low`, "a 10-90 space-low member-dead stopped"},
+	"twice":                 {`a 10 +space-low; a 20 -space-low; a 30 +space-low; a 40 -space-low; a 100 +space-low`, "a 10-40 space-low; a 100- space-low"},
+	"one that stands":       {`a 0 +voters-even; a 100 +space-low; a 120 -space-low; a 500 stopped; a 502 started; a 507 +voters-even`, "a 0- voters-even; a 100-120 space-low"},
+	"a clock set back":      {`a 100 +space-low; a 5 -space-low`, "a 100-100 space-low"},
 }
 
 func TestFind(t *testing.T) {
@@ -114,6 +118,7 @@ func TestGist(t *testing.T) {
 		{"20 MiB free for 1m5.5s", "7 MiB free for 2h0m0s", true},
 		{"read 10.0.0.1:40112", "read 10.0.0.1:51000", true},
 		{"no answer from 10.0.0.1", "no answer from 10.0.0.2", false},
+		{"box1 (a), box2: b", "box2 (a), box1: b", true},
 		{"box1 is silent", "box2 is silent", false},
 	} {
 		if (Gist(tt.a) == Gist(tt.b)) != tt.same {

@@ -25,7 +25,7 @@ var ownText = append(strings.Fields(`
 	member_admitted member_promoted member_removed leader_moved voters_changed
 	leadership_acquired leadership_released leadership_lost session_lost consumer_lost ttl_short
 	item_failed item_dead item_stuck item_broken item_timed_out message_failed message_rejected message_stuck
-	run_failed setting_refused setting_failed`), events.OfHolds("_lost")...)
+	callback_hung run_failed setting_refused setting_failed`), events.OfHolds("_lost")...)
 
 // ownWhy has the codes of problems whose Why is in our own words, or in the system's. Others may quote
 // a command's output or an error of the program.
@@ -34,6 +34,7 @@ var ownWhy = strings.Fields(`
 	data-corrupt data-gone data-shared files-gone guard-gone leader-space-low leader-unreachable learner-missing
 	member-dead member-slow no-quorum no-redirect other-secret overloaded quota-exceeded reads-only restore-waits
 	rpc-blocked served-missing snapshot-failed snapshot-old socket-gone space-low ttl-lengthened unserved
+	callback-hung starved voter-no-member voter-stalled learner-no-member learner-cut-off learner-stalled
 	voter-cut-off voter-missing voters-missing voters-even voters-few voters-differ
 	cluster-lost cluster-replaced data-lost data-other disk-copied disk-old gossip-conflict gossip-dead gossip-udp
 	id-twice node-twice quorum-missing seed-dates seed-other-secret seed-silent seed-version state-damaged
