@@ -22,6 +22,9 @@ var (
 	// ending are the faults that end their victim's process for all their time.
 	ending = []string{"kill", "guarded kill", "stop", "power cut", "power cut of all"}
 
+	// unsteady faults come and go, so nodes may see them at times, and from either side.
+	unsteady = []string{"flap", "delay", "lose packets", "reset connections", "narrow link", "slow disk", "all disks slow"}
+
 	missed = []string{"voter-", "learner-", "served-missing", "seed-silent", "gossip-", "rpc-blocked"}
 
 	// telling has the beginnings of the codes that are a true cause of a fault.
@@ -40,7 +43,7 @@ var (
 //
 // It demands:
 //   - Each long fault appears, with a true cause. Only a fault that no node has noticed need not.
-//   - If it is the only fault at its time, it appears once, on its victim, and on no machine that it cannot harm.
+//   - If it is steady and the only fault at its time, it appears once, on its victim, and on no machine that it cannot harm.
 //   - No incident is without a fault, and none tells of a crash on a machine whose process never ended.
 //
 // It judges nothing if a clock was wrong, since the times of incidents are then wrong too.
@@ -58,16 +61,23 @@ func Incidents(h []history.Op) Verdict {
 		ended := func(o history.Op) bool {
 			return o.Kind == Fault && o.Item == "kill" && nodeOf(o.Name) == in.Name && o.Call <= in.Return
 		}
-		if len(all.felt(in.Call, in.Return, ToForget).harmful()) == 0 || slices.Contains(in.Items, "crashed") && !slices.ContainsFunc(h, ended) {
+		flipped := slices.ContainsFunc(all, func(c cause) bool { return c.Error == Flip && c.Call < in.Return }) // that may show at any later time
+		if !flipped && len(all.felt(in.Call, in.Return, ToForget).harmful()) == 0 || slices.Contains(in.Items, "crashed") && !slices.ContainsFunc(h, ended) {
 			v.broken("an incident has a fault of the plan", "%v", in)
 		}
 	}
 	for _, c := range all {
 		// Damage and the work of people may take a journal away, and that of the first boot may not exist yet.
 		lost := slices.ContainsFunc(all, func(o cause) bool { return o.is(Damage, Person, BrokenDisk) && o.calm > c.Call })
-		if !lost && c.Return-c.Call >= int64(ToReport) && (slices.Contains(ending, c.Error) || noticed(h, c)) {
+		if lost || c.Return-c.Call < int64(ToReport) {
+			continue
+		}
+		alone := !slices.ContainsFunc(all.harmful(), func(o cause) bool { return o.ID != c.ID && o.Call < c.Return && o.End() > c.Call })
+		plain := alone && !slices.Contains(unsteady, c.Error)
+		// Another fault may hold up a stop for most of its time. And a status shows what is too short for an event.
+		if slices.Contains(ending, c.Error) && (alone || c.Error != "stop") || noticed(h, c) && (plain || logged(h, c)) {
 			v.Counts["long faults that a report must tell"]++
-			v.tells(told, c, all)
+			v.tells(told, c, all, plain)
 		}
 	}
 	return *v
@@ -92,8 +102,15 @@ func noticed(h []history.Op, c cause) bool {
 	return false
 }
 
-// tells judges one long fault.
-func (v *Verdict) tells(told []history.Op, c cause, all causes) {
+// logged reports whether a node has had an event with a true cause, well after the fault began.
+func logged(h []history.Op, c cause) bool {
+	return slices.ContainsFunc(h, func(o history.Op) bool {
+		return o.Kind == Told && o.Call > c.Call+int64(ToNotice) && o.Call < c.Return && c.toldBy([]string{o.Name})
+	})
+}
+
+// tells judges one long fault. plain says that it is steady, and the only one at its time.
+func (v *Verdict) tells(told []history.Op, c cause, all causes, plain bool) {
 	// A crash that nobody has seen is dated from the last sign of life, until the next start.
 	during := slices.DeleteFunc(slices.Clone(told), func(in history.Op) bool { return in.Call > c.Return || in.Return < c.Call+int64(ToNotice) })
 	fitting := slices.DeleteFunc(slices.Clone(during), func(in history.Op) bool { return !c.toldBy(in.Items) })
@@ -101,8 +118,7 @@ func (v *Verdict) tells(told []history.Op, c cause, all causes) {
 		v.broken("a long fault is in the report, with a true cause", "%v, beside %v", c.Op, during)
 		return
 	}
-	others := slices.DeleteFunc(all.felt(c.Call, c.Return, ToNotice).harmful(), func(o cause) bool { return o.ID == c.ID })
-	if slices.ContainsFunc(others, func(o cause) bool { return o.Call < c.Return && o.End() > c.Call }) {
+	if !plain {
 		return
 	}
 	v.Counts["long faults that a report must tell once"]++

@@ -95,8 +95,9 @@ func (s *spell) meets(o *spell) bool {
 	return s.from.Sub(o.to) <= near && o.from.Sub(s.to) <= near
 }
 
+// within leaves less slack than meets: a fault just before or after does not discredit a witness.
 func (s *spell) within(o *spell) bool {
-	return o.from.Sub(s.from) <= near && s.to.Sub(o.to) <= near
+	return o.from.Sub(s.from) <= near/2 && s.to.Sub(o.to) <= near/2
 }
 
 // waitsFor reports whether the spell only follows from the downtime of others: all machines that it names did
@@ -137,6 +138,7 @@ func fold(all []*group) (left []*group) {
 		mere := !slices.ContainsFunc(g.spells, func(s spell) bool { return !s.mayFollow() })
 		if at := slices.IndexFunc(all, func(o *group) bool { return mere && g.follows(o) }); at >= 0 {
 			all[at].spells = append(all[at].spells, g.spells...)
+			all[at].to = slices.MaxFunc([]time.Time{all[at].to, g.to}, time.Time.Compare)
 		} else {
 			left = append(left, g)
 		}
