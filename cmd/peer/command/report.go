@@ -31,12 +31,13 @@ func reportCommand(o Options) *cli.Command {
 			"If no node answers, or with --data-dir, it reads the data directory of this machine\n" +
 			"instead. So it also works while the node does not start.\n\n" +
 			"The file holds no secret, no private key, no stored value, no text of a program's\n" +
-			"errors, and no configured command. It does hold names: of machines, users and\n" +
-			"processes, of locks, queues, settings and the like, and paths and addresses.",
+			"errors except the system's own words, and no configured command. It does hold names:\n" +
+			"of machines, users and processes, of locks, queues, settings and the like, and paths\n" +
+			"and addresses.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "write to `FILE`; - is stdout", DefaultText: "report-DATE-TIME.zip", TakesFile: true},
 			&cli.StringFlag{Name: "data-dir", Usage: "report on the stopped node in `DIR`, and ask no node", TakesFile: true},
-			&cli.StringFlag{Name: "config", Usage: "the node's configuration is `FILE`", DefaultText: defaultConfig + ", if it exists", TakesFile: true},
+			&cli.StringFlag{Name: "config", Usage: "the node's configuration is `FILE`, if it is not in its usual place", TakesFile: true},
 			timeoutFlag("give up after `D`", journalTimeout), socketFlag(o),
 		},
 	}, runReport,
