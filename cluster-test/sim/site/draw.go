@@ -55,7 +55,7 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 	for _, s := range p.Steps {
 		wanted = append(wanted, s.Kind)
 	}
-	judges := []string{app.Witness.Name, app.Members.Name, "progress", "advice", "data"} // as the only recipe, they mean none
+	judges := []string{app.Witness.Name, app.Members.Name, "progress", "advice", "data", "incidents"} // as the only recipe, they mean none
 	if err := cmp.Or(among("fault", wanted, names), among("recipe", slices.Concat(p.Recipes, p.Focus), slices.Concat(recipes, judges)), among("option", p.With, options)); err != nil || !p.Draw {
 		return p, err
 	}

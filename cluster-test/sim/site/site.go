@@ -98,6 +98,7 @@ func Play(w *kernel.World, p plan.Plan, dir string, debug bool) plan.Result {
 		s.boot()
 		s.inflictAll()
 		s.recover()
+		s.report()
 		s.settle()
 	}()
 	select {

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"hash/fnv"
+	"maps"
 	"slices"
 	"time"
 
@@ -56,6 +57,9 @@ func (s *site) verdict() plan.Result {
 	add("progress", judge.Progress(h))
 	add("advice", judge.Advice(h))
 	add("data", judge.Data(h))
+	incidents := judge.Incidents(h)
+	add("incidents", incidents)
+	maps.Copy(r.Counts, incidents.Counts)
 	slices.SortStableFunc(r.Violations, func(a, b plan.Violation) int { return cmp.Compare(a.At, b.At) })
 
 	sum := fnv.New64a()

@@ -75,6 +75,9 @@ func statusTable(s node.Status, now time.Time) string {
 		}
 		fmt.Fprintf(&b, "\netcd %s, %s used, on %s\n", s.Etcd.Version, used, s.Etcd.Socket)
 	}
+	if s.Quorate != "" {
+		fmt.Fprintf(&b, "\nquorate %s\n", plain(s.Quorate))
+	}
 	for _, m := range untold(s) {
 		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or look for the cause on that machine: peer status\n", called(m), at(m), silence(m, now))
 	}
