@@ -162,7 +162,7 @@ func (d *Driver) standsAside() bool {
 		return d.state.Healed.Within(time.Minute, time.Now())
 	}
 	_, leader := d.members()
-	return d.plan.Damage != "" && leader != 0 && !d.cfg.Own.Manual && d.state.Yields == nil && !d.plan.Overtaken && (d.plan.Damage != rules.DamageOld || d.view.Alone)
+	return d.plan.Damage != "" && d.plan.Damage != rules.DamageMissing && leader != 0 && !d.cfg.Own.Manual && d.state.Yields == nil && !d.plan.Overtaken && (d.plan.Damage != rules.DamageOld || d.view.Alone)
 }
 
 // compare takes part in the comparison that the leader's node has named, and draws the conclusions.

@@ -3,6 +3,7 @@ package embed
 import (
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap/zapcore"
 )
@@ -32,6 +33,8 @@ func (e *logWatch) Check(x zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Che
 		return ce.AddCore(x, e)
 	case "applySnapshot: opened snapshot backend":
 		e.renamed()
+	case "failed to publish local member to cluster through raft":
+		time.Sleep(10 * time.Millisecond) // etcd retries at once, and a leader that hands on refuses at once
 	case "restored lease store":
 		e.copied()
 	case "lost TCP streaming connection with remote peer":

@@ -87,8 +87,8 @@ func TestDamagedMemberHeals(t *testing.T) {
 	n := spoil(t, c, i, flipPrice)
 	votesAnew(n)
 	healed, _ := filepath.Glob(filepath.Join(c.Config(i).DataDir, "kept-*"))
-	if len(healed) != 1 {
-		t.Fatalf("kept: %q", healed)
+	if len(healed) != 1 || n.Status().Healed == nil {
+		t.Fatalf("kept: %q, healed at %v", healed, n.Status().Healed)
 	}
 
 	n = spoil(t, c, i, cutShort)

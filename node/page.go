@@ -30,7 +30,7 @@ func (n control) onPage(ctx context.Context) page.Node {
 	n.core.Refresh(ctx)
 	s, now := n.Status(), time.Now()
 	p := page.Node{
-		Name: s.Name, Cluster: s.Cluster, Problems: s.Problems, AlsoOn: map[Problem]string{},
+		Name: s.Name, Cluster: s.Cluster, Problems: s.Problems, Healed: s.Healed, AlsoOn: map[Problem]string{},
 		Members: page.Section{ID: "members", Title: "Members", Heads: []string{"Name", "State", "Role", "Safe to stop", "Address"}},
 	}
 	p.Verdict, p.Well, p.Outdated = verdict(s)

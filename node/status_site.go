@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 )
@@ -74,6 +75,9 @@ func (s *Status) addSite(f diagnosis.Facts, others []diagnosis.Machine) {
 		}
 	}
 	hung(f.Name, f.Hung)
+	if d := f.Driver; d != nil && d.State.Healed.Within(rules.HealsEvery, f.Now) {
+		s.Healed = new(time.Unix(d.State.Healed.At, 0).UTC())
+	}
 	for _, m := range others {
 		s.Others = append(s.Others, MachineProblems{ID: m.ID, Name: m.Name, Known: m.Digest != "", Problems: append([]Problem{}, m.Problems...), More: m.More})
 		hung(m.Name, m.Hung)

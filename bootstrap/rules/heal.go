@@ -14,6 +14,7 @@ const (
 	DamageFiles   = "files"   // its files fail their checks, or its log lacks entries that it has acknowledged
 	DamageDiffers = "differs" // a majority has other data
 	DamageOld     = "old"     // the others have seen later starts of this node
+	DamageMissing = "missing" // its directory is gone or another one; that never heals, since a disk may not be mounted
 )
 
 // HealsEvery is the least time between two healings of one machine, since its disk may be dying.
@@ -43,6 +44,8 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 	case !v.Checked || s.Cluster() == (Hash{}):
 	case oldDisk(why):
 		return DamageOld, why[0]
+	case why != nil && (why[0].Code == "data-lost" || why[0].Code == "data-other"):
+		return DamageMissing, why[0]
 	case why != nil || !s.Started:
 	case s.Differs || v.Odd && !v.Manual:
 		return DamageDiffers, Reason{Code: "data-differs"}
@@ -54,6 +57,12 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 
 // heal decides for a node with that damage.
 func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
+	if damage == DamageMissing {
+		if d.leader() == nil {
+			r.Cure = d.elsewhere(damage)
+		}
+		return Blocked, []Reason{r}
+	}
 	lead, obstacle := d.mayHeal(damage)
 	if obstacle != "" {
 		r.Cure = d.cure(damage, obstacle)
@@ -125,20 +134,24 @@ func (d *decision) cure(damage, obstacle string) string {
 	if d.leader() != nil {
 		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"
 	}
+	return "start the machines that are missing, and it heals by itself if the other voters are a majority; otherwise " + d.elsewhere(damage)
+}
+
+// elsewhere returns the way out if the other voters are no majority.
+func (d *decision) elsewhere(damage string) string {
 	var best *Answer
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.s.Cluster() && a.Damage == "" && (best == nil || a.end() > best.end()) {
 			best = a
 		}
 	}
-	const first = "start the machines that are missing, and it heals by itself if the other voters are a majority; otherwise "
 	switch {
 	case best != nil:
-		return first + "go on with the data that is left: peer take-over on " + cmp.Or(best.Name, best.ID)
-	case damage == DamageFiles:
-		return first + "see which machine has data: peer status there; if none has, restore a snapshot as \"All machines are lost\" in docs/operations.md says"
+		return "go on with the data that is left: peer take-over on " + cmp.Or(best.Name, best.ID)
+	case unreadable(damage):
+		return "see which machine has data: peer status there; if none has, restore a snapshot as \"All machines are lost\" in docs/operations.md says"
 	}
-	return first + "see which machine has data: peer status there; if all others are lost for good, go on with this data: peer take-over"
+	return "see which machine has data: peer status there; if all others are lost for good, go on with this data: peer take-over"
 }
 
 // renew returns the state with counters above all that a later state of its disk can have had. The node is then
@@ -188,3 +201,6 @@ func (g *governing) healer() Step {
 	}
 	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: "heals"}
 }
+
+// unreadable reports whether a node with that damage has no data to go on with.
+func unreadable(damage string) bool { return damage == DamageFiles || damage == DamageMissing }

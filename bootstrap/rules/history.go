@@ -71,7 +71,7 @@ func (d *decision) comparable(a *Answer) bool {
 
 // history stops a member whose log must not be served. It returns an empty Kind if the member may go on.
 func (d *decision) history() (Kind, []Reason) {
-	if !d.s.Member || d.v.Log == nil {
+	if !d.s.Member || d.v.Log == nil || d.plan.Damage == DamageMissing {
 		return "", nil
 	}
 	if y := cmp.Or(d.contradicted(), d.behind()); y != nil {

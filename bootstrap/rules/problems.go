@@ -389,13 +389,13 @@ var texts = map[string]func(Reason) problem.Problem{
 	},
 	"data-lost": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the member's directory is gone", Why: "state.json says that this node is a member; with an empty directory it would forget what it promised the others",
-			Do: "mount the directory, and also wal_dir if the log is kept there; set wal_dir as it was; or restore what is gone. If it is permanently lost: peer join --give-up-data; the node gets a copy of the data"}
+			Do: "mount the directory, and also wal_dir if the log is kept there; set wal_dir as it was; if it is lost for good, " + r.cure("get a copy of the data: peer join --give-up-data")}
 	},
 	"data-unknown": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the member's directory is not this node's", Why: "there is data, but state.json knows of no member", Do: "stop this node, run " + Reset + " and start it again: " + problem.AsNew}
 	},
 	"data-other": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the member's directory belongs to another node or cluster", Why: "its IDs are not those in state.json", Do: "mount the disk that belongs to this node; if it is lost: peer join --give-up-data, which keeps the present data under another name"}
+		return problem.Problem{What: "the member's directory belongs to another node or cluster", Why: "its IDs are not those in state.json", Do: "mount the disk that belongs to this node; if it is lost, " + r.cure("get a copy of the data: peer join --give-up-data, which keeps the present data under another name")}
 	},
 }
 

@@ -129,7 +129,7 @@ func (t *taking) hasCopy() *Reason {
 	blocked := t.blocked()
 	t.damaged, _ = t.damage(blocked)
 	switch {
-	case !t.s.Member || t.v.Data != DataWhole || t.damaged == DamageFiles:
+	case !t.s.Member || t.v.Data != DataWhole || unreadable(t.damaged):
 		r := t.about("take-over-no-copy")
 		if a := t.longest(); a != nil {
 			r = t.about("take-over-no-copy", a.ID)
@@ -144,7 +144,7 @@ func (t *taking) hasCopy() *Reason {
 // longest returns the other member of this cluster with the longest log, or nil.
 func (t *taking) longest() (best *Answer) {
 	for i := range t.v.Nodes {
-		if a := t.fresh(i); a != nil && a.Member != (Hash{}) && a.Member == t.s.Cluster() && a.Damage != DamageFiles && a.Damage != DamageDiffers &&
+		if a := t.fresh(i); a != nil && a.Member != (Hash{}) && a.Member == t.s.Cluster() && !unreadable(a.Damage) && a.Damage != DamageDiffers &&
 			(best == nil || a.end() > best.end()) {
 			best = a
 		}

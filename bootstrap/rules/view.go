@@ -182,7 +182,7 @@ type Plan struct {
 	// from a take-over.
 	Unshared uint64
 
-	Damage string   // why the member must not run on its data: DamageFiles, DamageDiffers or DamageOld
+	Damage string   // why the member must not run on its data: DamageFiles and the like
 	Heals  bool     // Blocked: the node asks the leader to remove its member
 	Healed *Healing // Expel: the node gives up its data in order to heal
 

@@ -56,6 +56,7 @@ type Node struct {
 	Problems      []problem.Problem
 	AlsoOn        map[problem.Problem]string // the other machines that have one of these
 	Elsewhere     []Elsewhere
+	Healed        *time.Time // see node.Status
 	Members       Section
 	Events        Section
 	LastEvent     string // the ID of the newest one, behind which the script listens

@@ -60,6 +60,9 @@ func statusTable(s node.Status, now time.Time) string {
 		b.WriteByte('\n')
 		memberTable(&b, s, now)
 	}
+	if s.Healed != nil {
+		fmt.Fprintf(&b, "\nthis machine healed itself with a fresh copy of the data %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
+	}
 	if a := s.Certificates.Authority; a != "" {
 		fmt.Fprintf(&b, "\ncertificates of authority %s, %s\n", a, ending(s.Certificates.Ends, now))
 	} else if s.Certificates.Ends != nil {

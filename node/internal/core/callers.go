@@ -79,6 +79,9 @@ func (n *Core) Resume() {
 func (n *Core) ReleaseHolds(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.CloseTimeout)
 	defer cancel()
+	if n.Runner.Alarmed() { // etcd refuses each release
+		cancel()
+	}
 	if err := n.releaseAll(ctx); err != nil {
 		n.Log.Warn("what this node holds was not released, and ends when its leases expire", "err", err)
 	}

@@ -45,7 +45,6 @@ type Facts struct {
 	Rigid      bool          // it cannot be told another member's new address
 	Voted      time.Time     // when it last took part in a vote
 	Slow       bool          // it has lately answered reads late
-	Corrupt    error         // what the corruption check found
 	Led        time.Duration // how long a raft leader has been known, as the state loop saw it
 	Leaderless time.Duration // how long no leader has been known
 

@@ -39,7 +39,6 @@ func TestDiagnose(t *testing.T) {
 		{"and the node has stopped", func(f *Facts) { f.Phase, f.Urgent = Stopped, []problem.Problem{{Code: "data-gone"}} }, "", "", ""},
 		{"quota", func(f *Facts) { f.Member.Alarms = []string{"NOSPACE"} }, "quota-exceeded", "512 MiB", "less than 384 MiB are in use"},
 		{"corrupt alarm", func(f *Facts) { f.Member.Alarms = []string{"CORRUPT"} }, "data-corrupt", "disagree", "etcdctl --endpoints unix:"},
-		{"corrupt check", func(f *Facts) { f.Corrupt = errors.New("hash 1 and 2") }, "data-corrupt", "hash 1 and 2", "hashkv"},
 		{"etcd's connections are not found", func(f *Facts) { f.Rigid, f.Driver = true, &bootstrap.DriverStatus{} }, "no-redirect", "linked with etcd", "go.mod"},
 		{"nor are they needed alone", func(f *Facts) { f.Rigid = true }, "", "", ""},
 		{"clock", func(f *Facts) { f.Now = time.Unix(0, 0) }, "clock-wrong", "lost power", "set the clock"},

@@ -132,8 +132,11 @@ var worsening = [][]string{
 	{"files-behind", "files-gone"},
 	{"member-slow", "starved"},
 	{"no-quorum", "rpc-blocked"},
-	{"data-corrupt", "history-differs", "heal-waits", "healing"},
+	damage,
 }
+
+// damage has the codes for data that cannot be trusted.
+var damage = []string{"data-corrupt", "data-differs", "data-damaged", "disk-old", "disk-copied", "history-lost-there", "history-lost", "history-differs-there", "history-differs", "healing"}
 
 // replaced reports whether something worse stands in the place of the problem. later are the open problems that
 // began after it.

@@ -9,7 +9,7 @@ import (
 )
 
 // witnessed are the beginnings of the codes by which a node that works speaks of other machines.
-var witnessed = strings.Fields("voter- learner- served-missing seed-silent gossip-dead gossip-udp rpc-blocked leader-space-low")
+var witnessed = strings.Fields("voter- learner- served-missing seed-silent gossip-dead gossip-udp rpc-blocked leader-space-low history-lost-there history-differs-there")
 
 // OfOthers reports whether a problem with that code is about the machines that it names.
 func OfOthers(code string) bool {
@@ -29,7 +29,7 @@ var (
 var (
 	related = strings.Fields("cert- app-cert- snapshot-copy-")
 	alone   = strings.Fields(`app- zookeeper- name- join- voters-even voters-few voters-differ database-differs snapshot-same-disk
-		ttl-lengthened clock-wrong no-redirect proxy changes-set-aside guard-gone files-gone files-copies healed callback-hung`)
+		ttl-lengthened clock-wrong no-redirect proxy changes-set-aside guard-gone files-gone files-copies callback-hung`)
 )
 
 // familyOf returns "" for the problems of an outage, which are one incident if they meet on a machine.

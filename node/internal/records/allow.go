@@ -39,7 +39,7 @@ var ownWhy = strings.Fields(`
 	cluster-lost cluster-replaced data-lost data-other disk-copied disk-old gossip-conflict gossip-dead gossip-udp
 	id-twice node-twice quorum-missing seed-dates seed-other-secret seed-silent seed-version state-damaged
 	state-write taken-over two-clusters
-	healed healing heal-waits history-differs snapshot-same-disk
+	healing data-damaged data-differs history-lost history-lost-there history-differs history-differs-there snapshot-same-disk
 	app-cert-expired app-cert-expires-soon app-cert-not-yet-valid`)
 
 // errnos are the system's texts for its errors, the longest first.
