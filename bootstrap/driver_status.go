@@ -280,8 +280,8 @@ func (d *Driver) conflicts() []problem.Problem {
 // resolved reports whether the node of a conflict is known to have left one of the two addresses. Gossip
 // repeats an old address for a while, and says nothing when it stops.
 func (d *Driver) resolved(c gossip.Conflict) bool {
-	if c.ID != d.state.ID {
-		return !slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have })
+	if c.ID != d.state.ID { // a node that moved back leaves no sign, and two that run report that themselves
+		return time.Since(c.Seen) > conflictFor/3 || !slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have })
 	}
 	m := d.addrs[netip.AddrPortFrom(c.Other.Addr(), c.Other.Port()+1)] // see twins
 	return m != nil && (m.bad > 0 || m.got != nil && m.got.answer != nil && m.got.answer.ID != c.ID)

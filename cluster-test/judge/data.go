@@ -47,7 +47,7 @@ func Data(h []history.Op) Verdict {
 	switch {
 	case !slices.ContainsFunc(losses, func(l history.Op) bool { return l.Item == Flip }):
 		v.sameData(h, "all members have the same data")
-	case slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == Told && slices.Contains(noticed, o.Name) }):
+	case slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == Told && slices.Contains(firstSigns, o.Name) }):
 		v.sameData(h, "a problem ends only when its cause is gone")
 	}
 	return *v

@@ -35,9 +35,9 @@ const (
 var (
 	apart = []string{"no-quorum", "unserved", "leader-unreachable", "leader-missing", "leader-silent", "members-silent", "quorum-missing", "asking-first"}
 	slow  = []string{"member-slow", "overloaded"}
-	// noticed are the problems that may be the first sign of a flipped bit.
-	noticed = []string{"data-corrupt", "data-differs", "data-damaged", "healing"}
-	full    = []string{"space-low", "leader-space-low", "files-behind", "files-copies"}
+	// firstSigns are the problems that may be the first sign of a flipped bit.
+	firstSigns = []string{"data-corrupt", "data-differs", "data-damaged", "healing"}
+	full       = []string{"space-low", "leader-space-low", "files-behind", "files-copies"}
 )
 
 // naming has the codes that name a cause: on its victim, and on the others. Those cannot tell a voter that
@@ -168,7 +168,7 @@ func claims(look history.Op, what string) bool {
 // blames checks that the problem with that code names a cause that the plan has.
 func (t truth) blames(o history.Op, code string) {
 	felt := t.causes.felt(o.Call, o.Return, ToForget)
-	if slices.Contains(noticed, code) && slices.ContainsFunc(t.causes, func(c cause) bool { return c.Error == "flip bit" && c.Call < o.Call }) {
+	if slices.Contains(firstSigns, code) && slices.ContainsFunc(t.causes, func(c cause) bool { return c.Error == "flip bit" && c.Call < o.Call }) {
 		return // the bit stays until the members are compared, however late that is
 	}
 	fits := len(felt.harmful()) > 0 || code == Standing

@@ -84,14 +84,19 @@ func problemOf(err error) node.Problem {
 // Refusal says why the button has done nothing.
 func (v view) Refusal() string { return explain(problemOf(v.Err)) }
 
-// Advice says what is wrong with this machine, each thing once.
+// Advice says what is wrong with this machine and with the others, each thing once.
 func (v view) Advice() (all []string) {
 	for _, p := range v.Problems {
 		if text := explain(p); !slices.Contains(all, text) {
 			all = append(all, text)
 		}
 		if p.Code == "other-secret" { // the other problems follow from it
-			break
+			return all
+		}
+	}
+	for _, p := range v.SiteProblems() {
+		if text := explain(p.Problem); !p.Here && !slices.Contains(all, text) {
+			all = append(all, "On "+p.Where()+": "+text)
 		}
 	}
 	return all
