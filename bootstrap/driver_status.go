@@ -191,6 +191,8 @@ func attestedPhase(a *Answer) string {
 		return "member"
 	case a.Started:
 		return "started"
+	case a.Leaving:
+		return "left"
 	case a.Pledge != nil:
 		return "pledged"
 	}

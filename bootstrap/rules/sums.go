@@ -138,8 +138,11 @@ func (g *governing) differing(sums []sum, voters int) *Reason {
 // giveUp returns the commands by which a running member gets the data of the others. A voter that the quorum needs
 // must hand its vote on first.
 func giveUp(e ListEntry, voters int) string {
-	if e.Learner || voters > 2 {
+	switch {
+	case e.Learner || voters > 2:
 		return "peer join --give-up-data"
+	case voters == 2:
+		return "peer leave --force, then peer join"
 	}
 	return "peer leave, then peer join"
 }

@@ -93,7 +93,7 @@ func (n *Core) running() map[string]string {
 	}
 	for _, x := range c.Driver.Status().Nodes {
 		switch {
-		case x.Foreign || !x.Gossip && !x.RPC && (!x.GossipSince.IsZero() || addrs[x.ID] == ""): // only a member may run unheard
+		case x.Foreign || x.Phase == "left" || !x.Gossip && !x.RPC && (!x.GossipSince.IsZero() || addrs[x.ID] == ""): // only a member may run unheard
 			delete(addrs, x.ID)
 		case x.Founder.RPC.IsValid():
 			addrs[x.ID] = x.Founder.RPC.String()
