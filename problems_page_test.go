@@ -226,6 +226,8 @@ func (c constants) say(e ast.Expr) string {
 	case *ast.CallExpr:
 		if f, ok := e.Fun.(*ast.SelectorExpr); ok && f.Sel.Name == "Sprintf" {
 			return strings.ReplaceAll(verb.ReplaceAllString(c.say(e.Args[0]), "…"), "%%", "%")
+		} else if ok && f.Sel.Name == "cure" { // the general advice of a reason
+			return c.say(e.Args[0])
 		}
 	}
 	return "…"

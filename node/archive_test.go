@@ -232,7 +232,7 @@ func TestReportStopped(t *testing.T) {
 	if s := n.Status(); s.Quorate != node.QuorateVersion() {
 		t.Errorf("the status has the version %q", s.Quorate)
 	}
-	if err := errors.Join(n.Close(), os.WriteFile(filepath.Join(cfg.DataDir, "state.json"), []byte("{"), 0o600)); err != nil {
+	if err := errors.Join(n.Close(), os.WriteFile(filepath.Join(cfg.DataDir, "state.json"), []byte("{"), 0o600), os.Remove(filepath.Join(cfg.DataDir, "state.copy"))); err != nil {
 		t.Fatal(err)
 	}
 	for _, known := range []*node.Config{&cfg, nil} {

@@ -31,7 +31,7 @@ func TestProblemsOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close(context.Background())
-	jobs := recipes.NewQueue[int](client, "jobs", recipes.QueueOptions{TimeLimit: time.Millisecond, MaxAttempts: 1})
+	jobs := recipes.NewQueue[int](client, "jobs", recipes.QueueOptions{TimeLimit: 100 * time.Millisecond}) // an item that ends before its handler begins comes again
 	if _, err := jobs.Enqueue(ctx, 1); err != nil {
 		t.Fatal(err)
 	}

@@ -58,7 +58,7 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 // heal decides for a node with that damage.
 func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
-		if d.leader() == nil {
+		if d.majority() == nil && slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return n.Fresh }) {
 			r.Cure = d.elsewhere(damage)
 		}
 		return Blocked, []Reason{r}
@@ -80,14 +80,14 @@ func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 // mayHeal returns the leader's answer, and what keeps this node from healing, if anything does.
 func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	s, v := d.s, d.v
-	lead = d.leader()
+	lead, others := d.leader(), d.majority()
 	switch {
 	case v.Manual:
 		return lead, "healing is switched off"
-	case lead == nil:
-		return lead, "the other voters have no leader"
-	case lead.History == nil:
-		return lead, "another machine has an older version"
+	case others == nil:
+		return lead, "the other voters that work are no majority"
+	case slices.ContainsFunc(others, func(a *Answer) bool { return a.History == nil || a.Version != Tidy(v.Version, maxVersion) }), lead.History == nil:
+		return lead, "the machines have different versions"
 	case s.EtcdCluster != 0 && uint64(lead.History.Cluster) != s.EtcdCluster:
 		return lead, "the other machines have the data of another cluster"
 	case v.Log != nil && (v.Log.Committed > lead.History.End || v.Log.parts(lead.History) != 0):
@@ -97,23 +97,30 @@ func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	case d.healedLately():
 		return lead, "this machine has healed less than a day ago, so its disk may be dying"
 	}
-	g := governing{decision: *d, home: s.Cluster()}
-	voters, well := 0, 0
+	return lead, ""
+}
+
+// majority returns the answers of the other voters that work, if they alone are a quorum and follow one leader.
+func (d *decision) majority() (well []*Answer) {
+	lead := d.leader()
+	if lead == nil {
+		return nil
+	}
+	g := governing{decision: *d}
+	voters := 0
 	for _, e := range lead.List {
 		if e.Learner {
 			continue
 		}
 		voters++
 		if a := g.of(e.Node); a != nil && a.Runs == e.ID && a.Leader == lead.Runs && a.Damage == "" {
-			if well++; a.Version != Tidy(v.Version, maxVersion) {
-				return lead, "the machines have different versions"
-			}
+			well = append(well, a)
 		}
 	}
-	if well < Quorum(voters) {
-		return lead, "the other voters that work are no majority"
+	if len(well) < Quorum(voters) {
+		return nil
 	}
-	return lead, ""
+	return well
 }
 
 // healedLately asks the others too, since this node's own record is lost when its disk is set back.
@@ -131,7 +138,7 @@ func (d *decision) healedLately() bool {
 // cure returns what a person can do for a node that cannot heal. It never names a step that loses a write which
 // a machine that answers still has.
 func (d *decision) cure(damage, obstacle string) string {
-	if d.leader() != nil {
+	if d.majority() != nil {
 		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"
 	}
 	return "start the machines that are missing, and it heals by itself if the other voters are a majority; otherwise " + d.elsewhere(damage)

@@ -13,15 +13,15 @@ var healTexts = map[string]func(Reason) problem.Problem{
 			Do: "nothing: the other machines serve its programs meanwhile, and its old data is kept"}
 	},
 	"data-damaged": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this machine's data is damaged", Why: r.Theirs, Do: r.cure("look at the other machines: peer status there")}
+		return problem.Problem{What: "this machine's data is damaged", Why: r.Theirs, Do: r.cure(generalCure)}
 	},
 	"data-differs": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine's data is damaged", Why: "it differs from the data on which a majority of the machines agree",
-			Do: r.cure("look at the other machines: peer status there")}
+			Do: r.cure(generalCure)}
 	},
 	"data-corrupt": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the data of " + r.names() + " differs from that of " + r.Theirs, Why: "a disk has damaged it; writes are refused until one side is given up",
-			Do: "look for disk errors on these machines: dmesg; " + r.Cure}
+			Do: "look for disk errors on these machines: dmesg; " + r.cure("on the one whose data is to be given up: peer join --give-up-data")}
 	},
 	"history-lost": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because it lacks writes that " + r.names() + " has",
@@ -45,6 +45,8 @@ var healTexts = map[string]func(Reason) problem.Problem{
 			Do:  "go to " + r.names() + " and choose there whose data to use: peer status there"}
 	},
 }
+
+const generalCure = "if the other voters are a majority, it heals by itself, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
 
 // cure returns the advice that fits the other machines' answers, or else the general one.
 func (r Reason) cure(general string) string {

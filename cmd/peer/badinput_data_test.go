@@ -38,7 +38,7 @@ func dataRows() []badRow {
 			a.knows(b)
 			b.stop()
 			s.copyData(old, b.data())
-		}, code: "disk-old", what: "this node's disk is an old copy", why: "a (127.0.0.1) saw this node's start counter at … , but the disk has … a snapshot or backup was restored", do: "empty the data directory",
+		}, code: "disk-old", what: "this node's disk is an old copy", why: "a (127.0.0.1) saw this node's start counter at … , but the disk has … a snapshot or backup was restored", do: "peer take-over on a",
 			also: func(s *scene) { s.boxes[1].blocked() }},
 		{name: "one data directory twice", boxes: 2, exit: 78, spoil: func(s *scene) {
 			a, b := s.boxes[0], s.boxes[1]
@@ -46,7 +46,7 @@ func dataRows() []badRow {
 			b.conf["data_dir"] = a.data()
 		}, what: "the data directory {a.data_dir} is in use", why: "holds its lock", do: "stop that process"},
 		{name: "data directory of another cluster", exit: 78, spoil: after(once, set("cluster", "acne")),
-			what: "{a.data_dir} belongs to cluster acme", why: "configured for cluster acne", do: "set cluster to acme, or … an empty data directory", mend: set("cluster", "acme")},
+			what: "{a.data_dir} belongs to cluster acme", why: "configured for cluster acne", do: "set cluster to acme; to join as a new node: peer reset --data-dir", mend: set("cluster", "acme")},
 		{name: "data directory of another secret", like: "another secret", boxes: 2, exit: 4, spoil: after(once, func(s *scene) {
 			s.boxes[1].write("secret", node.NewSecret(), 0o600)
 		}), code: "seed-other-secret", what: "{a} has another cluster secret", why: "not from our secret", do: "compare the secret files", mend: sameSecret},

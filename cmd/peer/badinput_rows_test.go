@@ -196,7 +196,7 @@ func noSpace(s *scene) {
 	}
 }
 
-// damage writes half of the state file.
+// damage writes half of the state file, and removes its copy.
 func damage(s *scene) {
 	b := s.boxes[0]
 	path := filepath.Join(b.data(), "state.json")
@@ -204,5 +204,6 @@ func damage(s *scene) {
 	s.ok(err)
 	s.ok(os.Rename(path, path+".was"))
 	s.ok(os.WriteFile(path, []byte(strings.TrimSpace(string(text[:len(text)/2]))), 0o600))
+	s.ok(os.Remove(filepath.Join(b.data(), "state.copy")))
 	b.damaged = true
 }

@@ -72,7 +72,7 @@ func anew(cfg Config, dir datadir.Dir) string {
 	case dir.MemberEmpty():
 		return recoveryOfOne(dir)
 	}
-	return "run " + resetCommand(dir) + "; bring its data back under the name that this prints: peer snapshot restore kept-… " + dirFlags(dir)
+	return "run " + resetCommand(dir) + "; bring its data back under the name that this prints: " + withLog("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
 }
 
 // hasOthers reports whether other nodes may have this node's data.
@@ -87,14 +87,16 @@ func AdviceInCluster(dir datadir.Dir) string {
 	return resetCommand(dir) + " and start it again: " + problem.AsNew
 }
 
-func resetCommand(dir datadir.Dir) string { return "peer reset " + dirFlags(dir) }
+func resetCommand(dir datadir.Dir) string {
+	return withLog("peer reset --data-dir "+problem.Word(dir.Path), dir)
+}
 
-func dirFlags(dir datadir.Dir) string {
-	flags := "--data-dir " + problem.Word(dir.Path)
+// withLog adds the directory of the log to a command, if it has one.
+func withLog(command string, dir datadir.Dir) string {
 	if dir.WAL != "" {
-		flags += " --wal-dir " + problem.Word(dir.WAL)
+		command += " --wal-dir " + problem.Word(dir.WAL)
 	}
-	return flags
+	return command
 }
 
 // recoveryOfOne returns the advice for a single node. It names the newest intact snapshot.

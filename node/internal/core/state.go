@@ -14,12 +14,8 @@ import (
 // another node's.
 func (n *Core) loadState() error {
 	s, found, err := ReadState(*n.Config(), n.Dir)
-	if n.state = s; found && !n.Dir.StateTwice() {
-		if err := n.saveState(); err != nil { // a node must start on a full disk too
-			n.Log.Warn("write the second copy of the state file", "err", err)
-		}
-	}
 	if found || err != nil {
+		n.state = s
 		return err
 	}
 	n.state = bootstrap.NewState()
@@ -96,6 +92,11 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 func (n *Core) noteSingle() error {
 	cluster, member := n.Runner.IDs()
 	if s := &n.state; s.Started && s.Member && s.EtcdCluster == cluster && s.EtcdMember == member && s.WALDir == n.cfg.WALDir {
+		if !n.Dir.StateTwice() {
+			if err := n.saveState(); err != nil { // a node must start on a full disk too
+				n.Log.Warn("write both copies of the state file", "err", err)
+			}
+		}
 		return nil
 	}
 	n.state.Started, n.state.Member, n.state.EtcdCluster, n.state.EtcdMember = true, true, cluster, member

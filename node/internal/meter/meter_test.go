@@ -61,7 +61,7 @@ func TestMetrics(t *testing.T) {
 		}}
 		atFirst := scrape(t, c)
 		state = meter.State{Quorum: true, Leads: true, Problems: []string{"space-low", "space-low"}, Proven: began, CertificateEnd: began.Add(time.Hour),
-			DatabaseQuota: 512 << 20, DatabaseSize: 9, DatabaseInUse: 5, DiskFree: 7}
+			DatabaseQuota: 512 << 20, DatabaseSize: 9, DatabaseInUse: 5, DiskFree: 7, Hung: []observe.Hang{{Kind: "queue", Name: "mail", Count: 1, Age: time.Minute}}}
 		json.Unmarshal([]byte(`{"Places": 8, "Lanes": [{"Name": "bulk", "Taken": 1, "Waiting": 2, "Refused": 3}]}`), &state.Load)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
