@@ -54,8 +54,8 @@ func (s clusterService) MemberList(ctx context.Context, _ *pb.MemberListRequest)
 		return nil, err
 	}
 	for _, p := range ports {
-		if p.Node != s.cfg.NodeID && len(p.URLs) > 0 && !slices.Equal(p.URLs, urls) && p.Kind == s.kind() {
-			list.Members = append(list.Members, &pb.Member{ID: p.MemberID, Name: p.Name, ClientURLs: p.URLs})
+		if p.Node != s.cfg.NodeID && p.URL != "" && !slices.Equal(p.URLs(), urls) && p.Kind == s.kind() {
+			list.Members = append(list.Members, &pb.Member{ID: p.MemberID, Name: p.Name, ClientURLs: p.URLs()})
 		}
 	}
 	slices.SortFunc(list.Members[1:], func(a, b *pb.Member) int { return cmp.Compare(a.ID, b.ID) })

@@ -21,14 +21,19 @@ type Survey struct {
 	Stored   int64         // bytes of all versions; the database takes at least that
 	Longest  time.Duration // of the TTLs of its leases
 
-	Large      map[string]int64 // the keys that a request of the usual size cannot put, with the bytes that they need
-	ManyLeases bool             // it has so many leases that no further one is granted
+	ManyLeases bool // it has so many leases that no further one is granted
+	*Oversized      // set by Measure; a pointer, so that surveys can be compared
+}
+
+// Oversized names what an application with the usual limits could not write again.
+type Oversized struct {
+	Large map[string]int64 // the keys that a request of the usual size cannot put, with the bytes that they need
 }
 
 // Measure adds up the data of an etcd, as it would count for the named application.
 func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, err error) {
 	wall, costs := newWall(name, nil), map[string]int64{}
-	s.Large = map[string]int64{}
+	s.Oversized = &Oversized{Large: map[string]int64{}}
 	err = from.Changes(ctx, func(c etcdfile.Change) error {
 		cost := keyCost(c.KV.Key, c.KV.Value) + int64(len(wall.prefix))
 		s.Revision, s.Stored = c.Revision, s.Stored+cost

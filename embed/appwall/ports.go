@@ -40,11 +40,16 @@ func (k Kind) Differs(o Kind) bool {
 // A Port is one node's port of an application, as that node has published it.
 type Port struct {
 	Kind
-	URLs     []string // empty unless other machines reach it
-	Node     string   // the node's ID
+	URL      string // the first of its URLs; empty unless other machines reach it
+	Node     string // the node's ID
 	Name     string
 	MemberID uint64
+
+	urls string // with spaces between them, so that ports can be compared
 }
+
+// URLs returns all URLs at which other machines reach the port.
+func (p Port) URLs() []string { return strings.Fields(p.urls) }
 
 // Ports returns the application's ports on all nodes, from the local copy of the serving member. An older node
 // publishes only a network port, and tells no more than its URL.
@@ -66,12 +71,13 @@ func (p Part) Ports(ctx context.Context) ([]Port, error) {
 	}
 	var all []Port
 	for _, node := range slices.Sorted(maps.Keys(notes)) {
-		port := Port{Kind: Kind{Guard: GuardCluster}, URLs: strings.Fields(notes[node]["port/"]), Node: node, Name: node, MemberID: standIn(node)}
+		port := Port{Kind: Kind{Guard: GuardCluster}, urls: notes[node]["port/"], Node: node, Name: node, MemberID: standIn(node)}
 		if words := strings.SplitN(notes[node]["kind/"], " ", 3); len(words) == 3 {
-			port.Kind, port.URLs = Kind{Guard(words[0]), words[1] == "password"}, strings.Fields(words[2])
-		} else if len(port.URLs) == 0 {
+			port.Kind, port.urls = Kind{Guard(words[0]), words[1] == "password"}, words[2]
+		} else if port.urls == "" {
 			continue
 		}
+		port.URL, _, _ = strings.Cut(port.urls, " ")
 		hex, name, _ := strings.Cut(notes[node]["who/"], " ")
 		if id, err := strconv.ParseUint(hex, 16, 64); err == nil {
 			port.MemberID, port.Name = id, name

@@ -86,6 +86,7 @@ type Config struct {
 	MemberID         func() uint64 // of this node's own member; 0 while it has none
 	SocketURL        string
 	PortURLs         func() []string // nil if there is no port
+	PortURL          func() string   // stands for PortURLs, if the port has one URL
 	Public           bool            // other machines reach the port
 	Guard            Guard           // of the port
 }
@@ -123,6 +124,9 @@ type World struct {
 // New returns a world that serves nobody yet. The caller closes it.
 func New(cfg Config) (*World, error) {
 	cfg.MaxRequest, cfg.MaxTxnOps = cmp.Or(cfg.MaxRequest, bounds.UsualRequest), cmp.Or(cfg.MaxTxnOps, bounds.UsualTxnOps)
+	if one := cfg.PortURL; one != nil && cfg.PortURLs == nil {
+		cfg.PortURLs = func() []string { return []string{one()} }
+	}
 	w := &World{
 		cfg: cfg, wall: newWall(cfg.Name, cfg.Log), part: PartOf(cfg.Store, cfg.Name), pipe: bufconn.Listen(64 << 10),
 		kv: pb.NewKVClient(cfg.Store), watch: pb.NewWatchClient(cfg.Store), lease: pb.NewLeaseClient(cfg.Store), maintenance: pb.NewMaintenanceClient(cfg.Store),
