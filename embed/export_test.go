@@ -1,14 +1,17 @@
 package embed
 
 import (
+	"bytes"
 	"context"
 	"math"
 	"net/http/httptest"
+	"slices"
 	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/raft/v3/raftpb"
 	"golang.org/x/sys/unix"
 )
 
@@ -114,4 +117,13 @@ func (m *Member) Stall() (resume func()) {
 func (m *Member) HasSnapshot() bool {
 	s, err := m.private.log.Snapshot()
 	return err == nil && s.GetMetadata().GetIndex() > 0
+}
+
+// HasInLog reports whether an entry of raft's log in memory has that text.
+func (m *Member) HasInLog(text string) bool {
+	log := m.private.log
+	first, _ := log.FirstIndex()
+	last, _ := log.LastIndex()
+	entries, _ := log.Entries(first, last+1, math.MaxUint64)
+	return slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return bytes.Contains(e.GetData(), []byte(text)) })
 }

@@ -89,7 +89,7 @@ func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 // automatically, so clients cannot set or clear it.
 func (s maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.Action != pb.AlarmRequest_GET {
-		return nil, refusal(pb.Maintenance_Alarm_FullMethodName)
+		return nil, clusterCall(pb.Maintenance_Alarm_FullMethodName)
 	}
 	header, err := s.header(ctx)
 	if err != nil {

@@ -8,12 +8,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quorate/quorate/internal/bounds"
-	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/refusal"
 )
 
 type kvService struct {
@@ -83,7 +81,7 @@ func (s kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 		return nil, err
 	}
 	a, err := s.kv.Put(ctx, r)
-	if refused(err) {
+	if refusal.NoEffect(err) {
 		s.quota.refund(cost)
 	}
 	s.wall.strip(a.GetPrevKv())
@@ -121,7 +119,7 @@ func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	a, err := s.kv.Txn(ctx, r)
 	if err == nil {
 		s.quota.refund(most - txnCost(r, a, costs))
-	} else if refused(err) {
+	} else if refusal.NoEffect(err) {
 		s.quota.refund(most)
 	}
 	s.wall.stripTxn(a)
@@ -179,15 +177,6 @@ func txnCost(r *pb.TxnRequest, a *pb.TxnResponse, costs map[*pb.PutRequest]int64
 		return branch(r.Success)
 	}
 	return branch(r.Failure)
-}
-
-// refused reports whether err says that a write surely had no effect.
-func refused(err error) bool {
-	switch status.Code(err) {
-	case codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.ResourceExhausted:
-		return true
-	}
-	return space.Cause(err) != nil
 }
 
 // Compact does nothing: the whole cluster shares one history, and the node compacts it automatically.

@@ -280,7 +280,7 @@ func onWire(ctx context.Context, method string, err error) error {
 	_, coded := status.FromError(err)
 	switch {
 	case status.Code(err) == codes.Unimplemented:
-		return refusal(method)
+		return clusterCall(method)
 	case errors.As(err, &known):
 		return status.Error(known.Code(), known.Error())
 	case coded:
@@ -293,8 +293,8 @@ func onWire(ctx context.Context, method string, err error) error {
 	return status.FromContextError(err).Err()
 }
 
-// refusal is the answer to a call that concerns the whole cluster.
-func refusal(method string) error {
+// clusterCall is the answer to a call that concerns the whole cluster.
+func clusterCall(method string) error {
 	name := method[strings.LastIndexByte(method, '/')+1:]
 	do := "the node does that automatically"
 	switch {

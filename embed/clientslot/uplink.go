@@ -24,6 +24,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/refusal"
 )
 
 // Members is how an [Uplink] reaches the members of other processes. Each returned connection
@@ -166,7 +167,7 @@ func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T,
 		if err == nil {
 			return v, nil
 		}
-		if ctx.Err() != nil || u.life.Err() != nil || status.Code(err) != codes.Unavailable && !inprocess.Passing(err) {
+		if ctx.Err() != nil || u.life.Err() != nil || status.Code(err) != codes.Unavailable && !refusal.Transient(err) {
 			return v, err
 		}
 		select {

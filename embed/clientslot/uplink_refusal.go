@@ -1,13 +1,11 @@
 package clientslot
 
 import (
-	"errors"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/space"
 )
 
@@ -26,7 +24,7 @@ type refusals struct{ busy, database, disk, voters atomic.Pointer[time.Time] }
 
 func (r *refusals) note(err error) {
 	switch cause := space.Cause(err); {
-	case errors.Is(rpctypes.Error(err), rpctypes.ErrTooManyRequests):
+	case refusal.Busy(err):
 		r.busy.Store(new(time.Now()))
 	case cause == space.ErrDatabaseFull:
 		r.database.Store(new(time.Now()))

@@ -1,27 +1,17 @@
-// Package refusal explains the writes that the cluster refuses without any effect: because it is
-// overloaded, or because something is full. HTTP and the commands use the same words.
+// Package refusal says what an error of etcd means: whether the write may have happened, and whether a
+// retry is useful. table.go decides that for the whole module.
+//
+// It also explains the writes that the cluster refuses because it is overloaded, or because something
+// is full. HTTP and the commands use the same words.
 package refusal
 
 import (
 	"errors"
 	"strings"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/space"
 )
-
-// Busy reports whether err wraps the refusal of an overloaded cluster.
-func Busy(err error) bool {
-	return errors.Is(err, rpctypes.ErrTooManyRequests) || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
-}
-
-// TooLarge reports whether the server or gRPC refused a request for its size.
-func TooLarge(err error) bool {
-	return errors.Is(err, rpctypes.ErrRequestTooLarge) || errors.Is(err, rpctypes.ErrGRPCRequestTooLarge) || errors.Is(err, rpctypes.ErrTooManyOps) ||
-		err != nil && strings.Contains(err.Error(), "message larger than max (")
-}
 
 // Overloaded is the problem for an error of which Busy is true.
 func Overloaded() problem.Problem {

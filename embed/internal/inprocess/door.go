@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/internal/admit"
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -117,10 +118,10 @@ func through[T any](ctx context.Context, d *door, l laneID, places int, next fun
 
 // unanswered reports whether a write that ended with err may still be in the log.
 func unanswered(ctx context.Context, err error) bool {
-	if err == nil || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
+	if err == nil || refusal.NoEffect(err) {
 		return false
 	}
-	return ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || Passing(err)
+	return ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || refusal.Transient(err)
 }
 
 // enter waits for the places of a write.

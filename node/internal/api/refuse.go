@@ -59,11 +59,6 @@ func Refused(w http.ResponseWriter, err error) bool {
 // busy reports whether an overloaded cluster refused the request, and no earlier try may have had an effect.
 func busy(err error) bool { return refusal.Busy(err) && !errors.Is(err, recipes.ErrUnknownOutcome) }
 
-// noEffect reports whether one write of etcd was surely not made.
-func noEffect(err error) bool {
-	return refusal.Busy(err) || refusal.TooLarge(err) || space.Cause(err) != nil || errors.Is(err, rpctypes.ErrPermissionDenied)
-}
-
 func refuseWith(w http.ResponseWriter, code int, err error) {
 	if code == http.StatusServiceUnavailable && !errors.Is(err, errOnce) {
 		w.Header().Set("Retry-After", "1")

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/space"
 )
 
@@ -63,25 +62,14 @@ func (e *Engine) silentError(ctx context.Context, what string, began Instant) er
 	}, Err: errors.Join(ctx.Err(), ErrNoQuorum)}
 }
 
-// Refused reports whether the server refused a write: it has no effect and never will. After
-// any other error the outcome is unknown.
-func Refused(err error) bool {
-	if errors.Is(err, rpctypes.ErrTooManyRequests) || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
-		return false // the server asks to try again
-	}
-	switch code(err) {
-	case codes.InvalidArgument, codes.NotFound, codes.AlreadyExists, codes.PermissionDenied,
-		codes.Unauthenticated, codes.FailedPrecondition, codes.ResourceExhausted, codes.Unimplemented:
-		return true
-	}
-	return false
-}
+// Refused reports whether the server refused a write: it has no effect, and a retry is useless.
+func Refused(err error) bool { return refusal.Refused(err) }
 
 // NoSpace reports whether the server refused a write for lack of space, which may be temporary. A
 // node reports that on its socket with its own text. gRPC uses the same code for a message that is
 // too large, which is permanent.
 func NoSpace(err error) bool {
-	return Refused(err) && code(err) == codes.ResourceExhausted && !TooLarge(err)
+	return Refused(err) && refusal.Code(err) == codes.ResourceExhausted && !TooLarge(err)
 }
 
 // MakeSpace is the advice for a lack of space, where a retry does not help.
@@ -110,26 +98,16 @@ func Advised(err error) error {
 }
 
 // TooLarge reports whether the server or gRPC refused a write for its size.
-func TooLarge(err error) bool {
-	return errors.Is(err, rpctypes.ErrRequestTooLarge) || errors.Is(err, rpctypes.ErrGRPCRequestTooLarge) || strings.Contains(err.Error(), "larger than max")
-}
+func TooLarge(err error) bool { return refusal.TooLarge(err) }
 
 // Denied reports whether this user lacks the permission. Only an etcd with users says so; a
 // node has none.
 func Denied(err error) bool {
-	return code(err) == codes.PermissionDenied || errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, rpctypes.ErrGRPCUserEmpty)
+	return refusal.Code(err) == codes.PermissionDenied || errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, rpctypes.ErrGRPCUserEmpty)
 }
 
 func LeaseGone(err error) bool {
 	return errors.Is(err, rpctypes.ErrLeaseNotFound) || errors.Is(err, rpctypes.ErrGRPCLeaseNotFound)
-}
-
-func code(err error) codes.Code {
-	var e rpctypes.EtcdError
-	if errors.As(err, &e) {
-		return e.Code()
-	}
-	return status.Code(err)
 }
 
 // BusyTries is how often a call that does not wait lets the server refuse it as too busy. A single
@@ -137,6 +115,4 @@ func code(err error) codes.Code {
 const BusyTries = 4
 
 // Busy reports whether the server refused a write because it is behind with its work.
-func Busy(err error) bool {
-	return errors.Is(err, rpctypes.ErrTooManyRequests) || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
-}
+func Busy(err error) bool { return refusal.Busy(err) }

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -200,7 +201,7 @@ func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, along ...
 	}
 	r, err := txn.Commit()
 	if err != nil {
-		if Refused(err) || Busy(err) {
+		if refusal.NoEffect(err) {
 			cl.tries--
 		}
 		return err

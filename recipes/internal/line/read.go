@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -82,7 +83,7 @@ func after(kvs []*mvccpb.KeyValue) string { return string(kvs[len(kvs)-1].Key) +
 // that it reads. A Get with a limit costs more, since etcd counts all keys behind the limit too.
 func (e *Engine) Stream(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) (more bool), how ...clientv3.OpOption) error {
 	err := e.parts(ctx, key, end, each, how)
-	if err != nil && code(err) == codes.Unimplemented { // by etcd before 3.7, and by its proxy
+	if err != nil && refusal.Code(err) == codes.Unimplemented { // by etcd before 3.7, and by its proxy
 		err = e.pages(ctx, key, end, each, how)
 	}
 	if err != nil {
@@ -158,7 +159,7 @@ func (e *Engine) Ask(ctx context.Context, what string, read func(context.Context
 			return nil
 		case NoSpace(err) && !errors.Is(err, space.Cause(err)): // a socket carries only the text
 			return fmt.Errorf("%s: %w", what, Advised(err))
-		case Refused(err):
+		case refusal.Final(err):
 			return fmt.Errorf("%s: %w", what, err)
 		case wait.Pause(ctx, try):
 			continue
