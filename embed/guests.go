@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/listen"
 )
 
@@ -115,7 +116,7 @@ func (m *Member) serveGuests() {
 
 // fromGuest refuses a guest's write if this member is not the leader.
 func (m *Member) fromGuest(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if writes(req) {
+	if inprocess.Describe(ctx, req).Writes {
 		// After a stall, a member believes for a moment that it still leads. raft would forward
 		// the guest's writes to the new leader, where they would be applied after newer writes of
 		// other nodes. Only a majority can confirm the leader.

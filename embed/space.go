@@ -2,7 +2,6 @@ package embed
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -104,13 +103,16 @@ func (g *spaceGuard) refusal() error {
 	return nil
 }
 
-// admit is like refusal, but lets a write that frees space use the reserve. It keeps five eighths of
-// the minimum, which by default is still more than the next file of the log takes.
-func (g *spaceGuard) admit(ctx context.Context, req any) error {
-	if g.low.Load() && !g.noFiles.Load() && g.free.Load() >= g.min/8*5 && inprocess.MayUseReserve(ctx, req) {
+// admit is like refusal for one request, and lets a write that frees space use the reserve. It keeps five
+// eighths of the minimum, which by default is still more than the next file of the log takes.
+func (g *spaceGuard) admit(r inprocess.Request) error {
+	if !r.TakesSpace {
 		return nil
 	}
-	if (standsForDelete(req) || g.voters.Load() != nil && !g.low.Load()) && inprocess.MayUseReserve(ctx, req) {
+	if g.low.Load() && !g.noFiles.Load() && g.free.Load() >= g.min/8*5 && r.Reserve {
+		return nil
+	}
+	if (standsForDelete(r.Message) || g.voters.Load() != nil && !g.low.Load()) && r.Reserve {
 		return nil
 	}
 	return g.refusal()

@@ -1,10 +1,12 @@
 package embed
 
 import (
+	"context"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/space"
 )
 
@@ -20,11 +22,12 @@ func TestRemovalPassesBelowTheReserve(t *testing.T) {
 			Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}}}},
 		}
 	}
+	admit := func(ctx context.Context, req any) error { return g.admit(inprocess.Describe(ctx, req)) }
 	marked := space.Reserve(t.Context())
-	if err := g.admit(marked, replace(5, 1<<10)); err != nil {
+	if err := admit(marked, replace(5, 1<<10)); err != nil {
 		t.Errorf("a removal: %v", err)
 	}
-	if g.admit(marked, replace(0, 1)) == nil || g.admit(marked, replace(5, 1<<10+1)) == nil || g.admit(t.Context(), replace(5, 1)) == nil {
+	if admit(marked, replace(0, 1)) == nil || admit(marked, replace(5, 1<<10+1)) == nil || admit(t.Context(), replace(5, 1)) == nil {
 		t.Error("a new key, a long value or a write without the mark passes")
 	}
 }

@@ -63,7 +63,7 @@ type ServerConfig struct {
 	Virtual  bool   // the member runs in virtual time
 
 	// Space returns the refusal of a write that needs space on the disk, or nil.
-	Space func(ctx context.Context, req any) error
+	Space func(Request) error
 	// Cluster, if not nil, wraps etcd's cluster service.
 	Cluster func(pb.ClusterClient) pb.ClusterClient
 }

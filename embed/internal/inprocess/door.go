@@ -194,8 +194,8 @@ func (d *door) TurnsAway(ctx context.Context, req any) error {
 	if d.crowd.Load() == 0 {
 		return nil
 	}
-	if l, places := classify(ctx, req); places > 0 {
-		return d.turnsAway(ctx, l)
+	if r := Describe(ctx, req); r.places > 0 {
+		return d.turnsAway(ctx, r.lane)
 	}
 	return nil
 }

@@ -77,7 +77,7 @@ func (l *slowLog) write(req any, within time.Duration) error {
 	if err := l.gates.Quota.Door.TurnsAway(ctx, req); err != nil {
 		return err
 	}
-	_, err := Spend(ctx, &l.gates.Quota, req, func(ctx context.Context) (any, error) { return nil, l.propose(ctx, 1) })
+	_, err := Spend(ctx, &l.gates.Quota, Describe(ctx, req), func(ctx context.Context) (any, error) { return nil, l.propose(ctx, 1) })
 	return err
 }
 
@@ -219,7 +219,7 @@ func TestClassify(t *testing.T) {
 	}
 	txn := func(ops ...*pb.RequestOp) *pb.TxnRequest { return &pb.TxnRequest{Success: ops} }
 	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Failure: []*pb.RequestOp{put("k", "v", 0)}}}}
-	if lane, _ := classify(space.Reserve(t.Context()), txn(put("k", "v", 0))); lane != laneDraining {
+	if lane := Describe(space.Reserve(t.Context()), txn(put("k", "v", 0))).lane; lane != laneDraining {
 		t.Errorf("a take is in the lane %v", lane)
 	}
 	for name, c := range map[string]struct {
@@ -241,8 +241,8 @@ func TestClassify(t *testing.T) {
 		"a large own key":           {txn(put("/quorate/v1/sys/x", strings.Repeat("x", 8<<10), 0)), laneData, 2},
 		"an application's own keys": {txn(put("/quorate/app/a//quorate/v1/sys/x", "", 0)), laneData, 1},
 	} {
-		if lane, places := classify(t.Context(), c.req); lane != c.lane || places != c.places {
-			t.Errorf("%s: %d places in the lane %v, want %d in %v", name, places, lane, c.places, c.lane)
+		if r := Describe(t.Context(), c.req); r.lane != c.lane || r.places != c.places {
+			t.Errorf("%s: %d places in the lane %v, want %d in %v", name, r.places, r.lane, c.places, c.lane)
 		}
 	}
 }

@@ -94,16 +94,17 @@ func (s *LivingStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 type directLease struct {
 	pb.LeaseClient
 	s     *etcdserver.EtcdServer
-	space func(context.Context, any) error
+	space func(Request) error
 	quota *quotaGate
 	*revocations
 }
 
 func (l *directLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-	if err := l.space(ctx, in); err != nil {
+	r := Describe(ctx, in)
+	if err := l.space(r); err != nil {
 		return nil, err
 	}
-	return Spend(ctx, l.quota, in, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
+	return Spend(ctx, l.quota, r, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
 		return l.LeaseClient.LeaseGrant(ctx, in, o...)
 	})
 }

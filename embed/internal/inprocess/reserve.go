@@ -5,20 +5,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
 
 // etcd's alarm stops every write with a put, and a worker needs a few of those before it can delete
 // an item. So writes that add are refused before the file reaches the quota. The last sixteenth of
 // the quota is a reserve for the writes that free space; see package space.
-
-// MayUseReserve reports whether a request may use the reserve of the database and of the disk. The
-// cluster's own keys may, so that a machine can be replaced while the database is full.
-func MayUseReserve(ctx context.Context, req any) bool {
-	l, _ := classify(ctx, req)
-	return l == laneCluster || space.MayUseReserve(ctx)
-}
 
 // Sizes describe a database, in bytes.
 type Sizes struct{ File, InUse, Quota int64 }
@@ -56,13 +48,13 @@ type ledger struct {
 
 // admit reports whether a write of that cost has room, and counts it if so. If the answer depends on
 // writes that the sizes do not show yet, admit waits for the next commit.
-func (l *ledger) admit(ctx context.Context, req any, cost int64, sizes func() Sizes) (bool, error) {
+func (l *ledger) admit(ctx context.Context, reserve bool, cost int64, sizes func() Sizes) (bool, error) {
 	for {
 		s := sizes()
 		if s.Room(false) > ampleRoom {
 			return true, nil
 		}
-		if fits, known := l.decide(cost, s, MayUseReserve(ctx, req)); known {
+		if fits, known := l.decide(cost, s, reserve); known {
 			return fits, nil
 		}
 		if !wait.Sleep(ctx, 2*FirstPause) {

@@ -47,7 +47,7 @@ func (r *revocations) IsAsked(lease int64) bool {
 
 func (l *directLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
 	defer l.revocations.Ask(in.ID)()
-	return Spend(ctx, l.quota, in, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
+	return Spend(ctx, l.quota, Describe(ctx, in), func(ctx context.Context) (*pb.LeaseRevokeResponse, error) {
 		return l.LeaseClient.LeaseRevoke(ctx, in, o...)
 	})
 }

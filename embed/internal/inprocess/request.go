@@ -1,0 +1,140 @@
+package inprocess
+
+import (
+	"bytes"
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/internal/space"
+)
+
+// A Request describes one call of a client. Admission control, the guard of the disk and the quota all
+// decide by it, in process and on the sockets. All branches of a transaction count.
+type Request struct {
+	Message    any  // as etcd takes it
+	Writes     bool // it goes to the raft leader as a write
+	TakesSpace bool // it may store a key or a lease
+	// Reserve says that it may use the reserve of the database and of the disk. The cluster's own keys
+	// may, so that a machine can be replaced while the database is full.
+	Reserve bool
+
+	lane     laneID
+	places   int    // that it takes at the door; a read takes none
+	firstKey []byte // nil if it names no key
+}
+
+// Describe looks at a request of etcd's API. ctx is the caller's own, or that of a gRPC server.
+func Describe(ctx context.Context, req any) Request {
+	var w contents
+	switch m := req.(type) {
+	case *pb.LeaseGrantRequest:
+		return Request{Message: req, Writes: true, TakesSpace: true, Reserve: space.MayUseReserve(ctx), lane: laneGrants, places: 1}
+	case *pb.LeaseRevokeRequest:
+		return Request{Message: req, Writes: true, lane: laneReleases, places: 1}
+	case *pb.PutRequest:
+		w.put(m)
+	case *pb.DeleteRangeRequest:
+		w.delete(m)
+	case *pb.TxnRequest:
+		w.txn(m)
+	}
+	r := Request{Message: req, Writes: w.writes(), TakesSpace: w.puts > 0, firstKey: w.first}
+	if w.puts+w.deletes == 0 {
+		return r
+	}
+	var size int
+	if put, ok := req.(*pb.PutRequest); ok { // the usual write of a flood
+		size = len(put.GetKey()) + len(put.GetValue())
+	} else {
+		size = proto.Size(req.(proto.Message))
+	}
+	marked := space.MayUseReserve(ctx)
+	r.lane, r.places = laneOf(w, size, marked)
+	r.Reserve = marked || r.lane == laneCluster
+	return r
+}
+
+// OnlyReads reports whether a transaction has no write in any branch, including nested
+// transactions.
+func OnlyReads(t *pb.TxnRequest) bool {
+	var w contents
+	w.txn(t)
+	return !w.writes()
+}
+
+// ownPrefix begins the cluster's own keys, and those of the recipes.
+const ownPrefix = "/quorate/v1/"
+
+// contents counts the writes in all branches of a request.
+type contents struct {
+	puts, deletes int
+	leased        int    // puts on a lease
+	voids         int    // puts of an empty value on a lease, by which a claim is withdrawn
+	ranges        int    // deletes of a range
+	own           int    // writes of the cluster's own keys
+	unknown       int    // operations that this build does not know; they may write
+	first         []byte // the key of the first operation, or else of a comparison
+}
+
+func (w *contents) writes() bool { return w.puts+w.deletes+w.unknown > 0 }
+
+func (w *contents) put(r *pb.PutRequest) {
+	w.puts++
+	w.written(r.GetKey())
+	if r.GetLease() != 0 || r.GetIgnoreLease() {
+		w.leased++
+		if len(r.GetValue()) == 0 {
+			w.voids++
+		}
+	}
+}
+
+func (w *contents) delete(r *pb.DeleteRangeRequest) {
+	w.deletes++
+	w.written(r.GetKey())
+	if len(r.GetRangeEnd()) > 0 {
+		w.ranges++
+	}
+}
+
+func (w *contents) named(key []byte) {
+	if w.first == nil {
+		w.first = key
+	}
+}
+
+func (w *contents) written(key []byte) {
+	w.named(key)
+	rest, ok := bytes.CutPrefix(key, []byte(ownPrefix))
+	if !ok {
+		return
+	}
+	switch dir, _, _ := bytes.Cut(rest, []byte("/")); string(dir) {
+	case "members", "sys", "app", "has":
+		w.own++
+	}
+}
+
+func (w *contents) txn(t *pb.TxnRequest) {
+	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
+		for _, op := range ops {
+			switch r := op.GetRequest().(type) {
+			case *pb.RequestOp_RequestRange:
+				w.named(r.RequestRange.GetKey())
+			case *pb.RequestOp_RequestPut:
+				w.put(r.RequestPut)
+			case *pb.RequestOp_RequestDeleteRange:
+				w.delete(r.RequestDeleteRange)
+			case *pb.RequestOp_RequestTxn:
+				w.txn(r.RequestTxn)
+			default:
+				w.unknown++
+			}
+		}
+	}
+	if compares := t.GetCompare(); len(compares) > 0 {
+		w.named(compares[0].GetKey())
+	}
+}
