@@ -38,12 +38,8 @@ func importable(t *testing.T, v *Version) (dirs []string) {
 	})
 }
 
-// No importable package has lost or changed a name, and no struct has lost its ==.
-func TestImportablePackages(t *testing.T) {
-	now, err := Now(t.Context(), root)
-	if err != nil {
-		t.Fatal(err)
-	}
+// compareImportable holds that no importable package has lost or changed a name, and no struct its ==.
+func compareImportable(t *testing.T, now *Version) {
 	old, err := now.At(t.Context(), root, frozen)
 	if err != nil {
 		if shallow, _ := output(t.Context(), root, "git", "rev-parse", "--is-shallow-repository"); string(shallow) != "false\n" {

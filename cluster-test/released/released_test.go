@@ -40,6 +40,7 @@ func TestReleasedPrograms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Run("importable packages", func(t *testing.T) { compareImportable(t, now) })
 	seen := map[string]bool{}
 	for _, commit := range commits {
 		old, err := now.At(t.Context(), root, commit)
