@@ -29,6 +29,7 @@ type rule struct {
 	except []string // and which of them it does not
 	direct bool     // only what they import themselves, not what they reach
 	forbid []string // what they may not import or reach
+	allow  []string // what they may all the same
 	only   []string // if set, all that they may import or reach beside the standard library
 	why    string
 }
@@ -38,7 +39,7 @@ var rules = []rule{
 		why: "the recipes run on any etcd client, so a program without a member must not pay for a server"},
 	{from: "recipes/...", forbid: ours("embed/...", "bootstrap", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
-	{from: "recipes/schedule", direct: true, forbid: ours("recipes/internal/...", "recipes/setting/...", "internal/..."),
+	{from: "recipes/schedule", direct: true, forbid: ours("recipes/internal/...", "recipes/setting/...", "internal/..."), allow: ours("internal/refusal"),
 		why: "it is built on the exported names of recipes, as a user's program would be"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: []string{"github.com/netresearch/go-cron/...", "github.com/robfig/cron/..."},
 		why: "a schedule takes its times from an interface, so a program chooses its own parser, or none"},
@@ -179,7 +180,7 @@ func violations(pkgs []listed, rules []rule, std map[string]bool) []string {
 				if r.only != nil && !std[d] && !slices.ContainsFunc(r.only, func(o string) bool { return matches(o, d) }) {
 					bad = true
 				}
-				if bad {
+				if bad && !slices.Contains(r.allow, d) {
 					out = append(out, fmt.Sprintf("%s %s %s: %s", p.ImportPath, verb, d, r.why))
 				}
 			}

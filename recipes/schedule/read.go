@@ -5,11 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -18,7 +16,7 @@ import (
 func read(ctx context.Context, c *recipes.Client, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	for {
 		got, err := c.Etcd().Get(ctx, key, opts...)
-		if err == nil || ctx.Err() != nil || refused(err) {
+		if err == nil || ctx.Err() != nil || refusal.Final(err) {
 			return got, err
 		}
 		if closed := c.Majority().Err; errors.Is(closed, recipes.ErrClosed) {
@@ -28,13 +26,4 @@ func read(ctx context.Context, c *recipes.Client, key string, opts ...clientv3.O
 			return nil, errors.Join(ctx.Err(), err)
 		}
 	}
-}
-
-// refused reports whether the error is an answer of the server.
-func refused(err error) bool {
-	code := status.Code(err)
-	if e := (rpctypes.EtcdError{}); errors.As(err, &e) {
-		code = e.Code()
-	}
-	return code != codes.Unknown && code != codes.Unavailable && code != codes.Canceled && code != codes.DeadlineExceeded
 }

@@ -6,11 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
 	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/refusal"
-	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -72,14 +69,7 @@ func factOf(c *recipes.Client) majority.Fact {
 }
 
 // isFinal reports whether asking again is useless.
-func isFinal(err error) bool {
-	return space.Cause(err) != nil || refusal.TooLarge(err) || errors.Is(err, rpctypes.ErrPermissionDenied) || errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, recipes.ErrClosed)
-}
-
-// noEffect reports whether a write with that error was surely not made.
-func noEffect(err error) bool {
-	return refusal.Busy(err) || isFinal(err) && !errors.Is(err, recipes.ErrClosed)
-}
+func isFinal(err error) bool { return refusal.Final(err) || errors.Is(err, recipes.ErrClosed) }
 
 func pause(ctx context.Context, try int) bool {
 	t := time.NewTimer(min(time.Duration(try)*25*time.Millisecond, time.Second))

@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes"
 )
@@ -25,7 +26,7 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 	if len(opts) > 0 {
 		o = SetOptions{IfVersion: opts[0].IfVersion, Guard: opts[0].Guard}
 	}
-	var refusal error
+	var declined error
 	doubt := false // a try had no answer
 	err := ask(ctx, s.c, fmt.Sprintf("purge setting %q", s.name), func(ctx context.Context) error {
 		now, _, err := s.stands(ctx, 0)
@@ -33,7 +34,7 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 			return err
 		}
 		h, _, _ := settingform.Decode(now.GetValue()) // a version that cannot be read is purged too
-		if _, refusal = o.decide(s.name, h); refusal != nil {
+		if _, declined = o.decide(s.name, h); declined != nil {
 			return nil
 		}
 		// A request that arrives late finds another revision, and leaves a newer setting alone.
@@ -47,12 +48,12 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 			Else(clientv3.OpTxn(guards, nil, nil)).Commit()
 		switch {
 		case err != nil:
-			doubt = doubt || !noEffect(err)
+			doubt = doubt || !refusal.NoEffect(err)
 			return err
 		case r.Succeeded:
 			return nil
 		case !r.Responses[0].GetResponseTxn().GetSucceeded():
-			refusal = fmt.Errorf("purge setting %q: %w", s.name, recipes.ErrLost)
+			declined = fmt.Errorf("purge setting %q: %w", s.name, recipes.ErrLost)
 			return nil
 		}
 		return errors.New("it is written again and again")
@@ -60,5 +61,5 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 	if err != nil && doubt {
 		return fmt.Errorf("%w: %w", recipes.ErrUnknownOutcome, err)
 	}
-	return errors.Join(err, refusal)
+	return errors.Join(err, declined)
 }

@@ -225,10 +225,12 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		}
 		busy = nil
 		switch {
-		case isFinal(err):
+		case refusal.Refused(err), errors.Is(err, recipes.ErrClosed):
 			return fail(err)
 		case refusal.Busy(err):
 			busy, last = err, err
+		case refusal.NoEffect(err):
+			last = err
 		case err != nil:
 			doubt, doubtMod, last = n, mod, err
 		case guarded:
