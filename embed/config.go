@@ -120,6 +120,11 @@ type Config struct {
 	// soon as OnFatal returns, or after one second.
 	OnFatal func(error)
 
+	// AllowUntestedEtcd lets the member run although the program is linked with a version of etcd in
+	// which it cannot correct the expiry of leases. A leader that was paused may then end leases early.
+	// If false, Start refuses such a version with [ErrConfig].
+	AllowUntestedEtcd bool
+
 	// EtcdConfig may change etcd's configuration and is applied last. Nothing is
 	// promised about a member whose configuration it changed.
 	EtcdConfig func(*EtcdConfig)

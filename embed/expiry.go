@@ -18,7 +18,7 @@ import (
 
 // expireLeases takes the expiry of leases over from etcd, and ends overdue ones until the member stops.
 func (m *Member) expireLeases() {
-	if m.private.raft == nil || m.private.expired == nil {
+	if !m.private.guardsLeases() {
 		return
 	}
 	// etcd's main loop has taken its channel before it applies an entry, and no lease expires before then.

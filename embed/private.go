@@ -21,8 +21,8 @@ import (
 
 // private holds all the private fields of etcd that this package reads. etcd has no API for
 // them. A field is nil if this version of etcd has no field of that name and type. The member
-// then runs without the feature that needs the field. etcd sets each field once before the
-// server starts, or the field is atomic.
+// then runs without the feature that needs the field, unless locks depend on it. etcd sets each
+// field once before the server starts, or the field is atomic.
 type private struct {
 	raft      raft.Node            // takes no lock of etcd's; for the quick failover
 	log       *raft.MemoryStorage  // for boundLog
@@ -35,6 +35,12 @@ type private struct {
 	expired   *expiredLeases       // for expireLeases
 	segments  *segmentSupply       // for supplySegments
 }
+
+// testedEtcd is the version of etcd that has all these fields.
+const testedEtcd = "3.7.3"
+
+// guardsLeases reports whether the member can keep a paused leader from ending leases early.
+func (p private) guardsLeases() bool { return p.raft != nil && p.lessor != nil && p.expired != nil }
 
 // expiredLeases is the channel on which etcd's lessor lists the leases that it finds overdue.
 type expiredLeases struct {

@@ -21,6 +21,9 @@ func TestPrivateFields(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Stop(context.Background())
+	if u := m.Status().Untested; u != nil {
+		t.Errorf("the status says %+v", u)
+	}
 	_, missing := privateOf(m.srv)
 	for _, name := range missing {
 		t.Errorf("etcd %s has no %s; see private.go for what needs it", version.Version, name)

@@ -37,6 +37,8 @@ type Status struct {
 	Alarms        []string // "CORRUPT" of any member; "NOSPACE" while the database refuses writes that add
 	Version       string   // of etcd
 	LowVoters     []uint64 // the voters that lack space, while the rest are no majority
+
+	Untested *UntestedEtcd // nil unless this version of etcd lacks something that the member needs
 }
 
 // MemberInfo is a member of the cluster as the local member knows it. Name is
@@ -55,7 +57,7 @@ func (m *Member) Status() Status {
 		Leader: uint64(m.srv.Leader()), Term: m.srv.Term(),
 		Applied: m.srv.AppliedIndex(), Committed: m.srv.CommittedIndex(),
 		Quota: max(0, m.quota()), FreeBytes: m.guard.free.Load(), FreeFiles: m.guard.files.Load(), SpaceLow: m.guard.low.Load(),
-		Version: version.Version,
+		Version: version.Version, Untested: m.untested(),
 	}
 	if low := m.guard.voters.Load(); low != nil {
 		s.LowVoters = slices.Clone(low.ids)

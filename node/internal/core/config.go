@@ -48,6 +48,8 @@ type Config struct {
 	Meter          *observe.Meter // of the work of this process, and of those that use its sockets
 	OnFatal        func(error)
 	EtcdConfig     func(*embed.EtcdConfig)
+
+	AllowUntestedEtcd bool
 }
 
 // Timing has the fields of node.Timing, which documents them.

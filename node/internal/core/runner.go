@@ -283,7 +283,7 @@ func (n *Core) memberConfig(r *bootstrap.Roster) embed.Config {
 		Socket: n.Sockets.Etcd, SocketMode: n.Sockets.Mode, Meanwhile: n.Slot,
 		Tick: n.Config().Timing.Tick, Election: n.Config().Timing.Election, MinFreeBytes: diagnosis.MinFreeBytes, QuotaBytes: n.Config().Database,
 		Logger: n.Log, OnFatal: n.fatal, EtcdConfig: n.cfg.EtcdConfig, Governed: n.parts.Remove, LargeRequests: n.cfg.LargeRequests,
-		BeforeCopy: n.compareFirst,
+		BeforeCopy: n.compareFirst, AllowUntestedEtcd: n.cfg.AllowUntestedEtcd,
 	}
 	if n.peerURL != "" {
 		c.PeerURL = n.peerURL

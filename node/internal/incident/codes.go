@@ -29,7 +29,7 @@ var (
 var (
 	related = strings.Fields("cert- app-cert- snapshot-copy-")
 	alone   = strings.Fields(`app- zookeeper- name- join- voters-even voters-few voters-differ database-differs snapshot-same-disk
-		ttl-lengthened clock-wrong no-redirect proxy changes-set-aside guard-gone files-gone files-copies callback-hung`)
+		ttl-lengthened clock-wrong no-redirect etcd-untested proxy changes-set-aside guard-gone files-gone files-copies callback-hung`)
 )
 
 // familyOf returns "" for the problems of an outage, which are one incident if they meet on a machine.

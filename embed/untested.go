@@ -1,0 +1,39 @@
+package embed
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/version"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A program's go.mod can raise etcd to a version that lacks private fields which the member reads.
+
+// UntestedEtcd says what the member lacks in the version of etcd that the program is linked with.
+type UntestedEtcd struct {
+	Missing     []string // the private fields
+	LocksAtRisk bool     // a leader that was paused may end leases early
+	Tested      string   // the version of etcd that lacks nothing, such as "3.7.3"
+}
+
+// untested returns nil if the member lacks nothing.
+func (m *Member) untested() *UntestedEtcd {
+	if len(m.missing) == 0 {
+		return nil
+	}
+	return &UntestedEtcd{Missing: slices.Clone(m.missing), LocksAtRisk: !m.private.guardsLeases(), Tested: testedEtcd}
+}
+
+// checkEtcd refuses an etcd with which two processes could hold one lock. Some fields can be found only in
+// a server that has started, so it cannot be called earlier.
+func (m *Member) checkEtcd() error {
+	if m.private.guardsLeases() || m.cfg.AllowUntestedEtcd {
+		return nil
+	}
+	return problem.Refuse(ErrConfig, "etcd-untested", fmt.Sprintf("this program is linked with etcd %s, in which locks are not safe", version.Version),
+		"a leader that was paused could end leases early, since this library cannot find "+strings.Join(m.missing, "; "),
+		"build the program with the tested version: go get go.etcd.io/etcd/server/v3@v"+testedEtcd+" go.etcd.io/etcd/api/v3@v"+testedEtcd+"; to accept the risk, set Config.AllowUntestedEtcd")
+}
