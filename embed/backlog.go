@@ -43,7 +43,7 @@ func (m *Member) mayStop(answers []*http.Response) bool {
 // boundBacklog looks at the backlog once, and returns whether the member has stopped listening. It
 // listens again at half of the limit.
 func (m *Member) boundBacklog(stopped bool, most int) bool {
-	backlog := committedBytes(m.private.log, m.srv.AppliedIndex(), m.srv.CommittedIndex(), most)
+	backlog := committedBytes(m.private.Log, m.srv.AppliedIndex(), m.srv.CommittedIndex(), most)
 	lags, leads := backlog >= most || stopped && backlog >= most/2, m.srv.Leader() == m.srv.MemberID()
 	if leads && lags {
 		m.Yield("it applies the log more slowly than the others")

@@ -49,7 +49,7 @@ func nextBrake(brake, election time.Duration, others []pace) time.Duration {
 
 // brakeForMajority sets the door's brake while this member leads, until the member ends.
 func (m *Member) brakeForMajority() {
-	if m.private.raft == nil {
+	if m.private.Raft == nil {
 		return
 	}
 	var brake time.Duration
@@ -61,7 +61,7 @@ func (m *Member) brakeForMajority() {
 		if brake == 0 && m.srv.AppliedIndex() < mark+fewEntries {
 			continue
 		}
-		if st := m.private.raft.Status(); st.RaftState == raft.StateLeader {
+		if st := m.private.Raft.Status(); st.RaftState == raft.StateLeader {
 			brake = nextBrake(brake, m.cfg.Election, m.paces(st, mark))
 		} else {
 			brake = 0

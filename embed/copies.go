@@ -61,7 +61,7 @@ type memberCopies struct {
 // client. If this version of etcd lacks that field, a rewrite does not see those copies, and blocks
 // all calls until the copies end.
 func (m *Member) watchCopies() {
-	if t := m.private.pipeline; t != nil {
+	if t := m.private.Pipeline; t != nil {
 		c := &memberCopies{&m.gates.Rewrites, t}
 		m.port.Route(t, c)
 		t.RegisterProtocol("http", c)

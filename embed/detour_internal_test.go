@@ -32,7 +32,7 @@ func TestStopEndsQuestions(t *testing.T) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		if r, err := (&http.Client{Transport: m.private.requests}).Get("http://" + silent.Addr().String() + "/version"); err == nil {
+		if r, err := (&http.Client{Transport: m.private.Requests}).Get("http://" + silent.Addr().String() + "/version"); err == nil {
 			r.Body.Close()
 		}
 	}()

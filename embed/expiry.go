@@ -18,7 +18,7 @@ import (
 
 // expireLeases takes the expiry of leases over from etcd, and ends overdue ones until the member stops.
 func (m *Member) expireLeases() {
-	if !m.private.guardsLeases() {
+	if !m.private.GuardsLeases() {
 		return
 	}
 	// etcd's main loop has taken its channel before it applies an entry, and no lease expires before then.
@@ -29,7 +29,7 @@ func (m *Member) expireLeases() {
 			return
 		}
 	}
-	expired := m.private.expired.divert()
+	expired := m.private.Expired.Divert()
 	for {
 		var listed []*lease.Lease
 		select {
@@ -56,7 +56,7 @@ func (m *Member) revokeOverdue(term uint64, ids []lease.LeaseID) {
 
 // leadsIn returns raft's term, and whether this member leads in it.
 func (m *Member) leadsIn() (term uint64, leads bool) {
-	s := m.private.raft.Status()
+	s := m.private.Raft.Status()
 	return s.GetTerm(), s.RaftState == raft.StateLeader
 }
 
@@ -70,7 +70,7 @@ func (m *Member) overdue(listed []*lease.Lease) (term uint64, ids []lease.LeaseI
 		return 0, nil
 	}
 	for _, l := range listed {
-		if now := m.private.lessor.Lookup(l.ID); now != nil && now.Remaining() <= 0 {
+		if now := m.private.Lessor.Lookup(l.ID); now != nil && now.Remaining() <= 0 {
 			ids = append(ids, l.ID)
 		}
 	}
@@ -93,5 +93,5 @@ func (m *Member) revokeInTerm(term uint64, ids []lease.LeaseID) error {
 		}
 		proposal.Entries = append(proposal.Entries, &raftpb.Entry{Data: data})
 	}
-	return m.private.raft.Step(m.life, proposal)
+	return m.private.Raft.Step(m.life, proposal)
 }

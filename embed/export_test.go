@@ -30,9 +30,7 @@ func (m *Member) ListAsExpired(ids ...int64) {
 	for _, id := range ids {
 		listed = append(listed, lease.NewLease(lease.LeaseID(id), 0))
 	}
-	m.private.expired.mu.RLock()
-	c := *m.private.expired.c
-	m.private.expired.mu.RUnlock()
+	c := m.private.Expired.Channel()
 	c <- listed
 	for range cap(c) + 1 {
 		c <- nil
@@ -68,7 +66,7 @@ func (m *Member) BoundLog(most int) { m.tasks.Go(func() { m.boundLog(most) }) }
 
 // LogSize is how many bytes of raft's log are in memory.
 func (m *Member) LogSize() (size int) {
-	log := m.private.log
+	log := m.private.Log
 	first, _ := log.FirstIndex()
 	last, _ := log.LastIndex()
 	entries, _ := log.Entries(first, last+1, math.MaxUint64)
@@ -115,13 +113,13 @@ func (m *Member) Stall() (resume func()) {
 
 // HasSnapshot reports whether raft's log in memory has a snapshot.
 func (m *Member) HasSnapshot() bool {
-	s, err := m.private.log.Snapshot()
+	s, err := m.private.Log.Snapshot()
 	return err == nil && s.GetMetadata().GetIndex() > 0
 }
 
 // HasInLog reports whether an entry of raft's log in memory has that text.
 func (m *Member) HasInLog(text string) bool {
-	log := m.private.log
+	log := m.private.Log
 	first, _ := log.FirstIndex()
 	last, _ := log.LastIndex()
 	entries, _ := log.Entries(first, last+1, math.MaxUint64)

@@ -253,7 +253,7 @@ func (m *Member) ask(term, settled uint64) (asked bool, err error) {
 	default:
 		return false, nil
 	}
-	node := m.private.raft
+	node := m.private.Raft
 	if node == nil {
 		return false, nil // this etcd lacks the private field: raft's election timeout applies
 	}

@@ -1,20 +1,17 @@
 package embed
 
 import (
-	"errors"
-	"fmt"
-	"runtime"
 	"sync"
 	"time"
 
 	"go.uber.org/zap/zapcore"
 
-	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
 // lastWord is what etcd's logger calls after a Fatal or Panic entry, in place of
 // os.Exit or panic. It records the first such entry and then holds (blocks) the
-// calling goroutine for ever. For the exception, see outlasts.
+// calling goroutine for ever. For the exception, see etcdpatch.Outlasts.
 //
 // Holding is safe. To every other goroutine a held goroutine is just slow, which etcd
 // must tolerate anyway. A held goroutine releases no lock and runs no deferred call.
@@ -40,11 +37,11 @@ func newLastWord() *lastWord {
 
 // OnWrite implements zapcore.CheckWriteHook.
 func (w *lastWord) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
-	if outlasts(ce.Message, errorField(fields)) {
+	if etcdpatch.Outlasts(ce.Message, etcdpatch.ErrorField(fields)) {
 		return
 	}
-	err := classify(ce.Message, errorField(fields), w.dir)
-	if ce.Level == zapcore.PanicLevel && panicking() {
+	err := classify(ce.Message, etcdpatch.ErrorField(fields), w.dir)
+	if ce.Level == zapcore.PanicLevel && etcdpatch.Panicking() {
 		// etcd's scheduler recovers a Go panic of the apply loop and logs it with Panic. By
 		// then the loop's deferred calls have run and released their locks, so holding the
 		// goroutine is not safe. The process must end before the backend's next commit.
@@ -56,13 +53,6 @@ func (w *lastWord) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
 	}
 	w.say(err)
 	w.hold()
-}
-
-// outlasts reports whether etcd may go on after a fatal entry. That is so if it had no file descriptor for work
-// that its next snapshot does again. A snapshot only lets the log get shorter, and the log has every write.
-// etcd then unlocks segments that a start still needs, but purge keeps them.
-func outlasts(msg string, cause error) bool {
-	return failure.IsNoFiles(cause) && (msg == "failed to save snapshot" || msg == "failed to release wal" || msg == "failed to release Raft wal")
 }
 
 func (w *lastWord) say(err error) {
@@ -83,37 +73,4 @@ func saySoon(f func()) {
 	case <-done:
 	case <-time.After(time.Second):
 	}
-}
-
-// panicking reports whether this goroutine is inside a deferred call of a Go
-// panic. That is still true after the deferred call has recovered.
-func panicking() bool {
-	pcs := make([]uintptr, 256)
-	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs)])
-	for {
-		f, more := frames.Next()
-		if f.Function == "runtime.gopanic" {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
-}
-
-func errorField(fields []zapcore.Field) error {
-	for _, f := range fields {
-		if f.Type == zapcore.ErrorType {
-			if err, ok := f.Interface.(error); ok {
-				return err
-			}
-		}
-		if f.Key == "panic" { // what etcd recovered
-			if f.Type == zapcore.StringType {
-				return errors.New(f.String)
-			}
-			return fmt.Errorf("%v", f.Interface)
-		}
-	}
-	return nil
 }

@@ -22,7 +22,7 @@ type history struct {
 // those of at that are committed and still in memory. It never blocks, and also works after the member has ended.
 // ok is false if this version of etcd hides its log.
 func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
-	if m.private.log == nil {
+	if m.private.Log == nil {
 		return log, false
 	}
 	h := &m.history
@@ -45,7 +45,7 @@ func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
 	for _, x := range sample.members {
 		log.Members = append(log.Members, memberdir.Listed{ID: x.ID, Name: x.Name, Learner: x.Learner})
 	}
-	log.LastIndex, _ = m.private.log.LastIndex() // raft acknowledges an entry only after it is here
+	log.LastIndex, _ = m.private.Log.LastIndex() // raft acknowledges an entry only after it is here
 	return log, true
 }
 
@@ -54,7 +54,7 @@ func (m *Member) sameMembers(from, to uint64) bool {
 	if to <= from {
 		return false
 	}
-	entries, err := m.private.log.Entries(from+1, to+1, math.MaxUint64)
+	entries, err := m.private.Log.Entries(from+1, to+1, math.MaxUint64)
 	return err == nil && !slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 }
 
@@ -69,7 +69,7 @@ func (m *Member) stored() uint64 {
 		index--
 	}
 	m.history.seen = applied
-	if term, err := m.private.log.Term(index); err != nil || term != m.srv.Term() {
+	if term, err := m.private.Log.Term(index); err != nil || term != m.srv.Term() {
 		return 0
 	}
 	return index
@@ -77,7 +77,7 @@ func (m *Member) stored() uint64 {
 
 // extend adds the first entry of each new term, and the entry at the index last.
 func (h *history) extend(m *Member, last uint64) {
-	from, _ := m.private.log.FirstIndex()
+	from, _ := m.private.Log.FirstIndex()
 	from = max(from-1, 1) // the term of the entry before the first is known too
 	if n := len(h.brief); n > 0 {
 		from = max(from, h.brief[n-1].Index+1)
@@ -89,7 +89,7 @@ func (h *history) extend(m *Member, last uint64) {
 		}
 		h.brief = append(h.brief, first)
 		from += uint64(sort.Search(int(last-from+1), func(i int) bool {
-			term, err := m.private.log.Term(from + uint64(i))
+			term, err := m.private.Log.Term(from + uint64(i))
 			return err == nil && term > first.Term
 		}))
 	}
@@ -101,11 +101,11 @@ func (h *history) extend(m *Member, last uint64) {
 
 // mark returns the mark of a committed entry.
 func (m *Member) mark(index uint64) (memberdir.Mark, bool) {
-	term, err := m.private.log.Term(index)
+	term, err := m.private.Log.Term(index)
 	if err != nil || index == 0 {
 		return memberdir.Mark{}, false
 	}
-	if e, err := m.private.log.Entries(index, index+1, 0); err == nil && len(e) == 1 {
+	if e, err := m.private.Log.Entries(index, index+1, 0); err == nil && len(e) == 1 {
 		return memberdir.MarkOf(e[0]), true
 	}
 	return memberdir.Mark{Index: index, Term: term}, true
@@ -115,7 +115,7 @@ func (m *Member) mark(index uint64) (memberdir.Mark, bool) {
 // leader's makes raft send one, and raft ends the process if there is none. That happens if the leader's disk was set
 // back. etcd uses only the index of a snapshot in memory, and makes the one that it sends anew.
 func (m *Member) fillSnapshot() {
-	if log := m.private.log; log != nil && m.srv.AppliedIndex() > 0 { // etcd has read the snapshot of its start
+	if log := m.private.Log; log != nil && m.srv.AppliedIndex() > 0 { // etcd has read the snapshot of its start
 		if _, err := log.Term(1); err == nil {
 			_, _ = log.CreateSnapshot(1, nil, nil) // it fails only if there is one
 		}

@@ -94,7 +94,7 @@ func (m *Member) voterIDs() (ids []types.ID) {
 
 // reaches reports whether this member is connected to another one.
 func (m *Member) reaches(id types.ID) bool {
-	return m.private.transport != nil && !m.private.transport.ActiveSince(id).IsZero()
+	return m.private.Transport != nil && !m.private.Transport.ActiveSince(id).IsZero()
 }
 
 // callAbsent asks the voters that etcd calls unreachable, while any voter lacks something. After one failed

@@ -24,7 +24,7 @@ func (m *Member) peerHandler() http.Handler {
 // answer's body is closed. Each question has its own connection, so none is left idle, or found dead.
 func (m *Member) askMember(ctx context.Context, id uint64, path string) *http.Response {
 	x := entry(m.Members(), id)
-	if x == nil || len(x.PeerURLs) == 0 || m.private.requests == nil {
+	if x == nil || len(x.PeerURLs) == 0 || m.private.Requests == nil {
 		return nil
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, x.PeerURLs[0]+path, nil)
@@ -32,7 +32,7 @@ func (m *Member) askMember(ctx context.Context, id uint64, path string) *http.Re
 		return nil
 	}
 	req.Close = true
-	resp, err := m.private.requests.RoundTrip(req)
+	resp, err := m.private.Requests.RoundTrip(req)
 	if err != nil {
 		return nil
 	}

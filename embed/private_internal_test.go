@@ -12,6 +12,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/server/v3/etcdserver"
+
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
 // After an update of etcd this test names each private field that has another name or type now.
@@ -24,11 +26,11 @@ func TestPrivateFields(t *testing.T) {
 	if u := m.Status().Untested; u != nil {
 		t.Errorf("the status says %+v", u)
 	}
-	_, missing := privateOf(m.srv)
+	_, missing := etcdpatch.Read(m.srv)
 	for _, name := range missing {
-		t.Errorf("etcd %s has no %s; see private.go for what needs it", version.Version, name)
+		t.Errorf("etcd %s has no %s; see internal/etcdpatch/private.go for what needs it", version.Version, name)
 	}
-	if p, missing := privateOf(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField() { // the counter is no pointer, and pendingDeletes is no field
+	if p, missing := etcdpatch.Read(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField() { // the counter is no pointer, and pendingDeletes is no field
 		t.Errorf("a server whose fields are empty lacks only %q", missing)
 	}
 }
@@ -36,12 +38,12 @@ func TestPrivateFields(t *testing.T) {
 // No other file may read private fields, or TestPrivateFields would not know of them.
 func TestPrivateFieldsAreInOneFile(t *testing.T) {
 	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || path == "private.go" {
+		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || path == "internal/etcdpatch/private.go" {
 			return err
 		}
 		src, err := os.ReadFile(path)
 		if bytes.Contains(src, []byte(`"unsafe"`)) || bytes.Contains(src, []byte(`"reflect"`)) {
-			t.Errorf("%s imports unsafe or reflect: that belongs into private.go", path)
+			t.Errorf("%s imports unsafe or reflect: that belongs into internal/etcdpatch/private.go", path)
 		}
 		return err
 	})

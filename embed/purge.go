@@ -46,7 +46,7 @@ func indexIn(name, suffix string) (index uint64, ok bool) {
 }
 
 // surplusSegments returns the segments of the log that may go. A start reads the log from the last snapshot
-// that was saved, so all entries after that stay. etcd's locks do not say that: see outlasts in fatal.go.
+// that was saved, so all entries after that stay. etcd's locks do not say that: see etcdpatch.Outlasts.
 func surplusSegments(segments, snapshots []string, keep int) []string {
 	var saved uint64
 	for _, name := range snapshots {

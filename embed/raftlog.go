@@ -17,7 +17,7 @@ const logMost = 64 << 20
 // member that needs a dropped entry gets a copy of the database, as it does with etcd's own
 // bound.
 func (m *Member) boundLog(most int) {
-	log, copies := m.private.log, m.private.copies
+	log, copies := m.private.Log, m.private.Copies
 	if log == nil || copies == nil {
 		return // this etcd lacks the private fields: only etcd's own bound applies
 	}

@@ -18,7 +18,7 @@ func (m *Member) Redirect(id uint64, url string) error {
 	if err != nil {
 		return fmt.Errorf("parse peer URL: %w", err)
 	}
-	t := m.private.transport
+	t := m.private.Transport
 	if t == nil {
 		return errNoTransport
 	}
@@ -33,6 +33,6 @@ func (m *Member) Redirect(id uint64, url string) error {
 
 // CanRedirect reports whether [Member.Redirect] works with the etcd that this program
 // is linked with.
-func (m *Member) CanRedirect() bool { return m.private.transport != nil }
+func (m *Member) CanRedirect() bool { return m.private.Transport != nil }
 
 var errNoTransport = errors.New("embed: this version of etcd cannot redirect a member to another address")

@@ -3,6 +3,8 @@ package embed
 import (
 	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/server/v3/lease"
+
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
 // etcd commits its database at once after a delete in any bucket, so that readers do not see what
@@ -19,11 +21,11 @@ import (
 // it gets a copy of the data from the leader, so logWatch calls it again at that moment. logWatch
 // runs on the goroutine that applies the log, so no lease is ending meanwhile.
 func (m *Member) batchRevocations() {
-	if !m.adopted.Load() || m.private.lessor == nil {
+	if !m.adopted.Load() || m.private.Lessor == nil {
 		return
 	}
-	m.private.lessor.SetRangeDeleter(func() lease.TxnDelete {
-		deletes := pendingDeletes(m.srv.Backend()) // before the write lock; see the order of locks in DESIGN.md
+	m.private.Lessor.SetRangeDeleter(func() lease.TxnDelete {
+		deletes := etcdpatch.PendingDeletes(m.srv.Backend()) // before the write lock; see the order of locks in DESIGN.md
 		return revocation{m.srv.KV().Write(traceutil.TODO()), deletes}
 	})
 }

@@ -10,7 +10,7 @@ func (m *Member) Purge() error { return m.purgeOnce() }
 
 // TakeNextSegment takes the prepared segment away, so that etcd prepares another. The file stays open.
 func (m *Member) TakeNextSegment() *os.File {
-	f := <-m.private.segments.files
+	f := <-m.private.Segments.Files
 	os.Remove(f.Name())
 	return f.File
 }

@@ -23,15 +23,15 @@ func (m *Member) Retrust(cut bool) error {
 
 // routeStreams lets Retrust reach the requests by which etcd opens its streams.
 func (m *Member) routeStreams() {
-	if t := m.private.streams; t != nil {
+	if t := m.private.Streams; t != nil {
 		m.port.Route(t, nil)
 	}
 }
 
-// streams returns the bodies from which etcd reads the messages of all other members; see private.streamBodies.
+// streams returns the bodies from which etcd reads the messages of all other members; see private.StreamBodies.
 func (m *Member) streams() (all []io.Closer, ok bool) {
 	for _, x := range m.Members() {
-		bodies, ok := m.private.streamBodies(x.ID)
+		bodies, ok := m.private.StreamBodies(x.ID)
 		if !ok {
 			return nil, false
 		}

@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/version"
 
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -24,16 +25,16 @@ func (m *Member) untested() *UntestedEtcd {
 	if len(m.missing) == 0 {
 		return nil
 	}
-	return &UntestedEtcd{Missing: slices.Clone(m.missing), LocksAtRisk: !m.private.guardsLeases(), Tested: testedEtcd}
+	return &UntestedEtcd{Missing: slices.Clone(m.missing), LocksAtRisk: !m.private.GuardsLeases(), Tested: etcdpatch.Tested}
 }
 
 // checkEtcd refuses an etcd with which two processes could hold one lock. Some fields can be found only in
 // a server that has started, so it cannot be called earlier.
 func (m *Member) checkEtcd() error {
-	if m.private.guardsLeases() || m.cfg.AllowUntestedEtcd {
+	if m.private.GuardsLeases() || m.cfg.AllowUntestedEtcd {
 		return nil
 	}
 	return problem.Refuse(ErrConfig, "etcd-untested", fmt.Sprintf("this program is linked with etcd %s, in which locks are not safe", version.Version),
 		"a leader that was paused could end leases early, since this library cannot find "+strings.Join(m.missing, "; "),
-		"build the program with the tested version: go get go.etcd.io/etcd/server/v3@v"+testedEtcd+" go.etcd.io/etcd/api/v3@v"+testedEtcd+"; to accept the risk, set Config.AllowUntestedEtcd")
+		"build the program with the tested version: go get go.etcd.io/etcd/server/v3@v"+etcdpatch.Tested+" go.etcd.io/etcd/api/v3@v"+etcdpatch.Tested+"; to accept the risk, set Config.AllowUntestedEtcd")
 }

@@ -11,14 +11,15 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 	"github.com/quorate/quorate/internal/freeport"
 )
 
 // Start refuses an etcd that lacks a field on which locks depend. Any other lack shows in the status.
 func TestUntestedEtcd(t *testing.T) {
 	t.Parallel()
-	if version.Version != testedEtcd {
-		t.Errorf("the tests run with etcd %s, but messages recommend %s", version.Version, testedEtcd)
+	if version.Version != etcdpatch.Tested {
+		t.Errorf("the tests run with etcd %s, but messages recommend %s", version.Version, etcdpatch.Tested)
 	}
 	port, release, err := freeport.Block(1)
 	if err != nil {
@@ -29,16 +30,16 @@ func TestUntestedEtcd(t *testing.T) {
 	cfg := Config{Name: "a", Dir: t.TempDir(), PeerURL: fmt.Sprint("http://127.0.0.1:", port), Tick: 10 * time.Millisecond, Election: 100 * time.Millisecond, NoFsync: true, MinFreeBytes: -1}
 	for _, c := range []struct {
 		field string
-		drop  func(*private)
+		drop  func(*etcdpatch.Private)
 		risky bool
 	}{
-		{"Node", func(p *private) { p.raft = nil }, true},
-		{"lessor", func(p *private) { p.lessor = nil }, true},
-		{"expiredC", func(p *private) { p.expired = nil }, true},
-		{"fp", func(p *private) { p.segments = nil }, false},
+		{"Node", func(p *etcdpatch.Private) { p.Raft = nil }, true},
+		{"lessor", func(p *etcdpatch.Private) { p.Lessor = nil }, true},
+		{"expiredC", func(p *etcdpatch.Private) { p.Expired = nil }, true},
+		{"fp", func(p *etcdpatch.Private) { p.Segments = nil }, false},
 	} {
-		lacking := func(srv *etcdserver.EtcdServer) (private, []string) {
-			p, _ := privateOf(srv)
+		lacking := func(srv *etcdserver.EtcdServer) (etcdpatch.Private, []string) {
+			p, _ := etcdpatch.Read(srv)
 			c.drop(&p)
 			return p, []string{c.field}
 		}
@@ -48,7 +49,7 @@ func TestUntestedEtcd(t *testing.T) {
 				m.Stop(context.Background())
 				t.Fatalf("the member starts without %s", c.field)
 			}
-			if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.field) || !strings.Contains(err.Error(), "@v"+testedEtcd) {
+			if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.field) || !strings.Contains(err.Error(), "@v"+etcdpatch.Tested) {
 				t.Errorf("without %s: %v", c.field, err)
 			}
 			cfg.AllowUntestedEtcd = true

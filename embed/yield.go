@@ -89,7 +89,7 @@ func (m *Member) resting() bool {
 
 // yieldWhenUnfit hands on the leadership while this member is unfit to lead, until the member ends.
 func (m *Member) yieldWhenUnfit() {
-	if m.private.raft == nil {
+	if m.private.Raft == nil {
 		return
 	}
 	var slow slowness
@@ -113,7 +113,7 @@ func (m *Member) yieldWhenUnfit() {
 		case <-m.life.Done():
 			return
 		}
-		st := m.private.raft.Status()
+		st := m.private.Raft.Status()
 		if st.RaftState != raft.StateLeader {
 			continue
 		}

@@ -2,11 +2,11 @@ package clientslot
 
 import (
 	"context"
-	"runtime"
-	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
 // Close on a clientv3/namespace watcher closes the underlying watcher and waits for its watches to
@@ -15,28 +15,10 @@ import (
 // namespace watch gets a few empty responses. The watches of the closed namespace end when they get
 // such a response. Other watches must accept such a response at any time anyway.
 
-const namespaceWatcher = "go.etcd.io/etcd/client/v3/namespace.(*watcherPrefix)."
-
-// ofNamespace reports whether its caller was called by the named method of a clientv3/namespace
-// watcher.
-func ofNamespace(method string) bool {
-	var at [4]uintptr
-	frames := runtime.CallersFrames(at[:runtime.Callers(3, at[:])])
-	for {
-		f, more := frames.Next()
-		if strings.HasPrefix(f.Function, namespaceWatcher) {
-			return f.Function == namespaceWatcher+method
-		}
-		if !more {
-			return false
-		}
-	}
-}
-
 // Watch implements clientv3.Watcher.
 func (w keptWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	from := w.Watcher.Watch(ctx, key, opts...)
-	if !ofNamespace("Watch") {
+	if !etcdpatch.OfNamespace("Watch") {
 		return from
 	}
 	out := make(chan clientv3.WatchResponse)
@@ -46,7 +28,7 @@ func (w keptWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpO
 
 // Close leaves the watches of other users open. It lets a closed namespace end its own watches.
 func (w keptWatcher) Close() error {
-	if ofNamespace("Close") {
+	if etcdpatch.OfNamespace("Close") {
 		w.slot.mu.Lock()
 		defer w.slot.mu.Unlock()
 		close(w.slot.namespaceClosed)

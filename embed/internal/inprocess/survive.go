@@ -1,12 +1,12 @@
 package inprocess
 
 import (
-	"runtime"
 	"runtime/debug"
-	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
 // Survive is deferred by each call into etcd that a client asked for. etcd panics at some requests,
@@ -20,29 +20,11 @@ func (c Caller) Survive(err *error) {
 	if p == nil {
 		return
 	}
-	if panickedIn("go.etcd.io/bbolt", "go.etcd.io/etcd/server/v3/storage") {
+	if etcdpatch.InStore() {
 		panic(p)
 	}
 	if c.Log != nil {
 		c.Log.Error("etcd panicked at a client's request, which is refused", "panic", p, "stack", string(debug.Stack()))
 	}
 	*err = status.Errorf(codes.Internal, "etcd cannot answer this request: %v", p)
-}
-
-// panickedIn reports whether the panic that the caller has recovered passed through one of these
-// packages.
-func panickedIn(packages ...string) bool {
-	pcs := make([]uintptr, 256)
-	frames := runtime.CallersFrames(pcs[:runtime.Callers(3, pcs)])
-	for {
-		f, more := frames.Next()
-		for _, p := range packages {
-			if strings.HasPrefix(f.Function, p) {
-				return true
-			}
-		}
-		if !more {
-			return false
-		}
-	}
 }

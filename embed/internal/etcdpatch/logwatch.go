@@ -1,11 +1,15 @@
-package embed
+package etcdpatch
 
 import (
+	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap/zapcore"
+
+	"github.com/quorate/quorate/embed/internal/failure"
 )
 
 // logWatch reads events from etcd's log that etcd reports nowhere else: this member
@@ -21,7 +25,8 @@ type logWatch struct {
 	copied  func()        // is called when a copy of the data has replaced the leases
 }
 
-func newLogWatch(removed *atomic.Bool, lost chan struct{}, renamed, copied func()) zapcore.Core {
+// NewLogWatch returns a core for etcd's logger; see logWatch for its arguments.
+func NewLogWatch(removed *atomic.Bool, lost chan struct{}, renamed, copied func()) zapcore.Core {
 	return &logWatch{LevelEnabler: zapcore.InfoLevel, removed: removed, lost: lost, renamed: renamed, copied: copied}
 }
 
@@ -47,10 +52,35 @@ func (e *logWatch) Check(x zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Che
 }
 
 func (e *logWatch) Write(_ zapcore.Entry, fields []zapcore.Field) error {
-	if err := errorField(fields); err != nil && strings.Contains(err.Error(), "permanently removed") {
+	if err := ErrorField(fields); err != nil && strings.Contains(err.Error(), "permanently removed") {
 		e.removed.Store(true)
 	}
 	return nil
 }
 
 func (e *logWatch) Sync() error { return nil }
+
+// Outlasts reports whether etcd may go on after a fatal entry. That is so if it had no file descriptor for work
+// that its next snapshot does again. A snapshot only lets the log get shorter, and the log has every write.
+// etcd then unlocks segments that a start still needs, but purge keeps them.
+func Outlasts(msg string, cause error) bool {
+	return failure.IsNoFiles(cause) && (msg == "failed to save snapshot" || msg == "failed to release wal" || msg == "failed to release Raft wal")
+}
+
+// ErrorField returns the cause in an entry of etcd's log, or nil.
+func ErrorField(fields []zapcore.Field) error {
+	for _, f := range fields {
+		if f.Type == zapcore.ErrorType {
+			if err, ok := f.Interface.(error); ok {
+				return err
+			}
+		}
+		if f.Key == "panic" { // what etcd recovered
+			if f.Type == zapcore.StringType {
+				return errors.New(f.String)
+			}
+			return fmt.Errorf("%v", f.Interface)
+		}
+	}
+	return nil
+}

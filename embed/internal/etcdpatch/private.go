@@ -1,0 +1,176 @@
+package etcdpatch
+
+import (
+	"io"
+	"net/http"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"unsafe"
+
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/raft/v3"
+)
+
+// Private holds all the private fields of etcd that a member reads. etcd has no API for
+// them. A field is nil if this version of etcd has no field of that name and type. The member
+// then runs without the feature that needs the field, unless locks depend on it. etcd sets each
+// field once before the server starts, or the field is atomic.
+type Private struct {
+	Raft      raft.Node            // takes no lock of etcd's; for the quick failover
+	Log       *raft.MemoryStorage  // for boundLog
+	Copies    *atomic.Int64        // counts database copies being sent to members; for boundLog
+	Transport rafthttp.Transporter // to the other members; for Redirect
+	Pipeline  *http.Transport      // sends the copies; for Rewrites, which must track them
+	Requests  *http.Transport      // sends renewals of leases to the leader; for detours
+	Streams   *http.Transport      // opens the streams of raft messages; for Retrust
+	Lessor    lease.Lessor         // for batchRevocations
+	Expired   *ExpiredLeases       // for expireLeases
+	Segments  *SegmentSupply       // for supplySegments
+}
+
+// Tested is the version of etcd that has all these fields.
+const Tested = "3.7.3"
+
+// GuardsLeases reports whether the member can keep a paused leader from ending leases early.
+func (p Private) GuardsLeases() bool { return p.Raft != nil && p.Lessor != nil && p.Expired != nil }
+
+// ExpiredLeases is the channel on which etcd's lessor lists the leases that it finds overdue.
+type ExpiredLeases struct {
+	mu *sync.RWMutex // the lessor takes it before each use of the channel
+	c  *chan []*lease.Lease
+}
+
+// Channel returns the channel that the lessor uses now.
+func (e *ExpiredLeases) Channel() chan []*lease.Lease {
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	return *e.c
+}
+
+// Divert gives the lessor a new channel. etcd's main loop keeps the old one, so it ends no more leases.
+func (e *ExpiredLeases) Divert() <-chan []*lease.Lease {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	*e.c = make(chan []*lease.Lease, cap(*e.c))
+	return *e.c
+}
+
+// Read reads the fields of srv. missing names the fields that this etcd lacks.
+func Read(srv *etcdserver.EtcdServer) (p Private, missing []string) {
+	lacks := func(name string, is bool) {
+		if is {
+			missing = append(missing, name)
+		}
+	}
+	server := reflect.ValueOf(srv).Elem()
+	node := server.FieldByName("r")
+
+	p.Raft = valueOf[raft.Node](node, "Node")
+	lacks("EtcdServer.r.Node, a raft.Node", p.Raft == nil)
+	p.Log = valueOf[*raft.MemoryStorage](node, "raftStorage")
+	lacks("EtcdServer.r.raftStorage, a *raft.MemoryStorage", p.Log == nil)
+	p.Copies = fieldOf[atomic.Int64](server, "inflightSnapshots")
+	lacks("EtcdServer.inflightSnapshots, an atomic.Int64", p.Copies == nil)
+	p.Transport = valueOf[rafthttp.Transporter](node, "transport")
+	lacks("EtcdServer.r.transport, a rafthttp.Transporter", p.Transport == nil)
+	if t, ok := p.Transport.(*rafthttp.Transport); ok {
+		p.Pipeline, _ = valueOf[http.RoundTripper](reflect.ValueOf(t).Elem(), "pipelineRt").(*http.Transport)
+		p.Streams, _ = valueOf[http.RoundTripper](reflect.ValueOf(t).Elem(), "streamRt").(*http.Transport)
+	}
+	lacks("rafthttp.Transport.streamRt, an *http.Transport", p.Streams == nil)
+	lacks("rafthttp.Transport.pipelineRt, an *http.Transport", p.Pipeline == nil)
+	p.Requests, _ = valueOf[http.RoundTripper](server, "peerRt").(*http.Transport)
+	lacks("EtcdServer.peerRt, an *http.Transport", p.Requests == nil)
+	p.Lessor = valueOf[lease.Lessor](server, "lessor")
+	lacks("EtcdServer.lessor, a lease.Lessor", p.Lessor == nil)
+	lessor := reflect.Indirect(reflect.ValueOf(p.Lessor))
+	if e := (ExpiredLeases{fieldOf[sync.RWMutex](lessor, "mu"), fieldOf[chan []*lease.Lease](lessor, "expiredC")}); e.mu != nil && e.c != nil {
+		p.Expired = &e
+	}
+	lacks("lessor.expiredC, a chan []*lease.Lease under the sync.RWMutex mu", p.Expired == nil)
+	p.Segments = supplyOf(valueOf[*wal.WAL](reflect.Indirect(reflect.ValueOf(valueOf[storage.Storage](node, "storage"))), "w"))
+	lacks("EtcdServer.r.storage.w.fp, the filePipeline of a *wal.WAL", p.Segments == nil)
+	lacks("batchTxBuffered.pendingDeleteOperations, an int", PendingDeletes(srv.Backend()) == nil)
+	return p, missing
+}
+
+// supplyOf returns what prepares the segments of a log, or nil.
+func supplyOf(w *wal.WAL) *SegmentSupply {
+	if w == nil {
+		return nil
+	}
+	log := reflect.ValueOf(w).Elem()
+	fp := reflect.Indirect(log.FieldByName("fp"))
+	s := &SegmentSupply{
+		mu: fieldOf[sync.Mutex](log, "mu"), Files: valueOf[chan *fileutil.LockedFile](fp, "filec"), failed: fieldOf[chan error](fp, "errc"),
+		Closed: valueOf[chan struct{}](fp, "donec"), dir: valueOf[string](fp, "dir"), size: valueOf[int64](fp, "size"), count: fieldOf[int](fp, "count"),
+	}
+	if s.mu == nil || s.Files == nil || s.failed == nil || s.Closed == nil || s.dir == "" || s.size == 0 || s.count == nil {
+		return nil
+	}
+	return s
+}
+
+// PendingDeletes returns etcd's count of the deletes that force a commit, or nil. The database's write
+// lock guards it.
+func PendingDeletes(be backend.Backend) *int {
+	if be == nil {
+		return nil
+	}
+	return fieldOf[int](reflect.Indirect(reflect.ValueOf(be.BatchTx())), "pendingDeleteOperations")
+}
+
+// StreamBodies returns the bodies from which etcd reads the messages of the member id. etcd closes such a
+// body from another goroutine too, so that is safe. ok is false if this version of etcd keeps them elsewhere.
+func (p Private) StreamBodies(id uint64) (bodies []io.Closer, ok bool) {
+	t, ok := p.Transport.(*rafthttp.Transport)
+	if !ok {
+		return nil, false
+	}
+	peer := reflect.Indirect(reflect.ValueOf(t.Get(types.ID(id))))
+	if !peer.IsValid() { // this member itself
+		return nil, true
+	}
+	for _, name := range []string{"msgAppReader", "msgAppV2Reader"} {
+		reader := reflect.Indirect(peer.FieldByName(name))
+		mu, body := fieldOf[sync.Mutex](reader, "mu"), fieldOf[io.Closer](reader, "closer")
+		if mu == nil || body == nil {
+			return nil, false
+		}
+		mu.Lock()
+		if *body != nil {
+			bodies = append(bodies, *body)
+		}
+		mu.Unlock()
+	}
+	return bodies, true
+}
+
+// fieldOf returns a pointer to a field of a struct, or nil if no field has that name and
+// type.
+func fieldOf[T any](of reflect.Value, name string) *T {
+	if of.Kind() != reflect.Struct {
+		return nil
+	}
+	f := of.FieldByName(name)
+	if !f.IsValid() || f.Type() != reflect.TypeFor[T]() {
+		return nil
+	}
+	return (*T)(unsafe.Pointer(f.UnsafeAddr()))
+}
+
+// valueOf returns the value of the field that fieldOf finds, or the zero value.
+func valueOf[T any](of reflect.Value, name string) (v T) {
+	if p := fieldOf[T](of, name); p != nil {
+		return *p
+	}
+	return v
+}

@@ -1,0 +1,58 @@
+package etcdpatch
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+)
+
+// A SegmentSupply has the fields of etcd's filePipeline.
+type SegmentSupply struct {
+	mu     *sync.Mutex // the log holds it while it uses the channels
+	Files  chan *fileutil.LockedFile
+	failed *chan error // has room for one error; it is closed when the supply has ended
+	Closed chan struct{}
+	dir    string
+	size   int64
+	count  *int // of the files so far
+}
+
+// Failed reports whether etcd's goroutine has given up. It leaves the error to the log.
+func (s *SegmentSupply) Failed() bool { return len(*s.failed) > 0 }
+
+// TakeOver makes the log take its errors from failed. It returns the error of etcd's goroutine, or nil
+// if the log has taken that, and has ended.
+func (s *SegmentSupply) TakeOver(failed chan error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	err := <-*s.failed
+	*s.failed = failed
+	return err
+}
+
+// Run prepares one segment after the other, as etcd does. It returns nil when the log is closed or dead.
+func (s *SegmentSupply) Run(dead <-chan struct{}) error {
+	for ; ; *s.count++ {
+		// The name alternates, since the log may not have renamed the last file yet.
+		f, err := fileutil.LockFile(filepath.Join(s.dir, fmt.Sprintf("%d.tmp", *s.count%2)), os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)
+		if err != nil {
+			return err
+		}
+		if err := fileutil.Preallocate(f.File, s.size, true); err != nil {
+			f.Close()
+			return err
+		}
+		select {
+		case s.Files <- f:
+			continue
+		case <-s.Closed:
+		case <-dead:
+		}
+		os.Remove(f.Name())
+		f.Close()
+		return nil
+	}
+}
