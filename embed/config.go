@@ -14,8 +14,8 @@ import (
 
 	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/internal/fips"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/process"
 )
 
 // EtcdConfig is etcd's own configuration, which the field EtcdConfig of [Config] may change.
@@ -178,7 +178,7 @@ func (c Config) withDefaults() Config {
 
 // check refuses an invalid configuration. It looks only at the values, not at files or ports.
 func (c Config) check(virtual bool) error {
-	if err := fips.Check(); err != nil {
+	if err := process.CheckFIPS(); err != nil {
 		return &problem.Error{Problem: err.(*problem.Error).Problem, Err: errors.Join(ErrConfig, err)}
 	}
 	bad := func(what, why, do string) error { return problem.Refuse(ErrConfig, "config", what, why, do) }

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/fips"
+	"github.com/quorate/quorate/internal/process"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/apps"
 	"github.com/quorate/quorate/node/internal/core"
@@ -20,7 +20,7 @@ func (c Config) Preflight() error {
 	if err := c.check(); err != nil {
 		return err
 	}
-	if err := fips.Check(); err != nil {
+	if err := process.CheckFIPS(); err != nil {
 		return err
 	}
 	for _, dir := range []string{c.DataDir, c.WALDir} {

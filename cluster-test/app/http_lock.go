@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/resource"
-	"github.com/quorate/quorate/internal/uptime"
+	"github.com/quorate/quorate/internal/process"
 )
 
 // httpLocks is the load of locks over HTTP. A third of the names are elections. Its names are its own,
@@ -59,7 +59,7 @@ type hold struct {
 // valid is the rule of the protocol: the last line, and the machine's clock.
 func (h *hold) valid() bool {
 	l := h.last.Load()
-	now, _ := uptime.Now()
+	now, _ := process.Uptime()
 	return l != nil && l.From <= now.Seconds() && now.Seconds() < l.Until
 }
 

@@ -1,4 +1,5 @@
-// Package process holds the few values that belong to a process, and not to a node.
+// Package process holds what belongs to a process, and not to a node: a few values, its machine's uptime,
+// and its FIPS mode.
 package process
 
 import (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/uptime"
+	"github.com/quorate/quorate/internal/process"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
@@ -125,7 +125,7 @@ type ending struct {
 func (hs *Holds) add(caller context.Context, held *recipes.Held, l *lines) *hold {
 	h := &hold{held: held, lines: l, remote: hs.Remote, uptime: hs.Uptime, unwanted: make(chan struct{}), over: make(chan struct{})}
 	if h.uptime == nil {
-		h.uptime = uptime.Now
+		h.uptime = process.Uptime
 	}
 	h.giveBack = sync.OnceFunc(func() { close(h.unwanted); l.hurry() })
 	h.id = hs.keep(caller, h)

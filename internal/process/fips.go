@@ -1,5 +1,4 @@
-// Package fips checks whether this process may use SHA-1, which etcd needs.
-package fips
+package process
 
 import (
 	"crypto/sha1"
@@ -9,16 +8,16 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// ErrOnly says that GODEBUG=fips140=only forbids SHA-1.
-var ErrOnly = errors.New("SHA-1 is forbidden")
+// ErrFIPSOnly says that GODEBUG=fips140=only forbids SHA-1.
+var ErrFIPSOnly = errors.New("SHA-1 is forbidden")
 
-// Check returns an error where etcd would panic.
-func Check() (err error) {
+// CheckFIPS returns an error if this process may not use SHA-1, at which etcd would panic.
+func CheckFIPS() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = &problem.Error{Problem: problem.Problem{Code: "fips-only", What: "no member can run with GODEBUG=fips140=only",
 				Why: "etcd derives the IDs of members and clusters with SHA-1, though not for security, and with that setting SHA-1 panics: " + fmt.Sprint(p),
-				Do:  "set GODEBUG=fips140=on in the environment of this process: it uses the validated module, and allows SHA-1"}, Err: ErrOnly}
+				Do:  "set GODEBUG=fips140=on in the environment of this process: it uses the validated module, and allows SHA-1"}, Err: ErrFIPSOnly}
 		}
 	}()
 	sha1.Sum(nil)
