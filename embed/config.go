@@ -14,8 +14,8 @@ import (
 
 	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/internal/fips"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/process"
 )
 
 // EtcdConfig is etcd's own configuration, which the field EtcdConfig of [Config] may change.
@@ -120,6 +120,11 @@ type Config struct {
 	// soon as OnFatal returns, or after one second.
 	OnFatal func(error)
 
+	// AllowUntestedEtcd lets the member run although the program is linked with a version of etcd in
+	// which it cannot correct the expiry of leases. A leader that was paused may then end leases early.
+	// If false, Start refuses such a version with [ErrConfig].
+	AllowUntestedEtcd bool
+
 	// EtcdConfig may change etcd's configuration and is applied last. Nothing is
 	// promised about a member whose configuration it changed.
 	EtcdConfig func(*EtcdConfig)
@@ -173,7 +178,7 @@ func (c Config) withDefaults() Config {
 
 // check refuses an invalid configuration. It looks only at the values, not at files or ports.
 func (c Config) check(virtual bool) error {
-	if err := fips.Check(); err != nil {
+	if err := process.CheckFIPS(); err != nil {
 		return &problem.Error{Problem: err.(*problem.Error).Problem, Err: errors.Join(ErrConfig, err)}
 	}
 	bad := func(what, why, do string) error { return problem.Refuse(ErrConfig, "config", what, why, do) }
