@@ -298,6 +298,9 @@ func (c constants) choices(e ast.Expr, body ast.Node, depth int) (all []string) 
 	case *ast.BinaryExpr:
 		return []string{c.choices(x.X, body, depth)[0] + c.choices(x.Y, body, depth)[0]}
 	case *ast.CallExpr:
+		if types.ExprString(x.Fun) == "r.cure" {
+			return c.choices(x.Args[0], body, depth)
+		}
 		f, _ := c[types.ExprString(x.Fun)+"()"].(*ast.FuncLit)
 		if f == nil {
 			f, _ = c[lastName(x.Fun)+"()"].(*ast.FuncLit)
