@@ -53,8 +53,6 @@ func (h *History) parts(o *History) (at uint64) {
 	return at
 }
 
-func (h *History) votes() bool { return slices.Contains(h.Voters, h.Member) }
-
 // logs returns this round's answers of the members whose logs can be compared with this node's.
 func (d *decision) logs() (all []*Answer) {
 	for i := range d.v.Nodes {
@@ -115,20 +113,31 @@ func since(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 
 
 // behind returns why this member stops, if it belongs to a quorum of voters that all lack an entry which another
 // member knows to be committed. Each quorum had a voter with that entry, so a disk has lost it. These voters
-// could elect a leader and go on without it.
+// could elect a leader and go on without it. If a running voter has the entry, those with the lowest IDs go on, as
+// far as they are no quorum. They can then only elect that voter, and catch up.
 //
 // A log's end counts only if it was read after the entry was known to be committed; otherwise it shows mere lag.
 // This node's end is read after the round. The ends of other voters are compared with the round before.
 func (d *decision) behind() *Yield {
 	own := d.v.Log
 	lacks := func(has *History, others []*Answer) bool {
-		n := 1
+		lacking, before, held := 1, 0, false
 		for _, a := range others {
-			if slices.Contains(has.Voters, a.History.Member) && a.History.End < has.Committed {
-				n++
+			switch {
+			case !slices.Contains(has.Voters, a.History.Member):
+			case a.History.End >= has.Committed:
+				held = held || a.Runs != 0
+			case a.Runs != 0 && a.History.Member < own.Member:
+				before++
+				fallthrough
+			default:
+				lacking++
 			}
 		}
-		return slices.Contains(has.Voters, own.Member) && own.End < has.Committed && n >= Quorum(len(has.Voters))
+		if held {
+			lacking = before + 1
+		}
+		return slices.Contains(has.Voters, own.Member) && own.End < has.Committed && lacking >= Quorum(len(has.Voters))
 	}
 	logs := d.logs()
 	for _, a := range logs {
@@ -168,15 +177,34 @@ func (d *decision) yielded(y *Yield) Reason {
 	return r
 }
 
-// withdrawn reports whether the node for whose log this one has stopped has given that log up. Silence is not
-// enough, nor is an answer without a log: the log may only be unreadable.
+// withdrawn reports whether the node for whose log this one has stopped has given that log up, or whether each
+// quorum has a voter with the lost entries again. Silence is not enough, nor is an answer without a log: the log
+// may only be unreadable.
 func (d *decision) withdrawn(y *Yield) bool {
+	if y.Ours == 0 && d.recovered(y) {
+		return true
+	}
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == y.By {
 			return a.Applies && a.Home == y.Home || d.comparable(a) && a.History.Member != y.Member
 		}
 	}
 	return false
+}
+
+func (d *decision) recovered(y *Yield) bool {
+	logs := d.logs()
+	by := slices.IndexFunc(logs, func(a *Answer) bool { return a.History.Member == y.Member })
+	if by < 0 {
+		return false
+	}
+	has, have := logs[by].History, 0
+	for _, a := range logs {
+		if slices.Contains(has.Voters, a.History.Member) && a.History.Committed >= d.v.Log.End+y.Theirs && has.parts(a.History) == 0 {
+			have++
+		}
+	}
+	return have > len(has.Voters)-Quorum(len(has.Voters))
 }
 
 // Disputed reports whether this node has stopped for the log of another member, and that member's node answers

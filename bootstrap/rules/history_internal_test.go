@@ -173,3 +173,31 @@ func TestShorterMajorityStops(t *testing.T) {
 		}
 	}
 }
+
+// Two of three lack what the third has, and all run. One of them goes on, so that only the third can be elected.
+// The other follows once the first has caught up.
+func TestOneOfTwoBehindGoesOn(t *testing.T) {
+	voter := func(i int, end uint64) *Answer {
+		a := withLog(i, &History{Cluster: 9, Member: RaftID(i + 1), End: end, Committed: end, Voters: []RaftID{1, 2, 3}})
+		a.Runs = RaftID(i + 1)
+		return a
+	}
+	decide := func(s State, i int, others ...*Answer) Plan {
+		v := healView(i)
+		v.Log, v.Nodes, v.Earlier = voter(i, 5).History, heard(others...), others
+		return Decide(s, v)
+	}
+	first, second := decide(healState(0), 0, voter(1, 5), voter(2, 9)), decide(healState(1), 1, voter(0, 5), voter(2, 9))
+	if first.Kind != Restart || second.Kind != Blocked {
+		t.Fatalf("%+v\n%+v", first, second)
+	}
+	stopped := Apply(healState(1), second)
+	for end, want := range map[uint64]Kind{8: Blocked, 9: Restart} {
+		if p := decide(stopped, 1, voter(0, end), voter(2, 9)); p.Kind != want {
+			t.Errorf("the first has %d entries: %+v", end, p)
+		}
+	}
+	if p := decide(stopped, 1, voter(2, 9)); p.Kind != Blocked {
+		t.Errorf("the first is silent: %+v", p)
+	}
+}

@@ -44,6 +44,7 @@ func (s *assignments) serve(ctx context.Context) {
 	s.instances++
 	me := s.register(ctx, assigned, fmt.Sprint(s.Process(), "-", s.instances), true)
 	if me == nil {
+		sleep(ctx, 100*time.Millisecond) // a refusal takes no time
 		return
 	}
 	if s.even() {

@@ -61,8 +61,8 @@ type service struct {
 	troubles []history.Op
 }
 
-// copies: all copies of one revision are equal, and no copy goes back. No copy is empty once an
-// instance was registered, since a fault hits only one process. The exception is a time in which no
+// copies: all copies of one revision are equal, and no copy goes back. No copy is empty once
+// instances of two nodes were registered, since a fault hits only one process. The exception is a time in which no
 // majority answered.
 func (s service) copies() {
 	shown := map[int64]history.Op{}
@@ -81,11 +81,17 @@ func (s service) copies() {
 		if was := last[o.Process]; o.N < was.N {
 			s.v.broken("a copy never goes back", "%s: %v, after %v", s.name, o, was)
 		}
-		if len(o.Items) == 0 && len(last[o.Process].Items) > 0 && !s.dark(o.Return) {
+		if len(o.Items) == 0 && ofSeveral(last[o.Process].Items) && !s.dark(o.Return) {
 			s.v.broken("no copy is empty while instances live", "%s: %v, after %v", s.name, o, last[o.Process])
 		}
 		shown[o.N], last[o.Process] = o, o
 	}
+}
+
+// ofSeveral reports whether the instances, such as "n1.1@7", belong to more than one node.
+func ofSeveral(instances []string) bool {
+	owner := func(instance string) string { return nodeOf(strings.Split(instance, "@")[0]) }
+	return slices.ContainsFunc(instances, func(in string) bool { return owner(in) != owner(instances[0]) })
 }
 
 // pages goes through all revisions that anybody saw: an instance that disappears was closed, or its

@@ -47,6 +47,11 @@ func actions(b *box, p node.Problem) (all []action) {
 			}
 		}
 	}
+	if p.Code == "data-corrupt" { // the person has looked for disk errors, as told
+		if at := slices.IndexFunc(all, func(a action) bool { return a.on.flipped }); at >= 0 {
+			return all[at : at+1]
+		}
+	}
 	return all
 }
 

@@ -70,7 +70,9 @@ func (in *incident) file(directory bool) (path string, ofMember bool) {
 	if len(some) == 0 {
 		return "", false
 	}
-	path = pick(in.rand, pick(in.rand, some...)...)
+	if path = pick(in.rand, pick(in.rand, some...)...); strings.Contains(path, "/snapshots/") {
+		in.rec.For("snapshot").Note(history.Op{Kind: judge.Spoiled, Name: in.b.Name, Item: filepath.Base(path)})
+	}
 	return path, strings.HasPrefix(path, in.b.cfg.DataDir+"/etcd") || !strings.HasPrefix(path, in.b.cfg.DataDir)
 }
 

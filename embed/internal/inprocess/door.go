@@ -289,8 +289,9 @@ func (d *door) Load() Load {
 	for i := range laneCount {
 		l := &d.lanes[i]
 		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused.Load()}
-		// If writes of other lanes pass meanwhile, these were lost on their way to the leader.
-		out.Overloaded = out.Overloaded || min(l.Still(), time.Since(d.applied)) > 3*log.Election
+		// If writes of other lanes pass meanwhile, these were lost on their way to the leader. So
+		// were the first ones of a member that has just started.
+		out.Overloaded = out.Overloaded || !d.applied.IsZero() && min(l.Still(), time.Since(d.applied)) > 3*log.Election
 	}
 	out.Overloaded = out.Overloaded && log.Led()
 	return out
