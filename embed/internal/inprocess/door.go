@@ -261,8 +261,8 @@ type Load struct {
 	Places int           // of each lane
 	Brake  time.Duration // how long each write waits for the sake of members that lag
 	Lanes  []LaneLoad
-	// Overloaded: a leader is known, and writes were refused in the last 10 s, or none has had an
-	// answer for three election timeouts.
+	// Overloaded: a leader is known, and writes were refused in the last 10 s, or writes wait for places
+	// and none has had an answer for three election timeouts.
 	Overloaded bool
 }
 
@@ -290,8 +290,8 @@ func (d *door) Load() Load {
 		l := &d.lanes[i]
 		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused.Load()}
 		// If writes of other lanes pass meanwhile, these were lost on their way to the leader. So
-		// were the first ones of a member that has just started.
-		out.Overloaded = out.Overloaded || !d.applied.IsZero() && min(l.Still(), time.Since(d.applied)) > 3*log.Election
+		// were a few that nobody waits behind: that happens when a member has just started.
+		out.Overloaded = out.Overloaded || l.Waiting() > 0 && min(l.Still(), time.Since(d.applied)) > 3*log.Election
 	}
 	out.Overloaded = out.Overloaded && log.Led()
 	return out
