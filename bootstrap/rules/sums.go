@@ -34,7 +34,8 @@ type Comparison struct {
 // sum is the report of a member on the list.
 type sum struct {
 	ListEntry
-	Check
+	Sum     uint64
+	Witness bool
 	version string
 	manual  bool
 }
@@ -63,7 +64,7 @@ func Compare(s State, v View, list []ListEntry) (c Comparison) {
 		case a.Check == nil || a.Check.ID != v.Check.ID || a.Check.Sum == 0 && !a.Check.Failed:
 			c.Done = false
 		case a.Check.Sum != 0:
-			sums = append(sums, sum{e, *a.Check, a.Version, a.Manual})
+			sums = append(sums, sum{e, a.Check.Sum, a.Check.Witness, a.Version, a.Manual})
 		}
 	}
 	if !slices.ContainsFunc(sums, func(x sum) bool { return x.Sum != sums[0].Sum }) {
@@ -74,7 +75,7 @@ func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	c.Stops = true
 	for _, x := range sums {
 		if odd(x, sums, voters) {
-			c.Odd, c.Stops = append(c.Odd, x.ListEntry.ID), c.Stops && !x.manual
+			c.Odd, c.Stops = append(c.Odd, x.ID), c.Stops && !x.manual
 		} else {
 			rest = append(rest, x)
 		}

@@ -120,7 +120,7 @@ func NewUplink(to Members) (*Uplink, error) {
 		u.dialed.Add(1)
 		return to.Lead(ctx, u.Leader)
 	}
-	u.lead, err = grpc.NewClient("passthrough:///leader", append(by(lead), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leadIdle))...)
+	u.lead, err = grpc.NewClient("passthrough:///leader", append(by(lead), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStatsHandler(retryPause{}), grpc.WithIdleTimeout(leadIdle))...)
 	if err != nil {
 		return nil, errors.Join(err, u.far.Close())
 	}

@@ -102,7 +102,8 @@ func race(ctx context.Context, own, other func(context.Context) error) (r standi
 	ownTime := make(chan time.Duration, 1)
 	go func() { ownTime <- took(own) }()
 	r.Other = took(other)
-	defer time.AfterFunc(standin.Decided(r.Other)-time.Since(began), cancel).Stop()
+	decided := time.AfterFunc(standin.Decided(r.Other)-time.Since(began), cancel)
+	defer decided.Stop()
 	r.Own = <-ownTime
 	return r
 }
