@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/node"
@@ -28,8 +29,13 @@ func dataRows() []badRow {
 			},
 			mend: func(s *scene) { s.boxes = s.boxes[:2] }},
 		{name: "rolled-back data directory", boxes: 2, exit: 4, spoil: func(s *scene) {
-			once(s)
+			s.form()
 			a, b := s.boxes[0], s.boxes[1]
+			b.until("a member on its disk", func() bool { // a disk from before that gets other advice
+				text, _ := os.ReadFile(filepath.Join(b.data(), "state.json"))
+				return strings.Contains(string(text), `"member": true`)
+			})
+			s.stop()
 			old := filepath.Join(b.dir, "old")
 			s.copyData(b.data(), old)
 			b.start()
