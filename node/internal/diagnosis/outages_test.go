@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -68,5 +69,19 @@ func TestNoQuorumWithoutMembers(t *testing.T) {
 	f.Driver.Nodes[0].Answer.Runs, f.Driver.Nodes[1].Answer.Runs = 0, 0
 	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "no member runs on b, c") || strings.Contains(got, "port") {
 		t.Error(got)
+	}
+}
+
+// A pair's copy keeps its leader for ever. If the leader's member has stopped, no disk is blamed.
+func TestLeaderStopped(t *testing.T) {
+	f := newSite().facts("a")
+	f.Member.Leader, f.Led, f.Slow = f.List[1].ID, time.Hour, true
+	f.Proof.Proven, f.Proof.Lost = f.Now.Add(-time.Minute), errors.New("no answer")
+	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "too slow") {
+		t.Error("while the leader's member runs:", got)
+	}
+	f.Driver.Nodes[0].Answer.Runs = 0
+	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "no member runs on b") || strings.Contains(got, "too slow") {
+		t.Error("after it has stopped:", got)
 	}
 }

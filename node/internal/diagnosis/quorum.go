@@ -125,6 +125,9 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 	switch {
 	case f.Member.Leader != 0 && !f.lostProof():
 		return f.inDoubt(t)
+	case f.unanswered() && f.leaderStopped() && !f.Served.Is:
+		return problem.Problem{Code: "no-quorum", What: "no quorum: the raft leader's member has stopped",
+			Why: "no member runs on " + strings.Join(t.idle, ", ") + "; writes need a majority", Do: lookThere}, true
 	case f.Member.Leader != 0 && (t.majority() || len(t.absent) == 0):
 		if f.unanswered() && f.newLeader() && !f.Served.Is {
 			return problem.Problem{Code: "no-quorum", What: "a raft leader was just elected, and has not answered yet",
@@ -187,7 +190,7 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 			Why: "it answers reads much later than another member; it serves again when it has kept up for a while", Do: do}, true
 	}
 	late := f.Slow || f.unanswered() && !f.newLeader()
-	if t := f.votersPresent(); !late || f.Served.Is || !t.majority() && len(t.absent) > 0 {
+	if t := f.votersPresent(); !late || f.Served.Is || f.leaderStopped() || !t.majority() && len(t.absent) > 0 {
 		return problem.Problem{}, false
 	}
 	return problem.Problem{Code: "member-slow", What: "this node's member answers reads late or not at all, although a raft leader is known",
