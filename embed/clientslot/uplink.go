@@ -108,6 +108,7 @@ func NewUplink(to Members) (*Uplink, error) {
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: redialFirst, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMost}, MinConnectTimeout: dialPatience}),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithStaticStreamWindowSize(Window), grpc.WithStaticConnWindowSize(Window),
+		grpc.WithStatsHandler(retryPause{}),
 	}
 	by := func(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
 		return append(options[:len(options):len(options)], grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
@@ -120,7 +121,7 @@ func NewUplink(to Members) (*Uplink, error) {
 		u.dialed.Add(1)
 		return to.Lead(ctx, u.Leader)
 	}
-	u.lead, err = grpc.NewClient("passthrough:///leader", append(by(lead), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStatsHandler(retryPause{}), grpc.WithIdleTimeout(leadIdle))...)
+	u.lead, err = grpc.NewClient("passthrough:///leader", append(by(lead), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leadIdle))...)
 	if err != nil {
 		return nil, errors.Join(err, u.far.Close())
 	}
