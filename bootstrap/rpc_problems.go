@@ -2,7 +2,6 @@ package bootstrap
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -15,37 +14,20 @@ const problemsPath = "/v1/problems"
 // problemsMost is the most bytes in an answer.
 const problemsMost = 2 << 20
 
-type problemsRequest struct {
-	Format  int    `json:"format"`
-	Since   int    `json:"since"`
-	Cluster string `json:"cluster"`
-	Node    string `json:"node"` // the ID of the node that is meant; another one may have its address
-}
-
 func (r *RPC) routeProblems(mux *http.ServeMux) {
 	if r.cfg.Problems == nil {
 		return
 	}
-	mux.HandleFunc("POST "+problemsPath, func(w http.ResponseWriter, q *http.Request) {
-		var s problemsRequest
-		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, rpcBody)).Decode(&s); {
-		case err != nil || s.Format < 1 || s.Since < 1 || s.Since > s.Format:
-			w.WriteHeader(http.StatusBadRequest)
-		case s.Since > RPCFormat:
-			w.WriteHeader(http.StatusUpgradeRequired)
-		case s.Cluster != r.cfg.Cluster || s.Node != r.cfg.Answer().ID:
-			w.WriteHeader(http.StatusForbidden)
-		default:
-			w.Header().Set("Content-Type", "application/json")
-			w.Write(r.cfg.Problems())
-		}
-	})
+	mux.HandleFunc("POST "+problemsPath, r.addressed(func(w http.ResponseWriter, _ *http.Request, _ []byte) {
+		w.Header().Set("Content-Type", "application/json")
+		w.Write(r.cfg.Problems())
+	}))
 }
 
 // Problems returns what [RPCConfig].Problems answers on the node with that ID at addr. The errors are those
 // of [Asker.Ask].
 func (a *Asker) Problems(ctx context.Context, addr netip.AddrPort, node string) ([]byte, error) {
-	status, b, err := a.post(ctx, addr, problemsPath, problemsRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node}, problemsMost+1)
+	status, b, err := a.post(ctx, addr, problemsPath, addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node}, problemsMost+1)
 	switch {
 	case err != nil:
 	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:

@@ -2,7 +2,6 @@ package bootstrap
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -17,43 +16,25 @@ const (
 	recordsWait = time.Minute
 )
 
-type recordsRequest struct {
-	Format  int             `json:"format"`
-	Since   int             `json:"since"`
-	Cluster string          `json:"cluster"`
-	Node    string          `json:"node"` // the ID of the node that is meant; another one may have its address
-	Ask     json.RawMessage `json:"ask"`
-}
-
 func (r *RPC) routeRecords(mux *http.ServeMux) {
 	if r.cfg.Records == nil {
 		return
 	}
-	mux.HandleFunc("POST "+recordsPath, func(w http.ResponseWriter, q *http.Request) {
-		var s recordsRequest
-		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, rpcBody)).Decode(&s); {
-		case err != nil || s.Format < 1 || s.Since < 1 || s.Since > s.Format:
-			w.WriteHeader(http.StatusBadRequest)
-		case s.Since > RPCFormat:
-			w.WriteHeader(http.StatusUpgradeRequired)
-		case s.Cluster != r.cfg.Cluster || s.Node != r.cfg.Answer().ID:
-			w.WriteHeader(http.StatusForbidden)
-		default:
-			// The answer may take longer than the usual time-outs of both sides allow.
-			c := http.NewResponseController(w)
-			c.SetReadDeadline(time.Time{})
-			c.SetWriteDeadline(time.Now().Add(recordsWait))
-			c.Flush()
-			w.Write(r.cfg.Records(q.Context(), s.Ask))
-		}
-	})
+	mux.HandleFunc("POST "+recordsPath, r.addressed(func(w http.ResponseWriter, q *http.Request, ask []byte) {
+		// The answer may take longer than the usual time-outs of both sides allow.
+		c := http.NewResponseController(w)
+		c.SetReadDeadline(time.Time{})
+		c.SetWriteDeadline(time.Now().Add(recordsWait))
+		c.Flush()
+		w.Write(r.cfg.Records(q.Context(), ask))
+	}))
 }
 
 // Records sends the JSON ask to the node with that ID at addr, and returns what [RPCConfig].Records answers
 // there. The errors are those of [Asker.Ask].
 func (a *Asker) Records(ctx context.Context, addr netip.AddrPort, node string, ask []byte) ([]byte, error) {
 	fail := func(err error) ([]byte, error) { return nil, fmt.Errorf("ask %s: %w", addr, err) }
-	status, b, err := a.post(ctx, addr, recordsPath, recordsRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Ask: ask}, recordsMost+1)
+	status, b, err := a.post(ctx, addr, recordsPath, addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Ask: ask}, recordsMost+1)
 	switch {
 	case err != nil:
 		return fail(err)

@@ -1,0 +1,32 @@
+package bootstrap
+
+import (
+	"encoding/json"
+	"net/http"
+)
+
+// An addressedRequest is meant for one node.
+type addressedRequest struct {
+	Format  int             `json:"format"`
+	Since   int             `json:"since"`
+	Cluster string          `json:"cluster"`
+	Node    string          `json:"node"` // the ID of the node that is meant; another one may have its address
+	Ask     json.RawMessage `json:"ask,omitempty"`
+}
+
+// addressed returns a handler that calls serve only for requests that are meant for this node.
+func (r *RPC) addressed(serve func(w http.ResponseWriter, q *http.Request, ask []byte)) http.HandlerFunc {
+	return func(w http.ResponseWriter, q *http.Request) {
+		var s addressedRequest
+		switch err := json.NewDecoder(http.MaxBytesReader(w, q.Body, rpcBody)).Decode(&s); {
+		case err != nil || s.Format < 1 || s.Since < 1 || s.Since > s.Format:
+			w.WriteHeader(http.StatusBadRequest)
+		case s.Since > RPCFormat:
+			w.WriteHeader(http.StatusUpgradeRequired)
+		case s.Cluster != r.cfg.Cluster || s.Node != r.cfg.Answer().ID:
+			w.WriteHeader(http.StatusForbidden)
+		default:
+			serve(w, q, s.Ask)
+		}
+	}
+}
