@@ -13,6 +13,7 @@ import (
 var (
 	helpFlag    = regexp.MustCompile(`(?m)(?:^ +|, )(--?[a-z][a-z0-9.-]*)`)
 	helpCommand = regexp.MustCompile(`(?m)^   ([a-z][a-z-]*)  `)
+	helpList    = regexp.MustCompile(`(?m)^[a-z][a-z ]*:\n((?: .*\n)+)`)
 )
 
 // Lacks walks through the help of both programs, and returns the number of commands of the
@@ -48,12 +49,8 @@ func help(ctx context.Context, b Build, command []string) string {
 	return string(out)
 }
 
-// part is the list of commands in a help text.
-func part(help string) string {
-	_, list, _ := strings.Cut(help, "\ncommands:\n")
-	list, _, _ = strings.Cut(list, "\n\n")
-	return list
-}
+// part returns the lists in a help text. The commands stand under one heading, or under several.
+func part(help string) string { return strings.Join(names(helpList, help), "") }
 
 func names(pattern *regexp.Regexp, text string) (all []string) {
 	for _, found := range pattern.FindAllStringSubmatch(text, -1) {

@@ -71,3 +71,11 @@ func TestLacks(t *testing.T) {
 		}
 	}
 }
+
+// Commands are found under each heading, and not in the text before the lists.
+func TestCommandsInGroups(t *testing.T) {
+	const help = "peer - a service\n\n   text  that is indented\n\nstart a node:\n   dev  start one\n\ncommands:\n   kv  keys\n\nflags:\n   --help  show this\n"
+	if got := strings.Join(names(helpCommand, part(help)), " "); got != "dev kv" {
+		t.Errorf("commands %q", got)
+	}
+}
