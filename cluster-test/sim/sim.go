@@ -76,7 +76,7 @@ func withOverlay(ctx context.Context, dir string, changed map[string]string, ver
 // be busy.
 const (
 	mostProcessor = 2 * time.Minute
-	mostMemory    = 10 << 30 // what a killed process had is never freed
+	mostMemory    = 4 << 30
 )
 
 // Endless is the rule that a run breaks if it has no result.
@@ -87,7 +87,7 @@ func (p Program) Run(ctx context.Context, what plan.Plan) (r plan.Result, took t
 	var out, said bytes.Buffer
 	in, _ := json.Marshal(what)
 	cmd := exec.CommandContext(ctx, p.Path, p.Args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = bytes.NewReader(in), &out, &said, []string{"GOMAXPROCS=1", "GOGC=400", "GOMEMLIMIT=6GiB", "TZ=UTC", "GODEBUG=tlsmlkem=0"}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = bytes.NewReader(in), &out, &said, []string{"GOMAXPROCS=1", "TZ=UTC", "GODEBUG=tlsmlkem=0"}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	if a := cmd.SysProcAttr; os.Getuid() != 0 {
 		a.Cloneflags = syscall.CLONE_NEWUSER

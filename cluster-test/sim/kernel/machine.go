@@ -129,6 +129,7 @@ func (p *Process) Kill() {
 	defer outside()()
 	p.dead = true
 	freeze(p.pid, true)
+	p.m.w.at(p.m.w.Now(), func() { bury(p.pid) }) // later: the caller may be one of them
 	p.m.procs = slices.DeleteFunc(p.m.procs, func(o *Process) bool { return o == p })
 	for _, fd := range p.fds {
 		p.m.w.closeSocket(fd)

@@ -23,4 +23,5 @@ func pass(*call) (uintptr, errno) { return 0, 0 }
 func pid() int                    { return 0 }
 func setPID(int)                  {}
 func freeze(int, bool)            {}
+func bury(int)                    {}
 func setWall(int, int64)          {}

@@ -22,4 +22,5 @@ func pass(c *call) (uintptr, errno) { return syscall.SimPass(c) }
 func pid() int                      { return runtime.SimProc() }
 func setPID(p int)                  { runtime.SimSetProc(p) }
 func freeze(p int, frozen bool)     { runtime.SimFreeze(p, frozen) }
+func bury(p int)                    { runtime.SimBury(p) }
 func setWall(p int, ahead int64)    { runtime.SimWall(p, ahead) }

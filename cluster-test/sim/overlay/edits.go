@@ -30,6 +30,13 @@ var edits = []edit{
 	before("runtime/signal_unix.go", "		if inUserArenaChunk(gp.sigcode1) {", `simEnd("SIGSEGV")`),
 	before("os/proc.go", "	runtime_beforeExit(code)\n", "runtime.SimExit(code)"),
 
+	// What only a dead process had is freed. Page faults are the largest cost of a run with much data,
+	// so the heap has huge pages and keeps them.
+	after("runtime/mgcmark.go", "		gp := work.stackRoots[i-work.baseStacks]", "if simForget(gp) { break }"),
+	after("runtime/mem_linux.go", "	setVMAName(p, n, vmaName)\n\n	// Disable huge pages if the GODEBUG for it is set.", "madvise(v, n, _MADV_HUGEPAGE)"),
+	after("runtime/mgcscavenge.go", "func (p *pageAlloc) scavenge(nbytes uintptr, shouldStop func() bool, force bool) uintptr {", "if true { return 0 }"),
+	{"runtime/mgcpacer.go", "c.heapMinimum = defaultHeapMinimum * uint64(in) / 100", "c.heapMinimum = 192 << 20"},
+
 	// One goroutine runs at a time, until it blocks; the seed picks the next.
 	after("runtime/proc.go", "func runqput(pp *p, gp *g, next bool) {", "if gp.bubble != nil && gp != sim.holder.ptr() { simQueue(gp); return }"),
 	before("runtime/proc.go", "	// local runq\n", "simDispatch(pp)"),
