@@ -71,8 +71,8 @@ var rules = []rule{
 		why: "node is the face: the machinery below it does not know Node"},
 	{from: "node/internal/...", forbid: ours(inNode(features...)...),
 		why: "the core knows no feature, and no feature knows another; node joins them"},
-	{from: "node/internal/...", except: append(inNode(features...), "node/internal/replace"), forbid: ours("node/internal/core"),
-		why: "the core stands on the other packages, and only the features stand on the core"},
+	{from: "node/internal/...", forbid: ours("node/internal/core"),
+		why: "a feature names what it needs of the core in an interface, so that it is tested alone"},
 	{from: "internal/pki/...", only: ours("internal/pki/...", "internal/problem"),
 		why: "keys and certificates are reviewed as one small whole on the standard library"},
 	{from: "internal/problem", only: ours("internal/problem"),
@@ -87,7 +87,7 @@ var rules = []rule{
 		why: "a program that links a node must not get a command-line library with it"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: ours("cmd/..."),
 		why: "library first: whatever peer does is an exported call below it"},
-	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/extent", "internal/leaktest", "internal/owndisk"}, forbid: []string{module + "/internal/extent", module + "/internal/lan", module + "/internal/owndisk", module + "/internal/parallel", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
+	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/extent", "internal/leaktest", "internal/owndisk", "node/internal/env/envtest"}, forbid: []string{module + "/node/internal/env/envtest", module + "/internal/extent", module + "/internal/lan", module + "/internal/owndisk", module + "/internal/parallel", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
 		why: "what serves tests stays out of programs"},
 }
 
@@ -233,7 +233,7 @@ func TestDirectionCanFail(t *testing.T) {
 		{"node/internal/backup", module + "/node", true, "does not know Node"},
 		{"node/internal/backup", module + "/node/internal/takeover", true, "no feature knows another"},
 		{"node/internal/core", module + "/node/internal/pairer", false, "the core knows no feature"},
-		{"node/internal/diagnosis", module + "/node/internal/core", false, "only the features stand on the core"},
+		{"node/internal/backup", module + "/node/internal/core", false, "tested alone"},
 		{"node", module + "/zookeeper", true, "only if it imports it"},
 		{"node", "github.com/mdlayher/netlink", true, "only if it imports package vip"},
 		{"vip", module + "/node", true, "needs only the recipes"},

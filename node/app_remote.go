@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // Applications, on the node's own control socket:
@@ -45,7 +45,7 @@ func (n control) routeApps(mux *http.ServeMux) {
 func (n control) serveApps(do func(context.Context, appRequest) (any, error)) http.HandlerFunc {
 	return serve(func(ctx context.Context, q appRequest) (any, error) {
 		if n.core.Starting() {
-			return nil, core.StillStarting(ErrApp)
+			return nil, env.StillStarting(ErrApp)
 		}
 		return do(ctx, q)
 	})

@@ -13,8 +13,8 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/testhook"
 )
 
@@ -100,7 +100,7 @@ func (b *box) await(t *testing.T, what string, so func() bool) {
 // pairByFile writes paired.json in a Change.
 func (b *box) pairByFile(t *testing.T, p datadir.Paired) {
 	t.Helper()
-	if err := b.core.Change(patient(t), core.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(b.core.Dir) }}); err != nil {
+	if err := b.core.Change(patient(t), env.Change{Why: "a test", EndHolds: p.Anew, Apply: func(context.Context) error { return p.Write(b.core.Dir) }}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -153,7 +153,7 @@ func TestRenew(t *testing.T) {
 		t.Errorf("the IDs were %v, and are %s and %s; the recipes of b say %s", ids, a.core.ID(), b.core.ID(), b.Recipes().Node())
 	}
 	for _, x := range []*box{b, a} { // as members of a cluster
-		if err := x.core.Change(ctx, core.Change{Why: "a test"}); err != nil {
+		if err := x.core.Change(ctx, env.Change{Why: "a test"}); err != nil {
 			t.Fatal(err)
 		}
 		x.put(t, "k", x.cfg.Name)
@@ -175,10 +175,10 @@ func TestRenewFails(t *testing.T) {
 	b := newBox(t, "b")
 	b.put(t, "k", "v")
 	failure := errors.New("the disk is full")
-	if err := b.core.Change(patient(t), core.Change{Apply: func(context.Context) error { return failure }}); !errors.Is(err, failure) {
+	if err := b.core.Change(patient(t), env.Change{Apply: func(context.Context) error { return failure }}); !errors.Is(err, failure) {
 		t.Errorf("got %v", err)
 	}
-	damage := core.Change{
+	damage := env.Change{
 		Apply: func(context.Context) error { return os.WriteFile(b.core.Dir.Paired(), []byte("{"), 0o600) },
 		Undo:  func() error { return os.Remove(b.core.Dir.Paired()) },
 	}
@@ -199,7 +199,7 @@ func TestCloseWhileRenewing(t *testing.T) {
 	t.Parallel()
 	b := newBox(t, "b")
 	closed := make(chan error, 1)
-	err := b.core.Change(patient(t), core.Change{Apply: func(ctx context.Context) error {
+	err := b.core.Change(patient(t), env.Change{Apply: func(ctx context.Context) error {
 		go func() { closed <- b.Close() }()
 		<-ctx.Done()
 		return datadir.Paired{Cluster: "boxes", Secret: NewSecret()}.Write(b.core.Dir)
@@ -212,7 +212,7 @@ func TestCloseWhileRenewing(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.Close()
-	if err := b.core.Change(patient(t), core.Change{}); !errors.Is(err, ErrClosed) {
+	if err := b.core.Change(patient(t), env.Change{}); !errors.Is(err, ErrClosed) {
 		t.Errorf("after Close: %v", err)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -93,7 +93,7 @@ func TestRenewAllParts(t *testing.T) {
 	defer client.Close()
 	held, err := client.Mutex("m", recipes.LockOptions{TTL: time.Minute}).Lock(ctx)
 	must(err)
-	must(client.core.Change(ctx, core.Change{Why: "a test"}))
+	must(client.core.Change(ctx, env.Change{Why: "a test"}))
 	must(client.Ready(ctx))
 	beside, err := Dial(ctx, client.Socket())
 	must(err)

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node/internal/apps"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/replace"
 	"github.com/quorate/quorate/node/internal/sockets"
 )
@@ -50,7 +50,7 @@ func (c *Config) check() error {
 		c.TTL = defaultTTL
 	}
 	if c.Timing == (Timing{}) {
-		c.Timing = Timing(core.DefaultTiming(len(c.Join) > 0))
+		c.Timing = Timing(env.DefaultTiming(len(c.Join) > 0))
 	}
 	if c.CloseTimeout == 0 {
 		c.CloseTimeout = defaultCloseTimeout
@@ -116,7 +116,7 @@ func (c *Config) copier() func(context.Context, replace.Snapshot) error {
 	return func(ctx context.Context, s replace.Snapshot) error { return copySnapshot(ctx, SnapshotInfo(s)) }
 }
 
-func refuse(what, why, do string) error { return core.RefuseConfig(what, why, do) }
+func refuse(what, why, do string) error { return env.RefuseConfig(what, why, do) }
 
 func (c *FilesConfig) check() (err error) {
 	if c.Rate > 0 && c.Rate < 128<<10 {

@@ -13,7 +13,6 @@ import (
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/node/internal/api"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/files"
 )
 
@@ -52,17 +51,17 @@ func (n control) routes() http.Handler {
 	n.routeSecret(mux)
 	n.routeJournal(mux)
 	mux.Handle("POST "+journalPath, serve(n.recordChange))
-	return n.core.Recorded("", api.Exact(mux))
+	return n.core.Audit.Recorded("", api.Exact(mux))
 }
 
 // routeOwn adds the routes through which callers use the recipes. Of these routes, [Node.Handler] offers
 // only those for holds.
 func (n control) routeOwn(mux api.Mux) {
-	n.core.API(api.AtMost(core.MaxStreams)).RouteKeys(mux)
+	n.core.API(api.AtMost(api.MaxStreams)).RouteKeys(mux)
 	n.core.API(nil).RouteOperations(mux)
 	holds := n.core.Holds()
 	holds.Route(mux)
-	files.Routes{Keeper: n.core.Files.Keeper, Holds: holds, Streams: api.AtMost(core.MaxStreams)}.Route(mux)
+	files.Routes{Keeper: n.core.Files.Keeper, Holds: holds, Streams: api.AtMost(api.MaxStreams)}.Route(mux)
 }
 
 func (n control) serveStatus(w http.ResponseWriter, r *http.Request) {
@@ -87,7 +86,7 @@ func (n control) serveEvents(w http.ResponseWriter, r *http.Request) {
 }
 
 func (n control) serveLive(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), core.ReadyTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 	defer cancel()
 	if n.core.Starting() {
 		fmt.Fprintln(w, "ok: starting")
@@ -101,7 +100,7 @@ func (n control) serveLive(w http.ResponseWriter, r *http.Request) {
 }
 
 func (n control) serveReady(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), core.ReadyTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 	defer cancel()
 	ready := n.Ready
 	if r.URL.Query().Get("settled") == "true" {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/api"
 )
 
 type failsOnce struct {
@@ -36,7 +36,7 @@ func TestControlAfterFailedAccept(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := core.NewServer(slog.New(slog.DiscardHandler), time.Minute)
+	c := api.NewServer(slog.New(slog.DiscardHandler), time.Minute)
 	c.Serve(c.Limited(&failsOnce{Listener: l}, "a test"), unstarted(t, Config{}).routes())
 	defer c.Stop()
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", path) }}}

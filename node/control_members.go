@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // Changes of the members, on the control socket:
@@ -34,7 +34,7 @@ func (n control) routeMembers(mux *http.ServeMux) {
 	post := func(name string, do func(context.Context, memberRequest) error) {
 		mux.Handle("POST "+membersPath+name, serve(func(ctx context.Context, q memberRequest) (any, error) {
 			if n.core.Starting() {
-				return nil, core.StillStarting(ErrMembers)
+				return nil, env.StillStarting(ErrMembers)
 			}
 			err := do(ctx, q)
 			if p := (*Error)(nil); err != nil && !errors.As(err, &p) {

@@ -4,8 +4,8 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/apps"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/pairer"
 	"github.com/quorate/quorate/node/internal/rekey"
 	"github.com/quorate/quorate/node/internal/sockets"
@@ -27,7 +27,7 @@ var (
 	// ErrConfig: Start refused a Config that contradicts itself.
 	// Why: a field that another field requires is missing, or a value cannot be used; the text names the field.
 	// Do: fix that field; Start has changed nothing.
-	ErrConfig = core.ErrConfig
+	ErrConfig = env.ErrConfig
 
 	// ErrClosed: the node was closed. It is recipes.ErrClosed, so it also matches the errors of the node's recipes.
 	// Why: Close was called, perhaps for the second time.
@@ -58,7 +58,7 @@ var (
 	// Why: the node to remove still runs, the others need it for a majority, or there is no such member.
 	// Do: follow the error's advice; `peer member ls` shows the members, and which of them may be
 	// switched off.
-	ErrMembers = core.ErrMembers
+	ErrMembers = env.ErrMembers
 
 	// ErrSnapshot: a snapshot cannot be taken, read or removed.
 	// Why: there is no such file, it is damaged or cut short, or the node has no data yet.

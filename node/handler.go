@@ -9,7 +9,6 @@ import (
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/kinds/page"
 	"github.com/quorate/quorate/node/internal/api"
-	"github.com/quorate/quorate/node/internal/core"
 )
 
 // HandlerOptions are the options of [Node.Handler]; the zero value is usable.
@@ -76,7 +75,7 @@ func (n control) mounted(o HandlerOptions) http.Handler {
 	}
 	if o.Hold {
 		holds, before := n.core.Holds(), http.NewServeMux()
-		holds.API, holds.Remote, holds.NoSettings, holds.Caller = a, true, !o.Write, n.core.RemoteCaller
+		holds.API, holds.Remote, holds.NoSettings, holds.Caller = a, true, !o.Write, n.core.Audit.RemoteCaller
 		holds.Route(before)
 		before.Handle("/", h)
 		h = before
@@ -87,12 +86,12 @@ func (n control) mounted(o HandlerOptions) http.Handler {
 		before.Handle("/", h)
 		h = before
 	}
-	return page.Linked("/", web.Guard(o.Hosts, n.core.Recorded("", api.Exact(h))))
+	return page.Linked("/", web.Guard(o.Hosts, n.core.Audit.Recorded("", api.Exact(h))))
 }
 
 // routeReads adds the routes that change nothing and show no secret.
 func (n control) routeReads(mux api.Mux, shown []kinds.Kind) {
-	streams := api.AtMost(core.MaxStreams)
+	streams := api.AtMost(api.MaxStreams)
 	mux.HandleFunc("GET /v1/status", n.serveStatus)
 	mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, r *http.Request) {
 		if err := streams.Serve(func() { n.serveEvents(w, r) }); err != nil {

@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // A node that has ended says why.
@@ -15,7 +15,7 @@ func TestHealthyAfterTheEnd(t *testing.T) {
 	for want, end := range map[error]func(*box){
 		ErrClosed: func(b *box) { b.Close() },
 		ErrDataDir: func(b *box) {
-			b.core.Change(t.Context(), core.Change{Apply: func(context.Context) error { return os.WriteFile(b.core.Dir.Paired(), []byte("{"), 0o600) }})
+			b.core.Change(t.Context(), env.Change{Apply: func(context.Context) error { return os.WriteFile(b.core.Dir.Paired(), []byte("{"), 0o600) }})
 		},
 	} {
 		b := newBox(t, "b")

@@ -15,8 +15,8 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/sockets"
 )
 
@@ -50,7 +50,7 @@ func (in *Inspection) look(given Config) error {
 	if err := given.check(); err != nil {
 		return err
 	}
-	cfg, pairing, err := core.WithPairing(*given.inner())
+	cfg, pairing, err := env.WithPairing(*given.inner())
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (in *Inspection) look(given Config) error {
 	if fi.Mode().Perm()&0o007 != 0 { // if only the group has access, Start fixes the mode
 		return dir.MakePrivate(slog.New(slog.DiscardHandler))
 	}
-	state, found, err := core.ReadState(cfg, dir)
+	state, found, err := env.ReadState(cfg, dir)
 	if !found || err != nil {
 		return err
 	}
@@ -84,14 +84,14 @@ func (in *Inspection) look(given Config) error {
 		return in.ask(cfg)
 	}
 	if err != nil {
-		return core.WithAdvice(cfg, dir, err)
+		return env.WithAdvice(cfg, dir, err)
 	}
-	_, err = core.CheckState(cfg, dir, &state)
+	_, err = env.CheckState(cfg, dir, &state)
 	return err
 }
 
 // ask asks the running node's etcd for the version of its data.
-func (in *Inspection) ask(cfg core.Config) error {
+func (in *Inspection) ask(cfg env.Config) error {
 	s, err := sockets.Place(cfg.ControlSocket())
 	if err != nil {
 		return err
@@ -109,5 +109,5 @@ func (in *Inspection) ask(cfg core.Config) error {
 		return datadir.Refuse("the node that uses "+cfg.DataDir+" does not answer", err.Error(), "wait until it runs, or stop it: peer wait-ready", err)
 	}
 	in.Etcd = status.StorageVersion
-	return core.WithAdvice(cfg, cfg.Dir(), memberdir.CheckVersion(in.Etcd))
+	return env.WithAdvice(cfg, cfg.Dir(), memberdir.CheckVersion(in.Etcd))
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/incident"
@@ -128,7 +127,7 @@ func (n control) recordChange(ctx context.Context, c change) (any, error) {
 	if !commandWords.MatchString(c.Command) {
 		return nil, &Error{Problem: Problem{Code: "request", What: "the change was not recorded", Why: "its command must be up to 120 characters from a-z, 0-9, space and -", Do: "leave values out of it"}}
 	}
-	n.reports.Record(ctx, core.Changed(core.Who(ctx), c.Command, brief(c.Name), nil))
+	n.reports.Record(ctx, api.Changed(api.Who(ctx), c.Command, brief(c.Name), nil))
 	return struct{}{}, nil
 }
 

@@ -89,7 +89,7 @@ func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, e
 		allow = func(ctx context.Context, who pairing.Caller) bool { return ask(ctx, applicant(who)) }
 	}
 	i, err := n.pairer.Invite(ctx, allow)
-	return n.show(i), n.core.Changing(ctx, "invite", "")(err)
+	return n.show(i), n.core.Audit.Changing(ctx, "invite", "")(err)
 }
 
 // AcceptOptions says what Accept may do. The zero value is the safe default.
@@ -119,7 +119,7 @@ type AcceptOptions struct {
 // end users. A mistyped code does not count as one of the five allowed guesses. A node whose cluster
 // has other members must call [Node.Leave] first.
 func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) error {
-	return n.core.Changing(ctx, "accept", "")(n.pairer.Accept(ctx, code, first(opts).GiveUpData))
+	return n.core.Audit.Changing(ctx, "accept", "")(n.pairer.Accept(ctx, code, first(opts).GiveUpData))
 }
 
 // Unpair makes a paired node a single node again, and closes its ports. A node that has accepted a
@@ -133,5 +133,5 @@ func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) e
 //
 // The cluster's secret stays as it is. Change it if this machine is no longer trusted.
 func (n *Node) Unpair(ctx context.Context) error {
-	return n.core.Changing(ctx, "unpair", "")(n.pairer.Unpair(ctx))
+	return n.core.Audit.Changing(ctx, "unpair", "")(n.pairer.Unpair(ctx))
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/internal/process"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/apps"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/sockets"
 )
 
@@ -54,7 +54,7 @@ func (c Config) Preflight() error {
 }
 
 // checkNetwork returns why others could not reach this node. It opens the ports for a moment.
-func checkNetwork(c *core.Config) error {
+func checkNetwork(c *env.Config) error {
 	list, err := c.JoinList()
 	if err != nil {
 		return err

@@ -5,8 +5,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/records"
 )
 
 // Reset turns the node of cfg into a new node: it next starts without data and with another node ID,
@@ -32,7 +32,7 @@ func Reset(cfg Config) (kept string, err error) {
 	dir := cfg.inner().Dir()
 	defer func() { // after the lock is free
 		if kept != "" {
-			core.ChangedStopped(dir, "reset", "")
+			records.ChangedStopped(dir, "reset", "")
 		}
 	}()
 	lock, err := dir.Lock()

@@ -106,7 +106,7 @@ type SecretChanged struct {
 // The errors wrap [ErrSecretChange], and also [ErrNoQuorum] or the cause of ctx where that is the reason.
 func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (SecretChanged, error) {
 	o := first(opts)
-	record := n.core.Changing(ctx, "secret change", "")
+	record := n.core.Audit.Changing(ctx, "secret change", "")
 	done, err := n.rekey.Run(ctx, rekey.Options{Without: o.Without, ByCode: o.ByCode, Progress: func(s rekey.Step) {
 		if o.Progress != nil {
 			o.Progress(SecretStep(s))

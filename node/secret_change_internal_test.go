@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -281,58 +280,6 @@ func TestChangeSecretByCode(t *testing.T) {
 	wantChanged(t, done, err, a, b)
 	if codes != 1 || done.Fingerprint == abandoned {
 		t.Errorf("%d codes, and secret %s after %s", codes, done.Fingerprint, abandoned)
-	}
-}
-
-// A step counts only with the ticket of the last look, once, and only on the secrets that the look has told.
-func TestSecretStepNeedsTicket(t *testing.T) {
-	t.Parallel()
-	b, ctx := newBox(t, "b"), patient(t)
-	if _, err := b.ChangeSecret(ctx); codeIn(err) != "node-alone" {
-		t.Errorf("before it is paired: %v", err)
-	}
-	p := datadir.Paired{Cluster: "boxes", Secret: NewSecret()}
-	b.pairByFile(t, p)
-	try := func(q bootstrap.SecretRequest) error {
-		r, err := b.rekey.Admit(q)
-		if err == nil {
-			err = r.Check()
-			b.rekey.EndStep(err)
-		}
-		return err
-	}
-	late := bootstrap.SecretRequest{Step: "trust", Secret: NewSecret(), Ticket: b.rekey.Look(ctx).Ticket}
-	good := late
-	good.Ticket = b.rekey.Look(ctx).Ticket
-	if errs := []error{try(late), try(good), try(good), try(bootstrap.SecretRequest{Step: "drop"})}; errs[0] == nil || errs[1] != nil || errs[2] == nil || errs[3] == nil {
-		t.Errorf("an old ticket, the last one, the same again, and none: %v", errs)
-	}
-	for _, q := range []bootstrap.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {
-		if q.Ticket = b.rekey.Look(ctx).Ticket; try(q) == nil {
-			t.Errorf("%+v is taken", q)
-		}
-	}
-	good.Ticket = b.rekey.Look(ctx).Ticket
-	p.Trust = NewSecret()
-	b.pairByFile(t, p)
-	if try(good) == nil {
-		t.Error("a step is taken on other secrets than the caller has seen")
-	}
-}
-
-// An older build answers 404, and a machine with a secret file cannot write it. Both are refused before round 1.
-func TestSecretUnfit(t *testing.T) {
-	for want, m := range map[string]struct {
-		answer bootstrap.SecretAnswer
-		err    error
-	}{
-		"secret-old-build": {err: fmt.Errorf("%w: %s", bootstrap.ErrVersion, http.StatusText(404))},
-		"secret-in-files":  {answer: bootstrap.SecretAnswer{Ready: true}},
-		"":                 {err: bootstrap.ErrUnreachable},
-	} {
-		if err := rekey.Unfit("c", m.answer, m.err); codeIn(err) != want {
-			t.Errorf("got %v, want %q", err, want)
-		}
 	}
 }
 

@@ -54,8 +54,8 @@ type TakeOverReport struct {
 // A lost machine must have been silent for 10 seconds; with Lost, TakeOver waits for that. Once the
 // member has stopped, ctx no longer cancels the call. A refusal wraps [ErrMembers], and nothing has changed.
 func (n *Node) TakeOver(ctx context.Context, opts ...TakeOverOptions) (TakeOverReport, error) {
-	record := n.core.Changing(ctx, "take-over", strings.Join(first(opts).Lost, ","))
-	did, err := takeover.Run(ctx, n.core, rules.Word{Lost: first(opts).Lost, After: rules.LostAfter})
+	record := n.core.Audit.Changing(ctx, "take-over", strings.Join(first(opts).Lost, ","))
+	did, err := takeover.Run(ctx, n.core.Env, n.core, rules.Word{Lost: first(opts).Lost, After: rules.LostAfter})
 	if len(first(opts).Lost) > 0 { // otherwise it was a preview
 		record(err)
 	}

@@ -9,6 +9,6 @@ import (
 
 // TakeOverAtOnce is TakeOver without the ten seconds of silence.
 func (n *Node) TakeOverAtOnce(ctx context.Context, lost ...string) (TakeOverReport, error) {
-	did, err := takeover.Run(ctx, n.core, rules.Word{Lost: lost})
+	did, err := takeover.Run(ctx, n.core.Env, n.core, rules.Word{Lost: lost})
 	return TakeOverReport(did), err
 }

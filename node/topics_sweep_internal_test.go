@@ -34,7 +34,7 @@ func TestQuietTopicsAreTrimmed(t *testing.T) {
 	var trimming sync.WaitGroup
 	defer trimming.Wait()
 	defer cancel()
-	trimming.Go(func() { n.core.TrimTopics(ctx, 20*time.Millisecond) })
+	trimming.Go(func() { n.core.Clients.TrimTopics(ctx, 20*time.Millisecond, n.core.Status) })
 	shop, err := Dial(ctx, n.AppSocket("shop"))
 	if err != nil {
 		t.Fatal(err)

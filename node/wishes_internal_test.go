@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // Who leads reads a pause and who is gone, and what is wanted.
@@ -17,7 +17,7 @@ func TestWishes(t *testing.T) {
 	if err := n.Ready(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Etcd().Put(t.Context(), core.VotersKey, "5"); err != nil {
+	if _, err := n.Etcd().Put(t.Context(), env.VotersKey, "5"); err != nil {
 		t.Fatal(err)
 	}
 	if err := n.members.NoteGone(t.Context(), "0123456789abcdef"); err != nil {
@@ -25,9 +25,9 @@ func TestWishes(t *testing.T) {
 	}
 	for _, paused := range []bool{true, false} {
 		if paused {
-			_, err = n.Etcd().Put(t.Context(), core.PauseKey, "")
+			_, err = n.Etcd().Put(t.Context(), env.PauseKey, "")
 		} else {
-			_, err = n.Etcd().Delete(t.Context(), core.PauseKey)
+			_, err = n.Etcd().Delete(t.Context(), env.PauseKey)
 		}
 		if err != nil {
 			t.Fatal(err)

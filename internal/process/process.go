@@ -4,6 +4,7 @@ package process
 
 import (
 	"os"
+	"strings"
 	"sync"
 )
 
@@ -16,4 +17,10 @@ func Local[T any](create func() T) func() T {
 		once, _ := values.LoadOrStore(os.Getpid(), sync.OnceValue(create))
 		return once.(func() T)()
 	}
+}
+
+// Text returns a file below /proc, or "" on a system that lacks it.
+func Text(name string) string {
+	text, _ := os.ReadFile("/proc/" + name)
+	return strings.TrimSpace(string(text))
 }

@@ -3,6 +3,7 @@ package wait
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"time"
 )
@@ -79,4 +80,37 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 func Pause(ctx context.Context, try int) bool {
 	d := min(25*time.Millisecond<<min(max(try-1, 0), 6), time.Second)
 	return Sleep(ctx, d/2+rand.N(d/2))
+}
+
+// Closed reports whether c is closed, without waiting.
+func Closed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// Ended returns a context that has ended, for a call that must wait for nothing.
+func Ended() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}
+
+// A Mutex is a lock whose wait a context can end.
+type Mutex chan struct{}
+
+// NewMutex returns a Mutex that is free.
+func NewMutex() Mutex { return make(Mutex, 1) }
+
+// Lock waits for the mutex. other says, for the error, who else takes it.
+func (m Mutex) Lock(ctx context.Context, other string) (unlock func(), err error) {
+	select {
+	case m <- struct{}{}:
+		return func() { <-m }, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("wait for %s: %w", other, context.Cause(ctx))
+	}
 }

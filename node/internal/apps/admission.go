@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/appport"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // guard says how the application's ports admit connections. No port is open to a network by omission.
@@ -47,28 +47,28 @@ func (a Config) grouped() bool {
 }
 
 // checkAdmission refuses keys that would leave a port more open than they seem to say.
-func (a Config) checkAdmission(c *core.Config) error {
+func (a Config) checkAdmission(c *env.Config) error {
 	has := "Apps has " + a.Name + " with "
 	network, err := netip.ParsePrefix(a.Plain)
 	switch {
 	case a.Plain+a.CAFile+a.CertFile+a.KeyFile != "" && len(a.ports()) == 0, a.PasswordFile != "" && a.Port == 0:
-		return core.RefuseConfig(has+"settings for a port, and no port", "they do not apply to the sockets", "set a port, or drop them")
+		return env.RefuseConfig(has+"settings for a port, and no port", "they do not apply to the sockets", "set a port, or drop them")
 	case a.Plain != "" && (err != nil || network.Addr().Is4In6()):
-		return core.RefuseConfig(fmt.Sprintf("%splain %q", has, a.Plain), "it takes the network of the callers", "write it as in 172.18.0.0/16, or 10.0.0.7/32 for one machine")
+		return env.RefuseConfig(fmt.Sprintf("%splain %q", has, a.Plain), "it takes the network of the callers", "write it as in 172.18.0.0/16, or 10.0.0.7/32 for one machine")
 	case a.Plain != "" && a.CAFile+a.CertFile+a.KeyFile != "":
-		return core.RefuseConfig(has+"plain and certificates", "a plain port speaks no TLS", "drop one of the two")
+		return env.RefuseConfig(has+"plain and certificates", "a plain port speaks no TLS", "drop one of the two")
 	case a.Plain != "" && !a.public():
-		return core.RefuseConfig(has+"plain and a port on loopback", "no other machine reaches that port", "set listen to an address of this machine, or to 0.0.0.0; or drop plain")
+		return env.RefuseConfig(has+"plain and a port on loopback", "no other machine reaches that port", "set listen to an address of this machine, or to 0.0.0.0; or drop plain")
 	case (a.CertFile == "") != (a.KeyFile == ""), a.CAFile != "" && a.CertFile == "":
-		return core.RefuseConfig(has+"incomplete certificates", "the port needs a certificate to show, and its key", "set both cert_file and key_file")
+		return env.RefuseConfig(has+"incomplete certificates", "the port needs a certificate to show, and its key", "set both cert_file and key_file")
 	case a.CertFile != "" && a.CAFile == "" && a.PasswordFile == "":
-		return core.RefuseConfig(has+"a certificate, and nothing that callers must show", "everybody who reaches the port would get in", "set ca_file, or password_file")
+		return env.RefuseConfig(has+"a certificate, and nothing that callers must show", "everybody who reaches the port would get in", "set ca_file, or password_file")
 	case a.ZooKeeper != 0 && a.PasswordFile != "" && !a.certified():
-		return core.RefuseConfig(has+"a port for ZooKeeper that only a password would guard", "that protocol cannot ask for the password", "set ca_file, or drop password_file")
+		return env.RefuseConfig(has+"a port for ZooKeeper that only a password would guard", "that protocol cannot ask for the password", "set ca_file, or drop password_file")
 	case a.grouped() && runtime.GOOS != "linux":
-		return core.RefuseConfig(has+"a group and a port without certificates", "only Linux reports which user has opened a connection", "drop one of the two")
+		return env.RefuseConfig(has+"a group and a port without certificates", "only Linux reports which user has opened a connection", "drop one of the two")
 	case a.certified() && c.OwnTLS != nil && len(c.OwnTLS.AllowedCNs) == 0:
-		return core.RefuseConfig(has+"a port for holders of certificates, and TLS allows all common names", "the certificate of an application would let its holder act as a member",
+		return env.RefuseConfig(has+"a port for holders of certificates, and TLS allows all common names", "the certificate of an application would let its holder act as a member",
 			"set AllowedCNs (tls.allowed_cns) on all nodes to the common names of the members")
 	}
 	return nil
@@ -81,7 +81,7 @@ func (a Config) ownTLS() (*appport.TLS, error) {
 	}
 	t, err := appport.OwnTLS(a.CAFile, a.CertFile, a.KeyFile)
 	if err != nil {
-		return nil, core.RefuseConfig("Apps has "+a.Name+" with certificates that cannot be used", err.Error(), "name files in PEM that the node's user may read, and a key without a passphrase")
+		return nil, env.RefuseConfig("Apps has "+a.Name+" with certificates that cannot be used", err.Error(), "name files in PEM that the node's user may read, and a key without a passphrase")
 	}
 	return t, nil
 }
@@ -94,7 +94,7 @@ func (a Config) password() (string, error) {
 	text, err := os.ReadFile(a.PasswordFile)
 	password := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
 	if strings.TrimSpace(password) == "" || strings.ContainsAny(password, "\n\x00") {
-		return "", core.RefuseConfig("Apps has "+a.Name+" with a password that cannot be used", cmp.Or(err, errors.New(a.PasswordFile+" does not have exactly one line of text")).Error(),
+		return "", env.RefuseConfig("Apps has "+a.Name+" with a password that cannot be used", cmp.Or(err, errors.New(a.PasswordFile+" does not have exactly one line of text")).Error(),
 			"write the password into that file, and let the node's user read it")
 	}
 	return password, nil

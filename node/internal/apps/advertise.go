@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 var hostName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9.])?$`)
@@ -26,7 +26,7 @@ func (a Config) scheme() string {
 func (a Config) advertised() (all []*url.URL, err error) {
 	for _, given := range strings.Fields(strings.ReplaceAll(a.Advertise, ",", " ")) {
 		bad := func(why, do string) error {
-			return core.RefuseConfig(fmt.Sprintf("Apps has %s with the advertised address %q", a.Name, given), why, do)
+			return env.RefuseConfig(fmt.Sprintf("Apps has %s with the advertised address %q", a.Name, given), why, do)
 		}
 		text := strings.ToLower(strings.TrimSuffix(given, "/"))
 		if ip, err := netip.ParseAddr(text); err == nil && ip.Is6() {

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/address"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/sockets"
 )
 
@@ -78,13 +78,13 @@ func (a Config) public() bool { return len(a.ports()) > 0 && !a.addr(0).Addr().I
 
 // Check refuses applications that contradict themselves, each other or the node. zooKeeper says that the
 // program has a server for that protocol.
-func Check(all []Config, c *core.Config, zooKeeper bool) error {
+func Check(all []Config, c *env.Config, zooKeeper bool) error {
 	for i, a := range all {
 		if err := a.check(c); err != nil {
 			return err
 		}
 		if a.ZooKeeper != 0 && !zooKeeper {
-			return core.RefuseConfig("Apps has "+a.Name+" with a port for ZooKeeper, and the program has no server for it", "a program links that server only if it asks for it",
+			return env.RefuseConfig("Apps has "+a.Name+" with a port for ZooKeeper, and the program has no server for it", "a program links that server only if it asks for it",
 				"import github.com/quorate/quorate/zookeeper, and set Config.ZooKeeper = zookeeper.Serve")
 		}
 		for _, b := range all[:i] {
@@ -92,38 +92,38 @@ func Check(all []Config, c *core.Config, zooKeeper bool) error {
 			shared := slices.DeleteFunc(a.ports(), func(port int) bool { return !slices.Contains(b.ports(), port) })
 			switch {
 			case a.Name == b.Name:
-				return core.RefuseConfig("Apps has "+a.Name+" twice", "the name decides which keys an application gets", "remove one, or give it another name")
+				return env.RefuseConfig("Apps has "+a.Name+" twice", "the name decides which keys an application gets", "remove one, or give it another name")
 			case len(shared) > 0 && (x == y || x.IsUnspecified() || y.IsUnspecified()):
-				return core.RefuseConfig(fmt.Sprintf("Apps has port %d for both %s and %s", shared[0], b.Name, a.Name), "the node recognises an application by its port", "give each a port of its own")
+				return env.RefuseConfig(fmt.Sprintf("Apps has port %d for both %s and %s", shared[0], b.Name, a.Name), "the node recognises an application by its port", "give each a port of its own")
 			}
 		}
 	}
 	return nil
 }
 
-func (a Config) check(c *core.Config) error {
+func (a Config) check(c *env.Config) error {
 	has := "Apps has " + a.Name + " with "
 	switch {
 	case !validName.MatchString(a.Name):
-		return core.RefuseConfig(fmt.Sprintf("Apps has an application called %q", a.Name), "its name becomes a part of paths and keys", nameRule)
+		return env.RefuseConfig(fmt.Sprintf("Apps has an application called %q", a.Name), "its name becomes a part of paths and keys", nameRule)
 	case a.Port < 0 || a.Port > 65535:
-		return core.RefuseConfig(fmt.Sprintf("%sport %d", has, a.Port), "a port must be in the range 1 to 65535", "set another port, such as 2379")
+		return env.RefuseConfig(fmt.Sprintf("%sport %d", has, a.Port), "a port must be in the range 1 to 65535", "set another port, such as 2379")
 	case a.ZooKeeper < 0 || a.ZooKeeper > 65535:
-		return core.RefuseConfig(fmt.Sprintf("%sport %d", has, a.ZooKeeper), "a port must be in the range 1 to 65535", "set another port, such as 2181")
+		return env.RefuseConfig(fmt.Sprintf("%sport %d", has, a.ZooKeeper), "a port must be in the range 1 to 65535", "set another port, such as 2181")
 	case a.Port != 0 && a.Port == a.ZooKeeper:
-		return core.RefuseConfig(fmt.Sprintf("%sport %d twice", has, a.Port), "a port speaks one protocol", "set another port for ZooKeeper, such as 2181")
+		return env.RefuseConfig(fmt.Sprintf("%sport %d twice", has, a.Port), "a port speaks one protocol", "set another port for ZooKeeper, such as 2181")
 	case a.Listen != "" && len(a.ports()) == 0:
-		return core.RefuseConfig(has+"an address to listen on, and no port", "the address applies only to a port", "set a port, or drop the address")
+		return env.RefuseConfig(has+"an address to listen on, and no port", "the address applies only to a port", "set a port, or drop the address")
 	case !a.addr(0).IsValid():
-		return core.RefuseConfig(fmt.Sprintf("%sthe address %q", has, a.Listen), "the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
+		return env.RefuseConfig(fmt.Sprintf("%sthe address %q", has, a.Listen), "the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
 	case a.Quota != 0 && a.Quota < minQuota:
-		return core.RefuseConfig(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the minimum is 64 KiB", "set a larger quota, or leave it unset for 64 MiB")
+		return env.RefuseConfig(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the minimum is 64 KiB", "set a larger quota, or leave it unset for 64 MiB")
 	case a.MaxRequest != 0 && (a.MaxRequest < bounds.UsualRequest || a.MaxRequest > bounds.MostRequest):
-		return core.RefuseConfig(fmt.Sprintf("%srequests of %d bytes", has, a.MaxRequest), "the recipes need 1536 KiB, and a request above 10 MiB holds up the whole cluster", "set max_request between 1536KiB and 10MiB")
+		return env.RefuseConfig(fmt.Sprintf("%srequests of %d bytes", has, a.MaxRequest), "the recipes need 1536 KiB, and a request above 10 MiB holds up the whole cluster", "set max_request between 1536KiB and 10MiB")
 	case a.MaxTxnOps != 0 && (a.MaxTxnOps < bounds.UsualTxnOps || a.MaxTxnOps > bounds.MostTxnOps):
-		return core.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", has, a.MaxTxnOps), "the recipes need 128, and more than 16384 hold up the whole cluster", "set max_txn_ops between 128 and 16384")
+		return env.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", has, a.MaxTxnOps), "the recipes need 128, and more than 16384 hold up the whole cluster", "set max_txn_ops between 128 and 16384")
 	case a.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
-		return core.RefuseConfig(has+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
+		return env.RefuseConfig(has+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
 	}
 	if err := a.checkAdmission(c); err != nil {
 		return err

@@ -6,8 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/node/internal/files/store"
 )
@@ -16,11 +16,11 @@ import (
 // node's directory for files. The application's group may read that subdirectory, and has only search
 // permission on its parent.
 func (s *app) openFiles() (*files.Keeper, error) {
-	all := s.n.Files.Dir
+	all := s.n.Files.Root()
 	dir := filepath.Join(all, "@"+s.Name)
 	if s.Files > 0 && s.n.Config().Files.Space >= 0 {
 		if s.Group != "" && !s.n.Files.Apart() {
-			return nil, core.RefuseConfig("Apps has "+s.Name+" with files and a group, and the files are in DataDir", "other users cannot enter that directory", "set Files.Dir to a directory of its own, such as /var/lib/peer-files")
+			return nil, env.RefuseConfig("Apps has "+s.Name+" with files and a group, and the files are in DataDir", "other users cannot enter that directory", "set Files.Dir to a directory of its own, such as /var/lib/peer-files")
 		}
 		if err := s.makeFilesDir(all, dir); err != nil {
 			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+s.Name+" cannot be made", err.Error(), "let the node's user own "+all+", and be in the application's group", err)

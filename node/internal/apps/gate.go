@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/embed/appwall"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // shutAfter is how long the gate holds calls before the ports are closed, so that clients turn to other nodes.
@@ -29,7 +29,7 @@ func (n *Apps) BeginRestored() error {
 		return nil
 	}
 	if name != "" && !slices.ContainsFunc(n.all, func(a *app) bool { return a.Name == name }) {
-		return core.RefuseConfig("the data was imported as application "+name+", and Apps does not have it", "clients would see an empty store",
+		return env.RefuseConfig("the data was imported as application "+name+", and Apps does not have it", "clients would see an empty store",
 			"add it to Apps; or, to import again under another name: peer reset --data-dir "+problem.Word(n.Dir.Path))
 	}
 	key := ""

@@ -8,7 +8,6 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/recipes"
 )
@@ -21,12 +20,12 @@ var nodeOnly = []string{"/v1/events", "/v1/journal", "/v1/report", "/v1/members"
 func (s *app) routes(remote bool) http.Handler {
 	n := s.n
 	client := func() *recipes.Client { return s.callers }
-	a := n.API(api.AtMost(core.MaxStreams))
+	a := n.API(api.AtMost(api.MaxStreams))
 	a.Client, a.Members = client, nil
 	holds := n.Holds()
 	holds.Client, holds.API, holds.Remote = client, a, remote
 	if remote {
-		holds.Caller = n.RemoteCaller
+		holds.Caller = n.Audit.RemoteCaller
 	}
 	recipes := http.NewServeMux()
 	a.Route(recipes)
@@ -34,7 +33,7 @@ func (s *app) routes(remote bool) http.Handler {
 	a.RouteKeys(recipes)
 	a.RouteOperations(recipes)
 	holds.Route(recipes)
-	files.Routes{Keeper: s.files, Holds: holds, Streams: api.AtMost(core.MaxStreams)}.Route(recipes)
+	files.Routes{Keeper: s.files, Holds: holds, Streams: api.AtMost(api.MaxStreams)}.Route(recipes)
 
 	mux := http.NewServeMux()
 	mux.Handle("/", recipes)
@@ -53,7 +52,7 @@ func (s *app) routes(remote bool) http.Handler {
 		mux.HandleFunc(path, s.refuseNodeOnly)
 		mux.HandleFunc(path+"/", s.refuseNodeOnly)
 	}
-	return n.Recorded(s.Name, api.Exact(mux))
+	return n.Audit.Recorded(s.Name, api.Exact(mux))
 }
 
 func (s *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
@@ -68,7 +67,7 @@ func (s *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
 // probe answers whether check passes. It hides check's error, which may name other machines.
 func probe(check func(context.Context) error, failed string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), core.ReadyTimeout)
+		ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 		defer cancel()
 		if check(ctx) != nil {
 			http.Error(w, failed, http.StatusServiceUnavailable)
@@ -80,7 +79,7 @@ func probe(check func(context.Context) error, failed string) http.HandlerFunc {
 
 // serveHealth answers /health as etcd does.
 func (s *app) serveHealth(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), core.ReadyTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 	defer cancel()
 	check := s.ready
 	if r.URL.Query().Get("serializable") == "true" {

@@ -15,21 +15,51 @@ import (
 	"sync/atomic"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/appwall"
 	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/internal/appport"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/node/internal/sockets"
 	"github.com/quorate/quorate/recipes"
 )
 
+// Node is what Apps needs of the core.
+type Node interface {
+	Status() diagnosis.Status
+	Machines() int
+	Member() *embed.Member
+	Etcd() *clientv3.Client
+	Ready(context.Context) error
+	Settled(context.Context) error
+	Healthy(context.Context) error
+	API(streams api.Slots) api.API
+	Holds() *api.Holds
+}
+
+// Files are the node's own files, beside which those of an application lie.
+type Files interface {
+	Root() string
+	Apart() bool
+	App(name, dir string, space int64) *files.Keeper
+}
+
 // Apps are the applications of one node.
 type Apps struct {
-	*core.Core
-	ZooKeeper ServeZooKeeper // nil if the program has no such server
+	*env.Env
+	Node
+	Files     Files
+	Majority  majority.Source
+	Add       func(*recipes.Client, *files.Keeper) // hands the client and the files of an application to the core
+	ZooKeeper ServeZooKeeper                       // nil if the program has no such server
 
 	gate    *appwall.Gate   // nil if nothing can be shut
 	serving context.Context // ends with Stop
@@ -49,7 +79,7 @@ type app struct {
 	callers *recipes.Client // holds locks for HTTP callers
 	files   *files.Keeper
 	open    map[int]*appport.Port // its ports, by their numbers
-	http    *core.Server          // nil before start
+	http    *api.Server           // nil before start
 	started time.Time
 	own     *appport.TLS // nil unless its ports have certificates of their own
 
@@ -64,8 +94,8 @@ type app struct {
 
 // New returns the applications of a node that has not started. status returns the answer to GET /v1/status
 // for an application with that etcd socket and these problems.
-func New(n *core.Core, all []Config, status func(etcdSocket string, problems []problem.Problem) any) *Apps {
-	a := &Apps{Core: n, status: status}
+func New(e *env.Env, n Node, all []Config, status func(etcdSocket string, problems []problem.Problem) any) *Apps {
+	a := &Apps{Env: e, Node: n, status: status}
 	a.serving, a.end = context.WithCancel(context.Background())
 	for _, c := range all {
 		a.all = append(a.all, &app{Config: c, n: a, open: map[int]*appport.Port{}})
@@ -83,7 +113,7 @@ func (n *Apps) Open() error {
 		if err := s.start(); err != nil {
 			for _, s := range n.all {
 				if s.callers != nil {
-					s.callers.Close(core.Ended())
+					s.callers.Close(wait.Ended())
 				}
 			}
 			n.Stop()
@@ -91,7 +121,7 @@ func (n *Apps) Open() error {
 		}
 	}
 	for _, s := range n.all {
-		n.AddApp(s.callers, s.files)
+		n.Add(s.callers, s.files)
 		if s.own != nil {
 			n.work.Go(func() { s.watchCerts(n.serving) })
 		}
@@ -103,7 +133,7 @@ func (n *Apps) Open() error {
 func (s *app) start() (err error) {
 	n := s.n
 	s.started = time.Now()
-	s.http = core.NewServer(n.Log, 10*time.Minute) // etcd clients pool their connections, and do not repeat a write on a closed one
+	s.http = api.NewServer(n.Log, 10*time.Minute) // etcd clients pool their connections, and do not repeat a write on a closed one
 	if s.sockets, err = sockets.Place(n.Socket(s.Name)); err != nil {
 		return err
 	}
@@ -130,7 +160,7 @@ func (s *app) start() (err error) {
 		return err
 	}
 	s.callers, err = recipes.New(s.world.Client(), recipes.Options{
-		TTL: max(n.Config().TTL, core.CallersTTL), Owner: n.Config().Name, CurrentNode: n.ID, Machines: n.Machines, Majority: n.Slot, Logger: n.Log.With("app", s.Name), Files: s.files,
+		TTL: max(n.Config().TTL, env.CallersTTL), Owner: n.Config().Name, CurrentNode: n.ID, Machines: n.Machines, Majority: n.Majority, Logger: n.Log.With("app", s.Name), Files: s.files,
 		TracerProvider: n.Config().TracerProvider,
 	})
 	if err != nil {

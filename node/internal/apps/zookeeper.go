@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/zklimits"
 	"github.com/quorate/quorate/node/internal/appport"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // ZooKeeperOptions is node.ZooKeeperOptions.
@@ -40,14 +40,14 @@ func (a Config) checkZooKeeper() error {
 	has, request, session := "Apps has "+a.Name+" with ", a.ZooKeeperMaxRequest, a.ZooKeeperMaxSession
 	switch {
 	case a.ZooKeeper == 0 && (request != 0 || session != 0):
-		return core.RefuseConfig(has+"a limit for ZooKeeper's clients, and no port for them", "the limit applies only to that port", "set zookeeper to a port, such as 2181, or drop the limit")
+		return env.RefuseConfig(has+"a limit for ZooKeeper's clients, and no port for them", "the limit applies only to that port", "set zookeeper to a port, such as 2181, or drop the limit")
 	case request != 0 && (request < leastZooKeeperRequest || request > mostZooKeeperRequest):
-		return core.RefuseConfig(fmt.Sprintf("%sZooKeeper requests of up to %d bytes", has, request), "that limit must be between 1 and 16 MiB", "set zookeeper_max_request to a size such as 4MiB")
+		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper requests of up to %d bytes", has, request), "that limit must be between 1 and 16 MiB", "set zookeeper_max_request to a size such as 4MiB")
 	case request > a.quota()/zooKeeperTreeShare:
-		return core.RefuseConfig(fmt.Sprintf("%sZooKeeper requests of up to %d bytes, and a quota of %d bytes", has, request, a.quota()), "the whole tree may take an eighth of the quota",
+		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper requests of up to %d bytes, and a quota of %d bytes", has, request, a.quota()), "the whole tree may take an eighth of the quota",
 			fmt.Sprintf("set quota to at least %dMiB, or lower zookeeper_max_request", (zooKeeperTreeShare*request-1)>>20+1))
 	case session != 0 && (session < leastZooKeeperSession || session > mostZooKeeperSession):
-		return core.RefuseConfig(fmt.Sprintf("%sZooKeeper sessions of up to %v", has, session), "that limit must be between 4 s and an hour", "set zookeeper_max_session to a time such as 3m")
+		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper sessions of up to %v", has, session), "that limit must be between 4 s and an hour", "set zookeeper_max_session to a time such as 3m")
 	}
 	return nil
 }

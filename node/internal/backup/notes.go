@@ -8,7 +8,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // A take-over loses what the lost machines had and this one lacks. This file keeps the facts by which a
@@ -32,7 +32,7 @@ func (n *Backup) WatchData(ctx context.Context) {
 		}
 		var ready <-chan struct{}
 		switch {
-		case m == nil || core.Closed(m.Done()): // a dead member may never answer
+		case m == nil || wait.Closed(m.Done()): // a dead member may never answer
 		case !n.CaughtUp(m):
 			ready = n.Runner.Ready()
 		case m != checked:

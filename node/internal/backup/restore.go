@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/replace"
 	"github.com/quorate/quorate/recipes"
@@ -62,9 +62,9 @@ func (n *Backup) replaceData(ctx context.Context, from string, o Options) (did R
 	var name, id string // of the snapshot; of a paired node after the restore
 	defer n.reads.CompareAndSwap(&name, nil)
 	stopped := false
-	c := core.Change{Why: "its data is restored", Scope: core.OnlyMember, DryRun: o.DryRun}
+	c := env.Change{Why: "its data is restored", Scope: env.OnlyMember, DryRun: o.DryRun}
 	if isPaired {
-		c.Scope, c.EndHolds = core.Whole, true
+		c.Scope, c.EndHolds = env.Whole, true
 	}
 	c.Check = func() error {
 		m := n.Member()
@@ -91,7 +91,7 @@ func (n *Backup) replaceData(ctx context.Context, from string, o Options) (did R
 		stopped = true
 		state := n.State()
 		if isPaired {
-			data, err := core.LookAt(n.Dir)
+			data, err := env.LookAt(n.Dir)
 			if err != nil {
 				return err
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/kinds"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/replace"
 )
 
@@ -31,7 +31,7 @@ const (
 // uncompared are the prefixes that the comparison with the snapshot skips. The transaction restores their
 // keys, or the keys only describe who holds what.
 var uncompared = append(kinds.OfHolds(func(k kinds.About) []string { return []string{kinds.Root + k.Keys + "/"} }),
-	settingform.NowRoot, settingform.WasRoot, core.MembersKeys, kinds.Root+"sys/")
+	settingform.NowRoot, settingform.WasRoot, env.MembersKeys, kinds.Root+"sys/")
 
 // compared reports whether that key can be restored only by replacing the data.
 func compared(key string) bool {
@@ -56,7 +56,7 @@ func (n *Backup) restoreKeepingLocks(ctx context.Context, from string, o Options
 // topics and the like as the store. After any error it returns false; Restore then tries to replace
 // the data, and reports the errors of that attempt.
 func (n *Backup) transactionSuffices(ctx context.Context, from string) bool {
-	ctx, cancel := context.WithTimeout(ctx, core.StopTimeout)
+	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()
 	if held, err := replace.HeldIn(ctx, n.Etcd()); err != nil || held == 0 {
 		return false

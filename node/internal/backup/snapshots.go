@@ -16,24 +16,48 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/durable"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/replace"
+	"github.com/quorate/quorate/recipes"
 )
+
+// Node is what a Backup needs of the core.
+type Node interface {
+	Status() diagnosis.Status
+	Etcd() *clientv3.Client
+	Started() *recipes.Client
+	Member() *embed.Member
+	CaughtUp(*embed.Member) bool
+	UseData(context.Context) (end func(), err error)
+	Change(context.Context, env.Change) error
+	State() bootstrap.State
+	AwaitService()
+}
+
+// A Runner says when the node has another member, and when that one serves.
+type Runner interface {
+	Current() (*embed.Member, <-chan struct{})
+	Ready() <-chan struct{}
+}
 
 // Backup takes, lists, deletes and restores the snapshots of one node. Code that changes snapshots calls
 // UseData first.
 type Backup struct {
-	*core.Core
-	Every time.Duration                                 // see node.Snapshots
-	Copy  func(context.Context, replace.Snapshot) error // see node.Config.CopySnapshot; may be nil
+	*env.Env
+	Node
+	Runner Runner
+	Seen   func() int64                                  // the highest revision that the members of other nodes have shown to this process
+	Every  time.Duration                                 // see node.Snapshots
+	Copy   func(context.Context, replace.Snapshot) error // see node.Config.CopySnapshot; may be nil
 
 	copies   atomic.Pointer[copier]
 	saves    atomic.Int64 // how often a person has saved a snapshot
@@ -257,7 +281,7 @@ const (
 // that is slow to answer still runs.
 func (n *Backup) catchUp(ctx context.Context) error {
 	m := n.Member()
-	seen := n.Slot.RemoteRevision()
+	seen := n.Seen()
 	if m == nil || m.Revision() >= seen || hasMajority(ctx, m.Client(), catchUpWait) || m.Revision() >= seen {
 		return nil
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/replace"
 )
 
@@ -95,7 +95,7 @@ func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err erro
 			return rules.TakenOver(s, bootstrap.NewState().ID, end, nil), false, nil
 		}
 		return s, false, &problem.Error{Problem: problem.Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is part of a cluster", Why: "the other nodes have copies of its data, and would keep using them",
-			Do: "start it, and run the command without --data-dir; if its data is lost: " + core.AdviceInCluster(datadir.Dir{Path: dir.Path, WAL: s.WALDir}) +
+			Do: "start it, and run the command without --data-dir; if its data is lost: " + env.AdviceInCluster(datadir.Dir{Path: dir.Path, WAL: s.WALDir}) +
 				"; if no machine has the data any more, " + withAllStopped}, Err: embed.ErrSnapshot}
 	}
 	return s, false, nil
@@ -111,6 +111,6 @@ func pairedAloneAtRest(dir datadir.Dir, s bootstrap.State) (end bootstrap.Positi
 		return end, true
 	}
 	dir.WAL = s.WALDir
-	data, err := core.LookAt(dir)
+	data, err := env.LookAt(dir)
 	return data.End, err == nil && len(data.List) == 1
 }

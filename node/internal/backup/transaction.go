@@ -15,6 +15,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/replace"
 	"github.com/quorate/quorate/node/internal/rollback"
@@ -29,6 +30,9 @@ const spared = "locks, elections, queues, topics, schedules, services, files, ap
 
 // restoreCluster is Restore by one transaction. A node of a cluster always restores this way.
 func (n *Backup) restoreCluster(ctx context.Context, from string, o Options) (did Restored, err error) {
+	if n.Starting() {
+		return did, env.StillStarting(embed.ErrSnapshot)
+	}
 	m := n.Member()
 	if m == nil {
 		return did, n.noData("restore", "peer snapshot restore NAME")
@@ -39,7 +43,7 @@ func (n *Backup) restoreCluster(ctx context.Context, from string, o Options) (di
 	if err != nil {
 		return did, err
 	}
-	store := rollback.Store{Client: m.Client(), Propose: m.Propose, Room: room(m.Status()), By: n.Recipes.Owner()}
+	store := rollback.Store{Client: m.Client(), Propose: m.Propose, Room: room(m.Status()), By: n.Started().Owner()}
 	differs, err := store.Look(ctx, want)
 	did.Keys, did.Settings, did.Spared = differs.Keys, differs.Settings, spared
 	if err == nil && fencesMayFall(did.From, m) {

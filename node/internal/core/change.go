@@ -9,50 +9,11 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/recipes"
 )
-
-// A Scope says which parts of the node a Change stops.
-type Scope int
-
-const (
-	// Whole stops the state loop, the driver, the member, gossip and the cluster RPC.
-	Whole Scope = iota
-	// OnlySecrets stops nothing if it can: see rekey. Else it is like Whole. Apply must write nothing but
-	// the secrets in paired.json, and may run twice.
-	OnlySecrets
-	// OnlyMember stops the member of a single node, and Apply orders other data for it. The node stays
-	// in the phase Running. EndHolds and Undo do not apply.
-	OnlyMember
-)
-
-// A Change describes one call of [Core.Change]. All fields except Why are optional.
-type Change struct {
-	Why   string // for the event and the log: "this machine has a new address"
-	Scope Scope
-
-	// Check runs before anything stops, while no other Change runs and nobody uses the data (see
-	// [Core.UseData]). An error ends the call, and nothing has changed.
-	Check func() error
-
-	// DryRun ends the call after Check.
-	DryRun bool
-
-	// EndHolds ends the locks and other holds of this process and its callers, and makes their calls
-	// wait. Set it if the node's data is replaced. If it is false, leases and locks stay if the
-	// node is back within their TTL.
-	EndHolds bool
-
-	// Apply changes the files in the data directory. The parts in Scope have ended, and the directory is
-	// still locked. ctx ends with the node. Even if Apply fails, the node restarts, with whatever the
-	// directory then holds. Apply must not call UseData.
-	Apply func(ctx context.Context) error
-
-	// Undo reverts Apply if the node cannot restart after it. If Undo is nil and the restart fails,
-	// the node ends.
-	Undo func() error
-}
 
 // Change is the only way to change the data, the secrets or the address of a running node. It stops
 // parts of the node, changes its files, and starts those parts again as Start does. The program's recipe
@@ -62,8 +23,8 @@ type Change struct {
 // Like Start, Change does not wait for quorum. ctx bounds only the steps before anything stops. Change
 // waits for the state loop and for the handlers of the cluster RPC, so those must call ChangeLater
 // instead.
-func (n *Core) Change(ctx context.Context, r Change) error {
-	end, err := n.takeTurn(ctx)
+func (n *Core) Change(ctx context.Context, r env.Change) error {
+	end, err := n.lockAll(ctx)
 	if err != nil {
 		return err
 	}
@@ -76,9 +37,9 @@ func (n *Core) Change(ctx context.Context, r Change) error {
 	switch {
 	case r.DryRun:
 		return nil
-	case r.Scope == OnlyMember:
+	case r.Scope == env.OnlyMember:
 		return n.restartMember(r)
-	case r.Scope == OnlySecrets:
+	case r.Scope == env.OnlySecrets:
 		if err := r.Apply(n.Life); err != nil {
 			return err
 		}
@@ -94,19 +55,16 @@ func (n *Core) Change(ctx context.Context, r Change) error {
 // State returns what the state file held when the node stopped. Only Change.Apply may call it.
 func (n *Core) State() bootstrap.State { return n.state }
 
-// Restarting reports whether a Change has stopped the whole node.
-func (n *Core) Restarting() bool { return n.restarting.Load() }
-
 // restart carries out a Change of the whole node.
-func (n *Core) restart(ctx context.Context, r Change) error {
+func (n *Core) restart(ctx context.Context, r env.Change) error {
 	n.Log.Info("the node restarts in its process", "why", r.Why)
 	n.Events.Add(events.Event{Type: "renewing", Text: "the node restarts in its process: " + r.Why})
 	if r.EndHolds {
 		n.endHolds(ctx)
-		defer n.Resume()
+		defer n.Clients.Resume()
 	}
-	n.restarting.Store(true)
-	defer n.restarting.Store(false)
+	n.owner.Restarting(true)
+	defer n.owner.Restarting(false)
 	if err := n.suspend(); err != nil {
 		return n.failRestart(err)
 	}
@@ -124,14 +82,14 @@ func (n *Core) restart(ctx context.Context, r Change) error {
 	if err != nil {
 		return errors.Join(failed, n.failRestart(err))
 	}
-	n.restarting.Store(false) // this must happen before the state loop reads the flag
+	n.owner.Restarting(false) // this must happen before the state loop reads the flag
 	n.startLoops()
 	return failed
 }
 
 // restartMember stops the member of a single node, and starts it on the data that the state file names
 // after r.Apply.
-func (n *Core) restartMember(r Change) error {
+func (n *Core) restartMember(r env.Change) error {
 	ctx := context.WithoutCancel(n.Life)
 	if _, err := n.Runner.stop(ctx); err != nil {
 		return errors.Join(fmt.Errorf("restore: %w", err), n.Dir.DiscardNext())
@@ -152,7 +110,7 @@ func (n *Core) restartMember(r Change) error {
 		err = n.startSingle(ctx)
 	}
 	if err != nil { // the next start finishes the restore
-		n.end(fmt.Errorf("restore: %w", err))
+		n.owner.End(fmt.Errorf("restore: %w", err))
 		return err
 	}
 	return failed
@@ -161,7 +119,7 @@ func (n *Core) restartMember(r Change) error {
 // ChangeLater calls Change, and then done, on a goroutine that Close waits for. done may be nil. Only
 // the state loop and the handlers of the cluster RPC may call ChangeLater, since Close ends those
 // callers before it waits for that goroutine.
-func (n *Core) ChangeLater(r Change, done func(error)) {
+func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	n.tasks.Go(func() {
 		err := n.Change(n.Life, r)
 		if err != nil && err != errRestarted && n.Life.Err() == nil {
@@ -173,42 +131,26 @@ func (n *Core) ChangeLater(r Change, done func(error)) {
 	})
 }
 
-// A Turn is a lock whose wait a context can end.
-type Turn chan struct{}
-
-// NewTurn returns a Turn that is free.
-func NewTurn() Turn { return make(Turn, 1) }
-
-// Take waits for the turn. other says, for the error, who else takes it.
-func (t Turn) Take(ctx context.Context, other string) (end func(), err error) {
-	select {
-	case t <- struct{}{}:
-		return func() { <-t }, nil
-	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for %s: %w", other, context.Cause(ctx))
-	}
-}
-
 // UseData waits until nobody else uses the snapshots and the kept data in the data directory, and no
 // Change runs. Neither begins before end is called.
 func (n *Core) UseData(ctx context.Context) (end func(), err error) {
-	return n.data.Take(ctx, "another snapshot")
+	return n.data.Lock(ctx, "another snapshot")
 }
 
-// takeTurn waits until Start has returned, no other Change runs, and nobody uses the data.
-func (n *Core) takeTurn(ctx context.Context) (end func(), err error) {
+// lockAll waits until Start has returned, no other Change runs, and nobody uses the data.
+func (n *Core) lockAll(ctx context.Context) (end func(), err error) {
 	ctx, cancel := n.WhileAlive(ctx)
 	defer cancel()
-	endTurn, err := n.turn.Take(ctx, "another change of this node")
+	endChange, err := n.changing.Lock(ctx, "another change of this node")
 	if err != nil {
 		return nil, cmp.Or(context.Cause(n.Life), err)
 	}
 	endData, err := n.UseData(ctx)
 	if err != nil {
-		endTurn()
+		endChange()
 		return nil, cmp.Or(context.Cause(n.Life), err)
 	}
-	end = func() { endData(); endTurn() }
+	end = func() { endData(); endChange() }
 	if n.Life.Err() != nil {
 		end()
 		return nil, context.Cause(n.Life)
@@ -225,7 +167,7 @@ const revokeWait = 200 * time.Millisecond
 func (n *Core) endHolds(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, revokeWait)
 	defer cancel()
-	_ = n.releaseAll(ctx) // an error means only that a lease was not revoked
+	_ = n.Clients.releaseAll(ctx) // an error means only that a lease was not revoked
 }
 
 // suspend ends the state loop, the driver, the member, gossip and the cluster RPC. After an error the
@@ -250,7 +192,7 @@ func (n *Core) suspend() error {
 	}
 	n.Runner.reset()
 	if c != nil {
-		if err := c.quit(); err != nil {
+		if err := c.Close(); err != nil {
 			n.Log.Info("leave gossip", "err", err) // the others detect on their own that this node is gone
 		}
 	}
@@ -261,17 +203,17 @@ func (n *Core) suspend() error {
 // closing, since Close needs the member to release what is held.
 func (n *Core) startAgain() error {
 	id := n.ID()
-	n.led.Note(false)
-	n.leaderless.Note(false)
+	n.monitor.led.Note(false)
+	n.monitor.leaderless.Note(false)
 	if err := n.loadFiles(); err != nil {
 		return err
 	}
 	if n.ID() != id { // what was known of the old data no longer applies
 		n.SawVoters.Store(false)
-		n.leases.ForgetInherited()
+		n.Clients.leases.ForgetInherited()
 	}
 	if !n.Temporary {
-		n.leases.Redirect(n.Dir, n.Config().Cluster, n.Identity.Current().Files)
+		n.Clients.leases.Redirect(n.Dir, n.Config().Cluster, n.Identity.Current().Files)
 	}
 	if err := n.connect(context.Background()); err != nil {
 		return err
@@ -282,13 +224,13 @@ func (n *Core) startAgain() error {
 
 // failRestart ends a node that cannot restart, as if its member had died.
 func (n *Core) failRestart(err error) error {
-	n.end(err)
+	n.owner.End(err)
 	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the node cannot restart in its process: %v", err)})
-	n.closeClients(Ended()) // otherwise their callers would wait for ever
+	n.closeClients(wait.Ended()) // otherwise their callers would wait for ever
 	return err
 }
 
-// rekey puts the secrets of paired.json in force while the member runs. The caller holds the turn. After an
+// rekey puts the secrets of paired.json in force while the member runs. The caller holds n.changing. After an
 // error the node must restart in its process, since some parts may still use the former secrets.
 //
 // If a secret is no longer trusted, every connection with another node ends: each may have been opened
@@ -311,7 +253,7 @@ func (n *Core) rekey() error {
 	cut := !n.Identity.Secrets().Covers(was)
 	key := n.Identity.Secrets().GossipKey()
 	c.Asker.Retrust(client, cut)
-	if err := errors.Join(c.rpc.Retrust(server, cut), c.gossip.Rekey(key[:], n.Identity.GossipSecrets())); err != nil {
+	if err := errors.Join(c.RPC.Retrust(server, cut), c.Gossip.Rekey(key[:], n.Identity.GossipSecrets())); err != nil {
 		return err
 	}
 	// The driver saves Started before it starts a member. So without Started, the next member reads the new files.

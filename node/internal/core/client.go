@@ -6,7 +6,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/node/internal/address"
-	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // A client is a served node that never gets a member: see node.Config.Client. It runs neither gossip nor a
@@ -22,14 +22,14 @@ func (n *Core) startClient() error {
 	if err != nil {
 		return err
 	}
-	f := &Cluster{Asker: bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: n.cfg.Cluster, Gate: n.Hook.Gate})}
-	f.route = n.parts.Connect(f.Asker)
+	f := &env.Cluster{Asker: bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: n.cfg.Cluster, Gate: n.Hook.Gate})}
+	f.Route = n.parts.Connect(f.Asker)
 	rpc := func(gossip []netip.AddrPort) []netip.AddrPort { return rpcAddrs(gossip, n.cfg.Ports) }
 	f.Driver = bootstrap.StartSearchingClient(bootstrap.ClientConfig{
-		State: n.state, Cluster: n.cfg.Cluster, Ask: f.route.Ask, NextLeader: f.route.NextLeader, Local: address.IsLocal, Save: n.Dir.SaveState, Logger: n.Log,
+		State: n.state, Cluster: n.cfg.Cluster, Ask: f.Route.Ask, NextLeader: f.Route.NextLeader, Local: address.IsLocal, Save: n.Dir.SaveState, Logger: n.Log,
 		Seeds: func(context.Context) []netip.AddrPort { return rpc(list.Addrs) },
 	}, n.cfg.Search(list, n.Hook.Resolve), n.cfg.Ports.Gossip, rpc)
-	n.publish(func(s *Setup) { s.Cluster = f })
+	n.owner.Publish(func(s *env.Setup) { s.Cluster = f })
 	return nil
 }
 
@@ -45,14 +45,4 @@ func rpcAddrs(gossip []netip.AddrPort, p bootstrap.Ports) (addrs []netip.AddrPor
 		addrs = append(addrs, netip.AddrPortFrom(a.Addr(), port))
 	}
 	return addrs
-}
-
-// checkClientDir refuses to run a client on a member's data directory. A client does not answer
-// other nodes, so the cluster would lose a vote without knowing why.
-func checkClientDir(dir datadir.Dir, s bootstrap.State) error {
-	if !s.Started && !s.Member && (s.Pledge == nil || s.Left) && !dir.HasMember() {
-		return nil
-	}
-	return datadir.Refuse("the data directory "+dir.Path+" belongs to a member", "Client is set, and a client has no data and no vote",
-		"give the client another DataDir, or none; to make this machine a client permanently, start it once more without Client, and run on it: peer leave", nil)
 }

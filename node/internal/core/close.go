@@ -10,23 +10,21 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/recipes"
 )
 
-// StopTimeout bounds the stop of the member. Transferring leadership and
-// closing the listeners take milliseconds, but a stuck disk may block for ever.
-const StopTimeout = 10 * time.Second
-
 // closeMost is how long Close may take beyond CloseTimeout. Most of it is for stopping the member.
-const closeMost = StopTimeout + 5*time.Second
+const closeMost = env.StopTimeout + 5*time.Second
 
 // closeInTime closes the node, and gives up after a time limit. The limit is needed because an
 // in-process read waits for the disk, whatever its context says. The remaining work ends when the
 // disk answers, or with the process.
 func (n *Core) closeInTime() error {
-	n.drain()
-	n.parts.Closing() // it has its own time limit
+	n.Clients.Own.Drain(n.Life) // this process's handlers finish, while their results can still be stored
+	n.parts.Closing()           // it has its own time limit
 	closed := make(chan error, 1)
 	go func() { closed <- n.close() }()
 	// The sum overflows if CloseTimeout is the longest duration (no limit); max guards against that.
@@ -43,8 +41,8 @@ func (n *Core) closeInTime() error {
 
 // close does the work of Close. DESIGN.md of package node explains the order of the steps.
 func (n *Core) close() error {
-	n.endLife(recipes.ErrClosed)
-	n.turn <- struct{}{} // wait for a running restart, and block further ones
+	n.owner.Closing()
+	n.changing <- struct{}{} // wait for a running restart, and block further ones
 	n.Events.Add(events.Event{Type: "stopping", Text: "the node is closing"})
 	var errs []error
 	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.CloseTimeout)
@@ -56,7 +54,7 @@ func (n *Core) close() error {
 	}
 	n.Files.Close(ctx)
 	cancel()
-	n.leases.Close()
+	n.Clients.leases.Close()
 	n.cancel()
 	stopped := n.stopMember()
 	if stopped != nil && n.Err() == nil {
@@ -64,10 +62,10 @@ func (n *Core) close() error {
 	}
 	n.loop.Wait()
 	n.tasks.Wait()
-	n.end(nil)
+	n.owner.End(nil)
 	n.Events.Add(events.Event{Type: "stopped", Text: events.Stopped})
 	n.Events.Close()
-	n.release(stopped == nil && n.err == nil)
+	n.release(stopped == nil && n.Err() == nil)
 	return errors.Join(errs...)
 }
 
@@ -83,7 +81,7 @@ func (n *Core) stopMember() error {
 	}
 	n.Slot.Close()
 	if n.Cluster() != nil {
-		if err := n.Cluster().quit(); err != nil {
+		if err := n.Cluster().Close(); err != nil {
 			errs = append(errs, fmt.Errorf("leave gossip: %w", err))
 		}
 	}
@@ -95,9 +93,9 @@ func (n *Core) stopMember() error {
 // including the list of leases that the next start revokes.
 func (n *Core) kill() {
 	n.closeOnce.Do(func() {
-		n.leases.Freeze()
-		n.endLife(recipes.ErrClosed)
-		n.turn <- struct{}{}
+		n.Clients.leases.Freeze()
+		n.owner.Closing()
+		n.changing <- struct{}{}
 		n.cancel()
 		if n.Cluster() != nil {
 			n.Cluster().Driver.Close()
@@ -105,14 +103,14 @@ func (n *Core) kill() {
 		if err := n.Runner.end((*embed.Member).Abandon); err != nil {
 			n.Log.Warn("kill", "err", err)
 		}
-		n.Slot.Close()          // so that the recipes reach nobody
-		n.closeClients(Ended()) // callbacks are not waited for
+		n.Slot.Close()               // so that the recipes reach nobody
+		n.closeClients(wait.Ended()) // callbacks are not waited for
 		if n.Cluster() != nil {
-			n.Cluster().quit()
+			n.Cluster().Close()
 		}
 		n.loop.Wait()
 		n.tasks.Wait()
-		n.end(nil)
+		n.owner.End(nil)
 		n.Events.Close()
 		n.release(true)
 	})
@@ -136,7 +134,7 @@ func (n *Core) letGo() bool {
 	select {
 	case <-cleared:
 		return true
-	case <-time.After(StopTimeout):
+	case <-time.After(env.StopTimeout):
 		return false
 	}
 }
@@ -154,10 +152,26 @@ func (n *Core) release(clean bool) {
 			n.Log.Warn("remove temporary data directory", "dir", n.Dir.Path, "err", err)
 		}
 	}
-	if n.lock != nil {
+	if n.own.lock != nil {
 		if !n.Temporary {
 			n.Dir.GiveFiles(n.Log)
 		}
-		n.lock.Unlock()
+		n.own.lock.Unlock()
 	}
+}
+
+// closeClients releases what this process and its callers hold. Callers are told to end their
+// work, and get time to do so.
+func (n *Core) closeClients(ctx context.Context) error {
+	given := make(chan error, 1)
+	go func() {
+		err := n.Clients.withApps(n.Clients.callers, func(c *recipes.Client) error { return c.Close(ctx) })
+		n.parts.Close()
+		given <- err
+	}()
+	err := n.Clients.Own.Close(ctx)
+	if late := <-given; late != nil && ctx.Err() != nil {
+		n.Log.Warn("some callers have not closed their connections; their holds expire with their leases", "err", late)
+	}
+	return err
 }

@@ -13,23 +13,9 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 )
-
-// A Cluster holds the parts that only a node of a cluster has: gossip, the cluster
-// RPC, and the driver, which brings the node into the cluster.
-type Cluster struct {
-	Own     bootstrap.Founder
-	Sockets *bootstrap.Sockets
-	Asker   *bootstrap.Asker
-	Driver  Driver
-	Member  *bootstrap.Driver // the same as Driver; nil on a client
-
-	gossip *bootstrap.Gossip
-	rpc    *bootstrap.RPC
-	route  Route // to the members of other nodes
-	ended  bool  // quit was called
-}
 
 // startCluster opens the node's ports, and starts gossip, the driver and the cluster RPC. A node
 // with data starts its member without asking other nodes. startCluster waits for that start, so
@@ -40,10 +26,10 @@ func (n *Core) startCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f := &Cluster{}
+	f := &env.Cluster{}
 	defer func() {
 		if f.Driver == nil { // f was not published, so no other code closes its ports
-			f.quit()
+			f.Close()
 		}
 	}()
 	seeds, search := list.Addrs, cfg.Search(list, n.Hook.Resolve)
@@ -72,35 +58,35 @@ func (n *Core) startCluster(ctx context.Context) error {
 	if raft, err = n.tapRaft(raft, server, client); err != nil {
 		return err
 	}
-	n.listenURL, n.peerURL = address.RaftURL(raft), f.Own.PeerURL
+	n.raft.listenURL, n.raft.peerURL = address.RaftURL(raft), f.Own.PeerURL
 	boot, key := bootstrap.NewBoot(), n.Identity.Secrets().GossipKey()
-	f.gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{
-		Cluster: cfg.Cluster, Key: key[:], TCP: f.Sockets.TCP, UDP: f.Sockets.UDP, Seeds: seeds, Named: cfg.namedPorts(list, f.Sockets.Ports.Gossip), Logger: n.Log, Gate: n.Hook.Gate,
+	f.Gossip, err = bootstrap.StartGossip(bootstrap.GossipConfig{
+		Cluster: cfg.Cluster, Key: key[:], TCP: f.Sockets.TCP, UDP: f.Sockets.UDP, Seeds: seeds, Named: cfg.NamedPorts(list, f.Sockets.Ports.Gossip), Logger: n.Log, Gate: n.Hook.Gate,
 		Secrets: n.Identity.GossipSecrets(), Other: n.otherPackets(f),
-		Self: bootstrap.Peer{ID: n.state.ID, Name: cfg.Name, Boot: boot, Phase: "waiting", Version: own.Version, Problems: n.problemsMark(),
+		Self: bootstrap.Peer{ID: n.state.ID, Name: cfg.Name, Boot: boot, Phase: "waiting", Version: own.Version, Problems: n.monitor.problemsMark(),
 			Gossip: own.Advertise.Gossip, RPC: own.Advertise.RPC, Raft: netip.AddrPortFrom(own.Advertise.Gossip.Addr(), uint16(f.Sockets.Ports.Raft))},
 	})
 	if err != nil {
 		return err
 	}
 	f.Asker = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: cfg.Cluster, Gate: n.Hook.Gate, Compare: n.Identity.CompareSecrets})
-	f.route = n.parts.Connect(f.Asker)
+	f.Route = n.parts.Connect(f.Asker)
 	hadData := n.state.Started || n.state.Member
 	n.state.WALDir = cfg.WALDir // the driver saves it
 	n.Runner.saved.Store(new(n.state))
-	f.Member, err = bootstrap.StartDriver(bootstrap.DriverConfig{
-		State: n.state, Boot: boot, Save: n.Runner.save, Reset: resetCommand(n.Dir),
-		Own: own, Seeds: seeds, Search: search, Member: n.Runner, Ask: f.route.Ask, NextLeader: f.route.NextLeader, Gossip: f.gossip, Logger: n.Log,
+	driver, err := bootstrap.StartDriver(bootstrap.DriverConfig{
+		State: n.state, Boot: boot, Save: n.Runner.save, Reset: env.ResetCommand(n.Dir),
+		Own: own, Seeds: seeds, Search: search, Member: n.Runner, Ask: f.Route.Ask, NextLeader: f.Route.NextLeader, Gossip: f.Gossip, Logger: n.Log,
 		Notify: n.noteStep,
 	})
 	if err != nil {
 		return n.withAdvice(err)
 	}
-	f.Driver = f.Member
-	n.publish(func(s *Setup) { s.Cluster = f })
-	f.rpc, err = bootstrap.ServeRPC(bootstrap.RPCConfig{
+	f.Driver, f.Member = driver, driver
+	n.owner.Publish(func(s *env.Setup) { s.Cluster = f })
+	f.RPC, err = bootstrap.ServeRPC(bootstrap.RPCConfig{
 		Listener: f.Sockets.RPC, TLS: server, Cluster: cfg.Cluster, Answer: n.attest, Asked: f.Member.Asked, Ended: n.endLeases, Logger: n.Log, Gate: n.Hook.Gate,
-		Etcd: n.parts.Etcd, Files: n.Files.Serve, Secret: n.parts.Secret, Pair: n.parts.Pair, Records: n.parts.Records, Problems: n.serveProblems,
+		Etcd: n.parts.Etcd, Files: n.Files.Serve, Secret: n.parts.Secret, Pair: n.parts.Pair, Records: n.parts.Records, Problems: n.monitor.serveProblems,
 	})
 	if err != nil {
 		return err
@@ -111,11 +97,18 @@ func (n *Core) startCluster(ctx context.Context) error {
 	return nil
 }
 
+// raftURLs say where the member listens.
+type raftURLs struct {
+	listenURL string                            // where the member listens, if that differs from its peer URL
+	peerURL   string                            // where the others reach the member; empty for a single node
+	tapped    map[netip.AddrPort]netip.AddrPort // the cached result of Hook.Raft
+}
+
 // bind opens the node's ports. After a restart in a test, the test's proxy (hook.Raft) still listens on
 // the raft port, so bind uses the port behind the proxy.
 func (n *Core) bind(listen netip.Addr, want bootstrap.Ports) (*bootstrap.Sockets, error) {
 	public := want.Raft
-	inner, tapped := n.tapped[netip.AddrPortFrom(listen, uint16(public))]
+	inner, tapped := n.raft.tapped[netip.AddrPortFrom(listen, uint16(public))]
 	if tapped {
 		want.Raft = int(inner.Port())
 	}
@@ -130,7 +123,7 @@ func (n *Core) bind(listen netip.Addr, want bootstrap.Ports) (*bootstrap.Sockets
 // to Parts.Packet. It drops the address broadcasts of other nodes (see gossip.IsCall) while the
 // machine has lost the advertised address. Contacting those nodes would give them the old address, and
 // gossip would need many seconds to correct that.
-func (n *Core) otherPackets(f *Cluster) func([]byte, netip.AddrPort) bool {
+func (n *Core) otherPackets(f *env.Cluster) func([]byte, netip.AddrPort) bool {
 	own := f.Own.Gossip.Addr()
 	had := address.IsLocal(own) // behind NAT the advertised address is never local
 	return func(packet []byte, from netip.AddrPort) bool {
@@ -147,19 +140,19 @@ func (n *Core) tapRaft(public netip.AddrPort, server, client *tls.Config) (netip
 	if n.Hook.Raft == nil {
 		return public, nil
 	}
-	if inner, ok := n.tapped[public]; ok { // the test still listens there
+	if inner, ok := n.raft.tapped[public]; ok { // the test still listens there
 		return inner, nil
 	}
 	inner, err := n.Hook.Raft(public, server, client)
-	n.tapped = map[netip.AddrPort]netip.AddrPort{public: inner}
+	n.raft.tapped = map[netip.AddrPort]netip.AddrPort{public: inner}
 	return inner, err
 }
 
 // attest returns what this node tells others about itself.
 func (n *Core) attest() bootstrap.Answer {
 	a := n.Cluster().Member.Answer()
-	a.Leaderless = n.leaderless.For() >= diagnosis.LeaderlessGrace
-	a.Problems, a.Relays = n.problemDigests()
+	a.Leaderless = n.monitor.leaderless.For() >= diagnosis.LeaderlessGrace
+	a.Problems, a.Relays = n.monitor.problemDigests()
 	return a
 }
 
@@ -232,38 +225,4 @@ func (n *Core) keepPorts(p bootstrap.Ports) error {
 	}
 	n.state.Ports = p
 	return n.saveState()
-}
-
-// quit announces by gossip that this node stops, so the others need not detect its absence. Then it
-// closes the ports. It changes no membership. The caller must hold the turn.
-func (f *Cluster) quit() error {
-	if f.ended {
-		return nil
-	}
-	f.ended = true
-	var err error
-	if f.gossip != nil {
-		err = f.gossip.Close()
-	} else if f.Sockets != nil {
-		f.Sockets.TCP.Close()
-		f.Sockets.UDP.Close()
-	}
-	if f.rpc != nil {
-		f.rpc.Close()
-	} else if f.Sockets != nil {
-		f.Sockets.RPC.Close()
-	}
-	if f.Asker != nil {
-		f.Asker.Close()
-	}
-	return err
-}
-
-// A Driver tracks the state of the other nodes. It is a [bootstrap.Driver], or a [bootstrap.Client]
-// if Config.Client is set.
-type Driver interface {
-	Status() bootstrap.DriverStatus
-	Changed() <-chan struct{}
-	Hurry()
-	Close()
 }

@@ -13,41 +13,39 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/files"
 )
-
-// FilesConfig has the fields of node.FilesConfig, which documents them.
-type FilesConfig struct {
-	Dir   string
-	Space int64
-	Rate  int64
-}
 
 const defaultFilesRate = 40 << 20
 
 // Files is the node's part of the Files recipe.
 type Files struct {
 	*files.Keeper
-	Dir    string
+	dir    string
 	unlock func() // nil if the directory is in the data directory, which is locked already
 }
+
+// Root returns the directory of all files.
+func (f *Files) Root() string { return f.dir }
 
 // Apart reports whether the files have a directory of their own, which other users may enter.
 func (f *Files) Apart() bool { return f.unlock != nil }
 
 func (n *Core) openFiles() (err error) {
 	c := n.cfg.Files
-	n.Files.Dir = cmp.Or(c.Dir, n.Dir.Files())
-	if n.Files.Dir != n.Dir.Files() && c.Space >= 0 {
+	n.Files.dir = cmp.Or(c.Dir, n.Dir.Files())
+	if n.Files.dir != n.Dir.Files() && c.Space >= 0 {
 		if n.Files.unlock, err = datadir.LockFiles(c.Dir); err != nil {
 			return err
 		}
 	}
 	n.Files.Keeper = files.New(n.Life, files.Config{
-		ID: n.ID, Name: n.cfg.Name, Dir: n.Files.Dir, LogDir: n.Dir.Path, Space: c.Space, Rate: max(cmp.Or(c.Rate, defaultFilesRate), 0),
+		ID: n.ID, Name: n.cfg.Name, Dir: n.Files.dir, LogDir: n.Dir.Path, Space: c.Space, Rate: max(cmp.Or(c.Rate, defaultFilesRate), 0),
 		Client: n.cfg.Client, TTL: n.cfg.TTL, Log: n.Log,
 		Event: func(name, text string) { n.Events.Add(events.Event{Type: "files_changed", Name: name, Text: text}) },
 		Revision: func() (int64, bool) {
@@ -61,7 +59,7 @@ func (n *Core) openFiles() (err error) {
 }
 
 func (n *Core) startFiles() {
-	c := files.Cluster{Recipes: n.Recipes, Nodes: n.running, Known: n.belonging}
+	c := files.Cluster{Recipes: n.Clients.Own, Nodes: n.Running, Known: n.belonging}
 	c.RPC = func() string {
 		if f := n.Cluster(); f != nil && !n.cfg.Client {
 			return f.Own.RPC.String()
@@ -75,37 +73,10 @@ func (n *Core) startFiles() {
 		return nil, errors.New("this node is alone")
 	}
 	n.Files.Start(c)
-	for _, s := range n.apps {
+	for _, s := range n.Clients.apps {
 		c.Recipes = s.callers
 		s.files.Start(c)
 	}
-}
-
-// running returns, by node ID, the RPC addresses of the other nodes that seem to run.
-func (n *Core) running() map[string]string {
-	c := n.Cluster()
-	if c == nil {
-		return nil
-	}
-	addrs := map[string]string{}
-	for _, m := range n.KnownMembers() {
-		addrs[m.Node] = m.RPC.String()
-	}
-	for _, x := range c.Driver.Status().Nodes {
-		switch {
-		case x.Foreign || x.Phase == "left" || !x.Gossip && !x.RPC && (!x.GossipSince.IsZero() || addrs[x.ID] == ""): // only a member may run unheard
-			delete(addrs, x.ID)
-		case x.Founder.RPC.IsValid():
-			addrs[x.ID] = x.Founder.RPC.String()
-		}
-	}
-	return addrs
-}
-
-// OtherMemberRuns reports whether the machine of another member answers gossip or cluster RPC.
-func (n *Core) OtherMemberRuns() bool {
-	runs := n.running()
-	return slices.ContainsFunc(n.KnownMembers(), func(m MemberAt) bool { return runs[m.Node] != "" })
 }
 
 // belonging returns, by node ID, the names of the other members and of the served nodes, also if they
@@ -130,7 +101,7 @@ func (n *Core) belonging() map[string]string {
 
 // release ends all work on files, and unlocks their directory.
 func (f *Files) release() {
-	f.Close(Ended())
+	f.Close(wait.Ended())
 	if f.unlock != nil {
 		f.unlock()
 	}
@@ -138,10 +109,10 @@ func (f *Files) release() {
 
 // Problems reports the files that this machine cannot fetch, or cannot hand to another one.
 func (f *Files) Problems() []problem.Problem {
-	all := append(filesProblems(f.Lags(), f.Dir, ""), f.Uncopied()...)
+	all := append(filesProblems(f.Lags(), f.dir, ""), f.Uncopied()...)
 	apps := f.Apps()
 	for _, name := range slices.Sorted(maps.Keys(apps)) {
-		all = append(all, filesProblems(apps[name].Lags(), filepath.Join(f.Dir, "@"+name), name)...)
+		all = append(all, filesProblems(apps[name].Lags(), filepath.Join(f.dir, "@"+name), name)...)
 		all = append(all, apps[name].Uncopied()...)
 	}
 	return all
@@ -221,10 +192,10 @@ func (f *Files) Refresh(ctx context.Context) {
 func (f *Files) MayLeave(s diagnosis.Status, force bool) error {
 	switch sole, ok := f.soles(s.Members)[s.ID]; {
 	case ok && sole.Coming:
-		return problem.Refuse(ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "another machine is still fetching them",
+		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "another machine is still fetching them",
 			"on that machine: peer wait-ready --quorum --timeout 0; then leave again")
 	case ok && !force:
-		return problem.Refuse(ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "the other machines are down, have no room, or store no files",
+		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "the other machines are down, have no room, or store no files",
 			"start a machine that can take them (peer files ls says what the others lack), or leave anyway: peer leave --force")
 	}
 	return nil

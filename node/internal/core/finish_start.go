@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/recipes"
 )
@@ -33,10 +34,10 @@ func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
 	n.publishAddress(ctx, m)
 }
 
-// heedWishes wakes the driver when a key below MembersKeys changes, so that a request need not
+// heedWishes wakes the driver when a key below env.MembersKeys changes, so that a request need not
 // wait for the driver's next round.
 func (n *Core) heedWishes(ctx context.Context, m *embed.Member) {
-	for range m.Client().Watch(ctx, MembersKeys, clientv3.WithPrefix()) { // the watch ends with the member
+	for range m.Client().Watch(ctx, env.MembersKeys, clientv3.WithPrefix()) { // the watch ends with the member
 		n.Cluster().Driver.Hurry()
 	}
 }
@@ -74,33 +75,29 @@ func (n *Core) publishAddress(ctx context.Context, m *embed.Member) {
 // RevokeInherited frees what a killed process of this node held.
 func (n *Core) RevokeInherited(ctx context.Context) {
 	if n.Runner.oldDisk.Load() { // the process that wrote the list may live, on another copy of this disk
-		n.leases.ForgetInherited()
+		n.Clients.leases.ForgetInherited()
 	}
-	old := n.leases.Inherited()
+	old := n.Clients.leases.Inherited()
 	if len(old) == 0 {
 		return
 	}
 	err := persist(ctx, func(ctx context.Context) error { return recipes.RevokeLeases(ctx, n.Etcd(), old) })
 	switch {
 	case err == nil:
-		n.leases.ForgetInherited()
+		n.Clients.leases.ForgetInherited()
 		n.Log.Info("revoked leases of the previous run", "leases", len(old))
 	case ctx.Err() == nil: // otherwise the next start revokes them
 		n.Log.Warn("revoke leases of the previous run: they will expire within their TTL", "err", err)
 	}
 }
 
-const (
-	persistTries = 5
-	// WriteWait is how long one try of a write may take.
-	WriteWait = 2 * time.Second
-)
+const persistTries = 5
 
 // persist retries a write until it succeeds, at most persistTries times: a request can get lost
 // between two members. The write must do no harm if it is made twice.
 func persist(ctx context.Context, write func(context.Context) error) (err error) {
 	for range persistTries {
-		try, cancel := context.WithTimeout(ctx, WriteWait)
+		try, cancel := context.WithTimeout(ctx, env.WriteWait)
 		err = write(try)
 		cancel()
 		if err == nil || ctx.Err() != nil {
@@ -122,11 +119,11 @@ func spelled(m *embed.Member, url string) string {
 
 // endLeases revokes the leases of another node's process that has ended.
 func (n *Core) endLeases(ctx context.Context, e bootstrap.Ended) error {
-	if n.phase.Load() != diagnosis.Running {
+	if n.Phase() != diagnosis.Running {
 		return errors.New("this node is starting, or closed")
 	}
 	for {
-		try, cancel := context.WithTimeout(ctx, WriteWait)
+		try, cancel := context.WithTimeout(ctx, env.WriteWait)
 		err := recipes.RevokeLeases(try, n.Etcd(), e.Leases)
 		cancel()
 		if err == nil {

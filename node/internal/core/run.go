@@ -10,7 +10,9 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/recipes"
 )
@@ -21,17 +23,17 @@ const (
 )
 
 // run is the state loop: it turns what the member does into events, renews certificates, and ends
-// the node when the member ends. It updates n.beat, which Healthy checks for the process's watchdog.
+// the node when the member ends. Healthy checks its beat, for the process's watchdog.
 func (n *Core) run(ctx context.Context) {
 	t := time.NewTicker(loopPeriod)
 	defer t.Stop()
-	n.pulse.begin()
-	n.reporter.Begin()
+	n.monitor.pulse.begin()
+	n.monitor.reporter.Begin()
 	var served *embed.Member
 	alarmed := false
 	for {
-		n.beat.Store(int64(time.Since(processStart)))
-		n.pulse.wake()
+		n.monitor.beat()
+		n.monitor.pulse.wake()
 		m, exchanged := n.Runner.Current()
 		var led, ready, dead, rounds, lost <-chan struct{}
 		if m != nil {
@@ -44,27 +46,27 @@ func (n *Core) run(ctx context.Context) {
 				lost = m.PeerLost()
 			}
 		}
-		n.watchLeader(m)
+		n.monitor.watchLeader(m)
 		f := n.Facts()
 		f.Patience = diagnosis.MissingGrace
-		n.served.Note(n.ID(), f.Peers, f.Now)
+		n.monitor.served.Note(n.ID(), f.Peers, f.Now)
 		now := n.StatusOf(f)
-		n.names.Learn(f, now)
+		n.monitor.names.Learn(f, now)
 		n.share(ctx, f, now)
-		n.reporter.Round(f, now)
+		n.monitor.reporter.Round(f, now)
 		if m != nil && m != served {
 			ready = n.Runner.Ready()
-			if Closed(ready) {
+			if wait.Closed(ready) {
 				ready = nil // if the driver has not yet recorded that the member is ready, its next round wakes the loop
 				if n.noted() {
 					served = m
 					n.Events.Add(events.Event{Type: "ready", Text: "the node serves"})
 					n.loop.Go(func() { n.finishStart(ctx, m) })
-					n.loop.Go(func() { n.awaitPlace(ctx, m) })
+					n.loop.Go(func() { n.awaitSettled(ctx, m) })
 				}
 			}
 		}
-		n.pulse.rest(now)
+		n.monitor.pulse.rest(now)
 		select {
 		case <-ctx.Done():
 			return
@@ -81,9 +83,9 @@ func (n *Core) run(ctx context.Context) {
 			if n.Cluster() != nil && errors.Is(m.Err(), embed.ErrDamaged) && n.awaitVerdict(ctx, exchanged) {
 				continue
 			}
-			n.end(n.withAdvice(m.Err()))
-			n.reporter.Report(n.Status())
-			n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member ended: %v", n.err)})
+			n.owner.End(n.withAdvice(m.Err()))
+			n.monitor.reporter.Report(n.Status())
+			n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member ended: %v", n.Err())})
 			n.closeClients(ctx) // otherwise their callers would wait for ever; callbacks may run until Close
 			return
 		case <-ready:
@@ -113,16 +115,6 @@ func (n *Core) run(ctx context.Context) {
 func (n *Core) fatal(err error) {
 	if n.cfg.OnFatal != nil && !errors.Is(err, embed.ErrRemoved) && !n.standsAside(err) {
 		n.cfg.OnFatal(err)
-	}
-}
-
-// Closed reports whether c is closed, without waiting.
-func Closed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
 	}
 }
 
@@ -176,29 +168,15 @@ func (n *Core) awaitVerdict(ctx context.Context, exchanged <-chan struct{}) (blo
 	}
 }
 
-// watchLeader records since when a leader has been known, or since when none has been known.
-func (n *Core) watchLeader(m *embed.Member) {
-	led := m != nil && m.Status().Leader != 0
-	n.led.Note(led)
-	n.leaderless.Note(m != nil && !led)
-}
-
-var processStart = time.Now()
-
-// loopAge returns how long ago the state loop last ran.
-func (n *Core) loopAge() time.Duration {
-	return time.Since(processStart) - time.Duration(n.beat.Load())
-}
-
 // Healthy returns nil while the state loop runs, and the member answers a read from its own disk.
 func (n *Core) Healthy(ctx context.Context) error {
-	if Closed(n.done) { // the state loop has ended too
-		return cmp.Or(n.err, recipes.ErrClosed)
+	if wait.Closed(n.Done()) { // the state loop has ended too
+		return cmp.Or(n.Err(), recipes.ErrClosed)
 	}
-	if n.restarting.Load() { // each step of a restart has its own timeout
+	if n.Restarting() { // each step of a restart has its own timeout
 		return nil
 	}
-	if age := n.loopAge(); age > loopLimit {
+	if age := n.monitor.loopAge(); age > loopLimit {
 		return fmt.Errorf("check health: the state loop has been stuck for %v", age.Round(time.Second))
 	}
 	if m := n.Member(); m != nil {
@@ -213,7 +191,7 @@ func (n *Core) Healthy(ctx context.Context) error {
 }
 
 // Leaderless returns how long the member has known no leader; 0 if it knows one.
-func (n *Core) Leaderless() time.Duration { return n.leaderless.For() }
+func (n *Core) Leaderless() time.Duration { return n.monitor.leaderless.For() }
 
 // followAddress restarts the node in-process if its machine has a new address. The process keeps
 // its locks if the node reaches the other nodes again within the TTL.
@@ -222,7 +200,7 @@ func (n *Core) followAddress() {
 		return
 	}
 	old := n.Cluster()
-	n.ChangeLater(Change{Why: "this machine's address is " + n.address.Next().String() + " now", Check: func() error {
+	n.ChangeLater(env.Change{Why: "this machine's address is " + n.address.Next().String() + " now", Check: func() error {
 		if n.Cluster() != old {
 			return errRestarted
 		}

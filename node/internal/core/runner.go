@@ -10,11 +10,10 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
-	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/address"
-	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/standin"
 )
 
@@ -75,32 +74,11 @@ func (h *Runner) Look() (bootstrap.MemberData, error) {
 	if !errors.Is(err, embed.ErrRestartProcess) { // else the dead member knows more
 		h.readLog(stoppedLog(d))
 	}
-	data := memberData(d)
+	data := env.MemberData(d)
 	if h.noteDamage(err) || h.damage.Load() != nil {
 		data.Data, err = bootstrap.DataWhole, nil
 	}
 	return data, err
-}
-
-// LookAt says what the member directory of dir holds.
-func LookAt(dir datadir.Dir) (bootstrap.MemberData, error) {
-	d, err := embed.Look(embed.Config{Dir: dir.Member(), WALDir: dir.WAL})
-	return memberData(d), err
-}
-
-func memberData(d memberdir.Directory) bootstrap.MemberData {
-	data := bootstrap.MemberData{EtcdCluster: d.ClusterID, EtcdMember: d.MemberID}
-	data.End, data.List = logAndList(d)
-	if d.LastIndex > 0 {
-		data.LogEnd = fmt.Sprintf("entry %d of term %d", d.LastIndex, d.LastTerm)
-	}
-	switch {
-	case d.Unborn:
-		data.Data = bootstrap.DataEmpty
-	case d.Log:
-		data.Data = bootstrap.DataWhole
-	}
-	return data
 }
 
 // Start runs the member on the roster r, or as a single node if r is nil.
@@ -190,7 +168,7 @@ func (h *Runner) stop(ctx context.Context) (died bool, err error) {
 	if m == nil {
 		return false, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, StopTimeout)
+	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()
 	if err := m.Stop(ctx); err != nil {
 		return m.Err() != nil, fmt.Errorf("stop member: %w", err)
@@ -247,7 +225,7 @@ func (h *Runner) end(how func(*embed.Member, context.Context) error) error {
 	h.mu.Lock()
 	member, leaving := h.member, h.leaving
 	h.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), StopTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), env.StopTimeout)
 	defer cancel()
 	var errs []error
 	for _, m := range []*embed.Member{member, leaving} {
@@ -275,7 +253,7 @@ func (n *Core) memberConfig(r *bootstrap.Roster) embed.Config {
 	f := n.Identity.Current().Files
 	c := embed.Config{
 		Name: n.state.ID, Dir: n.Dir.Member(), WALDir: n.cfg.WALDir,
-		PeerURL: address.PeerURL(n.state.Ports.Raft), ListenURL: n.listenURL, Token: "quorate/v1/" + singleCluster + "/" + n.state.ID,
+		PeerURL: address.PeerURL(n.state.Ports.Raft), ListenURL: n.raft.listenURL, Token: "quorate/v1/" + env.SingleCluster + "/" + n.state.ID,
 		PeerTLS: embed.PeerTLS{
 			CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile, ClientKeyFile: f.ClientKeyFile,
 			CAFile: f.CAFile, ServerName: f.ServerName, AllowedCNs: f.AllowedCNs,
@@ -285,12 +263,12 @@ func (n *Core) memberConfig(r *bootstrap.Roster) embed.Config {
 		Logger: n.Log, OnFatal: n.fatal, EtcdConfig: n.cfg.EtcdConfig, Governed: n.parts.Remove, LargeRequests: n.cfg.LargeRequests,
 		BeforeCopy: n.compareFirst, AllowUntestedEtcd: n.cfg.AllowUntestedEtcd,
 	}
-	if n.peerURL != "" {
-		c.PeerURL = n.peerURL
+	if n.raft.peerURL != "" {
+		c.PeerURL = n.raft.peerURL
 	}
 	if r != nil {
 		c.InitialCluster, c.Token = r.InitialCluster(), r.Token()
-		c.PeerURL = n.peerURL // this node's present address, where it answers the others
+		c.PeerURL = n.raft.peerURL // this node's present address, where it answers the others
 	}
 	return c
 }

@@ -14,22 +14,13 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // The Runner is a [bootstrap.ChangingMember]. It takes this node into a running
 // cluster. While its member leads, it also carries out the driver's changes of
 // membership.
 var _ bootstrap.ChangingMember = (*Runner)(nil)
-
-// The leader's node bases its changes of membership on etcd's member list and on these keys.
-// VotersKey holds how many voters are wanted. Below GoneKey are the IDs of nodes that will not come
-// back. The keys below GoneKey, and PauseKey, are on leases.
-const (
-	MembersKeys = "/quorate/v1/members/"
-	VotersKey   = MembersKeys + "voters"
-	PauseKey    = MembersKeys + "pause"
-	GoneKey     = MembersKeys + "gone/"
-)
 
 // Enter runs the member of a node that the cluster has admitted. With a list, it starts a new
 // member. Without a list, it starts the member whose data is in the directory.
@@ -72,20 +63,7 @@ func (h *Runner) Raft() bootstrap.Raft {
 		return bootstrap.Raft{Removed: h.removed.Load()}
 	}
 	s := m.Status()
-	return bootstrap.Raft{ID: bootstrap.RaftID(s.ID), Leader: bootstrap.RaftID(s.Leader), Term: s.Term, Applied: s.Applied, Committed: s.Committed, List: Entries(m.Members())}
-}
-
-// Entries returns the member list as the driver has it.
-func Entries(l []embed.MemberInfo) []bootstrap.ListEntry {
-	var out []bootstrap.ListEntry
-	for _, x := range l {
-		e := bootstrap.ListEntry{ID: bootstrap.RaftID(x.ID), Node: x.Name, Learner: x.Learner}
-		if len(x.PeerURLs) > 0 {
-			e.URL = x.PeerURLs[0]
-		}
-		out = append(out, e)
-	}
-	return out
+	return bootstrap.Raft{ID: bootstrap.RaftID(s.ID), Leader: bootstrap.RaftID(s.Leader), Term: s.Term, Applied: s.Applied, Committed: s.Committed, List: env.Entries(m.Members())}
 }
 
 // Lead reads the facts that the leader's node needs for its decisions.
@@ -98,7 +76,7 @@ func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 	if err != nil {
 		return bootstrap.Leading{}, err
 	}
-	keys, err := m.Client().Get(ctx, MembersKeys, clientv3.WithPrefix())
+	keys, err := m.Client().Get(ctx, env.MembersKeys, clientv3.WithPrefix())
 	if err != nil {
 		return bootstrap.Leading{}, fmt.Errorf("read what is wanted of the members: %w", err)
 	}
@@ -109,24 +87,24 @@ func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 		return bootstrap.Leading{}, err
 	}
 	s := m.Status()
-	l := bootstrap.Leading{List: Entries(list), Corrupt: corrupt, Used: s.DBSize, Quota: s.Quota}
+	l := bootstrap.Leading{List: env.Entries(list), Corrupt: corrupt, Used: s.DBSize, Quota: s.Quota}
 	if l.Quota > 0 { // while a newcomer gets its copy, writes take the file's free pages first
 		l.Quota += s.DBSize - s.DBInUse
 	}
 	for _, kv := range keys.Kvs {
 		key := string(kv.Key)
-		switch id, gone := strings.CutPrefix(key, GoneKey); {
+		switch id, gone := strings.CutPrefix(key, env.GoneKey); {
 		case gone:
 			l.Gone = append(l.Gone, id)
-		case key == PauseKey:
+		case key == env.PauseKey:
 			l.Paused = true
 		case key == embed.QuotasKey:
 			l.Databases = string(kv.Value)
-		case key == VotersKey:
+		case key == env.VotersKey:
 			fmt.Sscan(string(kv.Value), &l.Voters) // a value that is not a number counts as unset
 		}
 	}
-	if l.Voters == 0 && isCorrupt(m) { // VotersKey cannot be written before the damaged member is gone
+	if l.Voters == 0 && isCorrupt(m) { // env.VotersKey cannot be written before the damaged member is gone
 		if formed := h.formed.Load(); formed != nil {
 			l.Voters = formed.Voters
 		}
@@ -148,7 +126,7 @@ func (h *Runner) Change(ctx context.Context, s bootstrap.Step) error {
 	case bootstrap.StepHandOn:
 		return m.HandOn(ctx, id)
 	case bootstrap.StepVoters:
-		if _, err := m.Client().Put(ctx, VotersKey, strconv.Itoa(s.Voters)); err != nil {
+		if _, err := m.Client().Put(ctx, env.VotersKey, strconv.Itoa(s.Voters)); err != nil {
 			return fmt.Errorf("note how many voters are wanted: %w", err)
 		}
 	case bootstrap.StepDatabases:
@@ -159,7 +137,7 @@ func (h *Runner) Change(ctx context.Context, s bootstrap.Step) error {
 		_, err := m.Client().Do(ctx, write)
 		return err
 	case bootstrap.StepReturned:
-		if _, err := m.Client().Delete(ctx, GoneKey+s.Node); err != nil {
+		if _, err := m.Client().Delete(ctx, env.GoneKey+s.Node); err != nil {
 			return fmt.Errorf("forget that %s was gone: %w", s.Node, err)
 		}
 	case bootstrap.StepRemove:
@@ -200,30 +178,5 @@ func (h *Runner) Expel(ctx context.Context) error {
 		return err
 	}
 	h.damage.Store(nil)
-	return nil
-}
-
-// WantedByOthers returns the other voters' setting of Voters; 0 if their settings differ.
-func WantedByOthers(d bootstrap.DriverStatus) int {
-	want := 0
-	for _, e := range d.List {
-		at := slices.IndexFunc(d.Nodes, func(n bootstrap.NodeStatus) bool { return n.ID == e.Node })
-		switch {
-		case e.Learner || e.Node == d.State.ID:
-		case at < 0 || want != 0 && d.Nodes[at].Voters != want:
-			return 0
-		default:
-			want = d.Nodes[at].Voters
-		}
-	}
-	return want
-}
-
-// Rejoin lets a node that has left ask to be admitted again. Its cluster must have a Member.
-func (n *Core) Rejoin(ctx context.Context, c *Cluster) error {
-	if err := c.Member.Rejoin(ctx); err != nil {
-		return fmt.Errorf("join the cluster: %w", err)
-	}
-	n.Resume()
 	return nil
 }

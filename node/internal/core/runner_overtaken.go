@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/address"
 )
 
@@ -22,7 +22,7 @@ const bootedWithin = 2 * time.Minute
 // JustBooted reports whether this is the node's start after a boot of the machine. A cluster on
 // loopback has no other machines to wait for.
 func (h *Runner) JustBooted() bool {
-	if own, _ := address.RaftAddr(h.n.peerURL); !h.n.Starting() || own.Addr().IsLoopback() {
+	if own, _ := address.RaftAddr(h.n.raft.peerURL); !h.n.Starting() || own.Addr().IsLoopback() {
 		return false
 	}
 	var seconds float64
@@ -37,18 +37,10 @@ func (h *Runner) EndHolds(end bool) {
 	switch n := h.n; {
 	case n.Starting(): // nothing is held yet
 	case end:
-		_ = n.releaseAll(Ended()) // its error only says that it did not wait
+		_ = n.Clients.releaseAll(wait.Ended()) // its error only says that it did not wait
 	default:
-		n.Resume()
+		n.Clients.Resume()
 	}
-}
-
-// logAndList returns the end of the log and the member list of a stopped member.
-func logAndList(d memberdir.Directory) (end bootstrap.Position, list []bootstrap.ListEntry) {
-	for _, m := range d.Members {
-		list = append(list, bootstrap.ListEntry{ID: bootstrap.RaftID(m.ID), Node: m.Name, Learner: m.Learner})
-	}
-	return bootstrap.Position{Index: d.LastIndex, Term: d.LastTerm}, list
 }
 
 // Unshared implements [bootstrap.OvertakenMember].

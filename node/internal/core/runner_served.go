@@ -2,11 +2,11 @@ package core
 
 import (
 	"io/fs"
-	"net/netip"
 	"os"
 	"sync"
 
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/standin"
 )
 
@@ -44,7 +44,7 @@ func (h *Runner) Served() bool {
 }
 
 func (h *Runner) servedLocked() bool {
-	return h.lent != nil && (h.member == nil || !Closed(h.ready) || h.unfit != standin.None)
+	return h.lent != nil && (h.member == nil || !wait.Closed(h.ready) || h.unfit != standin.None)
 }
 
 // unfitness returns why other members serve this process although it has a member.
@@ -106,38 +106,4 @@ func (d *SlotSocket) Free() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.taken = false
-}
-
-// KnownMembers returns the members of this node's cluster whose address is known.
-func (n *Core) KnownMembers() []MemberAt {
-	c := n.Cluster()
-	if c == nil {
-		return nil
-	}
-	d := c.Driver.Status()
-	at := map[string]MemberAt{}
-	for _, x := range d.Nodes {
-		if x.Founder.RPC.IsValid() {
-			at[x.ID] = MemberAt{Node: x.ID, RPC: x.Founder.RPC}
-		}
-	}
-	var l []MemberAt
-	for _, e := range d.List {
-		m, known := at[e.Node]
-		if e.RPC.IsValid() {
-			m, known = MemberAt{Node: e.Node, RPC: e.RPC}, true
-		}
-		m.Raft = uint64(e.ID)
-		if known && e.Node != d.State.ID {
-			l = append(l, m)
-		}
-	}
-	return l
-}
-
-// MemberAt is a member with the cluster RPC address of its node.
-type MemberAt struct {
-	Node string
-	RPC  netip.AddrPort
-	Raft uint64 // its raft ID; 0 if that is not known
 }

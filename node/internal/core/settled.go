@@ -9,13 +9,15 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // The first and the longest pause between two checks whether the member is settled; see
 // node.Node.Settled.
 const (
-	placeFirst = 50 * time.Millisecond
-	placeMost  = 3 * time.Second
+	settledFirst = 50 * time.Millisecond
+	settledMost  = 3 * time.Second
 )
 
 // Settled waits until the node is ready, and has its final role and its files.
@@ -23,16 +25,16 @@ func (n *Core) Settled(ctx context.Context) error {
 	if err := n.Ready(ctx); err != nil {
 		return err
 	}
-	for pause := placeFirst; ; {
+	for pause := settledFirst; ; {
 		m, exchanged := n.Runner.Current()
-		if m != nil && n.placed.Load() == m || n.SawVoters.Load() {
+		if m != nil && n.settled.Load() == m || n.SawVoters.Load() {
 			return n.Files.settled(ctx)
 		}
 		if m == nil { // back off: many nodes may be waiting, and all ask the same node
 			n.AskOthers(ctx, time.Now(), refreshWait)
-			pause = min(2*pause, placeMost)
+			pause = min(2*pause, settledMost)
 		} else {
-			pause = placeFirst
+			pause = settledFirst
 		}
 		select {
 		case <-ctx.Done():
@@ -45,10 +47,10 @@ func (n *Core) Settled(ctx context.Context) error {
 	}
 }
 
-// awaitPlace waits until the member m is settled (see hasPlace), and records that for as long as m
+// awaitSettled waits until the member m is settled (see isSettled), and records that for as long as m
 // runs.
-func (n *Core) awaitPlace(ctx context.Context, m *embed.Member) {
-	for pause := placeFirst; !n.hasPlace(ctx, m); pause = min(2*pause, placeMost) {
+func (n *Core) awaitSettled(ctx context.Context, m *embed.Member) {
+	for pause := settledFirst; !n.isSettled(ctx, m); pause = min(2*pause, settledMost) {
 		select {
 		case <-ctx.Done():
 			return
@@ -57,13 +59,13 @@ func (n *Core) awaitPlace(ctx context.Context, m *embed.Member) {
 		case <-time.After(pause):
 		}
 	}
-	n.placed.Store(m)
+	n.settled.Store(m)
 }
 
-// hasPlace reports whether the cluster could now lose another machine. For a voter that started
+// isSettled reports whether the cluster could now lose another machine. For a voter that started
 // with its data, it is enough that the call m.List succeeds: that read is linearizable, so the
 // voter has caught up.
-func (n *Core) hasPlace(ctx context.Context, m *embed.Member) bool {
+func (n *Core) isSettled(ctx context.Context, m *embed.Member) bool {
 	members, err := m.List(ctx)
 	if err != nil {
 		return false
@@ -71,7 +73,7 @@ func (n *Core) hasPlace(ctx context.Context, m *embed.Member) bool {
 	if n.Cluster() == nil {
 		return true
 	}
-	list := Entries(members)
+	list := env.Entries(members)
 	self := slices.IndexFunc(list, func(e bootstrap.ListEntry) bool { return uint64(e.ID) == m.Status().ID })
 	switch {
 	case self < 0:
@@ -79,7 +81,7 @@ func (n *Core) hasPlace(ctx context.Context, m *embed.Member) bool {
 	case !list[self].Learner && !n.Runner.empty.Load():
 		return true
 	}
-	r, err := m.Client().Get(ctx, VotersKey)
+	r, err := m.Client().Get(ctx, env.VotersKey)
 	if err != nil {
 		return false
 	}
@@ -92,10 +94,10 @@ func (n *Core) hasPlace(ctx context.Context, m *embed.Member) bool {
 	if f.Driver == nil {
 		return false // a restart has begun
 	}
-	if !slices.Contains(Entries(f.List), list[self]) {
+	if !slices.Contains(env.Entries(f.List), list[self]) {
 		return false // Status is a moment behind, and does not show the new vote yet
 	}
-	if own := n.Config().Voters; want == 0 && WantedByOthers(*f.Driver) == own {
+	if own := n.Config().Voters; want == 0 && env.WantedByOthers(*f.Driver) == own {
 		want = own // the leader is about to store that number, if more machines have formed the cluster
 	}
 	reported, _ := f.Reported()
@@ -110,5 +112,5 @@ func (n *Core) hasPlace(ctx context.Context, m *embed.Member) bool {
 func (n *Core) CaughtUp(m *embed.Member) bool {
 	ready := n.Runner.Ready()
 	now := n.Member()
-	return m != nil && m == now && Closed(ready)
+	return m != nil && m == now && wait.Closed(ready)
 }

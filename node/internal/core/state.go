@@ -1,90 +1,22 @@
 package core
 
 import (
-	"errors"
-	"io/fs"
-
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // loadState reads the node's identity from the state file, or makes a new identity. A directory
 // with data but without a state file is refused: under a new ID its data would be mistaken for
 // another node's.
 func (n *Core) loadState() error {
-	s, found, err := ReadState(*n.Config(), n.Dir)
+	s, found, err := env.ReadState(*n.Config(), n.Dir)
 	if found || err != nil {
 		n.state = s
 		return err
 	}
 	n.state = bootstrap.NewState()
 	return n.saveState()
-}
-
-// ReadState reads the state file. It returns false if the node has never run.
-func ReadState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err error) {
-	s, err = dir.LoadState()
-	switch {
-	case err == nil:
-		return s, true, nil
-	case errors.Is(err, fs.ErrPermission): // another user, perhaps root, has run this node
-		return s, false, datadir.Refuse("the state file cannot be read", err.Error(), problem.Writable(dir.Path, err), err)
-	case !errors.Is(err, fs.ErrNotExist):
-		return s, false, WithAdvice(cfg, dir, err)
-	}
-	if dir.HasMember() {
-		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which says whose data it is, is gone", anew(cfg, dir), nil)
-	}
-	return s, false, nil
-}
-
-// CheckState refuses a data directory of another cluster, or of the other kind of node. Otherwise
-// the member would run in the wrong cluster, and three former single nodes would be three clusters.
-// It also refuses the directory of a single node whose data is missing, perhaps because a disk is
-// not mounted. In a cluster the driver checks for missing data.
-//
-// It writes nothing, since Inspect calls it too. If a cluster is to start with a single node's
-// data, CheckState records that in state and returns true. Start must then save the state.
-func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool, err error) {
-	s := *state
-	if cfg.Client {
-		return false, checkClientDir(dir, s)
-	}
-	letIn := s.Home != (bootstrap.Hash{}) // a running cluster let this node in, perhaps without any roster
-	switch {
-	case letIn && len(cfg.Join) == 0:
-		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
-			"set Cluster, Join and Secret as they were; to begin with nothing: "+resetCommand(dir), nil)
-	case s.Pledge != nil && len(cfg.Join) == 0:
-		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of cluster "+s.Pledge.Cluster, "without Join this would be a single node",
-			"set Cluster, Join and Secret as they were; to begin with nothing: "+resetCommand(dir), nil)
-	case s.Started && s.Pledge != nil && s.Pledge.Cluster != cfg.Cluster:
-		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
-			"set Cluster to "+s.Pledge.Cluster+"; to join as a new node: "+resetCommand(dir), nil)
-	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
-		if dir.MemberEmpty() {
-			return false, datadir.Refuse("the data of this node is gone from "+dir.Member(), "state.json says that the node had data, but it would now start with none",
-				"mount that directory if it has a disk of its own; if the data is lost, "+recovery(cfg, dir), nil)
-		}
-	case s.Pledge == nil && !letIn && len(cfg.Join) > 0:
-		data, err := LookAt(dir)
-		if err != nil {
-			return false, err
-		}
-		single := bootstrap.Begin(s, s.Boot, data.Data)
-		switch {
-		case !single.Member:
-		case !cfg.StartAlone:
-			return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a single node", "Join is set, but each former single node would form a separate cluster",
-				"to start the cluster with this node's data, set StartAlone on all nodes; to join without that data, "+resetCommand(dir)+"; to run it as it was, drop Cluster, Join and Secret", nil)
-		default:
-			s.Started, s.Member = true, true // state files of format 1 lack these flags
-			*state = bootstrap.Grow(s)
-			return true, nil
-		}
-	}
-	return false, nil
 }
 
 // noteSingle notes in the state file that the data belongs to a single node, so that no later start
@@ -108,5 +40,28 @@ func (n *Core) saveState() error {
 	if err := n.Dir.SaveState(n.state); err != nil {
 		return datadir.Refuse("the state file cannot be written", err.Error(), n.Dir.Advice(err), err)
 	}
+	return nil
+}
+
+// loadPairing finishes a pending Accept or Unpair, and publishes the effective configuration.
+func (n *Core) loadPairing() error {
+	cfg, p, err := env.WithPairing(n.cfg)
+	if err == nil && p != nil && p.Anew {
+		err = n.Files.Exchange(func() error { return p.FinishAccept(n.Dir) })
+	}
+	if err == nil && p != nil && p.Unpair != "" {
+		err = n.Files.Exchange(func() error { return p.FinishUnpair(n.Dir) })
+		cfg, p = n.cfg, nil
+	}
+	if err != nil {
+		return err
+	}
+	n.owner.Publish(func(s *env.Setup) {
+		s.Config, s.Paired, s.File = cfg, p != nil, datadir.Paired{}
+		if p != nil {
+			s.File = *p
+			s.Config.Listen, s.Config.Ports = n.Hook.PairedListen, env.PortsAt(n.Hook.PairedPort)
+		}
+	})
 	return nil
 }

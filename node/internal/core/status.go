@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 )
 
@@ -24,35 +22,33 @@ func (n *Core) StatusOf(f diagnosis.Facts) diagnosis.Status {
 // Facts gathers the facts without blocking.
 func (n *Core) Facts() diagnosis.Facts {
 	s := n.Setup()
-	f := diagnosis.Facts{ID: s.id, Name: n.cfg.Name, Client: n.cfg.Client, Paired: s.Paired, Phase: n.phase.Load().(diagnosis.Phase), Now: time.Now(), Socket: n.Sockets.Etcd, Dead: n.Err(), ProxyFor: http.ProxyFromEnvironment}
+	f := diagnosis.Facts{ID: s.ID, Name: n.cfg.Name, Client: n.cfg.Client, Paired: s.Paired, Phase: n.Phase(), Now: time.Now(), Socket: n.Sockets.Etcd, Dead: n.Err(), ProxyFor: http.ProxyFromEnvironment}
 	if m := n.Member(); m != nil {
 		f.Member, f.List, f.Running, f.Rigid = m.Status(), m.Members(), true, !m.CanRedirect()
 		f.Load, f.Slow, f.Voted = m.Load(), m.Slow(), m.Voted()
 	}
 	f.Proof, _ = n.Slot.Majority()
 	f.Unfit, f.Refusals = n.Runner.unfitness(), n.Slot.Refusals()
-	if f.Phase == diagnosis.Running && n.restarting.Load() {
+	if f.Phase == diagnosis.Running && n.Restarting() {
 		f.Phase = diagnosis.Starting
 	}
 	if c := n.Cluster(); f.Phase != diagnosis.Starting && c != nil {
 		d := c.Driver.Status()
 		f.Driver, f.Own = &d, c.Own.Gossip
 		if n.Runner.Served() || d.Guest {
-			f.Served = c.route.Facts()
+			f.Served = c.Route.Facts()
 		}
-		if c.gossip != nil {
-			f.Peers = c.gossip.Peers()
+		if c.Gossip != nil {
+			f.Peers = c.Gossip.Peers()
 		}
 	}
 	if f.Phase == diagnosis.Running && f.Driver != nil {
 		f.Phase = diagnosis.PhaseOf(f.Driver, f.Served.By.IsValid())
 	}
 	f.TTL, f.LeastTTL = n.cfg.TTL, diagnosis.LeastTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
-	f.Led, f.Leaderless = n.led.For(), n.leaderless.For()
-	f.Missed, f.Address = n.served.Problems(f.Now), n.address.Problem()
-	f.Spells, f.Pages = n.spells.All(), n.board.Pages()
-	f.Hung, f.Hunger = n.cfg.Meter.Hangs(), n.pulse.Hunger()
-	if ps := n.missingFiles.Load(); ps != nil {
+	f.Address, f.Hung = n.address.Problem(), n.cfg.Meter.Hangs()
+	n.monitor.addTo(&f)
+	if ps := n.own.problems.Load(); ps != nil {
 		f.Urgent = slices.Clone(*ps)
 	}
 	for _, problems := range n.parts.Urgent {
@@ -94,7 +90,7 @@ const (
 // Refresh asks the other members for their state and their problems, and waits up to refreshWait for the answers.
 func (n *Core) Refresh(ctx context.Context) {
 	c := n.Cluster()
-	if n.phase.Load() != diagnosis.Running || c == nil || n.restarting.Load() {
+	if n.Phase() != diagnosis.Running || c == nil || n.Restarting() {
 		return
 	}
 	n.Slot.Refresh()
@@ -105,53 +101,4 @@ func (n *Core) Refresh(ctx context.Context) {
 	defer cancel()
 	n.AskOthers(ctx, time.Now().Add(-refreshAfter), refreshWait)
 	n.awaitPages(ctx)
-}
-
-// AskOthers makes the driver ask the other nodes. It waits until the driver has asked them all at a
-// time later than the argument since. The argument most limits the wait.
-func (n *Core) AskOthers(ctx context.Context, since time.Time, most time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, most)
-	defer cancel()
-	n.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
-		if d.Asked.Before(since) {
-			if c := n.Cluster(); c != nil {
-				c.Driver.Hurry()
-			}
-			return false
-		}
-		return true
-	})
-}
-
-// AwaitDriver waits until the function done returns true for the driver's status. If ctx or the
-// node ends first, it returns the cause.
-func (n *Core) AwaitDriver(ctx context.Context, done func(bootstrap.DriverStatus) bool) error {
-	for {
-		s := n.Setup()
-		if s.Cluster == nil {
-			return Alone("it has no other nodes any more")
-		}
-		changed := s.Cluster.Driver.Changed()
-		if done(s.Cluster.Driver.Status()) {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-s.replaced:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-n.Life.Done():
-			return context.Cause(n.Life)
-		}
-	}
-}
-
-// Alone refuses a change of the members on a single node.
-func Alone(why string) error {
-	return problem.Refuse(ErrMembers, "node-alone", "this node is alone", why, "to make it a node of a cluster, set join in its configuration")
-}
-
-// IsClient is the error for a change that a client cannot make.
-func IsClient(why string) error {
-	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why, "run the command on the machine that you mean, or drop Client from the configuration of this one")
 }

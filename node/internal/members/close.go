@@ -47,7 +47,7 @@ func (n *Members) part(ctx context.Context) error {
 
 // lastVoter refuses to leave if the member list has no other member.
 func (n *Members) lastVoter() error {
-	if len(n.Runner.Raft().List) == 1 {
+	if len(n.Raft().List) == 1 {
 		return errors.New("it is the only member")
 	}
 	return nil

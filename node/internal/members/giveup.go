@@ -8,23 +8,23 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // GiveUpData makes this node join its cluster again without its data.
 func (n *Members) GiveUpData(ctx context.Context) error {
 	c := n.Cluster()
 	if c == nil {
-		return core.Alone("nobody else has its data")
+		return env.Alone("nobody else has its data")
 	}
 	if n.Config().Client {
-		return core.IsClient("it has no data")
+		return env.IsClient("it has no data")
 	}
 	var was bootstrap.DriverStatus
 	var home bootstrap.Hash
 	err := n.permitted(ctx, func() (err error) {
 		was = c.Driver.Status()
-		home, err = GivenUpFor(was)
+		home, err = givenUpFor(was)
 		return err
 	})
 	if err != nil {
@@ -43,8 +43,8 @@ func (n *Members) GiveUpData(ctx context.Context) error {
 	return nil
 }
 
-// GivenUpFor returns the cluster that this node joins after GiveUpData.
-func GivenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
+// givenUpFor returns the cluster that this node joins after GiveUpData.
+func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	own := d.State.Home
 	if own == (bootstrap.Hash{}) {
 		own = d.State.MemberOf()

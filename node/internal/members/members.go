@@ -14,16 +14,40 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/recipes"
 )
+
+// Node is what Members needs of the core.
+type Node interface {
+	Status() diagnosis.Status
+	Member() *embed.Member
+	Etcd() *clientv3.Client
+}
+
+// Holders are those that hold locks through the node.
+type Holders interface {
+	ReleaseHolds(context.Context)
+	Resume()
+}
+
+// Files are kept outside the store, so they have their own say in whether a machine may leave.
+type Files interface {
+	Refresh(context.Context)
+	MayLeave(s diagnosis.Status, force bool) error
+}
 
 // Members carries out what a person wants of the members of a node's cluster. Package node documents
 // the calls.
 type Members struct {
-	*core.Core
+	*env.Env
+	Node
+	Holders
+	Files        Files
+	Raft         func() bootstrap.Raft // of the node's own member
 	LeaveOnClose bool
 }
 
@@ -35,14 +59,14 @@ const (
 // Remove takes a lost node off the member list.
 func (n *Members) Remove(ctx context.Context, name string) error {
 	if n.Cluster() == nil {
-		return core.Alone("there is nobody to remove")
+		return env.Alone("there is nobody to remove")
 	}
 	n.lookAgain(ctx)
-	m, err := Find(n.Status().Members, name)
+	m, err := find(n.Status().Members, name)
 	if err != nil {
 		return err
 	}
-	if err := MayRemove(m); err != nil {
+	if err := mayRemove(m); err != nil {
 		return err
 	}
 	// Retry, since the lost node may have been the raft leader.
@@ -61,25 +85,25 @@ func (n *Members) Remove(ctx context.Context, name string) error {
 
 // NoteGone writes the key that tells the leader's node that a node will not come back.
 func (n *Members) NoteGone(ctx context.Context, node string) error {
-	ctx, cancel := context.WithTimeout(ctx, core.WriteWait)
+	ctx, cancel := context.WithTimeout(ctx, env.WriteWait)
 	defer cancel()
 	lease, err := n.Etcd().Grant(ctx, int64(goneTTL/time.Second))
 	if err != nil {
 		return err
 	}
-	_, err = n.Etcd().Put(ctx, core.GoneKey+node, "", clientv3.WithLease(lease.ID))
+	_, err = n.Etcd().Put(ctx, env.GoneKey+node, "", clientv3.WithLease(lease.ID))
 	return err
 }
 
 // lookAgain asks the other nodes for their state, and waits briefly for the answers. The
 // driver's last round may be seconds old, and a node may have ended since.
 func (n *Members) lookAgain(ctx context.Context) {
-	n.AskOthers(ctx, time.Now(), core.WriteWait)
+	n.AskOthers(ctx, time.Now(), env.WriteWait)
 }
 
 // RemoveID is Remove for an etcd client, which knows a member by its raft ID.
 func (n *Members) RemoveID(ctx context.Context, id uint64) error {
-	for _, e := range n.Runner.Raft().List {
+	for _, e := range n.Raft().List {
 		if uint64(e.ID) == id {
 			return n.Remove(ctx, e.Node)
 		}
@@ -91,7 +115,7 @@ func (n *Members) RemoveID(ctx context.Context, id uint64) error {
 func (n *Members) isMember(ctx context.Context, node string) (bool, error) {
 	if m := n.Member(); m != nil {
 		l, err := m.List(ctx)
-		return slices.ContainsFunc(core.Entries(l), func(e bootstrap.ListEntry) bool { return e.Node == node }), err
+		return slices.ContainsFunc(env.Entries(l), func(e bootstrap.ListEntry) bool { return e.Node == node }), err
 	}
 	r, err := n.Etcd().MemberList(ctx) // the members of other nodes serve this one
 	if err != nil {
@@ -126,8 +150,8 @@ func (n *Members) waiting() string {
 	return ": " + strings.Join(texts, "; ")
 }
 
-// Find returns the member with that name or node ID.
-func Find(all []diagnosis.Member, name string) (diagnosis.Member, error) {
+// find returns the member with that name or node ID.
+func find(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 	var found []diagnosis.Member
 	var names []string
 	for _, m := range all {
@@ -155,9 +179,9 @@ func Find(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 	return diagnosis.Member{}, refused("name-twice", fmt.Sprintf("%d members are called %q", len(found), name), "names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
 }
 
-// MayRemove refuses to remove a member that runs. A node without a member asks only the leader's
+// mayRemove refuses to remove a member that runs. A node without a member asks only the leader's
 // node, and knows the other nodes only from gossip.
-func MayRemove(m diagnosis.Member) error {
+func mayRemove(m diagnosis.Member) error {
 	switch {
 	case m.Self:
 		return refused("member-runs", diagnosis.Called(m)+" is this node, and runs", "a running node cannot be removed; it must leave", "peer leave")
@@ -171,15 +195,15 @@ func MayRemove(m diagnosis.Member) error {
 func (n *Members) Leave(ctx context.Context, force bool) error {
 	c := n.Cluster()
 	if c == nil {
-		return core.Alone("there is no cluster to leave")
+		return env.Alone("there is no cluster to leave")
 	}
 	if n.Config().Client {
-		return core.IsClient("it is not a member, so it cannot leave")
+		return env.IsClient("it is not a member, so it cannot leave")
 	}
 	n.Files.Refresh(ctx)
 	err := n.permitted(ctx, func() error {
 		s := n.Status()
-		return cmp.Or(MayLeave(s, core.WantedByOthers(c.Driver.Status()), force), n.Files.MayLeave(s, force))
+		return cmp.Or(mayLeave(s, env.WantedByOthers(c.Driver.Status()), force), n.Files.MayLeave(s, force))
 	})
 	if err != nil {
 		return err
@@ -200,14 +224,14 @@ func (n *Members) Leave(ctx context.Context, force bool) error {
 func (n *Members) permitted(ctx context.Context, may func() error) error {
 	soon, cancel := context.WithTimeout(ctx, comingWait)
 	defer cancel()
-	return Patiently(soon, n.Life, func() error {
+	return patiently(soon, n.Life, func() error {
 		n.lookAgain(soon)
 		return may()
 	})
 }
 
-// Patiently calls f until it returns nil. If the context soon ends first, it returns f's last error.
-func Patiently(soon, life context.Context, f func() error) error {
+// patiently calls f until it returns nil. If the context soon ends first, it returns f's last error.
+func patiently(soon, life context.Context, f func() error) error {
 	for {
 		err := f()
 		if err == nil || soon.Err() != nil {
@@ -222,9 +246,9 @@ func Patiently(soon, life context.Context, f func() error) error {
 	}
 }
 
-// MayLeave refuses if leaving would stop the cluster, or leave fewer voters than the
+// mayLeave refuses if leaving would stop the cluster, or leave fewer voters than the
 // user expects. wanted is the other voters' setting of Voters, if they agree.
-func MayLeave(s diagnosis.Status, wanted int, force bool) error {
+func mayLeave(s diagnosis.Status, wanted int, force bool) error {
 	var self diagnosis.Member
 	voters, here, spares := 0, 0, 0
 	for _, m := range s.Members {
@@ -247,7 +271,7 @@ func MayLeave(s diagnosis.Status, wanted int, force bool) error {
 			"start another machine first. A paired machine that is alone need not leave: peer unpair. To start again with no data, stop the node, and run peer reset --data-dir DIR")
 	case !s.Quorum || here < voters/2+1 && spares == 0:
 		return &problem.Error{Problem: problem.Problem{Code: "no-quorum", What: "this node cannot leave now", Why: fmt.Sprintf("%d of the %d other voters run, which is not a majority", here, voters), Do: "start the others first: peer status"},
-			Err: errors.Join(core.ErrMembers, recipes.ErrNoQuorum)}
+			Err: errors.Join(env.ErrMembers, recipes.ErrNoQuorum)}
 	case spares == 0 && !force && (wanted == 0 || wanted > voters):
 		return refused("no-successor", "no other node can take this one's place", fmt.Sprintf("%d voters would be left, and the cluster would survive %d failures", voters, (voters-1)/2),
 			"start another machine with the same configuration first, or leave anyway: peer leave --force")
@@ -259,14 +283,18 @@ func MayLeave(s diagnosis.Status, wanted int, force bool) error {
 func (n *Members) Join(ctx context.Context) error {
 	c := n.Cluster()
 	if c == nil {
-		return core.Alone("there is no cluster to join")
+		return env.Alone("there is no cluster to join")
 	}
 	if n.Config().Client {
-		return core.IsClient("it never gets a member")
+		return env.IsClient("it never gets a member")
 	}
-	return n.Rejoin(ctx, c)
+	if err := c.Member.Rejoin(ctx); err != nil {
+		return fmt.Errorf("join the cluster: %w", err)
+	}
+	n.Resume()
+	return nil
 }
 
 func refused(code, what, why, do string) error {
-	return problem.Refuse(core.ErrMembers, code, what, why, do)
+	return problem.Refuse(env.ErrMembers, code, what, why, do)
 }

@@ -7,7 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // maxPause is the longest pause. No lost machine is replaced in a pause, and people forget to end
@@ -17,20 +17,20 @@ const maxPause = 24 * time.Hour
 // Pause keeps silent members on the list for the time d.
 func (n *Members) Pause(ctx context.Context, d time.Duration) error {
 	if n.Cluster() == nil {
-		return core.Alone("no other node can replace it, so there is nothing to pause")
+		return env.Alone("no other node can replace it, so there is nothing to pause")
 	}
 	if d < 0 || d > maxPause {
 		return refused("pause-range", fmt.Sprintf("a pause of %v is not possible", d), "a member that is lost during a pause is not replaced", "give a duration of up to 24h, or 0s to end a pause")
 	}
 	if d == 0 {
-		if _, err := n.Etcd().Delete(ctx, core.PauseKey); err != nil {
+		if _, err := n.Etcd().Delete(ctx, env.PauseKey); err != nil {
 			return fmt.Errorf("end the pause: %w", err)
 		}
 		return nil
 	}
 	lease, err := n.Etcd().Grant(ctx, int64((d+time.Second-1)/time.Second))
 	if err == nil {
-		_, err = n.Etcd().Put(ctx, core.PauseKey, "", clientv3.WithLease(lease.ID))
+		_, err = n.Etcd().Put(ctx, env.PauseKey, "", clientv3.WithLease(lease.ID))
 	}
 	if err != nil {
 		return fmt.Errorf("pause: %w", err)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/pairing"
 )
@@ -83,14 +83,14 @@ func (n *Pairer) hasKeys(ctx context.Context) bool {
 	if m == nil {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, core.StopTimeout)
+	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()
 	r, err := m.Client().Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithKeysOnly(), clientv3.WithLimit(1000))
 	if err != nil || r.More {
 		return true
 	}
 	for _, kv := range r.Kvs {
-		if strings.HasPrefix(string(kv.Key), core.MembersKeys) {
+		if strings.HasPrefix(string(kv.Key), env.MembersKeys) {
 			continue
 		}
 		// Read the key again: a keys-only read may not return the lease.
@@ -184,12 +184,12 @@ func (n *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPor
 	if err := n.mayUseSecret(g); err != nil {
 		return err
 	}
-	r := core.Change{Why: "it has accepted the code of " + g.Name, Apply: func(context.Context) error {
+	r := env.Change{Why: "it has accepted the code of " + g.Name, Apply: func(context.Context) error {
 		n.Identity.TakeNotices(g.Retired, same)
 		return p.Write(n.Dir)
 	}}
 	if roundOne {
-		r.Scope = core.OnlySecrets
+		r.Scope = env.OnlySecrets
 	}
 	if !same {
 		r.EndHolds = true
@@ -204,7 +204,7 @@ func (n *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPor
 	}
 	n.Events.Add(events.Event{Type: "paired", Name: g.Name, Text: "this node is paired with " + g.Name})
 	if c := n.Cluster(); c != nil && c.Member.State().Left {
-		return n.Rejoin(ctx, c)
+		return n.join(ctx)
 	}
 	return nil
 }

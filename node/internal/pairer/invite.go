@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/pairing"
 )
@@ -47,7 +47,7 @@ func (n *Pairer) Invite(ctx context.Context, allow func(context.Context, pairing
 // made from one image may all have the same single-node secret.
 func (n *Pairer) becomePaired(ctx context.Context) error {
 	p := datadir.Paired{Cluster: "paired-" + strings.ToLower(rand.Text()[:12]), Secret: pki.NewSecret().Text()}
-	return n.Change(ctx, core.Change{
+	return n.Change(ctx, env.Change{
 		Why: "it invites another machine",
 		Check: func() error {
 			_, release, err := n.openPorts()
@@ -122,7 +122,7 @@ func (n *Pairer) faceApplicant(who pairing.Caller) {
 	if who.Local == s.Cluster.Own.Gossip.Addr() || !rules.Reachable(other) || len(s.Cluster.Member.State().Peers) > 0 || !n.standing().own {
 		return
 	}
-	n.ChangeLater(core.Change{Why: "the other machine reaches it at " + who.Local.String(), Apply: func(context.Context) error {
+	n.ChangeLater(env.Change{Why: "the other machine reaches it at " + who.Local.String(), Apply: func(context.Context) error {
 		p, err := n.Dir.ReadPaired()
 		if p == nil {
 			return err

@@ -11,26 +11,40 @@ import (
 	"sync/atomic"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/address"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/pairing"
 )
 
 // ErrPairing is node.ErrPairing.
 var ErrPairing = errors.New("node: pairing refused")
 
+// Node is what a Pairer needs of the core.
+type Node interface {
+	Status() diagnosis.Status
+	Member() *embed.Member
+	Change(context.Context, env.Change) error
+	ChangeLater(env.Change, func(error))
+}
+
 // A Pairer is a node's part of pairing. It outlasts restarts. Package node documents the calls.
 type Pairer struct {
-	*core.Core
-	turn       core.Turn // of Invite, Accept and Unpair; they wait for people, so it is not the turn of a Change
+	*env.Env
+	Node
+	join       func(context.Context) error
+	calls      wait.Mutex // Invite, Accept and Unpair hold it; they wait for people, so it is not the mutex of a Change
 	invitation atomic.Pointer[pairing.Invitation]
 	finder     atomic.Pointer[pairing.Finder] // set while Accept looks for an inviter
 }
 
-// New returns the Pairer of a node.
-func New(n *core.Core) *Pairer { return &Pairer{Core: n, turn: core.NewTurn()} }
+// New returns the Pairer of a node. join brings the node back if it has left its cluster.
+func New(e *env.Env, n Node, join func(context.Context) error) *Pairer {
+	return &Pairer{Env: e, Node: n, join: join, calls: wait.NewMutex()}
+}
 
 // Invitation returns this process's most recent invitation, or nil.
 func (n *Pairer) Invitation() *pairing.Invitation { return n.invitation.Load() }
@@ -53,13 +67,13 @@ func (n *Pairer) beginPairing(ctx context.Context) (end func(), err error) {
 	case n.Temporary:
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its data directory is temporary, so it would forget the others", "set DataDir")
 	case n.Starting():
-		return nil, core.StillStarting(ErrPairing)
+		return nil, env.StillStarting(ErrPairing)
 	case n.Life.Err() != nil:
 		return nil, context.Cause(n.Life)
 	}
 	ctx, cancel := n.WhileAlive(ctx)
 	defer cancel()
-	if end, err = n.turn.Take(ctx, "another pairing of this node"); err != nil {
+	if end, err = n.calls.Lock(ctx, "another pairing of this node"); err != nil {
 		return nil, cmp.Or(context.Cause(n.Life), err)
 	}
 	return end, nil
@@ -67,7 +81,7 @@ func (n *Pairer) beginPairing(ctx context.Context) (end func(), err error) {
 
 // pairedPorts returns where this node listens once it is paired.
 func (n *Pairer) pairedPorts() (netip.Addr, bootstrap.Ports) {
-	return address.Listen(n.Hook.PairedListen, nil), core.PortsAt(n.Hook.PairedPort)
+	return address.Listen(n.Hook.PairedListen, nil), env.PortsAt(n.Hook.PairedPort)
 }
 
 // openPorts opens, on a single node, the ports that it will use once it is paired. So if a port is

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // Unpair makes a paired node a single node again.
@@ -25,7 +25,7 @@ func (n *Pairer) Unpair(ctx context.Context) error {
 	if own {
 		step = datadir.UnpairBack
 	}
-	return n.Change(ctx, core.Change{Why: "it is unpaired", EndHolds: !own,
+	return n.Change(ctx, env.Change{Why: "it is unpaired", EndHolds: !own,
 		Check: func() error {
 			if err := n.mayUnpair(own); err != nil {
 				return err

@@ -19,8 +19,9 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/incident"
 )
@@ -30,12 +31,20 @@ const (
 	allWait = 8 * time.Second // for the answers of all machines
 )
 
+// Node is what Reports needs of the core.
+type Node interface {
+	Facts() diagnosis.Facts
+	Refresh(context.Context)
+}
+
 // Reports answers the other machines, and asks them.
 type Reports struct {
-	Core    *core.Core
-	Status  func() any          // the node's status, with its problems passed through [Problems]
-	Config  any                 // what a report may say of the configuration
-	Metrics func() http.Handler // serves GET /metrics
+	*env.Env
+	Node
+	Own      func() *events.Journal // of this machine
+	Status   func() any             // the node's status, with its problems passed through [Problems]
+	Settings any                    // what a report may say of the configuration
+	Metrics  func() http.Handler    // serves GET /metrics
 
 	turns sync.Map // for wait.Apart, by the name of a file
 }
@@ -69,10 +78,10 @@ func (r *Reports) Serve(ctx context.Context, request []byte) []byte {
 	case a.Part:
 		return r.part(ctx, sources)
 	case a.Change != nil:
-		r.Core.Events.Add(core.Changed(a.Change.By, a.Change.Text, a.Change.Name, nil))
+		r.Events.Add(api.Changed(a.Change.By, a.Change.Text, a.Change.Name, nil))
 	case a.Journal != nil:
 		var j journalAnswer
-		if j.Events, err = r.Core.Journal.Read(ctx, *a.Journal); err != nil {
+		if j.Events, err = r.Own().Read(ctx, *a.Journal); err != nil {
 			j.Trouble = "only its newest events are known, since its disk fails: " + err.Error()
 		}
 		answer, _ := json.Marshal(j)
@@ -93,7 +102,7 @@ type machine struct {
 
 // machines returns this machine, the other members, the other nodes that run, and the served ones that are off.
 func (r *Reports) machines() []*machine {
-	f := r.Core.Facts()
+	f := r.Facts()
 	all := []*machine{{name: f.Name, id: f.ID, self: true}}
 	add := func(id, name string) *machine {
 		at := slices.IndexFunc(all, func(m *machine) bool { return m.id == id })
@@ -103,7 +112,7 @@ func (r *Reports) machines() []*machine {
 		return all[at]
 	}
 	if f.Driver == nil {
-		if len(r.Core.Config().Join) > 0 {
+		if len(r.Config().Join) > 0 {
 			all = append(all, &machine{name: "the other machines", why: "this node is starting, and does not know them yet"})
 		}
 		return all
@@ -130,7 +139,7 @@ func (r *Reports) askAll(ctx context.Context, all []*machine, a ask) []*machine 
 	var asking sync.WaitGroup
 	for _, m := range all {
 		asking.Go(func() {
-			switch c := r.Core.Cluster(); {
+			switch c := r.Cluster(); {
 			case m.why != "":
 			case m.self:
 				m.answer = r.Serve(ctx, request)
@@ -221,11 +230,11 @@ func merge(journals [][]events.Event) []events.Event {
 // Record adds a change by a person to the journal. A node without a directory has no journal that lasts, so
 // it also tells one other machine. peer --config runs such a node.
 func (r *Reports) Record(ctx context.Context, change events.Event) {
-	r.Core.Events.Add(change)
-	if !r.Core.Temporary {
+	r.Events.Add(change)
+	if !r.Temporary {
 		return
 	}
-	change.By += " on " + r.Core.Config().Name
+	change.By += " on " + r.Config().Name
 	for _, m := range r.machines() {
 		if !m.self && r.askAll(ctx, []*machine{m}, ask{Change: &change})[0].why == "" {
 			return

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"log/slog"
 	"os"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/events"
@@ -92,4 +94,20 @@ func (s Stopped) problems(left remains) []problem.Problem {
 		all = append(all, p.Problem)
 	}
 	return all
+}
+
+// ChangedStopped records a change that this process has made to the directory of a stopped node.
+func ChangedStopped(dir datadir.Dir, command, name string) {
+	if !dir.HasJournal() {
+		return
+	}
+	lock, err := dir.Lock()
+	if err != nil {
+		return // a node has started meanwhile, and the journal is that node's now
+	}
+	defer lock.Unlock()
+	log := events.NewLog()
+	cfg := events.JournalConfig{Files: dir.Journal(), KeepFree: diagnosis.MinFreeBytes, Logger: slog.New(slog.DiscardHandler)}
+	defer events.OpenJournal(log, cfg).Close()
+	log.Add(api.Changed(api.Who(context.Background()), command, name, nil))
 }

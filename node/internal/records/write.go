@@ -72,11 +72,11 @@ type source struct {
 
 var sources = []source{
 	{statusName, func(r *Reports, ctx context.Context) ([]byte, error) {
-		r.Core.Refresh(ctx)
+		r.Refresh(ctx)
 		return indented(r.Status())
 	}},
 	{journalName, (*Reports).journal},
-	{configName, func(r *Reports, _ context.Context) ([]byte, error) { return indented(r.Config) }},
+	{configName, func(r *Reports, _ context.Context) ([]byte, error) { return indented(r.Settings) }},
 	{versionsName, func(*Reports, context.Context) ([]byte, error) { return indented(ownVersions()) }},
 	{"metrics.txt", (*Reports).metrics},
 	{"goroutines.txt", func(*Reports, context.Context) ([]byte, error) {
@@ -84,7 +84,7 @@ var sources = []source{
 		return stacks(text), err
 	}},
 	{"heap.pprof", func(*Reports, context.Context) ([]byte, error) { return profile("heap", 0) }}, // calls and sizes, no contents
-	{diskName, func(r *Reports, _ context.Context) ([]byte, error) { return disks(r.Core.Dir) }},
+	{diskName, func(r *Reports, _ context.Context) ([]byte, error) { return disks(r.Dir) }},
 }
 
 func indented(v any) ([]byte, error) {
@@ -101,7 +101,7 @@ func profile(name string, form int) ([]byte, error) {
 func (r *Reports) journal(ctx context.Context) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, ownWait*2/3) // if the disk hangs, the events in memory still go in
 	defer cancel()
-	all, err := r.Core.Journal.Read(ctx, time.Time{})
+	all, err := r.Own().Read(ctx, time.Time{})
 	return journalText(all), err
 }
 
@@ -196,7 +196,7 @@ var notInPaths = regexp.MustCompile(`[^A-Za-z0-9_-]+`)
 
 // Write asks all machines for their parts, and writes the archive.
 func (r *Reports) Write(ctx context.Context, w io.Writer) error {
-	in := index{Format: format, Time: time.Now(), Cluster: r.Core.Config().ClusterName()}
+	in := index{Format: format, Time: time.Now(), Cluster: r.Config().ClusterName()}
 	return pack(ctx, w, in, r.askAll(ctx, r.machines(), ask{Part: true}))
 }
 

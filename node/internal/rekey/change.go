@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -14,7 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/pairing"
 	"github.com/quorate/quorate/node/internal/rotate"
@@ -24,10 +26,29 @@ import (
 // ErrSecretChange is node.ErrSecretChange.
 var ErrSecretChange = errors.New("node: secret not changed")
 
+// Node is what a Changer needs of the core.
+type Node interface {
+	Facts() diagnosis.Facts
+	Ready(context.Context) error
+	Change(context.Context, env.Change) error
+	ChangeLater(env.Change, func(error))
+}
+
+// Held is a lock that this node holds.
+type Held interface {
+	Valid() bool
+	Release(context.Context) error
+}
+
 // A Changer is a node's part in changes of the secret: it directs one, or takes the steps that another
 // node sends.
 type Changer struct {
-	*core.Core
+	*env.Env
+	Node
+	// TryLock takes the lock of that name in the cluster, or returns recipes.ErrLocked.
+	TryLock func(ctx context.Context, name string) (Held, error)
+	// Ask sends a request to the Serve of another node.
+	Ask func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretAnswer, error)
 	// Invite opens an invitation for a change by codes.
 	Invite func(ctx context.Context, allow func(context.Context, pairing.Caller) bool) (*pairing.Invitation, error)
 
@@ -76,7 +97,7 @@ func (n *Changer) Run(ctx context.Context, opts Options) (Changed, error) {
 	case n.Life.Err() != nil:
 		return Changed{}, fmt.Errorf("%w: %w", ErrSecretChange, context.Cause(n.Life))
 	case n.Starting():
-		return Changed{}, core.StillStarting(ErrSecretChange)
+		return Changed{}, env.StillStarting(ErrSecretChange)
 	case len(n.Config().Join) == 0:
 		return Changed{}, refused("node-alone", "this node is alone", "it is not paired, so no other machine knows its secret", "leave the secret as it is; to pair this machine: peer invite")
 	case !n.Setup().Paired:
@@ -103,10 +124,10 @@ func (n *Changer) Run(ctx context.Context, opts Options) (Changed, error) {
 }
 
 // lockSecret prevents two concurrent changes: each would replace the secret that the other is about to use.
-func (n *Changer) lockSecret(ctx context.Context) (*recipes.Held, error) {
+func (n *Changer) lockSecret(ctx context.Context) (Held, error) {
 	ctx, cancel := context.WithTimeout(ctx, secretWait)
 	defer cancel()
-	held, err := n.Recipes.Mutex(Lock).TryLock(ctx)
+	held, err := n.TryLock(ctx, Lock)
 	switch {
 	case errors.Is(err, recipes.ErrLocked):
 		return nil, refused("secret-busy", "the secret is being changed already", "another call holds the lock "+Lock,
@@ -121,7 +142,7 @@ func (n *Changer) lockSecret(ctx context.Context) (*recipes.Held, error) {
 type change struct {
 	n       *Changer
 	opts    Options
-	held    *recipes.Held
+	held    Held
 	secret  pki.Secret
 	all     []*machine
 	without []string // IDs
@@ -266,8 +287,8 @@ func (c *change) step(ctx context.Context, m *machine, k rotate.Kind) error {
 	}
 	if !m.self {
 		_, _ = c.ask(ctx, m, q)
-	} else if r, err := c.n.Admit(q); err == nil {
-		c.n.EndStep(c.n.Change(ctx, r))
+	} else if r, err := c.n.admit(q); err == nil {
+		c.n.endStep(c.n.Change(ctx, r))
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // A machine is one machine, as the caller of a change of the secret knows it.
@@ -142,11 +143,10 @@ func (c *change) look(ctx context.Context) {
 func (c *change) ask(ctx context.Context, m *machine, q bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, secretReadyWait+2*time.Second)
 	defer cancel()
-	own := c.n.Cluster()
-	if own == nil || !m.rpc.IsValid() {
-		return bootstrap.SecretAnswer{}, errors.New("its address is not known")
+	if !m.rpc.IsValid() {
+		return bootstrap.SecretAnswer{}, errNoAddress
 	}
-	a, err := own.Asker.Secret(ctx, m.rpc, q)
+	a, err := c.n.Ask(ctx, m.rpc, q)
 	if err == nil && a.ID != m.id {
 		return bootstrap.SecretAnswer{}, fmt.Errorf("another node answers at %s", m.rpc)
 	}
@@ -163,7 +163,7 @@ func (c *change) unfit() error {
 		if c.leftOut(m) {
 			continue
 		}
-		if err := Unfit(m.name, m.answer, m.err); err != nil {
+		if err := unfit(m.name, m.answer, m.err); err != nil {
 			return err
 		}
 		if m.voter {
@@ -178,8 +178,8 @@ func (c *change) unfit() error {
 	return nil
 }
 
-// Unfit returns why a machine cannot change its secret, judged by its answer to a look.
-func Unfit(name string, a bootstrap.SecretAnswer, err error) error {
+// unfit returns why a machine cannot change its secret, judged by its answer to a look.
+func unfit(name string, a bootstrap.SecretAnswer, err error) error {
 	switch {
 	case errors.Is(err, bootstrap.ErrVersion):
 		return refused("secret-old-build", name+" cannot change its secret", "its program is too old", "update "+name+" first")
@@ -230,3 +230,15 @@ func secretInFiles(who string) error {
 func refused(code, what, why, do string) error {
 	return &problem.Error{Problem: problem.Problem{Code: code, What: what, Why: why, Do: do}, Err: ErrSecretChange}
 }
+
+// OverRPC returns the Changer.Ask of a node, which uses the cluster RPC.
+func OverRPC(e *env.Env) func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+	return func(ctx context.Context, at netip.AddrPort, q bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+		if c := e.Cluster(); c != nil {
+			return c.Asker.Secret(ctx, at, q)
+		}
+		return bootstrap.SecretAnswer{}, errNoAddress
+	}
+}
+
+var errNoAddress = errors.New("its address is not known")

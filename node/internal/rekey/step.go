@@ -9,8 +9,8 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/pki"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/rotate"
 )
 
@@ -38,11 +38,11 @@ func (n *Changer) Serve(ctx context.Context, q bootstrap.SecretRequest) bootstra
 	if q.Step == secretLook {
 		return n.Look(ctx)
 	}
-	r, err := n.Admit(q)
+	r, err := n.admit(q)
 	if err != nil {
 		return bootstrap.SecretAnswer{ID: n.ID(), Failed: err.Error()}
 	}
-	n.ChangeLater(r, n.EndStep)
+	n.ChangeLater(r, n.endStep)
 	return bootstrap.SecretAnswer{ID: n.ID()}
 }
 
@@ -66,20 +66,20 @@ func (n *Changer) Look(ctx context.Context) bootstrap.SecretAnswer {
 	return a
 }
 
-// Admit checks one step of a change of the secret, and returns the Change that carries it
-// out. The caller runs that Change, and then calls EndStep.
-func (n *Changer) Admit(q bootstrap.SecretRequest) (core.Change, error) {
+// admit checks one step of a change of the secret, and returns the Change that carries it
+// out. The caller runs that Change, and then calls endStep.
+func (n *Changer) admit(q bootstrap.SecretRequest) (env.Change, error) {
 	s := &n.steps
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ticket == "" || q.Ticket != s.ticket {
-		return core.Change{}, errors.New("the step is stale: another caller has read this machine's state meanwhile")
+		return env.Change{}, errors.New("the step is stale: another caller has read this machine's state meanwhile")
 	}
 	s.ticket, s.busy, s.failed = "", true, ""
 	seen := s.seen
 	var before, after datadir.Paired
-	return core.Change{
-		Why: "the cluster's secret changes, step " + q.Step, Scope: core.OnlySecrets,
+	return env.Change{
+		Why: "the cluster's secret changes, step " + q.Step, Scope: env.OnlySecrets,
 		Check: func() error {
 			p, err := n.Dir.ReadPaired()
 			if err != nil {
@@ -97,8 +97,8 @@ func (n *Changer) Admit(q bootstrap.SecretRequest) (core.Change, error) {
 	}, nil
 }
 
-// EndStep records the result of the step that Admit has returned.
-func (n *Changer) EndStep(err error) {
+// endStep records the result of the step that admit has returned.
+func (n *Changer) endStep(err error) {
 	s := &n.steps
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/kinds"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // heldUnknown is the minimum wait of a restore if the lease TTLs cannot be read from the old data.
@@ -63,7 +63,7 @@ func (r *Data) Held(had bool) (time.Duration, int64) {
 // HeldNow predicts the result of Held, assuming that the holders do not change until the member
 // stops.
 func HeldNow(ctx context.Context, c *clientv3.Client, log *slog.Logger) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, core.StopTimeout)
+	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()
 	most, err := HeldIn(ctx, c)
 	if err != nil {

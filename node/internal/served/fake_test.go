@@ -16,7 +16,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // fakeMembers are the members that a route reaches, in virtual time. Member i has raft ID i+1.
@@ -56,11 +56,11 @@ func (f *fakeMembers) change(do func()) {
 
 func (f *fakeMembers) at(addr netip.AddrPort) *fakeMember { return &f.members[addr.Addr().As4()[3]] }
 
-func (f *fakeMembers) list() (l []core.MemberAt) {
+func (f *fakeMembers) list() (l []env.MemberAt) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, i := range f.told {
-		l = append(l, core.MemberAt{Node: fmt.Sprint("n", i), RPC: fakeAddr(i), Raft: uint64(i + 1)})
+		l = append(l, env.MemberAt{Node: fmt.Sprint("n", i), RPC: fakeAddr(i), Raft: uint64(i + 1)})
 	}
 	return l
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 const (
@@ -265,7 +265,7 @@ func (w *route) ask(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, e
 // itself, the other answers are not awaited.
 func (w *route) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
 	var late <-chan time.Time
-	list := slices.DeleteFunc(w.known(), func(m core.MemberAt) bool { return w.isForeign(m.RPC) })
+	list := slices.DeleteFunc(w.known(), func(m env.MemberAt) bool { return w.isForeign(m.RPC) })
 	answers := make(chan *bootstrap.Answer, len(list))
 	for _, m := range list {
 		go func() {
@@ -302,7 +302,7 @@ collect:
 		return at, false
 	}
 	for _, e := range best.List {
-		i := slices.IndexFunc(list, func(m core.MemberAt) bool { return e.ID == best.Leader && m.Node == e.Node })
+		i := slices.IndexFunc(list, func(m env.MemberAt) bool { return e.ID == best.Leader && m.Node == e.Node })
 		if i >= 0 {
 			return list[i].RPC, true
 		}

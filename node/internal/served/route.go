@@ -19,15 +19,15 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // A route connects this node's calls to the members of other nodes. It is a [clientslot.Members].
 type route struct {
 	self  string // this node's ID
 	asker memberAsker
-	list  func() []core.MemberAt // the members of the cluster
+	list  func() []env.MemberAt // the members of the cluster
 	log   *slog.Logger
 	other func() // is called before this node uses another cluster; may be nil
 
@@ -47,7 +47,7 @@ type route struct {
 	lost     time.Time                    // the time since which no member has served this node
 	why      error                        // why no member serves this node
 	refusal  leadRefusal                  // the leader's last refusal
-	last     []core.MemberAt              // the last known list of members
+	last     []env.MemberAt               // the last known list of members
 	avoid    map[netip.AddrPort]time.Time // members that did not answer, and until when they go to the end of the order
 	asking   map[netip.AddrPort]*question
 	foreign  map[netip.AddrPort]time.Time // members of another cluster, and when each entry expires
@@ -253,12 +253,12 @@ func (w *route) Leave() {
 // known returns the members of the cluster. While no leader supplies a list, it returns the
 // previous members: the next leader is among them. A list that lacks the most recent serving member
 // may belong to another cluster. In that case the previous members are returned too.
-func (w *route) known() []core.MemberAt {
+func (w *route) known() []env.MemberAt {
 	list := w.list()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	has := func(l []core.MemberAt, at netip.AddrPort) bool {
-		return slices.ContainsFunc(l, func(m core.MemberAt) bool { return m.RPC == at })
+	has := func(l []env.MemberAt, at netip.AddrPort) bool {
+		return slices.ContainsFunc(l, func(m env.MemberAt) bool { return m.RPC == at })
 	}
 	if len(list) > 0 && (!w.servedAt.IsValid() || has(list, w.servedAt)) {
 		w.last = list
@@ -276,11 +276,11 @@ func (w *route) known() []core.MemberAt {
 // order, which spreads the served nodes over the members.
 func (w *route) members() []netip.AddrPort {
 	list := w.known()
-	rank := func(m core.MemberAt) string {
+	rank := func(m env.MemberAt) string {
 		h := sha256.Sum256([]byte(w.self + m.Node))
 		return string(h[:])
 	}
-	slices.SortFunc(list, func(a, b core.MemberAt) int { return strings.Compare(rank(a), rank(b)) })
+	slices.SortFunc(list, func(a, b env.MemberAt) int { return strings.Compare(rank(a), rank(b)) })
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var addrs, last []netip.AddrPort
@@ -409,7 +409,7 @@ func (w *route) stranded() bool {
 	if w.serves != nil || w.lost.IsZero() {
 		return false
 	}
-	return time.Since(w.lost) >= leaderWait || w.why != nil && time.Since(w.lost) >= core.ServedTick
+	return time.Since(w.lost) >= leaderWait || w.why != nil && time.Since(w.lost) >= env.ServedTick
 }
 
 // failed notes why no member serves this node.

@@ -11,15 +11,15 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/node/internal/core"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // After the death of a leader nobody tells for a moment who the members are. A served node finds the next
 // one among those that it knew.
 func TestRouteBetweenLeaders(t *testing.T) {
-	told := []core.MemberAt{{Node: "a", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}, {Node: "b", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}}
-	w := &route{self: "guest", list: func() []core.MemberAt { return told }}
+	told := []env.MemberAt{{Node: "a", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}, {Node: "b", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}}
+	w := &route{self: "guest", list: func() []env.MemberAt { return told }}
 	if n := len(w.members()); n != 2 {
 		t.Fatalf("it knows %d members", n)
 	}
@@ -27,7 +27,7 @@ func TestRouteBetweenLeaders(t *testing.T) {
 	if n := len(w.members()); n != 2 {
 		t.Errorf("without a leader it knows %d members", n)
 	}
-	told = []core.MemberAt{{Node: "c", RPC: netip.MustParseAddrPort("10.0.0.3:4781")}}
+	told = []env.MemberAt{{Node: "c", RPC: netip.MustParseAddrPort("10.0.0.3:4781")}}
 	if m := w.members(); len(m) != 1 || m[0] != told[0].RPC {
 		t.Errorf("the next leader tells %v, and it knows %v", told, m)
 	}
@@ -264,11 +264,11 @@ func TestRouteStranded(t *testing.T) {
 		c := reached(t)(w.Dial(t.Context()))
 		after(time.Minute, false)
 		c.Close()
-		after(core.ServedTick, false) // it is still connecting
+		after(env.ServedTick, false) // it is still connecting
 		after(leaderWait, true)
 		reached(t)(w.Dial(t.Context())).Close()
 		w.failed(bootstrap.ErrUnreachable)
-		after(core.ServedTick, true)
+		after(env.ServedTick, true)
 	})
 }
 

@@ -9,29 +9,60 @@ import (
 	"context"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/standin"
 )
 
+// Node is what Served needs of the core.
+type Node interface {
+	Member() *embed.Member
+	Leaderless() time.Duration
+	RevokeInherited(context.Context)
+	Go(func())
+}
+
+// A Runner has the node's own member, and decides between that one and an uplink.
+type Runner interface {
+	Current() (*embed.Member, <-chan struct{})
+	Ready() <-chan struct{}
+	Served() bool
+	Lend(*clientslot.Uplink, standin.Cause)
+}
+
+// A Socket is etcd.sock, while no member has it.
+type Socket interface {
+	Open()
+	Yield()
+	Free()
+}
+
 // Served is the part of a node that lets the members of other nodes serve it, and that lets its own
 // member serve other nodes.
 type Served struct {
-	*core.Core
+	*env.Env
+	Node
+	Runner    Runner
+	Socket    Socket
+	Slot      *clientslot.Slot
+	SawVoters *atomic.Bool // set once other nodes serve this one, and it has seen all voters running
+
 	route *route // of the node's present start
 }
 
 // Connect returns the route of a node that starts, or restarts. Call it before Run.
-func (n *Served) Connect(asker *bootstrap.Asker) core.Route {
+func (n *Served) Connect(asker *bootstrap.Asker) env.Route {
 	handshakes := newBudget(asker)
 	w := &route{self: n.ID(), asker: handshakes, list: n.KnownMembers, log: n.Log}
 	n.route = w
-	return core.Route{Ask: handshakes.askAlways, NextLeader: w.nextLeader, Facts: w.served}
+	return env.Route{Ask: handshakes.askAlways, NextLeader: w.nextLeader, Facts: w.served}
 }
 
 const (
@@ -62,7 +93,7 @@ func (n *Served) Run(ctx context.Context) {
 		n.Log.Warn(text)
 		n.Events.Add(events.Event{Type: "other_data", Text: text})
 	})()
-	t := time.NewTicker(core.ServedTick)
+	t := time.NewTicker(env.ServedTick)
 	defer t.Stop()
 	var up *clientslot.Uplink
 	var waits time.Time // since when this node has waited to be admitted
@@ -81,7 +112,7 @@ func (n *Served) Run(ctx context.Context) {
 			(n.Config().Client || w.there(ctx, d.List)) { // a client cannot be a voter that has lost its disk
 			n.SawVoters.Store(true)
 		}
-		w.bind(m != nil && core.Closed(ready))
+		w.bind(m != nil && wait.Closed(ready))
 		next := up
 		var due <-chan time.Time // the member may turn out slow before the next tick
 		switch {
@@ -92,13 +123,13 @@ func (n *Served) Run(ctx context.Context) {
 			} else if d.State.Left {
 				next = nil
 			}
-		case !core.Closed(ready):
+		case !wait.Closed(ready):
 		case up == nil:
 			signs := in.signs(m, n.Leaderless())
 			if next = in.try(ctx, m, signs); signs.Due() > 0 {
 				due = time.After(signs.Due())
 			}
-		case in.Cause() == standin.None && !core.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
+		case in.Cause() == standin.None && !wait.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
 		case in.Cause() == standin.None || in.returns(ctx, m, in.signs(m, n.Leaderless()), up):
 			next = nil
 		}
@@ -115,9 +146,9 @@ func (n *Served) Run(ctx context.Context) {
 			n.Cluster().Driver.Hurry() // the member list may be stale, and the next round may be ten seconds away
 		}
 		if up != nil && m == nil {
-			n.Runner.Socket.Open()
+			n.Socket.Open()
 		}
-		if core.Closed(ready) {
+		if wait.Closed(ready) {
 			ready = nil
 		}
 		select {
@@ -129,7 +160,7 @@ func (n *Served) Run(ctx context.Context) {
 		case <-t.C:
 		}
 	}
-	n.Runner.Socket.Yield()
+	n.Socket.Yield()
 	if up != nil {
 		n.Runner.Lend(nil, standin.None) // do this first, so that no watch is resumed on the closed uplink
 		up.Close()
@@ -147,8 +178,8 @@ func (n *Served) serveBy(ctx context.Context, old, next *clientslot.Uplink, caus
 		n.Go(func() { n.RevokeInherited(ctx) })
 	case old != nil && next == nil:
 		if m := n.Member(); m == nil {
-			n.Runner.Socket.Yield()
-			n.Runner.Socket.Free()
+			n.Socket.Yield()
+			n.Socket.Free()
 		}
 		n.Go(func() {
 			wait.Sleep(ctx, partingFor) // give running calls time to finish

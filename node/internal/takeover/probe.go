@@ -13,7 +13,6 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/node/internal/address"
-	"github.com/quorate/quorate/node/internal/core"
 )
 
 // A node that hangs, or whose certificate has expired, does not answer the cluster RPC but may
@@ -44,7 +43,7 @@ func portsOfSilent(d bootstrap.DriverStatus) (all []lostPorts) {
 }
 
 // listening returns the IDs of the nodes that keep a connection to one of their ports open.
-func listening(ctx context.Context, n *core.Core, nodes []lostPorts) (ids []string) {
+func listening(ctx context.Context, n node, nodes []lostPorts) (ids []string) {
 	if n.Hook.Gate.IsShut() {
 		return nil
 	}

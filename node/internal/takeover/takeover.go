@@ -13,12 +13,27 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/core"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/replace"
 )
+
+// Node is what a take-over needs of the core.
+type Node interface {
+	Member() *embed.Member
+	CaughtUp(*embed.Member) bool
+	Change(context.Context, env.Change) error
+	State() bootstrap.State
+	AwaitService()
+}
+
+type node struct {
+	*env.Env
+	Node
+}
 
 // Report has the fields of node.TakeOverReport, which documents them.
 type Report struct {
@@ -36,20 +51,21 @@ type Report struct {
 const takeOverPatience = 30 * time.Second
 
 // Run takes over, as node.Node.TakeOver describes. Without w.Lost it only says what would happen.
-func Run(ctx context.Context, n *core.Core, w rules.Word) (Report, error) {
+func Run(ctx context.Context, e *env.Env, core Node, w rules.Word) (Report, error) {
+	n := node{e, core}
 	t := &takingOver{n: n, word: w}
 	t.word.Lost = nil
 	for _, name := range w.Lost {
 		t.word.Lost = append(t.word.Lost, strings.TrimSpace(name))
 	}
 	if len(w.Lost) == 0 {
-		if err := n.Change(ctx, core.Change{DryRun: true, Check: func() error { return t.check(ctx) }}); err != nil {
+		if err := n.Change(ctx, env.Change{DryRun: true, Check: func() error { return t.check(ctx) }}); err != nil {
 			return Report{}, err
 		}
 		return t.preview(), nil
 	}
 	for began := time.Now(); ; {
-		err := n.Change(ctx, core.Change{Why: "it goes on without " + strings.Join(t.word.Lost, ", "), Check: func() error { return t.check(ctx) }, EndHolds: true, Apply: t.change})
+		err := n.Change(ctx, env.Change{Why: "it goes on without " + strings.Join(t.word.Lost, ", "), Check: func() error { return t.check(ctx) }, EndHolds: true, Apply: t.change})
 		if n.ID() == t.id && n.Err() == nil { // a new ID in the state file means success, even after an error
 			break
 		}
@@ -69,7 +85,7 @@ func Run(ctx context.Context, n *core.Core, w rules.Word) (Report, error) {
 
 // takingOver is one call of Run.
 type takingOver struct {
-	n       *core.Core
+	n       node
 	word    rules.Word
 	verdict rules.Verdict
 	silent  []lostPorts // the lost nodes' ports on which nothing listened during check
@@ -89,7 +105,7 @@ func (t *takingOver) check(ctx context.Context) error {
 	case c == nil:
 		return refused("take-over-needless", "there is no need to go on alone", "this machine works alone already", "nothing")
 	case n.Config().Client:
-		return core.IsClient("it has no data to go on with")
+		return env.IsClient("it has no data to go on with")
 	}
 	m := n.Member()
 	t.heard = n.CaughtUp(m)
@@ -98,7 +114,7 @@ func (t *takingOver) check(ctx context.Context) error {
 	ports := portsOfSilent(c.Driver.Status())
 	open := make(chan []string, 1)
 	go func() { open <- listening(ctx, n, ports) }()
-	n.AskOthers(ctx, asked, core.StopTimeout)
+	n.AskOthers(ctx, asked, env.StopTimeout)
 	t.word.Open = <-open
 	d := c.Driver.Status()
 	if ctx.Err() != nil {
@@ -108,7 +124,7 @@ func (t *takingOver) check(ctx context.Context) error {
 		return refused("take-over-unchecked", "this machine cannot go on alone now", "it could not check whether the others answer", "fix this machine's problems first: peer status")
 	}
 	if t.verdict = d.MayTakeOver(t.word); t.verdict.Refusal != nil {
-		return &problem.Error{Problem: t.verdict.Refusal.Problem(), Err: core.ErrMembers}
+		return &problem.Error{Problem: t.verdict.Refusal.Problem(), Err: env.ErrMembers}
 	}
 	t.silent = slices.DeleteFunc(ports, func(p lostPorts) bool {
 		return slices.Contains(t.word.Open, p.node.ID) || !slices.ContainsFunc(t.verdict.Lost, func(l rules.LostNode) bool { return l.ID == p.node.ID })
@@ -137,7 +153,7 @@ func (t *takingOver) change(ctx context.Context) error {
 	if (was.Yields != nil) != (t.verdict.Overruled != nil) || !was.Member {
 		return refused("take-over-unchecked", "this machine cannot go on alone now", "another machine has just come back", "look again: peer status")
 	}
-	data, err := core.LookAt(n.Dir)
+	data, err := env.LookAt(n.Dir)
 	if err != nil {
 		return err
 	}
@@ -154,7 +170,7 @@ func (t *takingOver) change(ctx context.Context) error {
 		}
 		if back := listening(ctx, n, t.silent); back != nil {
 			at := slices.IndexFunc(t.silent, func(p lostPorts) bool { return p.node.ID == back[0] })
-			return &problem.Error{Problem: rules.Reason{Code: "take-over-answers", Nodes: []rules.NodeRef{t.silent[at].node}}.Problem(), Err: core.ErrMembers}
+			return &problem.Error{Problem: rules.Reason{Code: "take-over-answers", Nodes: []rules.NodeRef{t.silent[at].node}}.Problem(), Err: env.ErrMembers}
 		}
 	}
 	now := rules.TakenOver(was, bootstrap.NewState().ID, data.End, t.verdict.Overruled)
@@ -164,5 +180,5 @@ func (t *takingOver) change(ctx context.Context) error {
 }
 
 func refused(code, what, why, do string) error {
-	return problem.Refuse(core.ErrMembers, code, what, why, do)
+	return problem.Refuse(env.ErrMembers, code, what, why, do)
 }

@@ -1,4 +1,4 @@
-package core
+package env
 
 import (
 	"errors"
@@ -8,16 +8,12 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// withAdvice adds to an error the command that recovers the node's data: from a snapshot for a
+// WithAdvice adds to an error the command that recovers the node's data: from a snapshot for a
 // single node, from the other nodes in a cluster. Package embed knows about neither way to recover.
-func (n *Core) withAdvice(err error) error { return WithAdvice(*n.Config(), n.Dir, err) }
-
-// WithAdvice is the same for a node that does not run.
 func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 	var e *problem.Error
 	if !errors.As(err, &e) {
@@ -44,18 +40,6 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 	return &problem.Error{Problem: p, Err: err}
 }
 
-// withRoom adds advice on freeing space in dir, if err says that the disk is full. The package that
-// writes the certificates knows nothing about disks.
-func withRoom(dir string, err error) error {
-	var e *problem.Error
-	if !disk.IsFull(err) || !errors.As(err, &e) {
-		return err
-	}
-	p := e.Problem
-	p.Do = disk.Room(dir, err)
-	return &problem.Error{Problem: p, Err: err}
-}
-
 // recovery returns the command that recovers this node's data.
 func recovery(cfg Config, dir datadir.Dir) string {
 	if hasOthers(cfg, dir) {
@@ -72,7 +56,7 @@ func anew(cfg Config, dir datadir.Dir) string {
 	case dir.MemberEmpty():
 		return recoveryOfOne(dir)
 	}
-	return "run " + resetCommand(dir) + "; bring its data back under the name that this prints: " + withLog("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
+	return "run " + ResetCommand(dir) + "; bring its data back under the name that this prints: " + withLog("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
 }
 
 // hasOthers reports whether other nodes may have this node's data.
@@ -84,10 +68,11 @@ func hasOthers(cfg Config, dir datadir.Dir) bool {
 
 // AdviceInCluster returns the advice for a node of a cluster, where other nodes have the data.
 func AdviceInCluster(dir datadir.Dir) string {
-	return resetCommand(dir) + " and start it again: " + problem.AsNew
+	return ResetCommand(dir) + " and start it again: " + problem.AsNew
 }
 
-func resetCommand(dir datadir.Dir) string {
+// ResetCommand returns the command that makes the node of dir a new one.
+func ResetCommand(dir datadir.Dir) string {
 	return withLog("peer reset --data-dir "+problem.Word(dir.Path), dir)
 }
 
@@ -107,5 +92,5 @@ func recoveryOfOne(dir datadir.Dir) string {
 			return fmt.Sprintf("restore the newest snapshot: peer snapshot restore %s --data-dir %s", f.Name(), problem.Word(dir.Path))
 		}
 	}
-	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; to begin with nothing: %s", problem.Word(dir.Path), resetCommand(dir))
+	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; to begin with nothing: %s", problem.Word(dir.Path), ResetCommand(dir))
 }

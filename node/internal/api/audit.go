@@ -1,11 +1,11 @@
-package core
+package api
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"os/user"
@@ -14,39 +14,54 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/process"
 	"github.com/quorate/quorate/kinds"
-	"github.com/quorate/quorate/node/internal/datadir"
-	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// openJournal comes after the directory has proven to be this node's: Start writes nothing into a
-// directory that it refuses.
-func (n *Core) openJournal() {
-	if n.Temporary {
-		return
+// An Audit names who has sent a request, and records who has changed what.
+type Audit struct {
+	Events  *events.Log
+	Machine string // the node's name
+}
+
+type callerKey struct{}
+
+// withCaller notes which process has opened the connection.
+func withCaller(ctx context.Context, c net.Conn) context.Context {
+	if u, ok := listen.Unwrap(c).(*net.UnixConn); ok {
+		return context.WithValue(OnSocket(ctx, u), callerKey{}, processOf(u))
 	}
-	boot := procText("sys/kernel/random/boot_id")
-	_, alive := n.Dir.LastWrite()
-	n.Journal = events.OpenJournal(n.Events, events.JournalConfig{Files: n.Dir.Journal(), KeepFree: diagnosis.MinFreeBytes, Machine: n.cfg.Name,
-		Boot: cmp.Or(boot[:min(len(boot), 8)], events.UnknownBoot), Alive: alive, Logger: n.Log})
+	return ctx
 }
 
-// procText returns a file below /proc, or "" on a system that lacks it.
-func procText(name string) string {
-	text, _ := os.ReadFile("/proc/" + name)
-	return strings.TrimSpace(string(text))
+// Caller returns the lock owner's name for the process that sent a request, such as box1:4711. For
+// a process in another PID namespace, the name has no PID.
+func (a Audit) Caller(r *http.Request) string {
+	if p, _ := r.Context().Value(callerKey{}).(peerProcess); p.pid > 0 {
+		return a.Machine + ":" + strconv.Itoa(p.pid)
+	}
+	return a.Machine
 }
 
-// A process is the other end of a Unix socket, as the kernel names it.
-type process struct {
+// RemoteCaller names a caller of a mounted handler by its address: 10.0.0.7:51234.
+func (a Audit) RemoteCaller(r *http.Request) string {
+	if _, _, err := net.SplitHostPort(r.RemoteAddr); err != nil { // the caller uses a Unix socket, or middleware has changed RemoteAddr
+		return cmp.Or(strings.TrimPrefix(r.RemoteAddr, "@"), a.Machine)
+	}
+	return r.RemoteAddr
+}
+
+// A peerProcess is the other end of a Unix socket, as the kernel names it.
+type peerProcess struct {
 	pid int    // 0 if it is not known, as in another PID namespace
 	uid string // empty if it is not known
 }
 
 // String names the process and its user. Behind sudo or su, it also names the user who has logged in.
-func (p process) String() string {
+func (p peerProcess) String() string {
 	name := func(uid string) string {
 		if u, err := user.LookupId(uid); err == nil {
 			return u.Username
@@ -61,18 +76,18 @@ func (p process) String() string {
 		return who
 	}
 	const nobody = "4294967295"
-	if login := procText(fmt.Sprint(p.pid, "/loginuid")); login != "" && login != nobody && login != p.uid {
+	if login := process.Text(fmt.Sprint(p.pid, "/loginuid")); login != "" && login != nobody && login != p.uid {
 		who = name(login) + " as " + who
 	}
-	return fmt.Sprintf("%s (%s)", who, strings.TrimSpace(fmt.Sprint("process ", p.pid, " ", procText(fmt.Sprint(p.pid, "/comm")))))
+	return fmt.Sprintf("%s (%s)", who, strings.TrimSpace(fmt.Sprint("process ", p.pid, " ", process.Text(fmt.Sprint(p.pid, "/comm")))))
 }
 
 // Who names the process that has sent the request with that context. Without a request, that is this process.
 func Who(ctx context.Context) string {
-	if p, ok := ctx.Value(callerKey{}).(process); ok {
+	if p, ok := ctx.Value(callerKey{}).(peerProcess); ok {
 		return p.String()
 	}
-	return process{os.Getpid(), strconv.Itoa(os.Geteuid())}.String()
+	return peerProcess{os.Getpid(), strconv.Itoa(os.Geteuid())}.String()
 }
 
 // Changed returns the event of a change that a person has asked for. command has the words of peer's command
@@ -90,46 +105,30 @@ func Changed(by, command, name string, err error) events.Event {
 
 // Changing is called before such a change, while the caller's process surely lives. The function that it
 // returns records the change with its result, and returns that result.
-func (n *Core) Changing(ctx context.Context, command, name string) func(error) error {
+func (a Audit) Changing(ctx context.Context, command, name string) func(error) error {
 	by := Who(ctx)
 	return func(err error) error {
-		n.Events.Add(Changed(by, command, name, err))
+		a.Events.Add(Changed(by, command, name, err))
 		return err
 	}
 }
 
-// ChangedStopped records a change that this process has made to the directory of a stopped node.
-func ChangedStopped(dir datadir.Dir, command, name string) {
-	if !dir.HasJournal() {
-		return
-	}
-	lock, err := dir.Lock()
-	if err != nil {
-		return // a node has started meanwhile, and the journal is that node's now
-	}
-	defer lock.Unlock()
-	log := events.NewLog()
-	cfg := events.JournalConfig{Files: dir.Journal(), KeepFree: diagnosis.MinFreeBytes, Logger: slog.New(slog.DiscardHandler)}
-	defer events.OpenJournal(log, cfg).Close()
-	log.Add(Changed(Who(context.Background()), command, name, nil))
-}
-
 // Recorded records who has changed a recipe over HTTP. app names the application, if the routes are one's.
-func (n *Core) Recorded(app string, next http.Handler) http.Handler {
+func (a Audit) Recorded(app string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := "/" + strings.TrimPrefix(r.URL.EscapedPath(), "/")
 		if !isChange(r.Method, path) {
 			next.ServeHTTP(w, r)
 			return
 		}
-		by := n.RemoteCaller(r)
-		if p, ok := r.Context().Value(callerKey{}).(process); ok {
+		by := a.RemoteCaller(r)
+		if p, ok := r.Context().Value(callerKey{}).(peerProcess); ok {
 			by = p.String()
 		}
 		answer := &statusWriter{w, http.StatusOK}
 		next.ServeHTTP(answer, r)
 		if answer.status < http.StatusMultipleChoices {
-			n.Events.Add(Changed(by, r.Method+" "+itemID.ReplaceAllString(path, "$1/ID"), app, nil))
+			a.Events.Add(Changed(by, r.Method+" "+itemID.ReplaceAllString(path, "$1/ID"), app, nil))
 		}
 	})
 }

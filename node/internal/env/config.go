@@ -1,4 +1,4 @@
-package core
+package env
 
 import (
 	"cmp"
@@ -52,6 +52,13 @@ type Config struct {
 	AllowUntestedEtcd bool
 }
 
+// FilesConfig has the fields of node.FilesConfig, which documents them.
+type FilesConfig struct {
+	Dir   string
+	Space int64
+	Rate  int64
+}
+
 // Timing has the fields of node.Timing, which documents them.
 type Timing struct {
 	Tick, Election time.Duration
@@ -86,10 +93,10 @@ func (c *Config) ControlSocket() string {
 }
 
 // ClusterName is the name from which keys are derived. A single node has one too.
-func (c *Config) ClusterName() string { return cmp.Or(c.Cluster, singleCluster) }
+func (c *Config) ClusterName() string { return cmp.Or(c.Cluster, SingleCluster) }
 
-// singleCluster is the cluster name of a single node.
-const singleCluster = "single"
+// SingleCluster is the cluster name of a single node.
+const SingleCluster = "single"
 
 // JoinList reads Join. "*" stands for what Discover finds.
 func (c *Config) JoinList() (bootstrap.JoinList, error) {
@@ -111,8 +118,8 @@ func (c *Config) Is(list bootstrap.JoinList, port int) string {
 	return list.Is(port, c.Name, host)
 }
 
-// namedPorts returns the gossip port of each expected machine whose address is not in the list.
-func (c *Config) namedPorts(list bootstrap.JoinList, own int) []uint16 {
+// NamedPorts returns the gossip port of each expected machine whose address is not in the list.
+func (c *Config) NamedPorts(list bootstrap.JoinList, own int) []uint16 {
 	if list.Machines() == 0 {
 		return slices.Repeat([]uint16{uint16(own)}, c.Voters)
 	}
@@ -123,36 +130,33 @@ func (c *Config) namedPorts(list bootstrap.JoinList, own int) []uint16 {
 	return ports
 }
 
-// A Setup holds the values that a Change may replace while other goroutines read them. A Setup never
-// changes once it is published.
-type Setup struct {
-	Config   Config         // as the program gave it, with what paired.json adds
-	Paired   bool           // Config comes from paired.json
-	File     datadir.Paired // the content of paired.json; zero unless the node is paired
-	Cluster  *Cluster       // nil for a single node, and early in Start
-	id       string         // the node ID
-	replaced chan struct{}  // closed when the next Setup is published
+const pairedVoters = 3 // with one or two machines there is one voter; with three, all vote
+
+// whenPaired returns the configuration of a node with that file. cfg has no Join.
+//
+// The addresses go to Discover and not to Join. Any of them may belong to another machine by now,
+// so none may count as an entry of Join. That is safe: with StartAlone no node forms a cluster.
+func whenPaired(cfg Config, p datadir.Paired) Config {
+	if cfg.Timing == DefaultTiming(false) { // that is too fast for a network
+		cfg.Timing = DefaultTiming(true)
+	}
+	cfg.Cluster, cfg.Secret = p.Cluster, func() (pki.Secret, error) { return pki.ParseSecret(p.Secret) }
+	if p.Trust != "" {
+		cfg.AlsoTrust = func() (pki.Secret, error) { return pki.ParseSecret(p.Trust) }
+	}
+	cfg.StartAlone, cfg.Voters = true, pairedVoters
+	cfg.Join, cfg.Discover = []string{rules.OpenList}, func(context.Context) ([]string, error) { return p.Join, nil }
+	return cfg
 }
 
-// Setup returns the values in force.
-func (n *Core) Setup() *Setup { return n.now.Load() }
-
-// publish replaces the Setup by a changed copy. The caller must hold the turn.
-func (n *Core) publish(change func(*Setup)) {
-	next := *n.Setup()
-	change(&next)
-	next.replaced = make(chan struct{})
-	close(n.now.Swap(&next).replaced)
+// WithPairing returns cfg as Start would use it on its data directory. p is nil unless the node is
+// paired. WithPairing writes nothing.
+func WithPairing(cfg Config) (_ Config, p *datadir.Paired, err error) {
+	if len(cfg.Join) > 0 || cfg.DataDir == "" {
+		return cfg, nil, nil
+	}
+	if p, err = cfg.Dir().ReadPaired(); p == nil {
+		return cfg, nil, err
+	}
+	return whenPaired(cfg, *p), p, nil
 }
-
-// Config returns the configuration in force. Pairing changes Join, Discover, Cluster, Secret, AlsoTrust,
-// StartAlone, Voters, Timing and the ports.
-func (n *Core) Config() *Config { return &n.Setup().Config }
-
-// ID returns the node ID. It changes when the node gives up its data to join another cluster.
-func (n *Core) ID() string { return n.Setup().id }
-
-// Cluster returns nil for a single node. Outside the state loop a restart may change the result at any
-// time, so call it once and keep the result. The methods of a stopped cluster's parts can still be
-// called, and return their last state.
-func (n *Core) Cluster() *Cluster { return n.Setup().Cluster }

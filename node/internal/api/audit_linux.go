@@ -1,4 +1,4 @@
-package core
+package api
 
 import (
 	"net"
@@ -8,14 +8,14 @@ import (
 )
 
 // processOf returns the process that has opened the connection.
-func processOf(c *net.UnixConn) (p process) {
+func processOf(c *net.UnixConn) (p peerProcess) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return p
 	}
 	raw.Control(func(fd uintptr) {
 		if cred, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
-			p = process{int(cred.Pid), strconv.FormatUint(uint64(cred.Uid), 10)}
+			p = peerProcess{int(cred.Pid), strconv.FormatUint(uint64(cred.Uid), 10)}
 		}
 	})
 	return p

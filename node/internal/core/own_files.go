@@ -8,13 +8,16 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/sockets"
 )
 
@@ -22,10 +25,21 @@ import (
 // processes, and its next start, expect them.
 const filesPeriod = time.Second
 
-// watchFiles detects when somebody removes the files of the running node. It opens removed sockets
+// ownFiles are the files that a running node must keep: the lock of its directory, its sockets and its data.
+type ownFiles struct {
+	*env.Env
+	member func() *embed.Member
+	lock   *dirlock.Dir
+	socket *listen.Socket // the control socket
+
+	problems atomic.Pointer[[]problem.Problem] // the last result of watch
+	guarded  bool                              // a guard was seen; owned by watch
+}
+
+// watch detects when somebody removes the files of the running node. It opens removed sockets
 // again, and reports removed data as a problem. It runs on its own goroutine, since a hung disk
 // would block it.
-func (n *Core) watchFiles(ctx context.Context) {
+func (n *ownFiles) watch(ctx context.Context) {
 	for wait.Sleep(ctx, filesPeriod) {
 		var ps []problem.Problem
 		for _, p := range []*problem.Problem{n.keepSockets(), n.lookForData(), n.lookForGuard()} {
@@ -33,12 +47,12 @@ func (n *Core) watchFiles(ctx context.Context) {
 				ps = append(ps, *p)
 			}
 		}
-		n.missingFiles.Store(&ps)
+		n.problems.Store(&ps)
 	}
 }
 
 // keepSockets opens removed sockets again, and returns the first failure.
-func (n *Core) keepSockets() *problem.Problem {
+func (n *ownFiles) keepSockets() *problem.Problem {
 	l := n.socket
 	if !l.Found() {
 		if filepath.Dir(n.Sockets.Control) == n.Dir.Path && !exists(n.Dir.Path) {
@@ -51,7 +65,7 @@ func (n *Core) keepSockets() *problem.Problem {
 		l.Exchange(again)
 		n.NoteReopened(n.Sockets.Control)
 	}
-	m := n.Member()
+	m := n.member()
 	if m == nil {
 		return nil
 	}
@@ -66,15 +80,9 @@ func (n *Core) keepSockets() *problem.Problem {
 	return nil
 }
 
-// NoteReopened reports that a removed socket is open again.
-func (n *Core) NoteReopened(path string) {
-	n.Log.Warn("the socket was removed while this node ran, and is open again", "socket", path)
-	n.Events.Add(events.Event{Type: "socket_reopened", Name: path, Text: "the socket " + path + " was removed while this node ran, and is open again"})
-}
-
 // lookForData returns a problem if the next start would not find this node's data. Removed
 // files exist only while the member has them open.
-func (n *Core) lookForData() *problem.Problem {
+func (n *ownFiles) lookForData() *problem.Problem {
 	err := n.lock.Keep()
 	if errors.Is(err, dirlock.ErrInUse) {
 		return &problem.Problem{Code: "data-shared", What: "another process uses the data directory " + n.Dir.Path, Why: "its lock file was removed while this node ran: " + err.Error(),
@@ -82,12 +90,12 @@ func (n *Core) lookForData() *problem.Problem {
 	}
 	gone := n.Dir.Path
 	if !errors.Is(err, dirlock.ErrGone) {
-		m := n.Member()
+		m := n.member()
 		if m == nil || m.Err() != nil {
 			return nil
 		}
 		gone = m.Misplaced()
-		if now := n.Member(); gone == "" || now != m { // the directory of a stopped member may have been renamed by this node
+		if now := n.member(); gone == "" || now != m { // the directory of a stopped member may have been renamed by this node
 			return nil
 		}
 	}
@@ -114,7 +122,7 @@ func missingFile(err error) bool {
 }
 
 // lookForGuard returns a problem if this node had a guard and that guard is gone.
-func (n *Core) lookForGuard() *problem.Problem {
+func (n *ownFiles) lookForGuard() *problem.Problem {
 	now, err := n.Dir.Guarded()
 	if now {
 		n.guarded = true

@@ -1,8 +1,8 @@
 //go:build !linux
 
-package core
+package api
 
 import "net"
 
 // processOf returns the zero value, since the caller's process is not known on this system.
-func processOf(*net.UnixConn) process { return process{} }
+func processOf(*net.UnixConn) peerProcess { return peerProcess{} }

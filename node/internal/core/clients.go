@@ -1,0 +1,110 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
+	"github.com/quorate/quorate/node/internal/files"
+	"github.com/quorate/quorate/recipes"
+)
+
+// Clients are the recipes' clients of a node. Start sets the fields.
+type Clients struct {
+	Own    *recipes.Client // of this process; see Core.Started
+	leases *datadir.Leases // those of Own
+
+	// callers holds locks for other processes, which use the control socket. They keep running if this
+	// process is killed. So the node does not record these leases, and neither the next start nor a
+	// node.Guard revokes them.
+	callers *recipes.Client
+	apps    []app
+
+	env     *env.Env
+	alarmed func() bool // etcd refuses all writes
+}
+
+// releaseAll releases what this process and its callers hold. Calls of recipes then wait until Resume is
+// called.
+func (c *Clients) releaseAll(ctx context.Context) error {
+	given := make(chan error, 1)
+	go func() { given <- c.withApps(c.callers, func(r *recipes.Client) error { return r.Rest(ctx) }) }()
+	return errors.Join(c.Own.Rest(ctx), <-given)
+}
+
+// Resume lets the calls of recipes go on after ReleaseHolds.
+func (c *Clients) Resume() {
+	c.Own.Resume()
+	c.callers.Resume()
+	for _, a := range c.apps {
+		a.callers.Resume()
+	}
+}
+
+// ReleaseHolds releases what this process holds while its member can still write. Otherwise the others
+// would wait for a TTL. Calls then wait until Resume.
+func (c *Clients) ReleaseHolds(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, c.env.Config().CloseTimeout)
+	defer cancel()
+	if c.alarmed() { // etcd refuses each release
+		cancel()
+	}
+	if err := c.releaseAll(ctx); err != nil {
+		c.env.Log.Warn("what this node holds was not released, and ends when its leases expire", "err", err)
+	}
+}
+
+// An app is what the core knows of an application.
+type app struct {
+	callers *recipes.Client // holds locks for its HTTP callers
+	files   *files.Keeper
+}
+
+// AddApp makes the core treat the client and the files of an application as it treats its own: it starts
+// the files, and it releases, resumes and closes the client. Only Parts.Open may call it.
+func (c *Clients) AddApp(callers *recipes.Client, files *files.Keeper) {
+	c.apps = append(c.apps, app{callers, files})
+}
+
+// withApps calls do concurrently for the client own, unless that is nil, and for that of each application.
+func (c *Clients) withApps(own *recipes.Client, do func(*recipes.Client) error) error {
+	errs := make([]error, len(c.apps)+1)
+	var done sync.WaitGroup
+	for i, a := range c.apps {
+		done.Go(func() { errs[i+1] = do(a.callers) })
+	}
+	if own != nil {
+		errs[0] = do(own)
+	}
+	done.Wait()
+	return errors.Join(errs...)
+}
+
+// TrimTopicsEvery is the pause between two rounds of TrimTopics.
+const TrimTopicsEvery = 30 * time.Second
+
+// TrimTopics frees the space of old messages in topics that nobody publishes in, until ctx ends. The
+// raft leader does it for the cluster, and each node for its applications. Two that trim at the same
+// time do no harm.
+func (c *Clients) TrimTopics(ctx context.Context, every time.Duration, now func() diagnosis.Status) {
+	for wait.Sleep(ctx, every) {
+		status := now()
+		if !status.Quorum {
+			continue
+		}
+		var own *recipes.Client
+		if status.Leader == status.ID {
+			own = c.Own
+		}
+		round, cancel := context.WithTimeout(ctx, 10*TrimTopicsEvery)
+		if err := c.withApps(own, func(r *recipes.Client) error { return r.TrimTopics(round) }); err != nil {
+			c.env.Log.Debug("old messages of topics were not dropped", "err", err)
+		}
+		cancel()
+	}
+}

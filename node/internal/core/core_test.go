@@ -1,0 +1,86 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/node/internal/env"
+	"github.com/quorate/quorate/recipes"
+)
+
+// unstarted returns a node with a directory, in which no member has run.
+func unstarted(t *testing.T) *Core {
+	n := New(t.Context(), env.Config{Name: "a", DataDir: t.TempDir()})
+	t.Cleanup(n.Slot.Close)
+	return n
+}
+
+// A Change waits for a snapshot. It keeps nothing locked if it gives up, or if its check refuses.
+func TestChangeWaitsForTheData(t *testing.T) {
+	n := unstarted(t)
+	end, err := n.UseData(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	refusal := errors.New("refused")
+	change := env.Change{Check: func() error { return refusal }}
+	soon, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	defer cancel()
+	if err := n.Change(soon, change); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("beside a snapshot: %v", err)
+	}
+	end()
+	for range 2 {
+		if err := n.Change(t.Context(), change); err != refusal {
+			t.Errorf("after it: %v", err)
+		}
+	}
+	n.owner.Closing()
+	if err := n.Change(t.Context(), change); !errors.Is(err, recipes.ErrClosed) {
+		t.Errorf("while the node closes: %v", err)
+	}
+}
+
+// The watchdog learns of a state loop that is stuck, unless a restart has stopped it.
+func TestHealthy(t *testing.T) {
+	n := unstarted(t)
+	fresh := n.Healthy(t.Context())
+	n.monitor.ran.Add(-int64(2 * loopLimit))
+	stuck := n.Healthy(t.Context())
+	n.owner.Restarting(true)
+	if restarting := n.Healthy(t.Context()); fresh != nil || stuck == nil || restarting != nil {
+		t.Errorf("fresh: %v; stuck: %v; restarting: %v", fresh, stuck, restarting)
+	}
+}
+
+func TestRemovedDirectoryIsTold(t *testing.T) {
+	n := unstarted(t)
+	if err := n.takeDir(); err != nil {
+		t.Fatal(err)
+	}
+	defer n.own.lock.Unlock()
+	if p := n.own.lookForData(); p != nil {
+		t.Errorf("while it is there: %v", p)
+	}
+	if err := os.RemoveAll(n.Dir.Path); err != nil {
+		t.Fatal(err)
+	}
+	if p := n.own.lookForData(); p == nil || p.Code != "data-gone" {
+		t.Errorf("once it is gone: %v", p)
+	}
+}
+
+// A node keeps its ID across starts.
+func TestStateOutlastsTheNode(t *testing.T) {
+	n := unstarted(t)
+	first := n.loadState()
+	id := n.state.ID
+	n.state = bootstrap.State{}
+	if err := errors.Join(first, n.loadState()); err != nil || id == "" || n.state.ID != id {
+		t.Errorf("it was %q, and is %q: %v", id, n.state.ID, err)
+	}
+}

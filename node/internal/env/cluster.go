@@ -1,0 +1,222 @@
+package env
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+)
+
+// The leader's node bases its changes of membership on etcd's member list and on these keys.
+// VotersKey holds how many voters are wanted. Below GoneKey are the IDs of nodes that will not come
+// back. The keys below GoneKey, and PauseKey, are on leases.
+const (
+	MembersKeys = "/quorate/v1/members/"
+	VotersKey   = MembersKeys + "voters"
+	PauseKey    = MembersKeys + "pause"
+	GoneKey     = MembersKeys + "gone/"
+)
+
+// A Cluster holds the parts that only a node of a cluster has: gossip, the cluster
+// RPC, and the driver, which brings the node into the cluster.
+type Cluster struct {
+	Own     bootstrap.Founder
+	Sockets *bootstrap.Sockets
+	Asker   *bootstrap.Asker
+	Driver  Driver
+	Member  MemberDriver // the same as Driver; nil on a client
+	Gossip  *bootstrap.Gossip
+	RPC     *bootstrap.RPC
+	Route   Route // to the members of other nodes
+
+	closed bool
+}
+
+// A Driver tracks the state of the other nodes. It is a [bootstrap.Driver], or a [bootstrap.Client]
+// if Config.Client is set.
+type Driver interface {
+	Status() bootstrap.DriverStatus
+	Changed() <-chan struct{}
+	Hurry()
+	Close()
+}
+
+// A MemberDriver is the driver of a node that may have a member: a [bootstrap.Driver].
+type MemberDriver interface {
+	Driver
+	State() bootstrap.State
+	Answer() bootstrap.Answer
+	Asked(bootstrap.Caller)
+	Leave(ctx context.Context, atOnce bool) error
+	Part(context.Context) error
+	Rejoin(context.Context) error
+	GiveUp(ctx context.Context, home bootstrap.Hash) error
+}
+
+// A Route is how a node reaches the members of other nodes.
+type Route struct {
+	Ask        func(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error) // for the driver
+	NextLeader func(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool)              // for the driver
+	Facts      func() diagnosis.Served
+}
+
+// Close announces by gossip that this node stops, so the others need not detect its absence. Then it
+// closes the ports. It changes no membership. Only the core calls it.
+func (f *Cluster) Close() error {
+	if f.closed {
+		return nil
+	}
+	f.closed = true
+	var err error
+	if f.Gossip != nil {
+		err = f.Gossip.Close()
+	} else if f.Sockets != nil {
+		f.Sockets.TCP.Close()
+		f.Sockets.UDP.Close()
+	}
+	if f.RPC != nil {
+		f.RPC.Close()
+	} else if f.Sockets != nil {
+		f.Sockets.RPC.Close()
+	}
+	if f.Asker != nil {
+		f.Asker.Close()
+	}
+	return err
+}
+
+// AskOthers makes the driver ask the other nodes. It waits until the driver has asked them all at a
+// time later than the argument since. The argument most limits the wait.
+func (n *Env) AskOthers(ctx context.Context, since time.Time, most time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, most)
+	defer cancel()
+	n.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool {
+		if d.Asked.Before(since) {
+			if c := n.Cluster(); c != nil {
+				c.Driver.Hurry()
+			}
+			return false
+		}
+		return true
+	})
+}
+
+// AwaitDriver waits until the function done returns true for the driver's status. If ctx or the
+// node ends first, it returns the cause.
+func (n *Env) AwaitDriver(ctx context.Context, done func(bootstrap.DriverStatus) bool) error {
+	for {
+		s := n.Setup()
+		if s.Cluster == nil {
+			return Alone("it has no other nodes any more")
+		}
+		changed := s.Cluster.Driver.Changed()
+		if done(s.Cluster.Driver.Status()) {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-s.replaced:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-n.Life.Done():
+			return context.Cause(n.Life)
+		}
+	}
+}
+
+// MemberAt is a member with the cluster RPC address of its node.
+type MemberAt struct {
+	Node string
+	RPC  netip.AddrPort
+	Raft uint64 // its raft ID; 0 if that is not known
+}
+
+// KnownMembers returns the members of this node's cluster whose address is known.
+func (n *Env) KnownMembers() []MemberAt {
+	c := n.Cluster()
+	if c == nil {
+		return nil
+	}
+	d := c.Driver.Status()
+	at := map[string]MemberAt{}
+	for _, x := range d.Nodes {
+		if x.Founder.RPC.IsValid() {
+			at[x.ID] = MemberAt{Node: x.ID, RPC: x.Founder.RPC}
+		}
+	}
+	var l []MemberAt
+	for _, e := range d.List {
+		m, known := at[e.Node]
+		if e.RPC.IsValid() {
+			m, known = MemberAt{Node: e.Node, RPC: e.RPC}, true
+		}
+		m.Raft = uint64(e.ID)
+		if known && e.Node != d.State.ID {
+			l = append(l, m)
+		}
+	}
+	return l
+}
+
+// Running returns, by node ID, the RPC addresses of the other nodes that seem to run.
+func (n *Env) Running() map[string]string {
+	c := n.Cluster()
+	if c == nil {
+		return nil
+	}
+	addrs := map[string]string{}
+	for _, m := range n.KnownMembers() {
+		addrs[m.Node] = m.RPC.String()
+	}
+	for _, x := range c.Driver.Status().Nodes {
+		switch {
+		case x.Foreign || x.Phase == "left" || !x.Gossip && !x.RPC && (!x.GossipSince.IsZero() || addrs[x.ID] == ""): // only a member may run unheard
+			delete(addrs, x.ID)
+		case x.Founder.RPC.IsValid():
+			addrs[x.ID] = x.Founder.RPC.String()
+		}
+	}
+	return addrs
+}
+
+// OtherMemberRuns reports whether the machine of another member answers gossip or cluster RPC.
+func (n *Env) OtherMemberRuns() bool {
+	runs := n.Running()
+	return slices.ContainsFunc(n.KnownMembers(), func(m MemberAt) bool { return runs[m.Node] != "" })
+}
+
+// Entries returns the member list as the driver has it.
+func Entries(l []embed.MemberInfo) []bootstrap.ListEntry {
+	var out []bootstrap.ListEntry
+	for _, x := range l {
+		e := bootstrap.ListEntry{ID: bootstrap.RaftID(x.ID), Node: x.Name, Learner: x.Learner}
+		if len(x.PeerURLs) > 0 {
+			e.URL = x.PeerURLs[0]
+		}
+		out = append(out, e)
+	}
+	return out
+}
+
+// WantedByOthers returns the other voters' setting of Voters; 0 if their settings differ.
+func WantedByOthers(d bootstrap.DriverStatus) int {
+	want := 0
+	for _, e := range d.List {
+		at := slices.IndexFunc(d.Nodes, func(n bootstrap.NodeStatus) bool { return n.ID == e.Node })
+		switch {
+		case e.Learner || e.Node == d.State.ID:
+		case at < 0 || want != 0 && d.Nodes[at].Voters != want:
+			return 0
+		default:
+			want = d.Nodes[at].Voters
+		}
+	}
+	return want
+}
+
+// ServedTick is how often a node checks whether the members of other nodes should serve it.
+const ServedTick = 500 * time.Millisecond

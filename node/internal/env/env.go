@@ -1,0 +1,190 @@
+// Package env has what all parts of a node share: its configuration, directory, log, events and lifetime, and
+// what its driver knows of the other nodes.
+//
+// An [Env] runs nothing. A feature embeds one, and names in a small interface what else it needs of the core.
+// So its tests need no member.
+package env
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/api"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/identity"
+	"github.com/quorate/quorate/node/internal/sockets"
+	"github.com/quorate/quorate/node/internal/testhook"
+	"github.com/quorate/quorate/recipes"
+)
+
+// The sentinels that several parts of a node wrap. Package node documents them.
+var (
+	ErrConfig  = errors.New("node: configuration refused")
+	ErrMembers = errors.New("node: members not changed")
+)
+
+const (
+	// StopTimeout bounds the stop of the member. Transferring leadership and
+	// closing the listeners take milliseconds, but a stuck disk may block for ever.
+	StopTimeout = 10 * time.Second
+	// WriteWait is how long one try of a write may take.
+	WriteWait = 2 * time.Second
+	// CallersTTL is the minimum TTL of the leases that a node keeps for callers over HTTP. The node sends each
+	// holder a line of JSON every two seconds, and each line must guarantee that the hold lasts five more seconds.
+	CallersTTL = 10 * time.Second
+)
+
+// An Env belongs to one node. Its exported fields do not change once the core's Start has set them.
+type Env struct {
+	Log       *slog.Logger
+	Dir       datadir.Dir
+	Temporary bool // Close removes Dir
+	Sockets   sockets.Pair
+	Events    *events.Log
+	Audit     api.Audit
+	Identity  identity.Identity
+	Hook      *testhook.Hook  // never nil
+	Life      context.Context // is cancelled, with a cause, when Close begins or the node fails
+
+	setup      atomic.Pointer[Setup]
+	phase      atomic.Value // a diagnosis.Phase
+	restarting atomic.Bool
+
+	cancel   context.CancelCauseFunc // of Life
+	done     chan struct{}
+	doneOnce sync.Once
+	err      error // written before done closes
+}
+
+// New returns the Env of a node that is starting, and the only way to change it. ctx may carry a test's hook.
+func New(ctx context.Context, cfg Config) (*Env, Owner) {
+	n := &Env{Log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), Dir: cfg.Dir(), Temporary: cfg.DataDir == "", Events: events.NewLog(),
+		Hook: testhook.From(ctx), done: make(chan struct{})}
+	n.Audit = api.Audit{Events: n.Events, Machine: cfg.Name}
+	n.Life, n.cancel = context.WithCancelCause(context.Background())
+	n.setup.Store(&Setup{Config: cfg, replaced: make(chan struct{})})
+	n.phase.Store(diagnosis.Starting)
+	return n, Owner{n}
+}
+
+// Phase returns Starting, Running or Stopped. The status has the finer phases of a running node.
+func (n *Env) Phase() diagnosis.Phase { return n.phase.Load().(diagnosis.Phase) }
+
+// Starting reports whether Start has yet to return.
+func (n *Env) Starting() bool { return n.Phase() == diagnosis.Starting }
+
+// Restarting reports whether a Change has stopped the whole node.
+func (n *Env) Restarting() bool { return n.restarting.Load() }
+
+// Done is closed when the node has ended.
+func (n *Env) Done() <-chan struct{} { return n.done }
+
+// Err returns the failure that ended the node, or nil.
+func (n *Env) Err() error {
+	select {
+	case <-n.done:
+		return n.err
+	default:
+		return nil
+	}
+}
+
+// WhileAlive returns a context that also ends with Life, and then has its cause.
+func (n *Env) WhileAlive(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(n.Life, func() { cancel(context.Cause(n.Life)) })
+	return ctx, func() { stop(); cancel(nil) }
+}
+
+// Sleep waits for d. It returns false if ctx or Life ends first.
+func (n *Env) Sleep(ctx context.Context, d time.Duration) bool {
+	ctx, cancel := n.WhileAlive(ctx)
+	defer cancel()
+	return wait.Sleep(ctx, d)
+}
+
+// NoteReopened reports that a removed socket is open again.
+func (n *Env) NoteReopened(path string) {
+	n.Log.Warn("the socket was removed while this node ran, and is open again", "socket", path)
+	n.Events.Add(events.Event{Type: "socket_reopened", Name: path, Text: "the socket " + path + " was removed while this node ran, and is open again"})
+}
+
+// A Setup holds the values that a Change may replace while other goroutines read them. A Setup never
+// changes once it is published.
+type Setup struct {
+	Config   Config         // as the program gave it, with what paired.json adds
+	Paired   bool           // Config comes from paired.json
+	File     datadir.Paired // the content of paired.json; zero unless the node is paired
+	Cluster  *Cluster       // nil for a single node, and early in Start
+	ID       string         // the node ID
+	replaced chan struct{}  // closed when the next Setup is published
+}
+
+// Setup returns the values in force.
+func (n *Env) Setup() *Setup { return n.setup.Load() }
+
+// Config returns the configuration in force. Pairing changes Join, Discover, Cluster, Secret, AlsoTrust,
+// StartAlone, Voters, Timing and the ports.
+func (n *Env) Config() *Config { return &n.Setup().Config }
+
+// ID returns the node ID. It changes when the node gives up its data to join another cluster.
+func (n *Env) ID() string { return n.Setup().ID }
+
+// Cluster returns nil for a single node. Outside the state loop a restart may change the result at any
+// time, so call it once and keep the result. The methods of a stopped cluster's parts can still be
+// called, and return their last state.
+func (n *Env) Cluster() *Cluster { return n.Setup().Cluster }
+
+// An Owner changes an Env. The core has it, and no feature.
+type Owner struct{ n *Env }
+
+// Publish replaces the Setup by a changed copy. No two calls may overlap.
+func (o Owner) Publish(change func(*Setup)) {
+	next := *o.n.Setup()
+	change(&next)
+	next.replaced = make(chan struct{})
+	close(o.n.setup.Swap(&next).replaced)
+}
+
+// Started notes that Start is about to return.
+func (o Owner) Started() { o.n.phase.Store(diagnosis.Running) }
+
+// Restarting notes whether a Change has stopped the whole node.
+func (o Owner) Restarting(is bool) { o.n.restarting.Store(is) }
+
+// Closing cancels Life.
+func (o Owner) Closing() { o.n.cancel(recipes.ErrClosed) }
+
+// End records why the node has ended, or nil after Close. Only the first cause is kept.
+func (o Owner) End(err error) {
+	o.n.doneOnce.Do(func() {
+		o.n.err = err
+		o.n.phase.Store(diagnosis.Stopped)
+		o.n.cancel(cmp.Or(err, recipes.ErrClosed))
+		close(o.n.done)
+	})
+}
+
+// StillStarting returns the refusal of a call that came while the node was starting.
+func StillStarting(sentinel error) error {
+	return problem.Refuse(sentinel, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
+}
+
+// Alone refuses a change of the members on a single node.
+func Alone(why string) error {
+	return problem.Refuse(ErrMembers, "node-alone", "this node is alone", why, "to make it a node of a cluster, set join in its configuration")
+}
+
+// IsClient is the error for a change that a client cannot make.
+func IsClient(why string) error {
+	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why, "run the command on the machine that you mean, or drop Client from the configuration of this one")
+}

@@ -1,0 +1,89 @@
+// Package envtest makes what the tests of a feature need in place of a running node.
+package envtest
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/node/internal/env"
+)
+
+// New returns the Env of a node that has started, with a directory of its own and the ID cfg.Name.
+func New(t testing.TB, cfg env.Config) (*env.Env, env.Owner) {
+	cfg.DataDir = t.TempDir()
+	e, owner := env.New(t.Context(), cfg)
+	owner.Publish(func(s *env.Setup) { s.ID = cfg.Name })
+	owner.Started()
+	t.Cleanup(func() { owner.End(nil) })
+	return e, owner
+}
+
+// A Driver stands for the driver of a node. It shows what the test sets, and ends a round at once when it is hurried.
+type Driver struct {
+	// Calls gets the name of each request of a feature: leave, part, rejoin or give up.
+	Calls chan string
+	// Deaf says that it ends no round.
+	Deaf bool
+
+	mu      sync.Mutex
+	status  bootstrap.DriverStatus
+	changed wait.News
+}
+
+// Join gives the node a cluster whose driver shows that status.
+func Join(owner env.Owner, status bootstrap.DriverStatus) *Driver {
+	d := &Driver{Calls: make(chan string, 16), status: status}
+	owner.Publish(func(s *env.Setup) { s.Cluster = &env.Cluster{Driver: d, Member: d} })
+	return d
+}
+
+// Set changes the status.
+func (d *Driver) Set(change func(*bootstrap.DriverStatus)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	change(&d.status)
+	d.changed.Tell()
+}
+
+// The methods below implement [env.MemberDriver].
+
+func (d *Driver) Status() bootstrap.DriverStatus {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.status
+}
+
+func (d *Driver) Changed() <-chan struct{} {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.changed.Next()
+}
+
+func (d *Driver) Hurry() {
+	if !d.Deaf {
+		d.Set(func(s *bootstrap.DriverStatus) { s.Asked = time.Now() })
+	}
+}
+
+func (d *Driver) Close()                                       {}
+func (d *Driver) Asked(bootstrap.Caller)                       {}
+func (d *Driver) Answer() bootstrap.Answer                     { return bootstrap.Answer{} }
+func (d *Driver) State() bootstrap.State                       { return d.Status().State }
+func (d *Driver) Leave(context.Context, bool) error            { d.Calls <- "leave"; return nil }
+func (d *Driver) Part(context.Context) error                   { d.Calls <- "part"; return nil }
+func (d *Driver) Rejoin(context.Context) error                 { d.Calls <- "rejoin"; return nil }
+func (d *Driver) GiveUp(context.Context, bootstrap.Hash) error { d.Calls <- "give up"; return nil }
+
+// Code returns the code of the problem in err, or "".
+func Code(err error) string {
+	if p, ok := errors.AsType[*problem.Error](err); ok {
+		return p.Code
+	}
+	return ""
+}

@@ -1,0 +1,185 @@
+package members
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
+	"github.com/quorate/quorate/node/internal/env/envtest"
+)
+
+// Who may be taken out, by what this node sees of the others.
+func TestMayGo(t *testing.T) {
+	voter := func(name, rpc string) diagnosis.Member {
+		return diagnosis.Member{ID: "id-" + name, Name: name, Role: "voter", RPC: rpc, Phase: "member"}
+	}
+	self := voter("self", "")
+	self.Self = true
+	a, b, gone := voter("a", "ok"), voter("b", "ok"), voter("gone", "no answer")
+	copies, waits := diagnosis.Member{ID: "c", Role: "learner", RPC: "ok"}, diagnosis.Member{ID: "w", RPC: "ok"}
+	blocked := a
+	blocked.Phase = string(diagnosis.Blocked)
+	unasked := voter("unasked", "")
+	unasked.Gossip = "alive"
+	for name, tt := range map[string]struct {
+		members []diagnosis.Member
+		force   bool
+		refused string
+		wanted  int
+	}{
+		"with a copy":                         {[]diagnosis.Member{self, a, b, copies}, false, "", 0},
+		"with one who waits":                  {[]diagnosis.Member{self, a, b, waits}, false, "", 0},
+		"nobody in its place":                 {[]diagnosis.Member{self, a, b}, false, "no-successor", 0},
+		"nobody, and that is meant":           {[]diagnosis.Member{self, a, b}, true, "", 0},
+		"the others are no majority":          {[]diagnosis.Member{self, a, gone}, true, "no-quorum", 0},
+		"the only voter":                      {[]diagnosis.Member{self}, true, "last-voter", 0},
+		"the only voter, and a successor":     {[]diagnosis.Member{self, copies}, false, "", 0},
+		"a copy may always go":                {[]diagnosis.Member{{Self: true, Role: "learner"}, gone}, false, "", 0},
+		"who is no member may, and it is one": {[]diagnosis.Member{{Self: true}, a, b}, false, "", 0},
+		"two stay, and are meant to":          {[]diagnosis.Member{self, a, b}, false, "", 1},
+		"two stay of whom three are wanted":   {[]diagnosis.Member{self, a, b}, false, "no-successor", 3},
+	} {
+		if got := codeOf(mayLeave(diagnosis.Status{Quorum: true, Members: tt.members}, tt.wanted, tt.force)); got != tt.refused {
+			t.Errorf("%s: leave is refused for %q, want %q", name, got, tt.refused)
+		}
+	}
+	for name, tt := range map[string]struct {
+		member  diagnosis.Member
+		refused string
+	}{
+		"one that is silent": {gone, ""}, "one that only answers": {blocked, ""}, "one that runs": {a, "member-runs"}, "one that runs, and is not asked": {unasked, "member-runs"}, "this one": {self, "member-runs"},
+	} {
+		if got := codeOf(mayRemove(tt.member)); got != tt.refused {
+			t.Errorf("%s: removal is refused for %q, want %q", name, got, tt.refused)
+		}
+	}
+	twin := a
+	twin.ID = "id-a2"
+	for name, want := range map[string]string{"a": "name-twice", "id-a2": "", "b": "", "w": "no-member", "": "no-member"} {
+		if _, err := find([]diagnosis.Member{a, twin, b, waits}, name); codeOf(err) != want {
+			t.Errorf("find %q: %v, want %q", name, err, want)
+		}
+	}
+}
+
+func codeOf(err error) string {
+	var p *problem.Error
+	if errors.As(err, &p) && errors.Is(err, env.ErrMembers) {
+		return p.Code
+	}
+	return ""
+}
+
+// What stands against a wish may be over in a moment, and need not be.
+func TestPatiently(t *testing.T) {
+	t.Parallel()
+	refusal := errors.New("nobody is there yet")
+	left := 2
+	if err := patiently(t.Context(), t.Context(), func() error {
+		if left--; left >= 0 {
+			return refusal
+		}
+		return nil
+	}); err != nil {
+		t.Errorf("in the end it was permitted: %v", err)
+	}
+	soon, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := patiently(soon, t.Context(), func() error { return refusal }); !errors.Is(err, refusal) {
+		t.Errorf("it was never permitted: %v", err)
+	}
+}
+
+// Whose data a person may give up, and for which cluster.
+func TestGivenUpFor(t *testing.T) {
+	ours, theirs, third := bootstrap.Hash{1}, bootstrap.Hash{2}, bootstrap.Hash{3}
+	member := bootstrap.State{ID: "a", Home: ours, Started: true, Member: true}
+	list := func(near ...bool) (l []bootstrap.ListEntry) {
+		for i, n := range near {
+			l = append(l, bootstrap.ListEntry{ID: bootstrap.RaftID(i + 1), Node: string(rune('a' + i)), Near: n})
+		}
+		return l
+	}
+	of := func(clusters ...bootstrap.Hash) (l []bootstrap.NodeStatus) {
+		for _, h := range clusters {
+			l = append(l, bootstrap.NodeStatus{ID: h.Short(), Member: h, RPC: true})
+		}
+		return l
+	}
+	for name, tt := range map[string]struct {
+		d       bootstrap.DriverStatus
+		refused string
+		home    bootstrap.Hash
+	}{
+		"the others have it all":              {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2}, "", ours},
+		"one of two is missing":               {bootstrap.DriverStatus{State: member, List: list(true, true, false), Leader: 2}, "no-quorum", ours},
+		"of two voters each has it all":       {bootstrap.DriverStatus{State: member, List: list(true, true), Leader: 2}, "no-quorum", ours},
+		"no leader":                           {bootstrap.DriverStatus{State: member, List: list(false, true, true)}, "no-quorum", ours},
+		"removed meanwhile":                   {bootstrap.DriverStatus{State: member, List: list(true, true)[1:], Leader: 2}, "", ours},
+		"another cluster answers":             {bootstrap.DriverStatus{State: member, List: list(true), Leader: 1, Nodes: of(ours, theirs)}, "", theirs},
+		"but the own data is lost":            {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2, Nodes: of(ours, theirs), Plan: bootstrap.Blocked}, "", ours},
+		"two others answer":                   {bootstrap.DriverStatus{State: member, Nodes: of(theirs, third)}, "two-clusters", ours},
+		"no data, and its cluster is no more": {bootstrap.DriverStatus{State: bootstrap.State{ID: "a", Home: ours}, Nodes: of(theirs)}, "", theirs},
+		"no data":                             {bootstrap.DriverStatus{State: bootstrap.State{ID: "a"}}, "no-data", bootstrap.Hash{}},
+		"another disk has the ID":             {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2, Plan: bootstrap.Blocked, Problems: []problem.Problem{{Code: "disk-old"}}}, "disk-old", ours},
+	} {
+		home, err := givenUpFor(tt.d)
+		if codeOf(err) != tt.refused || home != tt.home {
+			t.Errorf("%s: %v, %v; want %q, %v", name, home.Short(), err, tt.refused, tt.home.Short())
+		}
+	}
+}
+
+// fake is a node whose member list the test sets. It notes its calls among those of the driver.
+type fake struct {
+	Node
+	members []diagnosis.Member
+	files   error
+	calls   chan string
+}
+
+func (f *fake) Status() diagnosis.Status              { return diagnosis.Status{Quorum: true, Members: f.members} }
+func (f *fake) ReleaseHolds(context.Context)          { f.calls <- "release" }
+func (f *fake) Resume()                               { f.calls <- "resume" }
+func (f *fake) Refresh(context.Context)               {}
+func (f *fake) MayLeave(diagnosis.Status, bool) error { return f.files }
+
+func (f *fake) called() (all []string) {
+	for synctest.Wait(); len(f.calls) > 0; {
+		all = append(all, <-f.calls)
+	}
+	return all
+}
+
+// A node releases its locks while its member can still write, and only if it may leave.
+func TestLeaveAndJoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, owner := envtest.New(t, env.Config{Name: "a"})
+		driver := envtest.Join(owner, bootstrap.DriverStatus{State: bootstrap.State{Started: true}})
+		f := &fake{members: []diagnosis.Member{{Self: true, Role: "voter"}}, calls: driver.Calls}
+		n := &Members{Env: e, Node: f, Holders: f, Files: f}
+		if err, calls := n.Leave(t.Context(), true), f.called(); codeOf(err) != "last-voter" || calls != nil {
+			t.Errorf("the only voter: %v, after %q", err, calls)
+		}
+		f.members, f.files = append(f.members, diagnosis.Member{Role: "learner", RPC: "ok"}), errors.New("the only copy")
+		if err, calls := n.Leave(t.Context(), true), f.called(); err != f.files || calls != nil {
+			t.Errorf("with the only copy of files: %v, after %q", err, calls)
+		}
+		f.files = nil
+		left := make(chan error, 1)
+		go func() { left <- n.Leave(t.Context(), false) }()
+		if calls := f.called(); !slices.Equal(calls, []string{"release", "leave"}) || len(left) > 0 {
+			t.Errorf("while its member runs it has called %q, and returned %d times", calls, len(left))
+		}
+		driver.Set(func(s *bootstrap.DriverStatus) { s.State = bootstrap.State{Left: true} })
+		if err := errors.Join(<-left, n.Join(t.Context())); err != nil || !slices.Equal(f.called(), []string{"rejoin", "resume"}) {
+			t.Errorf("it has not left and joined again: %v", err)
+		}
+	})
+}

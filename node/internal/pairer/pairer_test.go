@@ -1,0 +1,108 @@
+package pairer
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"testing"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
+	"github.com/quorate/quorate/node/internal/env/envtest"
+	"github.com/quorate/quorate/node/internal/pairing"
+)
+
+// fake is a node without a member. It carries out a Change, and notes it.
+type fake struct {
+	status  diagnosis.Status
+	changes []env.Change
+}
+
+func (f *fake) Status() diagnosis.Status            { return f.status }
+func (f *fake) Member() *embed.Member               { return nil }
+func (f *fake) ChangeLater(env.Change, func(error)) {}
+
+func (f *fake) Change(ctx context.Context, c env.Change) error {
+	if c.Check != nil {
+		if err := c.Check(); err != nil {
+			return err
+		}
+	}
+	f.changes = append(f.changes, c)
+	return c.Apply(ctx)
+}
+
+// paired returns a paired machine, and the other members that it sees.
+func paired(t *testing.T, role string, quorum bool, others ...string) (*Pairer, *fake) {
+	e, owner := envtest.New(t, env.Config{Name: "a", Join: []string{"*"}})
+	p := datadir.Paired{Cluster: "boxes", Secret: pki.NewSecret().Text()}
+	if err := p.Write(e.Dir); err != nil {
+		t.Fatal(err)
+	}
+	owner.Publish(func(s *env.Setup) { s.Paired, s.File = true, p })
+	envtest.Join(owner, bootstrap.DriverStatus{State: bootstrap.State{Member: role != ""}})
+	f := &fake{status: diagnosis.Status{Quorum: quorum, Members: []diagnosis.Member{{Self: true, Role: role}}}}
+	for _, name := range others {
+		f.status.Members = append(f.status.Members, diagnosis.Member{Name: name, Role: "voter"})
+	}
+	return New(e, f, nil), f
+}
+
+// A machine never takes a vote or the last copy of the data out of its cluster.
+func TestUnpair(t *testing.T) {
+	for name, tt := range map[string]struct {
+		role    string
+		quorum  bool
+		others  []string
+		refused string
+	}{
+		"a voter beside another":     {"voter", false, []string{"b"}, "pair-beside"},
+		"a copy beside its voter":    {"learner", true, []string{"b"}, "pair-beside"},
+		"a copy whose voter is lost": {"learner", false, []string{"b"}, ""},
+		"the last member":            {"voter", true, nil, "pair-last"},
+		"one that has left":          {"", false, nil, ""},
+	} {
+		n, f := paired(t, tt.role, tt.quorum, tt.others...)
+		err := n.Unpair(t.Context())
+		p, _ := n.Dir.ReadPaired()
+		if ordered := p.Unpair == datadir.UnpairAside && f.changes[0].EndHolds; envtest.Code(err) != tt.refused || ordered != (err == nil) {
+			t.Errorf("%s: %v, and the order is %q; want %q", name, err, p.Unpair, tt.refused)
+		}
+	}
+}
+
+// A grant of the own cluster changes only the secret. One of another cluster replaces the data, and ends all holds.
+func TestUseGrant(t *testing.T) {
+	at, secret := netip.MustParseAddrPort("10.0.0.2:4781"), pki.NewSecret().Text()
+	for name, tt := range map[string]struct {
+		grant   pairing.Grant
+		role    string
+		others  []string
+		refused string
+		anew    bool
+	}{
+		"a new secret":             {grant: pairing.Grant{Cluster: "boxes", Secret: secret}, role: "voter", others: []string{"b"}},
+		"another cluster":          {grant: pairing.Grant{Cluster: "other", Secret: secret}, anew: true},
+		"others depend on it":      {grant: pairing.Grant{Cluster: "other", Secret: secret}, role: "voter", others: []string{"b"}, refused: "pair-beside"},
+		"it has data":              {grant: pairing.Grant{Cluster: "other", Secret: secret}, role: "voter", refused: "pair-data"},
+		"the secret is a password": {grant: pairing.Grant{Cluster: "other", Secret: "password"}, refused: "pair-broken"},
+	} {
+		n, f := paired(t, tt.role, true, tt.others...)
+		err := n.UseGrant(t.Context(), tt.grant, at, false)
+		p, _ := n.Dir.ReadPaired()
+		if envtest.Code(err) != tt.refused || (p.Secret == secret) != (err == nil) || p.Anew != tt.anew || err == nil && f.changes[0].EndHolds != tt.anew {
+			t.Errorf("%s: %v, and the data is replaced: %t; want %q", name, err, p.Anew, tt.refused)
+		}
+	}
+}
+
+func TestConfiguredNodeIsNotPaired(t *testing.T) {
+	e, _ := envtest.New(t, env.Config{Join: []string{"10.0.0.1"}})
+	if _, err := New(e, &fake{}, nil).Invite(t.Context(), nil); envtest.Code(err) != "pair-config" || !errors.Is(err, ErrPairing) {
+		t.Errorf("got %v", err)
+	}
+}

@@ -1,0 +1,177 @@
+package rekey
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/node/internal/datadir"
+	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
+	"github.com/quorate/quorate/node/internal/env/envtest"
+	"github.com/quorate/quorate/node/internal/identity"
+)
+
+// A box is a paired machine without a member. A Change takes effect at once.
+type box struct {
+	*Changer
+	t     *testing.T
+	owner env.Owner
+	site  *site
+	off   bool
+}
+
+type site struct {
+	boxes  []*box
+	locked bool
+}
+
+func (s *site) Valid() bool                   { return s.locked }
+func (s *site) Release(context.Context) error { return nil }
+
+func address(i int) netip.AddrPort { return netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(1+i)) }
+
+// newSite pairs machines of these names, which all vote.
+func newSite(t *testing.T, names ...string) *site {
+	s, p := &site{locked: true}, datadir.Paired{Cluster: "boxes", Secret: pki.NewSecret().Text()}
+	for _, name := range names {
+		e, owner := envtest.New(t, env.Config{Name: name, Join: []string{"*"}})
+		e.Identity = identity.Identity{Dir: e.Dir.TLS(), RetiredFile: e.Dir.Retired(), Log: e.Log}
+		b := &box{t: t, owner: owner, site: s}
+		b.Changer = &Changer{Env: e, Node: b, TryLock: func(context.Context, string) (Held, error) { return s, nil },
+			Ask: func(ctx context.Context, at netip.AddrPort, q bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+				if to := s.boxes[at.Port()-1]; !to.off {
+					return to.Serve(ctx, q), nil
+				}
+				return bootstrap.SecretAnswer{}, bootstrap.ErrUnreachable
+			}}
+		b.write(p)
+		s.boxes = append(s.boxes, b)
+	}
+	return s
+}
+
+func (b *box) write(p datadir.Paired) {
+	if err := b.Change(b.t.Context(), env.Change{Check: func() error { return nil }, Apply: func(context.Context) error { return p.Write(b.Dir) }}); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+func (b *box) Ready(context.Context) error { return nil }
+
+func (b *box) ChangeLater(c env.Change, done func(error)) { done(b.Change(b.Life, c)) }
+
+func (b *box) Change(ctx context.Context, c env.Change) error {
+	if err := c.Check(); err != nil {
+		return err
+	}
+	if err := c.Apply(ctx); err != nil {
+		return err
+	}
+	cfg, p, err := env.WithPairing(env.Config{DataDir: b.Dir.Path})
+	if err != nil {
+		return err
+	}
+	b.owner.Publish(func(s *env.Setup) { s.Paired, s.File = true, *p })
+	return b.Identity.Load(identity.Cluster{Name: cfg.Cluster, Secret: cfg.Secret, AlsoTrust: cfg.AlsoTrust})
+}
+
+func (b *box) Facts() diagnosis.Facts {
+	f := diagnosis.Facts{ID: b.ID(), Name: b.ID(), Driver: &bootstrap.DriverStatus{}}
+	for i, o := range b.site.boxes {
+		f.Driver.List = append(f.Driver.List, bootstrap.ListEntry{ID: bootstrap.RaftID(1 + i), Node: o.ID()})
+		if o != b {
+			f.Driver.Nodes = append(f.Driver.Nodes, bootstrap.NodeStatus{ID: o.ID(), Name: o.ID(), RPCAddr: address(i)})
+		}
+	}
+	return f
+}
+
+// with returns the machines that have only that secret.
+func (s *site) with(fingerprint string) (names string) {
+	for _, b := range s.boxes {
+		if p := b.Setup().File; fingerprintOf(p.Secret) == fingerprint && p.Trust == "" {
+			names += b.ID()
+		}
+	}
+	return names
+}
+
+func TestRun(t *testing.T) {
+	for name, tt := range map[string]struct {
+		off, lockLost bool
+		without       []string
+		refused       string
+		changed       string
+	}{
+		"all run":              {changed: "abc"},
+		"one is off":           {off: true, refused: "secret-waits"},
+		"one is left out":      {without: []string{" c "}, changed: "ab"},
+		"a name is mistyped":   {without: []string{"d"}, refused: "secret-without"},
+		"the caller is out":    {without: []string{"a"}, refused: "secret-without"},
+		"most voters are out":  {without: []string{"b", "c"}, refused: "secret-without"},
+		"another has the lock": {lockLost: true, refused: "secret-interrupted"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite(t, "a", "b", "c")
+			s.boxes[2].off, s.locked = tt.off, !tt.lockLost
+			old := fingerprintOf(s.boxes[0].Setup().File.Secret)
+			done, err := s.boxes[0].Run(t.Context(), Options{Without: tt.without, Progress: func(Step) {}})
+			if envtest.Code(err) != tt.refused || s.with(done.Fingerprint) != tt.changed || tt.changed+s.with(old) != "abc" {
+				t.Errorf("%s: %v; %q have the new secret, and %q the old one", name, err, s.with(done.Fingerprint), s.with(old))
+			}
+		})
+	}
+}
+
+// A step counts only with the ticket of the last look, once, and only on the secrets that the look has told.
+func TestSecretStepNeedsTicket(t *testing.T) {
+	b, ctx := newSite(t, "b").boxes[0], t.Context()
+	p := b.Setup().File
+	try := func(q bootstrap.SecretRequest) error {
+		r, err := b.admit(q)
+		if err == nil {
+			err = r.Check()
+			b.endStep(err)
+		}
+		return err
+	}
+	late := bootstrap.SecretRequest{Step: "trust", Secret: pki.NewSecret().Text(), Ticket: b.Look(ctx).Ticket}
+	good := late
+	good.Ticket = b.Look(ctx).Ticket
+	if errs := []error{try(late), try(good), try(good), try(bootstrap.SecretRequest{Step: "drop"})}; errs[0] == nil || errs[1] != nil || errs[2] == nil || errs[3] == nil {
+		t.Errorf("an old ticket, the last one, the same again, and none: %v", errs)
+	}
+	for _, q := range []bootstrap.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {
+		if q.Ticket = b.Look(ctx).Ticket; try(q) == nil {
+			t.Errorf("%+v is taken", q)
+		}
+	}
+	good.Ticket = b.Look(ctx).Ticket
+	p.Trust = pki.NewSecret().Text()
+	b.write(p)
+	if try(good) == nil {
+		t.Error("a step is taken on other secrets than the caller has seen")
+	}
+}
+
+// An older build answers 404, and a machine with a secret file cannot write it. Both are refused before round 1.
+func TestSecretUnfit(t *testing.T) {
+	for want, m := range map[string]struct {
+		answer bootstrap.SecretAnswer
+		err    error
+	}{
+		"secret-old-build": {err: fmt.Errorf("%w: %s", bootstrap.ErrVersion, http.StatusText(404))},
+		"secret-in-files":  {answer: bootstrap.SecretAnswer{Ready: true}},
+		"":                 {err: bootstrap.ErrUnreachable},
+	} {
+		if err := unfit("c", m.answer, m.err); envtest.Code(err) != want {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

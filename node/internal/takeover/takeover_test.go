@@ -1,0 +1,104 @@
+package takeover
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/node/internal/env"
+	"github.com/quorate/quorate/node/internal/env/envtest"
+)
+
+// fake is a node whose member does not run. It notes whether a Change got beyond its check.
+type fake struct {
+	state   bootstrap.State
+	stopped bool
+}
+
+func (f *fake) Member() *embed.Member       { return nil }
+func (f *fake) CaughtUp(*embed.Member) bool { return false }
+func (f *fake) State() bootstrap.State      { return f.state }
+func (f *fake) AwaitService()               {}
+
+func (f *fake) Change(ctx context.Context, c env.Change) error {
+	if err := c.Check(); err != nil || c.DryRun {
+		return err
+	}
+	f.stopped = true
+	return c.Apply(ctx)
+}
+
+// A refusal stops nothing. Answers from before the call prove nothing.
+func TestRefusals(t *testing.T) {
+	for want, prepare := range map[string]func(env.Owner){
+		"take-over-needless": func(env.Owner) {},
+		"node-client": func(o env.Owner) {
+			envtest.Join(o, bootstrap.DriverStatus{})
+			o.Publish(func(s *env.Setup) { s.Config.Client = true })
+		},
+		"take-over-unchecked": func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{Asked: time.Now()}).Deaf = true },
+		"take-over-no-data":   func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{}) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			e, owner := envtest.New(t, env.Config{Name: "a"})
+			prepare(owner)
+			time.Sleep(time.Second)
+			f := &fake{}
+			if _, err := Run(t.Context(), e, f, rules.Word{Lost: []string{"b"}}); envtest.Code(err) != want || f.stopped {
+				t.Errorf("got %v, and it has stopped: %t; want %s", err, f.stopped, want)
+			}
+		})
+	}
+}
+
+// Between the check and the stop the node may have learned of another take-over.
+func TestYieldedMeanwhile(t *testing.T) {
+	e, _ := envtest.New(t, env.Config{Name: "a"})
+	over := &takingOver{n: node{e, &fake{state: bootstrap.State{Member: true, Yields: &rules.Yield{}}}}}
+	if err := over.change(t.Context()); envtest.Code(err) != "take-over-unchecked" {
+		t.Errorf("got %v", err)
+	}
+}
+
+// A process that hangs still has its ports. A forwarded port with nothing behind it is no sign of life.
+func TestListens(t *testing.T) {
+	port := func() (net.Listener, netip.AddrPort) {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { l.Close() })
+		return l, netip.MustParseAddrPort(l.Addr().String())
+	}
+	_, hangs := port()
+	l, forwarded := port()
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			c.Close()
+		}
+	}()
+	for try := 0; !listens(t.Context(), hangs) || listens(t.Context(), forwarded); try++ { // a busy machine may miss a time limit
+		if try == 10 {
+			t.Fatal("it does not tell them apart")
+		}
+	}
+}
+
+// A person confirms more if this machine has not seen the lost one since its start.
+func TestPreviewOfOldData(t *testing.T) {
+	e, _ := envtest.New(t, env.Config{Name: "a"})
+	for _, heard := range []bool{true, false} {
+		over := &takingOver{n: node{Env: e}, heard: heard, verdict: rules.Verdict{Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b", Silent: 3 * time.Hour}}}}
+		r := over.preview()
+		if strings.Contains(r.Confirm, "may be old") == heard || r.Text[0] != "b has not answered for at least 3 hours." {
+			t.Errorf("heard: %t: %+v", heard, r)
+		}
+	}
+}
