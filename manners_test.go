@@ -49,7 +49,7 @@ func TestHostManners(t *testing.T) {
 			return nil
 		}
 		// The binaries are in cmd/peer and cmd/peer/share; cmd/peer/command is linked by products.
-		// internal/helper ends and shields processes of its own, never the host's.
+		// internal/reexec ends and shields processes of its own, never the host's.
 		binary := slices.Contains([]string{filepath.Join("cmd", "peer"), filepath.Join("cmd", "peer", "share"), filepath.Join("internal", "helper")}, filepath.Dir(path))
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || binary {
 			return nil

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 var loopback = netip.MustParseAddr("127.0.0.1")
@@ -79,7 +79,7 @@ func TestBindRefuses(t *testing.T) {
 // TestBindLeavesNothing shows that a refusal at the last port closes the first.
 func TestBindLeavesNothing(t *testing.T) {
 	t.Parallel()
-	free, release, err := freeport.Block(2)
+	free, release, err := listen.ReservePorts(2)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // three begins a cluster of three machines that can change.
@@ -42,7 +42,7 @@ func TestWipedMachineComesBack(t *testing.T) {
 // The fourth machine keeps a copy and takes the place of a voter that is dead. The
 // fifth is told what to do.
 func TestSpareReplacesDeadVoter(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := three(w)
 		n4 := w.late(c, 4)
@@ -69,7 +69,7 @@ func TestSpareReplacesDeadVoter(t *testing.T) {
 
 // While work is planned no silence counts, however long.
 func TestPauseKeepsSilentVoter(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := three(w)
 		n4 := w.late(c, 4)
@@ -138,7 +138,7 @@ func TestGoneByWord(t *testing.T) {
 
 // A new machine dies on either side of each save, and comes in all the same.
 func TestCrashWhileEntering(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	for save := 1; save <= 8; save++ {
 		for _, how := range []crash{before, after} {
 			t.Run(fmt.Sprintf("save=%d,after=%v", save, how == after), func(t *testing.T) {
@@ -208,7 +208,7 @@ func TestClusterIsLost(t *testing.T) {
 
 // A leader that cannot ask most voters, while raft reaches them, holds nobody for gone.
 func TestDeafLeader(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtual(t, func(t *testing.T, w *fleet) {
 		c := three(w)
 		n4 := w.late(c, 4)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // TestDriverClustersMeet forms two clusters that cannot know of each other, and
@@ -141,7 +141,7 @@ func TestDriverDiskIsWell(t *testing.T) {
 // TestDriverUnderFaults cuts and heals links and kills nodes at random, and then
 // lets all be well: one cluster comes of it, never two.
 func TestDriverUnderFaults(t *testing.T) {
-	for seed := range extent.Of(24) {
+	for seed := range testenv.Cases(24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			virtual(t, func(t *testing.T, w *fleet) {
 				r := rand.New(rand.NewPCG(uint64(seed), 1))

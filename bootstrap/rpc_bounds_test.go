@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // TestServeRefusesLaxTLS holds that nobody can ask without a certificate.
@@ -62,7 +62,7 @@ func clientHello(t *testing.T, config *tls.Config) []byte {
 // TestServeBounds holds what a stranger can take: 32 connections from one
 // address, each for the handshake's time, a header of 8 KiB, a body of 64 KiB.
 func TestServeBounds(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	id := acme(t)
 	s := serve(t, "acme", id.server, attest(), nil)

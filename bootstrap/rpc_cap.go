@@ -29,8 +29,8 @@ var errNoPlace = errors.New("too many callers have not shown a certificate yet")
 type capListener struct {
 	net.Listener
 	gate  *Gate
-	lobby listen.Places // connections that wait for a place or have one
-	all   chan struct{} // has a value for each place that is taken
+	lobby listen.Capacity // connections that wait for a place or have one
+	all   chan struct{}   // has a value for each place that is taken
 
 	mu    sync.Mutex
 	hosts map[netip.Addr]*hostPlaces
@@ -49,7 +49,7 @@ func newCapListener(l net.Listener, gate *Gate) *capListener {
 		waiting = int(min(files.Cur/8, lobbyMost))
 	}
 	return &capListener{
-		Listener: l, gate: gate, lobby: listen.Places{Total: rpcConns + waiting, PerHost: rpcPerHost + waiting/2},
+		Listener: l, gate: gate, lobby: listen.Capacity{Total: rpcConns + waiting, PerHost: rpcPerHost + waiting/2},
 		all: make(chan struct{}, rpcConns), hosts: map[netip.Addr]*hostPlaces{},
 	}
 }

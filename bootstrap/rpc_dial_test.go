@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // tunnel passes a connection on to the address to, unless drops is true for its first message.
@@ -49,7 +49,7 @@ func tunnel(t *testing.T, to netip.AddrPort, drops func(first []byte) bool) neti
 // A handshake hangs behind a tunnel that drops large packets, and at a frozen or starved process. Only the
 // first is named.
 func TestLargePackets(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	id := acme(t)
 	s := serve(t, "acme", id.server, attest(), nil)

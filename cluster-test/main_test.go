@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/freeport"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 			os.Unsetenv(k)
 		}
 	}
-	os.Exit(parallel.Tests{M: m}.Run())
+	os.Exit(testenv.Parallel{M: m}.Run())
 }
 
 // The programs under test are tools of this module's go.mod, so etcdctl has the
@@ -229,7 +229,7 @@ func eventually(t *testing.T, cond func() (ok bool, why string)) {
 // while t runs.
 func freeBases(t *testing.T, n int) []int {
 	t.Helper()
-	first, release, err := freeport.Block(3 * n)
+	first, release, err := listen.ReservePorts(3 * n)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,13 +13,13 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // After a power cut one of three machines is back. Other processes on it read what it had, and hear
 // why the rest has to wait; once another one is back, all is as before.
 func TestSocketWithoutQuorum(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	cfgs := map[string]embed.Config{}
 	ms := startCluster(t, 3, func(c *embed.Config) {

@@ -9,12 +9,12 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // Of two followers that apply nothing, only one stops listening. The leader refuses writes for the other's sake.
 func TestOneFollowerListensOn(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	const most = 64 << 10
 	ms := startCluster(t, 3)

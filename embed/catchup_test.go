@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A member returns over a slow link while others read. Each read makes raft repeat the entries that it
 // has sent first. The member must not have to read all these copies.
 func TestCatchUpOverSlowLink(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	const missed, value = 4 << 20, 32 << 10
 	var carried atomic.Int64

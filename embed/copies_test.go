@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // goesOnWhile fails the test if a member reads and writes nothing while its file is to be rewritten
@@ -51,7 +51,7 @@ func rewrite(ctx context.Context, m *embed.Member) <-chan error {
 // etcd closes no file that somebody reads, and takes all its locks before it tries. So a rewrite
 // waits for who reads a snapshot, and all others go on. A reader that has stopped is cut off.
 func TestRewriteWhileSnapshotIsRead(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	cfg := fast(t)
 	cfg.Socket = filepath.Join(shortDir(t), "s")
@@ -92,7 +92,7 @@ func TestRewriteWhileSnapshotIsRead(t *testing.T) {
 // A member that was away for long is sent a copy, which may take minutes. The others go on
 // meanwhile, also if the file of the one that sends it is to be rewritten.
 func TestRewriteWhileMemberIsSentCopy(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	var slow *slowly
 	var late embed.Config

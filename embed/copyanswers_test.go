@@ -10,13 +10,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // What a call returned belongs to the caller: a program that writes into all of it, as
 // some do into a key to ask for the next page, changes nothing for anybody else.
 func TestAnswersAreOwn(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	ms := startCluster(t, 3)
 	c, ctx := ms[0].Client(), t.Context()
 	put := func(key string, opts ...clientv3.OpOption) {

@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // etcd's stop waits for its question to a member that is silent, so that question ends with the member.
 func TestStopEndsQuestions(t *testing.T) {
 	t.Parallel()
-	port, release, err := freeport.Block(1)
+	port, release, err := listen.ReservePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 
-	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/etcderr"
 )
 
 // The real server keeps to the table of package refusal: an error means "no effect" exactly if the
@@ -48,8 +48,8 @@ func errorsWithoutEffect(t *testing.T) {
 		write := func(want error, ops ...clientv3.Op) {
 			before := revision()
 			_, err := client.Txn(ctx).Then(append([]clientv3.Op{clientv3.OpPut("k", "v")}, ops...)...).Commit()
-			if !errors.Is(err, want) || !refusal.NoEffect(err) || revision() != before {
-				t.Errorf("%s: got %v, want %v; no effect: %t; revision %d, then %d", way, err, want, refusal.NoEffect(err), before, revision())
+			if !errors.Is(err, want) || !etcderr.NoEffect(err) || revision() != before {
+				t.Errorf("%s: got %v, want %v; no effect: %t; revision %d, then %d", way, err, want, etcderr.NoEffect(err), before, revision())
 			}
 		}
 		write(rpctypes.ErrEmptyKey, clientv3.OpPut("", "v"))
@@ -65,7 +65,7 @@ func errorsWithoutEffect(t *testing.T) {
 		alarm(pb.AlarmRequest_DEACTIVATE, pb.AlarmType_CORRUPT)
 
 		_, err := client.Grant(ctx, math.MaxInt64)
-		if left, _ := client.Leases(ctx); !errors.Is(err, rpctypes.ErrLeaseTTLTooLarge) || !refusal.Refused(err) || len(left.Leases) > 0 {
+		if left, _ := client.Leases(ctx); !errors.Is(err, rpctypes.ErrLeaseTTLTooLarge) || !etcderr.Refused(err) || len(left.Leases) > 0 {
 			t.Errorf("%s: a lease for ever ends with %v, and leaves %v", way, err, left)
 		}
 	}
@@ -94,8 +94,8 @@ func errorsAfterTheProposal(t *testing.T) {
 		close(ctx.done)
 		err := <-ended
 		resume()
-		if !slices.Contains(want, err) || refusal.NoEffect(err) || refusal.Final(err) {
-			t.Errorf("got %v, want one of %v; no effect: %t; final: %t", err, want, refusal.NoEffect(err), refusal.Final(err))
+		if !slices.Contains(want, err) || etcderr.NoEffect(err) || etcderr.Final(err) {
+			t.Errorf("got %v, want one of %v; no effect: %t; final: %t", err, want, etcderr.NoEffect(err), etcderr.Final(err))
 		}
 		if got, err := m.Client().Get(t.Context(), key); err != nil || got.Count != 1 {
 			t.Errorf("the %s write has not happened: %v", key, err)

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // everyRPC sends all that a stock client of etcd can send, with empty, huge and odd fields. What of
@@ -161,7 +161,7 @@ func quickHash(c *embed.EtcdConfig) { c.BcryptCost = 4 }
 // No request of a stock client ends the process or the member, and none leaves an entry in the log
 // of which a later start dies.
 func TestEveryRPC(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	cfg := fast(t)
 	cfg.Socket = filepath.Join(shortDir(t), "s")

@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A member that ends without handing over is followed by another long before an election
@@ -24,7 +24,7 @@ import (
 // It runs with no other test: a member in this process ends bit by bit, and on a busy machine so
 // slowly that it seems to live.
 func TestNextLeaderAtOnce(t *testing.T) {
-	extent.Long(t)                        // a lost write waits for ten seconds
+	testenv.Long(t)                       // a lost write waits for ten seconds
 	const slowElection = 20 * time.Second // which nobody waits for
 	ms := startCluster(t, 3, func(c *embed.Config) {
 		if c.Name != "m0" { // which therefore leads

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed/clientslot"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A read on the socket that waits for the member is answered by others as soon as they serve the machine.
@@ -49,7 +49,7 @@ func TestSocketReadsMove(t *testing.T) {
 
 // A watch that requires a leader is not refused by a member that is about to have its first one.
 func TestSocketWatchAwaitsFirstLeader(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	a, b := fast(t), fast(t)
 	a.Socket, b.Name = filepath.Join(shortDir(t), "s"), "b"

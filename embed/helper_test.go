@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/freeport"
-	"github.com/quorate/quorate/internal/leaktest"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 const patience = time.Minute
@@ -17,7 +17,7 @@ const patience = time.Minute
 // freeURL is a peer URL on a port that nobody else gets.
 func freeURL(t testing.TB) string {
 	t.Helper()
-	port, release, err := freeport.Block(1)
+	port, release, err := listen.ReservePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +99,7 @@ func eventually(t testing.TB, what string, ok func() bool) {
 func leaks(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() {
-		if err := leaktest.Find(); err != nil {
+		if err := testenv.FindLeaks(); err != nil {
 			t.Error(fmt.Errorf("leak: %w", err))
 		}
 	})

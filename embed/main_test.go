@@ -4,8 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/quorate/quorate/internal/leaktest"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // TestMain doubles as the processes that the table and the manners test need:
@@ -14,5 +13,5 @@ func TestMain(m *testing.M) {
 	if name := os.Getenv(childEnv); name != "" {
 		os.Exit(child(name))
 	}
-	leaktest.Main(parallel.Tests{M: m})
+	testenv.Main(testenv.Parallel{M: m})
 }

@@ -20,7 +20,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // nobody refuses what an etcd client wants removed.
@@ -50,7 +50,7 @@ func urls(t *testing.T, m *embed.Member) map[string]string {
 // A machine that lost its disk takes its own place again, at the same address, though
 // its old member is dead; and the data comes with it.
 func TestEnter(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 3, governed, forgetful)
 	l := leader(t, ms)

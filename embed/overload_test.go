@@ -19,8 +19,8 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // revokeMany ends 200 leases through c, and checks that they share the commits of m. The commits
@@ -105,7 +105,7 @@ func TestCompactionMakesFewCommits(t *testing.T) {
 // A member that is stalled takes no more of the log. It later gets a copy of the data, and its
 // leases still end together.
 func TestBacklogAndCopy(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	if raceDetector {
 		t.Skip("etcd exchanges its list of alarms without a lock when it gets a copy, and reads it as we do")
 	}
@@ -144,7 +144,7 @@ func TestBacklogAndCopy(t *testing.T) {
 
 // The leader brakes while both followers store the log and apply none of it, and not for one of them.
 func TestLeaderBrakesForMajority(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 3)
 	lead := leader(t, ms)
@@ -226,7 +226,7 @@ func TestDoorRefusesWithoutEffect(t *testing.T) {
 
 // A leader hands on to a member that is fit. One that has just handed on is not.
 func TestYield(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 3)
 	leads := func(m *embed.Member) bool { s := m.Status(); return s.Leader == s.ID }
@@ -306,7 +306,7 @@ func TestReserve(t *testing.T) {
 
 // A file that is mostly empty shrinks by itself.
 func TestFileShrinks(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtually(t, func(t *testing.T, m *embed.Member) {
 		c, ctx := m.Client(), t.Context()
 		for i := range 70 {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/disk"
 )
 
@@ -54,8 +53,8 @@ func prepare(c Config) (held locks, err error) {
 		return held, err
 	}
 	for _, d := range dirs {
-		lock, err := dirlock.Lock(d)
-		if errors.Is(err, dirlock.ErrInUse) {
+		lock, err := disk.LockDir(d)
+		if errors.Is(err, disk.ErrInUse) {
 			return held, err
 		}
 		if err != nil {

@@ -48,7 +48,7 @@ func (l *lateness) after(took time.Duration, now time.Time) *lateness {
 }
 
 func (l *lateness) slow(now time.Time) bool {
-	return l != nil && l.sum >= majority.Patience && now.Sub(l.last) < lateSpell
+	return l != nil && l.sum >= majority.Timeout && now.Sub(l.last) < lateSpell
 }
 
 // Slow reports whether the member has lately answered reads late, although its leader stayed the same.
@@ -116,7 +116,7 @@ func (p *prover) run(m *Member) {
 // read makes one linearizable read.
 func (p *prover) read(m *Member) {
 	p.record.Asked()
-	ctx, cancel := context.WithTimeout(m.life, majority.Patience)
+	ctx, cancel := context.WithTimeout(m.life, majority.Timeout)
 	defer cancel()
 	if m.Prove(ctx) == nil {
 		p.record.Proved()

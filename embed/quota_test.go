@@ -18,13 +18,13 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // What is refused for want of space is not there, also where the quota is reached
 // while it is under way.
 func TestQuotaRefuses(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Run("in process", func(t *testing.T) {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
@@ -40,7 +40,7 @@ func TestQuotaRefuses(t *testing.T) {
 		})
 	})
 	t.Run("over the socket", func(t *testing.T) {
-		for range extent.Of(5) { // on a busy machine the file may grow while no write is under way
+		for range testenv.Cases(5) { // on a busy machine the file may grow while no write is under way
 			c := fast(t)
 			c.Socket, c.QuotaBytes = shortDir(t)+"/s", smallQuota/4
 			startReady(t, c)
@@ -52,7 +52,7 @@ func TestQuotaRefuses(t *testing.T) {
 // A member whose file was full when it was cut off gets a copy of the leader's, which is
 // not, and goes by that.
 func TestQuotaAfterCopy(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	if raceDetector {
 		t.Skip("etcd exchanges its list of alarms without a lock when it gets a copy, and reads it as we do")
 	}

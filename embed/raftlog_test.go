@@ -6,12 +6,12 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // Large values do not pile up in memory, and a member that was away still gets them all.
 func TestLogInMemory(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	const most, size, writes = 1 << 20, 64 << 10, 400
 	configs := map[string]embed.Config{}

@@ -9,14 +9,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // When the network between members swallows all packets, their connections end
 // within seconds, and when it is back they have a quorum at once. Left to TCP
 // they would hang as long again as they were cut.
 func TestEndSilent(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 2)
 	ports := map[int]bool{}

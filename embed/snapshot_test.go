@@ -12,11 +12,11 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestSnapshot(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	leaks(t)
 	m := startReady(t, fast(t))
 	ctx, c := t.Context(), m.Client()

@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -24,8 +24,8 @@ func prepareSocket(path string) (unlock func(), err error) {
 	if err := checkSocketDir(path); err != nil {
 		return nil, err
 	}
-	unlock, err = dirlock.Place(path)
-	if errors.Is(err, dirlock.ErrInUse) {
+	unlock, err = disk.LockPath(path)
+	if errors.Is(err, disk.ErrInUse) {
 		return nil, socketInUse(path, "another member uses it")
 	}
 	if err != nil {

@@ -9,17 +9,17 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/quorate/quorate/internal/owndisk"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A disk can have space and no inodes. To see that the test runs itself again, where it may
 // mount such a disk.
 func TestGuardCountsInodes(t *testing.T) {
-	if !owndisk.Inside(t) {
+	if !testenv.InOwnMounts(t) {
 		return
 	}
 	dir := t.TempDir()
-	owndisk.Mount(t, dir, "size=1g,nr_inodes=1000")
+	testenv.Mount(t, dir, "size=1g,nr_inodes=1000")
 	g := newSpaceGuard(defaultMinFree, dir)
 	if g.look(); g.refusal() != nil {
 		t.Fatalf("with room: %v", g.refusal())

@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // The copy of a pair has room, and its only voter has none.
 func TestCopySparesItsVoter(t *testing.T) {
 	t.Parallel()
-	extent.Long(t)
+	testenv.Long(t)
 	ctx, c, j := t.Context(), fast(t), fast(t)
 	c.MinFreeBytes = 1 << 60
 	voter := start(t, c)
@@ -41,7 +41,7 @@ func TestCopySparesItsVoter(t *testing.T) {
 // Of three voters one may be nearly full. With two, or with one beside a stopped one, writes that add are refused.
 func TestRoomForMajority(t *testing.T) {
 	t.Parallel()
-	extent.Long(t)
+	testenv.Long(t)
 	configs := map[string]embed.Config{}
 	ctx, ms := t.Context(), startCluster(t, 3, func(c *embed.Config) { configs[c.Name] = *c })
 	roomy := leader(t, ms)

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // member is a member in a child process.
@@ -43,7 +43,7 @@ func must(err error) {
 }
 
 func config(dir string) embed.Config {
-	port, _, err := freeport.Block(1)
+	port, _, err := listen.ReservePorts(1)
 	must(err)
 	return embed.Config{
 		Name: "a", Dir: filepath.Join(dir, "d"), PeerURL: fmt.Sprint("http://127.0.0.1:", port),

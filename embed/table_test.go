@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 const (
@@ -86,7 +86,7 @@ type report struct {
 }
 
 func TestTable(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	for _, name := range required {
 		if _, ok := rows[name]; !ok {
 			t.Errorf("no row %q", name)

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // Start refuses an etcd that lacks a field on which locks depend. Any other lack shows in the status.
@@ -21,7 +21,7 @@ func TestUntestedEtcd(t *testing.T) {
 	if version.Version != etcdpatch.Tested {
 		t.Errorf("the tests run with etcd %s, but messages recommend %s", version.Version, etcdpatch.Tested)
 	}
-	port, release, err := freeport.Block(1)
+	port, release, err := listen.ReservePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}

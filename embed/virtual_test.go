@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // virtually runs f with a fresh virtual member in a bubble of its own.
@@ -34,7 +34,7 @@ func virtually(t *testing.T, f func(t *testing.T, m *embed.Member)) {
 // A key vanishes with its lease, TTL after the last renewal and at most half a
 // second later, on a hundred fresh servers.
 func TestVirtualLeases(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	began := time.Now()
 	var virtual time.Duration
 	for range 100 {
@@ -72,7 +72,7 @@ func TestVirtualLeases(t *testing.T) {
 // busy one does, for two and a half minutes: without the compactor the database would be
 // full after one.
 func TestVirtualChurnStaysUnderQuota(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	const quota = 16 << 20
 	const perSecond, size = 16, 16 << 10
 	dir := t.TempDir()

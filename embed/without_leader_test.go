@@ -11,13 +11,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // clientv3.WithRequireLeader ends calls and streams for want of a leader, in process as on
 // the socket. What does not ask for that goes on.
 func TestRequireLeader(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 2, func(c *embed.Config) { c.Socket = shortDir(t) + "/s" })
 	m := without(ms, leader(t, ms))[0]

@@ -19,7 +19,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/quorate/quorate/examples/internal/site"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // What a program was to do once, such as to add work, is not done without a majority. Who calls it
@@ -50,7 +50,7 @@ func service(t *testing.T, s *site.Site) func(*testing.T) {
 	if err := os.WriteFile(secret, []byte(s.Run(t, 0, "peer", "secret", "new")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	port, release, err := freeport.Block(9)
+	port, release, err := listen.ReservePorts(9)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,8 +10,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/examples/internal/site"
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A useCase brings a program into the middle of its work. What it returns looks at the rest,
@@ -40,10 +39,10 @@ var useCases = []useCase{
 // brief are how many use cases, the last ones, end soon: they begin right before the machine dies.
 const brief = 2
 
-func TestMain(m *testing.M) { os.Exit(parallel.Tests{M: m}.Run()) }
+func TestMain(m *testing.M) { os.Exit(testenv.Parallel{M: m}.Run()) }
 
 func TestUseCases(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	var packages []string
 	for _, u := range useCases {

@@ -47,9 +47,9 @@ func TestTableIsWhole(t *testing.T) {
 			t.Errorf("recipes.Client lists %s: add them to kinds/table.go", m.Name)
 		}
 	}
-	lines := regexp.MustCompile(`Kind\{path: "(\w+)"`).FindAllStringSubmatch(file(t, "recipes/internal/line/kind.go"), -1)
+	lines := regexp.MustCompile(`Kind\{path: "(\w+)"`).FindAllStringSubmatch(file(t, "recipes/internal/session/kind.go"), -1)
 	if len(lines) == 0 {
-		t.Error("recipes/internal/line/kind.go has no kinds any more: look for them where they are now")
+		t.Error("recipes/internal/session/kind.go has no kinds any more: look for them where they are now")
 	}
 	for _, m := range lines {
 		known := slices.ContainsFunc(kinds.All(), func(k kinds.Kind) bool { return k.Keys == m[1] })

@@ -17,7 +17,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -140,7 +140,7 @@ func TestAppAdmissionRefused(t *testing.T) {
 // Restored data is served only by a majority of the join list. The same two nodes then show that a larger
 // database counts once both have it, that they take each other's tokens, and that unlike ports are a problem.
 func TestAppsOfRestoredData(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx, cfgs, port, password := within(t, time.Minute), machines(t, 3), ports(t, 2), passwordFile(t, "p")
 	source := start(t, node.Config{})

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
@@ -61,7 +61,7 @@ func unpack(t *testing.T, archive []byte) map[string]string {
 }
 
 func TestReportHoldsNoSecret(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx, cancel := context.WithCancel(within(t, time.Minute))
 	defer cancel()

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -63,7 +63,7 @@ func (c *caller) until(event string) (l callerLine) {
 // What other programs of the machine hold is free once they have gone, and is theirs until then,
 // also while the node closes.
 func TestCallers(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	n := start(t, node.Config{Name: "box1"})
 	ctx := within(t, 20*time.Second)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/testhook"
@@ -108,7 +108,7 @@ func (b *box) pairByFile(t *testing.T, p datadir.Paired) {
 // A node that keeps its data keeps its locks. A node that gives them up loses its locks, gets a new
 // ID, and its handles lead to the other cluster.
 func TestRenew(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx := patient(t)
 	a, b := newBox(t, "a"), newBox(t, "b")

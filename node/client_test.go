@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -20,7 +20,7 @@ func clientOf(cfg node.Config) node.Config {
 // A client needs no disk and no port. It takes locks like any node, outlives the death of a member,
 // and is never given a place, though one is free.
 func TestClient(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx := within(t, 3*time.Minute)
 	cfgs := machines(t, 3)

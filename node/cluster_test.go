@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -76,7 +76,7 @@ func TestThreeNodesFormOneCluster(t *testing.T) {
 // A machine that comes back under another address is the same member: it tells
 // the cluster, and the others reach it there.
 func TestAddressChanges(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	cfgs := machines(t, 3)
 	ctx := within(t, 60*time.Second)

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -42,7 +42,7 @@ func impatient(t *testing.T) context.Context {
 // A machine whose disk was wiped is started again, and that is all: it comes back with
 // its vote and with what it had forgotten.
 func TestWipedMachineComesBack(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 3*time.Minute)
@@ -87,7 +87,7 @@ func TestWipedMachineComesBack(t *testing.T) {
 // A fourth machine keeps a copy. Its own process is served, and it votes as soon as a
 // voter is lost for good, whom a person names.
 func TestLateMachineKeepsACopy(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 3*time.Minute)
@@ -123,7 +123,7 @@ func TestLateMachineKeepsACopy(t *testing.T) {
 // A node that leaves stays out until it is told to come back, also over a restart. What
 // its process wants of the cluster waits meanwhile.
 func TestLeaveAndJoin(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any patience: nothing is free by its end
 	ctx := within(t, 3*time.Minute)
@@ -185,7 +185,7 @@ func TestLeaveAndJoin(t *testing.T) {
 // The data of a voter is lost, and its machine is not. It comes back under the same name once
 // a person says so, and not while its vote is needed.
 func TestLostDataIsGivenUp(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 3*time.Minute)

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -15,7 +15,7 @@ import (
 // the last known settings and services, like one that has the node inside: they are on this disk.
 // Defaults in the place of what people had set could do harm.
 func TestDialAfterPowerCut(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	long := node.Config{TTL: time.Minute} // a busy machine must not end the registration before the cut
 	cluster := nodetest.Cluster(t, 3, long, long, long)

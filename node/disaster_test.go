@@ -14,7 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -22,7 +22,7 @@ import (
 // The power of all machines fails, and they come back one by one. Each starts
 // from its disk without a word from anybody, and says who is missing.
 func TestWholeClusterPowerCut(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 30*time.Second)
@@ -70,7 +70,7 @@ func TestWholeClusterPowerCut(t *testing.T) {
 // Machines whose disks are empty are new nodes. Two of three never form a cluster of
 // their own: they say for whom they wait.
 func TestWipedDisks(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	id := c.Node(0).Status().Etcd.ClusterID
@@ -100,7 +100,7 @@ func TestWipedDisks(t *testing.T) {
 // which of them the cluster knows. The others go on, and so does the node once a
 // person has kept the disk that went further.
 func TestCopiedDisk(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	here, c := trio(t)
 	ctx := within(t, 30*time.Second)
@@ -181,7 +181,7 @@ func raftSays(err error) bool {
 // promised: it is noticed, and the member stopped. The node stays to say so,
 // even where raft has found out first, which kills the member.
 func TestRolledBackDisk(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	here, c := trio(t)
 	ctx := within(t, 30*time.Second)

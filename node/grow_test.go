@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -14,7 +14,7 @@ import (
 // A single node with data becomes the first of three: the others get its data, and it never
 // stops being the cluster that it was.
 func TestSingleNodeGrows(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx := within(t, 3*time.Minute)
 	dir := t.TempDir()

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/owndisk"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
@@ -79,11 +79,11 @@ func TestTake(t *testing.T) {
 // runs itself again, where it may mount disks.
 func TestTakeFromReadOnlyDisk(t *testing.T) {
 	t.Parallel()
-	if !owndisk.Inside(t) {
+	if !testenv.InOwnMounts(t) {
 		return
 	}
 	dir := t.TempDir()
-	owndisk.Mount(t, dir, "mode=0700")
+	testenv.Mount(t, dir, "mode=0700")
 	leave(t, dir, 1, "one", 1)
 	if err := unix.Mount("none", dir, "tmpfs", unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -75,7 +75,7 @@ func TestGuardOfAClosedNode(t *testing.T) {
 
 // What somebody was told to have until later is not ended early.
 func TestGuardKeepsToldDeadlines(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	here, third := trio(t)
 	third.Hold, third.Tell = []string{"told"}, true

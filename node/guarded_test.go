@@ -6,13 +6,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 // A node says that nobody looks after it any more, and says nothing if nobody ever did.
 func TestGuardGone(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	dir := filepath.Join(shortDir(t), "data")
 	n := start(t, node.Config{DataDir: dir, EtcdConfig: noFsync})

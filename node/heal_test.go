@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -21,7 +21,7 @@ const price = "AMOUNT-1000"
 
 // priced returns machines that all have a key with the price.
 func priced(t *testing.T, machines int, cfg node.Config) (*nodetest.Machines, context.Context) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c, ctx := nodetest.Cluster(t, cmp.Or(cfg.Voters, machines), cfg), within(t, time.Minute)
 	for len(c.Nodes()) < machines {

@@ -10,8 +10,8 @@ import (
 	"regexp"
 	"time"
 
-	"github.com/quorate/quorate/internal/duration"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -109,7 +109,7 @@ func (n control) routeJournal(mux api.Mux) {
 		q := r.URL.Query()
 		o := JournalOptions{All: q.Get("all_machines") == "true"}
 		if since := q.Get("since"); q.Has("since") {
-			if ago, err := duration.Parse(since); err == nil && ago >= 0 {
+			if ago, err := values.ParseDuration(since); err == nil && ago >= 0 {
 				o.Since = time.Now().Add(-ago)
 			} else if o.Since, err = time.Parse(time.RFC3339, since); err != nil {
 				web.Answer(w, http.StatusBadRequest, Problem{Code: "request", What: "since is " + problem.Word(brief(since)),

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/node"
 )
 
@@ -41,7 +41,7 @@ func machines(t *testing.T, n int) []node.Config {
 // ports is the first of n that are this test's.
 func ports(t *testing.T, n int) int {
 	t.Helper()
-	first, release, err := freeport.Block(n)
+	first, release, err := listen.ReservePorts(n)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,8 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/leaktest"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -36,7 +35,7 @@ func TestMain(m *testing.M) {
 	// ends with its time-out. It holds no socket then. etcd's connections between
 	// members are closed by their idle time-out or by the other side, seconds after
 	// the member has stopped, and are waited for.
-	leaktest.Main(parallel.Tests{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
+	testenv.Main(testenv.Parallel{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
 func child(dir string) {

@@ -10,14 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 // Two nodes of three that do not fit together start, wait, and both say what is
 // wrong and with whom. The third is off, so nothing can form.
 func TestNodesThatDoNotFit(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name   string

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -41,7 +41,7 @@ func TestRemovedSocketsComeBack(t *testing.T) {
 
 // Where the socket cannot be made again, the node says that nobody reaches it.
 func TestRemovedSocketIsTold(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	run := filepath.Join(shortDir(t), "run")
 	n := start(t, node.Config{Socket: filepath.Join(run, "peer.sock")})
@@ -66,7 +66,7 @@ func TestRemovedSocketIsTold(t *testing.T) {
 
 // A node whose data was removed or unmounted answers on, from files that end with it.
 func TestLostDataIsTold(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	for _, lost := range []string{"", "etcd", "etcd/member/wal"} {
 		t.Run("data/"+lost, func(t *testing.T) {

@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 )
 
 // All machines have other addresses after a power cut. They write again by themselves, and
 // the member list is corrected.
 func TestMovedSite(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, time.Minute)

@@ -13,7 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -325,7 +325,7 @@ func TestLogDirectorySetLater(t *testing.T) {
 // A Start whose ctx ends at any moment leaves nothing: no file, and, as the leak
 // test sees, no goroutine.
 func TestStartCutShort(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	tmp := shortDir(t)
 	t.Setenv("TMPDIR", tmp)
 	cut := 0

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/pairing"
 )
 
@@ -74,7 +74,7 @@ func sameTag(link string) string {
 }
 
 func TestPairThree(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx := patient(t)
 	all := newBoxes(t, "a", "b", "c")
@@ -145,7 +145,7 @@ func TestPairThree(t *testing.T) {
 // A machine that has missed a change of the secret gets both secrets by a code, and keeps its data.
 // When its inviter has died, it gets back what it had before.
 func TestAcceptAgainAndUnpair(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx := patient(t)
 	all := newBoxes(t, "a", "b")

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 // What Start refuses of a node that is to be one of several.
 func TestStartRefusesInACluster(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	whole := func(t *testing.T) node.Config { return machines(t, 3)[0] }
 	but := func(change func(c *node.Config)) func(*testing.T, string) node.Config {

@@ -14,7 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -36,7 +36,7 @@ func keysBelow(ctx context.Context, t *testing.T, n *node.Node, prefix string, o
 
 // A running cluster is set back beside a writer: more keys and bytes than etcd takes from a client.
 func TestRestoreInACluster(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3, node.Config{TTL: 2 * time.Minute, Timing: node.Timing{Tick: 100 * time.Millisecond, Election: 2 * time.Second}})
 	ctx := within(t, 3*time.Minute)

@@ -14,7 +14,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
-	"github.com/quorate/quorate/internal/owndisk"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -47,10 +47,10 @@ func smallSnapshot(t *testing.T, path string, size int) {
 // the test runs itself again, where it may mount disks.
 func TestRestoreRefusesDisks(t *testing.T) {
 	t.Parallel()
-	if !owndisk.Inside(t) {
+	if !testenv.InOwnMounts(t) {
 		return
 	}
-	mount := func(at, size string) { t.Helper(); owndisk.Mount(t, at, "mode=0700,size="+size) }
+	mount := func(at, size string) { t.Helper(); testenv.Mount(t, at, "mode=0700,size="+size) }
 	at := t.TempDir()
 	file := filepath.Join(at, "s.db")
 	smallSnapshot(t, file, 3<<20)

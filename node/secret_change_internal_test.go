@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/rekey"
 )
@@ -109,7 +109,7 @@ func wantChanged(t *testing.T, done SecretChanged, err error, boxes ...*box) {
 // certificate and its open connection end.
 func TestChangeSecret(t *testing.T) {
 	t.Parallel()
-	port, release, err := freeport.Block(1)
+	port, release, err := listen.ReservePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,7 +190,7 @@ func TestChangeSecret(t *testing.T) {
 // A change is interrupted in round 2. Then a machine is off, which is named. The others go on without it, to
 // a secret that it has never had. It returns, and says why it is cut off.
 func TestChangeSecretWithout(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	boxes := pairedBoxes(t, 3, func(_ int, c *Config) {
 		c.Timing = Timing{Tick: 50 * time.Millisecond, Election: time.Second}
@@ -249,7 +249,7 @@ func TestChangeSecretWithout(t *testing.T) {
 // By code, the other machine has the new secret only after a person has typed. A call that ends leaves no code
 // open, and the next call has another secret.
 func TestChangeSecretByCode(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	boxes := pairedBoxes(t, 2, nil)
 	a, b := boxes[0], boxes[1]

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -36,7 +36,7 @@ func appAdmits(ctx context.Context, port int, c node.AppCertificate) bool {
 // The three rounds with files. Raft, gossip, the cluster RPC, a client, files and an application work between nodes
 // that are a round apart. A node that misses round 2 is cut off by round 3, says so, and returns with its data.
 func TestAlsoTrust(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx := within(t, 4*time.Minute)
 	cfgs := machines(t, 3)

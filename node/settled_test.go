@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
 
 // A script exchanges one machine after another, each as soon as the last one lets it go on.
 func TestSettledLetsTheNextGo(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 3*time.Minute)
@@ -36,7 +36,7 @@ func TestSettledLetsTheNextGo(t *testing.T) {
 // A spare has its place once all voters are there. From then on it is settled, whoever fails; so are
 // the voters. If it is started again, its machine may be new, and it looks again.
 func TestSettledSpare(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 3*time.Minute)
@@ -72,7 +72,7 @@ func TestSettledSpare(t *testing.T) {
 
 // Machines that come back after a power cut serve, though one of them does not return.
 func TestSettledAfterAPowerCut(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 2*time.Minute)

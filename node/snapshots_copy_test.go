@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -75,7 +75,7 @@ func hasProblem(n *node.Node, code string) bool {
 
 func TestCopyFails(t *testing.T) {
 	t.Parallel()
-	extent.Long(t)
+	testenv.Long(t)
 	var v vault
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: v.from("box")})
 	v.gets(t, n)
@@ -90,7 +90,7 @@ func TestCopyFails(t *testing.T) {
 // Only n2 and n3 have a way to copy. The role passes from one that fails, and from one that stops.
 func TestOneMachineCopies(t *testing.T) {
 	t.Parallel()
-	extent.Long(t)
+	testenv.Long(t)
 	var v vault
 	nodes := map[string]*node.Node{}
 	for i, cfg := range machines(t, 3) {
@@ -130,7 +130,7 @@ func TestOneMachineCopies(t *testing.T) {
 // The advice for a failed copy is to save a snapshot. That has the same name if nothing was written.
 func TestSaveCopiesAgain(t *testing.T) {
 	t.Parallel()
-	extent.Long(t)
+	testenv.Long(t)
 	var v vault
 	v.fail("box", func(context.Context) error { return errors.New("no route to the vault") })
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, CopySnapshot: v.from("box")})
@@ -149,7 +149,7 @@ func TestSaveCopiesAgain(t *testing.T) {
 // An empty mount point is on the disk of the data.
 func TestCopiesOnOwnDisk(t *testing.T) {
 	t.Parallel()
-	extent.Long(t)
+	testenv.Long(t)
 	vault := shortDir(t)
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Snapshots: node.Snapshots{Every: time.Millisecond}, CopySnapshot: node.CopyInto(vault, 1)})
 	last := ""
@@ -170,7 +170,7 @@ func TestCopiesOnOwnDisk(t *testing.T) {
 // The copier's calls hang, so it neither fails nor stops. Another takes the role, and then the cluster rests.
 func TestIdleCopierIsReplaced(t *testing.T) {
 	t.Parallel()
-	extent.Long(t)
+	testenv.Long(t)
 	var v vault
 	var nodes []*node.Node
 	for _, cfg := range machines(t, 3) {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -110,7 +110,7 @@ func TestSnapshotToSlowReader(t *testing.T) {
 
 // What has the name of a snapshot is whole, at each moment.
 func TestSnapshotHasNoNameBefore(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync})
 	for range 16 {

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/testhook"
 )
 
 // A node whose disk does not answer closes with an error after its bound: in the process a
 // call waits for the disk, whatever its context says.
 func TestCloseWhileDiskStalls(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	if err := os.Chmod(dir, 0o700); err != nil {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -17,7 +17,7 @@ import (
 // The events of a node that forms a cluster come in the order in which things
 // happened, and those of one that comes back leave out what it had done.
 func TestEventsOfForming(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 20*time.Second)
@@ -55,7 +55,7 @@ func TestEventsOfForming(t *testing.T) {
 // Status shows each member as raft, gossip and the cluster RPC do, while all is
 // well, while one is away, and when it is back.
 func TestStatusOfMembers(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	whole := func(m node.MemberStatus, i int) bool {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -21,7 +21,7 @@ import (
 // A handler hangs in a process that uses one node's socket. Another node shows that to people, and tells
 // programs that it is well itself.
 func TestProblemsOfOthers(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	here, there, name := c.Node(0), c.Node(1), c.Config(1).Name

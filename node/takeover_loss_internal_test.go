@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
@@ -40,7 +40,7 @@ func (b *box) goOnWithout(t *testing.T, lost ...string) (r TakeOverReport) {
 
 // A copy that was off takes over, and changes the secret. The voter returns with the old secret and newer data.
 func TestLostBoxAfterNewSecret(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	boxes := pairedBoxes(t, 2, nil)
 	a, b, ctx := boxes[0], boxes[1], patient(t)
@@ -94,7 +94,7 @@ func TestLostBoxAfterNewSecret(t *testing.T) {
 
 // A machine that is shut out without a take-over stops nobody, and keeps no connection that it had opened.
 func TestShutOutCopy(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	boxes := pairedBoxes(t, 2, nil)
 	a, b := boxes[0], boxes[1]
@@ -146,7 +146,7 @@ func TestShutOutCopy(t *testing.T) {
 
 // The life of a box with a past: it accepts a code, gets the vote of the inviter that leaves, and restores alone.
 func TestBoxWithAPast(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	all, ctx := newBoxes(t, "a", "b"), patient(t)
 	a, b := all[0], all[1]

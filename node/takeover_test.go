@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -134,7 +134,7 @@ func TestTakeOverAndReturn(t *testing.T) {
 
 // The lost box ran on behind a broken cable. A person then chooses its data, and the other box gives way.
 func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c, voter, spare := twoBoxes(t)
 	ctx := within(t, 2*time.Minute)

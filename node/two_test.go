@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -12,7 +12,7 @@ import (
 // Two new machines with one vote form a cluster. One of them votes and the other one keeps a copy.
 // Both can be exchanged, one after the other.
 func TestTwoMachinesWithOneVote(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 2, node.Config{Voters: 1})
 	ctx := within(t, 2*time.Minute)

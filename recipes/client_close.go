@@ -4,9 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 const (
@@ -195,4 +203,194 @@ func (c *Client) busy(id clientv3.LeaseID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.callbacks[id] > 0 || c.kept[id]
+}
+
+// draining is what a client needs for Options.Drain.
+type draining struct {
+	begun context.Context // ends with the first call of Drain
+	begin context.CancelFunc
+
+	mu    sync.Mutex
+	until time.Time // when the time of the handlers is over
+	calls int       // of Consume and Subscribe
+	left  wait.News
+}
+
+// Drain is the first step of Close. Consume and Subscribe begin no more handlers, and return ErrClosed
+// once the running ones have returned. Drain waits for that until Options.Drain has passed or ctx
+// ends. All other calls go on working. Without Options.Drain it does nothing.
+func (c *Client) Drain(ctx context.Context) {
+	d := &c.draining
+	d.mu.Lock()
+	if d.until.IsZero() {
+		d.until = time.Now().Add(c.opt.Drain)
+	}
+	ctx, cancel := context.WithDeadline(ctx, d.until)
+	defer cancel()
+	d.mu.Unlock()
+	d.begin()
+	_ = wait.Until(ctx, func() (bool, <-chan struct{}, error) { // Close deals with handlers that still run
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return d.calls == 0, d.left.Next(), nil
+	})
+}
+
+// drained splits the context of a Consume or Subscribe. Handlers begin until taking ends, and run
+// until working ends, which is Options.Drain later. The caller must call done.
+func (c *Client) drained(ctx context.Context) (taking, working context.Context, done func()) {
+	if c.opt.Drain <= 0 {
+		return ctx, ctx, func() {}
+	}
+	d := &c.draining
+	d.count(1)
+	taking, stop := context.WithCancelCause(ctx)
+	working, halt := context.WithCancelCause(context.WithoutCancel(ctx))
+	closed := func() { stop(session.ClosedError()) }
+	if d.begun.Err() != nil {
+		closed()
+	}
+	var timing sync.WaitGroup
+	timing.Go(func() {
+		select {
+		case <-taking.Done():
+		case <-d.begun.Done():
+			closed()
+		}
+		wait.Sleep(working, c.opt.Drain)
+		halt(context.Cause(taking))
+	})
+	return taking, working, func() {
+		stop(nil)
+		halt(nil)
+		timing.Wait()
+		d.count(-1)
+	}
+}
+
+func (d *draining) count(n int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.calls += n
+	d.left.Tell()
+}
+
+// Rest releases everything that this client holds, so that others need not wait for a TTL. Use it
+// before this machine is taken out of service. Contexts of callbacks end at once, with an error
+// that wraps ErrLost, and their locks are free as soon as they have returned. A lock that was taken
+// without a callback, or whose Held.Deadline was read, ends with its TTL. From then on calls wait,
+// until Resume.
+//
+// Rest returns once everything is released. If ctx ends first, the release continues in the
+// background.
+func (c *Client) Rest(ctx context.Context) error {
+	c.engine.Rest()
+	if err := c.engine.Given(ctx); err != nil {
+		return fmt.Errorf("give back what is held: %w", err)
+	}
+	return nil
+}
+
+// Resume ends Rest: calls that wait go on.
+func (c *Client) Resume() { c.engine.Wake() }
+
+// allReturned waits until no callback runs under that lease, and says whether it may end
+// early then.
+func (c *Client) allReturned(ctx context.Context, id clientv3.LeaseID) bool {
+	for {
+		c.mu.Lock()
+		n, kept, moved := c.callbacks[id], c.kept[id], c.back.Next()
+		c.mu.Unlock()
+		if n == 0 {
+			return !kept
+		}
+		select {
+		case <-moved:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// A node whose disk is full lets other members serve its process. If none can, the process keeps its
+// leases and cannot write, while standbys on healthy machines wait. So the client then gives up its
+// roles: leaderships, the names of subscribers, and its places among a queue's consumers. It ends only
+// the context of the role's callback. The claim stays until the callback has returned, as after any
+// other end. Locks are no roles: their work may need no write.
+
+const (
+	giveWayEvery = 5 * time.Second
+	giveWayAfter = 3 // refusals in a row, which leaves other members ten seconds to take over the process
+)
+
+// A role is a name of a kind.
+type role struct {
+	kind *session.Kind
+	name string
+}
+
+func (h *Held) role() (r role, is bool) {
+	r = role{h.req.kind, h.req.name}
+	return r, r.kind == session.Election || r.kind == session.Queue || r.kind == session.Condition || r.kind == session.Lock && strings.HasPrefix(r.name, "topic/")
+}
+
+// giveWay gives up the roles that this process cannot fill, until the client closes.
+func (c *Client) giveWay() {
+	// If all disks are full, a role would move for ever. So it is given up once while the disk is full.
+	given := map[role]bool{}
+	refusals := map[bool]int{} // in a row, by whether the write may use the reserve
+	for wait.Sleep(c.engine.Open, giveWayEvery) {
+		wanted := c.wantedRoles()
+		if len(wanted)+len(given) == 0 || !c.diskRefuses(false) {
+			clear(given)
+			clear(refusals)
+			continue
+		}
+		refusals[false]++
+		if refusals[true]++; !c.diskRefuses(true) {
+			refusals[true] = 0
+		}
+		var ended []role
+		for _, h := range wanted {
+			// Subscribers and consumers work on with the reserve. What a leader writes is not known.
+			if r, _ := h.role(); !given[r] && refusals[r.kind != session.Election] >= giveWayAfter {
+				c.engine.Log.Warn("this node cannot write, so another machine takes over", r.kind.Noun, r.name)
+				h.cancel(fmt.Errorf("%s goes to another machine: %w: %w", h.req.what(), ErrLost, ErrDiskFull))
+				ended = append(ended, r)
+			}
+		}
+		for _, r := range ended {
+			given[r] = true
+		}
+	}
+}
+
+// wantedRoles returns the roles that run in a callback here, and for which another machine stands in line.
+func (c *Client) wantedRoles() []*Held {
+	c.mu.Lock()
+	roles := slices.DeleteFunc(slices.Collect(maps.Keys(c.held)), func(h *Held) bool {
+		_, is := h.role()
+		return !is || !h.inCallback
+	})
+	c.mu.Unlock()
+	own := c.Node()
+	return slices.DeleteFunc(roles, func(h *Held) bool {
+		wanted := false
+		h.cl.Line.Look(func(order []session.Entry, _ session.Limit) {
+			wanted = slices.ContainsFunc(order, func(e session.Entry) bool { return e.Value.Node != "" && e.Value.Node != own })
+		})
+		return !wanted
+	})
+}
+
+// diskRefuses reports whether a write would be refused for lack of disk space. It writes nothing: a
+// member looks at its disk first, and then refuses the empty key before its log.
+func (c *Client) diskRefuses(reserve bool) bool {
+	ctx, cancel := context.WithTimeout(c.engine.Open, session.ProofTimeout)
+	defer cancel()
+	if reserve {
+		ctx = space.Reserve(ctx)
+	}
+	_, err := c.engine.Etcd.Put(ctx, "", "")
+	return errors.Is(space.Cause(err), ErrDiskFull)
 }

@@ -4,12 +4,12 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // Whom a leader named counts more than any priority, and the latest wish most.
 func TestPreference(t *testing.T) {
-	order := []line.Value{{Priority: -1}, {}, {Priority: 3}, {Heir: 5, Priority: -9}, {Heir: 5}, {Heir: 6}}
+	order := []session.Value{{Priority: -1}, {}, {Priority: 3}, {Heir: 5, Priority: -9}, {Heir: 5}, {Heir: 6}}
 	for i, a := range order {
 		for j, b := range order {
 			if got := preference(a, b); got > 0 != (i > j) || got < 0 != (i < j) {
@@ -20,7 +20,7 @@ func TestPreference(t *testing.T) {
 }
 
 func TestNamed(t *testing.T) {
-	e := line.Entry{Key: "/quorate/v1/election/x/1.1", Value: line.Value{Owner: "box2:47:11"}}
+	e := session.Entry{Key: "/quorate/v1/election/x/1.1", Value: session.Value{Owner: "box2:47:11"}}
 	for name, want := range map[string]bool{
 		"box2:47:11": true, "box2:47": true, e.Key: true,
 		"box2": false, "": false, "box": false, "1.1": false, "box2:47:": false,
@@ -29,7 +29,7 @@ func TestNamed(t *testing.T) {
 			t.Errorf("%q: %v", name, !want)
 		}
 	}
-	if isNamed(line.Entry{}, "") {
+	if isNamed(session.Entry{}, "") {
 		t.Error("nobody's name is everybody's")
 	}
 }
@@ -37,15 +37,15 @@ func TestNamed(t *testing.T) {
 // What an observer of an election does for each candidate that comes or goes does not
 // grow with their number.
 func TestObserveManyCandidates(t *testing.T) {
-	order := make([]line.Entry, 5000)
+	order := make([]session.Entry, 5000)
 	for i := range order {
-		order[i] = line.Entry{Rev: int64(i + 1), Value: line.Value{Owner: "a"}}
+		order[i] = session.Entry{Rev: int64(i + 1), Value: session.Value{Owner: "a"}}
 	}
 	const looks = 100
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for range looks {
-		if c := leaderOf("x", order, line.Limit{}); c.Fence != 1 {
+		if c := leaderOf("x", order, session.Limit{}); c.Fence != 1 {
 			t.Fatal(c)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // Who waits for space must not wait for a message to become smaller.
@@ -31,7 +31,7 @@ func TestNoSpace(t *testing.T) {
 		if tc.err != nil {
 			tc.err = fmt.Errorf("put: %w", tc.err)
 		}
-		if got := line.NoSpace(tc.err); got != tc.want {
+		if got := session.NoSpace(tc.err); got != tc.want {
 			t.Errorf("%v: %v", tc.err, got)
 		}
 	}
@@ -39,8 +39,8 @@ func TestNoSpace(t *testing.T) {
 
 // What an error says to do next can be pasted, whatever the thing is called.
 func TestCommandsInErrors(t *testing.T) {
-	for kind, want := range map[*line.Kind]string{
-		line.Lock: "peer lock show 'a $b'", line.Election: "peer election show 'a $b'", line.Semaphore: "peer semaphore show 'a $b'", line.Queue: "peer queue show 'a $b'",
+	for kind, want := range map[*session.Kind]string{
+		session.Lock: "peer lock show 'a $b'", session.Election: "peer election show 'a $b'", session.Semaphore: "peer semaphore show 'a $b'", session.Queue: "peer queue show 'a $b'",
 	} {
 		err := (&Client{}).waitError(t.Context(), request{kind: kind, name: "a $b"}, "", true, true)
 		if !strings.HasSuffix(err.Error(), want) {

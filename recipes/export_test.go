@@ -3,8 +3,8 @@ package recipes
 import (
 	"time"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // SetSlept makes c take the time that its machine has slept from slept. Call it before c is used.
-func SetSlept(c *Client, slept func() time.Duration) { c.engine.Clock = line.NewClock(slept) }
+func SetSlept(c *Client, slept func() time.Duration) { c.engine.Clock = session.NewClock(slept) }

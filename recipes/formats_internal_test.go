@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/recipes/internal/backlog"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // What stands in the store. Every process of a cluster must agree on all of it, also
@@ -37,27 +37,27 @@ func golden(t *testing.T, name, got string) {
 // Every process of a cluster must agree on these, also across versions.
 func TestKeysGolden(t *testing.T) {
 	var b strings.Builder
-	for _, name := range []string{"backup", "a/b", "a%2Fb", "a b", "..", "-x", "größe", "\xff\x00", "x?y#z&", strings.Repeat("n", line.MaxName)} {
-		b.WriteString(line.Lock.Prefix(name) + line.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n")
+	for _, name := range []string{"backup", "a/b", "a%2Fb", "a b", "..", "-x", "größe", "\xff\x00", "x?y#z&", strings.Repeat("n", session.MaxName)} {
+		b.WriteString(session.Lock.Prefix(name) + session.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n")
 	}
-	b.WriteString(line.Semaphore.Prefix("a/b") + line.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n" + line.Semaphore.LimitKey("a/b") + "\n")
-	b.WriteString(line.VoidRoot + line.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n" + line.ProofKey + "\n")
+	b.WriteString(session.Semaphore.Prefix("a/b") + session.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n" + session.Semaphore.LimitKey("a/b") + "\n")
+	b.WriteString(session.VoidRoot + session.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n" + session.ProofKey + "\n")
 	golden(t, "keys.txt", b.String())
 }
 
 func TestClaimGolden(t *testing.T) {
-	golden(t, "claim.json", line.Value{Version: line.Version, Owner: "box1:4711", Since: time.Unix(1767225600, 1e6).UTC()}.Encode())
-	golden(t, "claim-node.json", line.Value{Version: line.Version, Node: "694d8a1b2c3d4e5f", Owner: "box1:4711", Since: time.Unix(1767225600, 1e6).UTC()}.Encode())
+	golden(t, "claim.json", session.Value{Version: session.Version, Owner: "box1:4711", Since: time.Unix(1767225600, 1e6).UTC()}.Encode())
+	golden(t, "claim-node.json", session.Value{Version: session.Version, Node: "694d8a1b2c3d4e5f", Owner: "box1:4711", Since: time.Unix(1767225600, 1e6).UTC()}.Encode())
 }
 
 func TestLimitGolden(t *testing.T) {
-	golden(t, "limit.json", line.Limit{N: 3, Held: 4711}.Encode())
+	golden(t, "limit.json", session.Limit{N: 3, Held: 4711}.Encode())
 }
 
 func TestCandidateGolden(t *testing.T) {
-	v := line.Value{Version: line.Version, Owner: "box1:4711", Value: "10.0.0.1", Priority: -2, Heir: 99, Asked: "box2:1"}
+	v := session.Value{Version: session.Version, Owner: "box1:4711", Value: "10.0.0.1", Priority: -2, Heir: 99, Asked: "box2:1"}
 	golden(t, "candidate.json", v.Encode()+"\n")
-	golden(t, "candidate-key.txt", line.Election.Prefix("a/b")+line.ClaimID(0x694d8a1b2c3d4e5f, 12)+"\n")
+	golden(t, "candidate-key.txt", session.Election.Prefix("a/b")+session.ClaimID(0x694d8a1b2c3d4e5f, 12)+"\n")
 }
 
 func TestInstanceGolden(t *testing.T) {

@@ -12,18 +12,18 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/observe"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // Held is what an acquire returns: a lock that is held until Release, or until it is lost. All
 // methods may be called by many goroutines, and also after its end.
 type Held struct {
 	c     *Client
-	s     *line.Session
-	cl    *line.Claim
+	s     *session.Session
+	cl    *session.Claim
 	req   request
 	fence int64
-	since line.Instant
+	since session.Instant
 	span  *observe.Span // of the holding
 
 	inCallback bool // guarded by c.mu
@@ -38,13 +38,13 @@ type Held struct {
 
 	mu           sync.Mutex
 	err          error // why it was lost
-	deadline     line.Instant
+	deadline     session.Instant
 	deadlineRead bool // somebody knows the deadline
-	released     *line.Withdrawal
+	released     *session.Withdrawal
 }
 
 // grant returns the claim as a Held; nil if it was lost meanwhile.
-func (c *Client) grant(asked context.Context, r request, cl *line.Claim, rev int64) *Held {
+func (c *Client) grant(asked context.Context, r request, cl *session.Claim, rev int64) *Held {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	h := &Held{c: c, s: cl.Session, cl: cl, req: r, fence: rev, lost: make(chan struct{}), ctx: ctx, cancel: cancel}
 	if r.observed() {
@@ -181,7 +181,7 @@ func (h *Held) Busy() (done func(), err error) {
 		return nil, fmt.Errorf("%s is in use by another call, which releases it at the end; acquire it again for this one", h.req.what())
 	}
 	if !h.c.enterCallback(h) {
-		return nil, line.ClosedError()
+		return nil, session.ClosedError()
 	}
 	return sync.OnceFunc(func() { h.c.endCallback(h) }), nil // Err and Release report a loss
 }
@@ -203,7 +203,7 @@ func (h *Held) Release(ctx context.Context) error {
 	switch err := w.Wait(ctx); {
 	case err == nil:
 		return nil
-	case errors.Is(err, line.ErrKeyGone), errors.Is(err, line.ErrLeaseGone):
+	case errors.Is(err, session.ErrKeyGone), errors.Is(err, session.ErrLeaseGone):
 		return lostError(h.req.what(), err)
 	default:
 		return fmt.Errorf("release %s, which goes on in the background: %w", h.req.what(), err)
@@ -227,12 +227,12 @@ func (h *Held) beyond(ctx context.Context) (context.Context, context.CancelFunc)
 
 // giveBack starts the release, once, and does not wait for it. It returns an error if the lock was
 // already lost.
-func (h *Held) giveBack() (*line.Withdrawal, error) {
+func (h *Held) giveBack() (*session.Withdrawal, error) {
 	return h.giveBackFor(h.ctx) // which has ended when it is looked at, so nothing waits
 }
 
 // giveBackFor is giveBack for a caller who waits until ctx ends. It may wait itself.
-func (h *Held) giveBackFor(ctx context.Context) (*line.Withdrawal, error) {
+func (h *Held) giveBackFor(ctx context.Context) (*session.Withdrawal, error) {
 	h.s.IsLost() // ends the session if the deadline has passed
 	h.mu.Lock()
 	if h.err != nil {
@@ -265,7 +265,7 @@ type releasedError struct{ h *Held }
 func (e releasedError) Error() string { return e.h.req.what() + ": " + ErrReleased.Error() }
 func (releasedError) Unwrap() error   { return ErrReleased }
 
-// lose ends the Held after a loss, or in Close. See line.Holder.
+// lose ends the Held after a loss, or in Close. See session.Holder.
 func (h *Held) lose(why error) bool {
 	h.mu.Lock()
 	if h.ended.Load() {
@@ -276,7 +276,7 @@ func (h *Held) lose(why error) bool {
 	h.err = lostError(h.req.what(), why)
 	told := h.deadlineRead
 	h.mu.Unlock()
-	if errors.Is(why, line.ErrResting) {
+	if errors.Is(why, session.ErrResting) {
 		h.c.mu.Lock()
 		if told || !h.counted {
 			h.c.kept[h.s.ID] = true // its user may rely on the TTL
@@ -286,7 +286,7 @@ func (h *Held) lose(why error) bool {
 	h.finish(h.err)
 	close(h.lost)
 	switch {
-	case errors.Is(why, line.ErrKeyGone):
+	case errors.Is(why, session.ErrKeyGone):
 		h.cl.Withdraw() // else a put that was sent twice could bring the key back
 	case !errors.Is(why, ErrClosed):
 		h.cl.Forget() // the lease takes the key with it

@@ -15,7 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -66,7 +66,7 @@ func stored(t *testing.T, c *clientv3.Client, prefix string) map[string]string {
 // What a reader was told, added up, is the store at the revision it was told last, at every
 // turn; revisions do not go back, and an error changes no key.
 func TestKeysThroughFaults(t *testing.T) {
-	nodetest.Virtual(t, extent.Of(40), func(t *testing.T, v *nodetest.VirtualNode) {
+	nodetest.Virtual(t, testenv.Cases(40), func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, stop := context.WithCancel(context.Background())
 		var work sync.WaitGroup
 		sums, seen := make([]*sum, 3), make([][]sight, 3)
@@ -122,7 +122,7 @@ func TestKeysThroughFaults(t *testing.T) {
 // A reader that was busy is told the difference, in one turn: a few keys of many, or more
 // than a copy remembers.
 func TestKeysSlowReader(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		sum, turn := newSum(t), 0

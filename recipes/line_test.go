@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -58,7 +58,7 @@ func TestOneWatchALine(t *testing.T) {
 // A process that uses a new name each time, the number of an order say, does not keep
 // a watch for each.
 func TestManyNames(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		use := func(name string) {

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -113,7 +113,7 @@ func TestLockAllLost(t *testing.T) {
 
 // What is kept for many locks grows with their number, and not with its square.
 func TestLockAllOfMany(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtually(t, func(t *testing.T, w *world) {
 		heap := func() int64 {
 			var m runtime.MemStats

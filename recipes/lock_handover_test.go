@@ -13,7 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -41,7 +41,7 @@ func member(t testing.TB) (*embed.Member, string) {
 	dir := must(os.MkdirTemp("", "q")) // a short path: a socket's is at most 107 bytes
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	socket := filepath.Join(dir, "etcd.sock")
-	port, release, err := freeport.Block(1)
+	port, release, err := listen.ReservePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}

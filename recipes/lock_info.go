@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // A LockInfo shows a lock at one moment.
@@ -59,16 +59,16 @@ func (m *Mutex) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
 // Locks asks the server for all locks that somebody holds, sorted by name and all as of one
 // moment. See Mutex.Info.
 func (c *Client) Locks(ctx context.Context) ([]LockInfo, error) {
-	return listLines(ctx, c, line.Lock, lockInfo)
+	return listLines(ctx, c, session.Lock, lockInfo)
 }
 
-func lockInfo(name string, order []line.Entry, lim line.Limit) LockInfo {
-	h, w := contenders(line.Lock, order, lim)
-	return LockInfo{Name: name, Path: line.Lock.Prefix(name), Holders: h, Waiters: w}
+func lockInfo(name string, order []session.Entry, lim session.Limit) LockInfo {
+	h, w := contenders(session.Lock, order, lim)
+	return LockInfo{Name: name, Path: session.Lock.Prefix(name), Holders: h, Waiters: w}
 }
 
 // contenders splits a line into those that hold and those that wait.
-func contenders(kind *line.Kind, order []line.Entry, lim line.Limit) (holders, waiters []Contender) {
+func contenders(kind *session.Kind, order []session.Entry, lim session.Limit) (holders, waiters []Contender) {
 	all := make([]Contender, len(order))
 	for i, e := range order {
 		all[i] = Contender{Owner: e.Value.Owner, Node: e.Value.Node, Fence: e.Rev, Since: e.Value.Since, Key: e.Key, Shared: e.Value.Shared}
@@ -81,7 +81,7 @@ func contenders(kind *line.Kind, order []line.Entry, lim line.Limit) (holders, w
 }
 
 // A describer describes a line for users. It must not keep order.
-type describer[T any] func(name string, order []line.Entry, lim line.Limit) T
+type describer[T any] func(name string, order []session.Entry, lim session.Limit) T
 
 // lookAt asks the server for one line.
 func lookAt[T any](ctx context.Context, c *Client, r request, describe describer[T]) (info T, err error) {
@@ -96,7 +96,7 @@ func lookAt[T any](ctx context.Context, c *Client, r request, describe describer
 }
 
 // listLines asks the server for all lines of a kind, as of one revision.
-func listLines[T any](ctx context.Context, c *Client, kind *line.Kind, describe describer[T]) ([]T, error) {
+func listLines[T any](ctx context.Context, c *Client, kind *session.Kind, describe describer[T]) ([]T, error) {
 	prefix := kind.All()
 	var kvs []*mvccpb.KeyValue
 	err := c.engine.Ask(ctx, "list every "+kind.Noun, func(ctx context.Context) (err error) {
@@ -108,7 +108,7 @@ func listLines[T any](ctx context.Context, c *Client, kind *line.Kind, describe 
 	}
 	byName := map[string]T{}
 	for name, own := range lines(prefix, kvs) {
-		order, lim := line.Parse(kind.LimitKey(name), own)
+		order, lim := session.Parse(kind.LimitKey(name), own)
 		byName[name] = describe(name, order, lim)
 	}
 	all := make([]T, 0, len(byName))
@@ -127,7 +127,7 @@ func lines(prefix string, kvs []*mvccpb.KeyValue) iter.Seq2[string, []*mvccpb.Ke
 			if n < 0 {
 				n = len(kvs)
 			}
-			if name, ok := line.NameOf(escaped); ok && n > 0 && !yield(name, kvs[:n]) {
+			if name, ok := session.NameOf(escaped); ok && n > 0 && !yield(name, kvs[:n]) {
 				return
 			}
 			kvs = kvs[max(n, 1):] // skip a key that is in no line
@@ -150,7 +150,7 @@ func watchLine[T any](ctx context.Context, c *Client, r request, err error, desc
 		why := l.View.Ready(open)
 		for ; why == nil && open.Err() == nil; why = l.View.Ready(open) {
 			var info T
-			whole, moved := l.Look(func(order []line.Entry, lim line.Limit) { info = describe(r.name, order, lim) })
+			whole, moved := l.Look(func(order []session.Entry, lim session.Limit) { info = describe(r.name, order, lim) })
 			if whole && !yield(info, nil) {
 				return
 			}
@@ -160,7 +160,7 @@ func watchLine[T any](ctx context.Context, c *Client, r request, err error, desc
 			}
 		}
 		if c.engine.Open.Err() != nil {
-			yield(none, line.ClosedError())
+			yield(none, session.ClosedError())
 			return
 		}
 		yield(none, fmt.Errorf("watch %s: %w", r.what(), cmp.Or(ctx.Err(), why)))

@@ -3,7 +3,7 @@ package recipes_test
 import (
 	"testing"
 
-	"github.com/quorate/quorate/internal/leaktest"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) { testenv.Main(m) }

@@ -2,14 +2,17 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/payload"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/values"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/backlog"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // QueueOptions are options for NewQueue. The zero value is ready to use. Consumers use
@@ -86,7 +89,7 @@ type Queue[T any] struct {
 // queue is a handle without the type.
 type queue struct {
 	c      *Client
-	kind   *line.Kind
+	kind   *session.Kind
 	name   string
 	prefix string // of all its keys
 	opt    QueueOptions
@@ -104,10 +107,10 @@ type queue struct {
 // or a struct. A Queue[[]byte] keeps whatever you encode yourself, and a Queue[json.RawMessage] keeps
 // the bytes of its JSON, with all white space.
 func NewQueue[T any](src Source, name string, opts ...QueueOptions) *Queue[T] {
-	return &Queue[T]{q: newQueue(src.Recipes(), line.Queue, name, opts...)}
+	return &Queue[T]{q: newQueue(src.Recipes(), session.Queue, name, opts...)}
 }
 
-func newQueue(c *Client, kind *line.Kind, name string, opts ...QueueOptions) *queue {
+func newQueue(c *Client, kind *session.Kind, name string, opts ...QueueOptions) *queue {
 	q := &queue{c: c, kind: kind, name: name, prefix: kind.Prefix(name), err: checkName("queue", name)}
 	if len(opts) > 0 {
 		q.opt = opts[0]
@@ -122,7 +125,7 @@ func newQueue(c *Client, kind *line.Kind, name string, opts ...QueueOptions) *qu
 	if o.Window == 0 {
 		o.Window = defaultWindow
 	}
-	o.Window = min(o.Window, line.Longest)
+	o.Window = min(o.Window, session.Longest)
 	if q.err == nil {
 		o.TTL, q.err = wholeTTL(o.TTL, c.opt.TTL)
 	}
@@ -240,9 +243,141 @@ func (q *Queue[T]) enqueue(ctx context.Context, vs []T, many bool, opts []ItemOp
 
 // encodeValue returns the stored form of an item's or a message's value.
 func encodeValue(v any) ([]byte, error) {
-	b, err := payload.Encode(v)
+	b, err := values.Encode(v)
 	if err != nil {
 		return nil, err
 	}
 	return b, values.Check(b, ErrValue)
+}
+
+// Each item passes these functions. Those of clientv3 put each operation on the heap, copy its key and
+// its value, and clone each comparison by reflection. These take the caller's bytes, which must not
+// change afterwards.
+
+var blankPut, blankDelete = clientv3.OpPut("", ""), clientv3.OpDelete("")
+
+func putOp(key, value []byte) clientv3.Op {
+	op := blankPut
+	op.WithKeyBytes(key)
+	op.WithValueBytes(value)
+	return op
+}
+
+func deleteOp(key []byte) clientv3.Op {
+	op := blankDelete
+	op.WithKeyBytes(key)
+	return op
+}
+
+// unchanged is the condition that the key was last written at revision mod.
+func unchanged(key []byte, mod int64) (cmp clientv3.Cmp) {
+	c := cmp.GetCompare()
+	c.Key, c.Target, c.Result, c.TargetUnion = key, pb.Compare_MOD, pb.Compare_EQUAL, &pb.Compare_ModRevision{ModRevision: mod}
+	return cmp
+}
+
+// itemBytes is itemKey as bytes.
+func (q *queue) itemBytes(id string) []byte {
+	const part = "q/" + backlog.ItemPart
+	return append(append(append(make([]byte, 0, len(q.prefix)+len(part)+len(id)), q.prefix...), part...), id...)
+}
+
+// Sentinel errors of the queues, for errors.Is.
+var (
+	// ErrOption: an option is not valid.
+	// Why: it is below its minimum, or contradicts another; the text says which.
+	// Do: change it, or leave it out.
+	ErrOption = errors.New("option not acceptable")
+
+	// ErrFull: a bounded queue has no room, or the database has none for topics.
+	// Why: the queue has as many items as QueueOptions.Bound says; topics wait while three quarters of the database are in use.
+	// Do: try again later; more consumers make room in a queue, and lower TopicOptions make room in
+	// the database.
+	ErrFull = errors.New("queue full")
+
+	// ErrTaken: an item, a queue or a subscriber cannot be removed.
+	// Why: a consumer is working on the item; the queue is in use; a process runs as that subscriber.
+	// Do: wait until the item is settled, or end that process.
+	ErrTaken = errors.New("item taken")
+
+	// ErrNoItem: there is no item of that ID.
+	// Why: it was settled or removed, or there never was one.
+	// Do: list the items with Peek or DeadLetters.
+	ErrNoItem = errors.New("no such item")
+)
+
+func fullError(queue string, bound int) error {
+	return &problem.Error{Problem: problem.Problem{
+		Code: "queue-full", What: fmt.Sprintf("queue %q has no room", queue), Why: fmt.Sprintf("it is bounded to %d items", bound), Do: "enqueue again later; more consumers make room faster",
+	}, Err: ErrFull}
+}
+
+func takenError(queue, id, owner string) error {
+	return &problem.Error{Problem: problem.Problem{
+		Code: "item-taken", What: fmt.Sprintf("item %q of queue %q cannot be removed", id, queue), Why: owner + " is working on it", Do: "wait until it is settled, or stop that consumer",
+	}, Err: ErrTaken}
+}
+
+func inUseError(queue, why, do string) error {
+	return &problem.Error{Problem: problem.Problem{Code: "queue-in-use", What: fmt.Sprintf("queue %q was not removed", queue), Why: why, Do: do}, Err: ErrTaken}
+}
+
+func noItemError(what string) error {
+	return &problem.Error{Problem: problem.Problem{
+		Code: "no-item", What: what + ": there is none", Why: "it was settled or removed, or there never was one", Do: "list the items with Peek or DeadLetters",
+	}, Err: ErrNoItem}
+}
+
+func optionError(what, why, do string) error {
+	return &problem.Error{Problem: problem.Problem{Code: "option", What: what + " is refused", Why: why, Do: do}, Err: ErrOption}
+}
+
+// failed returns the error for a batch that is not in the queue, or may not be.
+func (b *batch) failed(ctx context.Context, err error) error {
+	if errors.Is(err, ErrClosed) && !errors.Is(err, ErrUnknownOutcome) {
+		return session.ClosedError()
+	}
+	p := problem.Problem{Code: "not-enqueued", What: fmt.Sprintf("nothing was put into queue %q", b.q.name), Why: err.Error(), Do: "enqueue it again"}
+	if b.later {
+		p.What = fmt.Sprintf("only the first items were put into queue %q", b.q.name)
+	}
+	unknown, busy := errors.Is(err, ErrUnknownOutcome), session.Busy(err)
+	switch {
+	case busy && (unknown || b.doubt):
+		err, unknown = errors.Join(ErrUnknownOutcome, errEarlierTry, ctx.Err()), true
+		p.Why = errEarlierTry.Error()
+	case busy:
+		p.Code, p.Why, p.Do = "busy", "the cluster is overloaded: more writes arrive than its members can apply", session.TryLater
+		err = errors.Join(ErrBusy, err)
+	case errors.Is(err, ErrLost):
+		p.Why, p.Do = "the lock or leadership of its guard is no longer held", "acquire that again first"
+	case session.TooLarge(err):
+		p.Why, p.Do = "an item may have 1 MiB, and the server has refused this one: "+p.Why, "store the data elsewhere, and enqueue its location"
+	case session.NoSpace(err):
+		p.Do, err = session.MakeSpace, session.Advised(err)
+	}
+	if unknown {
+		p.What = fmt.Sprintf("it is not known whether queue %q has got the item", b.q.name)
+		p.Do = "look into the queue first, or enqueue with an ItemOptions.ID, which is safe to repeat"
+	}
+	if !busy {
+		err = b.q.c.explainSilence(ctx, b.began, &p, err)
+	}
+	return &problem.Error{Problem: p, Err: err}
+}
+
+// explainSilence adds to p and to err why a write that began then had no answer when ctx ended.
+func (c *Client) explainSilence(ctx context.Context, began session.Instant, p *problem.Problem, err error) error {
+	switch {
+	case ctx.Err() == nil || c.engine.Clock.Now()-began < session.Instant(session.Silence):
+		return err
+	case !c.queueing.writes.answering(began) && !c.engine.Slow(began):
+		p.Why += "; no majority of the members answers" + c.engine.WhoIsMissing()
+		return errors.Join(err, ErrNoQuorum)
+	}
+	if p.Why += "; " + session.SlowToAnswer; errors.Is(err, ErrUnknownOutcome) {
+		return err
+	}
+	p.Do = session.TryLater
+	return errors.Join(err, ErrBusy)
 }

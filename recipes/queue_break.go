@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // Only the holder changes a taken item (Q3), and only the holder knows which deadline it has told
@@ -150,11 +150,11 @@ func (t *take) markBroken() (kept *mvccpb.KeyValue) {
 	s.Broken = true
 	get := clientv3.OpGet(key)
 	for try := 1; ; try++ {
-		ctx, cancel := context.WithTimeout(space.Reserve(k.ctx), line.TryTimeout)
+		ctx, cancel := context.WithTimeout(space.Reserve(k.ctx), session.TryTimeout)
 		r, err := k.c.engine.Etcd.Txn(ctx).If(t.guard()).Then(clientv3.OpPut(key, backlog.WithState(t.value, s)), get).Else(get).Commit()
 		cancel()
 		if err == nil {
-			for _, kv := range line.Ranged(r, len(r.Responses)-1) {
+			for _, kv := range session.Ranged(r, len(r.Responses)-1) {
 				if now, _, _, _ := backlog.Decode(kv.Value); now == s { // by this try, or by an earlier one
 					kept = kv
 				}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -82,7 +82,7 @@ func TestQueueClose(t *testing.T) {
 // What nobody has begun when the client is closed has no attempt more either: an item of which
 // one was allowed would go to the dead letters, and nobody have seen it.
 func TestQueueCloseGivesBack(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtually(t, func(t *testing.T, w *world) {
 		for round := range 10 {
 			name := strconv.Itoa(round)
@@ -116,7 +116,7 @@ func TestQueueCloseGivesBack(t *testing.T) {
 
 // Nor has what was taken for a Receive that Close ended, while it still read the payloads.
 func TestQueueCloseWhileReceiving(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtually(t, func(t *testing.T, w *world) {
 		for round := range 20 {
 			name := strconv.Itoa(round)

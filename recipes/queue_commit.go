@@ -7,12 +7,11 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 const (
@@ -31,7 +30,7 @@ type write struct {
 	size  int  // approximate, in bytes
 	alone bool // to be sent alone: it may be refused, or touch the keys of other writes
 
-	// refusable says that done gets ErrBusy if the server has refused line.BusyTries tries as busy, and
+	// refusable says that done gets ErrBusy if the server has refused session.BusyTries tries as busy, and
 	// none can have taken effect. Other writes are sent again for as long as they are wanted.
 	refusable bool
 	refusals  int
@@ -60,14 +59,14 @@ type writes struct {
 
 	mu      sync.Mutex
 	waiting []*write
-	bytes   int           // of those
-	groups  int           // under way
-	doubt   bool          // the last group was not answered
-	busy    int           // groups in a row that the server refused as busy
-	round   time.Duration // how long groups take; recent ones count more
-	heard   line.Instant  // when the last group was answered
-	before  int           // how many were waiting then
-	enough  int           // how many to gather
+	bytes   int             // of those
+	groups  int             // under way
+	doubt   bool            // the last group was not answered
+	busy    int             // groups in a row that the server refused as busy
+	round   time.Duration   // how long groups take; recent ones count more
+	heard   session.Instant // when the last group was answered
+	before  int             // how many were waiting then
+	enough  int             // how many to gather
 
 	gathered chan struct{} // signals that enough are waiting
 	lingers  bool          // a goroutine of run waits for wake
@@ -213,7 +212,7 @@ func (g *writes) gather(enough int, moment time.Duration) {
 
 func (g *writes) refuse(ws ...*write) {
 	for _, w := range ws {
-		err := line.ClosedError()
+		err := session.ClosedError()
 		if w.sent > 0 {
 			err = errors.Join(ErrUnknownOutcome, err)
 		}
@@ -229,7 +228,7 @@ func (g *writes) answered() bool {
 	doubt := g.doubt
 	g.mu.Unlock()
 	for try := 1; doubt && wait.Pause(g.c.engine.Context, try); try++ {
-		ctx, cancel := context.WithTimeout(g.c.engine.Context, line.ProofTimeout)
+		ctx, cancel := context.WithTimeout(g.c.engine.Context, session.ProofTimeout)
 		_, err := g.c.engine.Probe(ctx)
 		cancel()
 		if doubt = err != nil; doubt {
@@ -298,7 +297,7 @@ func (g *writes) send(group []*write) (again []*write) {
 		w.sent++
 	}
 	sent := g.c.engine.Clock.Now()
-	ctx, cancel := context.WithTimeout(g.ctx, line.TryTimeout)
+	ctx, cancel := context.WithTimeout(g.ctx, session.TryTimeout)
 	answers, rev, err := sendBundles(g.c.engine.Etcd.Txn(ctx), bs, ops)
 	cancel()
 	now := g.c.engine.Clock.Now()
@@ -311,15 +310,15 @@ func (g *writes) send(group []*write) (again []*write) {
 		return again
 	}
 	g.c.engine.Log.Debug("writes not carried out", "writes", len(group), "error", err)
-	if line.Refused(err) || line.Busy(err) {
+	if session.Refused(err) || session.Busy(err) {
 		for _, w := range group {
 			w.sent--
 		}
 	}
 	switch half := len(group) / 2; {
-	case line.Busy(err):
+	case session.Busy(err):
 		return g.turnedAway(group, err, only)
-	case !line.Refused(err):
+	case !session.Refused(err):
 		return g.doubtful(group, err)
 	case half > 0:
 		return append(g.send(group[:half]), g.send(group[half:])...)
@@ -332,11 +331,11 @@ func (g *writes) send(group []*write) (again []*write) {
 }
 
 // note records how a group has ended. It reports whether no other group is under way.
-func (g *writes) note(err error, sent, now line.Instant) (only bool) {
+func (g *writes) note(err error, sent, now session.Instant) (only bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	busy := line.Busy(err)
-	g.doubt, g.before = err != nil && !busy && !line.Refused(err), len(g.waiting)
+	busy := session.Busy(err)
+	g.doubt, g.before = err != nil && !busy && !session.Refused(err), len(g.waiting)
 	if !g.doubt {
 		g.heard = now
 	}
@@ -358,7 +357,7 @@ func (g *writes) turnedAway(group []*write, err error, only bool) (again []*writ
 			w.refusals++
 		}
 		switch wanted := w.again == nil || w.again(); {
-		case w.sent == 0 && (!wanted || w.refusals >= line.BusyTries):
+		case w.sent == 0 && (!wanted || w.refusals >= session.BusyTries):
 			w.done(nil, 0, err)
 		case !wanted:
 			w.done(nil, 0, errors.Join(ErrUnknownOutcome, errEarlierTry))
@@ -383,4 +382,82 @@ func (g *writes) doubtful(group []*write, err error) (again []*write) {
 		}
 	}
 	return again
+}
+
+// A bundle is one operation that carries several writes. Writes under the same presence share
+// one comparison: if a consumer has finished a hundred items, only its presence is checked, not
+// every item.
+type bundle []*write
+
+// bundled sorts a group into bundles.
+func bundled(group []*write) (bs []bundle) {
+	bs, under := make([]bundle, 0, len(group)), map[*Held]int{}
+	for n, w := range group {
+		own := bundle(group[n : n+1 : n+1]) // an append copies it
+		i, found := under[w.under]
+		switch {
+		case w.under == nil:
+			bs = append(bs, own)
+		case found:
+			bs[i] = append(bs[i], w)
+		default:
+			under[w.under] = len(bs)
+			bs = append(bs, own)
+		}
+	}
+	return bs
+}
+
+func (b bundle) op() clientv3.Op {
+	if len(b) == 1 {
+		return b[0].op()
+	}
+	bare := make([]clientv3.Op, len(b))
+	for i, w := range b {
+		bare[i] = *w.bare
+	}
+	return clientv3.OpTxn([]clientv3.Cmp{b[0].under.Guard()}, bare, nil)
+}
+
+// sendBundles sends the operations of bundles as one transaction, and returns the answer to each. A
+// bundle of acks that is alone becomes that transaction, since the server checks the keys of each level anew.
+func sendBundles(txn clientv3.Txn, bs []bundle, ops []clientv3.Op) (answers []*pb.ResponseOp, rev int64, err error) {
+	flat := len(bs) == 1 && len(bs[0]) > 1
+	if flat {
+		ifs, then, _ := ops[0].Txn()
+		txn, ops = txn.If(ifs...), then
+	}
+	r, err := txn.Then(ops...).Commit()
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case flat:
+		return []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponseTxn{ResponseTxn: (*pb.TxnResponse)(r)}}}, r.Header.Revision, nil
+	}
+	return r.Responses, r.Header.Revision, nil
+}
+
+// succeeded is the answer to a transaction whose condition was met.
+var succeeded = &pb.ResponseOp{Response: &pb.ResponseOp_ResponseTxn{ResponseTxn: &pb.TxnResponse{Succeeded: true}}}
+
+// done passes the answer to the writes. If the presence is gone, nothing has happened: done returns
+// the writes, which must be sent again, each with a comparison of its own.
+func (b bundle) done(r *pb.ResponseOp, rev int64) (again []*write) {
+	if len(b) == 1 {
+		b[0].done(r, rev, nil)
+		return nil
+	}
+	gone := !r.GetResponseTxn().GetSucceeded()
+	for _, w := range b {
+		if gone {
+			w.sent--
+			w.under = nil
+		} else {
+			w.done(succeeded, rev, nil)
+		}
+	}
+	if gone {
+		return b
+	}
+	return nil
 }

@@ -3,16 +3,18 @@ package recipes
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 const (
@@ -46,10 +48,10 @@ type consumer struct {
 
 	// guarded by q.mu
 	limiter backlog.Limiter
-	callers []*caller    // who waits for items, in the order of the calls
-	ahead   int          // items to take beyond what callers wait for
-	idle    line.Instant // since when items wait for a caller; 0 if none do
-	over    bool         // nothing is taken or handed out any more
+	callers []*caller       // who waits for items, in the order of the calls
+	ahead   int             // items to take beyond what callers wait for
+	idle    session.Instant // since when items wait for a caller; 0 if none do
+	over    bool            // nothing is taken or handed out any more
 }
 
 // A caller waits for items.
@@ -80,15 +82,15 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 
 // presence acquires the consumer's presence. If the server has no space or is busy, it waits.
 func (q *queue) presence(ctx context.Context) (*Held, error) {
-	value := line.Value{Owner: q.opt.Owner, Obeys: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MostPerSecond)}
+	value := session.Value{Owner: q.opt.Owner, Obeys: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MostPerSecond)}
 	var full error // the last refusal for lack of space
 	for try := 1; ; try++ {
-		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, line: func() *line.Line { return q.c.openQueue(q.kind, q.name).line }})
-		if line.Busy(err) && wait.Pause(ctx, try) {
+		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, line: func() *session.Line { return q.c.openQueue(q.kind, q.name).line }})
+		if session.Busy(err) && wait.Pause(ctx, try) {
 			continue
 		}
 		switch {
-		case line.NoSpace(err):
+		case session.NoSpace(err):
 			if full == nil {
 				q.c.engine.Log.Warn("not a consumer yet", "queue", q.name, "error", err)
 			}
@@ -162,9 +164,9 @@ func (k *consumer) take() {
 		}
 		open, due := k.openLocked(now)
 		again = backlog.Sooner(backlog.Sooner(again, more), due)
-		stale := k.idle != 0 && now >= k.idle+line.Instant(idleForLong)
+		stale := k.idle != 0 && now >= k.idle+session.Instant(idleForLong)
 		if k.idle != 0 {
-			again = backlog.Sooner(again, k.idle+line.Instant(idleForLong))
+			again = backlog.Sooner(again, k.idle+session.Instant(idleForLong))
 		}
 		moved := k.q.moved.Next()
 		k.q.mu.Unlock()
@@ -183,7 +185,7 @@ func (k *consumer) take() {
 }
 
 // rest waits for a change, or until the given instant unless that is 0.
-func (k *consumer) rest(moved <-chan struct{}, until line.Instant) {
+func (k *consumer) rest(moved <-chan struct{}, until session.Instant) {
 	var due <-chan time.Time
 	if until != 0 {
 		t := time.NewTimer(time.Duration(until - k.c.engine.Clock.Now()))
@@ -252,7 +254,7 @@ func (k *consumer) askFor(it *backlog.Item) ask {
 // sure share one condition. That costs the members less, but if one of these items has changed,
 // none is taken.
 func (k *consumer) transaction(asks []ask, together bool) (ifs []clientv3.Cmp, then []clientv3.Op) {
-	ifs = append(make([]clientv3.Cmp, 0, len(asks)+2), k.held.Guard(), line.Absent(k.of.pausedKey()))
+	ifs = append(make([]clientv3.Cmp, 0, len(asks)+2), k.held.Guard(), session.Absent(k.of.pausedKey()))
 	then = make([]clientv3.Op, len(asks))
 	for i, a := range asks {
 		if together && a.sure {
@@ -269,7 +271,7 @@ func (k *consumer) ask(its []*backlog.Item, asks []ask) {
 	for together := true; ; {
 		ifs, then := k.transaction(asks, together)
 		sent := k.c.engine.Clock.Now()
-		tctx, cancel := context.WithTimeout(k.c.queueing.settles.ctx, line.TryTimeout) // a take leads to an ack, so it may use the reserve
+		tctx, cancel := context.WithTimeout(k.c.queueing.settles.ctx, session.TryTimeout) // a take leads to an ack, so it may use the reserve
 		r, err := k.c.engine.Etcd.Txn(tctx).If(ifs...).Then(then...).Commit()
 		cancel()
 		k.round = min(time.Duration(k.c.engine.Clock.Now()-sent), time.Second)
@@ -283,7 +285,7 @@ func (k *consumer) ask(its []*backlog.Item, asks []ask) {
 		}
 		k.failed++
 		k.c.engine.Log.Debug("no items taken", "queue", k.of.name, "error", err)
-		if over := !wait.Pause(k.ctx, k.failed); over || err == nil || line.Refused(err) {
+		if over := !wait.Pause(k.ctx, k.failed); over || err == nil || session.Refused(err) {
 			break // paused, or the presence is gone; the copy shows which
 		}
 	}
@@ -362,4 +364,54 @@ func (k *consumer) handOutLocked(n int) (ts []*take) {
 		return t
 	})
 	return ts
+}
+
+// A queueCopy is this process's copy of a queue: the backlog and the line of its consumers.
+// Both stand under one prefix, so they always show the same revision. An item whose owner is
+// not in the copy is therefore free.
+type queueCopy struct {
+	v    *session.View
+	line *session.Line
+
+	mu        sync.Mutex
+	backlog   *backlog.Backlog
+	consumers map[string]*consumer // of this process, by their ID
+	moved     wait.News
+}
+
+// openQueue returns the copy of a queue, for one more user. v.Leave must follow.
+func (c *Client) openQueue(kind *session.Kind, name string) *queueCopy {
+	return session.OpenView(c.engine, kind.Prefix(name)+"q/", func(v *session.View) *queueCopy {
+		return &queueCopy{v: v, line: session.NewLine(v, v.Prefix+backlog.ConsumerPart, kind.Rule, ""), backlog: backlog.New(kind.Gated), consumers: map[string]*consumer{}}
+	})
+}
+
+func (q *queueCopy) Reset(kvs []*mvccpb.KeyValue, rev int64) {
+	q.mu.Lock()
+	claims := q.backlog.Reset(kvs, len(q.v.Prefix), q.v.Engine.Clock.Now(), time.Now())
+	q.changedLocked()
+	q.mu.Unlock()
+	q.line.Reset(claims, rev)
+}
+
+func (q *queueCopy) Renew() {
+	q.Reset(nil, math.MaxInt64)
+	q.line.Renew()
+}
+
+func (q *queueCopy) Apply(events []*clientv3.Event) {
+	q.mu.Lock()
+	claims := q.backlog.Apply(events, len(q.v.Prefix), q.v.Engine.Clock.Now())
+	q.changedLocked()
+	q.mu.Unlock()
+	if len(claims) > 0 {
+		q.line.Apply(claims)
+	}
+}
+
+func (q *queueCopy) changedLocked() {
+	for _, k := range q.consumers {
+		k.feedLocked()
+	}
+	q.moved.Tell()
 }

@@ -2,19 +2,27 @@ package recipes
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/admit"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 const (
@@ -80,8 +88,8 @@ func (q *queue) checkItem(o ItemOptions) error {
 	switch {
 	case q.err != nil:
 		return q.err
-	case len(o.ID) > line.MaxName || len(o.Key) > line.MaxName:
-		return optionError(fmt.Sprintf("an item's ID or key of more than %d bytes", line.MaxName), "it is part of a key", "give a shorter one, or a hash of it")
+	case len(o.ID) > session.MaxName || len(o.Key) > session.MaxName:
+		return optionError(fmt.Sprintf("an item's ID or key of more than %d bytes", session.MaxName), "it is part of a key", "give a shorter one, or a hash of it")
 	case o.Delay < 0:
 		return optionError("a negative delay", "an item cannot be ready before it is enqueued", "leave it out")
 	case q.opt.Strict && (o.Priority != 0 || o.Key != ""):
@@ -98,10 +106,10 @@ type batch struct {
 	q     *queue
 	o     ItemOptions
 	items []newItem
-	began line.Instant
+	began session.Instant
 	lease clientv3.LeaseID // on which IDs are remembered
 	gone  clientv3.LeaseID // a lease that cannot be used any more
-	fresh line.Instant     // until when lease may be used
+	fresh session.Instant  // until when lease may be used
 	slots []int            // of a bounded queue, one for each item
 	doubt bool             // the outcome of an earlier try is unknown
 	later bool             // other items of the same call are in the queue already
@@ -154,10 +162,10 @@ func (b *batch) try(ctx context.Context, s *slots) (rs []Receipt, err error) {
 	b.doubt = b.doubt || a.err == nil && w.sent > 1
 	a = b.pastGuard(a)
 	switch {
-	case line.LeaseGone(a.err) && !errors.Is(a.err, ErrUnknownOutcome): // the machine slept, say; take another lease
+	case session.LeaseGone(a.err) && !errors.Is(a.err, ErrUnknownOutcome): // the machine slept, say; take another lease
 		b.gone = b.lease
 		return nil, nil
-	case line.Busy(a.err) && !w.refusable && ctx.Err() == nil: // it was sent until its lease was too old
+	case session.Busy(a.err) && !w.refusable && ctx.Err() == nil: // it was sent until its lease was too old
 		return nil, nil
 	case b.outdated(ctx, a.err):
 		b.gone, b.doubt = b.lease, true
@@ -173,7 +181,7 @@ func (b *batch) try(ctx context.Context, s *slots) (rs []Receipt, err error) {
 // outdated reports whether the batch needs another lease: it was not sent again because its IDs
 // would have been remembered for less than their window.
 func (b *batch) outdated(ctx context.Context, err error) bool {
-	return b.o.ID != "" && errors.Is(err, ErrUnknownOutcome) && !line.Refused(err) && ctx.Err() == nil && b.q.c.engine.Open.Err() == nil
+	return b.o.ID != "" && errors.Is(err, ErrUnknownOutcome) && !session.Refused(err) && ctx.Err() == nil && b.q.c.engine.Open.Err() == nil
 }
 
 type answer struct {
@@ -192,7 +200,7 @@ func (b *batch) write(ctx context.Context) (*write, <-chan answer) {
 	}
 	free := make([]clientv3.Cmp, len(b.slots))
 	for i, n := range b.slots {
-		free[i] = line.Absent(b.q.slotKey(n))
+		free[i] = session.Absent(b.q.slotKey(n))
 	}
 	w.width = len(ops) + 4
 	w.op = func() clientv3.Op {
@@ -229,7 +237,7 @@ func (b *batch) pastGuard(a answer) answer {
 func (b *batch) put(it newItem, i int) clientv3.Op {
 	s := backlog.State{Version: backlog.Version}
 	s.Lasting(b.o.Delay)
-	l := backlog.Label{ID: line.Text(it.id), Priority: b.o.Priority, Key: line.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > mostInline, Trace: b.o.Traceparent, TraceState: b.o.Tracestate}
+	l := backlog.Label{ID: session.Text(it.id), Priority: b.o.Priority, Key: session.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > mostInline, Trace: b.o.Traceparent, TraceState: b.o.Tracestate}
 	if len(b.o.After) > 0 {
 		s.Version, l.After = backlog.FollowerVersion, strings.Join(b.o.After, " ")
 	}
@@ -256,7 +264,7 @@ func (b *batch) put(it newItem, i int) clientv3.Op {
 	}
 	known := b.q.idKey(it.id)
 	ops = append(ops, clientv3.OpPut(known, it.uid, clientv3.WithLease(b.lease)))
-	return clientv3.OpTxn([]clientv3.Cmp{line.Absent(known)}, ops, []clientv3.Op{clientv3.OpGet(known)})
+	return clientv3.OpTxn([]clientv3.Cmp{session.Absent(known)}, ops, []clientv3.Op{clientv3.OpGet(known)})
 }
 
 // await waits for the answer until ctx ends or the client closes.
@@ -316,4 +324,213 @@ func (it newItem) receipt(r *pb.ResponseOp) Receipt {
 		ref = string(kvs[0].Value)
 	}
 	return Receipt{ID: it.id, Ref: ref, Duplicate: ref != it.uid}
+}
+
+// Op returns an operation that enqueues v as part of a transaction of yours, such as that of
+// Delivery.OnAck. Op itself asks nobody. The error wraps ErrOption if the queue has a Bound.
+//
+// Call Op again for each item. A second commit of the same operation changes nothing while the item
+// is in the queue, but enqueues it again afterwards. So a transaction that you may send twice needs
+// a condition that holds only once. The transaction of OnAck has such a condition.
+func (q *Queue[T]) Op(v T) (clientv3.Op, error) {
+	if q.q.err != nil {
+		return clientv3.Op{}, q.q.err
+	}
+	if q.q.opt.Bound > 0 {
+		return clientv3.Op{}, optionError(fmt.Sprintf("an operation that enqueues into the bounded queue %q", q.q.name),
+			"the queue may be full when the transaction commits", "use Enqueue, or take Bound off the queue")
+	}
+	value, err := encodeValue(v)
+	if err != nil {
+		return clientv3.Op{}, fmt.Errorf("encode an item for queue %q: %w", q.q.name, err)
+	}
+	s, b := q.q.c.queueing, batch{q: q.q}
+	it := newItem{uid: q.q.nextRef(b.o, s.reached.rev.Load()), payload: value}
+	// A second put would take the item from the consumer that has it.
+	return clientv3.OpTxn([]clientv3.Cmp{session.Absent(q.q.itemKey(it.uid))}, []clientv3.Op{b.put(it, 0)}, nil), nil
+}
+
+// queueing is what all queues of a client share.
+type queueing struct {
+	c *Client
+
+	// What adds data never shares a transaction or a line with what frees space. So a settlement does
+	// not wait behind a flood, and no new data gets into the reserve of a full store.
+	writes  *writes
+	settles *writes // may use the reserve
+
+	process string // random part of its items' IDs
+	reached reached
+	items   atomic.Uint64 // counts its batches of messages
+	refs    atomic.Uint64 // counts its items, from a random number on
+
+	mu        sync.Mutex
+	windows   map[time.Duration]*window
+	receivers map[receiving]*receiver
+}
+
+func newQueueing(c *Client) *queueing {
+	b := make([]byte, 6+8)
+	rand.Read(b) // never fails
+	q := &queueing{
+		c: c, writes: newWrites(space.Named(c.engine.Context), c), settles: newWrites(space.Reserve(c.engine.Context), c),
+		process: hex.EncodeToString(b[:6]), windows: map[time.Duration]*window{}, receivers: map[receiving]*receiver{},
+	}
+	q.refs.Store(binary.BigEndian.Uint64(b[6:]) >> 28)
+	return q
+}
+
+// nextID returns an ID that no other item ever has. IDs with the same since and options are in
+// the order of the calls, which orders the items of one transaction.
+func (q *queueing) nextID(o ItemOptions, since int64) string {
+	return backlog.NewID(o.Priority, since, o.Delay > 0 || len(o.After) > 0, q.process, q.items.Add(1))
+}
+
+// nextRef is nextID for an item of this queue.
+func (q *queue) nextRef(o ItemOptions, since int64) string {
+	s := q.c.queueing
+	return backlog.NewRef(q.prefix, o.Priority, since, o.Delay > 0 || len(o.After) > 0, s.process, s.refs.Add(1))
+}
+
+// reached is a revision that the store has reached. An old revision is correct too, but a search
+// for the first items of a queue then reads more.
+type reached struct {
+	rev  atomic.Int64
+	when atomic.Int64 // a session.Instant
+}
+
+const (
+	reachedFor  = 10 * time.Second
+	reachedWait = 100 * time.Millisecond
+)
+
+// note records the revision of an answer. It may be lower than the one before: the cluster can get
+// other data.
+func (r *reached) note(rev int64, now session.Instant) {
+	r.rev.Store(rev)
+	r.when.Store(int64(now))
+}
+
+// revision returns the revision of the last answer. If that answer is old, it asks the nearest
+// member, which needs no majority.
+func (r *reached) revision(ctx context.Context, e *session.Engine, now session.Instant) int64 {
+	when := r.when.Load()
+	if when != 0 && now-session.Instant(when) < session.Instant(reachedFor) || !r.when.CompareAndSwap(when, max(int64(now), 1)) {
+		return r.rev.Load()
+	}
+	ctx, cancel := context.WithTimeout(ctx, reachedWait)
+	defer cancel()
+	if a, err := e.Etcd.Get(ctx, session.ProofKey, clientv3.WithKeysOnly(), clientv3.WithSerializable()); err == nil {
+		r.rev.Store(a.Header.GetRevision())
+	}
+	return r.rev.Load()
+}
+
+const mostRemembered = 1000 // IDs on one lease; all their keys are deleted in one transaction
+
+// A window remembers IDs for some time, on leases that nobody keeps alive. It takes a new lease
+// for every quarter of that time. Close does not revoke them.
+type window struct {
+	lock  chan struct{} // a lock that can be waited for with a context
+	lease clientv3.LeaseID
+	since session.Instant // a moment before its grant
+	ids   int
+}
+
+// windowLease returns a lease for n more IDs, which remembers them for at least d if they are
+// put by fresh. gone is a lease that the server has reported as gone.
+func (q *queueing) windowLease(ctx context.Context, d time.Duration, n int, gone clientv3.LeaseID) (lease clientv3.LeaseID, fresh session.Instant, err error) {
+	q.mu.Lock()
+	w := q.windows[d]
+	if w == nil {
+		w = &window{lock: make(chan struct{}, 1)}
+		q.windows[d] = w
+	}
+	q.mu.Unlock()
+	select {
+	case w.lock <- struct{}{}:
+	case <-ctx.Done():
+		return 0, 0, ctx.Err()
+	}
+	defer func() { <-w.lock }()
+	if now := q.c.engine.Clock.Now(); w.lease == gone || now-w.since > session.Instant(d/4) || w.ids >= mostRemembered {
+		ttl := (d + d/4 + 2*time.Second - 1) / time.Second
+		err := q.c.engine.Ask(ctx, "take a lease to remember IDs on", session.Bounded(func(ctx context.Context) error {
+			now = q.c.engine.Clock.Now()
+			r, err := q.c.engine.Etcd.Grant(space.Named(ctx), int64(ttl)) // if the answer is lost, the lease expires by itself
+			if err == nil {
+				w.lease = r.ID
+			}
+			return err
+		}))
+		if err != nil {
+			return 0, 0, err
+		}
+		w.since, w.ids = now, 0
+	}
+	w.ids += n
+	return w.lease, w.since + session.Instant(d/4), nil
+}
+
+// These bound the writes of one client that wait for their turn. Without a bound, a flood would
+// fill the memory, and each write would be sent only when its caller has given up.
+const (
+	mostWaiting      = 32_768
+	mostWaitingBytes = 64 << 20
+	longestWait      = 3500 * time.Millisecond
+)
+
+// errCrowded is made once, since a flood gets it many times.
+var errCrowded = &problem.Error{Problem: problem.Problem{
+	Code: "busy", What: "the cluster is overloaded, and the request had no effect",
+	Why: fmt.Sprintf("this process writes faster than the members can apply; a write may wait for a quarter of its caller's time and at most %v, behind at most %d writes and %d MiB",
+		longestWait, mostWaiting, mostWaitingBytes>>20),
+	Do: session.TryLater,
+}, Err: ErrBusy}
+
+// A load is what waits to be sent.
+type load struct {
+	writes, bytes int
+	round         time.Duration // how long recent groups took; 0 if that says nothing
+}
+
+// groups returns about how many groups the load fills.
+func (l load) groups() int { return max(l.writes/fullGroup, l.bytes/mostBytes) }
+
+// refuses reports whether one more write must be refused, if it may wait for patience.
+func (l load) refuses(patience time.Duration) bool {
+	if l.writes >= mostWaiting || l.bytes >= mostWaitingBytes {
+		return true
+	}
+	return l.groups() > 0 && l.round*time.Duration(l.groups())/mostGroups > patience
+}
+
+// admit returns an error that wraps ErrBusy if a new write would wait too long. A caller that adds
+// data asks before it prepares its write. Callers at the same moment may pass the bound by one write
+// each.
+func (g *writes) admit(ctx context.Context) error {
+	g.mu.Lock()
+	l := load{writes: len(g.waiting), bytes: g.bytes, round: g.round}
+	if g.doubt {
+		l.round = 0 // this may be an election, after which all that waits is sent quickly
+	}
+	g.mu.Unlock()
+	if l.groups() > 0 && l.refuses(patienceOf(ctx)) {
+		return errCrowded
+	}
+	return nil
+}
+
+// patienceOf is the longest expected wait with which a write is accepted. As at a member's door, that is a
+// quarter of its caller's time.
+func patienceOf(ctx context.Context) time.Duration {
+	return max(admit.MaxWait(ctx, 4*longestWait)/2, 0)
+}
+
+// answering reports whether the cluster has answered a group since began, and lately. A caller
+// that has waited in vain then waited for other writes, and not for a majority.
+func (g *writes) answering(began session.Instant) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !g.doubt && g.heard > began && time.Duration(g.c.engine.Clock.Now()-g.heard) < max(2*g.round, time.Second)
 }

@@ -13,10 +13,10 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/payload"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // A QueueInfo shows a queue at one moment.
@@ -126,7 +126,7 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 				}
 			}
 			k.mu.Lock()
-			now, rest := q.q.c.engine.Clock.Now(), line.Longest
+			now, rest := q.q.c.engine.Clock.Now(), session.Longest
 			k.backlog.Ripen(now)
 			if it, some := k.backlog.Delayed.Min(); some {
 				rest = time.Duration(it.Due - now)
@@ -149,7 +149,7 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 			wait.Sleep(open, watchPause)
 		}
 		if q.q.c.engine.Open.Err() != nil {
-			yield(QueueInfo{}, line.ClosedError())
+			yield(QueueInfo{}, session.ClosedError())
 			return
 		}
 		yield(QueueInfo{}, fmt.Errorf("watch queue %q: %w", q.q.name, cmp.Or(ctx.Err(), err)))
@@ -173,7 +173,7 @@ func (q *Queue[T]) Peek(ctx context.Context, n int) ([]Item[T], error) {
 // itemsOf returns items as users see them.
 func itemsOf[T any](ctx context.Context, q *queue, its []*backlog.Item) ([]Item[T], error) {
 	shown := make([]Item[T], 0, len(its))
-	size, most := 0, payload.Budget(ctx)
+	size, most := 0, values.Budget(ctx)
 	for _, it := range its {
 		s, l, value := it.Read()
 		if l.Large {
@@ -204,7 +204,7 @@ func itemOf[T any](id string, s backlog.State, l backlog.Label, value []byte) (I
 	if l.Since != 0 {
 		it.Enqueued = time.UnixMilli(l.Since)
 	}
-	if err := payload.Decode(value, &it.Value); err != nil {
+	if err := values.Decode(value, &it.Value); err != nil {
 		var none T
 		it.Value = none
 		return it, fmt.Errorf("not a %T: %w", none, err)
@@ -214,14 +214,16 @@ func itemOf[T any](id string, s backlog.State, l backlog.Label, value []byte) (I
 
 // Queues asks the server for all queues that have an item, a dead letter or a consumer, or are
 // paused or limited, sorted by name.
-func (c *Client) Queues(ctx context.Context) ([]QueueInfo, error) { return c.queues(ctx, line.Queue) }
+func (c *Client) Queues(ctx context.Context) ([]QueueInfo, error) {
+	return c.queues(ctx, session.Queue)
+}
 
 // ConditionQueues is Queues for the condition queues.
 func (c *Client) ConditionQueues(ctx context.Context) ([]QueueInfo, error) {
-	return c.queues(ctx, line.Condition)
+	return c.queues(ctx, session.Condition)
 }
 
-func (c *Client) queues(ctx context.Context, kind *line.Kind) ([]QueueInfo, error) {
+func (c *Client) queues(ctx context.Context, kind *session.Kind) ([]QueueInfo, error) {
 	qs := []QueueInfo{}
 	prefix := kind.All()
 	for from, end := prefix, clientv3.GetPrefixRangeEnd(prefix); ; {
@@ -238,7 +240,7 @@ func (c *Client) queues(ctx context.Context, kind *line.Kind) ([]QueueInfo, erro
 		}
 		escaped, _, _ := strings.Cut(string(kvs[0].Key[len(prefix):]), "/")
 		from = prefix + escaped + "0" // right after all that begins with "<escaped>/"
-		name, ok := line.NameOf(escaped)
+		name, ok := session.NameOf(escaped)
 		if !ok {
 			continue // not one of our names
 		}
@@ -256,7 +258,7 @@ func (q *queue) count(ctx context.Context, part string) (n int, err error) {
 	if q.err != nil {
 		return 0, q.err
 	}
-	err = q.c.engine.Ask(ctx, fmt.Sprintf("count the items of queue %q", q.name), line.Bounded(func(ctx context.Context) error {
+	err = q.c.engine.Ask(ctx, fmt.Sprintf("count the items of queue %q", q.name), session.Bounded(func(ctx context.Context) error {
 		r, err := q.c.engine.Etcd.Get(ctx, q.prefix+part, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err == nil {
 			n = int(r.Count)
@@ -296,7 +298,7 @@ func (q *queue) fill(ctx context.Context, i QueueInfo) (_ QueueInfo, err error) 
 
 // payload reads a payload that has a key of its own; nil if it is gone.
 func (q *queue) payload(ctx context.Context, id string) (payload []byte, err error) {
-	err = q.c.engine.Ask(ctx, fmt.Sprintf("read item %s of queue %q", id, q.name), line.Bounded(func(ctx context.Context) error {
+	err = q.c.engine.Ask(ctx, fmt.Sprintf("read item %s of queue %q", id, q.name), session.Bounded(func(ctx context.Context) error {
 		r, err := q.c.engine.Etcd.Get(ctx, q.prefix+payloadPart+id)
 		if err == nil && len(r.Kvs) > 0 {
 			payload = r.Kvs[0].Value
@@ -328,7 +330,7 @@ func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
 	if since := b.Oldest(stuck); since > 0 {
 		i.Oldest = time.UnixMilli(since)
 	}
-	ps := slices.SortedFunc(maps.Values(b.Consumers), func(x, y *backlog.Presence) int { return line.ByRevision(x.Claim, y.Claim) })
+	ps := slices.SortedFunc(maps.Values(b.Consumers), func(x, y *backlog.Presence) int { return session.ByRevision(x.Claim, y.Claim) })
 	i.Consumers = make([]QueueConsumer, 0, len(ps))
 	for _, it := range b.Working(mostNamed) {
 		i.Working = append(i.Working, takenItemOf(b, it))

@@ -35,15 +35,15 @@ func TestQueueKeys(t *testing.T) {
 				ds := must([]*recipes.Queue[int]{qa, qb}[i%2].Receive(w.ctx, 5))
 				if name == "key" && i == 0 {
 					if len(ds) != 2 || ds[1].Value != 100 {
-						t.Fatalf("got %v", values(ds))
+						t.Fatalf("got %v", valuesOf(ds))
 					}
 					ds[1].Settle(nil)
 				} else if len(ds) != 1 {
-					t.Fatalf("got %v", values(ds))
+					t.Fatalf("got %v", valuesOf(ds))
 				}
 				ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 				if more, err := qb.Receive(ctx, 5); err == nil {
-					t.Errorf("%v came before %d was settled", values(more), i)
+					t.Errorf("%v came before %d was settled", valuesOf(more), i)
 				}
 				cancel()
 				if ds[0].Value != i {
@@ -79,7 +79,7 @@ func TestQueueDelay(t *testing.T) {
 		for i := 1; i <= 2; i++ {
 			ds := must(recipes.NewQueue[int](late, "a").Receive(w.ctx, 2))
 			if d := time.Since(began); len(ds) != 1 || ds[0].Value != i || d < time.Duration(i)*5*time.Minute || d > time.Duration(i)*5*time.Minute+2*time.Millisecond {
-				t.Errorf("%v after %v", values(ds), d)
+				t.Errorf("%v after %v", valuesOf(ds), d)
 			}
 		}
 	})
@@ -97,13 +97,13 @@ func TestQueuePause(t *testing.T) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		if ds, err := q.Receive(ctx, 1); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("while paused: %v, %v", values(ds), err)
+			t.Errorf("while paused: %v, %v", valuesOf(ds), err)
 		}
 		if !must(q.Info(w.ctx)).Paused {
 			t.Error("not paused")
 		}
 		time.AfterFunc(time.Second, func() { q.Resume(w.ctx) })
-		if got := values(collect(w, q, 2)); !slices.Contains(got, 0) || !slices.Contains(got, 1) {
+		if got := valuesOf(collect(w, q, 2)); !slices.Contains(got, 0) || !slices.Contains(got, 1) {
 			t.Errorf("got %v", got)
 		}
 	})

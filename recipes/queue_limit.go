@@ -1,15 +1,22 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
+	"strconv"
+	"sync"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // QueueLimits hold for all consumers of a queue together. They work as the fields of QueueOptions
@@ -60,4 +67,159 @@ func (q *Queue[T]) SetLimits(ctx context.Context, l QueueLimits) error {
 		}
 		return err
 	})
+}
+
+// slots is this process's copy of the taken places of a bounded queue. Each item is put
+// together with the key of a free, numbered slot. So the bound is exact, and two enqueues
+// conflict only if they choose the same slot.
+type slots struct {
+	v *session.View
+
+	mu    sync.Mutex
+	used  map[int]bool
+	asked map[int]int64 // slots that we have asked for: 0, or the revision that put them
+	moved wait.News
+}
+
+func (q *queue) openSlots() *slots {
+	return session.OpenView(q.c.engine, q.prefix+slotPart, func(v *session.View) *slots {
+		return &slots{v: v, used: map[int]bool{}, asked: map[int]int64{}}
+	})
+}
+
+func (s *slots) Reset(kvs []*mvccpb.KeyValue, rev int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.used)
+	for _, kv := range kvs {
+		s.used[s.number(kv)] = true
+	}
+	for n, put := range s.asked {
+		if s.used[n] || put != 0 && put <= rev {
+			delete(s.asked, n)
+		}
+	}
+	s.moved.Tell()
+}
+
+func (s *slots) Renew() { s.Reset(nil, math.MaxInt64) }
+
+func (s *slots) Apply(events []*clientv3.Event) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range events {
+		n := s.number(e.Kv)
+		if e.Type == mvccpb.Event_DELETE {
+			delete(s.used, n)
+		} else {
+			s.used[n] = true
+			delete(s.asked, n)
+		}
+	}
+	s.moved.Tell()
+}
+
+func (s *slots) number(kv *mvccpb.KeyValue) int {
+	n, _ := strconv.Atoi(string(kv.Key[len(s.v.Prefix):])) // a key that is no number takes no slot
+	return n
+}
+
+// ask chooses n slots from 1 to bound that look free, beginning at a random one. It returns
+// none if there are too few.
+func (s *slots) ask(n, bound int) (ns []int, moved <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if bound-len(s.used)-len(s.asked) >= n {
+		for i, from := 0, rand.N(bound); i < bound && len(ns) < n; i++ {
+			if k := (from+i)%bound + 1; !s.used[k] {
+				if _, ok := s.asked[k]; !ok {
+					ns = append(ns, k)
+				}
+			}
+		}
+	}
+	if len(ns) < n {
+		return nil, s.moved.Next()
+	}
+	for _, k := range ns {
+		s.asked[k] = 0
+	}
+	return ns, nil
+}
+
+// note records the result for slots that were asked for: the revision that put each, or 0.
+func (s *slots) note(ns []int, put []int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, n := range ns {
+		if _, ok := s.asked[n]; ok && put[i] != 0 {
+			s.asked[n] = put[i] // until the copy shows it
+		} else {
+			delete(s.asked, n)
+		}
+	}
+	s.moved.Tell()
+}
+
+// slots finds room for n items in a bounded queue, or for the first of them unless all is set.
+// Only the server can say that there is no room.
+func (q *queue) slots(ctx context.Context, s *slots, n int, all bool) (ns []int, err error) {
+	var full error
+	err = q.c.engine.Ask(ctx, fmt.Sprintf("look for room in queue %q", q.name), func(ctx context.Context) error {
+		s.v.Ready(ctx)
+		for ctx.Err() == nil {
+			var moved <-chan struct{}
+			if ns, moved = s.ask(n, q.opt.Bound); len(ns) > 0 {
+				return nil
+			}
+			used, err := q.count(ctx, slotPart)
+			if err != nil {
+				return err
+			}
+			switch room := q.opt.Bound - used; {
+			case room >= n: // the copy was outdated
+				select {
+				case <-moved:
+				case <-ctx.Done():
+				}
+			case all || room <= 0:
+				full = fullError(q.name, q.opt.Bound)
+				return nil
+			default:
+				n = room
+			}
+		}
+		return ctx.Err()
+	})
+	return ns, cmp.Or(err, full)
+}
+
+// needless returns receipts for the first items of a batch if they are duplicates, which need no
+// room. If there are none, it returns full.
+func (b *batch) needless(ctx context.Context, full error) (rs []Receipt, err error) {
+	if b.o.ID == "" || !errors.Is(full, ErrFull) {
+		return nil, full
+	}
+	ids := make([]clientv3.Op, len(b.items))
+	for i, it := range b.items {
+		ids[i] = clientv3.OpGet(b.q.idKey(it.id))
+	}
+	err = b.q.c.engine.Ask(ctx, fmt.Sprintf("read the contents of queue %q", b.q.name), session.Bounded(func(ctx context.Context) error {
+		r, err := b.q.c.engine.Etcd.Txn(ctx).Then(ids...).Commit()
+		if err != nil {
+			return err
+		}
+		for i, it := range b.items {
+			if len(session.Ranged(r, i)) == 0 {
+				break
+			}
+			rs = append(rs, it.receipt(r.Responses[i]))
+		}
+		return nil
+	}))
+	if err != nil || len(rs) == 0 || b.doubt && len(rs) < len(b.items) {
+		return nil, cmp.Or(err, full)
+	}
+	b.items = b.items[:len(rs)]
+	return rs, nil
 }

@@ -26,7 +26,7 @@ func TestQueueOp(t *testing.T) {
 			}
 			must(0, d.Settle(result))
 		}
-		if got := values(collect(w, to, 3)); !slices.Equal(got, want) {
+		if got := valuesOf(collect(w, to, 3)); !slices.Equal(got, want) {
 			t.Errorf("got %.20q", got)
 		}
 

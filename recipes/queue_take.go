@@ -8,12 +8,13 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // A take is an item that was handed out. It is over when the item's key changes. While the
@@ -191,10 +192,10 @@ func (t *take) outcome(w *write, r *pb.ResponseOp, err error) error {
 	switch {
 	case errors.Is(err, ErrUnknownOutcome):
 		return errors.Join(err, t.k.held.Err())
-	case line.Busy(err): // it was sent until the lease was lost
+	case session.Busy(err): // it was sent until the lease was lost
 		return errors.Join(err, t.k.held.Err())
 	case err != nil || txn.GetSucceeded():
-		return line.Advised(err)
+		return session.Advised(err)
 	case w.sent == 1:
 		return fmt.Errorf("%w: another consumer has it, or it is gone", ErrLost)
 	case len(txn.GetResponses()[0].GetResponseRange().GetKvs()) > 0:
@@ -214,9 +215,9 @@ func (k *consumer) carryOut(t *take, v backlog.Verdict, more []clientv3.Op) {
 	done = func(err error) {
 		switch try++; {
 		case err == nil, errors.Is(err, errBroken), errors.Is(err, errOverTime): // takeBack tells of these
-		case errors.Is(err, ErrLost), errors.Is(err, ErrUnknownOutcome) && !line.Refused(err), errors.Is(err, ErrClosed):
+		case errors.Is(err, ErrLost), errors.Is(err, ErrUnknownOutcome) && !session.Refused(err), errors.Is(err, ErrClosed):
 			k.c.engine.Log.Warn("an item may be delivered again", "queue", k.of.name, "item", t.id, "error", err)
-		case len(more) > 0 && !line.NoSpace(err):
+		case len(more) > 0 && !session.NoSpace(err):
 			v, more = backlog.Judge(err, t.state.Attempt, false, k.of.retries()), nil
 			t.end(v, nil, done)
 			return
@@ -247,4 +248,119 @@ func (k *consumer) giveBack() {
 	for _, t := range ts {
 		k.carryOut(t, backlog.Verdict{Fate: backlog.Back, Uncounted: true}, nil)
 	}
+}
+
+// ask reads something of the queue, and repeats that until the server answers.
+func (q *queue) ask(ctx context.Context, read func(context.Context) error) error {
+	if q.err != nil {
+		return q.err
+	}
+	return q.c.engine.Ask(ctx, fmt.Sprintf("read queue %q", q.name), read)
+}
+
+// backlogOf builds a backlog from these keys, in their order.
+func (q *queue) backlogOf(kvs []*mvccpb.KeyValue) *backlog.Backlog {
+	b := backlog.New(q.kind.Gated)
+	b.Reset(kvs, len(q.prefix+"q/"), q.c.engine.Clock.Now(), time.Now())
+	return b
+}
+
+// read returns the queue as the server has it.
+func (q *queue) read(ctx context.Context) (b *backlog.Backlog, err error) {
+	err = q.ask(ctx, func(ctx context.Context) error {
+		kvs, _, err := q.c.engine.Snapshot(ctx, q.prefix+"q/")
+		b = q.backlogOf(kvs)
+		return err
+	})
+	return b, err
+}
+
+// first returns the first n items that nobody has, in the order of delivery. The consumers' keys
+// sort before the items' keys, and the items sort roughly in delivery order. So it stops reading
+// once no unread item can come before those n.
+func (q *queue) first(ctx context.Context, n int) (its []*backlog.Item, err error) {
+	prefix := q.prefix + "q/"
+	err = q.ask(ctx, func(ctx context.Context) error {
+		var kvs []*mvccpb.KeyValue
+		known, enough := false, n
+		err := q.c.engine.Stream(ctx, prefix, clientv3.GetPrefixRangeEnd(prefix), func(part []*mvccpb.KeyValue) bool {
+			if kvs = append(kvs, part...); len(kvs) >= enough {
+				enough = 2 * len(kvs) // so that all looks together cost no more than two of the last
+				id, _ := q.idOf(kvs[len(kvs)-1])
+				its, known = q.backlogOf(kvs).First(n, id)
+			}
+			return !known
+		})
+		if err == nil && !known {
+			its = q.backlogOf(kvs).Next()
+			its = its[:min(n, len(its))]
+		}
+		return err
+	})
+	return its, err
+}
+
+func (q *queue) idOf(kv *mvccpb.KeyValue) (id string, ok bool) {
+	root := len(q.itemKey(""))
+	if len(kv.Key) <= root || string(kv.Key[:root]) != q.itemKey("") {
+		return "", false
+	}
+	return string(kv.Key[root:]), true
+}
+
+const (
+	mostSingly = 2000 // values that summary reads one by one; rather than more, it reads them all
+)
+
+// summary returns the queue without most of its untouched items, and the number of those items.
+// Untouched items are all ready. It reads only their keys, which the server has in memory. The
+// returned queue includes the oldest of them.
+func (q *queue) summary(ctx context.Context) (b *backlog.Backlog, untouched int, err error) {
+	if q.kind.Gated { // whether an item is ready depends on others
+		b, err = q.read(ctx)
+		return b, 0, err
+	}
+	err = q.ask(ctx, func(ctx context.Context) error {
+		items := q.itemKey("")
+		kvs, rev, err := q.c.engine.Range(ctx, q.prefix+"q/", items) // the consumers
+		if err != nil {
+			return err
+		}
+		untouched = 0
+		var oldest *mvccpb.KeyValue
+		single := []string{q.pausedKey(), q.limitKey()}
+		err = q.c.engine.Stream(ctx, items, clientv3.GetPrefixRangeEnd(items), func(part []*mvccpb.KeyValue) bool {
+			for _, kv := range part {
+				o, known := backlog.OrderOf(string(kv.Key[len(items):]))
+				switch {
+				case !known || o.Delayed || kv.ModRevision != kv.CreateRevision:
+					single = append(single, string(kv.Key))
+					continue
+				case oldest == nil || kv.CreateRevision < oldest.CreateRevision:
+					oldest = kv
+				}
+				untouched++
+			}
+			return len(single) <= mostSingly
+		}, clientv3.WithRev(rev), clientv3.WithKeysOnly())
+		switch {
+		case err != nil:
+			return err
+		case len(single) > mostSingly:
+			kvs, _, err = q.c.engine.Snapshot(ctx, q.prefix+"q/")
+			b, untouched = q.backlogOf(kvs), 0
+			return err
+		case oldest != nil:
+			single = append(single, string(oldest.Key))
+			untouched--
+		}
+		values, err := q.c.engine.Values(ctx, single, rev)
+		b = q.backlogOf(append(kvs, values...))
+		return err
+	})
+	if err == nil && untouched > 0 && b.Widest > 0 { // followers may wait for the untouched items
+		b, err = q.read(ctx)
+		return b, 0, err
+	}
+	return b, untouched, err
 }

@@ -32,7 +32,7 @@ func collect[T any](w *world, q *recipes.Queue[T], n int) (got []*recipes.Delive
 	return got
 }
 
-func values[T any](ds []*recipes.Delivery[T]) (vs []T) {
+func valuesOf[T any](ds []*recipes.Delivery[T]) (vs []T) {
 	for _, d := range ds {
 		vs = append(vs, d.Value)
 	}
@@ -52,7 +52,7 @@ func TestQueueOrder(t *testing.T) {
 		must(q.Enqueue(w.ctx, 20, recipes.ItemOptions{Priority: -1}))
 		must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{Priority: 1}))
 		must(recipes.NewQueue[int](other, "a").Enqueue(w.ctx, 1, recipes.ItemOptions{Priority: 1}))
-		if got, want := values(collect(w, q, 8)), []int{0, 1, 10, 11, 12, 13, 14, 20}; !slices.Equal(got, want) {
+		if got, want := valuesOf(collect(w, q, 8)), []int{0, 1, 10, 11, 12, 13, 14, 20}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 		if n := must(q.Len(w.ctx)); n != 0 {
@@ -81,7 +81,7 @@ func TestQueueNames(t *testing.T) {
 			must(recipes.NewQueue[string](c, name).Enqueue(w.ctx, name, recipes.ItemOptions{ID: "x/y"}))
 		}
 		for _, name := range names {
-			if got := values(collect(w, recipes.NewQueue[string](c, name), 1)); !slices.Equal(got, []string{name}) {
+			if got := valuesOf(collect(w, recipes.NewQueue[string](c, name), 1)); !slices.Equal(got, []string{name}) {
 				t.Errorf("queue %q had %q", name, got)
 			}
 		}
@@ -120,8 +120,8 @@ func TestQueueCrash(t *testing.T) {
 		f.set(func(f *faults) { f.cut = true })
 		cut := time.Now()
 		got := collect(w, qb, 3)
-		if !slices.Equal(values(got), []int{0, 1, 2}) {
-			t.Errorf("got %v", values(got))
+		if !slices.Equal(valuesOf(got), []int{0, 1, 2}) {
+			t.Errorf("got %v", valuesOf(got))
 		}
 		for i, d := range got {
 			if d.Attempt != 2 || d.Fence() <= ds[i].Fence() {
@@ -252,11 +252,11 @@ func TestQueuePoison(t *testing.T) {
 		for range 3 {
 			p, f := w.process(recipes.Options{TTL: 2 * time.Second})
 			if ds := must(recipes.NewQueue[int](p, "a", o).Receive(w.ctx, 2)); len(ds) != 1 || ds[0].Value != 0 {
-				t.Fatalf("got %v", values(ds))
+				t.Fatalf("got %v", valuesOf(ds))
 			}
 			f.set(func(f *faults) { f.cut = true })
 		}
-		if got := values(collect(w, q, 1)); got[0] != 1 {
+		if got := valuesOf(collect(w, q, 1)); got[0] != 1 {
 			t.Errorf("got %v", got)
 		}
 		if dead := must(q.DeadLetters(w.ctx, 10)); len(dead) != 1 || dead[0].Value != 0 || dead[0].Why == "" {
@@ -294,7 +294,7 @@ func TestQueueDeadLetters(t *testing.T) {
 			}
 		}
 		got := collect(w, q, 2)
-		if vs := values(got); !slices.Contains(vs, big) || !slices.Contains(vs, "c") || got[0].Attempt != 1 {
+		if vs := valuesOf(got); !slices.Contains(vs, big) || !slices.Contains(vs, "c") || got[0].Attempt != 1 {
 			t.Errorf("requeued: %v", got)
 		}
 		c.Close(w.ctx)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/internal/payload"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -37,8 +37,8 @@ func TestQueueListBudget(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[string](w.any, "a")
 		must(q.EnqueueAll(w.ctx, []string{"x", strings.Repeat("x", 1998), "x"}))
-		must(q.Peek(payload.WithBudget(w.ctx, 2006), 9))
-		if _, err := q.Peek(payload.WithBudget(w.ctx, 2005), 9); !errors.Is(err, recipes.ErrOption) || !strings.Contains(err.Error(), "at most 2") {
+		must(q.Peek(values.WithBudget(w.ctx, 2006), 9))
+		if _, err := q.Peek(values.WithBudget(w.ctx, 2005), 9); !errors.Is(err, recipes.ErrOption) || !strings.Contains(err.Error(), "at most 2") {
 			t.Errorf("one byte too many: %v", err)
 		}
 	})

@@ -1,6 +1,19 @@
 package recipes
 
-import "github.com/quorate/quorate/internal/rendezvous"
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"iter"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/rendezvous"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes/internal/session"
+)
 
 // Assign returns the instance that is responsible for the key, from the local copy. It chooses
 // among all instances that are not NotServing, whatever their zone and address. Every process that
@@ -85,4 +98,141 @@ func (s shown) workers() []worker {
 		}
 	}
 	return all
+}
+
+// askKeys is how often RunAssigned asks for the keys.
+const askKeys = time.Second
+
+// RunAssigned calls work for each key that [Service.Assign] gives to this instance, each on its own
+// goroutine. All instances of the service call it with the same keys and so share them out. It
+// reads keys again every second, so the set may change. For a fixed list, use slices.Values.
+//
+// Promised: among all instances, at most one call for a key runs at a time. Each runs under a lock,
+// as by Mutex.Do with the registration's TTL. So work's context ends when the key moves to another
+// instance, or is no longer in keys. The other instance begins once work has returned. The context
+// also ends when the lock is lost, before another can have it; see [Held.Context]. As with any
+// lock, a process that was paused may act too late: have outside resources compare [Held.Fence].
+//
+// While the context of work has not ended, its result says how to go on:
+//
+//   - nil: the key is done. It is not called again here while the key stays with this instance.
+//   - an error: RunAssigned logs it, and calls work again after a pause: half a second at first,
+//     up to half a minute if it fails again and again.
+//
+// By default some instances may have many more keys than others. If all serving instances have
+// Instance.EvenShares, each gets its share by weight, or one key more. The price is that more keys
+// move. When a key comes or goes, one to four other keys can move. When a fourth instance joins
+// three that share twelve keys, 3.6 keys move instead of 3.
+//
+// RunAssigned returns when ctx ends, or the registration or the client is closed, and all calls of
+// work have returned. The error says which, and wraps ctx's error or ErrClosed.
+//
+// The lock of a key is the Mutex "<service>/<key>", so `peer lock ls` shows who works on what. It
+// takes about 40 KB of memory, and writes when the key moves: with more than a few thousand keys,
+// put them into groups and assign the groups.
+func (r *Registration) RunAssigned(ctx context.Context, keys iter.Seq[string], work func(ctx context.Context, key string, h *Held) error) error {
+	open, cancel := wait.Either(ctx, r.ctx)
+	w := workplace{r: r, work: work, mine: map[string]context.CancelCauseFunc{}}
+	defer w.running.Wait()
+	defer cancel() // before, also if keys panics
+	s := r.c.Service(r.service)
+	for open.Err() == nil {
+		turn, end := context.WithTimeout(open, askKeys)
+		var among []worker // nil until the keys are shared
+		for now := range s.copy.Watch(turn) {
+			if all := now.Data.workers(); among == nil || !slices.Equal(all, among) {
+				w.share(open, now.Data, keys)
+				among = all
+			}
+		}
+		end()
+	}
+	switch {
+	case r.c.engine.Open.Err() != nil:
+		return session.ClosedError()
+	case ctx.Err() != nil:
+		return fmt.Errorf("run the keys of %s: %w", r.id, ctx.Err())
+	}
+	return registrationClosed(r.id)
+}
+
+// A workplace is one RunAssigned.
+type workplace struct {
+	r       *Registration
+	work    func(context.Context, string, *Held) error
+	mine    map[string]context.CancelCauseFunc // ends the work on a key; also of those that are done
+	running sync.WaitGroup
+}
+
+// share starts work on newly assigned keys, and stops work on keys that have moved away.
+func (w *workplace) share(ctx context.Context, now shown, keys iter.Seq[string]) {
+	ours, id := map[string]bool{}, w.r.Instance().ID
+	all := slices.Compact(slices.Sorted(keys))
+	for i, who := range now.shares(all) {
+		if who == id {
+			ours[all[i]] = true
+		}
+	}
+	for key, end := range w.mine {
+		if !ours[key] {
+			end(fmt.Errorf("%q is no longer the work of %s: %w", key, w.r.id, ErrReleased))
+			delete(w.mine, key)
+		}
+	}
+	for key := range ours {
+		if w.mine[key] == nil {
+			ctx, end := context.WithCancelCause(ctx)
+			w.mine[key] = end
+			w.running.Go(func() { w.tend(ctx, key) })
+		}
+	}
+}
+
+// tend works on a key until that is done, or ctx ends.
+func (w *workplace) tend(ctx context.Context, key string) {
+	lock := w.r.c.Mutex(lockOf(w.r.service, key), LockOptions{TTL: w.r.ttl})
+	for failed, stuck := 0, false; ; {
+		t := w.turn(ctx, lock, key)
+		if ctx.Err() != nil || t.led && t.err == nil && t.cause == nil {
+			return
+		}
+		var rest time.Duration
+		if rest, failed = t.rest(failed); t.led || !stuck {
+			w.r.c.engine.Log.Warn("the work on a key begins again", "instance", w.r.id, "key", key, "error", t.err, "ended by", t.cause, "pause", rest)
+		}
+		stuck = !t.led
+		wait.Sleep(ctx, rest)
+	}
+}
+
+// turn is one call of work. It resembles the term of a leader.
+func (w *workplace) turn(ctx context.Context, lock *Mutex, key string) (t term) {
+	ended := make(chan struct{})
+	go func() { // of its own, since work may end it, as t.FailNow does
+		defer close(ended)
+		err := lock.Do(ctx, func(ctx context.Context, h *Held) error {
+			began := w.r.c.engine.Clock.Now()
+			t.led, t.err = true, errNoReturn
+			defer func() {
+				t.cause, t.took = context.Cause(ctx), time.Duration(w.r.c.engine.Clock.Now()-began)
+			}()
+			t.err = w.work(ctx, key, h)
+			return nil
+		})
+		if !t.led {
+			t.err = err
+		}
+	}()
+	<-ended
+	return t
+}
+
+// lockOf returns the name of the lock under which an instance works on a key. Different keys and
+// services have different locks.
+func lockOf(service, key string) string {
+	name := url.PathEscape(service) + "/" + key
+	if len(name) > 255 { // too long for a lock
+		name = fmt.Sprintf("%s-%x", name[:190], sha256.Sum256([]byte(name)))
+	}
+	return name
 }

@@ -2,6 +2,7 @@ package recipes
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // crowd is the number of instances from which quick changes are published in batches.
@@ -19,7 +20,7 @@ const crowd = 1000
 
 // A catalog is what this process knows of the instances of one service.
 type catalog struct {
-	copy    *line.Copy[shown]
+	copy    *session.Copy[shown]
 	service string
 
 	order   []*record // all known records, by ID, then the newest first
@@ -29,7 +30,7 @@ type catalog struct {
 	formers formers
 }
 
-var _ line.Contents[shown] = (*catalog)(nil)
+var _ session.Contents[shown] = (*catalog)(nil)
 
 // A record is the instance in one key.
 type record struct {
@@ -64,9 +65,9 @@ func (s *Service) Turn() uint64 { return s.copy.Look().Data.turn }
 
 // newCatalog returns an empty catalog. After the cluster was set up anew, it keeps instances for
 // patience unless they register again.
-func newCatalog(v *line.View, service string, patience time.Duration) *catalog {
+func newCatalog(v *session.View, service string, patience time.Duration) *catalog {
 	c := &catalog{service: service, byKey: map[string]*record{}, zones: map[string]struct{}{}, formers: formers{patience: patience}}
-	c.copy = line.NewCopy(v, fmt.Sprintf("the instances of service %q", service), c)
+	c.copy = session.NewCopy(v, fmt.Sprintf("the instances of service %q", service), c)
 	return c
 }
 
@@ -207,7 +208,7 @@ func recordOf(service, prefix string, kv *mvccpb.KeyValue) *record {
 }
 
 // Show shows what is known now. Instances that are awaited make it stale.
-func (c *catalog) Show(s *line.Shown[shown]) {
+func (c *catalog) Show(s *session.Shown[shown]) {
 	s.Data = shown{records: c.formers.among(newest(c.order)), zones: make(map[string]*group, len(c.zones)), turn: c.copy.View.Engine.Turns.Add(1)}
 	if len(c.formers.records) > 0 && s.Fresh.Err == nil {
 		s.Fresh.StaleSince, s.Fresh.Err = c.formers.since, errFormer
@@ -237,4 +238,35 @@ func list(rs []*record) []Instance {
 		all[i] = r.Instance
 	}
 	return all
+}
+
+// compare checks whether another node has an instance with the same ID. If so, it appends this
+// node's ID to ours. It runs after each put of a claim: of two processes that register at the same
+// time, the one whose put came later sees the other.
+func (r *Registration) compare(p *post) error {
+	ctx, cancel := p.cl.Session.During(r.ctx)
+	defer cancel()
+	ctx, end := context.WithTimeout(ctx, session.TryTimeout)
+	defer end()
+	info, err := r.c.Service(r.service).Info(ctx)
+	if err != nil {
+		return r.refused(p, err)
+	}
+	p.compared = true
+	if !slices.ContainsFunc(info.All, r.isTwin) {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.in.ID == r.base {
+		r.in.ID += "-" + r.c.Node()
+		r.changedLocked()
+	}
+	return nil
+}
+
+// isTwin reports whether an instance of another node was registered under our ID, which it may have
+// changed since. An instance with an unknown node may be a former process of this machine.
+func (r *Registration) isTwin(in Instance) bool {
+	return in.Node != "" && in.Node != r.c.Node() && (in.ID == r.base || in.ID == r.base+"-"+in.Node)
 }

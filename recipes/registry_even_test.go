@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -51,7 +51,7 @@ func shares(want ...int) func(map[string]string) bool {
 // Instances come and go, also by crashes. In the end nobody has two keys more than another, and no
 // key ever has two of them.
 func TestEven(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, 10, func(t *testing.T, v *nodetest.VirtualNode) {
 		d := newDiary(t)
 		name := func(letter string) recipes.Instance {

@@ -2,11 +2,19 @@ package recipes
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
+	"net/netip"
+	"strconv"
+	"strings"
+	"unicode"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // An Instance is one process that offers a service to others.
@@ -135,7 +143,7 @@ func (in Instance) checked() (Instance, error) {
 	if err := checkName("service", in.Service); err != nil {
 		return in, err
 	}
-	if len(in.ID) > line.MaxName {
+	if len(in.ID) > session.MaxName {
 		return in, nameError("instance", in.ID, ErrName)
 	}
 	in.Weight = cmp.Or(in.Weight, 1)
@@ -162,4 +170,201 @@ func (in Instance) equal(o Instance) bool {
 	return in.Service == o.Service && in.ID == o.ID && in.Addr == o.Addr && in.Zone == o.Zone &&
 		in.Weight == o.Weight && in.NotServing == o.NotServing && in.Node == o.Node && in.Why == o.Why && in.EvenShares == o.EvenShares &&
 		maps.Equal(in.Metadata, o.Metadata) && maps.Equal(in.Applied, o.Applied)
+}
+
+// An addressError says why others cannot reach an address, and what to write instead.
+type addressError struct{ why, do string }
+
+func (e *addressError) Error() string { return e.why + "; " + e.do }
+
+func badAddress(why, do string, args ...any) error {
+	return &addressError{why, fmt.Sprintf(do, args...)}
+}
+
+// ports are the default ports of URL schemes.
+var ports = map[string]string{"http": "80", "https": "443", "ws": "80", "wss": "443"}
+
+// addressOf reads an address as people write it, also a URL or one that was pasted with blanks
+// around it, and returns host:port. It refuses what others can never reach.
+func addressOf(text string) (string, error) {
+	addr := strings.TrimFunc(text, isBlank)
+	if addr == NoAddr {
+		return addr, nil
+	}
+	if addr == "" {
+		return "", badAddress("it is empty; an unset variable may be the cause", "write host:port, such as 10.0.0.1:8080")
+	}
+	usual := ""
+	if scheme, rest, is := strings.Cut(addr, "://"); is {
+		usual, addr = ports[strings.ToLower(scheme)], rest
+	}
+	addr = strings.TrimSuffix(addr, "/")
+	if at := strings.IndexAny(addr, "/?#"); at >= 0 {
+		instead := "write host:port alone"
+		if at > 0 {
+			instead = "write " + addr[:at]
+		}
+		return "", badAddress(fmt.Sprintf("it has a path, %s, and an instance is a host and a port", addr[at:]), "%s; users of the service add the path, which its metadata may tell them", instead)
+	}
+	host, port, err := splitAddress(addr, usual)
+	if err == nil {
+		err = checkHost(host, port)
+	}
+	if err == nil {
+		err = checkPort(host, port)
+	}
+	if err != nil {
+		return "", err
+	}
+	return net.JoinHostPort(host, port), nil
+}
+
+// isBlank also matches the invisible characters that come with text copied from web pages.
+func isBlank(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
+
+// splitAddress returns the two parts. usual is the port if the address has none.
+func splitAddress(addr, usual string) (host, port string, err error) {
+	if host, port, err = net.SplitHostPort(addr); err == nil && port != "" {
+		return host, port, nil
+	}
+	ip, err := netip.ParseAddr(strings.Trim(addr, "[]"))
+	switch {
+	case err == nil && ip.Is6() && usual != "":
+		return ip.String(), usual, nil
+	case err == nil && ip.Is6():
+		return "", "", badAddress("an IPv6 address is written in brackets, followed by a port", "write [%s]:8080, say", ip)
+	case strings.Count(addr, ":") > 1:
+		return "", "", badAddress("it has several colons", "write host:port, and an IPv6 address in brackets: [2001:db8::1]:8080")
+	}
+	host = strings.TrimSuffix(addr, ":")
+	switch n, err := strconv.Atoi(host); {
+	case usual != "":
+		return host, usual, nil
+	case err == nil && n > 0 && n <= 65535:
+		return "", "", badAddress("it has no host", "write the name or address of this machine before the port, such as 10.0.0.1:%d", n)
+	}
+	return "", "", badAddress("it has no port", "write %s:8080, say", host)
+}
+
+// checkHost refuses hosts that no machine can have, and hosts that mean a different machine to each
+// caller.
+func checkHost(host, port string) error {
+	if host == "" || host == "*" {
+		return badAddress("it has no host: it is an address to listen on", "write the name or address of this machine before it, such as 10.0.0.1:%s", port)
+	}
+	if ip, err := netip.ParseAddr(host); err == nil {
+		switch {
+		case ip.IsUnspecified():
+			return badAddress("it has no host: it is an address to listen on", "write an address of this machine, such as 10.0.0.1:%s", port)
+		case ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
+			return badAddress("it stands for many machines, not for one that can answer", "write an address of this machine, such as 10.0.0.1:%s", port)
+		case ip.Zone() != "" || ip.Is6() && ip.IsLinkLocalUnicast():
+			return badAddress("it is a link-local address, and other machines have other names for their network interfaces", "write a routable address of this machine")
+		}
+		return nil
+	}
+	labels := strings.Split(strings.TrimSuffix(host, "."), ".")
+	if last := labels[len(labels)-1]; len(labels) > 1 && last != "" && strings.Trim(last, "0123456789") == "" {
+		return badAddress(host+" is not an IPv4 address", "write four numbers from 0 to 255 without leading zeros, such as 10.0.0.1:%s", port)
+	}
+	for _, r := range host {
+		if r > unicode.MaxASCII && unicode.IsLetter(r) {
+			return badAddress(fmt.Sprintf("host names have no %q on the network", r), "write the name as DNS has it, which begins with xn--, or an IP address")
+		}
+		if r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.", r) {
+			return badAddress(fmt.Sprintf("host names have no %q", r), "write host:port, such as 10.0.0.1:%s", port)
+		}
+	}
+	if len(host) > 253 || strings.Contains(host, "..") || host[0] == '.' {
+		return badAddress("DNS has no such host name: one part of it is empty, or it is too long", "write host:port, such as 10.0.0.1:%s", port)
+	}
+	return nil
+}
+
+// checkPort accepts names such as http too.
+func checkPort(host, port string) error {
+	instead := net.JoinHostPort(host, "8080")
+	if strings.Trim(port, "0123456789") == "" {
+		if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 {
+			return badAddress("its port is "+port+", and ports go from 1 to 65535", "write the port on which this process listens, as in %s", instead)
+		}
+		return nil
+	}
+	if _, err := net.LookupPort("tcp", port); err != nil {
+		return badAddress(fmt.Sprintf("its port is %q, which is not a number, and no service has that name", port), "write a number, as in %s", instead)
+	}
+	return nil
+}
+
+// isLocal reports whether an address of [addressOf] always means the caller's own machine.
+func isLocal(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	host = strings.ToLower(strings.TrimSuffix(host, "."))
+	ip, err := netip.ParseAddr(host)
+	return err == nil && ip.Unmap().IsLoopback() || host == "localhost" || strings.HasSuffix(host, ".localhost") || host == "ip6-localhost" || host == "localhost.localdomain"
+}
+
+// reachable refuses an address that means another process on each machine of the cluster.
+func (c *Client) reachable(in Instance) error {
+	if c.opt.Machines == nil || !isLocal(in.Addr) {
+		return nil
+	}
+	n := c.opt.Machines()
+	if n < 2 {
+		return nil
+	}
+	_, port, _ := net.SplitHostPort(in.Addr)
+	return addressRefused(in.Addr, &addressError{
+		fmt.Sprintf("the cluster has %d machines, and each of them would reach itself at this address", n),
+		"write an address at which the others reach this process, such as 10.0.0.1:" + port + ", and have it listen there",
+	})
+}
+
+func addressRefused(addr string, err error) error {
+	return instanceError(fmt.Sprintf("the address %q is refused", addr), err.Error(), fmt.Sprintf("correct it, or give %q if nobody calls it", NoAddr))
+}
+
+// Sentinel errors of the registry, for errors.Is.
+var (
+	// ErrInstance: an instance, or its health check, cannot be registered as it is.
+	// Why: others cannot reach its address, a number is out of range, or it is too large.
+	// Do: correct what the error names; nothing was registered or changed.
+	ErrInstance = errors.New("instance not acceptable")
+
+	// ErrNoInstance: nobody can be picked for a service.
+	// Why: no instance is registered, or no registered instance serves.
+	// Do: list the instances with `peer registry show NAME`.
+	ErrNoInstance = errors.New("no instance")
+)
+
+func instanceError(what, why, do string) error {
+	return &problem.Error{Problem: problem.Problem{Code: "instance", What: what, Why: why, Do: do}, Err: ErrInstance}
+}
+
+func noInstance(service, why string) error {
+	return &problem.Error{Problem: problem.Problem{
+		Code: "no-instance", What: fmt.Sprintf("no instance of service %q can be picked", service), Why: why,
+		Do: "start one, or see who is registered: " + session.Service.Command("show", service),
+	}, Err: ErrNoInstance}
+}
+
+// notRegistered is the error of a wait for a registration whose context has ended.
+func (c *Client) notRegistered(ctx context.Context, r *Registration, began session.Instant) error {
+	err, why, do := ctx.Err(), "the cluster is slow to answer", "wait longer"
+	if c.overloaded(r.k, began) {
+		why, do = "the cluster is overloaded: "+session.Overloaded, session.TryLater
+	} else if s, _ := r.k.Look(); (s == nil || !s.IsLive()) && !c.engine.Slow(began) && c.engine.Clock.Now()-began >= session.Instant(session.Silence) {
+		err, why, do = errors.Join(err, ErrNoQuorum), "no majority of the members answers"+c.engine.WhoIsMissing(), "see who is missing: peer status"
+	}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "not-registered",
+		What: fmt.Sprintf("%s was not registered before the caller's context ended (%v)", r.id, ctx.Err()),
+		Why:  why, Do: do,
+	}, Err: err}
+}
+
+func registrationClosed(id string) error {
+	return &problem.Error{Problem: problem.Problem{
+		Code: "deregistered", What: id + " is not registered", Why: "the registration was closed", Do: "register it again",
+	}, Err: ErrClosed}
 }

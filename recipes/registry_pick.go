@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // A Policy says which instance Pick chooses among those that serve. While any instance in
@@ -145,7 +145,7 @@ func (g *group) pick(p Policy, turn *atomic.Uint64) *record {
 }
 
 // nobody returns the error for a pick without a result.
-func (s *Service) nobody(now *line.Shown[shown]) error {
+func (s *Service) nobody(now *session.Shown[shown]) error {
 	if s.copy.Err != nil {
 		return s.copy.Err
 	}

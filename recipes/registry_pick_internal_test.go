@@ -11,14 +11,14 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 var policies = map[string]Policy{"round-robin": RoundRobin, "random": Random, "weighted": Weighted, "least-loaded": LeastLoaded}
 
 // serviceOf reads these instances, as if a view had brought them.
 func serviceOf(zone string, all ...Instance) *Service {
-	v := &line.View{Engine: &line.Engine{}, Prefix: line.Service.Prefix("mail")}
+	v := &session.View{Engine: &session.Engine{}, Prefix: session.Service.Prefix("mail")}
 	var kvs []*mvccpb.KeyValue
 	for i, in := range all {
 		kvs = append(kvs, &mvccpb.KeyValue{Key: fmt.Appendf(nil, "%s%x.1", v.Prefix, i), Value: []byte(in.encode()), CreateRevision: int64(i + 1)})
@@ -27,7 +27,7 @@ func serviceOf(zone string, all ...Instance) *Service {
 	cat.serve(zone)
 	cat.copy.Reset(kvs, int64(len(all)))
 	s := &Service{name: "mail", prefix: v.Prefix, zone: zone}
-	s.copy.Open = func() *line.Copy[shown] { return cat.copy }
+	s.copy.Open = func() *session.Copy[shown] { return cat.copy }
 	s.copy.Use(cat.copy)
 	return s
 }

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // maxFormer is how many former claims one put replaces. Each also needs a void key, and a
@@ -19,7 +21,7 @@ const maxFormer = 50
 
 // A post is what the goroutine of a registration knows about its claim.
 type post struct {
-	cl      *line.Claim
+	cl      *session.Claim
 	sent    int   // version in all tries of its put; 0 if there was none, -1 if they differ
 	mod     int64 // revision of the value on the server; 0 until the put is confirmed
 	version int   // version on the server; 0 if unknown
@@ -102,13 +104,13 @@ func (r *Registration) advance(p *post) error {
 // move makes a new claim under the live session.
 func (r *Registration) move(p *post) error {
 	if p.cl != nil {
-		r.former = append(slices.DeleteFunc(r.former, (*line.Claim).IsWithdrawn), p.cl)
+		r.former = append(slices.DeleteFunc(r.former, (*session.Claim).IsWithdrawn), p.cl)
 		r.k.Hurry() // if the key is gone, the whole lease may be
 		*p = post{}
 	}
 	s, err := r.k.Session(r.ctx)
 	if err == nil {
-		p.cl = r.c.engine.Part(line.Service, r.service, fmt.Sprintf("%x.", int64(s.ID))).Enter(s)
+		p.cl = r.c.engine.Part(session.Service, r.service, fmt.Sprintf("%x.", int64(s.ID))).Enter(s)
 		r.stays = append(r.stays, s.Stay())
 	}
 	return err
@@ -147,7 +149,7 @@ func (r *Registration) desert(n int) {
 // new one. Readers go by the newest claim of an ID: they see no gap, and no late put looks
 // newer. Void keys on the new lease block the former claims, until their withdrawals have written
 // void keys on the old leases.
-func (r *Registration) replace(by *line.Claim) (ops []clientv3.Op) {
+func (r *Registration) replace(by *session.Claim) (ops []clientv3.Op) {
 	for _, old := range r.former[max(len(r.former)-maxFormer, 0):] {
 		ops = append(ops, old.ReplacedBy(by)...)
 	}
@@ -156,7 +158,7 @@ func (r *Registration) replace(by *line.Claim) (ops []clientv3.Op) {
 
 // send puts the claim. It stops waiting for the answer when the session is lost, or when the
 // claim's copy shows that it stands.
-func (r *Registration) send(cl *line.Claim, value string) error {
+func (r *Registration) send(cl *session.Claim, value string) error {
 	ctx, cancel := cl.Session.During(r.ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
@@ -192,8 +194,8 @@ func (r *Registration) rewrite(p *post, value string, version int) error {
 // refused returns the error of a write; nil if the claim is over, since the next step then
 // deals with it.
 func (r *Registration) refused(p *post, err error) error {
-	if line.LeaseGone(err) {
-		p.cl.Session.End(line.ErrLeaseGone)
+	if session.LeaseGone(err) {
+		p.cl.Session.End(session.ErrLeaseGone)
 	}
 	if p.isOver() {
 		return nil
@@ -212,7 +214,7 @@ func (r *Registration) report(p post, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.standing, r.trouble = p.version, nil
-	if r.k.NoteBusy(err); err != nil && line.Refused(err) {
+	if r.k.NoteBusy(err); err != nil && session.Refused(err) {
 		r.trouble = err
 	}
 	r.moved.Tell()
@@ -231,9 +233,80 @@ func (r *Registration) leave(p post) {
 	r.c.end() // the client may close now; the engine finishes the withdrawals
 	for _, cl := range claims {
 		w := cl.Withdraw()
-		if err := w.Wait(context.Background()); err != nil && !errors.Is(err, line.ErrKeyGone) && !errors.Is(err, line.ErrLeaseGone) {
+		if err := w.Wait(context.Background()); err != nil && !errors.Is(err, session.ErrKeyGone) && !errors.Is(err, session.ErrLeaseGone) {
 			r.err = fmt.Errorf("deregister %s: %w", r.id, err)
 		}
 	}
 	close(r.gone)
+}
+
+// A cluster that was set up anew has no registrations at first, and one that was restored has
+// old ones. The registered processes still run. Each notices within a third of its TTL, and
+// registers again. Until then readers see the instances of before, marked as stale.
+
+var errFormer = errors.New("the cluster was recreated or restored, and some instances have not registered again yet")
+
+// formers are the former instances that the cluster does not have yet.
+type formers struct {
+	records  []*record // one for each ID, by ID
+	since    time.Time
+	patience time.Duration
+	end      *time.Timer // forgets them
+}
+
+func findID(rs []*record, id string) (int, bool) {
+	return slices.BinarySearchFunc(rs, id, func(r *record, id string) int { return strings.Compare(r.ID, id) })
+}
+
+// take returns the usage of an instance that has registered again, and forgets it here; nil if
+// it is not awaited.
+func (f *formers) take(id string) *usage {
+	i, found := findID(f.records, id)
+	if !found {
+		return nil
+	}
+	use := f.records[i].use
+	f.records = slices.Delete(slices.Clone(f.records), i, i+1)
+	return use
+}
+
+// among returns the records that readers see: those in now, one for each ID, and those still
+// awaited.
+func (f *formers) among(now []*record) []*record {
+	if len(f.records) == 0 {
+		return now
+	}
+	all := slices.Concat(now, f.records)
+	slices.SortFunc(all, byID)
+	return all
+}
+
+// await keeps those of rs that the cluster does not have, for a time in which they can
+// register again. That time starts again with each Reset, since nobody can register while the
+// cluster is unreachable.
+func (c *catalog) await(rs []*record) {
+	f := &c.formers
+	f.records = nil
+	for _, r := range rs {
+		if _, back := findID(c.order, r.ID); !back {
+			f.records = append(f.records, r)
+		}
+	}
+	if f.end != nil {
+		f.end.Stop()
+	}
+	if len(f.records) == 0 {
+		return
+	}
+	var end *time.Timer
+	end = time.AfterFunc(f.patience, func() {
+		c.copy.Adjust(func(follows bool) bool {
+			over := f.end == end && follows // else the next Reset decides
+			if over {
+				f.records = nil
+			}
+			return over
+		})
+	})
+	f.end = end
 }

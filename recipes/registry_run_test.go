@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -258,7 +258,7 @@ func TestRunAssignedKeysPanic(t *testing.T) {
 // Through crashes and all faults no key has two instances, and afterwards each has one that lives.
 func TestRunAssignedThroughFaults(t *testing.T) {
 	keys := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
-	nodetest.Virtual(t, extent.Of(12), func(t *testing.T, v *nodetest.VirtualNode) {
+	nodetest.Virtual(t, testenv.Cases(12), func(t *testing.T, v *nodetest.VirtualNode) {
 		d := newDiary(t)
 		var all sync.WaitGroup
 		healed := make(chan struct{})

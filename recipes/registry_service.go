@@ -4,11 +4,15 @@ import (
 	"context"
 	"iter"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // ServiceOptions for Service; the zero value is usable.
@@ -39,7 +43,7 @@ type Service struct {
 	name   string
 	prefix string
 	zone   string
-	copy   line.Reader[shown]
+	copy   session.Reader[shown]
 	turn   atomic.Uint64 // counts picks, for RoundRobin
 }
 
@@ -60,7 +64,7 @@ type Freshness struct {
 // Service returns the service of that name, which may be any 1 to 255 bytes. A bad name is
 // reported by Pick, and by Freshness.Err.
 func (c *Client) Service(name string, opts ...ServiceOptions) *Service {
-	s := &Service{c: c, name: name, prefix: line.Service.Prefix(name)}
+	s := &Service{c: c, name: name, prefix: session.Service.Prefix(name)}
 	s.copy.Open, s.copy.Err = s.open, checkName("service", name)
 	s.turn.Store(uint64(rand.Uint32())) // so that processes which start together begin with different ones
 	if len(opts) > 0 {
@@ -93,8 +97,8 @@ func (s *Service) Watch(ctx context.Context) iter.Seq2[[]Instance, Freshness] {
 }
 
 // open returns the service's copy, for one more user.
-func (s *Service) open() *line.Copy[shown] {
-	cp := line.OpenView(s.c.engine, s.prefix, func(v *line.View) *line.Copy[shown] {
+func (s *Service) open() *session.Copy[shown] {
+	cp := session.OpenView(s.c.engine, s.prefix, func(v *session.View) *session.Copy[shown] {
 		return newCatalog(v, s.name, max(s.c.opt.TTL, DefaultTTL)).copy
 	})
 	cp.Contents.(*catalog).serve(s.zone)
@@ -103,8 +107,71 @@ func (s *Service) open() *line.Copy[shown] {
 
 // targetPrefix returns where etcd's endpoints.Manager keeps a target.
 func targetPrefix(target string) (string, error) {
-	if strings.HasPrefix(target+"/", line.Root) {
-		return "", instanceError("the target "+target+" is refused", "keys under "+line.Root+" belong to the recipes", "leave out Endpoints to read a service that was registered here")
+	if strings.HasPrefix(target+"/", session.Root) {
+		return "", instanceError("the target "+target+" is refused", "keys under "+session.Root+" belong to the recipes", "leave out Endpoints to read a service that was registered here")
 	}
 	return target + "/", nil
+}
+
+// ServiceInfo shows a service at one moment.
+type ServiceInfo struct {
+	Name      string     `json:"name"`
+	Instances []Instance `json:"instances"` // by ID
+
+	// All has every registration, by ID and the newest first. Instances has only the newest of
+	// those that share an ID.
+	All []Instance `json:"-"`
+}
+
+// Serving returns how many of the instances can be picked.
+func (i ServiceInfo) Serving() (n int) {
+	for _, in := range i.Instances {
+		if in.Serves() {
+			n++
+		}
+	}
+	return n
+}
+
+// Info asks the cluster who is registered, rather than the local copy. It contains everybody
+// who was registered before the call. Without a quorum it waits until ctx ends.
+func (s *Service) Info(ctx context.Context) (info ServiceInfo, err error) {
+	if s.copy.Err != nil {
+		return info, s.copy.Err
+	}
+	err = s.c.engine.Ask(ctx, "read the instances of service "+s.name, func(ctx context.Context) error {
+		kvs, _, err := s.c.engine.Snapshot(ctx, s.prefix)
+		info = serviceInfo(s.name, s.prefix, kvs)
+		return err
+	})
+	return info, err
+}
+
+// Services asks the cluster for all services with a registered instance, sorted by name and all
+// as of one moment. It leaves out refused-settings, which is how package setting stores refusals.
+func (c *Client) Services(ctx context.Context) ([]ServiceInfo, error) {
+	prefix := session.Service.All()
+	all := []ServiceInfo{}
+	err := c.engine.Ask(ctx, "list the services", func(ctx context.Context) error {
+		kvs, _, err := c.engine.Snapshot(ctx, prefix)
+		for name, own := range lines(prefix, kvs) {
+			if name != settingform.Refusers {
+				all = append(all, serviceInfo(name, session.Service.Prefix(name), own))
+			}
+		}
+		return err
+	})
+	slices.SortFunc(all, func(a, b ServiceInfo) int { return strings.Compare(a.Name, b.Name) })
+	return all, err
+}
+
+func serviceInfo(name, prefix string, kvs []*mvccpb.KeyValue) ServiceInfo {
+	var rs []*record
+	for _, kv := range kvs {
+		if r := recordOf(name, prefix, kv); r != nil {
+			rs = append(rs, r)
+		}
+	}
+	slices.SortFunc(rs, byID)
+	return ServiceInfo{Name: name, Instances: list(newest(rs)), All: list(rs)}
 }

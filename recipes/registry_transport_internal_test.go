@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // unplugged is a machine without a network: no connection can be made.
@@ -36,7 +36,7 @@ func TestRoundTripperUnplugged(t *testing.T) {
 	for _, zone := range []string{"", "z1"} {
 		s := serviceOf(zone, all...)
 		looks := 0 // at the clock: to see whether an instance is to be passed over
-		s.c = &Client{engine: &line.Engine{Clock: line.NewClock(func() time.Duration { looks++; return 0 })}}
+		s.c = &Client{engine: &session.Engine{Clock: session.NewClock(func() time.Duration { looks++; return 0 })}}
 		for range 2 { // in the second all are to be passed over
 			looks = 0
 			u := unplugged{map[string]int{}}
@@ -81,7 +81,7 @@ func TestRoundTripperKeepsConnections(t *testing.T) {
 			all = append(all, Instance{ID: fmt.Sprint(i), Addr: server.Listener.Addr().String()})
 		}
 		s := serviceOf("", all...)
-		s.c = &Client{engine: &line.Engine{Clock: line.NewClock(awake)}}
+		s.c = &Client{engine: &session.Engine{Clock: session.NewClock(awake)}}
 		c := http.Client{Transport: s.RoundTripper()}
 		defer c.CloseIdleConnections()
 		for range 3 {
@@ -114,7 +114,7 @@ func TestRoundTripperBesideTracing(t *testing.T) {
 	defer func() { http.DefaultTransport = was }()
 	http.DefaultTransport = unplugged{map[string]int{}}
 	s := serviceOf("")
-	s.c = &Client{engine: &line.Engine{Clock: line.NewClock(awake)}}
+	s.c = &Client{engine: &session.Engine{Clock: session.NewClock(awake)}}
 	c := http.Client{Transport: s.RoundTripper()}
 	if _, err := c.Get("http://mail/"); !errors.Is(err, ErrNoInstance) {
 		t.Error(err)
@@ -131,7 +131,7 @@ func (bodiless) RoundTrip(*http.Request) (*http.Response, error) {
 // A response without a body, as a Base of a test gives, is what it is to any http.Client.
 func TestRoundTripperWithoutBody(t *testing.T) {
 	s := serviceOf("", Instance{ID: "a", Addr: "a:1", Weight: 1})
-	s.c = &Client{engine: &line.Engine{Clock: line.NewClock(awake)}}
+	s.c = &Client{engine: &session.Engine{Clock: session.NewClock(awake)}}
 	c := http.Client{Transport: s.RoundTripper(TransportOptions{Base: bodiless{}})}
 	r, err := c.Get("http://mail/")
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -50,7 +50,7 @@ var seeds = flag.Uint64("seeds", 15, "how many seeds TestSeeds runs")
 
 // Three processes, two workers each, and every fault there is, at random times.
 func TestSeeds(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	turns := 0
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

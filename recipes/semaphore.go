@@ -8,7 +8,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // A Semaphore can be held by several at a time, as long as their weights fit its limit. It is
@@ -25,7 +26,7 @@ type Semaphore struct {
 // instead. Its methods return ErrName, ErrTTL or ErrWeight for a bad name, TTL or limit.
 func (c *Client) Semaphore(name string, limit int, opts ...LockOptions) *Semaphore {
 	s := &Semaphore{c: c}
-	s.req, s.err = c.request(line.Semaphore, name, opts)
+	s.req, s.err = c.request(session.Semaphore, name, opts)
 	s.req.value.Limit = limit
 	if s.err == nil && limit < 1 {
 		s.err = weightError(fmt.Sprintf("a limit of %d is refused", limit), "nobody could ever acquire "+s.req.what())
@@ -95,11 +96,11 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int) error {
 		if err != nil {
 			return err
 		}
-		to := line.Limit{N: n}
+		to := session.Limit{N: n}
 		if holders := s.req.kind.Rule(order, was); holders > 0 {
 			to.Held = order[holders-1].Rev
 		}
-		tctx, cancel := context.WithTimeout(ctx, line.TryTimeout)
+		tctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
 		defer cancel()
 		r, err := s.c.engine.Etcd.Txn(tctx).
 			If(clientv3.Compare(clientv3.ModRevision(key), "=", was.Mod)).
@@ -107,7 +108,7 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int) error {
 		if err == nil && !r.Succeeded {
 			return errLimitMoved
 		}
-		open = open || err != nil && !line.Refused(err)
+		open = open || err != nil && !session.Refused(err)
 		return err
 	})
 	if err != nil && open {
@@ -144,11 +145,11 @@ func (s *Semaphore) Watch(ctx context.Context) iter.Seq2[SemaphoreInfo, error] {
 // Semaphores asks the server for all semaphores that somebody holds or that have a limit set,
 // sorted by name and all as of one moment.
 func (c *Client) Semaphores(ctx context.Context) ([]SemaphoreInfo, error) {
-	return listLines(ctx, c, line.Semaphore, semaphoreInfo)
+	return listLines(ctx, c, session.Semaphore, semaphoreInfo)
 }
 
 // info uses the handle's own limit where no other is known.
-func (s *Semaphore) info(name string, order []line.Entry, lim line.Limit) SemaphoreInfo {
+func (s *Semaphore) info(name string, order []session.Entry, lim session.Limit) SemaphoreInfo {
 	i := semaphoreInfo(name, order, lim)
 	if lim.Mod == 0 && len(order) == 0 {
 		i.Limit = s.req.value.Limit
@@ -156,14 +157,45 @@ func (s *Semaphore) info(name string, order []line.Entry, lim line.Limit) Semaph
 	return i
 }
 
-func semaphoreInfo(name string, order []line.Entry, lim line.Limit) SemaphoreInfo {
-	i := SemaphoreInfo{Name: name, Path: line.Semaphore.Prefix(name), Limit: lim.N}
+func semaphoreInfo(name string, order []session.Entry, lim session.Limit) SemaphoreInfo {
+	i := SemaphoreInfo{Name: name, Path: session.Semaphore.Prefix(name), Limit: lim.N}
 	if lim.Mod == 0 && len(order) > 0 {
 		i.Limit = lim.Of(order[0].Value) // as its users believe
 	}
-	i.Holders, i.Waiters = contenders(line.Semaphore, order, lim)
+	i.Holders, i.Waiters = contenders(session.Semaphore, order, lim)
 	for _, h := range i.Holders {
 		i.Used += h.Weight
 	}
 	return i
+}
+
+// Remove deletes the limit that SetLimit has stored, which is all that an unused semaphore keeps. Then
+// each user's own limit applies again. The error wraps ErrLocked while somebody holds the semaphore or
+// waits for it.
+func (s *Semaphore) Remove(ctx context.Context) error {
+	if s.err != nil {
+		return s.err
+	}
+	var used error
+	err := s.c.engine.Ask(ctx, "remove "+s.req.what(), session.Bounded(func(ctx context.Context) error {
+		order, was, rev, err := s.c.engine.ReadLine(ctx, s.req.kind, s.req.name)
+		if len(order) > 0 {
+			used = problem.Refuse(ErrLocked, "locked", s.req.what()+" is in use, and was not removed", fmt.Sprintf("%d hold it or wait for it, first %s", len(order), order[0].Who()),
+				"stop them first: "+s.req.kind.Command("show", s.req.name))
+		}
+		if err != nil || used != nil || was.Mod == 0 {
+			return err
+		}
+		// The limit decides which claims hold. So it goes only if no claim has come since the read.
+		unchanged := clientv3.Compare(clientv3.ModRevision(s.req.kind.Prefix(s.req.name)), "<", rev+1).WithPrefix()
+		r, err := s.c.engine.Etcd.Txn(ctx).If(unchanged).Then(clientv3.OpDelete(s.req.kind.LimitKey(s.req.name))).Commit()
+		if err == nil && !r.Succeeded {
+			return errLimitMoved
+		}
+		return err
+	}))
+	if err != nil {
+		return err
+	}
+	return used
 }

@@ -12,7 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -91,7 +91,7 @@ func takeTurns(v *nodetest.VirtualNode, until time.Time, handle func(*textMessag
 	procs := make([]*nodetest.Process, 2)
 	start := func(i int) {
 		procs[i] = v.Process(fmt.Sprint("sub", len(all)), recipes.Options{TTL: 3 * time.Second})
-		all = append(all, listen(procs[i], "s", handle))
+		all = append(all, listenTo(procs[i], "s", handle))
 	}
 	start(0)
 	start(1)
@@ -202,7 +202,7 @@ func TestTopicOnAck(t *testing.T) {
 func TestTopicLateWrite(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		p := v.Process("sub", recipes.Options{TTL: time.Minute})
-		sub := listen(p, "s", func(m *textMessage) error { m.OnAck(put("/done/"+m.ID, "")); return nil })
+		sub := listenTo(p, "s", func(m *textMessage) error { m.OnAck(put("/done/"+m.ID, "")); return nil })
 		v.Elapse(time.Second)
 		p.Faults(nodetest.Faults{Unknown: 0.4, MaxDelay: 2 * time.Second})
 		changes := v.Server().Watch(t.Context(), "/quorate/v1/topic/t/at/s")
@@ -224,10 +224,10 @@ func TestTopicLateWrite(t *testing.T) {
 
 // With a bound that is passed within a second, and many lost answers, no message comes twice.
 func TestTopicTwice(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
 		l, until := newLedger(), time.Now().Add(8*time.Second)
-		sub := listen(v.Process("sub"), "s", nil)
+		sub := listenTo(v.Process("sub"), "s", nil)
 		v.Elapse(time.Second)
 		for i := range 2 {
 			p := v.Process(fmt.Sprint("pub", i))
@@ -244,7 +244,7 @@ func TestTopicTwice(t *testing.T) {
 func TestTopicBound(t *testing.T) {
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, l, until := t.Context(), newLedger(), time.Now().Add(12*time.Second)
-		sub := listen(v.Process("slow", recipes.Options{TTL: time.Minute}), "s", func(*textMessage) error { time.Sleep(50 * time.Millisecond); return nil })
+		sub := listenTo(v.Process("slow", recipes.Options{TTL: time.Minute}), "s", func(*textMessage) error { time.Sleep(50 * time.Millisecond); return nil })
 		v.Elapse(time.Second)
 		for i := range 3 {
 			p := v.Process(fmt.Sprint("pub", i))
@@ -329,7 +329,7 @@ func TestTopicMixed(t *testing.T) {
 				}
 			})
 		}
-		had := settleTopic(t, v, l, listen(v.Process("sub"), "s", nil))
+		had := settleTopic(t, v, l, listenTo(v.Process("sub"), "s", nil))
 		l.noneLost(t, l.judge(t, append(had, must(tp.Last(ctx, 10_000))...)))
 		for _, kv := range must(v.Server().Get(ctx, "/quorate/v1/topic/t/log/m", clientv3.WithPrefix())).Kvs {
 			if kv.Version != 1 {

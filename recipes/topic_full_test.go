@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -20,7 +20,7 @@ import (
 // Large messages leave a quarter of the database to others: publishers wait, and a lock can
 // be taken at any moment.
 func TestTopicFull(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	n := nodetest.New(t, node.Config{EtcdConfig: func(c *embed.EtcdConfig) { c.QuotaBackendBytes = 64 << 20 }})

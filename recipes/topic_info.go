@@ -17,7 +17,7 @@ import (
 
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 	"github.com/quorate/quorate/recipes/internal/topiclog"
 )
 
@@ -98,7 +98,7 @@ func (t *topic) readLog(ctx context.Context) (log topiclog.Log, err error) {
 // 190 bytes.
 func (t *topic) lockPrefix() string {
 	name := "topic/" + url.PathEscape(t.name) + "/"
-	return line.Lock.All() + url.PathEscape(name[:min(len(name), 190)])
+	return session.Lock.All() + url.PathEscape(name[:min(len(name), 190)])
 }
 
 // subscribers reads the subscribers' positions and the claims on their locks.
@@ -121,12 +121,12 @@ func (t *topic) infoOf(log topiclog.Log, marks, locks []*mvccpb.KeyValue) TopicI
 	if n := len(log.Batches); n > 0 {
 		i.Oldest, i.Newest = time.UnixMilli(log.Batches[0].At), time.UnixMilli(log.Batches[n-1].At)
 	}
-	claims := map[string][]line.Entry{}
-	for name, own := range lines(line.Lock.All(), locks) {
-		claims[name], _ = line.Parse("", own)
+	claims := map[string][]session.Entry{}
+	for name, own := range lines(session.Lock.All(), locks) {
+		claims[name], _ = session.Parse("", own)
 	}
 	for _, kv := range marks {
-		name, ok := line.NameOf(string(kv.Key[len(t.markKey("")):]))
+		name, ok := session.NameOf(string(kv.Key[len(t.markKey("")):]))
 		if !ok {
 			continue
 		}
@@ -193,7 +193,7 @@ func (t *topic) watch(ctx context.Context) iter.Seq2[TopicInfo, error] {
 	}
 }
 
-func pokeOnChange[T any](ctx context.Context, r *line.Reader[T], c chan<- struct{}) {
+func pokeOnChange[T any](ctx context.Context, r *session.Reader[T], c chan<- struct{}) {
 	for range r.Watch(ctx) {
 		wait.Poke(c)
 	}
@@ -235,7 +235,7 @@ func (c *Client) eachTopic(ctx context.Context, each func(*topic) error, how ...
 		if from = topicRoot + escaped + "0"; !below { // right after all that begins with "<escaped>/"
 			from = string(kvs[0].Key) + "\x00"
 		}
-		name, ok := line.NameOf(escaped)
+		name, ok := session.NameOf(escaped)
 		if !ok || !below {
 			continue // not one of our keys
 		}
@@ -300,7 +300,7 @@ func (t *topic) handled(ctx context.Context, id string) error {
 		}
 	}
 	if t.c.engine.Open.Err() != nil {
-		return line.ClosedError()
+		return session.ClosedError()
 	}
 	names := strings.Join(late[:min(len(late), 10)], ", ")
 	if len(late) > 10 {
@@ -314,7 +314,7 @@ func (t *topic) handled(ctx context.Context, id string) error {
 
 // appendLate appends the subscriber of that key, quoted, unless it has passed p.
 func (t *topic) appendLate(late []string, key string, value []byte, p topiclog.Place) []string {
-	name, ok := line.NameOf(key[len(t.markKey("")):])
+	name, ok := session.NameOf(key[len(t.markKey("")):])
 	if m, _ := topiclog.DecodeMark(value); ok && m.Place.Compare(p) < 0 {
 		return append(late, fmt.Sprintf("%q", name))
 	}
@@ -332,7 +332,7 @@ func (t *topic) forget(ctx context.Context, subscriber string) error {
 	if err := errors.Join(t.err, checkName("subscriber", subscriber)); err != nil {
 		return err
 	}
-	key, lock := t.markKey(subscriber), line.Lock.Prefix(t.lockName(subscriber))
+	key, lock := t.markKey(subscriber), session.Lock.Prefix(t.lockName(subscriber))
 	for known := false; ; known = true {
 		kv, _, err := t.get(ctx, key)
 		switch {
@@ -344,17 +344,17 @@ func (t *topic) forget(ctx context.Context, subscriber string) error {
 		var r *clientv3.TxnResponse
 		// With the revision, a request that arrives late cannot delete the position of a later
 		// process.
-		ifs := []clientv3.Cmp{line.Absent(lock).WithPrefix(), clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)}
-		err = t.c.engine.Ask(ctx, fmt.Sprintf("forget subscriber %q of topic %q", subscriber, t.name), line.Bounded(func(ctx context.Context) (err error) {
+		ifs := []clientv3.Cmp{session.Absent(lock).WithPrefix(), clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)}
+		err = t.c.engine.Ask(ctx, fmt.Sprintf("forget subscriber %q of topic %q", subscriber, t.name), session.Bounded(func(ctx context.Context) (err error) {
 			r, err = t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(clientv3.OpDelete(key)).Else(clientv3.OpGet(lock, clientv3.WithPrefix())).Commit()
 			return err
 		}))
 		if err != nil || r.Succeeded {
 			return err
 		}
-		if claims := line.Ranged(r, 0); len(claims) > 0 {
+		if claims := session.Ranged(r, 0); len(claims) > 0 {
 			owner := "a process"
-			if order, _ := line.Parse("", claims); len(order) > 0 {
+			if order, _ := session.Parse("", claims); len(order) > 0 {
 				owner = order[0].Who()
 			}
 			return t.takenError(subscriber, owner)

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 	"github.com/quorate/quorate/recipes/internal/topiclog"
 )
 
@@ -17,7 +17,7 @@ func TestTopicGolden(t *testing.T) {
 	mark := topiclog.Mark{Place: place, Number: 812, Missed: 5, Untold: 2, Rejected: 1}
 	golden(t, "topic.txt", strings.Join([]string{
 		tp.logKey(key), tp.logKey(topiclog.CutKey), tp.logKey(topiclog.TurnKey), tp.markKey("push/7"), tp.idKey("order/4711"),
-		line.Lock.Prefix(tp.lockName("push/7")), line.Lock.Prefix(long.lockName("push/7")), place.ID(),
+		session.Lock.Prefix(tp.lockName("push/7")), session.Lock.Prefix(long.lockName("push/7")), place.ID(),
 		topiclog.Encode(time.UnixMilli(1766465696123), topiclog.Entry{Path: "web/box 1/ä", Value: []byte(`{"disk":"full"}`)}, topiclog.Entry{Value: []byte("7")}),
 		topiclog.Cut{Count: 640, Rev: 4711, Limits: topiclog.Limits{Keep: 3600, Bound: 200, Bytes: 1 << 20}}.Encode(),
 		topiclog.Mark{}.Encode(), mark.Encode(), "",
@@ -25,14 +25,14 @@ func TestTopicGolden(t *testing.T) {
 	if got, err := topiclog.DecodeMark([]byte(mark.Encode())); err != nil || got != mark {
 		t.Errorf("read back: %+v, %v", got, err)
 	}
-	if !strings.HasPrefix(line.Lock.Prefix(long.lockName("push/7")), long.lockPrefix()) {
+	if !strings.HasPrefix(session.Lock.Prefix(long.lockName("push/7")), long.lockPrefix()) {
 		t.Errorf("a long name's lock is not below %s", long.lockPrefix())
 	}
 }
 
 // A batch that may have arrived demands the turn of its first try, whatever other batches have learned.
 func TestTopicKeepsTurn(t *testing.T) {
-	c := &Client{engine: &line.Engine{Context: t.Context()}}
+	c := &Client{engine: &session.Engine{Context: t.Context()}}
 	c.queueing = newQueueing(c)
 	p := c.publishing.of(newTopic(c, "t", TopicOptions{}))
 	b := p.newBatch()

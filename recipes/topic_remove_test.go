@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/payload"
+	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -24,8 +24,8 @@ import (
 func TestTopicExpiry(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, tp := t.Context(), recipes.NewTopic[string](v, "t", recipes.TopicOptions{Keep: time.Minute})
-		away := listen(v.Process("away"), "away", nil)
-		failing := listen(v.Process("failing"), "failing", func(m *textMessage) error {
+		away := listenTo(v.Process("away"), "away", nil)
+		failing := listenTo(v.Process("failing"), "failing", func(m *textMessage) error {
 			if time.Since(m.At) < time.Minute && m.Value != "new" {
 				return errors.New("not yet")
 			}
@@ -38,7 +38,7 @@ func TestTopicExpiry(t *testing.T) {
 		if ms := must(tp.Last(ctx, 5)); len(ms) != 0 {
 			t.Errorf("the last: %q", textsOf(ms))
 		}
-		away, late := listen(v.Process("away"), "away", nil), listen(v.Process("late"), "late", nil)
+		away, late := listenTo(v.Process("away"), "away", nil), listenTo(v.Process("late"), "late", nil)
 		v.Elapse(time.Second)
 		if err := errors.Join(tp.Handled(ctx, id), v.Process("other").Recipes().TrimTopics(ctx)); err != nil {
 			t.Error(err)
@@ -67,7 +67,7 @@ func TestTopicRemove(t *testing.T) {
 			t.Error("an unused topic is removed")
 		}
 		publishAll(recipes.NewTopic[string](v, "t/other"), "stays")
-		l := listen(v.Process("sub"), "s", nil)
+		l := listenTo(v.Process("sub"), "s", nil)
 		publishAll(tp, "a")
 		v.Elapse(time.Second)
 		if err := tp.Remove(ctx); !errors.Is(err, recipes.ErrTaken) || !strings.Contains(err.Error(), "peer topic purge t") {
@@ -78,7 +78,7 @@ func TestTopicRemove(t *testing.T) {
 		if err := tp.Purge(ctx); err != nil {
 			t.Fatal(err)
 		}
-		l = listen(v.Process("sub"), "s", nil)
+		l = listenTo(v.Process("sub"), "s", nil)
 		if err := tp.Handled(ctx, id); err != nil { // although no message comes
 			t.Error(err)
 		}
@@ -151,7 +151,7 @@ func TestTopicLastIsCurrent(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.lag = 200 * time.Millisecond })
-		writer, reader := recipes.NewTopic[json.RawMessage](w.any, "t"), recipes.NewTopic[payload.Shared](c, "t")
+		writer, reader := recipes.NewTopic[json.RawMessage](w.any, "t"), recipes.NewTopic[values.Shared](c, "t")
 		for i, body := range []string{`{"a": "&<"}`, "[\r\n 1\n]\n", "3"} {
 			must(writer.Publish(w.ctx, json.RawMessage(body)))
 			if got := must(reader.Last(w.ctx, 1)); string(got[0].Value) != body || must(reader.Info(w.ctx)).Messages != i+1 {
@@ -216,7 +216,7 @@ func TestTopicFlood(t *testing.T) {
 
 // At ten times what the cluster takes, most calls are refused at once, and the others succeed at its pace.
 func TestTopicOverload(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtually(t, func(t *testing.T, w *world) {
 		const round, seconds = 200 * time.Millisecond, 6
 		c := must(recipes.New(w.m.NewClient(embed.Seam{KV: func(kv pb.KVClient) pb.KVClient {

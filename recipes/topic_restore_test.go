@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -14,7 +14,7 @@ import (
 // A restore waits for a subscriber's lock as for any other. Then the subscriber goes on from its place
 // in the snapshot, and a follower gets the new messages.
 func TestTopicRestore(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	n := nodetest.New(t, node.Config{TTL: 2 * time.Second})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

@@ -25,8 +25,8 @@ type listener struct {
 	stop func() error // ends Subscribe, and returns its error
 }
 
-// listen subscribes to the topic t. A nil handle takes every message.
-func listen(p *nodetest.Process, name string, handle func(*textMessage) error, opts ...recipes.SubscribeOptions) *listener {
+// listenTo subscribes to the topic t. A nil handle takes every message.
+func listenTo(p *nodetest.Process, name string, handle func(*textMessage) error, opts ...recipes.SubscribeOptions) *listener {
 	ctx, cancel := context.WithCancel(p.Context())
 	ended := make(chan error, 1)
 	l := &listener{stop: func() error { cancel(); return <-ended }}
@@ -82,9 +82,9 @@ func TestTopicNamed(t *testing.T) {
 		if err := tp.Handled(ctx, id); !errors.Is(err, recipes.ErrNoSubscriber) {
 			t.Errorf("without subscribers: %v", err)
 		}
-		first, other := listen(v.Process("one"), "s", nil), listen(v.Process("other"), "o/1", nil)
+		first, other := listenTo(v.Process("one"), "s", nil), listenTo(v.Process("other"), "o/1", nil)
 		v.Elapse(time.Second)
-		second := listen(v.Process("two"), "s", nil)
+		second := listenTo(v.Process("two"), "s", nil)
 		publishAll(tp, "c")
 		if err := tp.Handled(ctx, publishAll(tp, "d")); err != nil {
 			t.Error(err)
@@ -165,7 +165,7 @@ func TestTopicFollow(t *testing.T) {
 		if got := textsOf(must(tp.Last(ctx, 2, recipes.SubscribeOptions{Only: "web/"}))); got != "c d" {
 			t.Errorf("the last two: %q", got)
 		}
-		late := listen(v.Process("late"), "late", nil, recipes.SubscribeOptions{Since: since, Only: "+/+"})
+		late := listenTo(v.Process("late"), "late", nil, recipes.SubscribeOptions{Since: since, Only: "+/+"})
 		v.Elapse(2 * time.Second)
 		late.want(t, "c")
 
@@ -190,7 +190,7 @@ func TestTopicHandlerFails(t *testing.T) {
 		id := publishAll(tp, "fails rejected later refused fine")
 		var calls []string
 		began := time.Now()
-		l := listen(v.Process("p"), "s", func(m *textMessage) error {
+		l := listenTo(v.Process("p"), "s", func(m *textMessage) error {
 			calls = append(calls, fmt.Sprint(m.Value, m.Attempt, "@", time.Since(began).Round(time.Second)))
 			m.OnAck(put(fmt.Sprint("/did/", m.Value, m.Attempt), ""))
 			switch {
@@ -270,7 +270,7 @@ func TestTopicLimits(t *testing.T) {
 			}
 		}
 		first := publishAll(tp, "a")
-		l := listen(v.Process("sub"), "s", nil)
+		l := listenTo(v.Process("sub"), "s", nil)
 		kept("a")
 		_ = l.stop()
 		for _, w := range strings.Fields("b c d e f") {
@@ -290,11 +290,11 @@ func TestTopicLimits(t *testing.T) {
 
 		// What was missed is told with the next message that is chosen, also to the next process.
 		only := recipes.SubscribeOptions{Only: "x"}
-		l = listen(v.Process("sub"), "s", nil, only)
+		l = listenTo(v.Process("sub"), "s", nil, only)
 		v.Elapse(time.Second)
 		_ = l.stop()
 		publishAll(tp, "g h", recipes.PublishOptions{Path: "x"})
-		l = listen(v.Process("sub"), "s", nil, only)
+		l = listenTo(v.Process("sub"), "s", nil, only)
 		kept("f g h")
 		if ms := l.messages(); len(ms) != 2 || ms[0].Missed != 2 || ms[0].Number != 7 || ms[1].Missed != 0 {
 			t.Errorf("%d messages, the first %+v", len(ms), ms[0])
@@ -317,7 +317,7 @@ func TestTopicLimits(t *testing.T) {
 func TestTopicNoSpace(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, tp := t.Context(), recipes.NewTopic[string](v, "t", recipes.TopicOptions{Bound: 3})
-		l := listen(v.Process("sub"), "s", nil)
+		l := listenTo(v.Process("sub"), "s", nil)
 		publishAll(tp, "a")
 		v.Elapse(time.Second)
 		_ = l.stop()
@@ -333,7 +333,7 @@ func TestTopicNoSpace(t *testing.T) {
 		v.Elapse(6 * time.Second)
 		publishAll(tp, "y")
 		v.Elapse(time.Second)
-		l = listen(v.Process("sub"), "s", nil)
+		l = listenTo(v.Process("sub"), "s", nil)
 		v.Elapse(time.Second)
 		if ms := l.messages(); textsOf(ms) != "3 4 y" || ms[0].Missed != 6 || ms[2].Number != 10 {
 			t.Errorf("handled %q, the first %+v", textsOf(ms), ms[0])
@@ -344,7 +344,7 @@ func TestTopicNoSpace(t *testing.T) {
 func TestTopicNewerFormat(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, tp := t.Context(), recipes.NewTopic[string](v, "t")
-		l := listen(v.Process("old"), "s", nil)
+		l := listenTo(v.Process("old"), "s", nil)
 		a := publishAll(tp, "a")
 		must(v.Server().Put(ctx, "/quorate/v1/topic/t/log/mnew", "{\"v\":2}\n\"new\""))
 		publishAll(tp, "b")
@@ -372,8 +372,8 @@ func TestTopicIDLease(t *testing.T) {
 func TestTopicUnstored(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		slow := recipes.SubscribeOptions{TTL: time.Minute}
-		fast := listen(v.Process("p"), "fast", nil, slow)
-		paced := listen(v.Process("p"), "paced", func(*textMessage) error { time.Sleep(100 * time.Millisecond); return nil }, slow)
+		fast := listenTo(v.Process("p"), "fast", nil, slow)
+		paced := listenTo(v.Process("p"), "paced", func(*textMessage) error { time.Sleep(100 * time.Millisecond); return nil }, slow)
 		v.Elapse(time.Second)
 		v.NoSpace(10 * time.Second)
 		for i := range 2 {
@@ -395,7 +395,7 @@ func TestTopicUnstored(t *testing.T) {
 func TestTopicLostName(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		p := v.Process("p", recipes.Options{TTL: time.Minute})
-		listen(p, "s", func(m *textMessage) error {
+		listenTo(p, "s", func(m *textMessage) error {
 			m.OnAck(put("/effect", ""))
 			p.Pause() // so its write is sent, and it hears of the loss later
 			return nil
@@ -417,7 +417,7 @@ func TestTopicCrashInBatch(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		must(v.Server().Put(t.Context(), "/quorate/v1/topic/t/log/m1", "{\"v\":1}\n\"a\"\n\"b\"\n\"c\""))
 		p := v.Process("first")
-		listen(p, "s", func(m *textMessage) error {
+		listenTo(p, "s", func(m *textMessage) error {
 			if m.Value == "b" {
 				<-p.Context().Done()
 			}
@@ -425,7 +425,7 @@ func TestTopicCrashInBatch(t *testing.T) {
 		})
 		v.Elapse(5 * time.Second)
 		p.Crash()
-		next := listen(v.Process("next"), "s", nil)
+		next := listenTo(v.Process("next"), "s", nil)
 		v.Elapse(time.Minute)
 		next.want(t, "b c")
 	})

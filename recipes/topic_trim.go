@@ -1,15 +1,22 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 	"github.com/quorate/quorate/recipes/internal/topiclog"
 )
 
@@ -114,7 +121,7 @@ func (p *publisher) trimOnce(ctx context.Context) (again bool) {
 	p.mu.Unlock()
 
 	limits, stored, err := p.t.trim(ctx, trimJob{rev: rev, given: given, announced: announced})
-	if err != nil && ctx.Err() == nil && !line.NoSpace(err) { // a publisher hears of that itself
+	if err != nil && ctx.Err() == nil && !session.NoSpace(err) { // a publisher hears of that itself
 		p.t.c.engine.Log.Warn("a topic could not be trimmed", "topic", p.t.name, "error", err)
 	}
 
@@ -169,7 +176,7 @@ type trimJob struct {
 func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored bool, _ error) {
 	upTo := int64(-1) // the newest batch to drop; fixed, so that the trim ends while others publish
 	for try, rev := 1, j.rev; ; {
-		tctx, cancel := context.WithTimeout(ctx, line.TryTimeout)
+		tctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
 		now, err := t.current(tctx, rev)
 		late := tctx.Err() != nil
 		cancel()
@@ -200,7 +207,7 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 		}
 		rev, err = t.drop(ctx, log, cut, drop)
 		switch {
-		case line.Refused(err) || err != nil && !wait.Pause(ctx, try):
+		case session.Refused(err) || err != nil && !wait.Pause(ctx, try):
 			return topiclog.Limits{}, false, err
 		case err != nil:
 			try++
@@ -237,11 +244,250 @@ func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs
 	if len(bs) > 0 && cut.Rev >= log.Turn { // a late try of such a batch would put it again
 		ops = append(ops, clientv3.OpPut(turn, ""))
 	}
-	ctx, cancel := context.WithTimeout(ctx, line.TryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
 	defer cancel()
 	r, err := t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(append(ops, clientv3.OpPut(key, cut.Encode()))...).Commit()
 	if err != nil || !r.Succeeded {
 		return 0, err
 	}
 	return r.Header.Revision, nil
+}
+
+// TrimTopics drops the messages that are older than their topic's Keep, in all topics. No subscriber gets
+// such messages, but a topic without a publisher goes on storing them. Nodes call TrimTopics twice a
+// minute, so only a program on another etcd needs to. It reads one batch of messages for each topic.
+func (c *Client) TrimTopics(ctx context.Context) error {
+	ctx, cancel := wait.Either(ctx, c.engine.Open)
+	defer cancel()
+	var failed error
+	err := c.eachTopic(ctx, func(t *topic) error {
+		due, err := t.hasExpired(ctx)
+		if due {
+			_, _, err = t.trim(ctx, trimJob{announced: true})
+		}
+		if failed == nil { // one topic's trouble keeps no other from being trimmed
+			failed = session.Advised(err)
+		}
+		return nil
+	}, clientv3.WithSerializable())
+	return errors.Join(err, failed)
+}
+
+// hasExpired reports whether the first batch is older than Keep. It asks only the nearest member, since the
+// trim decides again. Keys begin with a recent revision, so the first key is among the oldest batches.
+func (t *topic) hasExpired(ctx context.Context) (bool, error) {
+	var kvs []*mvccpb.KeyValue
+	err := t.ask(ctx, session.Bounded(func(ctx context.Context) error {
+		r, err := t.c.engine.Etcd.Txn(ctx).Then(
+			clientv3.OpGet(t.logKey(topiclog.CutKey), clientv3.WithSerializable()),
+			clientv3.OpGet(t.logKey(topiclog.BatchKeys), clientv3.WithPrefix(), clientv3.WithLimit(1), clientv3.WithSerializable()),
+		).Commit()
+		if err == nil {
+			kvs = append(session.Ranged(r, 0), session.Ranged(r, 1)...)
+		}
+		return err
+	}))
+	log := topiclog.New(kvs, len(t.logKey("")), time.Now())
+	return log.Excess(log.Cut.Limits.Or(topiclog.Defaults()), time.Now()) > 0, err
+}
+
+const (
+	spaceAfter = 1 << 20                // bytes that a client publishes between two questions
+	spacePoll  = 100 * time.Millisecond // between two questions while publishers wait
+	spaceTrim  = 2 * time.Second        // between two looks for old messages while publishers wait
+	spaceBatch = 200                    // bytes that a batch takes beside its value
+)
+
+// topicSpace keeps a client's topics from filling the database. Dropped messages stay there as history
+// until the members compact it, which they do every few seconds once three quarters are in use.
+// Publishers wait from that level on. With a lower threshold they could wait for more than a
+// minute.
+type topicSpace struct {
+	mu      sync.Mutex
+	written int  // bytes since the last question
+	due     int  // at which to ask again; 0 before the first message
+	asks    bool // a goroutine does
+	full    bool
+	free    wait.News // of the end of full
+
+	largest string    // the largest topics, for people
+	listed  time.Time // when they were
+}
+
+// count notes a batch, and asks in the background if that is due.
+func (s *topicSpace) count(c *Client, bytes int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.due == 0 {
+		s.due = 1 + rand.IntN(spaceAfter) // else processes that began together would all ask late
+	}
+	if s.written += bytes + spaceBatch; s.written >= s.due && !s.asks {
+		s.written, s.due = 0, spaceAfter
+		s.asks = c.engine.Go(func() { s.watch(c) })
+	}
+}
+
+// watch asks until the database has room. Meanwhile it trims all topics, since no publish does.
+func (s *topicSpace) watch(c *Client) {
+	var trimmed time.Time
+	for ctx := c.engine.Open; ; wait.Sleep(ctx, spacePoll) {
+		full := c.databaseFull(ctx)
+		s.mu.Lock()
+		s.full, s.asks = full, full
+		list := full && (s.listed.IsZero() || time.Since(s.listed) > time.Minute)
+		if !full {
+			s.free.Tell()
+		}
+		s.mu.Unlock()
+		if !full {
+			return
+		}
+		if list {
+			largest := c.largestTopics(ctx)
+			s.mu.Lock()
+			s.largest, s.listed = largest, time.Now()
+			s.mu.Unlock()
+		}
+		if time.Since(trimmed) >= spaceTrim {
+			tctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
+			_ = c.TrimTopics(tctx) // it is tried again
+			cancel()
+			trimmed = time.Now()
+		}
+	}
+}
+
+// databaseFull reports whether a member says that three quarters of its quota are in use.
+func (c *Client) databaseFull(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
+	defer cancel()
+	endpoints := c.engine.Etcd.Endpoints()
+	if len(endpoints) == 0 {
+		endpoints = []string{""} // a client in the member's process
+	}
+	for _, endpoint := range endpoints {
+		if r, err := c.engine.Etcd.Status(ctx, endpoint); err == nil {
+			return r.DbSizeQuota > 0 && r.DbSizeInUse > r.DbSizeQuota/4*3
+		}
+	}
+	return false
+}
+
+func (c *Client) largestTopics(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
+	defer cancel()
+	all, _ := c.Topics(ctx) // the error is as true without them
+	slices.SortStableFunc(all, func(a, b TopicInfo) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	var names []string
+	for _, t := range all[:min(len(all), 3)] {
+		names = append(names, fmt.Sprintf("%q (%.1f MiB)", t.Name, float64(t.Bytes)/(1<<20)))
+	}
+	return strings.Join(names, ", ")
+}
+
+// await waits while the database is too full for topics.
+func (s *topicSpace) await(ctx context.Context, t *topic) error {
+	for {
+		s.mu.Lock()
+		if !s.full {
+			s.mu.Unlock()
+			return nil
+		}
+		free, largest := s.free.Next(), s.largest
+		s.mu.Unlock()
+		if ctx.Err() != nil {
+			return t.fullError(ctx, largest)
+		}
+		select {
+		case <-free:
+		case <-ctx.Done():
+		case <-t.c.engine.Open.Done():
+			return session.ClosedError()
+		}
+	}
+}
+
+// Purge drops all messages that the topic has now. Its limits and subscribers stay, and Message.Missed
+// tells a subscriber how many it had not read. The error wraps ErrNoTopic if the topic was never used.
+func (t *Topic[T]) Purge(ctx context.Context) error { return t.t.purge(ctx) }
+
+func (t *topic) purge(ctx context.Context) error {
+	o, _, err := t.existing(ctx)
+	if err != nil || o.batches == 0 {
+		return err
+	}
+	open, cancel := wait.Either(ctx, t.c.engine.Open)
+	defer cancel()
+	if _, err := t.await(open, o.reachedBy); err != nil {
+		return err
+	}
+	switch _, _, err = t.trim(open, trimJob{announced: true, all: o.rev}); {
+	case err == nil:
+		return nil
+	case open.Err() != nil:
+		return t.ended(ctx, "purge")
+	}
+	return fmt.Errorf("purge topic %q: %w", t.name, session.Advised(err))
+}
+
+// Remove deletes the topic with its messages, its limits and the positions of its subscribers. It needs no
+// space. The next Publish or Subscribe begins a new topic of that name, and Follow goes on with that one.
+// A PublishOptions.ID is still remembered for its ten minutes.
+//
+// The error wraps ErrTaken while a process has the name of a subscriber; see Purge. It wraps ErrNoTopic
+// if there is no such topic.
+func (t *Topic[T]) Remove(ctx context.Context) error { return t.t.remove(ctx) }
+
+func (t *topic) remove(ctx context.Context) error {
+	for sent := false; ; sent = true {
+		o, running, err := t.existing(ctx)
+		switch {
+		case sent && isNoTopic(err):
+			return nil
+		case err != nil:
+			return err
+		case running != "":
+			return t.inUseError(running)
+		}
+		// No subscriber has come since. And a request that arrives late leaves a later topic alone.
+		ifs := []clientv3.Cmp{
+			clientv3.Compare(clientv3.CreateRevision(t.lockPrefix()), "<", o.rev+1).WithPrefix(),
+			clientv3.Compare(clientv3.CreateRevision(t.logKey(topiclog.TurnKey)), "=", o.bare.Born),
+		}
+		// The keys of IDs stay: a repeated try of a batch relies on its key.
+		all := []clientv3.Op{clientv3.OpDelete(t.logKey(""), clientv3.WithPrefix()), clientv3.OpDelete(t.markKey(""), clientv3.WithPrefix())}
+		var r *clientv3.TxnResponse
+		err = t.c.engine.Ask(ctx, fmt.Sprintf("remove topic %q", t.name), session.Bounded(func(ctx context.Context) (err error) {
+			r, err = t.c.engine.Etcd.Txn(ctx).If(ifs...).Then(all...).Commit()
+			return err
+		}))
+		if err != nil || r.Succeeded {
+			return err
+		}
+	}
+}
+
+// existing returns the outline of a topic that has keys, and a process that has a subscriber's name.
+func (t *topic) existing(ctx context.Context) (o topicOutline, running string, err error) {
+	if o, err = t.outline(ctx); err != nil {
+		return o, "", err
+	}
+	var marks, locks []*mvccpb.KeyValue
+	err = t.ask(ctx, func(ctx context.Context) (err error) {
+		if marks, _, err = t.c.engine.Snapshot(ctx, t.markKey("")); err == nil {
+			locks, _, err = t.c.engine.Snapshot(ctx, t.lockPrefix())
+		}
+		return err
+	})
+	if err == nil && o.unused() && len(marks) == 0 {
+		err = t.noTopicError()
+	}
+	if err != nil {
+		return o, "", err
+	}
+	subscribers := t.infoOf(o.bare, marks, locks).Subscribers
+	if i := slices.IndexFunc(subscribers, func(s TopicSubscriber) bool { return s.Owner != "" }); i >= 0 {
+		running = fmt.Sprintf("%s is its subscriber %q", subscribers[i].Owner, subscribers[i].Name)
+	}
+	return o, running, nil
 }

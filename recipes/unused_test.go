@@ -4,14 +4,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/recipes"
 )
 
 // A lease that nothing stands on any more is given back, so that a process which asks
 // for many TTLs in the course of time does not keep, and prove, one for each of them.
 func TestUnusedLeases(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	virtually(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{Notify: func(e recipes.Event) {
 			if e.Type == "session_lost" {

@@ -14,16 +14,16 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/lan"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
 
 // Whatever befalls the holder, the client reaches the other machine, and the two never answer the same ping.
 func TestNeverTwoHolders(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	s, n := newSite(t, 2), nodetest.New(t)
 	const ttl = recipes.MinTTL // with less, a busy machine would move the addresses by itself
 	cmds := []*exec.Cmd{s.start(0, n, ttl), s.start(1, n, ttl)}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/lan"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 		slog.Info("ended", "err", Hold(ctx, c, "web", Options{Addresses: both, TTL: *ttl, Logger: slog.Default()}))
 		return
 	}
-	os.Exit(parallel.Tests{M: m}.Run())
+	os.Exit(testenv.Parallel{M: m}.Run())
 }
 
 func must[T any](v T, err error) T {

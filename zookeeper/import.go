@@ -9,8 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/zklimits"
 	"github.com/quorate/quorate/zookeeper/internal/tree"
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
@@ -76,7 +76,7 @@ func Import(ctx context.Context, client *clientv3.Client, servers string, o Impo
 	if err != nil {
 		return Imported{}, err
 	}
-	s := newServer(ctx, newPort(client, Options{Quota: o.Quota}, zklimits.Limits{MaxRequest: o.MaxRequest}))
+	s := newServer(ctx, newPort(client, Options{Quota: o.Quota}, bounds.ZooKeeper{MaxRequest: o.MaxRequest}))
 	defer s.fail(nil)
 	if err := s.load(); err != nil {
 		return Imported{}, err

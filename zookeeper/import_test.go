@@ -14,7 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/namespace"
 
-	"github.com/quorate/quorate/internal/zklimits"
+	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/zookeeper/internal/tree"
 	"github.com/quorate/quorate/zookeeper/internal/wire"
@@ -149,7 +149,7 @@ func TestImportDoesNotReplaceWhatAClientWritesMeanwhile(t *testing.T) {
 			tool.stop()
 			client := clientv3.NewCtxClient(context.Background())
 			client.KV = tappedKV{tool.Etcd().KV, tool}
-			importing := newServer(context.Background(), newPort(client, Options{}, zklimits.Limits{}))
+			importing := newServer(context.Background(), newPort(client, Options{}, bounds.ZooKeeper{}))
 			defer importing.fail(nil)
 			if err := importing.load(); err != nil {
 				s.Fatal(err)
@@ -191,7 +191,7 @@ func TestImportReplacesACLs(t *testing.T) {
 	read, old := grant(wire.MayRead, "world", "anyone"), tree.New()
 	old.Adopt("/brokers", nil, []wire.Grant{grant(wire.MayAll, "sasl", "kafka"), read}, wire.Stat{})
 	old.Adopt("/other", nil, []wire.Grant{grant(wire.MayWrite, "sasl", "a"), grant(wire.MayWrite, "sasl", "b"), grant(wire.MayAdmin, "x509", "CN=a,O=b"), read}, wire.Stat{})
-	planting := newServer(t.Context(), newPort(from.client, Options{}, zklimits.Limits{}))
+	planting := newServer(t.Context(), newPort(from.client, Options{}, bounds.ZooKeeper{}))
 	if err := errors.Join(planting.load(), planting.install(old, 1)); err != nil {
 		t.Fatal(err)
 	}

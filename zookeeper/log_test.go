@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
@@ -414,7 +414,7 @@ func TestAFullTreeAndUnequalQuotasAreShown(t *testing.T) {
 // Clients pipeline numbered creates through three ports, while calls are lost, arrive late or fail, watches end,
 // history is compacted, and ports crash.
 func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	onSite(t, 8, func(s *site) {
 		s.quota = smallQuota / 2
 		var ports [3]atomic.Pointer[testPort]

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
@@ -76,7 +76,7 @@ func isNormalEntry(ctx context.Context, key string) bool {
 }
 
 func TestWaitingWritesTakeBoundedMemory(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	onSite(t, 1, func(s *site) {
 		a := s.port("a")
 		holder := a.connect()
@@ -112,7 +112,7 @@ func TestWaitingWritesTakeBoundedMemory(t *testing.T) {
 }
 
 func TestSlowReadersWait(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	for _, asks := range [][]ask{
 		{get("/n"), get("/n"), get("/n")},
 		{set("/", ""), get("/n"), get("/n"), get("/n"), set("/", "")},
@@ -156,7 +156,7 @@ func TestASlowReaderKeepsItsSessionBehindAFullLine(t *testing.T) {
 }
 
 func TestReadersThatStallMakeWay(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	onSite(t, 1, func(s *site) {
 		a := s.port("a")
 		c := a.connect()
@@ -178,7 +178,7 @@ func TestReadersThatStallMakeWay(t *testing.T) {
 }
 
 func TestEventsThatAreNotReadEndTheConnection(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	onSite(t, 1, func(s *site) {
 		a := s.port("a")
 		c, path := a.connect(), "/"+strings.Repeat("p", 100_000)

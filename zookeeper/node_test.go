@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/zookeeper/internal/wire"
@@ -19,7 +19,7 @@ import (
 
 // inNode starts a node whose application has the port.
 func inNode(t *testing.T, app node.App) (*node.Node, *tcpPort) {
-	port, release, err := freeport.Block(1)
+	port, release, err := listen.ReservePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func inNode(t *testing.T, app node.App) (*node.Node, *tcpPort) {
 }
 
 func TestTheNodeShowsAFullTree(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	n, p := inNode(t, node.App{Quota: smallQuota})
 	p.connect("/").fails(create("/large", strings.Repeat("x", smallQuota/treeShare), persistent), wire.SystemError)
 	for end := time.Now().Add(time.Minute); !slices.ContainsFunc(n.Status().Problems, func(p Problem) bool { return p.Code == "app-quota" }); time.Sleep(50 * time.Millisecond) {
@@ -42,7 +42,7 @@ func TestTheNodeShowsAFullTree(t *testing.T) {
 }
 
 func TestNoSessionSurvivesARestore(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	n, p := inNode(t, node.App{Quota: smallQuota})
 	c := p.connect("/")
 	c.do(create("/kept", "", persistent), create("/lock", "", ephemeral))
@@ -70,7 +70,7 @@ func TestNoSessionSurvivesARestore(t *testing.T) {
 }
 
 func TestTheNodeRaisesTheLimitsToTheirBounds(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	n, p := inNode(t, node.App{Quota: 2 * treeShare * mostRequest, ZooKeeperMaxRequest: mostRequest, ZooKeeperMaxSession: mostTimeout})
 	c, data := p.connect("/"), noise(mostRequest-setDataBytes-1)
 	c.hello = wire.Hello{Timeout: 1 << 30}

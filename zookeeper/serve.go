@@ -13,9 +13,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/internal/zklimits"
 )
 
 // A Problem says what is wrong, why, and what to do. It is the same type as node.Problem.
@@ -58,7 +58,7 @@ const (
 // A program that wraps Serve must pass on the node's context, or one made from it. That context carries the
 // application's ZooKeeperMaxRequest and ZooKeeperMaxSession.
 func Serve(ctx context.Context, client *clientv3.Client, l net.Listener, o Options) error {
-	return newPort(client, o, zklimits.Of(ctx)).serve(ctx, l)
+	return newPort(client, o, bounds.ZooKeeperOf(ctx)).serve(ctx, l)
 }
 
 func (p *port) serve(ctx context.Context, l net.Listener) error {
@@ -95,7 +95,7 @@ func (p *port) serve(ctx context.Context, l net.Listener) error {
 // A port is what lasts while servers come and go.
 type port struct {
 	Options
-	zklimits.Limits
+	bounds.ZooKeeper
 	client      *clientv3.Client
 	leaseClient pb.LeaseClient   // of the client's connection; nil if it has none
 	wallClock   func() time.Time // tests replace it
@@ -107,14 +107,14 @@ type port struct {
 	said   map[string]time.Time // when each warning was last logged
 }
 
-func newPort(client *clientv3.Client, o Options, l zklimits.Limits) *port {
+func newPort(client *clientv3.Client, o Options, l bounds.ZooKeeper) *port {
 	o.Quota = cmp.Or(o.Quota, defaultQuota)
 	l.MaxRequest = min(cmp.Or(max(l.MaxRequest, 0), usualRequest), mostRequest)
 	l.MaxSession = min(max(cmp.Or(l.MaxSession, usualTimeout), leastTimeout), mostTimeout)
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	p := &port{Options: o, Limits: l, client: client, wallClock: time.Now, said: map[string]time.Time{}}
+	p := &port{Options: o, ZooKeeper: l, client: client, wallClock: time.Now, said: map[string]time.Time{}}
 	if client != nil && client.ActiveConnection() != nil {
 		p.leaseClient = pb.NewLeaseClient(client.ActiveConnection())
 	}

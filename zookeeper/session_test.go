@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/zklimits"
+	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/zookeeper/internal/tree"
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
@@ -499,7 +499,7 @@ func TestAStreamIsKeptOnlyAfterItsAnswer(t *testing.T) {
 
 func TestALeaseThatIsGoneCoversNothing(t *testing.T) {
 	onSite(t, 1, func(s *site) {
-		p := newPort(s.Server(), Options{}, zklimits.Limits{})
+		p := newPort(s.Server(), Options{}, bounds.ZooKeeper{})
 		server := newServer(s.Context(), p)
 		defer server.fail(nil)
 		if _, err := server.keepAlive(s.Context(), 7, true); p.leaseClient == nil || !errors.Is(err, rpctypes.ErrLeaseNotFound) {

@@ -20,22 +20,21 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
-	"github.com/quorate/quorate/internal/leaktest"
-	"github.com/quorate/quorate/internal/parallel"
-	"github.com/quorate/quorate/internal/zklimits"
+	"github.com/quorate/quorate/internal/bounds"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(parallel.Tests{M: m}) }
+func TestMain(m *testing.M) { testenv.Main(testenv.Parallel{M: m}) }
 
 // A site is a real etcd in virtual time, with any number of ports on it.
 type site struct {
 	*testing.T
 	*nodetest.VirtualNode
 	quota  int64
-	limits zklimits.Limits // of the next port
-	skew   time.Duration   // of the clock of the next port
+	limits bounds.ZooKeeper // of the next port
+	skew   time.Duration    // of the clock of the next port
 	work   sync.WaitGroup
 	ends   []func()
 }

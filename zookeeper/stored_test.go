@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/zklimits"
+	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/zookeeper/internal/tree"
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
@@ -53,7 +53,7 @@ func TestKeysOfEachFormatOpen(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%v; for a new format, run this test with -record", err)
 		}
-		s := newServer(t.Context(), newPort(&clientv3.Client{KV: recordedKV{keys: rec.Keys}}, Options{}, zklimits.Limits{}))
+		s := newServer(t.Context(), newPort(&clientv3.Client{KV: recordedKV{keys: rec.Keys}}, Options{}, bounds.ZooKeeper{}))
 		if err := s.restore(sortKeys(rec.Keys), 1<<20); err != nil {
 			t.Fatal(err)
 		}

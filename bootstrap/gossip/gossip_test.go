@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/gossip"
 	"github.com/quorate/quorate/bootstrap/rules"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // gossiper is one node's gossip in a test.
@@ -178,7 +178,7 @@ func TestGossipComesBack(t *testing.T) {
 // TestGossipMoves restarts a node under another address after a crash: without a
 // goodbye its name is tied to the old one until that is dead for a while.
 func TestGossipMoves(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	key := gossipKey()
 	a := startGossip(t, gossipOptions{key: key, quick: true})
@@ -248,7 +248,7 @@ func TestGossipForeign(t *testing.T) {
 // TestGossipUDP shows the mark of a firewall that knows TCP only: a peer stays
 // alive, and its last answer by UDP grows old.
 func TestGossipUDP(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	key := gossipKey()
 	a := startGossip(t, gossipOptions{key: key, quick: true})

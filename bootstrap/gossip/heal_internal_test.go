@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/quorate/quorate/bootstrap/rules"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // quick makes memberlist live ten times as fast.
@@ -105,7 +105,7 @@ func TestGossipClose(t *testing.T) {
 // TestGossipHeals cuts one of three off until both sides have forgotten each
 // other, which memberlist never mends, and lets it back.
 func TestGossipHeals(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	all := []*tuned{startTuned(t, quick)}
 	for range 2 {

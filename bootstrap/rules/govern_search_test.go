@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // formed is a world of n machines, the first of which formed the cluster. The
@@ -117,7 +117,7 @@ var changingWorlds = []struct {
 // not exactly the wanted voters vote. QUORATE_SEARCH bounds the states of each world;
 // "all" has no bound.
 func TestSearchMembers(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	limit := bound(t, 4000)
 	for _, w := range changingWorlds {

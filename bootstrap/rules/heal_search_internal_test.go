@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A box is one machine of the search. Its data is a set of faults: 0 is the right data, and each flipped bit
@@ -183,9 +183,9 @@ func TestSearchHealing(t *testing.T) {
 				first.boxes[i] = box{witness: true, runs: true, listed: true, learner: i >= shape.voters, member: true}
 			}
 			if first.n > 3 {
-				extent.Long(t)
+				testenv.Long(t)
 			}
-			if first.n > 4 || first.n > 3 && !extent.All() { // no copies but those of a healing
+			if first.n > 4 || first.n > 3 && !testenv.All() { // no copies but those of a healing
 				first.copies = 2
 			}
 			seen, todo, whole := map[site]bool{first: true}, []site{first}, false

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap/rules"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 var worlds = slices.Concat(addressWorlds, nameWorlds)
@@ -58,7 +58,7 @@ const normalStates = 10_000
 func bound(t *testing.T, normal int) int {
 	switch v := os.Getenv(searchVariable); v {
 	case "":
-		return extent.Of(normal)
+		return testenv.Cases(normal)
 	case "all":
 		return 0
 	default:
@@ -73,7 +73,7 @@ func bound(t *testing.T, normal int) int {
 // TestSearch tries every order of events in named worlds, with the real Decide
 // and Apply: no two clusters, and no state from which a node cannot get on.
 func TestSearch(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	var sum tally
 	for _, w := range worlds {
@@ -129,7 +129,7 @@ func (s *tally) check(t *testing.T) {
 	if s.calls < s.states {
 		t.Errorf("%d calls of Decide for %d states", s.calls, s.states)
 	}
-	if os.Getenv(searchVariable) == "" && extent.All() && s.states < 190_000 {
+	if os.Getenv(searchVariable) == "" && testenv.All() && s.states < 190_000 {
 		t.Errorf("only %d distinct states", s.states)
 	}
 	for _, k := range rules.Kinds {

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/node"
 )
 
@@ -75,7 +75,7 @@ func List[T any](items []T) string {
 // Loopback returns gossip addresses for n nodes, each with the two following ports. They are
 // reserved until release is called.
 func Loopback(n int) (addrs []netip.AddrPort, release func(), err error) {
-	first, release, err := freeport.Block(3 * n)
+	first, release, err := listen.ReservePorts(3 * n)
 	for i := range n {
 		addrs = append(addrs, netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(first+3*i)))
 	}

@@ -23,7 +23,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // occupy takes a port of loopback until the returned function is called.
@@ -171,7 +171,7 @@ func (s *scene) copyData(from, to string) {
 // freePorts is the first of three ports in a row that nobody else gets.
 func freePorts(t *testing.T) int {
 	t.Helper()
-	first, release, err := freeport.Block(3)
+	first, release, err := listen.ReservePorts(3)
 	if err != nil {
 		t.Fatal(err)
 	}

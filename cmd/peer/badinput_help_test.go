@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -207,7 +207,7 @@ func (b *box) kill() {
 // tell is what a command of peer says about the running daemon.
 func (b *box) tell(args ...string) told {
 	args = append(args, "--socket", b.socket())
-	if !extent.All() {
+	if !testenv.All() {
 		return here(b.socket(), args...)
 	}
 	c := b.command(args...)

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -50,7 +50,7 @@ var required = []string{
 }
 
 func TestBadInput(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	rows := badRows()
 	for _, name := range required {
@@ -63,7 +63,7 @@ func TestBadInput(t *testing.T) {
 		if !slices.Contains(required, row.name) {
 			t.Errorf("%s is not a required row", row.name)
 		}
-		if !extent.All() {
+		if !testenv.All() {
 			if row.like != "" {
 				continue
 			}

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cmd/peer/command"
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -95,7 +95,7 @@ func startGuarded(t *testing.T) (all []*guarded) {
 	if err := os.WriteFile(filepath.Join(dir, "secret"), []byte(node.NewSecret()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	base, release, err := freeport.Block(9)
+	base, release, err := listen.ReservePorts(9)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +173,7 @@ func (p *guarded) dies(t *testing.T, pid int, next *guarded, lock string) (since
 // With guard the next holder need not wait for the TTL of a program that is killed, and
 // nothing that the program had started is left when it begins.
 func TestGuard(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	all := startGuarded(t)
 	all[0].wants("the lock")
@@ -197,7 +197,7 @@ func TestGuard(t *testing.T) {
 // A program may upgrade itself: it starts its successor, and ends. Guard lets that one live,
 // and looks after it.
 func TestGuardOfASuccessor(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	all := startGuarded(t)
 	all[0].wants("upgrade")
@@ -210,7 +210,7 @@ func TestGuardOfASuccessor(t *testing.T) {
 // A program in the background ends in order, just after one of its orphans was killed. Guard exits
 // with the program's code.
 func TestGuardOfADaemonWithAKilledOrphan(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
 	if err != nil {

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // The successor lives on also if its predecessor could not give back what it held, for want of a
 // majority.
 func TestGuardOfASuccessorWithoutQuorum(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	all := startGuarded(t)
 	all[0].wants("the lock")
@@ -111,7 +111,7 @@ func TestGuardWhileAChildStarts(t *testing.T) {
 // A program that goes into the background has its node later than CMD ends. What a life before has left
 // there, by a loss of power, is not the program's, and no reason to end it.
 func TestGuardOfADaemonAfterPowerLoss(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	for name, first := range map[string]string{"whole": "", "damaged": "", "slow": "sleep 7"} {
 		t.Run(name, func(t *testing.T) {

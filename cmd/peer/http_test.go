@@ -10,12 +10,12 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // Every command of docs/http.md prints what stands below it, where … is anything.
 func TestHTTPPage(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/http.md")
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/quorate/quorate/cmd/peer/command"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // Commands of these names, or with these words, look at their own environment, directory, input
@@ -32,7 +32,7 @@ func inProcess(args []string) bool {
 	if i := slices.Index(args, "--"); i >= 0 && !slices.Contains(simple, strings.Join(args[i+1:min(i+2, len(args))], "")) {
 		return false
 	}
-	return args[0] == "peer" && !extent.All() && (len(args) == 1 || !slices.Contains(apart, args[1])) &&
+	return args[0] == "peer" && !testenv.All() && (len(args) == 1 || !slices.Contains(apart, args[1])) &&
 		!slices.ContainsFunc(args, func(a string) bool { return slices.Contains(apartWords, a) })
 }
 

@@ -15,14 +15,13 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/freeport"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 func TestMain(m *testing.M) {
-	testscript.Main(parallel.Tests{M: m}, map[string]func(){"peer": main, "product": product, "mounted": mounted})
+	testscript.Main(testenv.Parallel{M: m}, map[string]func(){"peer": main, "product": product, "mounted": mounted})
 }
 
 // TestScripts runs the real main, as testdata/*.txtar say; a quick run does most
@@ -39,9 +38,9 @@ func params(p testscript.Params) testscript.Params {
 	p.Condition = func(cond string) (bool, error) {
 		switch cond {
 		case "all": // begins a line of a table that only a run of all cases has
-			return extent.All(), nil
+			return testenv.All(), nil
 		case "quick": // "[quick] skip" begins a long script
-			return extent.Quick(), nil
+			return testenv.Quick(), nil
 		}
 		return false, fmt.Errorf("there is no condition %s", cond)
 	}
@@ -114,7 +113,7 @@ func plan(ts *testscript.TestScript, neg bool, args []string) {
 	var bases []int
 	var join []string
 	for range n {
-		base, release, err := freeport.Block(3)
+		base, release, err := listen.ReservePorts(3)
 		ts.Check(err)
 		ts.Defer(release)
 		bases, join = append(bases, base), append(join, loopAddr(base))

@@ -14,15 +14,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 // TestRepairs types the blocks of docs/operations.md that repair the data of stopped nodes, as root
 // does: the nodes belong to systemd, and run as a user of their own. Without root all is one user.
 func TestRepairs(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	page, err := os.ReadFile("../../docs/operations.md")
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func newSite(t *testing.T, n int) *site {
 	var join []string
 	var bases []int
 	for range n {
-		base, release, err := freeport.Block(3)
+		base, release, err := listen.ReservePorts(3)
 		if err != nil {
 			t.Fatal(err)
 		}

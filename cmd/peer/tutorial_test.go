@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // tutorialShell begins the reader's shell. The module comes from this checkout, with the versions that
@@ -35,7 +35,7 @@ go() {
 // TestTutorial types the blocks of docs/tutorial.md into one shell. Like the reader, it looks at the
 // log before it goes on.
 func TestTutorial(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/tutorial.md")
 	if err != nil {
@@ -45,7 +45,7 @@ func TestTutorial(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	port, release, err := freeport.Block(9)
+	port, release, err := listen.ReservePorts(9)
 	if err != nil {
 		t.Fatal(err)
 	}

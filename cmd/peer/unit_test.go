@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // analyze is systemd-analyze. It comes with Debian's package systemd; in CI it
@@ -131,7 +131,7 @@ func TestUnitPromises(t *testing.T) {
 // The nightly unit of systemd/README.md runs its command on one machine, though the machines do not
 // start it, nor end a run, at the same time.
 func TestUnitRunsOnce(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	line := regexp.MustCompile(`(?m)^ExecStart=/usr/bin/(.*) -- /bin/true$`).FindStringSubmatch(block(t, "backup.service"))
 	if line == nil {

@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/lan"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 )
 
 func TestVIP(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	l, err := lan.New(1)
 	if err != nil {

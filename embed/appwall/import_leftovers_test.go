@@ -14,13 +14,13 @@ import (
 
 	"github.com/quorate/quorate/embed/appwall"
 	"github.com/quorate/quorate/embed/etcdfile"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 // An import names each key that its application could not write again.
 func TestImportNamesLargeKeys(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx, cfg, old := bounded(t), forImport(t), t.TempDir()
 	conn, stop := startStockIn(t, old, func(c *etcd.Config) { c.MaxRequestBytes = 4 << 20 })
@@ -55,7 +55,7 @@ func TestImportNamesV2Keys(t *testing.T) {
 
 // Whichever bit of a database has flipped, the import succeeds or is refused.
 func TestImportDamaged(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	for _, version := range []string{"3.2", "3.5"} { // only the first stores its free pages
 		dir := unpack(t, "testdata/etcd-"+version+".tar.gz")
@@ -84,7 +84,7 @@ func TestImportDamaged(t *testing.T) {
 			}
 		}
 		random, refused := rand.New(rand.NewPCG(6, 2)), 0
-		for range extent.Of(2000) {
+		for range testenv.Cases(2000) {
 			at, bit := used[random.IntN(len(used))], random.IntN(8)
 			if p, err := (*node.Error)(nil), flip(at, bit); errors.As(err, &p) {
 				refused++

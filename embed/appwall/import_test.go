@@ -25,8 +25,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quorate/quorate/embed/etcdfile"
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -79,7 +79,7 @@ func refusedAs(t *testing.T, code string, _ node.Restored, err error) {
 // After random calls, a stock etcd's data is imported. The application answers alike at every revision. The
 // database is an old copy, so half of the calls are only in the log. Then the same goes back through a snapshot.
 func TestImportAndBack(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx, old := bounded(t), t.TempDir()
 	db := filepath.Join(old, "member", "snap", "db")
@@ -220,7 +220,7 @@ func TestReadOlderEtcds(t *testing.T) {
 
 // What could lose writes, leave two stores or open a door is refused, and leaves no data behind.
 func TestImportRefused(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx, cfg, old, log := bounded(t), forImport(t), t.TempDir(), filepath.Join(t.TempDir(), "log")
 	o := node.RestoreOptions{App: "patroni", EtcdWALDir: log}
@@ -232,7 +232,7 @@ func TestImportRefused(t *testing.T) {
 			t.Fatalf("%s leaves %q", code, left)
 		}
 	}
-	port, release, err := freeport.Block(1) // nobody else takes it once it is closed
+	port, release, err := listen.ReservePorts(1) // nobody else takes it once it is closed
 	check(err)
 	defer release()
 	member := must(net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)))
@@ -274,7 +274,7 @@ func TestImportRefused(t *testing.T) {
 
 // An import that was cut off before its commit leaves no data, and one after it all.
 func TestImportCutOff(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx, from := bounded(t), filepath.Join(unpack(t, "testdata/etcd-3.4.tar.gz"), "data")
 	o := node.RestoreOptions{App: "patroni", WithoutUsers: true}

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quorate/quorate/internal/bounds"
-	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/etcderr"
 )
 
 type kvService struct {
@@ -81,7 +81,7 @@ func (s kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 		return nil, err
 	}
 	a, err := s.kv.Put(ctx, r)
-	if refusal.NoEffect(err) {
+	if etcderr.NoEffect(err) {
 		s.quota.refund(cost)
 	}
 	s.wall.strip(a.GetPrevKv())
@@ -119,7 +119,7 @@ func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	a, err := s.kv.Txn(ctx, r)
 	if err == nil {
 		s.quota.refund(most - txnCost(r, a, costs))
-	} else if refusal.NoEffect(err) {
+	} else if etcderr.NoEffect(err) {
 		s.quota.refund(most)
 	}
 	s.wall.stripTxn(a)

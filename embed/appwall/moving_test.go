@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed/appwall"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node"
 )
@@ -33,7 +33,7 @@ func waitsForImport(n *node.Node) bool {
 
 // An application that is moving takes no write before its cluster has the record, which then stays.
 func TestMoving(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx, cfg := bounded(t), forImport(t)
 	cfg.Apps = []node.App{{Name: "patroni", Moving: true}, {Name: "shop"}}
@@ -77,7 +77,7 @@ func TestMoving(t *testing.T) {
 }
 
 func TestImportEndsWait(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ctx, dir := bounded(t), unpack(t, "testdata/etcd-3.4.tar.gz")
 	for _, from := range []string{"data", "snapshot.db"} {

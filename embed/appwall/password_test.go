@@ -20,14 +20,14 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/quorate/quorate/embed/appwall"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/node"
 )
 
 // With a password, each way through the port needs a token, except the probes and the list of members.
 func TestPassword(t *testing.T) {
 	t.Parallel()
-	port, release, err := freeport.Block(2)
+	port, release, err := listen.ReservePorts(2)
 	check(err)
 	defer release()
 	file := filepath.Join(t.TempDir(), "password")

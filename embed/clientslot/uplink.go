@@ -23,8 +23,8 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/majority"
-	"github.com/quorate/quorate/internal/refusal"
 )
 
 // Members is how an [Uplink] reaches the members of other processes. Each returned connection
@@ -168,7 +168,7 @@ func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T,
 		if err == nil {
 			return v, nil
 		}
-		if ctx.Err() != nil || u.life.Err() != nil || status.Code(err) != codes.Unavailable && !refusal.Transient(err) {
+		if ctx.Err() != nil || u.life.Err() != nil || status.Code(err) != codes.Unavailable && !etcderr.Transient(err) {
 			return v, err
 		}
 		select {

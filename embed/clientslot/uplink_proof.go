@@ -55,7 +55,7 @@ func factOf(reads, writes majority.State, connected bool, now time.Time) majorit
 	case f.Lost != nil && !connected:
 		f.Lost = majority.ErrNoMember
 	case f.Lost != nil || !writes.Lost:
-	case now.Sub(reads.Regained) < majority.Patience: // the majority is just back, and the way may be open
+	case now.Sub(reads.Regained) < majority.Timeout: // the majority is just back, and the way may be open
 		f.Lost = majority.ErrSilent
 	default:
 		f.Lost = majority.ErrNoWay
@@ -96,9 +96,9 @@ func (u *Uplink) whileCurrent(ctx context.Context) (context.Context, func()) {
 	return ctx, end
 }
 
-// Refresh asks for a new proof in the background, if the last one is older than majority.Patience.
+// Refresh asks for a new proof in the background, if the last one is older than majority.Timeout.
 func (u *Uplink) Refresh() {
-	if s := u.reads.Look(); s.Asked.IsZero() && time.Since(s.Proven) >= majority.Patience {
+	if s := u.reads.Look(); s.Asked.IsZero() && time.Since(s.Proven) >= majority.Timeout {
 		wait.Poke(u.wanted)
 	}
 }

@@ -51,7 +51,7 @@ func TestIdleUplinkLosesProof(t *testing.T) {
 		for _, m := range c.members {
 			m.hangs.Store(true)
 		}
-		if time.Sleep(askEvery + majority.Patience); c.lost() == nil {
+		if time.Sleep(askEvery + majority.Timeout); c.lost() == nil {
 			t.Error("it is current, and nobody answers")
 		}
 		if err := ended(led); !errors.Is(err, rpctypes.ErrNoLeader) || ended(plain) != nil {
@@ -77,7 +77,7 @@ func TestProofTakesWayOfWrites(t *testing.T) {
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		etcd.KeepAliveOnce(short, 7)
-		time.Sleep(majority.Patience)
+		time.Sleep(majority.Timeout)
 		for range 30 {
 			if time.Sleep(time.Second); c.lost() != majority.ErrNoWay {
 				t.Fatalf("the leader is out of reach: %v", c.lost())

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/space"
 )
 
@@ -24,7 +24,7 @@ type refusals struct{ busy, database, disk, voters atomic.Pointer[time.Time] }
 
 func (r *refusals) note(err error) {
 	switch cause := space.Cause(err); {
-	case refusal.Busy(err):
+	case etcderr.Busy(err):
 		r.busy.Store(new(time.Now()))
 	case cause == space.ErrDatabaseFull:
 		r.database.Store(new(time.Now()))

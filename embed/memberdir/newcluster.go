@@ -24,7 +24,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // earliest is a date in the past; a clock that shows an earlier date is wrong.
@@ -87,7 +87,7 @@ func NewCluster(data string, f Founder, log string, at int64) (clusterID, member
 		return 0, 0, fmt.Errorf("create the log %s: %w", log, err)
 	}
 	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) {
-		if err := durable.SyncDir(dir); err != nil || dir == filepath.Clean(data) {
+		if err := disk.SyncDir(dir); err != nil || dir == filepath.Clean(data) {
 			return uint64(cluster), uint64(self.ID), err
 		}
 	}

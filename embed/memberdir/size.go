@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // quotaName is a note beside data whose quota was raised. It has one line: "1 BYTES".
@@ -24,7 +24,7 @@ func (at Dir) Quota() (bytes int64) {
 func (at Dir) NoteQuota(bytes int64) error {
 	path := filepath.Join(at.Data, quotaName)
 	if bytes != 0 {
-		return durable.WriteFile(path, fmt.Appendf(nil, "1 %d\n", bytes), 0o600)
+		return disk.WriteFile(path, fmt.Appendf(nil, "1 %d\n", bytes), 0o600)
 	}
 	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // witnessName is an empty file beside data that is no copy of another member's, or on which all members have
@@ -29,5 +29,5 @@ func (at Dir) ForgetWitness() error {
 	if err := os.Remove(filepath.Join(at.Data, witnessName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return durable.SyncDir(at.Data)
+	return disk.SyncDir(at.Data)
 }

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/lan"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -30,7 +30,7 @@ var block = regexp.MustCompile("(?ms)^```console\n(.*?)^```\n")
 // the page shows below a command must be in its output, with anything in the place of … and of a code. Unless
 // all cases run, it ends before the second box.
 func TestGuide(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	page, err := os.ReadFile("../../docs/appliance.md")
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func TestGuide(t *testing.T) {
 	s := newSite(t, l)
 	typed := 0
 	for section := range strings.SplitSeq(strings.ReplaceAll(string(page), "10.0.0.", "10.98.0."), "\n## ") {
-		if strings.HasPrefix(section, "Pair") && !extent.All() {
+		if strings.HasPrefix(section, "Pair") && !testenv.All() {
 			break
 		}
 		if strings.HasPrefix(section, "A box dies") {

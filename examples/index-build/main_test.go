@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -50,7 +50,7 @@ func (s *said) await(t *testing.T, text string) {
 }
 
 func TestBuilderDies(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	docs := t.TempDir()
 	for name, text := range map[string]string{"a.txt": "one two", "b.txt": "two three"} {
 		if err := os.WriteFile(filepath.Join(docs, name), []byte(text), 0o644); err != nil {

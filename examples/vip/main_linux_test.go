@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/lan"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 // The program runs on three machines. When the holder is cut off another one answers, and two never answer the
 // same ping.
 func TestThreeMachines(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	check := func(err error) {
 		t.Helper()
 		if err != nil {

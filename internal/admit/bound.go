@@ -30,8 +30,8 @@ type Bound struct {
 	halved time.Time     // calls that began earlier say nothing about the present bound
 }
 
-// Places returns the present number of places.
-func (b *Bound) Places() int { return Least + b.extra }
+// Permits returns the present number of places.
+func (b *Bound) Permits() int { return Least + b.extra }
 
 // Hold keeps the places at Least, until it is called with false. It is for work whose quick answers
 // hide a backlog elsewhere.
@@ -56,7 +56,7 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	switch {
 	case p.began.Before(b.halved):
 	case took > b.late():
-		b.extra, b.halved = max(0, b.Places()/2-Least), at
+		b.extra, b.halved = max(0, b.Permits()/2-Least), at
 	case took < b.quick() && wanted && !b.held:
 		b.extra = min(b.extra+p.places, Most-Least)
 	}
@@ -67,16 +67,16 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 
 // wait estimates how long a call waits behind so many places, if each call takes that long.
 func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
-	places := b.Places()
+	places := b.Permits()
 	if each < b.quick()/2 && !b.held { // the places double with each round of answers, so a burst is no flood
 		places = Most
 	}
 	return each * time.Duration(ahead) / time.Duration(places)
 }
 
-// Patience is how long a call may wait for its places. It keeps half of its time for the answer. most
+// MaxWait is how long a call may wait for its places. It keeps half of its time for the answer. most
 // is its time if ctx has no earlier deadline.
-func Patience(ctx context.Context, most time.Duration) time.Duration {
+func MaxWait(ctx context.Context, most time.Duration) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		most = min(most, time.Until(end))
 	}

@@ -3,7 +3,7 @@
 // [Record]. All that says whether a node is current reads the [Fact] that follows from it.
 //
 // Age alone never takes the proof away, since an idle process asks seldom. The proof is lost when
-// the process has asked, and has had no answer for [Patience].
+// the process has asked, and has had no answer for [Timeout].
 package majority
 
 import (
@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// Patience is how long a process may wait for an answer before its proof is lost. It is longer than
+// Timeout is how long a process may wait for an answer before its proof is lost. It is longer than
 // an election.
-const Patience = 3 * time.Second
+const Timeout = 3 * time.Second
 
 // The causes of a lost proof.
 var (
@@ -41,7 +41,7 @@ func (f Fact) AnsweredWithin(d time.Duration) bool {
 type Source interface {
 	// Majority returns the fact, and a channel that is closed when Lost may have changed.
 	Majority() (Fact, <-chan struct{})
-	// Refresh asks for a new proof in the background, if the last one is older than Patience.
+	// Refresh asks for a new proof in the background, if the last one is older than Timeout.
 	Refresh()
 	// OnOtherData makes the source call f before the process uses a cluster with other data.
 	OnOtherData(f func()) (stop func())
@@ -75,7 +75,7 @@ type Record struct {
 type State struct {
 	Proven   time.Time // of the last answer
 	Asked    time.Time // of the first request since then; zero if there was none
-	Lost     bool      // that request has waited for Patience
+	Lost     bool      // that request has waited for Timeout
 	Regained time.Time // when Lost last became false
 }
 
@@ -123,16 +123,16 @@ func (r *Record) Asked() {
 	r.state.Asked = time.Now()
 	r.sure.Store(false)
 	if r.timer == nil {
-		r.timer = time.AfterFunc(Patience, r.expire)
+		r.timer = time.AfterFunc(Timeout, r.expire)
 	} else {
-		r.timer.Reset(Patience)
+		r.timer.Reset(Timeout)
 	}
 }
 
 func (r *Record) expire() {
 	r.update(func(s *State) bool {
 		was := s.Lost
-		s.Lost = s.Waiting() >= Patience // an answer may have come since the timer fired
+		s.Lost = s.Waiting() >= Timeout // an answer may have come since the timer fired
 		return s.Lost != was
 	})
 }

@@ -27,15 +27,15 @@ func TestRecord(t *testing.T) {
 		after(time.Hour, "idle", true, 1)
 
 		r.Asked()
-		after(Patience-1, "during an election", true, 1)
+		after(Timeout-1, "during an election", true, 1)
 		r.Proved()
 		proven := time.Now()
-		after(Patience, "after the election", true, 1)
+		after(Timeout, "after the election", true, 1)
 
 		r.Asked()
-		time.Sleep(Patience / 2)
+		time.Sleep(Timeout / 2)
 		r.Asked()
-		after(Patience/2, "the first request counts", false, 2)
+		after(Timeout/2, "the first request counts", false, 2)
 		r.Overheard(time.Now())
 		after(time.Hour, "a heartbeat answers no request", false, 2)
 		if at := r.Look().Proven; !at.Equal(proven) {
@@ -54,10 +54,10 @@ func TestWrote(t *testing.T) {
 		}
 		r.Proved()
 		r.Asked()
-		time.Sleep(Patience / 2)
+		time.Sleep(Timeout / 2)
 		r.Wrote()
 		wrote := time.Now()
-		time.Sleep(Patience)
+		time.Sleep(Timeout)
 		if r.Wrote(); !r.Look().Lost || !r.Look().Proven.Equal(wrote) {
 			t.Errorf("%+v, want a proof of %v that is lost", r.Look(), wrote)
 		}

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestWriteFiles(t *testing.T) {
@@ -126,7 +126,7 @@ func TestRenewalKeepsKeys(t *testing.T) {
 // TestRenewalDuringHandshakes renews while connections are made: etcd reads
 // certificate and key one after the other, and must never get a torn pair.
 func TestRenewalDuringHandshakes(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	dir := filepath.Join(t.TempDir(), "tls")
 	k := derive(t, counting, "acme")
 	f, err := k.WriteFiles(dir, time.Hour, now)

@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/leaktest"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) { testenv.Main(m) }
 
 // now is the clock of the tests' machines; no test reads a real one.
 var now = time.Date(2026, 8, 9, 10, 11, 12, 131415, time.UTC)

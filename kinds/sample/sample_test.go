@@ -18,8 +18,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/freeport"
-	"github.com/quorate/quorate/internal/leaktest"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/kinds/sample"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes/schedule"
@@ -27,7 +27,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	leaktest.Main(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")) // see node
+	testenv.Main(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")) // see node
 }
 
 // Each archive is what nodes of a former version have left behind: all of it is there for
@@ -61,7 +61,7 @@ func open(t *testing.T, dirs []string, cfg node.Config) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	if len(dirs) > 1 { // other ports than before, which may be taken
-		first, release, err := freeport.Block(3 * len(dirs))
+		first, release, err := listen.ReservePorts(3 * len(dirs))
 		if err != nil {
 			t.Fatal(err)
 		}

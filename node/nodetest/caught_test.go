@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -141,7 +141,7 @@ func TestSweep(t *testing.T) {
 			t.Fatal(err)
 		}
 		if name == "quorate-virtual-used" {
-			lock, err := dirlock.Lock(dir)
+			lock, err := disk.LockDir(dir)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/internal/testhook"
 )
@@ -274,7 +274,7 @@ const portBlock = 4
 // freeBlocks reserves n distinct blocks of ports, and returns the first port of each.
 func freeBlocks(t testing.TB, n int) []int {
 	t.Helper()
-	first, release, err := freeport.Block(n * portBlock)
+	first, release, err := listen.ReservePorts(n * portBlock)
 	if err != nil {
 		t.Fatal(err)
 	}

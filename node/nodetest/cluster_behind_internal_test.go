@@ -10,7 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -34,7 +34,7 @@ func writeThroughOthers(t *testing.T, ctx context.Context, c *Machines, i int) i
 
 // A member that knows a leader again, but is still behind, delays no call of its process.
 func TestClusterServedWhileBehind(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := Cluster(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -86,7 +86,7 @@ func TestClusterServedWhileBehind(t *testing.T) {
 }
 
 func TestClusterSnapshotOfMemberBehind(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := Cluster(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -52,7 +52,7 @@ func listed(t *testing.T, m *nodetest.Machines, i int, voters ...int) {
 
 // Machines that are known by name exchange their addresses, all move, restart without DNS, and lose a disk.
 func TestClusterByName(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.ClusterByName(t, 3)
 	job := m.Add(node.Config{Client: true}) // which finds the members by their names too
@@ -87,7 +87,7 @@ func TestClusterByName(t *testing.T) {
 
 // A node with LeaveOnClose is no voter once it is closed, and one again after its next start.
 func TestLeaveOnClose(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.ClusterByName(t, 3)
 	m.Configure(2, func(c *node.Config) { c.LeaveOnClose = true })

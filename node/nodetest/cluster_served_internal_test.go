@@ -9,7 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -30,7 +30,7 @@ func shows(s node.Status, code string) bool {
 // A member that applies nothing holds up neither its process nor its socket. Watches that were quiet for
 // longer than the history go on too.
 func TestClusterServesLaggingMember(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := Cluster(t, 3, node.Config{TTL: time.Minute})
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -103,7 +103,7 @@ func TestClusterServesLaggingMember(t *testing.T) {
 
 // A learner stands for no election, and a served machine has no raft. Both say when they are cut off.
 func TestClusterTruthWithoutVote(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := Cluster(t, 1, node.Config{Voters: 1})
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -8,7 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -16,7 +16,7 @@ import (
 // An isolated leader loses its quorum and another is elected; what it knew can
 // still be read from its disk, and it comes back.
 func TestClusterIsolate(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 20*time.Second)
@@ -49,7 +49,7 @@ func TestClusterIsolate(t *testing.T) {
 // A voter whose raft port is blocked is of no use, though it answers everything
 // else: the others must say so, and nobody may remove it.
 func TestClusterRaftCutOff(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 30*time.Second)
@@ -86,7 +86,7 @@ func TestClusterRaftCutOff(t *testing.T) {
 // A lock of a node that stops is free at once; of one that is killed, with its
 // lease, or as soon as the node comes back.
 func TestClusterKill(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any patience: no lock is free by its end
 	ctx := within(t, 30*time.Second)
@@ -124,7 +124,7 @@ func TestClusterKill(t *testing.T) {
 // A program under test may close its node itself: the others go on, and it can be started
 // again.
 func TestClusterClosedByProgram(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
 	ctx := within(t, 20*time.Second)

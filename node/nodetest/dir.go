@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 func init() { embed.SmallSegments() }
@@ -36,7 +36,7 @@ func virtualDir() (dir string, remove func(), err error) {
 	if os.Getenv("TMPDIR") == "" {
 		tidy()
 		if dir, err := os.MkdirTemp(memory, virtualPrefix); err == nil {
-			lock, _ := dirlock.Lock(dir) // without the lock, sweep still leaves it alone for an hour
+			lock, _ := disk.LockDir(dir) // without the lock, sweep still leaves it alone for an hour
 			return dir, func() { os.RemoveAll(dir); lock.Unlock() }, nil
 		}
 	}
@@ -54,7 +54,7 @@ func sweep(where string) {
 		if info, err := os.Stat(dir); err != nil || time.Since(info.ModTime()) < time.Hour {
 			continue
 		}
-		if lock, err := dirlock.Lock(dir); err == nil {
+		if lock, err := disk.LockDir(dir); err == nil {
 			os.RemoveAll(dir)
 			lock.Unlock()
 		}

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 )
 
@@ -68,7 +68,7 @@ func TestSameSeedSameFaults(t *testing.T) {
 // Each kind of fault, alone and certain, reaches its caller as what a real
 // client shows.
 func TestFaults(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	long := 10 * time.Second
 	for fault, check := range map[nodetest.Fault]func(t *testing.T, v *nodetest.VirtualNode, p *nodetest.Process){
 		nodetest.Delay: func(t *testing.T, v *nodetest.VirtualNode, p *nodetest.Process) {

@@ -6,13 +6,12 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/quorate/quorate/internal/leaktest"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // a thousand servers come and go
 	// memberlist's Shutdown does not wait for the probe that is under way, which
 	// ends with its time-out. It holds no socket then.
-	leaktest.Main(parallel.Tests{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
+	testenv.Main(testenv.Parallel{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/quorate/quorate/internal/freeport"
-	"github.com/quorate/quorate/internal/leaktest"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/grpcresolver"
@@ -28,7 +28,7 @@ import (
 func TestMain(m *testing.M) {
 	// gRPC reads it once; loopback addresses are exempt. Nobody listens there.
 	os.Setenv("HTTPS_PROXY", "http://127.0.0.1:1")
-	leaktest.Main(m)
+	testenv.Main(m)
 }
 
 // replica is a real gRPC server that says who it is.
@@ -115,7 +115,7 @@ func until(t *testing.T, conn *grpc.ClientConn, ids ...string) {
 // the same address.
 func TestReplicas(t *testing.T) {
 	n := nodetest.New(t)
-	port, release, err := freeport.Block(1) // which nobody else gets while c is away
+	port, release, err := listen.ReservePorts(1) // which nobody else gets while c is away
 	if err != nil {
 		t.Fatal(err)
 	}

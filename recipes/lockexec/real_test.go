@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -39,7 +39,7 @@ func (d deaf) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Leas
 // which it is free.
 func held(t *testing.T, ttl time.Duration, cut *atomic.Bool) (c *recipes.Client, h *recipes.Held, vanished <-chan time.Time) {
 	ctx := t.Context()
-	port, release, err := freeport.Block(1)
+	port, release, err := listen.ReservePorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}

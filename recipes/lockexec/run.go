@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/quorate/quorate/internal/helper"
+	"github.com/quorate/quorate/internal/reexec"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -131,9 +131,9 @@ func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, d
 		return -1, false, fmt.Errorf("run %s: no time is left: the lease has ended, or its deadline is not known, because the disk does not answer or refuses writes: %w", cmd.Path, recipes.ErrLost)
 	}
 	g := group{grace: o.Grace, stopGrace: o.StopGrace, background: o.background}
-	g.Run, cmd.Env = helper.NewRun(environment(cmd))
+	g.Run, cmd.Env = reexec.NewRun(environment(cmd))
 	ownGroup(cmd)
-	g.dog, err = helper.Watch(g.Run)
+	g.dog, err = reexec.Watch(g.Run)
 	if err != nil && o.Unwatched != nil {
 		o.Unwatched(err)
 	}
@@ -213,8 +213,8 @@ func start(cmd *exec.Cmd) (<-chan error, error) {
 
 // group is the command and what it starts.
 type group struct {
-	helper.Run
-	dog        *helper.Watchdog
+	reexec.Run
+	dog        *reexec.Watchdog
 	grace      time.Duration
 	stopGrace  time.Duration // 0: grace
 	background bool          // what outlives the command is left alone

@@ -17,9 +17,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/helper"
-	"github.com/quorate/quorate/internal/leaktest"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/reexec"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -29,7 +28,7 @@ func TestMain(m *testing.M) {
 	if how := os.Getenv("LOCKEXEC_CHILD"); how != "" {
 		os.Exit(child(how))
 	}
-	leaktest.Main(parallel.Tests{M: m})
+	testenv.Main(testenv.Parallel{M: m})
 }
 
 func child(how string) int {
@@ -107,7 +106,7 @@ func (f *fake) Err() error {
 func (f *fake) Release(context.Context) error {
 	f.released = time.Now()
 	if f.pid != nil {
-		run := helper.Run{Group: f.pid()}
+		run := reexec.Run{Group: f.pid()}
 		f.alive = !run.Over()
 	}
 	return f.Err()

@@ -9,7 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
@@ -127,7 +127,7 @@ func TestJob(t *testing.T) {
 
 // With Late, a slot that waited too long is left out.
 func TestLate(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		s, seen := &site{t: t, v: v}, 0
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)

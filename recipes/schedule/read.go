@@ -7,7 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -16,7 +16,7 @@ import (
 func read(ctx context.Context, c *recipes.Client, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	for {
 		got, err := c.Etcd().Get(ctx, key, opts...)
-		if err == nil || ctx.Err() != nil || refusal.Final(err) {
+		if err == nil || ctx.Err() != nil || etcderr.Final(err) {
 			return got, err
 		}
 		if closed := c.Majority().Err; errors.Is(closed, recipes.ErrClosed) {

@@ -9,7 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
@@ -17,7 +17,7 @@ import (
 
 // A schedule that nobody runs any more can be removed, with all that it left, and nothing else.
 func TestRemove(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		s := &site{t: t, v: v}
 		s.start("a", schedule.Every(time.Hour), time.Now)

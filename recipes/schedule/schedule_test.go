@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/schedule"
@@ -19,7 +19,7 @@ var clockOf = map[string]time.Duration{"a": -5 * time.Second, "b": 0, "c": 5 * t
 // Three processes whose clocks differ by ten seconds; about once a minute one is killed. Each
 // slot is begun, none ends twice, and with Once none is begun twice.
 func TestSlots(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	for name, once := range map[string]bool{"again": false, "once": true} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.Virtual(t, *seeds, func(t *testing.T, v *nodetest.VirtualNode) { testSlots(t, v, once) })
@@ -87,7 +87,7 @@ func (s *site) judge(from, to time.Time, period time.Duration, once bool) {
 
 // Without deaths, whatever requests and answers do, each slot is begun and ends once.
 func TestFaults(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, *seeds, func(t *testing.T, v *nodetest.VirtualNode) {
 		const period = 10 * time.Second
 		s := &site{t: t, v: v, took: func() time.Duration { return time.Second }}
@@ -123,7 +123,7 @@ func TestFaults(t *testing.T) {
 // Where answers take longer than from one slot to the next, a later one is always due. Slots are
 // run all the same.
 func TestSlowAnswers(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, *seeds, func(t *testing.T, v *nodetest.VirtualNode) {
 		s := &site{t: t, v: v}
 		for _, name := range []string{"a", "b", "c"} {
@@ -171,7 +171,7 @@ func TestOvertaken(t *testing.T) {
 // later. The job of the other two begins at its time, once. Later that clock is hours behind, and
 // brings back no old slot. The same holds where all machines have one name.
 func TestOneWrongClock(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	for _, name := range []string{"", "pi"} {
 		nodetest.Virtual(t, *seeds, func(t *testing.T, v *nodetest.VirtualNode) { oneWrongClock(&site{t: t, v: v, name: name}) })
 	}
@@ -203,7 +203,7 @@ func oneWrongClock(s *site) {
 
 // The clocks of all machines were a year ahead. Once they are right again, so is the schedule.
 func TestAllClocksWrong(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		s, seen := &site{t: t, v: v}, 0
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)
@@ -224,7 +224,7 @@ func TestAllClocksWrong(t *testing.T) {
 // A new schedule, and one whose times were changed, has missed nothing. After an outage the
 // newest slot is made up for, and only that.
 func TestMissed(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		s, seen := &site{t: t, v: v}, 0
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)
@@ -256,7 +256,7 @@ func TestMissed(t *testing.T) {
 // A clock that is set back runs nothing again; one that is set forward makes up for the newest
 // slot alone; one that was a year ahead goes on at once when it is right again.
 func TestClockIsSet(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		s, seen := &site{t: t, v: v}, 0
 		var off atomic.Int64
@@ -316,7 +316,7 @@ func TestFailover(t *testing.T) {
 
 // If no majority answers when a slot is due, it begins as soon as one does.
 func TestNoMajority(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		s, seen := &site{t: t, v: v}, 0
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)
@@ -346,7 +346,7 @@ func (m hourly) Next(t time.Time) time.Time {
 
 // While two builds with different times run, both times run, also if each has one process.
 func TestTwoBuilds(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		s, seen := &site{t: t, v: v}, 0
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)

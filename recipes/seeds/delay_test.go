@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -17,7 +17,7 @@ const lockDelay = 2 * time.Second
 // TestDelay holds the promise about LockOptions.Delay over hundreds of seeds: the lock
 // stays closed for so long after a holder was lost, however its process ends.
 func TestDelay(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	over(t, plan{
 		seeds:   300,
 		trouble: 10 * time.Second,

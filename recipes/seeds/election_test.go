@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -25,7 +25,7 @@ const electionKeys = allKeys + "election/"
 // leads, and in the end nothing is left in line. All this with priorities,
 // transfers, health checks that fail and callbacks that do.
 func TestElection(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	over(t, plan{
 		seeds: 1000,
 		must:  []string{"acquired", "lost", "unknown outcome", "heir led", "gave way", "unfit", "proclaimed"},

@@ -13,15 +13,14 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/leaktest"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // thousands of servers come and go
-	leaktest.Main(m)
+	testenv.Main(m)
 }
 
 const allKeys = "/quorate/v1/"
@@ -83,7 +82,7 @@ func over(t *testing.T, p plan) {
 	if slow {
 		p.seeds = max(p.seeds/25, 1)
 	} else {
-		p.seeds, enough = extent.Of(p.seeds), extent.Of(least)
+		p.seeds, enough = testenv.Cases(p.seeds), testenv.Cases(least)
 	}
 	p.must = append([]string{"crash", "pause", "expired", "no space"}, p.must...)
 	total := newTally()

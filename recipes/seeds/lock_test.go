@@ -13,7 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -29,7 +29,7 @@ const (
 // before its key goes; with the faults over, every lock can be had, and in the
 // end nothing is left in any line.
 func TestLock(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	over(t, plan{
 		seeds: 1000,
 		must:  []string{"acquired", "shared", "all acquired", "lost", "unknown outcome", "locked", "broken"},
@@ -229,7 +229,7 @@ func refused(w *world, p *nodetest.Process, err error) {
 // holder must not count from when it got the answer. Every call and every
 // answer takes long here, and then none comes any more.
 func TestSlowAnswers(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	seeds := 200
 	if slow {
 		seeds /= 4

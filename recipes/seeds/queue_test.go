@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -30,7 +30,7 @@ const (
 // is kept; a condition queue is opened once a generation, and delivers nothing before;
 // and in the end nothing is left.
 func TestQueue(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	over(t, plan{
 		seeds:   1000,
 		trouble: 2 * time.Second,

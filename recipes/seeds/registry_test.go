@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -23,7 +23,7 @@ import (
 // within its TTL and a second; whatever a copy shows was the service at the
 // copy's revision, which never goes back; and in the end all copies are equal.
 func TestRegistry(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	over(t, plan{
 		seeds:   1000,
 		trouble: 3 * time.Second,

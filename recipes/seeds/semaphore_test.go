@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -27,7 +27,7 @@ const (
 // last of the holders asked for it; nobody is overtaken for ever; in the end
 // nothing is left.
 func TestSemaphore(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	over(t, plan{
 		seeds:   1000,
 		trouble: 3 * time.Second,

@@ -15,7 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
@@ -32,7 +32,7 @@ func TestApplied(t *testing.T) {
 		registered time.Time
 		has        int64
 	}
-	nodetest.Virtual(t, extent.Of(10), func(t *testing.T, v *nodetest.VirtualNode) {
+	nodetest.Virtual(t, testenv.Cases(10), func(t *testing.T, v *nodetest.VirtualNode) {
 		var mu sync.Mutex
 		agents := map[string]*agent{}
 		var running sync.WaitGroup

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/majority"
-	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -48,10 +48,10 @@ func unanswered(ctx context.Context, src recipes.Source, began time.Time, last e
 	switch {
 	case ctx.Err() == nil:
 		return last
-	case refusal.Busy(last): // that is an answer
+	case etcderr.Busy(last): // that is an answer
 		return fmt.Errorf("%w: %w", ctx.Err(), last)
 	}
-	if factOf(src.Recipes()).AnsweredWithin(min(time.Since(began), majority.Patience)) {
+	if factOf(src.Recipes()).AnsweredWithin(min(time.Since(began), majority.Timeout)) {
 		return fmt.Errorf("the cluster has a majority, but is slow to answer: %w", ctx.Err())
 	}
 	return fmt.Errorf("%w: %w: %w", recipes.ErrNoQuorum, ctx.Err(), last)
@@ -69,7 +69,7 @@ func factOf(c *recipes.Client) majority.Fact {
 }
 
 // isFinal reports whether asking again is useless.
-func isFinal(err error) bool { return refusal.Final(err) || errors.Is(err, recipes.ErrClosed) }
+func isFinal(err error) bool { return etcderr.Final(err) || errors.Is(err, recipes.ErrClosed) }
 
 func pause(ctx context.Context, try int) bool {
 	t := time.NewTimer(min(time.Duration(try)*25*time.Millisecond, time.Second))

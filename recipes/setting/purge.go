@@ -7,7 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes"
 )
@@ -48,7 +48,7 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 			Else(clientv3.OpTxn(guards, nil, nil)).Commit()
 		switch {
 		case err != nil:
-			doubt = doubt || !refusal.NoEffect(err)
+			doubt = doubt || !etcderr.NoEffect(err)
 			return err
 		case r.Succeeded:
 			return nil

@@ -12,14 +12,13 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/leaktest"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) { testenv.Main(m) }
 
 type limits struct {
 	N  int
@@ -51,7 +50,7 @@ func virtually(t *testing.T, f func(t *testing.T, v *nodetest.VirtualNode, ctx c
 // Updates by many processes under all faults: none is lost, none counts twice, versions have no
 // gaps, and no reader ever goes back.
 func TestUpdates(t *testing.T) {
-	nodetest.Virtual(t, extent.Of(20), func(t *testing.T, v *nodetest.VirtualNode) {
+	nodetest.Virtual(t, testenv.Cases(20), func(t *testing.T, v *nodetest.VirtualNode) {
 		v.Faults()
 		var mu sync.Mutex
 		versions := map[int64]string{}

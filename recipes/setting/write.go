@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes"
@@ -146,7 +146,7 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		if doubt != 0 {
 			err = fmt.Errorf("%w: %w", recipes.ErrUnknownOutcome, err)
 		}
-		if full, p := refusal.Full(err); full != "" {
+		if full, p := etcderr.Full(err); full != "" {
 			p.What = fmt.Sprintf("there is no space to write setting %q", s.name)
 			return 0, &problem.Error{Problem: p, Err: errors.Join(space.Cause(err), err)}
 		}
@@ -225,11 +225,11 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		}
 		busy = nil
 		switch {
-		case refusal.Refused(err), errors.Is(err, recipes.ErrClosed):
+		case etcderr.Refused(err), errors.Is(err, recipes.ErrClosed):
 			return fail(err)
-		case refusal.Busy(err):
+		case etcderr.Busy(err):
 			busy, last = err, err
-		case refusal.NoEffect(err):
+		case etcderr.NoEffect(err):
 			last = err
 		case err != nil:
 			doubt, doubtMod, last = n, mod, err

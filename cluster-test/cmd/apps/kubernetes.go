@@ -17,7 +17,7 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // An apiserver is a running kube-apiserver.
@@ -35,7 +35,7 @@ func (p programs) startAPIServer(ctx context.Context, s *store, ssl string) (*ap
 	if err != nil {
 		return nil, err
 	}
-	port, release, err := freeport.Block(1)
+	port, release, err := listen.ReservePorts(1)
 	if err != nil {
 		return nil, err
 	}

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // A site is three machines with Patroni and PostgreSQL, and a program that writes rows.
@@ -98,7 +98,7 @@ func (p programs) startSite(ctx context.Context, etcd3 func(i int) string) (s *s
 	if s.dir, err = os.MkdirTemp(p.dir, "site"); err != nil {
 		return nil, err
 	}
-	if s.first, s.release, err = freeport.Block(2 * len(s.boxes)); err != nil {
+	if s.first, s.release, err = listen.ReservePorts(2 * len(s.boxes)); err != nil {
 		return nil, err
 	}
 	if err = s.begin(ctx, etcd3); err != nil {

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // A store keeps the keys of applications: nodes of peer, or members of a stock etcd.
@@ -38,7 +38,7 @@ func (p programs) newStore(machines int) (s *store, err error) {
 	if s.dir, err = os.MkdirTemp(p.dir, "store"); err != nil {
 		return nil, err
 	}
-	s.first, s.release, err = freeport.Block(machines * portsEach)
+	s.first, s.release, err = listen.ReservePorts(machines * portsEach)
 	return s, err
 }
 

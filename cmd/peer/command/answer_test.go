@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/cmd/peer/command"
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // giveUp is a node whose etcd ends each call by itself, as it does after some seconds without the
@@ -46,7 +46,7 @@ func TestNodeGivesUp(t *testing.T) {
 
 // A script that only tries must not hang while machines are down, and a person who waits learns why.
 func TestLockWithoutQuorum(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	t.Run("try", func(t *testing.T) {
 		t.Parallel()

@@ -1,8 +1,13 @@
 package command
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"time"
@@ -10,6 +15,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/cmd/peer/internal/etcdconf"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -227,4 +233,155 @@ func (s *settings) explain(err error) error {
 		told.Why += " (" + strings.Join(where, ", ") + ")"
 	}
 	return &coded{codeMend, &problem.Error{Problem: told.Problem, Err: err}}
+}
+
+// A remark is a warning about a configured value.
+type remark struct {
+	path string // of the key
+	text string
+	err  error // set instead of text if a new node must refuse the value; see weigh
+}
+
+func (s *settings) doubt(k key, err error) {
+	s.remarks = append(s.remarks, remark{path: k.path, err: err})
+}
+
+// weigh refuses values that are almost certainly mistakes, if the node is new. A node that already
+// has data gets just a warning, because it ran with this configuration before.
+func (s *settings) weigh() error {
+	old := hasData(s.DataDir)
+	for i, r := range s.remarks {
+		switch {
+		case r.err != nil && !old:
+			return r.err
+		case r.err != nil:
+			s.remarks[i] = remark{path: r.path, text: r.err.Error()}
+		}
+	}
+	return nil
+}
+
+// notes returns the warnings about a configuration that is accepted.
+func (s *settings) notes() (texts []string) {
+	for _, r := range s.remarks {
+		if r.err == nil {
+			texts = append(texts, r.text)
+		}
+	}
+	if note := s.quotasNote(); note != "" {
+		texts = append(texts, note)
+	}
+	return texts
+}
+
+// hasData reports whether dir holds a node's data, or the node's pledge (its promise to form a
+// particular cluster). A start that was refused leaves neither behind. If this user may not read
+// dir, hasData returns true, since dir then probably belongs to a daemon.
+func hasData(dir string) bool {
+	if dir == "" {
+		return false
+	}
+	if _, err := os.Stat(filepath.Join(dir, "etcd")); err == nil || errors.Is(err, fs.ErrPermission) {
+		return true
+	}
+	state, err := os.ReadFile(filepath.Join(dir, "state.json"))
+	return err == nil && bytes.Contains(state, []byte(`"pledge"`))
+}
+
+// place returns the path that the user meant by the text given; see pathOf. But if the literal path
+// is already in use, such as a directory called ~, place returns that path and adds a warning.
+func (s *settings) place(k key, origin, given string) string {
+	path, err := pathOf(given)
+	if path == given && err == nil {
+		return path
+	}
+	used := false
+	switch k.path {
+	case "data_dir":
+		used = hasData(given)
+	case "socket":
+		_, serr := os.Stat(filepath.Dir(given))
+		used = serr == nil && filepath.Dir(given) != "."
+	default:
+		_, serr := os.Stat(given)
+		used = serr == nil
+	}
+	if abs, aerr := filepath.Abs(given); used && aerr == nil {
+		s.remarks = append(s.remarks, remark{path: k.path, text: fmt.Sprintf("%s: %s is %s, and a path with exactly that name exists; if %s was meant, stop this node, move the existing path there, and start the node again", origin, k.path, plain(abs), plain(path))})
+		return abs
+	}
+	if err != nil {
+		s.doubt(k, k.fault(origin, "is "+shown(given), err.Error()))
+	}
+	return path
+}
+
+func configFromEtcdCommand() *cli.Command {
+	return command(&cli.Command{
+		Name: "from-etcd", Usage: "print the configuration that corresponds to that of an etcd", ArgsUsage: "[FILE]",
+		Description: "Run it as root on each of etcd's hosts, while etcd runs. It reads that process's arguments,\n" +
+			"environment, mounts and members, also in a container. The comments of the result name each\n" +
+			"setting that has no meaning here, and what you must decide. Nothing is run or changed.\n\n" +
+			"For an etcd that does not run, FILE is its environment file, its systemd unit, its YAML, a\n" +
+			"script that starts it, or the manifest of its static pod; - reads standard input. A variable\n" +
+			"that FILE does not set is taken from the environment. If FILE leaves open where the data\n" +
+			"is, the result has no command for the import.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "app", Value: "etcd", Usage: "call the application `NAME`"},
+			&cli.IntFlag{Name: "pid", Usage: "ask the etcd that runs as the process `PID`", DefaultText: "the only one on this host"},
+		},
+	}, runConfigFromEtcd)
+}
+
+func runConfigFromEtcd(c *call) error {
+	file, app, pid := givenPath(c.arg(0)), trimmed(c.flags.String("app")), c.flags.Int("pid")
+	switch {
+	case file == "" && len(c.line.Operands) > 0:
+		return c.usage("FILE is empty", "an unset variable may be the cause")
+	case c.flags.IsSet("pid") && (file != "" || pid < 1):
+		return c.usage("--pid takes the ID of etcd's process, and no FILE", "name one of the two, or neither")
+	case !appName.MatchString(app):
+		return c.usage("no application can be called "+shown(app), "--app takes 1 to 32 characters from a-z, 0-9 and -")
+	}
+	var settings *etcdconf.Settings
+	var err error
+	if file == "" {
+		settings, err = etcdconf.Ask(c.ctx, pid)
+	} else {
+		settings, err = c.readEtcdFile(file)
+	}
+	var yaml string
+	var warnings []string
+	if err == nil {
+		yaml, warnings, err = settings.Translate(app)
+	}
+	if errors.Is(err, etcdconf.ErrConfig) {
+		return &coded{codeMend, err}
+	} else if err != nil {
+		return err
+	}
+	for _, w := range warnings {
+		c.note("%s", w)
+	}
+	return c.printf("%s", yaml)
+}
+
+func (c *call) readEtcdFile(file string) (*etcdconf.Settings, error) {
+	var text []byte
+	var err error
+	if file == "-" {
+		file = "standard input"
+		text, err = io.ReadAll(io.LimitReader(c.app.Reader, maxConfig))
+	} else {
+		text, err = readConfig(file)
+	}
+	if err != nil {
+		return nil, mend(plain(file)+" cannot be read", err.Error(), "name etcd's configuration, and run the command as a user who may read it")
+	}
+	host, _ := os.Hostname() // only for %H and $HOSTNAME
+	settings, err := etcdconf.Read(file, text, etcdconf.Machine{ReadFile: readConfig, Glob: filepath.Glob, LookupEnv: os.LookupEnv, Hostname: host})
+	if err == nil {
+		settings.CompareWithRunning()
+	}
+	return settings, err
 }

@@ -12,7 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
-	"github.com/quorate/quorate/internal/duration"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/node"
 )
 
@@ -122,7 +122,7 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 			return bad(field+" "+shown(text), "it takes a whole number above 0 and a unit, such as 4MiB")
 		}
 	case "zookeeper_max_session":
-		if a.ZooKeeperMaxSession, err = duration.Parse(text); err != nil || a.ZooKeeperMaxSession <= 0 {
+		if a.ZooKeeperMaxSession, err = values.ParseDuration(text); err != nil || a.ZooKeeperMaxSession <= 0 {
 			return bad(field+" "+shown(text), "it takes a number above 0 and a unit, such as 90s; ZooKeeper's maxSessionTimeout is in ms")
 		}
 	case "ca_file", "cert_file", "key_file", "password_file":

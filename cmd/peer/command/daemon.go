@@ -1,20 +1,27 @@
 package command
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/urfave/cli/v2"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/helper"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/reexec"
 	"github.com/quorate/quorate/node"
 )
 
@@ -36,7 +43,7 @@ func runCommand() *cli.Command {
 }
 
 func runRun(c *call) error {
-	defer helper.ReapOrphans()()
+	defer reexec.ReapOrphans()()
 	c.app.ErrWriter = forJournal(c.app.ErrWriter)
 	log, err := c.logger()
 	if err != nil {
@@ -170,3 +177,162 @@ func scarce(err error) bool {
 	return errors.Is(err, rpctypes.ErrNoSpace) || slices.ContainsFunc([]error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.ENOMEM, syscall.ENFILE},
 		func(e error) bool { return errors.Is(err, e) })
 }
+
+// The daemon exits if its node hangs for a minute, so that its supervisor restarts it. systemd's
+// watchdog and the probes of Kubernetes restart a hung node too. But Docker does not restart a
+// container whose health check fails.
+const (
+	hungEvery = 10 * time.Second
+	hungLooks = 6
+)
+
+// hung calls healthy periodically. It returns the last error after hungLooks failures in a row, or
+// nil when ctx ends. Node.Healthy contacts no other node, so a lost quorum does not stop the
+// daemon.
+func hung(ctx context.Context, healthy func(context.Context) error) error {
+	t := time.NewTicker(hungEvery)
+	defer t.Stop()
+	for bad := 0; ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.C:
+		}
+		try, cancel := context.WithTimeout(ctx, hungEvery/2)
+		err := healthy(try)
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err == nil:
+			bad = 0
+		default:
+			if bad++; bad == hungLooks {
+				return err
+			}
+		}
+	}
+}
+
+// strandedLooks is how many seconds an unreachable node keeps running.
+const strandedLooks = 5
+
+// stranded counts the seconds for which the node has been unreachable because its socket's
+// directory was removed. The node may lack the permission to recreate that directory. But systemd
+// recreates a RuntimeDirectory= at each start, so the daemon exits and lets systemd restart it.
+// Without systemd a restart would not help, so the daemon keeps running.
+type stranded int
+
+func (s *stranded) look(socket string, now node.Status) error {
+	at := slices.IndexFunc(now.Problems, func(p node.Problem) bool { return p.Code == "socket-gone" })
+	if at < 0 || !slices.Contains(filepath.SplitList(os.Getenv("RUNTIME_DIRECTORY")), filepath.Dir(socket)) {
+		*s = 0
+		return nil
+	}
+	if *s++; *s < strandedLooks {
+		return nil
+	}
+	p := now.Problems[at]
+	p.Do = "no action is needed: systemd creates the socket's directory when it restarts the node"
+	return &coded{codeError, &problem.Error{Problem: p}}
+}
+
+// While node.Start runs, the daemon asks systemd every startBeat to extend the start timeout by
+// startMore. Otherwise systemd would kill a node that is replaying a long log.
+const (
+	startBeat = 10 * time.Second
+	startMore = 30 * time.Second
+)
+
+// tell sends lines to the supervisor.
+func (s supervisor) tell(lines ...string) {
+	for i, l := range lines {
+		lines[i] = strings.ReplaceAll(l, "\n", " ") // a newline would begin another message
+	}
+	if _, err := daemon.SdNotify(false, strings.Join(lines, "\n")); err != nil {
+		s.log.Warn("tell systemd", "err", err)
+	}
+}
+
+// starting extends the supervisor's start timeout until the returned function is called.
+func (s supervisor) starting() (started func()) {
+	more := fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", startMore.Microseconds())
+	s.tell("STATUS=starting", more)
+	done := make(chan struct{})
+	var beat sync.WaitGroup
+	beat.Go(func() {
+		t := time.NewTicker(startBeat)
+		defer t.Stop()
+		for {
+			select {
+			case <-done:
+				return
+			case <-t.C:
+				s.tell(more)
+			}
+		}
+	})
+	return func() {
+		close(done)
+		beat.Wait()
+	}
+}
+
+// feed tells the watchdog that the node is alive, if the node's health check passes within limit.
+func (s supervisor) feed(ctx context.Context, limit time.Duration, healthy func(context.Context) error) {
+	try, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if err := healthy(try); err == nil {
+		s.tell("WATCHDOG=1")
+	} else if ctx.Err() == nil {
+		s.log.Error("not healthy: the watchdog is not notified", "err", err)
+	}
+}
+
+// watchdog returns the timeout of systemd's watchdog, or 0 if there is no watchdog.
+func watchdog() (time.Duration, error) { return daemon.SdWatchdogEnabled(false) }
+
+// forJournal returns a journal writer if w is connected to systemd's journal, and otherwise w. The
+// journal adds timestamps itself, so the log lines need no timestamp.
+func forJournal(w io.Writer) io.Writer {
+	f, ok := w.(*os.File)
+	if !ok {
+		return w
+	}
+	var st syscall.Stat_t
+	if syscall.Fstat(int(f.Fd()), &st) != nil || os.Getenv("JOURNAL_STREAM") != fmt.Sprintf("%d:%d", st.Dev, st.Ino) {
+		return w
+	}
+	return &journal{w: w}
+}
+
+// journal prefixes each line with its log level, in the form that journald reads. Each write must
+// consist of whole lines. A line without a level is a message for the user, and is logged as an
+// error.
+type journal struct{ w io.Writer }
+
+var journalLevels = map[string]string{"DEBUG": "<7>", "INFO": "<6>", "WARN": "<4>", "ERROR": "<3>"}
+
+func (j *journal) Write(text []byte) (int, error) {
+	var out bytes.Buffer
+	for line := range bytes.Lines(text) {
+		prefix := "<3>"
+		if rest, ok := bytes.CutPrefix(line, []byte("level=")); ok {
+			name, rest, _ := bytes.Cut(rest, []byte(" "))
+			name, _, _ = bytes.Cut(name, []byte("+")) // INFO+2
+			name, _, _ = bytes.Cut(name, []byte("-"))
+			if p, ok := journalLevels[string(name)]; ok {
+				prefix, line = p, rest
+			}
+		}
+		out.WriteString(prefix)
+		out.Write(line)
+	}
+	if _, err := j.w.Write(out.Bytes()); err != nil {
+		return 0, err
+	}
+	return len(text), nil
+}
+
+// supervisor reports the node's state to systemd. Without systemd the reports go nowhere.
+type supervisor struct{ log *slog.Logger }

@@ -2,12 +2,18 @@ package command
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"log/slog"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,6 +21,8 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node"
 )
@@ -183,4 +191,174 @@ func (c *call) logger() (*slog.Logger, error) {
 		}
 	}
 	return slog.New(slog.NewTextHandler(c.app.ErrWriter, opts)), nil
+}
+
+// A child is the configuration that dev --nodes sends to the process of one node. It is sent
+// through stdin, because the secret must not appear in a process list.
+type child struct {
+	Name string
+	Dir  string
+	Base int
+	plan
+}
+
+// childTimeout is how long a node tries to release its locks when it stops. The timeout can be
+// short: with quorum the release is quick, and without quorum it is impossible.
+const childTimeout = 2 * time.Second
+
+var errParentGone = errors.New("the process that started this node is gone")
+
+func childCommand() *cli.Command {
+	return command(&cli.Command{
+		Name:   "node",
+		Usage:  "run one node; only dev --nodes calls this command",
+		Hidden: true,
+		Flags:  []cli.Flag{&cli.StringFlag{Name: "log-level", Hidden: true, Value: "warn"}},
+	}, runChild)
+}
+
+// runChild runs one node, as long as its stdin is open. So the node ends with its parent, even
+// if the parent is killed.
+func runChild(c *call) error {
+	var in child
+	d := json.NewDecoder(c.app.Reader)
+	if err := d.Decode(&in); err != nil {
+		return failure(codeUsage, "this command is called by dev --nodes", fmt.Sprintf("it expects its instructions on stdin: %v", err), "use "+c.self("dev --nodes 3"))
+	}
+	log, err := c.logger()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(c.ctx)
+	defer cancel(nil)
+	go func() {
+		io.Copy(io.Discard, io.MultiReader(d.Buffered(), c.app.Reader))
+		cancel(errParentGone)
+	}()
+	c.ctx = ctx
+	n, err := node.Start(ctx, node.Config{
+		Name: in.Name, Cluster: in.Cluster, Secret: node.SecretText(in.Secret), Join: in.Join, BasePort: in.Base,
+		DataDir: in.Dir, CloseTimeout: childTimeout, Logger: log,
+	})
+	if err != nil {
+		return c.startError(err)
+	}
+	return c.hold(n, func() {})
+}
+
+// A plan holds the settings that the nodes of dev --nodes share. It is kept in
+// the directory, so that a second start finds the same cluster.
+type plan struct {
+	Cluster string   `json:"cluster"`
+	Secret  string   `json:"secret"`
+	Bases   []int    `json:"bases"` // the base port of each node
+	Join    []string `json:"join"`
+}
+
+const (
+	planFile  = "dev.json"
+	fleetSock = "dev.sock"
+	fleetHost = "127.0.0.1"
+)
+
+// runFleet starts n processes and supervises them.
+func runFleet(c *call, n int) (err error) {
+	if _, err := c.logger(); err != nil { // only to check --log-level, which is passed to the children
+		return err
+	}
+	dir := c.path("dir")
+	if dir == "" {
+		if dir, err = os.MkdirTemp("", "peer-dev-"); err != nil {
+			return failure(codeMend, "no temporary directory can be made", err.Error(), "name a directory with --dir, or set TMPDIR")
+		}
+		defer func() {
+			if rerr := os.RemoveAll(dir); rerr != nil && err == nil {
+				err = fmt.Errorf("remove the temporary directory: %w", rerr)
+			}
+		}()
+	}
+	if dir, err = filepath.Abs(dir); err != nil {
+		return fmt.Errorf("find %s: %w", dir, err)
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return failure(codeMend, dir+" cannot be created", err.Error(), "name another directory with --dir")
+	}
+	lock, err := disk.LockDir(dir)
+	if errors.Is(err, disk.ErrInUse) {
+		return failure(codeMend, dir+" is in use", err.Error(), "stop the process that uses it, or name another directory with --dir")
+	}
+	if err != nil {
+		return failure(codeMend, dir+" cannot be written", err.Error(), "make it writable for this user, or name another directory with --dir")
+	}
+	defer lock.Unlock()
+	p, err := loadPlan(dir, n)
+	if err != nil {
+		return err
+	}
+	f, err := newFleet(c, dir, p)
+	if err != nil {
+		return err
+	}
+	return f.run()
+}
+
+// readPlan reads the plan of an earlier start in dir, which must be for n nodes. It returns an
+// error that wraps fs.ErrNotExist if dir has no plan.
+func readPlan(dir string, n int) (p plan, err error) {
+	file := filepath.Join(dir, planFile)
+	text, err := os.ReadFile(file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return p, err
+	case err != nil:
+		return p, failure(codeMend, file+" cannot be read", err.Error(), "name another directory with --dir")
+	case json.Unmarshal(text, &p) != nil || len(p.Bases) == 0 || len(p.Bases) != len(p.Join):
+		return p, failure(codeMend, file+" cannot be read", "it is not what dev --nodes writes there", "name another directory with --dir")
+	case len(p.Bases) != n:
+		return p, failure(codeMend, fmt.Sprintf("%s holds %d nodes", dir, len(p.Bases)), fmt.Sprintf("--nodes is %d", n), fmt.Sprintf("use --nodes %d, or another --dir", len(p.Bases)))
+	}
+	return p, nil
+}
+
+// loadPlan reads the plan of an earlier start in dir, or makes one for n nodes.
+func loadPlan(dir string, n int) (plan, error) {
+	p, err := readPlan(dir, n)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return p, err
+	}
+	file := filepath.Join(dir, planFile)
+	if _, err := os.Stat(filepath.Join(dir, "state.json")); err == nil {
+		return p, failure(codeMend, dir+" holds one node", fmt.Sprintf("--nodes is %d", n), "leave out --nodes, or use another --dir")
+	}
+	p = plan{Cluster: "dev", Secret: node.NewSecret()}
+	for range n {
+		// Reserve three ports: for gossip, the cluster RPC and raft. While this process lives,
+		// package freeport gives them to no other caller, even if the node is down.
+		base, _, err := listen.ReservePorts(3)
+		if err != nil {
+			return p, err
+		}
+		p.Bases = append(p.Bases, base)
+		p.Join = append(p.Join, net.JoinHostPort(fleetHost, strconv.Itoa(base)))
+	}
+	text, err := json.Marshal(p)
+	if err == nil {
+		err = disk.WriteFile(file, text, 0o600) // durable, because the nodes' data is useless without the secret
+	}
+	if err != nil {
+		return p, failure(codeMend, file+" cannot be written", err.Error(), "name another directory with --dir")
+	}
+	return p, nil
+}
+
+// again returns the current command line with word appended as a subcommand. It keeps the flags of
+// the program in which the command is mounted, and drops the flags of the command itself.
+func (c *call) again(word string) []string {
+	last := 0
+	for i, w := range c.line.Argv {
+		if !strings.HasPrefix(w, "-") {
+			last = i
+		}
+	}
+	return append(slices.Clone(c.line.Argv[:last+1]), word)
 }

@@ -1,11 +1,17 @@
 package command
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
@@ -87,4 +93,156 @@ func eventText(e node.Event) string {
 		line += ", by " + plain(e.By)
 	}
 	return line
+}
+
+// runJournal is peer events with --since, --all or --data-dir.
+func runJournal(c *call) error {
+	o := node.JournalOptions{All: c.flags.Bool("all")}
+	dir, ago := c.path("data-dir"), c.flags.Duration("since")
+	switch {
+	case c.flags.Bool("follow") || c.flags.IsSet("after"):
+		return c.usage("-f or --after is given together with --since, --all or --data-dir", "those read the journal, which cannot be followed")
+	case ago < 0:
+		return c.usage(fmt.Sprintf("--since is %v", ago), "it says how long ago the first event may be, as in --since 12h")
+	case c.flags.IsSet("data-dir") && dir == "":
+		return c.usage("--data-dir is empty", "an unset variable may be the cause")
+	case dir != "" && o.All:
+		return c.usage("--all is given together with --data-dir", "only a running node can ask the other machines")
+	case c.flags.IsSet("since"):
+		o.Since = time.Now().Add(-ago)
+	}
+	j, err := c.journal(dir, o)
+	if err != nil {
+		return err
+	}
+	width := 0
+	if o.All {
+		width = machineWidth(j.Events)
+	}
+	for _, e := range j.Events {
+		if c.format() == "json" {
+			err = c.jsonLine(e)
+		} else {
+			err = c.printf("%s\n", c.line.here(journalLine(e, time.Local, width), ""))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, m := range j.Missing {
+		c.note("missing: %s: %s", plain(m.Name), plain(m.Why))
+	}
+	return nil
+}
+
+// journal reads the directory, if one is given. Otherwise it asks the node. If no node answers, it tries
+// the directory that usually belongs to the socket.
+func (c *call) journal(dir string, o node.JournalOptions) (node.Journal, error) {
+	if dir != "" {
+		return node.ReadJournal(dir, o.Since)
+	}
+	ctx, cancel, err := c.withTimeout()
+	if err != nil {
+		return node.Journal{}, err
+	}
+	defer cancel()
+	j, err := c.remote().Journal(ctx, o)
+	if !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) {
+		return j, c.reach(ctx, "read the journal", err)
+	}
+	dir = c.usualDataDir()
+	j, err = node.ReadJournal(dir, o.Since)
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return j, err
+	case err != nil:
+		return j, failure(codeError, "no node answers on "+c.socket(), "it is stopped, and "+dir+" has no journal",
+			"name the node's data directory with --data-dir, or its socket with --socket")
+	case o.All:
+		j.Missing = []node.MissingMachine{{Name: "all other machines", Why: "a stopped node cannot ask them; run this command on one that runs"}}
+	}
+	c.note("no node answers on %s; this is the journal in %s", plain(c.socket()), plain(dir))
+	return j, nil
+}
+
+// usualDataDir returns the directory that usually belongs to the socket.
+func (c *call) usualDataDir() string {
+	if c.socket() == DefaultSocket {
+		return defaultDataDir
+	}
+	return filepath.Dir(c.socket())
+}
+
+// machineWidth returns the width of the column of machines.
+func machineWidth(all []node.Event) (width int) {
+	for _, e := range all {
+		width = max(width, utf8.RuneCountInString(plain(e.Machine)))
+	}
+	return min(width, 32)
+}
+
+// journalLine formats an event with its date. If width is 0, it leaves out the machine.
+func journalLine(e node.Event, zone *time.Location, width int) string {
+	line := e.Time.In(zone).Format(time.DateTime+".000") + "  "
+	if width > 0 {
+		line += fmt.Sprintf("%-*s  ", width, plain(e.Machine))
+	}
+	return strings.TrimRight(line+eventText(e), ": ") // a report may lack the text
+}
+
+// changes has the commands that change a recipe through the etcd socket, where the node does not see who asks.
+// They tell the node afterwards. The number is the index of an argument that the journal has too: a fence, a version
+// or a limit. It has no ID of an item, since users may choose those.
+var changes = map[string]int{
+	"setting set": 0, "setting secret": 0, "setting delete": 0, "setting rollback": 1,
+	"lock break": 1, "semaphore break": 1, "semaphore limit": 1, "semaphore rm": 0, "election resign": 0, "election transfer": 0,
+	"queue break": 2, "queue remove": 0, "queue purge": 0, "queue limit": 0, "queue pause": 0, "queue resume": 0,
+	"queue dead requeue": 0, "queue dead waive": 0, "queue dead drop": 0,
+	"topic forget": 0, "topic purge": 0, "topic rm": 0, "schedule trigger": 0, "schedule remove": 0,
+}
+
+// recordWait bounds the request that tells the node.
+const recordWait = 5 * time.Second
+
+// withJournal makes the commands of changes record who has run them. above has the words before the commands.
+func withJournal(above string, commands []*cli.Command) []*cli.Command {
+	for _, cmd := range commands {
+		words := above + cmd.Name
+		withJournal(words+" ", cmd.Subcommands)
+		if _, ok := changes[words]; !ok {
+			continue
+		}
+		run := cmd.Action
+		cmd.Action = func(lib *cli.Context) error {
+			err := run(lib)
+			if in, ok := lib.Context.Value(callKey{}).(*call); ok && err == nil {
+				(&call{flags: lib, ctx: lib.Context, app: lib.App, line: in.line}).record(words)
+			}
+			return err
+		}
+	}
+	return commands
+}
+
+// record reports no error: the change is done, and an older node keeps no journal.
+func (c *call) record(words string) {
+	if words == "semaphore limit" && c.arg(1) == "" || words == "queue limit" && !slices.ContainsFunc([]string{"at-once", "per-second", "clear"}, c.flags.IsSet) {
+		return // it has only printed the limit
+	}
+	text := words
+	if n, err := strconv.ParseInt(strings.TrimSpace(c.arg(changes[words])), 10, 64); err == nil && changes[words] > 0 {
+		text += " " + strconv.FormatInt(n, 10)
+	}
+	for _, flag := range []string{"all", "purge", "clear"} {
+		if c.flags.Bool(flag) {
+			text += " --" + flag
+		}
+	}
+	socket := c.socket()
+	if app := c.chosenApp(); app != "" { // the socket is apps/NAME/peer.sock beside the node's own
+		socket, text = filepath.Join(socket, "..", "..", "..", "peer.sock"), text+" --app "+app
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), recordWait)
+	defer cancel()
+	node.Remote{Socket: socket}.RecordChange(ctx, text, c.arg(0))
 }

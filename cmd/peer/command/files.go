@@ -14,7 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/filekeys"
-	"github.com/quorate/quorate/internal/helper"
+	"github.com/quorate/quorate/internal/reexec"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 )
@@ -183,7 +183,7 @@ func runFilesFollow(c *call) error {
 	if err != nil {
 		return err
 	}
-	defer helper.ReapOrphans()()
+	defer reexec.ReapOrphans()()
 	return c.followFiles(c.ctx, name, func(ctx context.Context, v recipes.FilesVersion) error {
 		err := c.runJob(ctx, job{path: path, env: []string{envFiles + "=" + v.Dir, envFilesVersion + "=" + strconv.FormatInt(v.Number, 10)}})
 		if err != nil && ctx.Err() == nil {

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/quorate/quorate/internal/dirlock"
-	"github.com/quorate/quorate/internal/helper"
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/reexec"
 	"github.com/quorate/quorate/node"
 )
 
@@ -36,7 +36,7 @@ func (c *call) guard(g *node.Guard) error {
 		return failure(1, "CMD cannot be guarded", err.Error(), "run it without peer guard")
 	}
 	g.Begin()
-	path, args := helper.TakeOver(path, c.line.Cmd, os.Environ())
+	path, args := reexec.TakeOver(path, c.line.Cmd, os.Environ())
 	cmd, err := syscall.ForkExec(path, args, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}})
 	if err != nil {
 		return execError(c.line.Cmd[0], err)
@@ -174,7 +174,7 @@ const successor = 0
 // successorRuns reports whether a child of this process has the data directory. That child is
 // reaped later, so waiting for it delays no release.
 func (c *call) successorRuns() bool {
-	holder := dirlock.Holder(c.path("data-dir")) // first, since the search for children is slow
+	holder := disk.DirHolder(c.path("data-dir")) // first, since the search for children is slow
 	return slices.Contains(childrenOf(os.Getpid()), holder)
 }
 

@@ -1,16 +1,20 @@
 package command
 
 import (
+	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/recipes"
 )
 
 // ownKeys is the prefix of the keys that the recipes keep.
@@ -219,3 +223,108 @@ func entryOf(kv *mvccpb.KeyValue) entry {
 }
 
 var errWatch = errors.New("the watch ended")
+
+// etcdCall is the context for the etcd requests of one command.
+type etcdCall = context.Context
+
+// withEtcd calls the function do on the node's etcd, bounded by --timeout. The parameter what names
+// the operation in errors.
+func (c *call) withEtcd(what string, do func(clientv3.KV, etcdCall) error) error {
+	return c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(client.Etcd(), ctx) })
+}
+
+// pages reads all keys with the prefix, one page at a time. All pages are read at the same revision.
+func pages(ctx context.Context, kv clientv3.KV, prefix string, keysOnly bool) iter.Seq2[[]*mvccpb.KeyValue, error] {
+	return func(yield func([]*mvccpb.KeyValue, error) bool) {
+		from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
+		if prefix == "" {
+			from, end = "\x00", "\x00"
+		}
+		opts := []clientv3.OpOption{clientv3.WithRange(end), clientv3.WithLimit(pageSize)}
+		if keysOnly {
+			opts = append(opts, clientv3.WithKeysOnly())
+		}
+		for first := true; ; first = false {
+			resp, err := kv.Get(ctx, from, opts...)
+			if err != nil {
+				yield(nil, fmt.Errorf("read from %q: %w", from, err))
+				return
+			}
+			if !yield(resp.Kvs, nil) || !resp.More {
+				return
+			}
+			if first { // read the later pages at the revision of the first
+				opts = append(opts, clientv3.WithRev(resp.Header.Revision))
+			}
+			from = string(resp.Kvs[len(resp.Kvs)-1].Key) + "\x00"
+		}
+	}
+}
+
+// A change is one event of kv watch, for JSON output.
+type change struct {
+	Type string `json:"type"` // put or delete
+	entry
+}
+
+func runKVWatch(c *call) error {
+	key, all := c.arg(0), len(c.line.Operands) == 0
+	prefix := c.flags.Bool("prefix") || all
+	if key == "" && !prefix {
+		return c.usage("KEY is empty", "leave it out to watch all keys")
+	}
+	c.noteWildcard(key, byPrefix)
+	client, done, err := c.dial(c.ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+
+	opts := []clientv3.OpOption{clientv3.WithCreatedNotify()}
+	name := quote(key)
+	switch {
+	case all || key == "":
+		name = "all keys"
+		opts = append(opts, clientv3.WithPrefix())
+	case prefix:
+		name = "keys that begin with " + name
+		opts = append(opts, clientv3.WithPrefix())
+	}
+	for resp := range client.Etcd().Watch(clientv3.WithRequireLeader(c.ctx), key, opts...) {
+		if err := resp.Err(); err != nil {
+			return c.watchEnded(name, err)
+		}
+		if resp.Created {
+			c.note("watching %s from revision %d on", name, resp.Header.Revision+1)
+		}
+		for _, ev := range resp.Events {
+			if err := c.printChange(ev); err != nil {
+				return err
+			}
+		}
+	}
+	if c.ctx.Err() != nil {
+		return c.ctx.Err()
+	}
+	return c.watchEnded(name, errWatch)
+}
+
+func (c *call) watchEnded(name string, err error) error {
+	return failure(codeError, "watch "+name+": changes may be missed from here on", err.Error(),
+		"see "+c.self("status")+", read the keys again, and restart the watch")
+}
+
+func (c *call) printChange(ev *clientv3.Event) error {
+	ch := change{"put", entryOf(ev.Kv)}
+	if ev.Type == clientv3.EventTypeDelete {
+		ch.Type, ch.Value, ch.ValueBase64 = "delete", nil, ""
+	}
+	if c.format() == "json" {
+		return c.jsonLine(ch)
+	}
+	line := fmt.Sprintf("%-6s %s", ch.Type, plain(string(ev.Kv.Key)))
+	if ch.Type == "put" {
+		line += " " + plain(string(ev.Kv.Value))
+	}
+	return c.printf("%s\n", line)
+}

@@ -21,7 +21,7 @@ const (
 )
 
 var limits = []limit{
-	{"recipes/internal/line MaxName", inBytes, "a name; the ID or key of an item or message", "`ErrName` or `ErrOption`, 400", pastName},
+	{"recipes/internal/session MaxName", inBytes, "a name; the ID or key of an item or message", "`ErrName` or `ErrOption`, 400", pastName},
 	{"internal/values MaxDepth", plainNumber, "levels of lists and objects in an item, a message or a setting", "`ErrValue` or `setting.ErrRefused`, 400", pastDepth},
 	{"node/internal/api maxWrite", inBytes, "one write, such as an item or a message, with its names", "refused, 413", pastWrite},
 	{"node/internal/api maxKeyValue", inBytes, "the value of a key", "refused, 413", pastKey},
@@ -46,13 +46,13 @@ var limits = []limit{
 	{"recipes/internal/topiclog MaxPath", inBytes, "the path of a message, or a pattern", "`ErrOption`, 400", pastPath},
 
 	{"node/internal/api maxBody", inBytes, "HTTP: the body of a request, except for files", "413", pastBody},
-	{"node/internal/core maxHeaderBytes", inBytes, "HTTP: the URL and headers of a request on a socket", "431", nil},
+	{"node/internal/api maxHeaderBytes", inBytes, "HTTP: the URL and headers of a request on a socket", "431", nil},
 	{"node/internal/api mostMessages", plainNumber, "HTTP: messages in one answer", "400", pastMessages},
 	{"node/internal/api mostListed", inBytes, "HTTP: the values of the items in one answer", "400, which says how many fit", nil},
 	{"node/internal/api mostItems", plainNumber, "HTTP: items that one consumer holds", "400", pastConsumer},
-	{"node/internal/core MaxStreams", plainNumber, "HTTP: open streams of a socket or handler; those of keys and of files are counted apart", "503", pastStreams},
+	{"node/internal/api MaxStreams", plainNumber, "HTTP: open streams of a socket or handler; those of keys and of files are counted apart", "503", pastStreams},
 	{"node/internal/core maxHolds", plainNumber, "HTTP: holders and waiters of a socket or handler", "503", pastHolds},
-	{"node/internal/core maxControlConns", plainNumber, "HTTP: connections to a socket", "further ones wait", nil},
+	{"node/internal/api maxControlConns", plainNumber, "HTTP: connections to a socket", "further ones wait", nil},
 
 	{"internal/filekeys MaxNames", plainNumber, "files: names", "refused, 400", nil},
 	{"node/internal/files/store maxEntries", plainNumber, "files: files, directories and links of a version", "refused, 400", nil},

@@ -16,8 +16,7 @@ import (
 
 	"github.com/quorate/quorate/cmd/peer/command"
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/owndisk"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -35,9 +34,9 @@ func (r rate) Validate() error {
 
 // Five things go wrong on three machines, and all machines restart. In the morning, one file tells it all.
 func TestNight(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
-	if !owndisk.Inside(t) {
+	if !testenv.InOwnMounts(t) {
 		return
 	}
 	must := func(err error) {
@@ -49,7 +48,7 @@ func TestNight(t *testing.T) {
 	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
 	must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	owndisk.Mount(t, filepath.Join(dir, "n2"), "size=400m,mode=0700")
+	testenv.Mount(t, filepath.Join(dir, "n2"), "size=400m,mode=0700")
 	m := nodetest.Cluster(t, 3, node.Config{DataDir: dir, TTL: 2 * time.Second})
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()

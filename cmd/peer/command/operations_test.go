@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -21,7 +21,7 @@ import (
 // TestOperations runs the commands of docs/upgrading.md and docs/operations.md, from top to bottom. What
 // systemd does is done by nodetest. The sections about a machine that was alone have a cluster of their own.
 func TestOperations(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	sectionsOf := func(name string) []string {
 		page, err := os.ReadFile(filepath.Join(docs, name))

@@ -8,25 +8,28 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/wildcard"
+	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
 )
 
 func queueCommand(o Options) *cli.Command {
 	most := &cli.IntFlag{Name: "max", Usage: "print at most `N` items", Value: 20}
-	simple := func(name, usage, takes string, do func(context.Context, *values, string) error) *cli.Command {
+	simple := func(name, usage, takes string, do func(context.Context, *rawQueue, string) error) *cli.Command {
 		return command(&cli.Command{Name: name, Usage: usage, ArgsUsage: takes, Flags: askFlags(o)}, func(c *call) error {
-			return c.withQueue(name, func(ctx context.Context, q *values) error { return do(ctx, q, idOf(c.arg(1))) })
+			return c.withQueue(name, func(ctx context.Context, q *rawQueue) error { return do(ctx, q, idOf(c.arg(1))) })
 		})
 	}
 	// oneOrAll is a command for the item ID, or with --all for all of them.
-	oneOrAll := func(name, usage, allUsage string, one func(*values, context.Context, string) error, all func(context.Context, *call, *values) error) *cli.Command {
+	oneOrAll := func(name, usage, allUsage string, one func(*rawQueue, context.Context, string) error, all func(context.Context, *call, *rawQueue) error) *cli.Command {
 		flags := askFlags(o, &cli.BoolFlag{Name: "all", Usage: allUsage, DisableDefaultText: true})
 		return command(&cli.Command{Name: name, Usage: usage, ArgsUsage: "NAME [ID]", Flags: flags}, func(c *call) error {
 			switch given := len(c.line.Operands) > 1; {
@@ -35,9 +38,9 @@ func queueCommand(o Options) *cli.Command {
 			case !given && !c.flags.Bool("all"):
 				return c.usage("ID is missing", "give it, or add --all to "+allUsage)
 			case given:
-				return c.withQueue(name, func(ctx context.Context, q *values) error { return one(q, ctx, idOf(c.arg(1))) })
+				return c.withQueue(name, func(ctx context.Context, q *rawQueue) error { return one(q, ctx, idOf(c.arg(1))) })
 			}
-			return c.withQueue(name, func(ctx context.Context, q *values) error { return all(ctx, c, q) })
+			return c.withQueue(name, func(ctx context.Context, q *rawQueue) error { return all(ctx, c, q) })
 		})
 	}
 	return group(&cli.Command{
@@ -67,7 +70,7 @@ func queueCommand(o Options) *cli.Command {
 			Name: "peek", Usage: "print the next items and leave them where they are", ArgsUsage: "NAME",
 			Flags: askFlags(o, most, outputFlag("table", "json", "yaml")),
 		}, func(c *call) error {
-			return c.printItems("look into", func(ctx context.Context, q *values) ([]recipes.Item[json.RawMessage], error) {
+			return c.printItems("look into", func(ctx context.Context, q *rawQueue) ([]recipes.Item[json.RawMessage], error) {
 				return q.Peek(ctx, c.flags.Int("max"))
 			})
 		}),
@@ -76,7 +79,7 @@ func queueCommand(o Options) *cli.Command {
 			Description: "The count includes items that are delayed, waiting or being handled. It does not\n" +
 				"include dead letters.", Flags: askFlags(o),
 		}, func(c *call) error {
-			return c.withQueue("count", func(ctx context.Context, q *values) error {
+			return c.withQueue("count", func(ctx context.Context, q *rawQueue) error {
 				n, err := q.Len(ctx)
 				if err != nil {
 					return err
@@ -85,12 +88,12 @@ func queueCommand(o Options) *cli.Command {
 			})
 		}),
 		oneOrAll("remove", "remove an item that is not being handled, and all items that wait for it", "remove the whole queue, which must have no consumer",
-			(*values).Remove, func(ctx context.Context, _ *call, q *values) error { return q.Delete(ctx) }),
+			(*rawQueue).Remove, func(ctx context.Context, _ *call, q *rawQueue) error { return q.Delete(ctx) }),
 		command(&cli.Command{
 			Name: "purge", Usage: "remove all items that are not being handled, and print how many", ArgsUsage: "NAME",
 			Description: "Dead letters stay. Consumers may go on running.", Flags: askFlags(o),
 		}, func(c *call) error {
-			return c.withQueue("purge", func(ctx context.Context, q *values) error { return c.printCount(q.Purge(ctx)) })
+			return c.withQueue("purge", func(ctx context.Context, q *rawQueue) error { return c.printCount(q.Purge(ctx)) })
 		}),
 		command(&cli.Command{
 			Name: "break", Usage: "take an item away from a handler that hangs", ArgsUsage: "NAME ID FENCE",
@@ -99,30 +102,30 @@ func queueCommand(o Options) *cli.Command {
 				"ended, or else after its consumer's TTL.", Flags: askFlags(o),
 		}, runQueueBreak),
 		queueLimitCommand(o),
-		simple("pause", "make all consumers stop taking items", "NAME", func(ctx context.Context, q *values, _ string) error { return q.Pause(ctx) }),
-		simple("resume", "end a pause", "NAME", func(ctx context.Context, q *values, _ string) error { return q.Resume(ctx) }),
+		simple("pause", "make all consumers stop taking items", "NAME", func(ctx context.Context, q *rawQueue, _ string) error { return q.Pause(ctx) }),
+		simple("resume", "end a pause", "NAME", func(ctx context.Context, q *rawQueue, _ string) error { return q.Resume(ctx) }),
 		group(&cli.Command{Name: "dead", Usage: "see and change the dead letters"},
 			command(&cli.Command{
 				Name: "ls", Usage: "print the latest dead letters", ArgsUsage: "NAME",
 				Flags: askFlags(o, most, outputFlag("table", "json", "yaml")),
 			}, func(c *call) error {
-				return c.printItems("read the dead letters of", func(ctx context.Context, q *values) ([]recipes.Item[json.RawMessage], error) {
+				return c.printItems("read the dead letters of", func(ctx context.Context, q *rawQueue) ([]recipes.Item[json.RawMessage], error) {
 					return q.DeadLetters(ctx, c.flags.Int("max"))
 				})
 			}),
 			oneOrAll("requeue", "put a dead letter back into the queue", "requeue all dead letters, and print how many",
-				(*values).Requeue, func(ctx context.Context, c *call, q *values) error { return c.printCount(q.RequeueAll(ctx)) }),
-			simple("waive", "delete a dead letter, and release the items that wait for it", "NAME ID", func(ctx context.Context, q *values, id string) error { return q.Waive(ctx, id) }),
+				(*rawQueue).Requeue, func(ctx context.Context, c *call, q *rawQueue) error { return c.printCount(q.RequeueAll(ctx)) }),
+			simple("waive", "delete a dead letter, and release the items that wait for it", "NAME ID", func(ctx context.Context, q *rawQueue, id string) error { return q.Waive(ctx, id) }),
 			oneOrAll("drop", "delete a dead letter, and all items that wait for it", "drop all dead letters, and print how many items are gone",
-				(*values).Drop, func(ctx context.Context, c *call, q *values) error { return c.printCount(q.DropAll(ctx)) })),
+				(*rawQueue).Drop, func(ctx context.Context, c *call, q *rawQueue) error { return c.printCount(q.DropAll(ctx)) })),
 	}, queueNoun.commands(o)...)...)
 }
 
-// values is a queue of raw JSON values, which is the type that the queue commands use.
-type values = recipes.Queue[json.RawMessage]
+// rawQueue is a queue of raw JSON values, which is the type that the queue commands use.
+type rawQueue = recipes.Queue[json.RawMessage]
 
 // withQueue calls the function do on the queue that the command names.
-func (c *call) withQueue(verb string, do func(context.Context, *values) error) error {
+func (c *call) withQueue(verb string, do func(context.Context, *rawQueue) error) error {
 	name, err := c.name()
 	if err != nil {
 		return err
@@ -158,7 +161,7 @@ func (c *call) withQueue(verb string, do func(context.Context, *values) error) e
 // notePattern warns of a name that other systems would take for a pattern. It is a valid name, but
 // hardly the one that is meant.
 func (c *call) notePattern(name string) {
-	if wildcard.Find(name) != "" {
+	if values.FindWildcard(name) != "" {
 		c.note("warning: %s is the name of one queue, and matches no others; %s lists the queues", quote(name), c.self("queue ls"))
 	}
 }
@@ -176,7 +179,7 @@ func runQueueBreak(c *call) error {
 	if err != nil || fence <= 0 {
 		return c.usage("FENCE is "+quote(c.arg(2)), "it is the number that "+c.self("queue show "+problem.Name(c.arg(0)))+" prints beside the item")
 	}
-	return c.withQueue("break an item of", func(ctx context.Context, q *values) error { return q.Break(ctx, idOf(c.arg(1)), fence) })
+	return c.withQueue("break an item of", func(ctx context.Context, q *rawQueue) error { return q.Break(ctx, idOf(c.arg(1)), fence) })
 }
 
 func runEnqueue(c *call) error {
@@ -192,7 +195,7 @@ func runEnqueue(c *call) error {
 		if err != nil {
 			return err
 		}
-		return c.withQueue("enqueue into", func(ctx context.Context, q *values) error {
+		return c.withQueue("enqueue into", func(ctx context.Context, q *rawQueue) error {
 			r, err := q.Enqueue(ctx, v, o)
 			return c.printReceipts(r.ID != "", err, r)
 		})
@@ -211,7 +214,7 @@ func runEnqueue(c *call) error {
 		}
 		vs = append(vs, v)
 	}
-	return c.withQueue("enqueue into", func(ctx context.Context, q *values) error {
+	return c.withQueue("enqueue into", func(ctx context.Context, q *rawQueue) error {
 		rs, err := q.EnqueueAll(ctx, vs, o)
 		return c.printReceipts(true, err, rs...)
 	})
@@ -241,8 +244,8 @@ func (c *call) printReceipts(some bool, err error, rs ...recipes.Receipt) error 
 	return err
 }
 
-func (c *call) printItems(verb string, read func(context.Context, *values) ([]recipes.Item[json.RawMessage], error)) error {
-	return c.withQueue(verb, func(ctx context.Context, q *values) error {
+func (c *call) printItems(verb string, read func(context.Context, *rawQueue) ([]recipes.Item[json.RawMessage], error)) error {
+	return c.withQueue(verb, func(ctx context.Context, q *rawQueue) error {
 		its, err := read(ctx, q)
 		if err != nil {
 			return err
@@ -257,4 +260,182 @@ func (c *call) printItems(verb string, read func(context.Context, *values) ([]re
 		}
 		return c.print(shown, func(w io.Writer) { itemTable(w, its) })
 	})
+}
+
+func queueLimitCommand(o Options) *cli.Command {
+	return command(&cli.Command{
+		Name: "limit", Usage: "store, clear or print the limits that every consumer obeys", ArgsUsage: "NAME",
+		Description: "The limits hold for all consumers together, also for those that run already. If a\n" +
+			"consumer has a limit of its own, the lower one wins. A limit that is not given stays\n" +
+			"as it is, and 0 clears it. Prints the limits, and warns of consumers that ignore them.",
+		Flags: askFlags(o,
+			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` items at a time", DefaultText: "unchanged"},
+			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items per second", DefaultText: "unchanged"},
+			&cli.BoolFlag{Name: "clear", Usage: "clear both limits", DisableDefaultText: true}),
+	}, runQueueLimit)
+}
+
+func runQueueLimit(c *call) error {
+	given := c.flags.IsSet("at-once") || c.flags.IsSet("per-second")
+	if given && c.flags.Bool("clear") {
+		return c.usage("both a limit and --clear are given", "give only one of them")
+	}
+	return c.withQueue("limit", func(ctx context.Context, q *rawQueue) error {
+		i, err := q.Info(ctx)
+		if err != nil {
+			return err
+		}
+		if given || c.flags.Bool("clear") {
+			if c.flags.IsSet("at-once") || !given {
+				i.Limits.AtOnce = c.flags.Int("at-once")
+			}
+			if c.flags.IsSet("per-second") || !given {
+				i.Limits.PerSecond = c.flags.Float64("per-second")
+			}
+			if err := q.SetLimits(ctx, i.Limits); err != nil {
+				return err
+			}
+			if i, err = q.Info(ctx); err != nil {
+				return err
+			}
+		}
+		for _, k := range i.Consumers {
+			if k.IgnoresLimits {
+				c.note("warning: the consumer %s ignores a limit; see %s", plain(k.Owner), c.self("queue show "+problem.Name(i.Name)))
+			}
+		}
+		return c.printf("%s\n", queueLimitsText(i.Limits, "no limit"))
+	})
+}
+
+func queueLimitsText(l recipes.QueueLimits, none string) string {
+	var parts []string
+	if l.AtOnce > 0 {
+		parts = append(parts, fmt.Sprintf("%d at once", l.AtOnce))
+	}
+	if l.PerSecond > 0 {
+		parts = append(parts, strconv.FormatFloat(l.PerSecond, 'f', -1, 64)+" per second")
+	}
+	if parts == nil {
+		return none
+	}
+	return strings.Join(parts, ", ")
+}
+
+// queueNoun defines how queues are shown.
+var queueNoun = noun[recipes.QueueInfo]{
+	name:  "queue",
+	about: "queues that have items or a consumer",
+	heads: []string{"NAME", "READY", "DELAYED", "TAKEN", "DEAD", "CONSUMERS"},
+	cells: func(q recipes.QueueInfo, _ time.Time) []string {
+		name := plain(q.Name)
+		if q.Paused {
+			name += " (paused)"
+		}
+		if q.Waiting > 0 {
+			name += fmt.Sprintf(" (%d waiting)", q.Waiting)
+		}
+		return []string{name, strconv.Itoa(q.Ready), strconv.Itoa(q.Delayed), strconv.Itoa(q.Taken), strconv.Itoa(q.Dead), strconv.Itoa(len(q.Consumers))}
+	},
+	text:  queueText,
+	list:  kinds.Queues.List,
+	get:   kinds.Queues.Get,
+	watch: kinds.Queues.Watch,
+}
+
+func queueText(q recipes.QueueInfo, now time.Time) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s: %d ready, %d delayed, ", plain(q.Name), q.Ready, q.Delayed)
+	if q.Waiting > 0 {
+		fmt.Fprintf(&b, "%d waiting, ", q.Waiting)
+	}
+	fmt.Fprintf(&b, "%d taken, %d dead", q.Taken, q.Dead)
+	if q.Paused {
+		b.WriteString(", paused")
+	}
+	if q.Limits != (recipes.QueueLimits{}) {
+		b.WriteString("\nlimits: " + queueLimitsText(q.Limits, ""))
+	}
+	if len(q.WaitsFor) > 0 {
+		b.WriteString(waitsText(q.WaitsFor))
+	}
+	if len(q.Consumers) == 0 {
+		return b.String()
+	}
+	b.WriteString("\n\n")
+	t := newTable(&b)
+	fmt.Fprint(t, "CONSUMER\tTAKEN\tSINCE")
+	ignored := slices.ContainsFunc(q.Consumers, func(k recipes.QueueConsumer) bool { return k.IgnoresLimits })
+	limited := ignored || slices.ContainsFunc(q.Consumers, func(k recipes.QueueConsumer) bool { return k.Limits != recipes.QueueLimits{} })
+	if limited {
+		fmt.Fprint(t, "\tOWN LIMITS")
+	}
+	for _, k := range q.Consumers {
+		fmt.Fprintf(t, "\n%s\t%d\t%s", plain(k.Owner), k.Taken, since(k.Since, now))
+		if limited {
+			fmt.Fprint(t, "\t"+queueLimitsText(k.Limits, "none"))
+		}
+		if k.IgnoresLimits {
+			fmt.Fprint(t, " (ignores a limit)")
+		}
+	}
+	t.Flush()
+	if ignored {
+		b.WriteString("\n\na consumer's own limits do not bind the others; queue limit binds all, except those of older versions")
+	}
+	if len(q.Working) > 0 {
+		workingTable(&b, q.Working, now)
+	}
+	return b.String()
+}
+
+// workingTable lists the taken items, and what waits for each.
+func workingTable(w io.Writer, its []recipes.TakenItem, now time.Time) {
+	t := newTable(w)
+	fmt.Fprint(t, "\n\nTAKEN ITEM\tFENCE\tCONSUMER\tAGE\tATTEMPT\tHOLDS UP")
+	for _, it := range its {
+		var waiting []string
+		if it.Key != "" {
+			waiting = append(waiting, "key "+plain(it.Key))
+		}
+		for _, id := range it.Followers {
+			waiting = append(waiting, plain(id))
+		}
+		id := plain(it.ID)
+		if it.Broken {
+			id += " (broken)"
+		}
+		fmt.Fprintf(t, "\n%s\t%d\t%s\t%s\t%d\t%s", id, it.Fence, plain(it.Owner), since(it.Since, now), it.Attempt, cmp.Or(strings.Join(waiting, ", "), "-"))
+	}
+	t.Flush()
+}
+
+// waitsText names the dead letters for which items wait, and the commands that unblock those items.
+func waitsText(dead []string) string {
+	ids, letters := make([]string, len(dead)), "letters"
+	for i, id := range dead {
+		ids[i] = plain(id)
+	}
+	if len(ids) == 1 {
+		letters = "letter"
+	}
+	return fmt.Sprintf("\nitems wait for the dead %s %s\n", letters, strings.Join(ids, ", ")) +
+		"queue dead requeue tries one again; waive lets those items go on; drop removes them"
+}
+
+func itemTable(w io.Writer, its []recipes.Item[json.RawMessage]) {
+	if len(its) == 0 {
+		return
+	}
+	now := time.Now()
+	t := newTable(w)
+	fmt.Fprintln(t, "ID\tATTEMPTS\tAGE\tWHY\tVALUE")
+	for _, it := range its {
+		why := "-"
+		if it.Why != "" {
+			why = plain(it.Why)
+		}
+		fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s\n", plain(it.ID), it.Attempt, since(it.Enqueued, now), why, plain(string(it.Value)))
+	}
+	t.Flush()
 }

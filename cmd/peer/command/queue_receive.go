@@ -11,8 +11,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/quorate/quorate/internal/helper"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/reexec"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/recipes"
 )
@@ -58,7 +58,7 @@ func runReceive(c *call) error {
 		return c.usage("--per-second below 1 needs --loop", "a new process does not know when work on the previous item began")
 	}
 	c.notePattern(name)
-	defer helper.ReapOrphans()()
+	defer reexec.ReapOrphans()()
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
 		return c.reach(c.ctx, "receive from queue "+quote(name), err)
@@ -76,7 +76,7 @@ func runReceive(c *call) error {
 	}
 }
 
-func (c *call) nextItem(q *values, name string) (*recipes.Delivery[json.RawMessage], error) {
+func (c *call) nextItem(q *rawQueue, name string) (*recipes.Delivery[json.RawMessage], error) {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
 		return nil, err

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quorate/quorate/cmd/peer/command"
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	settings "github.com/quorate/quorate/recipes/setting"
 )
@@ -68,7 +68,7 @@ func (r *refusingLeases) LeaseGrant(context.Context, *etcdserverpb.LeaseGrantReq
 
 // Exit code 3 would tell a script that the queue is empty.
 func TestReceiveFailsOnFullDisk(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	server := grpc.NewServer()
 	defer server.Stop()
@@ -82,7 +82,7 @@ func TestReceiveFailsOnFullDisk(t *testing.T) {
 }
 
 func TestSettingWithoutMajority(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	machines := nodetest.Cluster(t, 3)
 	n, dir := machines.Node(0), t.TempDir()

@@ -17,7 +17,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node"
 )
@@ -81,7 +81,7 @@ func runReport(c *call) error {
 		_, err := archive.WriteTo(printer{c.app.Writer})
 		return err
 	}
-	if err := durable.WriteFile(file, archive.Bytes(), 0o600); err != nil {
+	if err := disk.WriteFile(file, archive.Bytes(), 0o600); err != nil {
 		return fileProblem(file, causeOf(err))
 	}
 	return c.printf("%s\n", file)

@@ -16,13 +16,12 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/cmd/peer/command"
-	"github.com/quorate/quorate/internal/leaktest"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
 	cli.OsExiter = func(code int) { panic("the library exits the process") }
-	leaktest.Main(parallel.Tests{M: m})
+	testenv.Main(testenv.Parallel{M: m})
 }
 
 // acme is a product with commands of its own beside ours.

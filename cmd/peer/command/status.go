@@ -2,6 +2,7 @@ package command
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -224,4 +225,126 @@ func ending(end *time.Time, now time.Time) string {
 		return "ended " + age(*end, now) + " ago"
 	}
 	return "end in " + age(now, *end) + ", on " + end.UTC().Format(time.DateOnly)
+}
+
+// siteProblems prints the problems of all machines. Only those of this node begin with "problem", as scripts
+// expect.
+func siteProblems(w io.Writer, s node.Status) {
+	for _, site := range s.SiteProblems() {
+		p, where := site.Problem, plain(site.Where())
+		if !site.Here {
+			fmt.Fprintf(w, "\non %s: problem %s: %s\n  why: %s\n  do:  on %[1]s: %[5]s\n", where, plain(p.Code), plain(p.What), plain(p.Why), plain(p.Do))
+			continue
+		}
+		fmt.Fprintf(w, "\nproblem %s: %s\n  why: %s\n  do:  %s\n", p.Code, p.What, p.Why, p.Do)
+		if len(site.Others) > 0 {
+			fmt.Fprintf(w, "  also on %s\n", where)
+		}
+	}
+	var unknown []string
+	missing := s.Health().Missing
+	for _, m := range s.Others {
+		if m.More > 0 {
+			fmt.Fprintf(w, "\non %s: %d more; see them there: peer status\n", plain(m.Name), m.More)
+		}
+		if !m.Known && !slices.ContainsFunc(missing, func(x node.MemberStatus) bool { return x.ID == m.ID }) {
+			unknown = append(unknown, m.Name)
+		}
+	}
+	if unknown != nil {
+		fmt.Fprintf(w, "\nnot known: how it is on %s (an older version, or no answer)\n", fewNames(unknown))
+	}
+}
+
+// fewNames names machines in a few words.
+func fewNames(names []string) string { return plain(node.SiteProblem{Others: names}.Where()) }
+
+// showHung prints the callbacks of a recipe that hang on any machine. The keys of the recipe do not show
+// them, since their items and locks were taken away. The empty name stands for all of that kind.
+func (c *call) showHung(ctx context.Context, w io.Writer, kind, name string) {
+	s, err := c.remote().Status(ctx)
+	if err != nil {
+		c.note("warning: it is not known whether callbacks hang: %v", err)
+	}
+	hungTable(w, s.Hung, kind, name, time.Now())
+}
+
+// hungTable lists such callbacks below what show prints.
+func hungTable(w io.Writer, all []node.HungCallback, kind, name string, now time.Time) {
+	all = slices.DeleteFunc(slices.Clone(all), func(h node.HungCallback) bool { return h.Kind != kind || name != "" && h.Name != name })
+	if len(all) == 0 {
+		return
+	}
+	t := newTable(w)
+	fmt.Fprintln(t, "\nHUNG CALLBACKS\tOF\tMACHINE\tPROCESS\tFOR")
+	for _, h := range all {
+		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%s\n", h.Count, plain(h.Name), plain(h.Machine), plain(h.Owner), age(h.Since, now))
+	}
+	t.Flush()
+	fmt.Fprintln(w, "\nthey ignore their contexts, and no other work is done in their place: restart these processes")
+}
+
+// headline summarizes a status in one line: the node's role, the quorum and the missing members.
+// For a node that is not running, it gives the phase and the first problem.
+func headline(s node.Status) string {
+	if s.Phase != node.Running {
+		if len(s.Problems) == 0 {
+			return string(s.Phase)
+		}
+		what := plain(s.Problems[0].What)
+		if strings.HasPrefix(what, string(s.Phase)) {
+			return what
+		}
+		return fmt.Sprintf("%s: %s", s.Phase, what)
+	}
+	role := "follower"
+	if s.ServedBy != "" {
+		role = "served by " + plain(s.ServedBy)
+	}
+	for _, m := range s.Members {
+		switch {
+		case m.Self && m.Leader:
+			role = "leader"
+		case m.Self && m.Role == "learner":
+			role = "learner"
+		}
+	}
+	h := s.Health()
+	line := role + ", " + there(s, h) + ", quorum"
+	switch {
+	case !s.Quorum:
+		line = "no quorum, " + there(s, h)
+	case h.Doubt:
+		line += " in doubt"
+	}
+	if len(h.Missing) > 0 {
+		names := make([]string, len(h.Missing))
+		for i, m := range h.Missing {
+			names[i] = called(m)
+		}
+		line += ", missing " + strings.Join(names, ", ")
+	} else if len(h.Elsewhere) > 0 {
+		line += ", problems on " + fewNames(h.Elsewhere)
+	}
+	return line
+}
+
+// called returns a member's display name.
+func called(m node.MemberStatus) string {
+	if m.Name != "" {
+		return plain(m.Name)
+	}
+	return m.ID
+}
+
+// there returns a text such as "2 of 3 members", which says how many members answer. Nodes that run
+// no etcd member are not counted.
+func there(s node.Status, h node.Health) string {
+	n := 0
+	for _, m := range s.Members {
+		if m.Role != "" {
+			n++
+		}
+	}
+	return fmt.Sprintf("%d of %d members", n-len(h.Missing), n)
 }

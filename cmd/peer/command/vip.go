@@ -12,8 +12,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/quorate/quorate/internal/helper"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/reexec"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/vip"
 )
@@ -55,7 +55,7 @@ func runVIP(c *call) error {
 		if path, err = c.findCommand(); err != nil {
 			return err
 		}
-		defer helper.ReapOrphans()()
+		defer reexec.ReapOrphans()()
 	}
 	client, done, err := c.dial(c.ctx)
 	if err != nil {

@@ -3,7 +3,7 @@ package failure
 import (
 	"errors"
 
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/space"
 )
 
@@ -13,7 +13,7 @@ var (
 	ErrConfig         = errors.New("configuration is refused")
 	ErrStopped        = errors.New("member is stopped")
 	ErrRestartProcess = errors.New("member died in this process")
-	ErrDirInUse       = dirlock.ErrInUse
+	ErrDirInUse       = disk.ErrInUse
 	ErrDir            = errors.New("data directory cannot be used")
 	ErrDamaged        = errors.New("data is damaged")
 	ErrOtherMember    = errors.New("data belongs to another member")

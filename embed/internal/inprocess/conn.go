@@ -26,7 +26,7 @@ const inProcess = "in-process"
 // ClientConnInterface. Services made by clientv3.NewKV and similar functions use
 // that connection. The caller must set the client's own services.
 func Connected(life context.Context, log *zap.Logger, to grpc.ClientConnInterface) *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{Context: admit.WithEntrance(life), Logger: log, Endpoints: []string{inProcess}, DialOptions: []grpc.DialOption{
+	c, err := clientv3.New(clientv3.Config{Context: admit.WithLimiter(life), Logger: log, Endpoints: []string{inProcess}, DialOptions: []grpc.DialOption{
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, in, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, o ...grpc.CallOption) error {
 			return to.Invoke(ctx, method, in, out, o...)
 		}),

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/internal/admit"
-	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -51,7 +51,7 @@ type door struct {
 }
 
 type lane struct {
-	admit.Line
+	admit.WaitQueue
 	refused atomic.Uint64
 }
 
@@ -94,7 +94,7 @@ func through[T any](ctx context.Context, d *door, l laneID, places int, next fun
 		return v, err
 	}
 	if brake := time.Duration(d.brake.Load()); brake > 0 && !l.patient() {
-		wait.Sleep(ctx, min(brake, admit.Patience(ctx, log.Timeout)))
+		wait.Sleep(ctx, min(brake, admit.MaxWait(ctx, log.Timeout)))
 	}
 	led := d.leaderships.now.Load()
 	defer func() {
@@ -118,10 +118,10 @@ func through[T any](ctx context.Context, d *door, l laneID, places int, next fun
 
 // unanswered reports whether a write that ended with err may still be in the log.
 func unanswered(ctx context.Context, err error) bool {
-	if err == nil || refusal.NoEffect(err) {
+	if err == nil || etcderr.NoEffect(err) {
 		return false
 	}
-	return ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || refusal.Transient(err)
+	return ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || etcderr.Transient(err)
 }
 
 // enter waits for the places of a write.
@@ -139,7 +139,7 @@ func (d *door) enter(ctx context.Context, log *Log, id laneID, places int) (p ad
 	switch {
 	case ok:
 		return p, nil
-	case mayRefuse(log, id) && l.Hopeless(&d.bound, admit.Patience(ctx, log.Timeout)):
+	case mayRefuse(log, id) && l.Hopeless(&d.bound, admit.MaxWait(ctx, log.Timeout)):
 		return p, d.refuse(l)
 	}
 	t := l.Join(places)
@@ -164,7 +164,7 @@ func (d *door) enter(ctx context.Context, log *Log, id laneID, places int) (p ad
 // await waits until the ticket has its places, or returns why it waits no longer. Without a leader the
 // cause is no overload, so the write then times out as it would in etcd.
 func await(ctx context.Context, log *Log, id laneID, t *admit.Ticket) error {
-	first := admit.Patience(ctx, log.Timeout)
+	first := admit.MaxWait(ctx, log.Timeout)
 	timer := time.NewTimer(first)
 	defer timer.Stop()
 	for again := false; ; again = true {
@@ -207,7 +207,7 @@ func (d *door) refusesPut(ctx context.Context, key string) bool {
 }
 
 func (d *door) turnsAway(ctx context.Context, id laneID) error {
-	if log, l := d.log.Load(), &d.lanes[id]; mayRefuse(log, id) && l.WasHopeless(admit.Patience(ctx, log.Timeout)) {
+	if log, l := d.log.Load(), &d.lanes[id]; mayRefuse(log, id) && l.WasHopeless(admit.MaxWait(ctx, log.Timeout)) {
 		return d.refuse(l)
 	}
 	return nil
@@ -285,7 +285,7 @@ func (d *door) Load() Load {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := Load{Places: d.bound.Places(), Brake: time.Duration(d.brake.Load()), Lanes: make([]LaneLoad, laneCount), Overloaded: time.Since(d.opened) < time.Duration(d.calmAt.Load())}
+	out := Load{Places: d.bound.Permits(), Brake: time.Duration(d.brake.Load()), Lanes: make([]LaneLoad, laneCount), Overloaded: time.Since(d.opened) < time.Duration(d.calmAt.Load())}
 	for i := range laneCount {
 		l := &d.lanes[i]
 		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused.Load()}

@@ -3,8 +3,7 @@ package inprocess
 import (
 	"testing"
 
-	"github.com/quorate/quorate/internal/leaktest"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(parallel.Tests{M: m}) }
+func TestMain(m *testing.M) { testenv.Main(testenv.Parallel{M: m}) }

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // heldStream is a stream of a store that is busy, or whose lock a dead goroutine
@@ -91,7 +91,7 @@ func TestWatchEndsWithLife(t *testing.T) {
 // What came after the created revision is seen, whoever writes meanwhile; a
 // snapshot at that revision and the watch make up a whole.
 func TestWatchCreatedRevision(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	leavesNothing(t)
 	m := startWatchMember(t)
 	stop, stopped := make(chan struct{}), make(chan struct{})

@@ -23,7 +23,7 @@ import (
 	"go.uber.org/goleak"
 	"go.uber.org/zap"
 
-	"github.com/quorate/quorate/internal/leaktest"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 const (
@@ -243,7 +243,7 @@ func leavesNothing(t testing.TB) {
 	}
 	goroutines := goleak.IgnoreCurrent()
 	t.Cleanup(func() {
-		if err := leaktest.Find(goroutines); err != nil {
+		if err := testenv.FindLeaks(goroutines); err != nil {
 			t.Error(err)
 		}
 		for n, was := range gauges {

@@ -14,16 +14,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // What etcd promises of a watch (ordered, unique, reliable, atomic, resumable,
 // bookmarkable), held against the history of random commands: many watches with
 // random ranges, options, first revisions and pauses, cancelled and resumed.
 func TestWatchAgainstHistory(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	leavesNothing(t)
-	for seed := range int64(max(extent.Of(historySeeds), 2)) { // the odd ones compact
+	for seed := range int64(max(testenv.Cases(historySeeds), 2)) { // the odd ones compact
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			t.Parallel()
 			m := startWatchMember(t)

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // In virtual time, with a leader that comes and goes at will.
@@ -102,7 +102,7 @@ func TestWatchRequireLeaderTime(t *testing.T) {
 
 // A real loss: two of three members stop.
 func TestWatchRequireLeaderReal(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	ms := startWatchMembers(t, 3)
 	var survivor *watchMember

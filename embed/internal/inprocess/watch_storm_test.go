@@ -10,7 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // 64 goroutines open and cancel watches while others put: what hangs clientv3's
@@ -38,7 +38,7 @@ func TestWatchStorm(t *testing.T) {
 		})
 	}
 	var n, events atomic.Int64
-	began, cycles := time.Now(), extent.Of(stormCycles)
+	began, cycles := time.Now(), testenv.Cases(stormCycles)
 	var wg sync.WaitGroup
 	for g := range 64 {
 		wg.Go(func() {

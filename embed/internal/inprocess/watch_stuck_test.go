@@ -10,7 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // Consumers that never read cost a bounded amount of memory and disturb neither
@@ -18,7 +18,7 @@ import (
 // what else the machine does, so a member without such consumers is measured in
 // turn with theirs.
 func TestWatchStuckConsumers(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	const stuck, puts, size = 20, 1500, 1 << 10
 	leavesNothing(t)
 	ctx, cancel := context.WithCancel(context.Background())

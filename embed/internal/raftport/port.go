@@ -102,7 +102,7 @@ func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds
 			p.Close()
 			return nil, err
 		}
-		l = &raftListener{Listener: l, log: log, places: listen.Places{Total: unproven, PerHost: unprovenPerHost}}
+		l = &raftListener{Listener: l, log: log, places: listen.Capacity{Total: unproven, PerHost: unprovenPerHost}}
 		p.listeners = append(p.listeners, l)
 		if u.Scheme != "https" {
 			continue
@@ -188,7 +188,7 @@ type raftListener struct {
 	net.Listener
 	log    *slog.Logger
 	said   time.Time // the time of the last warning; owned by the goroutine that accepts
-	places listen.Places
+	places listen.Capacity
 }
 
 func (l *raftListener) Accept() (net.Conn, error) {

@@ -42,7 +42,7 @@ func TestRaftPortGoesOn(t *testing.T) {
 	}
 	log := slog.New(slog.DiscardHandler)
 	p := &Port{log: log, srv: &http.Server{}, Failed: make(chan error, 1)}
-	p.listeners = []net.Listener{&raftListener{Listener: &short{Listener: inner}, log: log, places: listen.Places{Total: 9, PerHost: 9}}}
+	p.listeners = []net.Listener{&raftListener{Listener: &short{Listener: inner}, log: log, places: listen.Capacity{Total: 9, PerHost: 9}}}
 	p.Serve(http.NotFoundHandler())
 	defer p.Close()
 	answered := make(chan error, 1)
@@ -135,7 +135,7 @@ func TestRaftListener(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &raftListener{Listener: inner, log: slog.New(slog.DiscardHandler), places: listen.Places{Total: 9, PerHost: 2}}
+	l := &raftListener{Listener: inner, log: slog.New(slog.DiscardHandler), places: listen.Capacity{Total: 9, PerHost: 2}}
 	let := make(chan net.Conn)
 	go func() {
 		defer close(let)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -118,7 +118,7 @@ func TestItemsAfterLoss(t *testing.T) {
 
 // An item that kills the programs which get it ends as a dead letter.
 func TestDeadlyItem(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	nodetest.Virtual(t, 5, func(t *testing.T, v *nodetest.VirtualNode) {
 		h := serve(t, v.Recipes, 10)
@@ -144,9 +144,9 @@ func TestDeadlyItem(t *testing.T) {
 // Whatever happens to callers, nodes and answers: each item comes, and none after its done was
 // answered.
 func TestItemsThroughFaults(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
-	nodetest.Virtual(t, extent.Of(40), func(t *testing.T, v *nodetest.VirtualNode) {
+	nodetest.Virtual(t, testenv.Cases(40), func(t *testing.T, v *nodetest.VirtualNode) {
 		const items = 40
 		v.Faults()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

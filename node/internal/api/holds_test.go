@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -254,7 +254,7 @@ func TestSlowReader(t *testing.T) {
 // that they have read and the clock, also if they read late.
 func TestOneHolder(t *testing.T) {
 	t.Parallel()
-	nodetest.Virtual(t, extent.Of(40), func(t *testing.T, v *nodetest.VirtualNode) {
+	nodetest.Virtual(t, testenv.Cases(40), func(t *testing.T, v *nodetest.VirtualNode) {
 		v.Faults()
 		path := []string{"/v1/locks/x", "/v1/elections/x"}[v.Seed()%2]
 		w := &watched{}

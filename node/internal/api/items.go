@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/quorate/quorate/internal/payload"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
 )
@@ -57,7 +57,7 @@ func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 		if dead {
 			list = queueOf(c, r).DeadLetters
 		}
-		items, err = list(payload.WithBudget(ctx, mostListed), most)
+		items, err = list(values.WithBudget(ctx, mostListed), most)
 		return err
 	})
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/refusal"
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/web"
@@ -57,13 +57,13 @@ func Refused(w http.ResponseWriter, err error) bool {
 }
 
 // busy reports whether an overloaded cluster refused the request, and no earlier try may have had an effect.
-func busy(err error) bool { return refusal.Busy(err) && !errors.Is(err, recipes.ErrUnknownOutcome) }
+func busy(err error) bool { return etcderr.Busy(err) && !errors.Is(err, recipes.ErrUnknownOutcome) }
 
 func refuseWith(w http.ResponseWriter, code int, err error) {
 	if code == http.StatusServiceUnavailable && !errors.Is(err, errOnce) {
 		w.Header().Set("Retry-After", "1")
 	}
-	full, _ := refusal.Full(err)
+	full, _ := etcderr.Full(err)
 	web.Answer(w, code, struct {
 		problem.Problem
 		Full string `json:"full,omitempty"`
@@ -98,21 +98,21 @@ func statusOf(err error) int {
 		return http.StatusConflict
 	case space.Cause(err) != nil:
 		return http.StatusInsufficientStorage
-	case refusal.TooLarge(err):
+	case etcderr.TooLarge(err):
 		return http.StatusRequestEntityTooLarge
 	}
 	return http.StatusServiceUnavailable
 }
 
 func problemOf(err error) problem.Problem {
-	if full, p := refusal.Full(err); full != "" {
+	if full, p := etcderr.Full(err); full != "" {
 		return p
 	}
 	var p *problem.Error
 	switch {
 	case busy(err):
-		return refusal.Overloaded()
-	case refusal.TooLarge(err):
+		return etcderr.Overloaded()
+	case etcderr.TooLarge(err):
 		return problem.Problem{Code: "too-large", What: "the value is too large", Why: fmt.Sprintf("one write may have at most %d bytes, names included", maxWrite), Do: errTooLarge.Do}
 	case errors.As(err, &p):
 		return p.Problem

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes/schedule"
 )
@@ -64,7 +64,7 @@ func TestRuns(t *testing.T) {
 
 // A run whose caller dies is begun again, three times at most, or not at all with ?once=.
 func TestDeadlyRun(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
 		defer v.Elapse(time.Minute) // until the answers have ended

@@ -11,10 +11,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/quorate/quorate/internal/duration"
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/refusal"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -178,7 +178,7 @@ func (p *patience) parse(v string) (err error) {
 		p.never = !wait
 		return nil
 	}
-	if p.most, err = duration.Parse(v); err == nil && p.most <= 0 {
+	if p.most, err = values.ParseDuration(v); err == nil && p.most <= 0 {
 		err = errors.New("a wait must be longer than 0; use wait=false if you do not want to wait")
 	}
 	return err
@@ -209,7 +209,7 @@ func (p patience) take(ctx context.Context, take func(context.Context) (*recipes
 	switch {
 	case err == nil:
 		return h, nil
-	case refusal.Busy(err): // nobody else need hold it; a claim that may still arrive is withdrawn
+	case etcderr.Busy(err): // nobody else need hold it; a claim that may still arrive is withdrawn
 		return nil, recipes.ErrBusy
 	case late && errors.Is(err, recipes.ErrNoQuorum):
 		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not say in time whether the hold is available", Why: whyOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
@@ -259,7 +259,7 @@ func parameters(r *http.Request, example string, read map[string]func(string) er
 }
 
 func notNegative(v string) (time.Duration, error) {
-	d, err := duration.Parse(v)
+	d, err := values.ParseDuration(v)
 	if err == nil && d < 0 {
 		err = errors.New("a time cannot be negative")
 	}

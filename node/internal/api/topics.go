@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/observe"
-	"github.com/quorate/quorate/internal/payload"
 	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
@@ -28,8 +27,8 @@ const (
 const beforeAll = "0"
 
 // sharedTopic is topicOf for readers. Its values are those of the node's one copy of the topic.
-func sharedTopic(c *recipes.Client, r *http.Request) *recipes.Topic[payload.Shared] {
-	return recipes.NewTopic[payload.Shared](c, r.PathValue("name"))
+func sharedTopic(c *recipes.Client, r *http.Request) *recipes.Topic[values.Shared] {
+	return recipes.NewTopic[values.Shared](c, r.PathValue("name"))
 }
 
 func topicOf(c *recipes.Client, r *http.Request) *recipes.Topic[json.RawMessage] {
@@ -85,7 +84,7 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 		a.followMessages(w, r, o)
 		return
 	}
-	var last []*recipes.Message[payload.Shared]
+	var last []*recipes.Message[values.Shared]
 	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		last, err = sharedTopic(c, r).Last(ctx, most, o)
 		return err
@@ -106,7 +105,7 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 }
 
 // writeMessages answers as web.Answer does, but encodes one message at a time.
-func writeMessages(w http.ResponseWriter, all []*recipes.Message[payload.Shared]) {
+func writeMessages(w http.ResponseWriter, all []*recipes.Message[values.Shared]) {
 	if len(all) == 0 {
 		web.Answer(w, http.StatusOK, all)
 		return
@@ -125,7 +124,7 @@ func writeMessages(w http.ResponseWriter, all []*recipes.Message[payload.Shared]
 	fmt.Fprint(w, "\n]\n")
 }
 
-func shownMessage(m *recipes.Message[payload.Shared]) rawMessage {
+func shownMessage(m *recipes.Message[values.Shared]) rawMessage {
 	return withRaw(&recipes.Message[json.RawMessage]{ID: m.ID, Number: m.Number, Path: m.Path, At: m.At, Value: json.RawMessage(m.Value), Missed: m.Missed})
 }
 
@@ -144,7 +143,7 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 	if returns != "" { // overrides the URL, which a reconnect repeats unchanged
 		o.After, o.Since = returns, time.Time{}
 	}
-	var t *recipes.Topic[payload.Shared]
+	var t *recipes.Topic[values.Shared]
 	var missed int64 // the least that the first message tells
 	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		if t = sharedTopic(c, r); o.After == "" && o.Since.IsZero() {
@@ -190,7 +189,7 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 }
 
 // endOf returns the ID after which the next message of a topic will come.
-func endOf(ctx context.Context, t *recipes.Topic[payload.Shared]) (string, error) {
+func endOf(ctx context.Context, t *recipes.Topic[values.Shared]) (string, error) {
 	info, err := t.Info(ctx) // first: if Last finds none, all that were published until now are gone
 	if err != nil {
 		return "", err
@@ -207,7 +206,7 @@ func endOf(ctx context.Context, t *recipes.Topic[payload.Shared]) (string, error
 
 // canFollow returns the error with which Follow would fail to start. It runs before the stream
 // begins, while a refusal can still be sent as an HTTP status.
-func canFollow(ctx context.Context, t *recipes.Topic[payload.Shared], o recipes.SubscribeOptions) error {
+func canFollow(ctx context.Context, t *recipes.Topic[values.Shared], o recipes.SubscribeOptions) error {
 	ctx, cancel := context.WithCancel(ctx)
 	all := t.Follow(ctx, o) // this call already asks the cluster and checks the options
 	cancel()

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/nodetest"
@@ -202,7 +202,7 @@ func TestSubscribers(t *testing.T) {
 // Whatever happens to callers and their nodes, no message is passed over that no caller has done.
 func TestSubscribersThroughFaults(t *testing.T) {
 	t.Parallel()
-	nodetest.Virtual(t, extent.Of(10), func(t *testing.T, v *nodetest.VirtualNode) {
+	nodetest.Virtual(t, testenv.Cases(10), func(t *testing.T, v *nodetest.VirtualNode) {
 		const messages = 30
 		for i := range messages {
 			publish(t, v, "", i+1)

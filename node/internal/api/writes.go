@@ -13,7 +13,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/quorate/quorate/internal/duration"
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/internal/web"
@@ -156,7 +155,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 		case "priority":
 			o.Priority, err = strconv.Atoi(v)
 		case "delay":
-			o.Delay, err = duration.Parse(v)
+			o.Delay, err = values.ParseDuration(v)
 		case "key":
 			if o.Key = v; v == "" {
 				err = errors.New("an unset variable may be the cause")

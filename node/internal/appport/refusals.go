@@ -27,7 +27,7 @@ var errTooMany = fmt.Errorf("the port has %d connections already", maxConns)
 type refusals struct {
 	queue  *queue
 	server *http.Server
-	places listen.Places
+	places listen.Capacity
 }
 
 // A refusedConn is the connection of a refused caller. It stays open for a few seconds, to tell the caller why.
@@ -48,7 +48,7 @@ func newRefusals(addr net.Addr, work *sync.WaitGroup) *refusals {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	r := &refusals{queue: newQueue(addr), places: listen.Places{Total: 32, PerHost: 32}, server: &http.Server{
+	r := &refusals{queue: newQueue(addr), places: listen.Capacity{Total: 32, PerHost: 32}, server: &http.Server{
 		Handler: http.HandlerFunc(refuse), Protocols: &protocols, ErrorLog: log.New(io.Discard, "", 0),
 		MaxHeaderBytes: 16 << 10, ReadTimeout: arriveWithin, IdleTimeout: time.Second,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {

@@ -9,8 +9,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/internal/zklimits"
 	"github.com/quorate/quorate/node/internal/appport"
 	"github.com/quorate/quorate/node/internal/env"
 )
@@ -62,7 +62,7 @@ func (s *app) startZooKeeper() error {
 	port := appport.New(cfg)
 	s.open[s.ZooKeeper] = port
 	o := ZooKeeperOptions{App: s.Name, Node: s.n.Config().Name, Quota: s.quota(), Log: s.n.Log.With("app", s.Name), Report: func(all []problem.Problem) { s.reported.Store(&all) }}
-	ctx := zklimits.With(s.n.serving, zklimits.Limits{MaxRequest: s.ZooKeeperMaxRequest, MaxSession: s.ZooKeeperMaxSession})
+	ctx := bounds.WithZooKeeper(s.n.serving, bounds.ZooKeeper{MaxRequest: s.ZooKeeperMaxRequest, MaxSession: s.ZooKeeperMaxSession})
 	s.n.work.Go(func() {
 		if err := s.n.ZooKeeper(ctx, s.world.Client(), port.All, o); s.n.serving.Err() == nil {
 			o.Log.Error("the server for ZooKeeper has ended", "err", err)

@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/durable"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
@@ -112,7 +111,7 @@ func copyWhole(from, tmp, to string) error {
 	if err := os.Rename(tmp, to); err != nil {
 		return err
 	}
-	return durable.SyncDir(filepath.Dir(to))
+	return disk.SyncDir(filepath.Dir(to))
 }
 
 // sumOf returns the checksum with which a snapshot ends.

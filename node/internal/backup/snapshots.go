@@ -20,7 +20,6 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/durable"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
@@ -107,7 +106,7 @@ func (n *Backup) takeBy(ctx context.Context, saved bool, save saver) (in replace
 	if err := os.Rename(tmp, in.Path); err != nil {
 		return in, replace.DirFailed(n.Dir, err)
 	}
-	if err := durable.SyncDir(n.Dir.Snapshots()); err != nil {
+	if err := disk.SyncDir(n.Dir.Snapshots()); err != nil {
 		return in, replace.DirFailed(n.Dir, err)
 	}
 	n.noteFailure(nil, 0)

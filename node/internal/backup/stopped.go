@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/env"
@@ -24,8 +24,8 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 	if err := dir.CheckOwner(); err != nil {
 		return did, err
 	}
-	lock, err := dirlock.Lock(dir.Path)
-	if errors.Is(err, dirlock.ErrInUse) {
+	lock, err := disk.LockDir(dir.Path)
+	if errors.Is(err, disk.ErrInUse) {
 		return did, &problem.Error{Problem: problem.Problem{Code: "in-use", What: "a node uses " + dir.Path, Why: err.Error(), Do: "run the command without --data-dir, so that the node restores its data itself; or stop the node"}, Err: datadir.ErrInUse}
 	}
 	if err != nil {

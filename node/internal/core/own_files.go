@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
@@ -29,7 +29,7 @@ const filesPeriod = time.Second
 type ownFiles struct {
 	*env.Env
 	member func() *embed.Member
-	lock   *dirlock.Dir
+	lock   *disk.DirLock
 	socket *listen.Socket // the control socket
 
 	problems atomic.Pointer[[]problem.Problem] // the last result of watch
@@ -84,12 +84,12 @@ func (n *ownFiles) keepSockets() *problem.Problem {
 // files exist only while the member has them open.
 func (n *ownFiles) lookForData() *problem.Problem {
 	err := n.lock.Keep()
-	if errors.Is(err, dirlock.ErrInUse) {
+	if errors.Is(err, disk.ErrInUse) {
 		return &problem.Problem{Code: "data-shared", What: "another process uses the data directory " + n.Dir.Path, Why: "its lock file was removed while this node ran: " + err.Error(),
 			Do: "stop that process, and leave the file " + problem.Word(n.Dir.LockFile()) + " alone: it is never stale"}
 	}
 	gone := n.Dir.Path
-	if !errors.Is(err, dirlock.ErrGone) {
+	if !errors.Is(err, disk.ErrGone) {
 		m := n.member()
 		if m == nil || m.Err() != nil {
 			return nil

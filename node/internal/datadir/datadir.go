@@ -29,7 +29,6 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/quorate/quorate/internal/dirlock"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -133,9 +132,9 @@ func (d Dir) Create() error {
 
 // Lock locks the directory against other nodes. The error wraps ErrInUse if another node has the
 // lock.
-func (d Dir) Lock() (*dirlock.Dir, error) {
-	lock, err := dirlock.Lock(d.Path)
-	if errors.Is(err, dirlock.ErrInUse) {
+func (d Dir) Lock() (*disk.DirLock, error) {
+	lock, err := disk.LockDir(d.Path)
+	if errors.Is(err, disk.ErrInUse) {
 		p := problem.Problem{Code: "in-use", What: "the data directory " + d.Path + " is in use", Why: err.Error(), Do: "stop the process that uses it, or set DataDir elsewhere"}
 		var held *problem.Error
 		if errors.As(err, &held) {
@@ -150,7 +149,7 @@ func (d Dir) Lock() (*dirlock.Dir, error) {
 }
 
 // Locked reports whether a node holds the directory's lock.
-func (d Dir) Locked() bool { return dirlock.Held(d.Path) }
+func (d Dir) Locked() bool { return disk.DirLocked(d.Path) }
 
 // Advice returns what to do about a file in the directory that cannot be written.
 func (d Dir) Advice(err error) string {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -280,7 +280,7 @@ func (e *Erasure) remove() error {
 	if err := d.SetStateAside(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := durable.SyncDir(d.Path); err != nil {
+	if err := disk.SyncDir(d.Path); err != nil {
 		return err
 	}
 	parents := map[string]bool{}
@@ -291,7 +291,7 @@ func (e *Erasure) remove() error {
 		parents[filepath.Dir(path)] = true
 	}
 	for dir := range parents {
-		if err := durable.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := disk.SyncDir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // Snapshots are sorted by revision, and a new one is due only above the highest. So snapshots of other data
@@ -82,5 +82,5 @@ func moveAll(from, to string, names []string) error {
 			return err
 		}
 	}
-	return durable.SyncDir(from)
+	return disk.SyncDir(from)
 }

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // healedName is a note in the directory of a member that heals, so that it goes along with the old data. It has
@@ -17,7 +17,7 @@ func (d Dir) NoteHealed() error {
 	if !d.HasMember() {
 		return nil
 	}
-	return durable.WriteOwned(filepath.Join(d.Member(), healedName), []byte("1\n"), 0o600)
+	return disk.WriteOwned(filepath.Join(d.Member(), healedName), []byte("1\n"), 0o600)
 }
 
 // Healed returns the name of the data that the last healing has kept, or "".

@@ -12,7 +12,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -108,7 +108,7 @@ func (d Dir) Install(state bootstrap.State) error {
 		if err := os.Rename(from, to); err != nil {
 			return fmt.Errorf("put the restored data in place: %w", err)
 		}
-		if err := durable.SyncDir(filepath.Dir(to)); err != nil {
+		if err := disk.SyncDir(filepath.Dir(to)); err != nil {
 			return fmt.Errorf("put the restored data in place: %w", err)
 		}
 	}
@@ -154,13 +154,13 @@ func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time
 	if err != nil {
 		return "", err
 	}
-	if err := durable.WriteOwned(filepath.Join(d.Next(), noteName), note, 0o600); err != nil {
+	if err := disk.WriteOwned(filepath.Join(d.Next(), noteName), note, 0o600); err != nil {
 		return "", err
 	}
 	if err := d.giveNext(); err != nil {
 		return "", err
 	}
-	if err := durable.SyncDir(d.Path); err != nil {
+	if err := disk.SyncDir(d.Path); err != nil {
 		return "", err
 	}
 	state.EtcdCluster, state.EtcdMember, state.Started, state.Member = cluster, member, true, true
@@ -173,9 +173,9 @@ func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time
 
 // giveNext makes the node's user the owner of the new data, if root has written it.
 func (d Dir) giveNext() error {
-	err := durable.GiveAll(d.Path, nextDir)
+	err := disk.GiveAll(d.Path, nextDir)
 	if err == nil && d.WAL != "" {
-		err = durable.GiveAll(d.WAL, nextLog)
+		err = disk.GiveAll(d.WAL, nextLog)
 	}
 	return err
 }

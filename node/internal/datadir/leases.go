@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/pki"
 )
 
@@ -142,7 +142,7 @@ func (l *Leases) write() error {
 	slices.Sort(all)
 	b, err := json.Marshal(LeaseList{Format: leaseFormat, Leases: slices.Compact(all), Life: l.life, Closed: l.closed})
 	if err == nil {
-		err = durable.WriteOwned(l.path, append(b, '\n'), 0o600)
+		err = disk.WriteOwned(l.path, append(b, '\n'), 0o600)
 	}
 	if err == nil {
 		return nil

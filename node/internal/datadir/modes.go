@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -102,7 +102,7 @@ func (d Dir) GiveFiles(log *slog.Logger) {
 		if dir == "" {
 			continue
 		}
-		if err := durable.GiveAll(dir, "."); err != nil {
+		if err := disk.GiveAll(dir, "."); err != nil {
 			log.Warn("files in the data directory belong to root", "dir", dir, "err", err)
 		}
 	}

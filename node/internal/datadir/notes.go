@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // Two notes lie in the member's directory, so that they go wherever its data goes. Each is one line that
@@ -40,7 +40,7 @@ func (d Dir) LastWrite() (revision int64, at time.Time) {
 
 // NoteUnshared records that the member's log ends with entries which the cluster that took over lacks.
 func (d Dir) NoteUnshared(entries uint64) error {
-	return durable.WriteOwned(filepath.Join(d.Member(), unsharedName), fmt.Appendf(nil, "1 %d\n", entries), 0o600)
+	return disk.WriteOwned(filepath.Join(d.Member(), unsharedName), fmt.Appendf(nil, "1 %d\n", entries), 0o600)
 }
 
 // ForgetUnshared removes that note from data that is in use again.

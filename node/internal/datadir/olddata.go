@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed/memberdir"
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // keptPrefix is the prefix of directories with data that a node no longer uses: kept-<etcd's cluster
@@ -85,7 +85,7 @@ func moveTo(from, to string) error {
 	if err := os.Rename(from, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("keep the member's data: %w", err)
 	}
-	return durable.SyncDir(filepath.Dir(to))
+	return disk.SyncDir(filepath.Dir(to))
 }
 
 // ForgetKept deletes the data that was kept on this machine when its member was removed from

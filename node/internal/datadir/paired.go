@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -93,7 +93,7 @@ func (p Paired) Write(dir Dir) error {
 	}
 	b, err := json.Marshal(p)
 	if err == nil {
-		err = durable.WriteOwned(dir.Paired(), append(b, '\n'), 0o600)
+		err = disk.WriteOwned(dir.Paired(), append(b, '\n'), 0o600)
 	}
 	if err != nil {
 		return Refuse(dir.Paired()+" cannot be written", err.Error(), dir.Advice(err), err)
@@ -145,7 +145,7 @@ func (p *Paired) FinishUnpair(dir Dir) error {
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		os.Remove(dir.Retired()) // if it stays, it names secrets of a cluster that this node never meets again
-		err = errors.Join(os.Remove(dir.Paired()), durable.SyncDir(dir.Path))
+		err = errors.Join(os.Remove(dir.Paired()), disk.SyncDir(dir.Path))
 	}
 	if err != nil {
 		return Refuse("the node in "+dir.Path+" cannot be unpaired", err.Error(), dir.Advice(err), err)

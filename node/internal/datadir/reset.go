@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // Reset moves the node's identity and data into a directory kept-…, and returns its path, or "" if
@@ -34,7 +34,7 @@ func (d Dir) setAside(files []string, now time.Time) (kept string, err error) {
 	if err := os.MkdirAll(kept, 0o700); err != nil {
 		return "", Refuse("the old data cannot be kept in "+d.Path, err.Error(), "make it writable for this user", err)
 	}
-	if err := durable.GiveAll(d.Path, name); err != nil { // to the node's user, if root does this
+	if err := disk.GiveAll(d.Path, name); err != nil { // to the node's user, if root does this
 		return "", err
 	}
 	if hasLog {
@@ -47,7 +47,7 @@ func (d Dir) setAside(files []string, now time.Time) (kept string, err error) {
 			return "", err
 		}
 	}
-	return kept, durable.SyncDir(d.Path)
+	return kept, disk.SyncDir(d.Path)
 }
 
 // moveName moves one name of the table to the kept data of that name, or back.

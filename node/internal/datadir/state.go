@@ -10,7 +10,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // The state file has no data, but without it the data cannot be used. So it is written twice. Both files are on
@@ -38,7 +38,7 @@ func (d Dir) SaveState(s bootstrap.State) error {
 	}
 	var copied error
 	var both sync.WaitGroup
-	both.Go(func() { copied = durable.WriteOwned(d.join(stateCopyName), text, 0o600) })
+	both.Go(func() { copied = disk.WriteOwned(d.join(stateCopyName), text, 0o600) })
 	err = bootstrap.SaveState(d.Path, s)
 	if both.Wait(); err == nil && copied != nil {
 		return fmt.Errorf("write state file: %w", copied)

@@ -162,7 +162,7 @@ func (f Facts) lostProof() bool { return f.Proof.Lost != nil && !f.Proof.Proven.
 // unanswered reports whether this node has lost its proof by waiting. A member that has just restarted, as
 // for a restore, has no proof either.
 func (f Facts) unanswered() bool {
-	return f.lostProof() && f.Now.Sub(f.Proof.Proven) >= majority.Patience
+	return f.lostProof() && f.Now.Sub(f.Proof.Proven) >= majority.Timeout
 }
 
 // newLeader reports whether this member has only just learned of a leader. Reads and writes that have waited

@@ -19,7 +19,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/durable"
 )
 
 // A file of the journal is a ring of lines: at its end, writing goes on at its beginning. A line is
@@ -153,7 +152,7 @@ func (r *file) open(keepFree int64) (err error) {
 	}
 	r.next, r.made = 0, true
 	fileutil.Preallocate(r.f, r.size, false) // without it the file still grows to its size and no further
-	return durable.Give(r.f)
+	return disk.Give(r.f)
 }
 
 func (r *file) write(text []byte, keepFree int64) error {
@@ -182,7 +181,7 @@ func (r *file) sync() error {
 	}
 	err := errors.Join(r.f.Sync(), r.f.Close())
 	if r.f = nil; r.made {
-		r.made, err = false, errors.Join(err, durable.SyncDir(filepath.Dir(r.path)))
+		r.made, err = false, errors.Join(err, disk.SyncDir(filepath.Dir(r.path)))
 	}
 	return err
 }

@@ -6,15 +6,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/internal/owndisk"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestJournalOnFullDisk(t *testing.T) {
-	if !owndisk.Inside(t) {
+	if !testenv.InOwnMounts(t) {
 		return
 	}
 	dir := t.TempDir()
-	owndisk.Mount(t, dir, "size=4m")
+	testenv.Mount(t, dir, "size=4m")
 	cfg := journalIn(dir)
 	cfg.KeepFree = 3 << 20
 	life(cfg, "stopped")

@@ -16,8 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/internal/files"
 	"github.com/quorate/quorate/node/nodetest"
@@ -26,7 +26,7 @@ import (
 
 // TestFilesCluster is one story, since a cluster takes seconds to form.
 func TestFilesCluster(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{}, node.Config{}, node.Config{Files: node.FilesConfig{Space: 1 << 20}})
 	n1, n2, n3 := m.Node(0), m.Node(1), m.Node(2)
@@ -101,7 +101,7 @@ func init() {
 
 // Two applications and the node have an x each.
 func TestFilesOfApplications(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	cfg := node.Config{Apps: []node.App{{Name: "shop", Files: 1 << 20}, {Name: "blog", Files: 1 << 20}, {Name: "none"}}}
 	m := nodetest.Cluster(t, 2, cfg)

@@ -18,8 +18,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
@@ -301,7 +301,7 @@ func TestFilesKeyMissing(t *testing.T) {
 
 // The record names a version that no machine has, as after a restore with all nodes stopped.
 func TestFilesGone(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	n := nodetest.New(t)
 	put(t, n, "one")
 	_, err := n.Etcd().Put(bounded(t), filekeys.Now("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 7, Sum: strings.Repeat("ab", 32)}))

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -18,7 +18,7 @@ import (
 
 // Two machines store files, and the third only votes.
 func TestFilesHaveASay(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{}, node.Config{}, node.Config{Files: node.FilesConfig{Space: -1}})
 	n1, n3, ctx := m.Node(0), m.Node(2), bounded(t)

@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"github.com/quorate/quorate/bootstrap/rules"
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/pki"
 )
 
@@ -23,7 +23,7 @@ func (i *Identity) writeNotices(all pki.Notices) {
 	if old, _ := os.ReadFile(i.RetiredFile); bytes.Equal(old, all.PEM()) {
 		return
 	}
-	if err := durable.WriteOwned(i.RetiredFile, all.PEM(), 0o600); err != nil {
+	if err := disk.WriteOwned(i.RetiredFile, all.PEM(), 0o600); err != nil {
 		i.Log.Warn("record which secrets this node has had", "err", err)
 	}
 }

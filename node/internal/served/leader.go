@@ -94,7 +94,7 @@ func (w *route) askServing(ctx context.Context) (uint64, error) {
 // nextLeader waits until the serving member names another leader than the one at was. The driver calls
 // it when that one has failed, so that it need not ask all members.
 func (w *route) nextLeader(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool) {
-	ctx, cancel := context.WithTimeout(ctx, majority.Patience)
+	ctx, cancel := context.WithTimeout(ctx, majority.Timeout)
 	defer cancel()
 	for {
 		at, answered := w.namedLeader(ctx, w.askServing)

@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/quorate/quorate/internal/dirlock"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -82,8 +82,8 @@ func (s Pair) Listen() (net.Listener, error) {
 
 // Open is Listen for one of the two paths, in a directory that exists.
 func (s Pair) Open(path string) (net.Listener, error) {
-	unlock, err := dirlock.Place(path)
-	if errors.Is(err, dirlock.ErrInUse) {
+	unlock, err := disk.LockPath(path)
+	if errors.Is(err, disk.ErrInUse) {
 		return nil, socketInUse(path, "another node is opening it right now")
 	}
 	if err != nil {

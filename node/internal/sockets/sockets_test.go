@@ -10,13 +10,13 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
 // Nodes that start at the same moment find the same socket of one that was killed.
 func TestOneTakesStaleSocket(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	s := Pair{Control: filepath.Join(dir, "peer.sock"), Mode: 0o600, DirMode: 0o700, GID: -1}

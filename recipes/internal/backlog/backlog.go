@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/rendezvous"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // A Backlog is this process's copy of a queue. It is pure: it has no clock and does no I/O.
@@ -52,15 +52,15 @@ type Item struct {
 	hash     uint64
 	after    *following // nil unless it is a follower
 
-	since  int64        // when it could be taken, in Unix ms
-	seen   line.Instant // when it was enqueued, as far as this process knows
-	Due    line.Instant // cannot be taken before
+	since  int64           // when it could be taken, in Unix ms
+	seen   session.Instant // when it was enqueued, as far as this process knows
+	Due    session.Instant // cannot be taken before
 	Place  place
-	Broken bool         // see State.Broken; it is not handed out
-	Sure   bool         // Choose found that it suits the consumer best
-	share  *Share       // of our consumer that asked for the item or has it; else nil
-	left   line.Instant // since when we leave it to the consumer that it suits best; 0 if we do not
-	out    Handed       // who works on it; nil if nobody of ours
+	Broken bool            // see State.Broken; it is not handed out
+	Sure   bool            // Choose found that it suits the consumer best
+	share  *Share          // of our consumer that asked for the item or has it; else nil
+	left   session.Instant // since when we leave it to the consumer that it suits best; 0 if we do not
+	out    Handed          // who works on it; nil if nobody of ours
 }
 
 // Read decodes the item's value.
@@ -95,7 +95,7 @@ const (
 type Presence struct {
 	id    string
 	Taken int // items that it has
-	Claim line.Entry
+	Claim session.Entry
 	Lease clientv3.LeaseID
 }
 
@@ -161,7 +161,7 @@ func (l Label) order() string {
 
 // put takes an item as the server has it. since converts a date of the item into the time that
 // has passed since.
-func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now line.Instant, since func(unixMilli int64) time.Duration) {
+func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since func(unixMilli int64) time.Duration) {
 	it := b.Items[string(id)]
 	if it != nil && it.Mod == kv.ModRevision {
 		return
@@ -176,10 +176,10 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now line.Instant, since fu
 		return
 	}
 	if it == nil {
-		it = b.add(&Item{ID: string(id), Rev: kv.CreateRevision, priority: l.Priority, order: l.order(), seen: now - line.Instant(since(max(l.Since, s.At)))})
+		it = b.add(&Item{ID: string(id), Rev: kv.CreateRevision, priority: l.Priority, order: l.order(), seen: now - session.Instant(since(max(l.Since, s.At)))})
 	}
 	b.lift(it)
-	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+line.Instant(s.rest(since(s.At)))
+	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+session.Instant(s.rest(since(s.At)))
 	it.since, it.Broken = max(l.Since, s.At+s.Delay), s.Broken
 	b.follow(it, s, l)
 	if p := b.Consumers[s.Owner]; p != nil {
@@ -221,7 +221,7 @@ func (b *Backlog) forget(it *Item) {
 // vanished one are free for good.
 func (b *Backlog) appear(id string, kv *mvccpb.KeyValue) {
 	if b.Consumers[id] == nil {
-		b.Consumers[id] = &Presence{id: id, Claim: line.EntryOf(kv), Lease: clientv3.LeaseID(kv.Lease)}
+		b.Consumers[id] = &Presence{id: id, Claim: session.EntryOf(kv), Lease: clientv3.LeaseID(kv.Lease)}
 		b.hashes = append(b.hashes, rendezvous.Hash(id))
 	}
 }
@@ -241,7 +241,7 @@ func (b *Backlog) vanish(id string) {
 }
 
 // arrange puts every changed item into its place.
-func (b *Backlog) arrange(now line.Instant) {
+func (b *Backlog) arrange(now session.Instant) {
 	for k := range b.touched {
 		if first := b.first(k); first != nil && first.Place == Behind {
 			b.lift(first)
@@ -271,7 +271,7 @@ func (b *Backlog) first(key string) (first *Item) {
 	return first
 }
 
-func (b *Backlog) placeOf(it *Item, now line.Instant) place {
+func (b *Backlog) placeOf(it *Item, now session.Instant) place {
 	switch {
 	case b.Consumers[it.Owner] != nil:
 		return Taken
@@ -290,7 +290,7 @@ func (b *Backlog) placeOf(it *Item, now line.Instant) place {
 }
 
 // lay puts an item into its place. lift must have removed it before.
-func (b *Backlog) lay(it *Item, now line.Instant) {
+func (b *Backlog) lay(it *Item, now session.Instant) {
 	it.Place = b.placeOf(it, now)
 	b.Count[it.Place]++
 	switch it.Place {

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // Who changes an item's state keeps what a newer build wrote beside it, and what
@@ -118,7 +118,7 @@ func (s *shadow) change() (es []*clientv3.Event) {
 		switch s.r.IntN(9) {
 		case 0, 1, 2:
 			s.next++
-			l := Label{Priority: s.r.IntN(3), Key: []line.Text{"", "", "a", "b"}[s.r.IntN(4)]}
+			l := Label{Priority: s.r.IntN(3), Key: []session.Text{"", "", "a", "b"}[s.r.IntN(4)]}
 			// IDs of one revision come in any order
 			put(fmt.Sprintf("i/%d-%d", s.r.IntN(10), s.next), Encode(State{Version: 1}, l, []byte("1")))
 		case 3:
@@ -147,7 +147,7 @@ func (s *shadow) change() (es []*clientv3.Event) {
 }
 
 // free are the items that may be taken, next first: looked up one by one.
-func (s *shadow) free(due map[string]line.Instant, now line.Instant) (ids []string) {
+func (s *shadow) free(due map[string]session.Instant, now session.Instant) (ids []string) {
 	its := map[string]*Item{}
 	for k, kv := range s.kvs {
 		if id, ok := strings.CutPrefix(k, "i/"); ok {
@@ -183,15 +183,15 @@ func TestBacklogModel(t *testing.T) {
 	for seed := range uint64(20) {
 		s := &shadow{r: rand.New(rand.NewPCG(seed, 0)), kvs: map[string]*mvccpb.KeyValue{}, gone: map[string]bool{}}
 		b := New(false)
-		due := map[string]line.Instant{}
-		for now := line.Instant(1); now < 100; now++ {
+		due := map[string]session.Instant{}
+		for now := session.Instant(1); now < 100; now++ {
 			missed := s.r.IntN(10) == 0 // these events are only in the next snapshot
 			for range 1 + s.r.IntN(3) {
 				es := s.change()
 				for _, e := range es {
 					if id, ok := strings.CutPrefix(string(e.Kv.Key), "i/"); ok && e.Type == mvccpb.Event_PUT {
 						st, _, _, _ := Decode(e.Kv.Value)
-						due[id] = now + line.Instant(time.Duration(st.Delay)*time.Millisecond)
+						due[id] = now + session.Instant(time.Duration(st.Delay)*time.Millisecond)
 					}
 				}
 				if !missed && len(es) > 0 {
@@ -268,8 +268,8 @@ func TestChooseApart(t *testing.T) {
 		}
 	}
 	alone := NewShare("694d8a1b2c3d4e50.0")
-	its, _ := b.Choose(alone, 2000, line.Instant(Courtesy)+1, Courtesy)
-	if its2, _ := b.Choose(alone, 2000, line.Instant(2*Courtesy)+1, Courtesy); len(its)+len(its2) != 2000 {
+	its, _ := b.Choose(alone, 2000, session.Instant(Courtesy)+1, Courtesy)
+	if its2, _ := b.Choose(alone, 2000, session.Instant(2*Courtesy)+1, Courtesy); len(its)+len(its2) != 2000 {
 		t.Errorf("after a moment one consumer finds %d and %d of 2000 items", len(its), len(its2))
 	}
 }

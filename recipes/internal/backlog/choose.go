@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/rendezvous"
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // All consumers see the same queue at about the same time, and would all ask for its first
@@ -23,7 +23,7 @@ const (
 // Choose picks up to n items for s to ask for, in the order of delivery. leave is how long s
 // leaves items to consumers that they suit better. again is when to choose again, because of
 // those items or of delayed ones; 0 if there are none.
-func (b *Backlog) Choose(s *Share, n int, now line.Instant, leave time.Duration) (its []*Item, again line.Instant) {
+func (b *Backlog) Choose(s *Share, n int, now session.Instant, leave time.Duration) (its []*Item, again session.Instant) {
 	b.Ripen(now)
 	if b.Paused || n <= 0 {
 		return nil, 0
@@ -46,7 +46,7 @@ func (b *Backlog) Choose(s *Share, n int, now line.Instant, leave time.Duration)
 			it.Sure = false
 			left = append(left, it)
 		default:
-			again = Sooner(again, it.left+line.Instant(leave))
+			again = Sooner(again, it.left+session.Instant(leave))
 		}
 		looked++
 		return len(its) < n && looked < mostLooked
@@ -61,7 +61,7 @@ func (b *Backlog) Choose(s *Share, n int, now line.Instant, leave time.Duration)
 }
 
 // Sooner returns the earlier of two instants. 0 means never.
-func Sooner(a, b line.Instant) line.Instant {
+func Sooner(a, b session.Instant) session.Instant {
 	if a == 0 || b != 0 && b < a {
 		return b
 	}
@@ -69,7 +69,7 @@ func Sooner(a, b line.Instant) line.Instant {
 }
 
 // Ripen makes the items ready whose delay is over.
-func (b *Backlog) Ripen(now line.Instant) {
+func (b *Backlog) Ripen(now session.Instant) {
 	for {
 		it, ok := b.Delayed.Min()
 		if !ok || it.Due > now {
@@ -94,7 +94,7 @@ func (b *Backlog) suits(it *Item, s *Share) bool {
 
 // Unask puts back the items that s asked for without success, for example because the queue was
 // paused. Items that have changed since keep their place.
-func (b *Backlog) Unask(s *Share, its []*Item, now line.Instant) {
+func (b *Backlog) Unask(s *Share, its []*Item, now session.Instant) {
 	for _, it := range its {
 		if it.Place == Asked && it.share == s {
 			b.lift(it)
@@ -135,7 +135,7 @@ func (b *Backlog) Oldest(stuck map[*Item]bool) (since int64) {
 func (b *Backlog) Next() []*Item {
 	its := slices.Collect(maps.Values(b.Items))
 	its = slices.DeleteFunc(its, func(it *Item) bool { return it.Place == Taken })
-	due := func(it *Item) line.Instant { // the latest instant means "unknown"
+	due := func(it *Item) session.Instant { // the latest instant means "unknown"
 		switch it.Place {
 		case Held, Waiting:
 			return math.MaxInt64

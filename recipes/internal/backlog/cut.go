@@ -9,7 +9,7 @@ import (
 	"github.com/google/btree"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // A Cut divides the items of a condition queue. Items up to the cut are let through; younger
@@ -114,7 +114,7 @@ type Condition struct {
 
 // Opening returns the last item to be let through now, if the condition is met. Else it returns
 // when to look again; 0 if only another item can meet the condition.
-func (c *Cut) Opening(when Condition, now line.Instant) (last *Item, again line.Instant) {
+func (c *Cut) Opening(when Condition, now session.Instant) (last *Item, again session.Instant) {
 	oldest, some := c.Waiting.Min()
 	if !some || c.Newer || c.Asked == c.Mod {
 		return nil, 0
@@ -133,7 +133,7 @@ func (c *Cut) Opening(when Condition, now line.Instant) (last *Item, again line.
 		}), 0
 	}
 	if when.After > 0 {
-		if due := oldest.seen + line.Instant(min(when.After, line.Longest)); now < due {
+		if due := oldest.seen + session.Instant(min(when.After, session.Longest)); now < due {
 			return nil, due
 		}
 		last, _ = c.Waiting.Max()

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // The keys of a queue that consumers follow, below q/.
@@ -23,7 +23,7 @@ const (
 
 // Reset takes the whole queue. skip is the length of the keys' common prefix. wall is the
 // wall-clock time. It is used for delays that began earlier.
-func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now line.Instant, wall time.Time) (claims []*mvccpb.KeyValue) {
+func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now session.Instant, wall time.Time) (claims []*mvccpb.KeyValue) {
 	since := func(at int64) time.Duration { return max(wall.Sub(time.UnixMilli(at)), 0) }
 	var cut *mvccpb.KeyValue
 	b.Paused, b.Limits, b.Breaks = false, Limits{}, nil
@@ -67,7 +67,7 @@ func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now line.Instant, wall
 }
 
 // Apply takes the events since then. Delays in them count from now, so dates do not matter.
-func (b *Backlog) Apply(events []*clientv3.Event, skip int, now line.Instant) (claims []*clientv3.Event) {
+func (b *Backlog) Apply(events []*clientv3.Event, skip int, now session.Instant) (claims []*clientv3.Event) {
 	justNow := func(int64) time.Duration { return 0 }
 	for _, e := range events {
 		gone := e.Type == mvccpb.Event_DELETE

@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // IDs stand in the order of priority and revision, and say both.
@@ -38,7 +38,7 @@ func TestIDOrder(t *testing.T) {
 // However far a queue was read: the first items are said to be known only if the whole queue
 // has the same first items.
 func TestFirst(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	known := 0
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))

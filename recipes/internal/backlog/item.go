@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // An item's value has three lines of JSON: its state, its label, and what the user enqueued.
@@ -33,14 +33,14 @@ type State struct {
 
 // Label is the part of an item that never changes.
 type Label struct {
-	ID       line.Text `json:"id,omitempty"` // ItemOptions.ID
-	Priority int       `json:"priority,omitempty"`
-	Key      line.Text `json:"key,omitempty"`    // items of one key are delivered one by one
-	Strict   bool      `json:"strict,omitempty"` // all strict items are delivered one by one
-	Since    int64     `json:"since,omitempty"`  // when it was enqueued, in Unix ms, by that process's clock
-	Large    bool      `json:"large,omitempty"`  // the payload has a key of its own
-	After    string    `json:"after,omitempty"`  // IDs of the items that must be done before, with spaces between them
-	Trace    string    `json:"trace,omitempty"`  // the W3C traceparent of the enqueue
+	ID       session.Text `json:"id,omitempty"` // ItemOptions.ID
+	Priority int          `json:"priority,omitempty"`
+	Key      session.Text `json:"key,omitempty"`    // items of one key are delivered one by one
+	Strict   bool         `json:"strict,omitempty"` // all strict items are delivered one by one
+	Since    int64        `json:"since,omitempty"`  // when it was enqueued, in Unix ms, by that process's clock
+	Large    bool         `json:"large,omitempty"`  // the payload has a key of its own
+	After    string       `json:"after,omitempty"`  // IDs of the items that must be done before, with spaces between them
+	Trace    string       `json:"trace,omitempty"`  // the W3C traceparent of the enqueue
 
 	TraceState string `json:"tracestate,omitempty"`
 }
@@ -167,6 +167,6 @@ func (s *State) Lasting(d time.Duration) {
 // rest returns how much of the delay is left, when waited has passed since the state was
 // written. Clocks may disagree about waited, so the result lies between 0 and the whole delay.
 func (s State) rest(waited time.Duration) time.Duration {
-	delay := min(time.Duration(s.Delay)*time.Millisecond, line.Longest)
+	delay := min(time.Duration(s.Delay)*time.Millisecond, session.Longest)
 	return min(max(delay-waited, 0), delay)
 }

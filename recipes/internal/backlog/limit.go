@@ -4,7 +4,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/quorate/quorate/recipes/internal/line"
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // Limits hold for all consumers of a queue together. 0 means none.
@@ -74,29 +74,29 @@ func (l Limits) part(rank, n int) (p Limits, ok bool) {
 // A Limiter keeps one consumer within its part of the limits. Every process has the same list of
 // consumers, so the parts need no write.
 type Limiter struct {
-	own   Limits         // of its options; the stored ones are in the backlog
-	born  line.Instant   // when the consumer began
-	begun []line.Instant // when it handed out the items that still count, the oldest first
+	own   Limits            // of its options; the stored ones are in the backlog
+	born  session.Instant   // when the consumer began
+	begun []session.Instant // when it handed out the items that still count, the oldest first
 }
 
 // NewLimiter returns the limiter of a consumer that begins now.
-func NewLimiter(own Limits, now line.Instant) Limiter { return Limiter{own: own, born: now} }
+func NewLimiter(own Limits, now session.Instant) Limiter { return Limiter{own: own, born: now} }
 
 // from returns before when the consumer takes nothing. With PerSecond it waits for a second: the
 // others may just have used the part that is now its own. A stored limit below 1 also binds processes
 // that take one item and end, so it makes a new consumer wait for its whole period.
-func (l *Limiter) from(stored Limits) line.Instant {
+func (l *Limiter) from(stored Limits) session.Instant {
 	switch {
 	case stored.PerSecond > 0:
-		return l.born + line.Instant(min(max(1/stored.PerSecond, 1)*float64(time.Second), float64(line.Longest)))
+		return l.born + session.Instant(min(max(1/stored.PerSecond, 1)*float64(time.Second), float64(session.Longest)))
 	case l.own.PerSecond > 0:
-		return l.born + line.Instant(time.Second)
+		return l.born + session.Instant(time.Second)
 	}
 	return l.born
 }
 
 // Begin notes that n items are handed out now. Only PerSecond needs that.
-func (l *Limiter) Begin(b *Backlog, n int, clock func() line.Instant) {
+func (l *Limiter) Begin(b *Backlog, n int, clock func() session.Instant) {
 	if l.own.PerSecond == 0 && b.Limits.PerSecond == 0 {
 		l.begun = nil
 		return
@@ -108,7 +108,7 @@ func (l *Limiter) Begin(b *Backlog, n int, clock func() line.Instant) {
 }
 
 // Room returns how many more items s may ask for. again is when time alone makes more room, or 0.
-func (l *Limiter) Room(b *Backlog, s *Share, now line.Instant) (n int, again line.Instant) {
+func (l *Limiter) Room(b *Backlog, s *Share, now session.Instant) (n int, again session.Instant) {
 	limits := l.own.Lower(b.Limits)
 	if limits == (Limits{}) {
 		return math.MaxInt, 0
@@ -121,7 +121,7 @@ func (l *Limiter) Room(b *Backlog, s *Share, now line.Instant) (n int, again lin
 		return 0, 0 // the copy does not show its presence yet
 	}
 	for _, p := range b.Consumers {
-		if line.ByRevision(p.Claim, me.Claim) < 0 {
+		if session.ByRevision(p.Claim, me.Claim) < 0 {
 			rank++
 		}
 	}
@@ -139,7 +139,7 @@ func (l *Limiter) Room(b *Backlog, s *Share, now line.Instant) (n int, again lin
 	}
 	if part.PerSecond > 0 {
 		most := math.Ceil(part.PerSecond)
-		window := line.Instant(min(most/part.PerSecond*float64(time.Second), float64(line.Longest)))
+		window := session.Instant(min(most/part.PerSecond*float64(time.Second), float64(session.Longest)))
 		for len(l.begun) > 0 && l.begun[0]+window <= now {
 			l.begun = l.begun[1:]
 		}

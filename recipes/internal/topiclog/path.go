@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/quorate/quorate/internal/wildcard"
+	"github.com/quorate/quorate/internal/values"
 )
 
 // MaxPath is the longest path or pattern, in bytes.
@@ -38,8 +38,8 @@ func check(text string, pattern bool) string {
 			return "one of its parts is empty"
 		case strings.TrimSpace(part) != part:
 			return fmt.Sprintf("the part %q begins or ends with white space", part)
-		case pattern && part != "+" && wildcard.Find(part) != "":
-			return fmt.Sprintf("%q is not a wildcard here", wildcard.Find(part))
+		case pattern && part != "+" && values.FindWildcard(part) != "":
+			return fmt.Sprintf("%q is not a wildcard here", values.FindWildcard(part))
 		case !pattern && (foreign || part == "+"):
 			return fmt.Sprintf("the part %q looks like a wildcard, and a message has one path", part)
 		}

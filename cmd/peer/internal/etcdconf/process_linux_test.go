@@ -21,8 +21,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
-	"github.com/quorate/quorate/internal/extent"
-	"github.com/quorate/quorate/internal/freeport"
+	"github.com/quorate/quorate/internal/listen"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -76,7 +76,7 @@ func runEtcd() {
 
 // startEtcd returns the ID of the process, and its port for clients.
 func startEtcd(t *testing.T, dir string, env []string, args ...string) (pid, port int) {
-	port, release, err := freeport.Block(2)
+	port, release, err := listen.ReservePorts(2)
 	check(err)
 	t.Cleanup(release)
 	peers := fmt.Sprint("https://127.0.0.1:", port+1)
@@ -124,7 +124,7 @@ func staleData(t *testing.T) string {
 
 // The process tells its directory and its present members, which its flags do not.
 func TestAskProcess(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	check(err)
@@ -150,7 +150,7 @@ func TestAskProcess(t *testing.T) {
 
 // In a container, etcd's paths lead to other data on the host, and its ports cannot be reached from there.
 func TestAskContainer(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	host, inside, pki := t.TempDir(), staleData(t), t.TempDir()
 	volume, certs := filepath.Join(host, "from backup"), filepath.Join(host, "certs")

@@ -14,14 +14,13 @@ import (
 	"github.com/miekg/dns"
 	"go.uber.org/goleak"
 
-	"github.com/quorate/quorate/internal/leaktest"
-	"github.com/quorate/quorate/internal/parallel"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
 
 func TestMain(m *testing.M) {
-	leaktest.Main(parallel.Tests{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
+	testenv.Main(testenv.Parallel{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
 const long = 45 * time.Second // for what takes a moment on an idle machine

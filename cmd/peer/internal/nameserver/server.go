@@ -71,7 +71,7 @@ func Start(n Node, cfg Config) (*Server, error) {
 	s.zone = newZone(s.ctx, n, reachable(s.addr).Addr(), cmp.Or(cfg.Resolver, net.DefaultResolver), &s.running)
 	bounded := &listener{
 		Listener: listen.Steady{Listener: tcp, Log: s.log, Says: "DNS questions over TCP are not answered"},
-		places:   listen.Places{Total: mostConnections, PerHost: mostConnections / 2},
+		places:   listen.Capacity{Total: mostConnections, PerHost: mostConnections / 2},
 	}
 	for _, d := range []*dns.Server{{PacketConn: udp, UDPSize: largestQuestion}, {Listener: bounded}} {
 		if err := s.serve(d); err != nil {
@@ -165,7 +165,7 @@ func (s *Server) answer(r *dns.Msg, from asker) answer {
 // A listener immediately closes new connections that exceed its limits.
 type listener struct {
 	net.Listener
-	places listen.Places
+	places listen.Capacity
 }
 
 func (l *listener) Accept() (net.Conn, error) {

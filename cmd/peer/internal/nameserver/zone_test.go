@@ -9,7 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/quorate/quorate/internal/extent"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -174,7 +174,7 @@ func TestLeaders(t *testing.T) {
 // A node with a member and one without tell the same. Without a majority both tell the instances
 // that they knew, and say that they cannot know anything else.
 func TestWithoutMajority(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{CloseTimeout: time.Second})
 	guest := m.Node(m.Add(node.Config{Client: true, CloseTimeout: time.Second}))

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/durable"
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -249,7 +248,7 @@ func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) e
 	if s.Whole(b.name, sum) {
 		return nil // a concurrent put or fetch has made the same version
 	}
-	if err := durable.WriteFile(t.dir+listSuffix, text, 0o444); err != nil {
+	if err := disk.WriteFile(t.dir+listSuffix, text, 0o444); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(t.dir); err == nil {
@@ -259,7 +258,7 @@ func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) e
 	} else if err := os.Rename(b.dir, t.dir); err != nil {
 		return err
 	}
-	if err := errors.Join(durable.SyncDir(s.path(b.name)), durable.SyncDir(s.cfg.Dir)); err != nil {
+	if err := errors.Join(disk.SyncDir(s.path(b.name)), disk.SyncDir(s.cfg.Dir)); err != nil {
 		return err
 	}
 	b.kept = true
@@ -308,7 +307,7 @@ func (b *builder) sync(dir string, l List, files []string) error {
 		}
 	}
 	for _, path := range paths {
-		if err := durable.SyncDir(path); err != nil { // SyncDir also works on files
+		if err := disk.SyncDir(path); err != nil { // SyncDir also works on files
 			return err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/quorate/quorate/internal/durable"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/filekeys"
 )
 
@@ -70,7 +70,7 @@ func (s *Store) Switch(name string, r filekeys.Record) error {
 	if err != nil {
 		return err
 	}
-	if err := durable.WriteFile(s.path(name, r.Sum+noteSuffix), text, 0o444); err != nil {
+	if err := disk.WriteFile(s.path(name, r.Sum+noteSuffix), text, 0o444); err != nil {
 		return err
 	}
 	link := s.path(name, putPrefix+rand.Text())
@@ -84,7 +84,7 @@ func (s *Store) Switch(name string, r filekeys.Record) error {
 	s.mu.Lock()
 	sh.current, sh.switched = n, time.Now()
 	s.mu.Unlock()
-	return durable.SyncDir(s.path(name))
+	return disk.SyncDir(s.path(name))
 }
 
 // Unlink removes the link. After that, Plan no longer keeps the current and the former version of name.

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/quorate/quorate/internal/extent"
 	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func stream(hs ...tar.Header) []byte {
@@ -107,7 +107,7 @@ func TestFilesGarbled(t *testing.T) {
 
 // Whatever links a list has that is accepted, none leads outside.
 func TestFilesLinks(t *testing.T) {
-	extent.Long(t)
+	testenv.Long(t)
 	t.Parallel()
 	words := []string{"..", "..", ".", "a", "b", "l0", "l1", "l2"}
 	r := rand.New(rand.NewPCG(1, 1))

@@ -1,0 +1,361 @@
+package command
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"iter"
+	"math"
+	"os"
+	"os/user"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/quorate/quorate/internal/values"
+	jsonvalues "github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/recipes"
+)
+
+// trimmed returns a value without the white space and quotes around it. Docker's --env-file keeps
+// them, and pasted text often has them.
+func trimmed(text string) string {
+	for {
+		was := text
+		text = strings.TrimSpace(text)
+		for _, pair := range []string{`""`, `''`, "“”", "‘’", "„“", "«»", "``"} {
+			marks := []rune(pair)
+			if rest, ok := strings.CutPrefix(text, string(marks[0])); ok {
+				if rest, ok = strings.CutSuffix(rest, string(marks[1])); ok {
+					text = rest
+				}
+			}
+		}
+		if text == was {
+			return text
+		}
+	}
+}
+
+// unread matches shell syntax that no shell has expanded, such as $HOME in a configuration value.
+var unread = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]*|\$[({][^)}]*[)}]?|\\[ '"()&$]`)
+
+// pathOf converts text, which no shell has expanded, to the path that the user meant. It expands ~
+// to a home directory, and removes a URL scheme.
+func pathOf(text string) (string, error) {
+	path := text
+	for was := ""; path != was; {
+		was = path
+		for _, scheme := range []string{"unix://", "file://", "unix:"} {
+			path = strings.TrimPrefix(trimmed(path), scheme)
+		}
+	}
+	if !strings.HasPrefix(path, "~") {
+		return path, nil
+	}
+	name, rest, _ := strings.Cut(path[1:], "/")
+	home, err := homeOf(name)
+	if err != nil {
+		return path, err
+	}
+	return filepath.Join(home, rest), nil
+}
+
+// homeOf is the home directory of a user, or of the current user if name is empty.
+func homeOf(name string) (string, error) {
+	if home := os.Getenv("HOME"); name == "" && filepath.IsAbs(home) {
+		return home, nil
+	}
+	u, err := user.Current()
+	if name != "" {
+		u, err = user.Lookup(name)
+	}
+	if err != nil {
+		return "", fmt.Errorf("~%s is not a home directory: %w", name, err)
+	}
+	return u.HomeDir, nil
+}
+
+// givenPath is like pathOf, for a path on the command line. But if a file named exactly text
+// exists, givenPath returns text unchanged.
+func givenPath(text string) string {
+	if _, err := os.Lstat(text); err == nil {
+		return text
+	}
+	if path, err := pathOf(text); err == nil {
+		return path
+	}
+	return text
+}
+
+// mostWarnings is how many texts one command warns of. A log file may have thousands.
+const mostWarnings = 3
+
+// pastedHelp describes VALUE, for the help of the commands that use a pasted.
+const pastedHelp = "VALUE is JSON, and keeps its bytes. Anything else is stored as a string, with a warning\n" +
+	"if it looks like a mistake. If VALUE is -, each line of stdin is one value. Empty lines\n" +
+	"between lines of JSON are skipped. An indented JSON document on stdin is refused."
+
+func textFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "text", Usage: "store VALUE, or each line, as a string, even if it is or looks like JSON", DisableDefaultText: true}
+}
+
+// A pasted turns what people give as VALUE into the values of items or messages.
+type pasted struct {
+	noun   string // "item" or "message"
+	text   bool   // the flag --text
+	note   func(format string, args ...any)
+	warned int
+}
+
+// pasted needs a command with textFlag.
+func (c *call) pasted(noun string) *pasted {
+	return &pasted{noun: noun, text: c.flags.Bool("text"), note: c.note}
+}
+
+// one converts a text to a value. It refuses text that is not UTF-8. JSON encoding would replace the
+// invalid bytes, and so corrupt a file name, for example.
+func (p *pasted) one(word string) (json.RawMessage, error) {
+	if !utf8.ValidString(word) {
+		return nil, failure(codeError, "the "+p.noun+" "+quote(word[:min(len(word), 100)])+" is not UTF-8", p.noun+"s are JSON, which allows only UTF-8", "convert it with iconv, or send it as base64")
+	}
+	if p.text {
+		return values.Encode(word)
+	}
+	bare := []byte(strings.TrimPrefix(word, "\ufeff"))
+	if begin := bytes.TrimSpace(bare); len(begin) > 0 && (begin[0] == '[' || begin[0] == '{') {
+		if err := jsonvalues.Check(bare, recipes.ErrValue); err != nil { // package json takes very deep JSON for text
+			return nil, err
+		}
+	}
+	if json.Valid(bare) {
+		return bare, nil
+	}
+	if p.warned < mostWarnings {
+		if what, do := suspect(word); what != "" {
+			p.warned++
+			p.note("warning: the %s %.60q %s, and is stored as a string; %s, or add --text if it is meant to be text", p.noun, word, what, do)
+		}
+	}
+	return values.Encode(word)
+}
+
+// suspect is called for a text that is not JSON. It says what the text was probably meant to be, and
+// how to mend it. Log lines often begin with "[", so that alone is no sign.
+func suspect(s string) (what, do string) {
+	s = strings.TrimSpace(s)
+	switch {
+	case s == "":
+		return "", ""
+	case s[0] == '{' || s[0] == '[' && (s == "[" || likeJSON.MatchString(s) || s[len(s)-1] == ']' && strings.Contains(s, ",")):
+		return "begins like JSON, but is not valid JSON", "mend it"
+	}
+	return mistaken(s, "")
+}
+
+// word converts VALUE itself.
+func (p *pasted) word(word string) (json.RawMessage, error) {
+	if !p.text && strings.TrimSpace(word) == "" {
+		p.note("warning: the %s is empty; an unset variable or a failed command may be the cause; add --text if it is meant to be empty", p.noun)
+	}
+	return p.one(word)
+}
+
+// lines yields a value for each line of r, as soon as that line is read. Only before the first line of
+// plain text does it hold lines back: empty ones, and one that may begin an indented document. After
+// that the input is text, such as a log, and a document in it is no reason to stop.
+//
+// The last pair may have an error. It wraps bufio.ErrTooLong for a line that is too long.
+func (p *pasted) lines(r io.Reader) iter.Seq2[json.RawMessage, error] {
+	return func(yield func(json.RawMessage, error) bool) {
+		var held []string
+		begun := ""                  // the held line that may begin a document
+		plain, some := p.text, false // whether there was a line of text, and one of JSON
+		flush := func() bool {
+			for _, line := range held {
+				if v, err := p.one(line); !yield(v, err) || err != nil {
+					return false
+				}
+			}
+			held, begun = held[:0], ""
+			return true
+		}
+		in := bufio.NewScanner(r)
+		in.Buffer(nil, maxValue)
+		n := 1
+		for ; in.Scan(); n++ {
+			line := in.Text()
+			if n == 1 {
+				line = strings.TrimPrefix(line, "\ufeff") // editors on Windows write a byte order mark
+			}
+			held = append(held, line)
+			switch {
+			case plain:
+			case strings.TrimSpace(line) == "":
+				continue
+			case begun != "" && (json.Valid([]byte(begun+"\n"+line)) || beginsDocument(begun+"\n"+line)):
+				yield(nil, p.indentedError(n))
+				return
+			case begun == "" && json.Valid([]byte(line)):
+				held, some = held[len(held)-1:], true
+			case begun == "" && beginsDocument(line):
+				begun = line
+				continue
+			default:
+				plain = true
+			}
+			if !flush() {
+				return
+			}
+		}
+		switch err := in.Err(); {
+		case err != nil:
+			yield(nil, &lineError{n, err})
+		case begun != "" || !some:
+			if len(held) > 0 && begun == "" {
+				p.note("warning: stdin has only empty lines; a failed command may be the cause; add --text if they are meant")
+			}
+			flush()
+		}
+	}
+}
+
+// A lineError says why a line of stdin was not read.
+type lineError struct {
+	line int // from 1
+	err  error
+}
+
+func (e *lineError) Error() string { return fmt.Sprintf("read line %d of stdin: %v", e.line, e.err) }
+func (e *lineError) Unwrap() error { return e.err }
+
+// beginsDocument reports whether s is the beginning of a JSON object or list that goes on in the next
+// line.
+func beginsDocument(s string) bool {
+	if s = strings.TrimSpace(s); s == "" || s[0] != '{' && s[0] != '[' {
+		return false
+	}
+	var v json.RawMessage
+	return errors.Is(json.NewDecoder(strings.NewReader(s+"\n")).Decode(&v), io.ErrUnexpectedEOF)
+}
+
+func (p *pasted) indentedError(line int) error {
+	return failure(codeError, fmt.Sprintf("stdin has a JSON document of several lines, at line %d", line),
+		"each line is one "+p.noun+", so its pieces would be stored as strings",
+		`put each document on one line with jq -c . FILE, or give one document as VALUE with "$(cat FILE)"; add --text if the lines are meant to be text`)
+}
+
+func exactFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "exact", Usage: "add no line break to the value on stdin, as the check of a signature needs it", DisableDefaultText: true}
+}
+
+// stdinOf returns the input of CMD for a value, in a command with exactFlag. A shell's read fails on a
+// line without an end, so the value gets one.
+func (c *call) stdinOf(value json.RawMessage) io.Reader {
+	if c.flags.Bool("exact") || bytes.HasSuffix(value, []byte("\n")) {
+		return bytes.NewReader(value)
+	}
+	return strings.NewReader(string(value) + "\n")
+}
+
+// timeFlag is a duration flag that accepts the same syntax as the configuration file.
+// cli.DurationFlag accepts neither days nor spaces.
+type timeFlag struct{ *cli.DurationFlag }
+
+// timeFlags replaces each cli.DurationFlag in flags with a timeFlag.
+func timeFlags(flags []cli.Flag) []cli.Flag {
+	for i, f := range flags {
+		if f, is := f.(*cli.DurationFlag); is {
+			flags[i] = timeFlag{f}
+		}
+	}
+	return flags
+}
+
+func (f timeFlag) Apply(set *flag.FlagSet) error {
+	if err := f.DurationFlag.Apply(set); err != nil {
+		return err
+	}
+	for _, name := range f.Names() {
+		given := set.Lookup(name)
+		given.Value = timeValue{given.Value}
+	}
+	return nil
+}
+
+// timeValue converts a duration to the syntax that cli.DurationFlag accepts.
+type timeValue struct{ flag.Value }
+
+func (v timeValue) Set(text string) error {
+	d, err := values.ParseDuration(text)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(d.String())
+}
+
+// A byteSize is a number of bytes in the configuration; -1 stands for the value "none".
+type byteSize int64
+
+var sizeForm = regexp.MustCompile(`^(\d+(?:\.\d+)?) *(?:([kmgt])(i?)b?|b)(/s)?$`)
+
+// set reads a size such as 20GiB, 1.5 GB or none. A bare number is refused, since its unit is
+// unclear.
+func (b *byteSize) set(text string) bool {
+	if text = strings.ToLower(text); text == "none" {
+		*b = -1
+		return true
+	}
+	m := sizeForm.FindStringSubmatch(text)
+	if m == nil {
+		return false
+	}
+	n, _ := strconv.ParseFloat(m[1], 64)
+	if m[2] != "" {
+		step := 1024.0 // a unit such as G also counts in steps of 1024, as in df and systemd
+		if m[3] == "" && strings.Contains(text, "b") {
+			step = 1000
+		}
+		n *= math.Pow(step, float64(strings.Index("kmgt", m[2])+1))
+	}
+	if n < 1 || n > 1<<60 {
+		return false
+	}
+	*b = byteSize(n)
+	return true
+}
+
+// String formats the size so that set can parse it. It returns "" for 0.
+func (b byteSize) String() string {
+	switch {
+	case b == 0:
+		return ""
+	case b < 0:
+		return "none"
+	}
+	n, unit := int64(b), "B"
+	for _, next := range []string{"KiB", "MiB", "GiB", "TiB"} {
+		if n%1024 == 0 {
+			n, unit = n/1024, next
+		}
+	}
+	return fmt.Sprint(n, unit)
+}
+
+// noteWildcard warns if a name or key looks like a pattern. Names may have any bytes, so the command goes on.
+// instead says what to write for several.
+func (c *call) noteWildcard(name, instead string) {
+	if w := values.FindWildcard(name); w != "" {
+		c.note("%s is not a wildcard here, so %s is read as it stands; %s", quote(w), quote(name), instead)
+	}
+}
+
+const byPrefix = "to choose several keys, give only their beginning, to kv ls or with --prefix"

@@ -1,0 +1,42 @@
+package admit
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A burst may wait, however long its line is. A flood is refused once the line has shown its pace, although
+// each call that got in was quick.
+func TestLongLine(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		each     time.Duration // between two calls that leave
+		hopeless bool
+	}{{"a quick line", 10 * time.Microsecond, false}, {"a slow line", time.Millisecond, true}} {
+		synctest.Test(t, func(t *testing.T) {
+			const patience = time.Second
+			b, l := &Bound{Scale: time.Second}, new(WaitQueue)
+			var in []Pass
+			for p, ok := l.Take(b, 1); ok; p, ok = l.Take(b, 1) {
+				in = append(in, p)
+			}
+			var waiting []*Ticket
+			for range 20_000 {
+				waiting = append(waiting, l.Join(1))
+			}
+			if l.Hopeless(b, patience) {
+				t.Errorf("%s is hopeless before it has moved", c.name)
+			}
+			for began := time.Now(); time.Since(began) <= paceKnown; in, waiting = in[1:], waiting[1:] {
+				time.Sleep(c.each)
+				l.Leave(b, in[0], false)
+				p, _ := l.Redeem(b, waiting[0])
+				in = append(in, p)
+			}
+			if got := l.Hopeless(b, patience); got != c.hopeless {
+				t.Errorf("%s is hopeless: %v", c.name, got)
+			}
+		})
+	}
+}

@@ -1,0 +1,136 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// This file lets one process use a directory at a time.
+//
+// The lock is flock(2) on the file "lock" in the directory. The kernel drops it
+// when the process ends, however it ends, so a lock is never stale; the file's content only tells
+// people which process holds it.
+
+var (
+	// ErrInUse says that another holder has the directory.
+	ErrInUse = errors.New("directory is in use")
+	// ErrGone says that the locked directory is no longer at its path.
+	ErrGone = errors.New("directory is gone")
+)
+
+// A DirLock is a directory that is held until Unlock or the end of the process.
+type DirLock struct{ f, dir *os.File }
+
+// LockDir takes the directory, or returns at once with a *problem.Error that wraps
+// ErrInUse and names the holder. It makes no directories.
+//
+// flock belongs to the open file, not to the process, so a second LockDir in the
+// same process is refused like one in another.
+func LockDir(dir string) (*DirLock, error) {
+	path := filepath.Join(dir, "lock")
+	_, missing := os.Lstat(path)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0o600) // root writes into it too
+	if err == nil && missing != nil {
+		err = Give(f)
+	}
+	if err != nil {
+		f.Close()
+		return nil, fmt.Errorf("open lock file: %w", err)
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		defer f.Close()
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			return nil, inUse(dir, readNote(path))
+		}
+		return nil, fmt.Errorf("lock %s: %w", path, err)
+	}
+	// The note is for people. Failing to write it (a full disk) does not weaken
+	// the lock, so it is no reason to refuse.
+	if f.Truncate(0) == nil {
+		_, _ = f.WriteAt([]byte(ownNote().String()), 0)
+	}
+	// Cleaners of old files, such as systemd-tmpfiles in /tmp, skip a directory that is itself
+	// locked. Without that lock they could remove files that the holder needs.
+	d, err := os.Open(dir)
+	if err == nil {
+		share(d)
+	}
+	return &DirLock{f: f, dir: d}, nil
+}
+
+// share locks the directory d. The function DirLocked may have that lock for a moment, and a cleaner for
+// longer. The directory can still be used then, so share returns no error.
+func share(d *os.File) {
+	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		if unix.Flock(int(d.Fd()), unix.LOCK_SH|unix.LOCK_NB) != unix.EWOULDBLOCK {
+			return
+		}
+	}
+}
+
+// DirLocked tells whether a process has the directory. It takes no lock that would keep another process
+// out.
+func DirLocked(dir string) bool {
+	d, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer d.Close()
+	return errors.Is(unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
+}
+
+// Keep makes sure that other processes still find the lock. Somebody may have removed the lock file
+// because it looked stale. Keep then locks a new file, before another process does. It returns
+// ErrGone if the directory was removed, moved or covered by another, and ErrInUse if another
+// process has it by now. It must not be called at the same time as Unlock.
+func (l *DirLock) Keep() error {
+	path := l.f.Name()
+	now, err := os.Stat(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil // it cannot be seen: that says nothing
+	}
+	held, herr := l.f.Stat()
+	if herr != nil || err == nil && os.SameFile(now, held) {
+		return nil
+	}
+	if l.dir == nil {
+		return nil
+	}
+	dir, err := os.Stat(filepath.Dir(path))
+	own, oerr := l.dir.Stat()
+	if oerr != nil || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil || !os.SameFile(dir, own) {
+		return fmt.Errorf("%s: %w", filepath.Dir(path), ErrGone)
+	}
+	again, err := LockDir(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	again.dir.Close()
+	l.f.Close() // its file has no name, so nobody finds it
+	l.f = again.f
+	return nil
+}
+
+// Unlock releases the directory. A second call does nothing. The file stays: removing it would let
+// a third process lock a new file while a second one waits with the old one open.
+func (l *DirLock) Unlock() error {
+	if l == nil || l.f == nil {
+		return nil
+	}
+	f := l.f
+	l.f = nil
+	_ = l.dir.Close() // an *os.File that is nil has an error for that
+	_ = f.Truncate(0)
+	// Closing alone is not enough: between fork and exec, a child still has a copy of the open
+	// file.
+	return errors.Join(unix.Flock(int(f.Fd()), unix.LOCK_UN), f.Close())
+}

@@ -1,0 +1,223 @@
+package disk_test
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+const childEnv = "DIRLOCK_TEST_CHILD"
+
+// TestMain doubles as the other process: it takes the lock, says so, and dies
+// with its parent's end of the pipe.
+func TestMain(m *testing.M) {
+	if dir := os.Getenv(childEnv); dir != "" {
+		if _, err := disk.LockDir(dir); err != nil {
+			os.Stdout.WriteString("refused\n")
+			return
+		}
+		os.Stdout.WriteString("locked\n")
+		os.Stdin.Read(make([]byte, 1))
+		return
+	}
+	m.Run()
+}
+
+func TestLockUnlockLock(t *testing.T) {
+	dir := t.TempDir()
+	for range 3 {
+		l, err := disk.LockDir(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := l.Unlock(); err != nil {
+			t.Fatal(err)
+		}
+		if err := l.Unlock(); err != nil {
+			t.Fatal("second Unlock:", err)
+		}
+	}
+}
+
+func TestSecondLockInOneProcess(t *testing.T) {
+	dir := t.TempDir()
+	l, err := disk.LockDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Unlock()
+	_, err = disk.LockDir(dir)
+	if !errors.Is(err, disk.ErrInUse) || !strings.Contains(err.Error(), "this process") {
+		t.Fatalf("got %v, want ErrInUse that names this process", err)
+	}
+}
+
+func TestOtherProcess(t *testing.T) {
+	dir := t.TempDir()
+	c := exec.Command(os.Args[0])
+	c.Env = append(os.Environ(), childEnv+"="+dir)
+	in, _ := c.StdinPipe()
+	out, _ := c.StdoutPipe()
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	b := make([]byte, len("locked\n"))
+	if _, err := out.Read(b); err != nil || string(b) != "locked\n" {
+		t.Fatalf("child said %q, %v", b, err)
+	}
+	_, err := disk.LockDir(dir)
+	var pe *problem.Error
+	if !errors.Is(err, disk.ErrInUse) || !errors.As(err, &pe) {
+		t.Fatalf("got %v, want a *problem.Error that is ErrInUse", err)
+	}
+	if pid := strconv.Itoa(c.Process.Pid); !strings.Contains(pe.Why, pid) || !strings.Contains(pe.Do, pid) {
+		t.Fatalf("%q does not name the holder %s", pe, pid)
+	}
+	// A killed holder leaves the file, never the lock.
+	c.Process.Kill()
+	in.Close()
+	c.Wait()
+	l, err := disk.LockDir(dir)
+	if err != nil {
+		t.Fatal("after the holder was killed:", err)
+	}
+	l.Unlock()
+}
+
+// In containers everyone is process 1, and a pid of one says nothing in another.
+func TestOtherContainer(t *testing.T) {
+	pid, host := strconv.Itoa(os.Getpid()), "web-7f9c"
+	for name, tt := range map[string]struct{ note, why, not string }{
+		"the same pid":       {pid + "\nOTHER\npid:[7]\n" + host + "\n", host, "this process"},
+		"another pid":        {"1\nOTHER\npid:[7]\n" + host + "\n", "another container", "process 1"},
+		"an earlier version": {pid + "\n", "another process", "this process"},
+		"just being written": {"", "another process", "this process"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			l, err := disk.LockDir(dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Unlock()
+			if err := os.WriteFile(filepath.Join(dir, "lock"), []byte(tt.note), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			_, err = disk.LockDir(dir)
+			if !errors.Is(err, disk.ErrInUse) || !strings.Contains(err.Error(), tt.why) || strings.Contains(err.Error(), tt.not) || strings.Contains(err.Error(), "ps -fp") {
+				t.Errorf("got %v, want %q and not %q", err, tt.why, tt.not)
+			}
+		})
+	}
+}
+
+// People remove lock files that they take for stale, and tidy up directories.
+func TestKeep(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	os.Mkdir(dir, 0o700)
+	l, err := disk.LockDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Unlock()
+	if err := l.Keep(); err != nil {
+		t.Fatal(err)
+	}
+	os.Remove(filepath.Join(dir, "lock"))
+	if err := l.Keep(); err != nil {
+		t.Fatal("without its file:", err)
+	}
+	if _, err := disk.LockDir(dir); !errors.Is(err, disk.ErrInUse) {
+		t.Errorf("a second process gets in: %v", err)
+	}
+	os.Remove(filepath.Join(dir, "lock"))
+	other, err := disk.LockDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := l.Keep(); !errors.Is(err, disk.ErrInUse) {
+		t.Errorf("another was faster: %v", err)
+	}
+	other.Unlock()
+	away := dir + ".old"
+	os.Rename(dir, away)
+	if err := l.Keep(); !errors.Is(err, disk.ErrGone) {
+		t.Errorf("the directory was moved: %v", err)
+	}
+	os.Mkdir(dir, 0o700)
+	if err := l.Keep(); !errors.Is(err, disk.ErrGone) {
+		t.Errorf("another is in its place: %v", err)
+	}
+	os.Remove(dir)
+	os.Rename(away, dir)
+	if err := l.Keep(); err != nil {
+		t.Error("it is back:", err)
+	}
+}
+
+func TestNoDirectory(t *testing.T) {
+	if _, err := disk.LockDir(filepath.Join(t.TempDir(), "none")); err == nil || errors.Is(err, disk.ErrInUse) {
+		t.Fatalf("got %v, want an error that is not ErrInUse", err)
+	}
+}
+
+// systemd-tmpfiles takes old files out of /tmp, but not from under a directory on which there
+// is a lock: see tmpfiles.d(5).
+func TestCleanersGoPast(t *testing.T) {
+	dir := t.TempDir()
+	l, err := disk.LockDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cleaner, err := os.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cleaner.Close()
+	if err := unix.Flock(int(cleaner.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
+		t.Errorf("a cleaner would go in: %v", err)
+	}
+	if err := l.Unlock(); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Flock(int(cleaner.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		t.Errorf("after Unlock: %v", err)
+	}
+}
+
+// Who looks whether a directory is held has it for a moment. A process that begins there then
+// must be seen by the next look.
+func TestHeldAtTheSameTime(t *testing.T) {
+	dir := t.TempDir()
+	looks, err := os.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Flock(int(looks.Fd()), unix.LOCK_EX); err != nil {
+		t.Fatal(err)
+	}
+	defer time.AfterFunc(5*time.Millisecond, func() { looks.Close() }).Stop()
+	l, err := disk.LockDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !disk.DirLocked(dir) {
+		t.Error("held by nobody")
+	}
+	if err := l.Unlock(); err != nil {
+		t.Fatal(err)
+	}
+	if disk.DirLocked(dir) {
+		t.Error("still held")
+	}
+}

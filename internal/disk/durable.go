@@ -1,0 +1,69 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// This file replaces small files so that a crash leaves the old or the
+// new content, never a mixture and never nothing.
+
+// WriteFile replaces path by data with the given mode. When it returns nil the
+// data is on disk: the bytes are fsynced under a temporary name in the same
+// directory, renamed over path, and the directory is fsynced, since a power cut could otherwise
+// undo the rename.
+func WriteFile(path string, data []byte, mode fs.FileMode) error {
+	return write(path, data, mode, func(*os.File) error { return nil })
+}
+
+// WriteOwned is like WriteFile, but the file belongs to the owner of its directory, also if root
+// writes it.
+func WriteOwned(path string, data []byte, mode fs.FileMode) error {
+	return write(path, data, mode, Give)
+}
+
+func write(path string, data []byte, mode fs.FileMode, give func(*os.File) error) error {
+	dir := filepath.Dir(path)
+	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name()) // a no-op after the rename
+	if err := errors.Join(give(f), fill(f, data, mode)); err != nil {
+		f.Close()
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	if err := f.Close(); err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	if err := os.Rename(f.Name(), path); err != nil {
+		return err
+	}
+	return SyncDir(dir)
+}
+
+func fill(f *os.File, data []byte, mode fs.FileMode) error {
+	if err := f.Chmod(mode); err != nil { // before the content, which may be a secret
+		return err
+	}
+	if _, err := f.Write(data); err != nil {
+		return err
+	}
+	return f.Sync()
+}
+
+// SyncDir fsyncs a directory, so that renames and creations in it last.
+func SyncDir(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	if err := d.Sync(); err != nil {
+		return fmt.Errorf("sync %s: %w", dir, err)
+	}
+	return nil
+}

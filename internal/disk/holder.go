@@ -1,0 +1,82 @@
+package disk
+
+import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/process"
+)
+
+// A note in the lock file tells people who holds it. The first line has the pid; earlier versions
+// write and read only that. The second line says in which namespace and on which host the pid is
+// valid.
+type note struct {
+	pid     int
+	process string // no other process has it
+	space   string // its pid namespace, of which each container has one; empty where there are none
+	host    string // as it calls its machine, or its container
+}
+
+var ownNote = process.Local(func() note {
+	space, _ := os.Readlink("/proc/self/ns/pid")
+	host, _ := os.Hostname()
+	return note{pid: os.Getpid(), process: rand.Text(), space: space, host: host}
+})
+
+func (n note) String() string {
+	return fmt.Sprintf("%d\n%s\n%s\n%s\n", n.pid, n.process, n.space, n.host)
+}
+
+func readNote(path string) note {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return note{}
+	}
+	lines := append(strings.Split(string(b), "\n"), "", "", "")
+	n := note{process: lines[1], space: lines[2], host: lines[3]}
+	if pid, err := strconv.Atoi(strings.TrimSpace(lines[0])); err == nil && pid > 0 {
+		n.pid = pid
+	}
+	return n
+}
+
+// DirHolder returns the pid in the note of dir's lock, or 0 if no process of this pid namespace has
+// left one. It is only a hint: a process that was killed leaves its note behind.
+func DirHolder(dir string) int {
+	if n, self := readNote(filepath.Join(dir, "lock")), ownNote(); n.space == self.space && n.host == self.host {
+		return n.pid
+	}
+	return 0
+}
+
+func inUse(dir string, by note) error {
+	p := problem.Problem{
+		Code: "dir-in-use",
+		What: fmt.Sprintf("the directory %s is in use", dir),
+		Why:  "another process holds its lock",
+		Do:   fmt.Sprintf("stop the other process (find it with: fuser %s), or give this one a directory of its own", problem.Word(filepath.Join(dir, "lock"))),
+	}
+	switch self := ownNote(); {
+	case by.process == self.process:
+		p.Why = "this process already uses it"
+		p.Do = "first close the node that uses it, or give this one a directory of its own"
+	case by.process == "" && (by.pid == self.pid || by.pid <= 1): // of an earlier version, in another container
+	case by.process == "" || by.space == self.space && by.host == self.host:
+		if by.pid > 0 {
+			p.Why = fmt.Sprintf("process %d holds its lock", by.pid)
+			p.Do = fmt.Sprintf("stop that process (see: ps -fp %d), or give this one a directory of its own", by.pid)
+		}
+	default:
+		p.Why = "a process in another container or on another machine holds its lock"
+		if by.host != "" {
+			p.Why += "; its host name is " + by.host
+		}
+		p.Do = "wait if that process is about to end, for example while a container is replaced; otherwise stop it, or give this one a volume of its own"
+	}
+	return &problem.Error{Problem: p, Err: ErrInUse}
+}

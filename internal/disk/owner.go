@@ -1,0 +1,75 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// Root may repair a service's data, and must leave no file that the service's user cannot read. So
+// files that root creates in another user's directory are given to that user.
+
+// Give gives f, which this process has just made, to the owner of the directory that it is in. It
+// does nothing if this process is not root, or if root owns the directory.
+func Give(f *os.File) error {
+	owner, group, other := ownerOf(filepath.Dir(f.Name()))
+	if !other {
+		return nil
+	}
+	if err := unlessFixed(f.Chown(owner, group)); err != nil {
+		return fmt.Errorf("give it to the owner of its directory: %w", err)
+	}
+	return nil
+}
+
+// GiveAll does so with the file or directory name in dir, and with all that is in it. It follows no
+// link out of dir: that user may have put one there.
+func GiveAll(dir, name string) error {
+	owner, group, other := ownerOf(dir)
+	if !other {
+		return nil
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return fs.WalkDir(root.FS(), name, func(path string, _ fs.DirEntry, err error) error {
+		if err == nil {
+			err = unlessFixed(root.Lchown(path, owner, group))
+		}
+		if err != nil {
+			return fmt.Errorf("give it to the owner of %s: %w", dir, err)
+		}
+		return nil
+	})
+}
+
+// unlessFixed ignores the error if owners cannot be changed. That happens on some file systems, and
+// in containers where root lacks that right. Programs that run as root still work there.
+func unlessFixed(err error) error {
+	if errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOTSUP) {
+		return nil
+	}
+	return err
+}
+
+// ownerOf returns the user and the group of a directory, and whether this process is root while
+// another user owns the directory.
+func ownerOf(dir string) (owner, group int, other bool) {
+	if os.Geteuid() != 0 {
+		return 0, 0, false
+	}
+	fi, err := os.Stat(dir)
+	if err != nil {
+		return 0, 0, false
+	}
+	s, ok := fi.Sys().(*syscall.Stat_t)
+	if !ok || s.Uid == 0 {
+		return 0, 0, false
+	}
+	return int(s.Uid), int(s.Gid), true
+}

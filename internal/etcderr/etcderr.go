@@ -1,0 +1,57 @@
+// Package etcderr says what an error of etcd means: whether the write may have happened, and whether a
+// retry is useful. table.go decides that for the whole module.
+//
+// It also explains the writes that the cluster refuses because it is overloaded, or because something
+// is full. HTTP and the commands use the same words.
+package etcderr
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
+)
+
+// Overloaded is the problem for an error of which Busy is true.
+func Overloaded() problem.Problem {
+	return problem.Problem{Code: "busy", What: "the cluster is overloaded, and the request had no effect", Why: "more writes arrive than its members can apply",
+		Do: "try again after a pause, or write less; peer status says what is slow"}
+}
+
+// Full says what is full: "disk", "database" or "quota". It returns "" for all other errors. The
+// problem keeps the code that err has.
+func Full(err error) (string, problem.Problem) {
+	var full, why, do string
+	switch space.Cause(err) {
+	case space.ErrDiskFull:
+		full, why, do = "disk", "the disk of the member that serves this node is nearly full", "free space on that disk, or write on another machine; peer status names the disk"
+	case space.ErrDatabaseFull:
+		full, why, do = "database", "the cluster's database is full", "make room first: peer status says what is full, and how much to delete"
+	case space.ErrQuotaFull:
+		full, why, do = "quota", "the application's quota is used up", "delete some of the application's data, or raise its quota; peer app ls shows both"
+	default:
+		return "", problem.Problem{}
+	}
+	p := problem.Problem{Code: "no-space", What: "the cluster refuses writes", Why: err.Error()}
+	if own := (*problem.Error)(nil); errors.As(err, &own) {
+		p = own.Problem
+	}
+	if p.Code != "no-space" && !strings.HasPrefix(p.Do, "make room first") {
+		return full, p // it knows more, such as the directory
+	}
+	// A socket carries the member's problem as one text. Its advice names the right disk, which in a pair
+	// may be that of the other machine.
+	_, said, _ := strings.Cut(p.Why, "desc = "+space.DiskRefusal+": ")
+	if cause, advice, ok := strings.Cut(said, "; "); ok {
+		if cause == space.VoterDisk || cause == space.VotersDisks {
+			why = "a disk is nearly full"
+		}
+		p.Why, p.Do = why+": "+cause, advice
+		return full, p
+	}
+	if p.Do = do; !strings.Contains(p.Why, why) {
+		p.Why = why + " (" + p.Why + ")"
+	}
+	return full, p
+}

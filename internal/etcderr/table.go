@@ -1,0 +1,130 @@
+package etcderr
+
+import (
+	"errors"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/internal/space"
+)
+
+// A meaning is what an error says about the one request that it ended. It says nothing about earlier tries.
+type meaning uint8
+
+const (
+	noEffect  meaning = 1 << iota // the write has not happened, and never will
+	final                         // a retry is useless until somebody changes the request, the rights or the space
+	transient                     // it passes by itself, so the same member may soon answer
+
+	unknown meaning = 0 // the write may have happened, or may still happen
+	refused         = noEffect | final
+)
+
+// table has the errors of etcd whose gRPC code does not tell their meaning. The key is the text, since
+// etcd sends "too many requests" without its code. The comments name the places in etcd's server.
+var table = map[string]meaning{
+	// processInternalRaftRequestOnce returns it before it proposes. So does our admission control.
+	rpctypes.ErrorDesc(rpctypes.ErrTooManyRequests): noEffect | transient,
+	// Only requests that need the leader itself get it, before they do anything.
+	rpctypes.ErrorDesc(rpctypes.ErrNotLeader): noEffect | transient,
+
+	// parseProposeCtxErr: the member has stopped waiting, but the proposal may be in the log.
+	rpctypes.ErrorDesc(rpctypes.ErrTimeout):                    unknown | transient,
+	rpctypes.ErrorDesc(rpctypes.ErrTimeoutDueToLeaderFail):     unknown | transient,
+	rpctypes.ErrorDesc(rpctypes.ErrTimeoutDueToConnectionLost): unknown | transient,
+	// These also end calls that are under way, such as a renewal that was forwarded to the leader.
+	rpctypes.ErrorDesc(rpctypes.ErrNoLeader):                unknown | transient,
+	rpctypes.ErrorDesc(rpctypes.ErrLeaderChanged):           unknown | transient,
+	rpctypes.ErrorDesc(rpctypes.ErrTimeoutWaitAppliedIndex): unknown | transient,
+
+	// checkTxn finds these before the first write. A caller that starts over reads at another revision.
+	rpctypes.ErrorDesc(rpctypes.ErrCompacted): noEffect,
+	rpctypes.ErrorDesc(rpctypes.ErrFutureRev): noEffect,
+	// applierV3Corrupt executes nothing. A node lifts the alarm once the damaged member is replaced.
+	rpctypes.ErrorDesc(rpctypes.ErrCorrupt): noEffect,
+	// The lessor checks the TTL first.
+	rpctypes.ErrorDesc(rpctypes.ErrLeaseTTLTooLarge): refused,
+}
+
+// meaningOf looks err up. Whatever it does not know has an unknown outcome.
+func meaningOf(err error) meaning {
+	if err == nil {
+		return unknown
+	}
+	code, text := answerOf(err)
+	if m, ok := table[text]; ok {
+		return m
+	}
+	switch {
+	case space.Cause(err) != nil:
+		// etcd's quotaApplierV3 also says "no space" for the write that reaches the quota, which it has
+		// applied. Our members send an unknown outcome then. On another etcd, no client can tell.
+		return refused
+	case strings.HasPrefix(text, answerTooLarge):
+		return unknown | final
+	}
+	switch code {
+	case codes.InvalidArgument, codes.NotFound, codes.AlreadyExists, codes.PermissionDenied,
+		codes.Unauthenticated, codes.FailedPrecondition, codes.ResourceExhausted, codes.Unimplemented:
+		return refused // etcd checks a request before it proposes it, and all its operations before it applies one
+	}
+	return unknown
+}
+
+// answerTooLarge begins the error of a gRPC server that has served a request, and cannot send the answer.
+const answerTooLarge = "grpc: trying to send message larger than max"
+
+// answerOf returns the code and the text of the server's answer that err wraps. etcd's client turns the
+// answers that it knows into a type of its own.
+func answerOf(err error) (codes.Code, string) {
+	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		return e.Code(), e.Error()
+	}
+	if e, ok := errors.AsType[statusError](err); ok {
+		return e.GRPCStatus().Code(), e.GRPCStatus().Message()
+	}
+	return codes.Unknown, ""
+}
+
+type statusError interface {
+	error
+	GRPCStatus() *status.Status
+}
+
+// NoEffect reports whether a write that ended with err has not happened, and never will. After any other
+// error, only a write that is safe to repeat may be sent again.
+func NoEffect(err error) bool { return meaningOf(err)&noEffect != 0 }
+
+// Final reports whether a retry is useless. For a write, ask [Refused].
+func Final(err error) bool { return meaningOf(err)&final != 0 }
+
+// Refused reports whether a write has had no effect, and a retry is useless.
+func Refused(err error) bool { return meaningOf(err)&refused == refused }
+
+// Transient reports whether err passes by itself, so that a read may be repeated on the same member.
+func Transient(err error) bool { return meaningOf(err)&transient != 0 }
+
+// Code returns the gRPC code of the answer that err wraps, or codes.Unknown.
+func Code(err error) codes.Code {
+	code, _ := answerOf(err)
+	return code
+}
+
+// Busy reports whether err wraps the refusal of an overloaded cluster.
+func Busy(err error) bool {
+	_, text := answerOf(err)
+	return text == rpctypes.ErrTooManyRequests.Error() || errors.Is(err, rpctypes.ErrTooManyRequests)
+}
+
+// TooLarge reports whether the server or gRPC refused a request for its size.
+//
+// gRPC has the same words for an answer above the client's limit. etcd's client has no such limit unless
+// a program sets MaxCallRecvMsgSize.
+func TooLarge(err error) bool {
+	_, text := answerOf(err)
+	return text == rpctypes.ErrRequestTooLarge.Error() || text == rpctypes.ErrTooManyOps.Error() ||
+		err != nil && strings.Contains(err.Error(), "larger than max") && !strings.Contains(err.Error(), answerTooLarge)
+}

@@ -1,0 +1,37 @@
+package listen_test
+
+import (
+	"net"
+	"testing"
+
+	"github.com/quorate/quorate/internal/listen"
+)
+
+// caller is a connection from 10.0.0.host.
+type caller struct {
+	net.Conn
+	host byte
+}
+
+func (c caller) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, c.host)} }
+
+func TestPlaces(t *testing.T) {
+	p := listen.Capacity{Total: 3, PerHost: 2}
+	take := func(host byte, want bool) (leave func()) {
+		t.Helper()
+		leave, ok := p.Take(caller{host: host})
+		if ok != want {
+			t.Fatalf("10.0.0.%d gets a place: %v", host, ok)
+		}
+		return leave
+	}
+	leave := take(1, true)
+	take(1, true)
+	take(1, false) // it has its share
+	take(2, true)
+	take(3, false) // all are taken
+	leave()
+	leave() // frees no second place
+	take(1, true)
+	take(3, false)
+}

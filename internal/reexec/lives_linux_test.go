@@ -1,0 +1,9 @@
+package reexec
+
+const findsStrays = true
+
+// lives is false for a process that only waits for its parent.
+func lives(pid int) bool {
+	f := stat(pid)
+	return len(f) > 0 && f[0][0] != 'Z'
+}

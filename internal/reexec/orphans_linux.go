@@ -1,0 +1,26 @@
+package reexec
+
+import (
+	"os"
+	"strconv"
+	"syscall"
+)
+
+// reapOrphans frees the dead children that were there before, and returns the others. A child that
+// this process started itself is waited for at once, so it is not seen twice.
+func reapOrphans(before map[int]bool) (dead map[int]bool) {
+	dead = map[int]bool{}
+	for pid := range processes() {
+		f := stat(pid)
+		if len(f) < 2 || f[0][0] != 'Z' || string(f[1]) != strconv.Itoa(os.Getpid()) {
+			continue
+		}
+		if !before[pid] {
+			dead[pid] = true
+			continue
+		}
+		var status syscall.WaitStatus
+		syscall.Wait4(pid, &status, syscall.WNOHANG, nil)
+	}
+	return dead
+}

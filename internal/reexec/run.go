@@ -1,0 +1,98 @@
+//go:build unix
+
+package reexec
+
+import (
+	"crypto/rand"
+	"errors"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// markVariable holds the marks of all runs of which a process is part, the innermost last. Processes
+// inherit it, so on Linux they are found wherever they went.
+const markVariable = "QUORATE_RUN"
+
+// anySession selects the processes of all sessions.
+const anySession = -1
+
+// A Run is a command and what it starts.
+type Run struct {
+	Group   int    // its process group; 0 if it has not begun, or is known to have ended
+	Session int    // the command's. It is 0 if the session began outside the PID namespace, as in some containers
+	Mark    string // in the environment of its processes
+}
+
+// NewRun returns a run with a mark of its own, and env with that mark.
+func NewRun(env []string) (Run, []string) {
+	r := Run{Mark: rand.Text()}
+	marks := r.Mark
+	for _, v := range env {
+		if outer, ok := strings.CutPrefix(v, markVariable+"="); ok && outer != "" {
+			marks = outer + ":" + r.Mark
+		}
+	}
+	return r, append(slices.Clip(env), markVariable+"="+marks)
+}
+
+// Signal sends s to the group, and on Linux to the processes that left it.
+func (r *Run) Signal(s syscall.Signal) {
+	r.SignalGroup(s)
+	r.signal(s, anySession)
+}
+
+// SignalStrays sends s to the processes that left the group, but not the session, as daemons do.
+func (r *Run) SignalStrays(s syscall.Signal) { r.signal(s, r.Session) }
+
+// signal sends only KILL to the processes of a run within this one. The inner run's wrapper
+// forwards other signals itself, and many programs exit at once on a second TERM.
+func (r *Run) signal(s syscall.Signal, session int) {
+	all, _ := r.strays(processes(), session, s != syscall.SIGKILL) // callers repeat KILL until the run is over
+	for _, p := range all {
+		p.Signal(s)
+		p.Release()
+	}
+}
+
+// SignalGroup sends s to the group alone.
+func (r *Run) SignalGroup(s syscall.Signal) {
+	if r.Group != 0 {
+		syscall.Kill(-r.Group, s) // no process is left: nothing to do
+	}
+}
+
+// Over reports whether no living process is left, neither in the group nor, on Linux, outside it.
+func (r *Run) Over() bool { return r.groupOver() && r.none(anySession) }
+
+// SessionOver is like Over, but ignores processes with their own session, such as daemons.
+func (r *Run) SessionOver() bool { return r.groupOver() && r.none(r.Session) }
+
+// none reports whether there is no stray. If it finds none, nothing is left to kill, so it has time to wait
+// for the processes that are in the middle of exec. It waits for about a second at most.
+func (r *Run) none(session int) bool {
+	all, unsure := r.strays(processes(), session, false)
+	for try := 0; len(all) == 0 && len(unsure) > 0 && try < 1000; try++ {
+		time.Sleep(time.Millisecond)
+		all, unsure = r.strays(slices.Values(unsure), session, false)
+	}
+	for _, p := range all {
+		p.Release()
+	}
+	return len(all) == 0
+}
+
+// groupOver reports whether no living process is left in the group. One that may not be signalled,
+// because it changed its user, is still there.
+func (r *Run) groupOver() bool {
+	if r.Group == 0 {
+		return true
+	}
+	err := syscall.Kill(-r.Group, 0)
+	if !errors.Is(err, syscall.ESRCH) && (err != nil || !onlyZombies(r.Group)) {
+		return false
+	}
+	r.Group = 0 // what left the group may live for days, and the number is another's then
+	return true
+}

@@ -1,0 +1,63 @@
+package reexec
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// The command of an inner run gets TERM from its own wrapper alone: with a second one, many programs give
+// up at once. KILL is for all.
+func TestSignalsOfTheOuterRun(t *testing.T) {
+	outer, env := NewRun(os.Environ())
+	inner, both := NewRun(env)
+	start := func(env []string) *exec.Cmd {
+		cmd := exec.Command("sleep", "600")
+		cmd.Env, cmd.SysProcAttr = env, &syscall.SysProcAttr{Setpgid: true}
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		return cmd
+	}
+	wrapper, command := start(env), start(both)
+	for _, cmd := range []*exec.Cmd{wrapper, command} { // in the middle of exec it would miss the signal
+		for _, known := outer.marked(cmd.Process.Pid, false); !known; _, known = outer.marked(cmd.Process.Pid, false) {
+			time.Sleep(time.Millisecond)
+		}
+	}
+	outer.Signal(syscall.SIGTERM)
+	wrapper.Wait()
+	if s := wrapper.ProcessState.Sys().(syscall.WaitStatus); s.Signal() != syscall.SIGTERM {
+		t.Errorf("the inner wrapper ended by %v", s.Signal())
+	}
+	if inner.Over() || outer.Over() {
+		t.Error("a run is over while its command lives")
+	}
+	outer.Signal(syscall.SIGKILL)
+	command.Wait()
+	if s := command.ProcessState.Sys().(syscall.WaitStatus); s.Signal() != syscall.SIGKILL {
+		t.Errorf("the inner command ended by %v", s.Signal())
+	}
+}
+
+// A process belongs to its run also in the middle of exec, when it shows no environment.
+func TestStrayThatChangesItsProgram(t *testing.T) {
+	run, env := NewRun(append(os.Environ(), "LONG="+strings.Repeat("x", 20<<10)))
+	const again = `exec sh -c "$0" "$0"`
+	cmd := exec.Command("sh", "-c", again, again)
+	cmd.Env, cmd.SysProcAttr = env, &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer cmd.Wait()
+	defer cmd.Process.Kill()
+	for range 100 {
+		if run.Over() {
+			t.Fatal("a run is over while its process lives")
+		}
+		time.Sleep(50 * time.Microsecond) // on one processor, the shell goes on only now
+	}
+}

@@ -1,0 +1,22 @@
+//go:build unix
+
+package reexec
+
+import (
+	"os/exec"
+	"syscall"
+	"testing"
+)
+
+// The number of a group that has ended may be another's soon, while something that left the group lives.
+func TestEndedGroup(t *testing.T) {
+	cmd := exec.Command("true")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Run(); err != nil {
+		t.Fatal(err)
+	}
+	run := Run{Group: cmd.Process.Pid}
+	if !run.Over() || run.Group != 0 {
+		t.Errorf("signals would go to group %d", run.Group)
+	}
+}

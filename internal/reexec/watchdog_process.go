@@ -1,0 +1,120 @@
+//go:build unix
+
+package reexec
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// An order is what the process of a [Watchdog] is told, in a line of text.
+type order struct {
+	run        Run
+	term, kill time.Duration // instants; 0 is never
+}
+
+const (
+	over      = "over\n" // instead of an order: nothing is left to watch
+	codeActed = 3        // exit code of a watchdog that has sent signals
+	glance    = 500 * time.Millisecond
+	killAgain = 20 * time.Millisecond
+)
+
+func (o order) String() string {
+	return fmt.Sprintf("%d %d %d %s\n", o.run.Group, o.term, o.kill, o.run.Mark)
+}
+
+// instant converts a time to the clock that all processes share.
+func instant(t time.Time) time.Duration {
+	if t.IsZero() {
+		return 0
+	}
+	return now() + time.Until(t)
+}
+
+func now() time.Duration {
+	var ts unix.Timespec
+	unix.ClockGettime(sharedClock, &ts)
+	return time.Duration(ts.Nano())
+}
+
+// decide returns the signal that is due, or 0, and the time until the next one is due.
+func decide(o order, now time.Duration, termed bool) (syscall.Signal, time.Duration) {
+	next := now + glance
+	if o.kill != 0 {
+		next = min(next, o.kill)
+	}
+	switch {
+	case o.kill != 0 && now >= o.kill:
+		return syscall.SIGKILL, killPause(now - o.kill)
+	case termed || o.term == 0:
+		return 0, next - now
+	case now >= o.term:
+		return syscall.SIGTERM, 0
+	}
+	return 0, min(next, o.term) - now
+}
+
+// killPause returns the pause before the next KILL, given how long the killing has lasted. A
+// process that survives a second hangs in the kernel or belongs to another user. That may last for
+// hours, and each scan of all processes costs time.
+func killPause(since time.Duration) time.Duration {
+	if since > time.Second {
+		return glance
+	}
+	return killAgain
+}
+
+// runWatchdog is the main function of a [Watchdog] process. It returns the exit code.
+func runWatchdog(in io.Reader) int {
+	// systemd ends all processes of a unit together. This one ends with the run.
+	signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
+	orders := make(chan order)
+	done := make(chan bool, 1)
+	go func() {
+		defer close(orders)
+		for r := bufio.NewReader(in); ; {
+			var o order
+			line, err := r.ReadString('\n')
+			if line == over || err != nil {
+				done <- line == over
+				return
+			}
+			fmt.Sscan(line, &o.run.Group, &o.term, &o.kill, &o.run.Mark)
+			orders <- o
+		}
+	}()
+	code, termed := 0, false
+	var o order
+	for {
+		s, pause := decide(o, now(), termed)
+		switch {
+		case s != 0 && o.run.Over(): // and the process that stands still has not seen it
+			pause = glance
+		case s != 0:
+			o.run.Signal(s)
+			termed, code = true, codeActed
+		}
+		select {
+		case next, ok := <-orders:
+			if ok {
+				o = next
+				continue
+			}
+			if <-done {
+				return code
+			}
+			for began := now(); !o.run.Over(); time.Sleep(killPause(now() - began)) {
+				o.run.Signal(syscall.SIGKILL)
+			}
+			return codeActed
+		case <-time.After(pause):
+		}
+	}
+}

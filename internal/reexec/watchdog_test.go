@@ -1,0 +1,203 @@
+//go:build unix
+
+package reexec
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/testenv"
+)
+
+// Whatever is ordered: KILL comes by its time, TERM once and not before its own, and nothing else.
+func TestDecide(t *testing.T) {
+	for _, term := range []time.Duration{0, 3, 7, 8} {
+		for _, kill := range []time.Duration{0, 1, 7, 12} {
+			termed, killed := false, false
+			for now := time.Duration(1); now < 20; now++ {
+				s, pause := decide(order{term: term, kill: kill}, now, termed)
+				due := kill != 0 && now >= kill
+				if (s == syscall.SIGKILL) != due {
+					t.Fatalf("term %d, kill %d: signal %v at %d", term, kill, s, now)
+				}
+				if s == syscall.SIGTERM && (termed || term == 0 || now < term) {
+					t.Fatalf("term %d, kill %d: TERM at %d", term, kill, now)
+				}
+				if wait := now + pause; s == 0 && !termed && term > now && wait > term {
+					t.Fatalf("term %d, kill %d: at %d it sleeps until %d", term, kill, now, wait)
+				}
+				if wait := now + pause; kill > now && wait > kill {
+					t.Fatalf("term %d, kill %d: at %d it sleeps until %d", term, kill, now, wait)
+				}
+				termed, killed = termed || s != 0, killed || due
+			}
+			if _, pause := decide(order{term: term, kill: kill}, time.Minute, true); pause < glance {
+				t.Errorf("term %d, kill %d: after a minute it still looks at all processes every %v", term, kill, pause)
+			}
+			if !termed && (term != 0 || kill != 0) {
+				t.Errorf("term %d, kill %d: nothing happened", term, kill)
+			}
+		}
+	}
+}
+
+// wrapped is a process that starts a run under a watchdog, and then says nothing more: it is killed
+// by its own hand, or stands still.
+func wrapped(how string) int {
+	run, env := NewRun(os.Environ())
+	w, err := Watch(run)
+	if err != nil {
+		panic(err)
+	}
+	cmd := exec.Command("sh", "-c", os.Getenv("SCRIPT"))
+	cmd.Env, cmd.SysProcAttr = env, &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		panic(err)
+	}
+	for {
+		if text, _ := os.ReadFile(os.Getenv("PIDS")); strings.Count(string(text), "\n") == 3 {
+			break
+		}
+		time.Sleep(time.Millisecond)
+	}
+	switch how {
+	case "killed":
+		w.Tell(cmd.Process.Pid, time.Time{}, time.Time{})
+		syscall.Kill(os.Getpid(), syscall.SIGKILL)
+	case "still":
+		w.Tell(cmd.Process.Pid, time.Now().Add(100*time.Millisecond), time.Now().Add(600*time.Millisecond))
+		syscall.Kill(os.Getpid(), syscall.SIGSTOP)
+	case "untold":
+		syscall.Kill(os.Getpid(), syscall.SIGKILL)
+	}
+	return 1
+}
+
+func TestMain(m *testing.M) {
+	switch how := os.Getenv("WRAPPED"); how {
+	case "":
+	case "first":
+		os.Exit(first())
+	default:
+		os.Exit(wrapped(how))
+	}
+	os.Exit(m.Run())
+}
+
+// A run ends although its wrapper cannot end it: the command, its children, and on Linux also what has
+// a group or a session of its own. That is so too if the wrapper dies before it has told the group.
+func TestWatchdog(t *testing.T) {
+	const (
+		inGroup = `trap "" TERM; sh -c 'trap "" TERM; echo $$ >>$PIDS; while :; do sleep 0.1; done' & `
+		strays  = `timeout 600 sh -c 'echo $$ >>$PIDS; while :; do sleep 0.1; done' & setsid sh -c 'trap "" TERM; echo $$ >>$PIDS; while :; do sleep 0.1; done' & wait`
+		plain   = inGroup + inGroup + `echo $$ >>$PIDS; wait`
+	)
+	for _, how := range []string{"killed", "still", "untold"} {
+		for name, script := range map[string]string{"group": plain, "strays": inGroup + strays} {
+			if !findsStrays && (how == "untold" || name == "strays") {
+				continue
+			}
+			t.Run(how+"/"+name, func(t *testing.T) {
+				t.Parallel()
+				pids := filepath.Join(t.TempDir(), "pids")
+				c := exec.Command(os.Args[0])
+				c.Env = append(os.Environ(), "WRAPPED="+how, "PIDS="+pids, "SCRIPT="+script)
+				if err := c.Start(); err != nil {
+					t.Fatal(err)
+				}
+				defer func() { c.Process.Kill(); c.Wait() }()
+				var all []string
+				for end := time.Now().Add(time.Minute); len(all) < 3; time.Sleep(10 * time.Millisecond) {
+					text, _ := os.ReadFile(pids)
+					if all = strings.Fields(string(text)); time.Now().After(end) {
+						t.Fatalf("only %q began", all)
+					}
+				}
+				for _, p := range all {
+					pid, err := strconv.Atoi(p)
+					if err != nil {
+						t.Fatal(err)
+					}
+					for end := time.Now().Add(time.Minute); lives(pid); time.Sleep(10 * time.Millisecond) {
+						if time.Now().After(end) {
+							syscall.Kill(pid, syscall.SIGKILL)
+							t.Errorf("process %d goes on", pid)
+							break
+						}
+					}
+				}
+			})
+		}
+	}
+}
+
+// One that was killed by mistake is replaced, and one that is over has done nothing.
+func TestWatchdogIsReplaced(t *testing.T) {
+	run, env := NewRun(os.Environ())
+	w, err := Watch(run)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("sleep", "60")
+	cmd.Env, cmd.SysProcAttr = env, &syscall.SysProcAttr{Setpgid: true}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { cmd.Process.Kill(); cmd.Wait() }()
+	first := w.cmd.Process.Pid
+	w.cmd.Process.Kill()
+	for end := time.Now().Add(time.Minute); w.cmd == nil || w.cmd.Process.Pid == first; time.Sleep(10 * time.Millisecond) {
+		w.Tell(cmd.Process.Pid, time.Time{}, time.Now().Add(time.Hour))
+		if time.Now().After(end) {
+			t.Fatal("there is no other watchdog")
+		}
+	}
+	if w.Stop() {
+		t.Error("it has sent signals")
+	}
+	if syscall.Kill(cmd.Process.Pid, 0) != nil {
+		t.Error("the run has ended")
+	}
+}
+
+// A watchdog that was stopped, as by a signal to all processes of a user, keeps no lock for ever.
+func TestWatchdogThatWasStopped(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	run, _ := NewRun(nil)
+	w, err := Watch(run)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := w.cmd.Process
+	if err := p.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan bool)
+	go func() { ended <- w.Stop() }()
+	select {
+	case acted := <-ended:
+		if acted {
+			t.Error("it has sent signals")
+		}
+	case <-time.After(time.Minute):
+		t.Error("it is still waited for")
+		p.Kill()
+		<-ended
+	}
+}
+
+// The marks of nested runs add up, so that the outer one finds all.
+func TestNestedMarks(t *testing.T) {
+	outer, env := NewRun([]string{"A=1"})
+	inner, env := NewRun(env)
+	if want := "QUORATE_RUN=" + outer.Mark + ":" + inner.Mark; env[len(env)-1] != want {
+		t.Errorf("%q does not end with %s", env, want)
+	}
+}

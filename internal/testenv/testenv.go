@@ -1,0 +1,41 @@
+// Package testenv says how much of the tests runs. `go test ./...` has to be quick enough to be typed
+// after each change, so the variable QUORATE_TESTS chooses between three extents:
+//
+//	unset  the short tests, and long ones that -run names; each with a part of its cases
+//	each   each test, with a part of its cases; .ci/run does this
+//	all    each test, with all its cases; .ci/long and the mutants do this
+package testenv
+
+import (
+	"flag"
+	"os"
+	"testing"
+)
+
+const variable = "QUORATE_TESTS"
+
+// All tells whether the tests are to run all of their cases.
+func All() bool { return os.Getenv(variable) == "all" }
+
+// Cases returns how many of n cases to run: all, or a tenth.
+func Cases(n int) int {
+	if All() {
+		return n
+	}
+	return max(n/10, 1)
+}
+
+// Quick tells whether long tests are skipped. Any value of the variable runs them, so that a
+// misspelt value cannot hide a failure.
+func Quick() bool {
+	return os.Getenv(variable) == "" && flag.Lookup("test.run").Value.String() == ""
+}
+
+// Long skips the test in a quick run. It is for tests that compute for more than half a second, or
+// wait for several seconds.
+func Long(t testing.TB) {
+	t.Helper()
+	if Quick() {
+		t.Skip("a long test: " + variable + "=each runs it, and so does -run")
+	}
+}

@@ -1,0 +1,31 @@
+package values
+
+import (
+	"regexp"
+	"strings"
+)
+
+// This file recognises the wildcards of NATS, MQTT and shells. People bring these habits along,
+// and a name or filter that is read literally then matches nothing, without a word.
+
+// foreign finds what is nearly never meant literally. So "c++", "C#", "sshd[12]", "[::1]" and
+// "search?q=1" are left alone.
+var foreign = regexp.MustCompile(strings.Join([]string{
+	`(\*+)`,                       // NATS, AMQP and shells
+	`(?:^|[./])([>#+])(?:$|[./])`, // a whole token, as in NATS, AMQP and MQTT
+	`(\?+)(?:$|[./])`,
+	`(\[\w-\w\])`,
+	`(\{[^{}"]*,[^{}"]*\})`,
+}, "|"))
+
+// FindWildcard returns the first wildcard in text, or "".
+func FindWildcard(text string) string {
+	if !strings.ContainsAny(text, "*>#+?[{") {
+		return ""
+	}
+	m := foreign.FindStringSubmatch(text)
+	if m == nil {
+		return ""
+	}
+	return strings.Join(m[1:], "") // one group has matched
+}

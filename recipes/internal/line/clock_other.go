@@ -1,8 +1,0 @@
-//go:build !linux
-
-package line
-
-import "time"
-
-// suspended is unknown on this system. The first proof after a sleep finds the lease gone.
-func suspended() time.Duration { return 0 }

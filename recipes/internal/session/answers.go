@@ -1,0 +1,118 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+
+	"github.com/quorate/quorate/internal/etcderr"
+	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/space"
+)
+
+// Sentinel errors, for errors.Is. Package recipes exports these, with their documentation.
+var (
+	ErrLocked         = errors.New("locked")
+	ErrClosed         = errors.New("closed")
+	ErrNoQuorum       = errors.New("no quorum")
+	ErrUnknownOutcome = errors.New("outcome not known")
+
+	// ErrBusy is etcd's own error, so an error that wraps the server's answer matches it.
+	ErrBusy = rpctypes.ErrTooManyRequests
+)
+
+// ClosedError says that the client was closed.
+func ClosedError() error {
+	return &problem.Error{Problem: problem.Problem{
+		Code: "closed", What: "this client is closed", Why: "Close was called, or its node ended by itself", Do: "use a new client; Node.Err says why a node ended",
+	}, Err: ErrClosed}
+}
+
+// LostMajority reports whether this process has had proof of a majority, and has lost it.
+func (e *Engine) LostMajority() bool {
+	f, _ := e.Majority()
+	return f.Lost != nil && !f.Proven.IsZero()
+}
+
+// Slow reports whether a majority has answered other requests since then, and still does. A call that
+// began then and has no answer must not blame the majority.
+func (e *Engine) Slow(began Instant) bool {
+	f, _ := e.Majority()
+	return f.AnsweredWithin(min(time.Duration(e.Clock.Now()-began), majority.Timeout))
+}
+
+// SlowToAnswer is the cause of a call that has no answer while Slow holds.
+const SlowToAnswer = "the cluster has a majority, but is slow to answer"
+
+// silentError says that the cluster did not answer before ctx ended.
+func (e *Engine) silentError(ctx context.Context, what string, began Instant) error {
+	if e.Slow(began) {
+		return problem.Refuse(ctx.Err(), "busy", fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()), SlowToAnswer, TryLater)
+	}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "no-quorum",
+		What: fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()),
+		Why:  "no majority of the members answers" + e.WhoIsMissing(),
+		Do:   "see who is missing: peer status",
+	}, Err: errors.Join(ctx.Err(), ErrNoQuorum)}
+}
+
+// Refused reports whether the server refused a write: it has no effect, and a retry is useless.
+func Refused(err error) bool { return etcderr.Refused(err) }
+
+// NoSpace reports whether the server refused a write for lack of space, which may be temporary. A
+// node reports that on its socket with its own text. gRPC uses the same code for a message that is
+// too large, which is permanent.
+func NoSpace(err error) bool {
+	return Refused(err) && etcderr.Code(err) == codes.ResourceExhausted && !TooLarge(err)
+}
+
+// MakeSpace is the advice for a lack of space, where a retry does not help.
+const MakeSpace = "make room first: peer status says what is full, and how much to delete"
+
+// Overloaded and TryLater are the cause and the advice for a refusal by an overloaded cluster.
+const (
+	Overloaded = "more writes arrive than the members can apply"
+	TryLater   = "try again after a pause, or write less; peer status says what is slow"
+)
+
+// Advised adds advice to a refusal for lack of space or for overload. The result also wraps the
+// sentinel that says what is full.
+func Advised(err error) error {
+	switch {
+	case Busy(err):
+		return &problem.Error{Problem: problem.Problem{
+			Code: "busy", What: "the cluster is overloaded, and the request had no effect", Why: Overloaded, Do: TryLater,
+		}, Err: errors.Join(ErrBusy, err)}
+	case NoSpace(err):
+		return &problem.Error{Problem: problem.Problem{
+			Code: "no-space", What: "the cluster has no space for it", Why: err.Error(), Do: MakeSpace,
+		}, Err: errors.Join(space.Cause(err), err)}
+	}
+	return err
+}
+
+// TooLarge reports whether the server or gRPC refused a write for its size.
+func TooLarge(err error) bool { return etcderr.TooLarge(err) }
+
+// Denied reports whether this user lacks the permission. Only an etcd with users says so; a
+// node has none.
+func Denied(err error) bool {
+	return etcderr.Code(err) == codes.PermissionDenied || errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, rpctypes.ErrGRPCUserEmpty)
+}
+
+func LeaseGone(err error) bool {
+	return errors.Is(err, rpctypes.ErrLeaseNotFound) || errors.Is(err, rpctypes.ErrGRPCLeaseNotFound)
+}
+
+// BusyTries is how often a call that does not wait lets the server refuse it as too busy. A single
+// refusal says little, and callers should not have to handle it.
+const BusyTries = 4
+
+// Busy reports whether the server refused a write because it is behind with its work.
+func Busy(err error) bool { return etcderr.Busy(err) }

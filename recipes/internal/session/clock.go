@@ -1,0 +1,74 @@
+package session
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// An Instant is the time since the client's clock was made, including the time that the machine
+// slept. Deadlines are instants, never dates: setting the wall clock changes nothing.
+type Instant time.Duration
+
+// Longest replaces every longer span, such as "for ever". Sums of it and the present still fit
+// into an Instant, and etcd grants no lease of three times that length.
+const Longest = 100 * 365 * 24 * time.Hour
+
+// Clock is the one source of time. Go's monotonic clock stands still while the machine sleeps,
+// but leases on the server go on. So the clock adds the time slept.
+type Clock struct {
+	base      time.Time
+	suspended func() time.Duration // total sleep since boot
+	before    time.Duration        // suspended at base
+
+	wall   func(time.Time) int64 // the wall clock, in Unix ns; for tests
+	looked atomic.Pointer[look]  // the last one
+}
+
+// A look is a reading of suspended, which takes several system calls.
+type look struct {
+	ran   time.Duration // since base
+	ahead time.Duration // the wall clock less ran
+	slept time.Duration
+}
+
+// sampling is the largest error of suspended. It reads two clocks by two system calls, and the
+// thread may be descheduled in between. life.margin covers it.
+const sampling = 10 * time.Millisecond
+
+// current is how long later readings may reuse a look. It is also the largest error of these
+// readings, and life.margin covers both.
+const current = 2 * time.Millisecond
+
+func NewClock(suspended func() time.Duration) *Clock {
+	return &Clock{base: time.Now(), suspended: suspended, before: suspended(), wall: time.Time.UnixNano}
+}
+
+// Now returns the time at one moment of the call. If the machine sleeps after that moment, the next
+// reading counts the sleep, as if it had come after the call.
+func (c *Clock) Now() Instant {
+	t := time.Now()
+	return Instant(t.Sub(c.base) + c.slept(t))
+}
+
+// Time converts i for people and timers. The result moves back when the machine sleeps.
+func (c *Clock) Time(i Instant) time.Time {
+	return c.base.Add(time.Duration(i) - c.slept(time.Now()))
+}
+
+// slept returns how long the machine has slept since base, at the reading t. The kernel moves the
+// wall clock on by each sleep, before any process runs again. So while that clock and the
+// monotonic one agree with the last look, there was no sleep since. Somebody may have set the
+// wall clock back by as much as the machine slept: a look is trusted for a moment only.
+func (c *Clock) slept(t time.Time) time.Duration {
+	ran := t.Sub(c.base)
+	ahead := time.Duration(c.wall(t)) - ran
+	if l := c.looked.Load(); l != nil && (ran-l.ran).Abs() < current && (ahead-l.ahead).Abs() < current {
+		return l.slept
+	}
+	slept := c.suspended() - c.before
+	if slept < sampling {
+		slept = 0
+	}
+	c.looked.Store(&look{ran, ahead, slept})
+	return slept
+}

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package session
+
+import "time"
+
+// suspended is unknown on this system. The first proof after a sleep finds the lease gone.
+func suspended() time.Duration { return 0 }

@@ -1,0 +1,143 @@
+package session
+
+import (
+	linked "container/list"
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/admit"
+	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// An Engine is the shared base of all recipes of one client. It keeps leases alive, keeps copies of
+// keys up to date, and withdraws claims until the server has confirmed it.
+type Engine struct {
+	Hooks
+	Etcd  *clientv3.Client
+	Clock *Clock
+
+	shared *admit.Limiter // of all engines on Etcd; nil if it has none
+
+	Context     context.Context // ends when all background work must end
+	stopWorking context.CancelFunc
+	bg          sync.WaitGroup // goroutines that Go started
+
+	Open       context.Context // ends when the client begins to close
+	Shut       context.CancelFunc
+	keep       context.Context // ends when keepers must stop proving leases
+	endKeeping context.CancelFunc
+	keeping    sync.WaitGroup
+
+	mu       sync.Mutex
+	hasEnded bool // no goroutine may start any more
+	keepers  map[Terms]*Keeper
+	views    map[viewKey]*View
+	idle     linked.List // views without users, longest idle first; without lasting ones
+	pending  map[*Withdrawal]struct{}
+	probing  bool          // whether probeAlways runs
+	awake    chan struct{} // closes with Wake; nil unless the engine rests
+
+	Turns atomic.Uint64 // counts what copies of keys have shown
+
+	source atomic.Pointer[pb.ResponseHeader] // the newest answer that heard has seen
+	proof  majorityProof
+
+	leasesMu sync.Mutex
+	leases   map[clientv3.LeaseID]bool // leases that may be ours; true if the next start may end them early
+	given    wait.News                 // of leases that are gone
+}
+
+// Hooks connect an engine with its client.
+type Hooks struct {
+	Log     *slog.Logger
+	Record  func(leases []int64) error // stores the leases that the next start may revoke; nil if nobody does
+	Missing func() string              // Options.Missing, or nil
+	Lost    func(why error)            // called when a session is lost
+	Source  majority.Source            // Options.Majority, or nil
+
+	Election time.Duration     // Options.ElectionTimeout
+	TooShort func(text string) // warns of a TTL that the cluster may not keep
+
+	// Returned waits until nothing runs under that lease any more, and says whether it may then
+	// end early.
+	Returned func(context.Context, clientv3.LeaseID) bool
+}
+
+// New returns an engine on an etcd client. It sends no request.
+func New(c *clientv3.Client, h Hooks) *Engine {
+	e := &Engine{
+		Hooks: h, Etcd: c, Clock: NewClock(suspended),
+		keepers: map[Terms]*Keeper{}, views: map[viewKey]*View{}, pending: map[*Withdrawal]struct{}{}, leases: map[clientv3.LeaseID]bool{},
+	}
+	if c != nil && c.Ctx() != nil { // a client that was made by hand has no context
+		ctx := c.Ctx()
+		if e.shared = admit.LimiterOf(ctx); e.Source == nil {
+			e.Source = majority.SourceOf(ctx)
+		}
+	}
+	e.Context, e.stopWorking = context.WithCancel(context.Background())
+	e.keep, e.endKeeping = context.WithCancel(e.Context)
+	e.Open, e.Shut = context.WithCancel(e.Context)
+	e.proof.own.OnChange(e.proof.changed)
+	if e.Source != nil {
+		context.AfterFunc(e.Context, e.Source.OnOtherData(func() {
+			e.source.Store(nil) // so that the next answer does not end the next sessions
+			e.forgetData()
+		}))
+	}
+	return e
+}
+
+// Go runs f in a goroutine that Close waits for; f must end with e.Context. It returns false,
+// and starts nothing, after Close.
+func (e *Engine) Go(f func()) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.goLocked(f)
+}
+
+func (e *Engine) goLocked(f func()) bool {
+	if e.hasEnded {
+		return false
+	}
+	e.bg.Go(f)
+	return true
+}
+
+// Keeper returns the keeper of the session on those terms.
+func (e *Engine) Keeper(t Terms) *Keeper {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	k := e.keepers[t]
+	if k == nil {
+		k = newKeeper(e, t)
+		e.keepers[t] = k
+		e.keeping.Go(func() { k.run(e.keep) })
+	}
+	return k
+}
+
+// Close ends all goroutines of the engine and revokes its leases, except those that are busy:
+// something still runs under them.
+func (e *Engine) Close(busy func(clientv3.LeaseID) bool) {
+	e.endKeeping() // or a keeper would replace the leases that are revoked now
+	e.keeping.Wait()
+	e.revokeAll(busy)
+	e.mu.Lock()
+	e.hasEnded = true
+	for _, v := range e.views {
+		if v.idle != nil {
+			v.idle.Stop()
+		}
+	}
+	e.mu.Unlock()
+	e.stopWorking()
+	e.bg.Wait()
+}

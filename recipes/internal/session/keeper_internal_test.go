@@ -1,0 +1,35 @@
+package session
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+// Who asks after the user has got the right is not refused for what was asked before.
+func TestDeniedBefore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := newKeeper(nil, Terms{})
+		k.publish(nil, rpctypes.ErrPermissionDenied)
+		refused := make(chan error, 1)
+		go func() {
+			_, err := k.Session(t.Context())
+			refused <- err
+		}()
+		for sent := range 2 { // the first may have been under way
+			for range 3 { // the state of the session changes
+				synctest.Wait()
+				k.notify()
+			}
+			synctest.Wait()
+			if len(refused) > 0 {
+				t.Fatalf("refused after %d new proofs: %v", sent, <-refused)
+			}
+			k.publish(nil, rpctypes.ErrPermissionDenied)
+		}
+		if err := <-refused; !Denied(err) {
+			t.Errorf("the second proof since then was denied too: %v", err)
+		}
+	})
+}

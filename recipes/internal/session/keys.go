@@ -1,0 +1,36 @@
+package session
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// The key map; ../../DESIGN.md has the whole table.
+const (
+	Root     = "/quorate/v1/"
+	ProofKey = Root + "sys/proof" // never written; proofs read it
+	VoidRoot = Root + "sys/void/" // + <lease-hex>.<n>: while it exists, that claim cannot be put
+	MaxName  = 255                // bytes, before escaping
+)
+
+// NameOf returns the name that is escaped in a key; false if there is none.
+func NameOf(escaped string) (name string, ok bool) {
+	name, err := url.PathUnescape(escaped)
+	return name, err == nil && url.PathEscape(name) == escaped && ValidName(name)
+}
+
+// ClaimID is unique for ever: lease IDs are, and n counts the claims of one lease.
+func ClaimID(lease clientv3.LeaseID, n uint64) string {
+	return fmt.Sprintf("%x.%d", int64(lease), n)
+}
+
+func ValidName(name string) bool { return name != "" && len(name) <= MaxName }
+
+// isForeign reports whether a key in a line is not ours. etcd's own Mutex and Election use only
+// the lease as ID.
+func isForeign(key string) bool {
+	return !strings.Contains(key[strings.LastIndexByte(key, '/')+1:], ".")
+}

@@ -1,0 +1,127 @@
+package session
+
+import (
+	"encoding/json"
+	"net/url"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A Kind is one sort of line: where its claims stand, what people call them, and which
+// of them hold.
+type Kind struct {
+	path        string // its part of the keys: /quorate/v1/<path>/<name>/
+	Noun        string // what people call the thing that a claim holds
+	topic       string // the word after "peer" in commands about it
+	Rule        Rule
+	HasLimitKey bool // a limit stands in the line, and each claim has a weight
+	Yields      bool // the first in line lets a preferred one hold in its place
+	Gated       bool // of queues: a condition holds their items back
+}
+
+// All kinds that there are. ../../DESIGN.md has the keys of each.
+var (
+	Lock      = &Kind{path: "lock", Noun: "lock", topic: "lock", Rule: locked}
+	Election  = &Kind{path: "election", Noun: "leadership", topic: "election", Rule: exclusive, Yields: true}
+	Semaphore = &Kind{path: "sem", Noun: "semaphore", topic: "semaphore", Rule: fitting, HasLimitKey: true}
+	Service   = &Kind{path: "svc", Noun: "service", topic: "registry", Rule: everybody}
+	Queue     = &Kind{path: "queue", Noun: "consumer", topic: "queue", Rule: everybody}
+	Condition = &Kind{path: "cond", Noun: "consumer", topic: "queue", Rule: everybody, Gated: true}
+)
+
+// All is where the lines of the kind stand.
+func (k *Kind) All() string { return Root + k.path + "/" }
+
+// Prefix is where one line stands. The name is escaped, "/" included, so that one name
+// never reaches into another's keys.
+func (k *Kind) Prefix(name string) string { return k.All() + url.PathEscape(name) + "/" }
+
+// LimitKey is the key of the limit. It is under the line's prefix, so that one copy has claims and
+// limit in order. It is empty for kinds without a limit.
+func (k *Kind) LimitKey(name string) string {
+	if !k.HasLimitKey {
+		return ""
+	}
+	return k.Prefix(name) + "limit"
+}
+
+// Command returns a peer command for a thing of this kind, ready to be pasted.
+func (k *Kind) Command(verb, name string) string {
+	return "peer " + k.topic + " " + verb + " " + problem.Name(name)
+}
+
+// A Rule returns how many claims at the front of a line hold. A claim that holds must go on
+// holding, whichever claims join behind it or leave, since a process may decide by an old copy.
+type Rule func(order []Entry, lim Limit) int
+
+// exclusive lets one claim hold: the one with the lowest create revision.
+func exclusive(order []Entry, _ Limit) int { return min(len(order), 1) }
+
+// everybody lets all claims hold.
+func everybody(order []Entry, _ Limit) int { return len(order) }
+
+// locked is the rule of locks: the first claim holds. If it is shared, so do the shared claims
+// right behind it.
+func locked(order []Entry, lim Limit) int {
+	n := 0
+	for n < len(order) && order[n].Value.Shared {
+		n++
+	}
+	return max(n, exclusive(order, lim))
+}
+
+// fitting is the rule of semaphores: claims hold in their order while their weights fit the
+// limit. A claim that does not fit holds back all behind it, so that no claim starves.
+func fitting(order []Entry, lim Limit) int {
+	used, taken := 0, false
+	for i := range order {
+		e := &order[i]
+		w, alone := e.Value.HowMuch(), e.Value.Limit == 0 // a foreign claim assumes that it holds alone
+		if e.Rev > lim.Held && (taken || alone && i > 0 || w > lim.Of(e.Value)-used) {
+			return i
+		}
+		used, taken = used+w, taken || alone
+	}
+	return len(order)
+}
+
+// A Limit is what SetLimit wrote for a semaphore. The zero value means that nobody has set one.
+type Limit struct {
+	N    int   // 0 closes it
+	Held int64 // claims up to this create revision held when N was set, and keep holding
+	Mod  int64 // revision of the key; 0 if there is none
+}
+
+// Of returns the limit that applies to a claim: the one that was set, else the claim's own. A
+// foreign claim knows no limits and wants to hold alone.
+func (l Limit) Of(v Value) int {
+	if l.Mod != 0 {
+		return l.N
+	}
+	return max(v.Limit, 1)
+}
+
+const limitVers = 1
+
+type limitValue struct {
+	Held    int64 `json:"held"`
+	Limit   int   `json:"limit"`
+	Version int   `json:"v"`
+}
+
+func (l Limit) Encode() string {
+	b, _ := json.Marshal(limitValue{l.Held, l.N, limitVers}) // numbers cannot fail
+	return string(b)
+}
+
+// limitOf reads a limit. One that cannot be read is 0: holding too little is safer than too
+// much.
+func limitOf(kv *mvccpb.KeyValue) Limit {
+	var v limitValue
+	if json.Unmarshal(kv.Value, &v) != nil {
+		v = limitValue{}
+	}
+	return Limit{N: v.Limit, Held: v.Held, Mod: kv.ModRevision}
+}

@@ -1,0 +1,167 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// remember notes a lease that this client may own.
+func (e *Engine) remember(id clientv3.LeaseID, delay time.Duration) {
+	e.leasesMu.Lock()
+	defer e.leasesMu.Unlock()
+	e.leases[id] = delay == 0
+	_ = e.recordLocked() // a lease that is missing in the list ends by its TTL
+}
+
+func (e *Engine) forget(id clientv3.LeaseID) {
+	e.leasesMu.Lock()
+	defer e.leasesMu.Unlock()
+	delete(e.leases, id)
+	e.given.Tell()
+	_ = e.recordLocked() // to revoke a lease that is gone does no harm
+}
+
+func (e *Engine) recordLocked() error {
+	if e.Record == nil {
+		return nil
+	}
+	ids := make([]int64, 0, len(e.leases))
+	for id, early := range e.leases {
+		if early {
+			ids = append(ids, int64(id))
+		}
+	}
+	slices.Sort(ids)
+	return e.Record(ids)
+}
+
+// LeaveToTTL makes sure that the next start of this process does not revoke the session's
+// lease. It must return true before anybody is told the deadline: the caller may pass that time to
+// something that outlives the process, such as an address with a lifetime in the kernel.
+//
+// The disk may not answer. So it waits until the deadline at most, and then returns false: no
+// future time may be told.
+func (e *Engine) LeaveToTTL(s *Session) bool {
+	if s.outlasts.Load() {
+		return true
+	}
+	deadline := time.NewTimer(time.Duration(s.Deadline() - e.Clock.Now()))
+	defer deadline.Stop()
+	noted := make(chan error, 1)
+	if !e.Go(func() { noted <- e.leaveToTTL(s.ID) }) {
+		return false
+	}
+	select {
+	case err := <-noted:
+		if err != nil {
+			e.Log.Warn("no deadline is reported: the list of leases was not updated, so the next start would end this lease early", "err", err)
+			return false
+		}
+		s.outlasts.Store(true)
+		return true
+	case <-deadline.C:
+		return false
+	}
+}
+
+func (e *Engine) leaveToTTL(id clientv3.LeaseID) error {
+	e.leasesMu.Lock()
+	defer e.leasesMu.Unlock()
+	if !e.leases[id] {
+		return nil
+	}
+	e.leases[id] = false
+	err := e.recordLocked()
+	e.leases[id] = err != nil
+	return err
+}
+
+// retire revokes the lease of a lost session, but not early. Holders have until the earliest
+// natural end to notice the loss. And registrations may need the lease longer, until they stand
+// on another one: after an election the new leader gives every lease its whole TTL again. A
+// lease with a delay is never revoked: the server ends it.
+func (e *Engine) retire(s *Session) {
+	if s.snapshot().delay > 0 {
+		e.forget(s.ID)
+		return
+	}
+	e.Go(func() {
+		if left := time.Duration(s.snapshot().expires() - e.Clock.Now()); left > 0 && s.why != ErrLeaseGone && !wait.Sleep(e.Context, left) {
+			return
+		}
+		if !s.deserted(e.Context) {
+			return
+		}
+		e.giveBack(s.ID)
+	})
+}
+
+// giveBack revokes a lease. It repeats the request until the server answers.
+func (e *Engine) giveBack(id clientv3.LeaseID) {
+	for try := 1; ; try++ {
+		err := e.revoke(e.Context, id, waits(try))
+		if err == nil {
+			return
+		}
+		e.Log.Debug("lease not revoked", "lease", fmt.Sprintf("%x", int64(id)), "error", err)
+		if !wait.Pause(e.Context, try) {
+			return
+		}
+	}
+}
+
+func (e *Engine) revoke(ctx context.Context, id clientv3.LeaseID, timeout time.Duration) error {
+	tctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if err := Revoke(tctx, e.Etcd, id); err != nil {
+		return err
+	}
+	e.forget(id)
+	return nil
+}
+
+// Revoke revokes a lease. It is no error if the lease is gone already.
+func Revoke(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
+	if _, err := c.Revoke(ctx, id); err != nil && !LeaseGone(err) {
+		return fmt.Errorf("revoke lease %x: %w", int64(id), err)
+	}
+	return nil
+}
+
+// closeTimeout is how long Close waits for its last requests.
+const closeTimeout = time.Second
+
+// revokeAll revokes all leases except busy ones. On those it waits until the other claims are
+// withdrawn.
+func (e *Engine) revokeAll(busy func(clientv3.LeaseID) bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancel()
+	e.leasesMu.Lock()
+	ids := slices.Sorted(maps.Keys(e.leases))
+	e.leasesMu.Unlock()
+	for _, id := range ids {
+		if busy(id) {
+			e.forget(id) // or the next client of this process would revoke it: see Options.Remember
+			continue
+		}
+		if err := e.revoke(ctx, id, closeTimeout); err != nil {
+			e.Log.Warn("lease not revoked at close", "error", err)
+		}
+	}
+	e.mu.Lock()
+	pending := slices.Collect(maps.Keys(e.pending))
+	e.mu.Unlock()
+	for _, w := range pending {
+		if err := w.Wait(ctx); errors.Is(err, ErrUnknownOutcome) {
+			return
+		}
+	}
+}

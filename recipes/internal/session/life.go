@@ -1,0 +1,110 @@
+package session
+
+import (
+	"fmt"
+	"time"
+)
+
+// A state is what the owner of a lease may assume about it.
+type state uint8
+
+const (
+	live    state = iota // proven recently: claims may be granted
+	suspect              // not proven recently: holders keep what they have, nothing is granted
+	lost                 // the server may have ended the lease; this is final
+)
+
+// minMargin is the least time between the deadline here and the earliest end of the lease on
+// the server, for a TTL of 2 s or more. A shorter TTL has an eighth.
+const minMargin = 250 * time.Millisecond
+
+// A proof is a linearizable read followed by a keep-alive. The keep-alive alone proves nothing:
+// a raft leader that was paused and replaced still accepts renewals. The read went through a
+// majority after sent. If the keep-alive was answered in the read's term or a later one, its
+// leader had not been replaced before sent. And every leader elected since gives all leases
+// their whole TTL again.
+type proof struct {
+	sent               Instant // before the read was sent
+	ttl                time.Duration
+	readTerm, keepTerm uint64 // raft terms in the two answers
+}
+
+// life is the state of one lease, as its owner sees it. It is a pure value: it has no clock and
+// does no I/O.
+type life struct {
+	ttl      time.Duration // as granted by the server, without delay
+	delay    time.Duration // how much longer the server keeps the lease
+	brisk    bool          // it is marked (see Terms), and something is held under it
+	sent     Instant       // when the newest valid proof was sent
+	failures int           // failed proofs since
+	failedAt Instant       // when the last of them failed
+	over     bool          // lost for ever
+}
+
+// margin is the time between the deadline and the earliest end of the lease. It covers late
+// timers, and clocks whose rates differ by less than a tenth.
+func (l life) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl/8)) }
+
+// until is the deadline of all claims under the lease.
+func (l life) until() Instant { return l.sent + Instant(l.ttl-l.margin()) }
+
+// expires is when the server may end the lease at the earliest, counted from the sending of the
+// proof.
+func (l life) expires() Instant { return l.sent + Instant(l.ttl+l.delay) }
+
+func (l life) state(now Instant) state {
+	switch {
+	case l.over || now >= l.until():
+		return lost
+	case l.failures > 0 || now-l.sent > Instant(l.ttl/2):
+		return suspect
+	}
+	return live
+}
+
+// proved takes a proof that arrived at now. The error says why it does not count.
+func (l *life) proved(now Instant, p proof) error {
+	if l.state(now) == lost {
+		l.over = true
+		return fmt.Errorf("the lease was renewed only after its deadline")
+	}
+	if p.keepTerm < p.readTerm {
+		l.failed(now)
+		return fmt.Errorf("the keep-alive was answered in raft term %d, before term %d of the read", p.keepTerm, p.readTerm)
+	}
+	if p.sent > l.sent {
+		l.sent, l.ttl, l.failures = p.sent, p.ttl, 0
+	}
+	return nil
+}
+
+// failed notes that a proof failed.
+func (l *life) failed(now Instant) {
+	l.failures++
+	l.failedAt = now
+	if l.state(now) == lost {
+		l.over = true
+	}
+}
+
+// ended notes that the lease is gone on the server.
+func (l *life) ended() { l.over = true }
+
+// period is the time between two proofs when all goes well. A marked TTL is chosen close to the length of
+// an election, so more of it must be left when one begins. A waiter only loses its place, and proofs are costly.
+func (l life) period() time.Duration {
+	if l.brisk {
+		return l.ttl / 5
+	}
+	return l.ttl / 3
+}
+
+// next is when to send the next proof: a period after the last one. After a failure
+// it is sent at once, then at growing intervals.
+func (l life) next() Instant {
+	if l.failures == 0 {
+		return l.sent + Instant(l.period())
+	}
+	wait := time.Duration(l.failures-1) * 100 * time.Millisecond
+	return l.failedAt + Instant(min(wait, l.period()/2, time.Second))
+}

@@ -1,0 +1,93 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// The cluster behind a client can get other data while the process runs: somebody recreates it at
+// the same addresses, or restores a snapshot. Nobody reports that. etcd's client even reopens its
+// watches at their old revisions, which the new data have yet to reach.
+
+// probeEvery is how often a client without leases looks for other data.
+const probeEvery = 10 * time.Second
+
+var errOtherData = errors.New("the cluster has other data than before: it was recreated, or restored from a snapshot; fences may begin anew")
+
+// Probe sends an empty linearizable read, and checks whose data the answer comes from.
+func (e *Engine) Probe(ctx context.Context) (*pb.ResponseHeader, error) {
+	before := e.source.Load()
+	answered := e.asking()
+	r, err := e.Etcd.Get(ctx, ProofKey, clientv3.WithKeysOnly())
+	answered(err)
+	if err != nil {
+		return nil, err
+	}
+	e.heard(before, r.Header)
+	return r.Header, nil
+}
+
+// lookWhose sends a probe when a view has lost its watch, before the view reads its keys again. The
+// watch may have been lost because the cluster was recreated. The view's context has ended then.
+func (e *Engine) lookWhose(ctx context.Context) error {
+	tctx, cancel := context.WithTimeout(ctx, TryTimeout)
+	defer cancel()
+	if _, err := e.Probe(tctx); err != nil && !Denied(err) { // a user may be allowed to read only the view's keys
+		return err
+	}
+	return ctx.Err()
+}
+
+// heard compares the answer to a linearizable request with before, the newest answer when that
+// request was sent. If the cluster has other data, all sessions have ended when heard returns.
+func (e *Engine) heard(before, now *pb.ResponseHeader) {
+	if !e.source.CompareAndSwap(before, now) || before == nil || now.ClusterId == before.ClusterId && now.Revision >= before.Revision {
+		return
+	}
+	e.forgetData()
+}
+
+// forgetData ends all sessions and renews all copies, because the cluster has other data.
+func (e *Engine) forgetData() {
+	e.Log.Warn("all that was held is lost", "why", errOtherData)
+	e.mu.Lock()
+	keepers, views := slices.Collect(maps.Values(e.keepers)), slices.Collect(maps.Values(e.views))
+	e.mu.Unlock()
+	for _, k := range keepers {
+		if s, _ := k.Look(); s != nil {
+			s.End(errOtherData)
+		}
+	}
+	for _, v := range views {
+		v.renew()
+	}
+}
+
+// probeAlways probes while any view is open, for clients that hold nothing.
+func (e *Engine) probeAlways() {
+	for last := e.source.Load(); wait.Sleep(e.Context, probeEvery); last = e.source.Load() {
+		e.mu.Lock()
+		wanted := len(e.views) > 0
+		e.probing = wanted
+		e.mu.Unlock()
+		if !wanted {
+			return
+		}
+		if e.source.Load() != last {
+			continue // a session's proof has looked already
+		}
+		ctx, cancel := context.WithTimeout(e.Context, TryTimeout)
+		if _, err := e.Probe(ctx); err != nil {
+			e.Log.Debug("no answer to a probe", "error", err)
+		}
+		cancel()
+	}
+}

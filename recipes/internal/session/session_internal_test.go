@@ -1,0 +1,37 @@
+package session
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A slowHolder learns of a loss only when its channel closes.
+type slowHolder chan struct{}
+
+func (h slowHolder) Lose(error) bool { <-h; return true }
+func (slowHolder) Report(error)      {}
+
+// Release and Err ask the session and then look at their holder. So nobody may hear that the
+// session is lost while another goroutine is still telling its holders.
+func TestLostOnlyWhenHoldersKnow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ttl = 10 * time.Second
+		s := newSession(NewClock(func() time.Duration { return 0 }), 1, life{ttl: ttl}, func() {}, func() {})
+		h := make(slowHolder)
+		if !s.hold(h) {
+			t.Fatal("a new session is not live")
+		}
+		time.Sleep(ttl) // the session's timer begins to tell h
+		lost := make(chan bool, 1)
+		go func() { lost <- s.IsLost() }()
+		synctest.Wait()
+		if len(lost) > 0 {
+			t.Error("IsLost returned before the holder knew")
+		}
+		close(h)
+		if !<-lost {
+			t.Error("the session outlived its deadline")
+		}
+	})
+}

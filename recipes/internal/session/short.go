@@ -1,0 +1,82 @@
+package session
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/leasemark"
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// mark tells the raft leader the exact TTL of a session. The session does not wait for that: from the
+// grant on it relies on no more than the mark will say. Until the mark arrives, the lease only ends later.
+func (k *Keeper) mark(s *Session) {
+	ctx, cancel := s.During(k.e.Context)
+	defer cancel()
+	m := leasemark.Mark{Lease: int64(s.ID), TTL: k.TTL + k.Delay}
+	for try := 1; ; try++ {
+		tctx, cancel := context.WithTimeout(ctx, waits(try))
+		sent := k.e.Clock.Now()
+		_, err := k.e.Etcd.Put(space.Reserve(tctx), m.Key(), m.Value(), clientv3.WithLease(s.ID))
+		cancel()
+		switch {
+		case err == nil:
+			k.answered(sent)
+			return
+		case Denied(err):
+			k.e.Log.Warn("if this process dies, its locks end later than their TTL says: this user may not write below "+leasemark.Root, "error", err)
+			return
+		case LeaseGone(err), !wait.Pause(ctx, try):
+			return
+		}
+	}
+}
+
+// answerTimes is what a keeper knows about the speed of the cluster.
+type answerTimes struct {
+	mu      sync.Mutex
+	last    time.Duration // of the last answer
+	advised time.Duration // the longest TTL that a warning has named for slow answers
+}
+
+// answered notes that a request of a marked lease was answered, and warns if the TTL is too short for
+// such answers. One slow answer says nothing: it may have waited for an election.
+func (k *Keeper) answered(sent Instant) {
+	if !k.Marked {
+		return
+	}
+	took, a := time.Duration(k.e.Clock.Now()-sent), &k.answers
+	a.mu.Lock()
+	took, a.last = min(took, a.last), took
+	enough := ttlForAnswers(took)
+	news := enough > max(k.TTL, a.advised)
+	a.advised = max(a.advised, enough)
+	a.mu.Unlock()
+	if news {
+		k.e.TooShort(fmt.Sprintf("a TTL of %v may be lost while all machines run: answers take %v, because the disks are slow or the machines are busy; give a TTL of %v or more",
+			k.TTL, took.Round(time.Millisecond), enough))
+	}
+}
+
+// checkElection warns if the TTL is too short to outlast an election of raft.
+func (k *Keeper) checkElection() {
+	if enough := ttlForElection(k.e.Election); k.Marked && k.TTL < enough {
+		k.e.TooShort(fmt.Sprintf("a TTL of %v may be lost when another machine fails: raft's election timeout is %v; give a TTL of %v or more, or set the election timeout of all nodes to %v or less",
+			k.TTL, k.e.Election, enough, (k.TTL * 2 / 5).Truncate(time.Millisecond)))
+	}
+}
+
+// ttlForElection is the least TTL that outlasts an election. That takes up to two timeouts. The rest is
+// for the margin, and for the age of the last proof.
+func ttlForElection(timeout time.Duration) time.Duration { return timeout * 5 / 2 }
+
+// ttlForAnswers is the least TTL for answers that take so long, in steps of half a second. A deadline must
+// cover two proofs, and each may wait for several syncs of the disk.
+func ttlForAnswers(took time.Duration) time.Duration {
+	return (8*took + leasemark.Least - 1).Truncate(leasemark.Least)
+}

@@ -1,0 +1,354 @@
+package session
+
+import (
+	linked "container/list"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+const (
+	viewIdle       = time.Minute            // how long a view stays open after its last user
+	mostIdle       = 1000                   // views kept open without a user: 20 MB
+	glimpseTimeout = 250 * time.Millisecond // for a read that needs no other member
+)
+
+// A View keeps this process's copy of the keys under one prefix up to date, by one long-lived
+// watch for all users. No operation opens a watch of its own: a watch that starts at the
+// store's revision or below waits up to 100 ms for etcd's resync loop.
+type View struct {
+	Engine *Engine
+	key    viewKey
+	Prefix string
+	copy   Replica
+	cancel context.CancelFunc
+
+	users int             // guarded by Engine.mu, as are the next two
+	idle  *time.Timer     // closes the view when it fires
+	place *linked.Element // in Engine.idle, or nil
+
+	rev int64 // the copy holds everything up to here; owned by run
+
+	read   atomic.Bool // by readers that are no users, since the last check
+	closed atomic.Bool // the copy is not updated any more
+
+	mu      sync.Mutex
+	synced  bool      // a watch follows
+	trouble error     // etcd has users, and this one may not read the keys
+	moved   wait.News // of synced and trouble
+	anew    bool      // the cluster got other data after the watch was opened
+	again   func()    // ends the watch; run then opens another
+}
+
+// A Replica is the copy that a view keeps up to date. Only the view's goroutine calls these
+// methods, and it holds no lock then. Revisions never go back, except after Renew.
+type Replica interface {
+	// Reset replaces the copy by all keys under the prefix, in their order, as of rev.
+	Reset(kvs []*mvccpb.KeyValue, rev int64)
+	// Apply takes the events since then, in their order. All events of one revision come in one
+	// call, which may hold several revisions.
+	Apply(events []*clientv3.Event)
+	// Renew says that the cluster has other data now. What follows is unrelated to the copy.
+	Renew()
+}
+
+// A Lasting replica is read also while its view cannot follow the store.
+type Lasting interface {
+	Replica
+	// Glimpse takes the keys from the disk of the member that was asked. They may be old. It is
+	// called before the first Reset, or never.
+	Glimpse(kvs []*mvccpb.KeyValue, rev int64)
+	// Lost says that the copy may be outdated from now on, until the next Reset.
+	Lost(why error)
+}
+
+// A viewKey names a view by the type of its copy and the prefix of its keys.
+type viewKey struct {
+	copy   reflect.Type
+	prefix string
+}
+
+// OpenView returns this process's copy of the keys under prefix, and counts one more user of
+// its view: View.Leave must follow. The first user starts the view, on the copy that fresh
+// makes.
+func OpenView[R Replica](e *Engine, prefix string, fresh func(*View) R) R {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	key := viewKey{reflect.TypeFor[R](), prefix}
+	v := e.views[key]
+	if v == nil {
+		ctx, cancel := context.WithCancel(e.Context)
+		v = &View{Engine: e, key: key, Prefix: prefix, cancel: cancel}
+		v.copy = fresh(v)
+		e.views[key] = v
+		e.goLocked(func() { v.run(ctx) })
+		if !e.probing {
+			e.probing = e.goLocked(e.probeAlways)
+		}
+		if _, shows := v.copy.(reconsidering); shows && !e.proof.told {
+			e.proof.told = e.goLocked(e.tellCopies)
+		}
+	}
+	v.joinLocked()
+	return v.copy.(R)
+}
+
+// join counts one more user of a view that has users already; Leave must follow.
+func (v *View) join() {
+	v.Engine.mu.Lock()
+	defer v.Engine.mu.Unlock()
+	v.joinLocked()
+}
+
+func (v *View) joinLocked() {
+	v.users++
+	if v.idle != nil {
+		v.idle.Stop()
+	}
+	v.Engine.busyLocked(v)
+}
+
+// busyLocked removes a view from the list of idle ones.
+func (e *Engine) busyLocked(v *View) {
+	if v.place != nil {
+		e.idle.Remove(v.place)
+		v.place = nil
+	}
+}
+
+// Leave removes one user. The last one to leave starts the view's idle time, a minute. If too
+// many views are idle, the one that was idle longest closes at once: a program that locks each
+// order by its number uses a new name every time. Lasting copies are not on that list, since
+// their readers do not count as users.
+func (v *View) Leave() {
+	e := v.Engine
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if v.users--; v.users > 0 || e.hasEnded {
+		return
+	}
+	if v.idle == nil {
+		v.idle = time.AfterFunc(viewIdle, v.expire)
+	} else {
+		v.idle.Reset(viewIdle)
+	}
+	if _, lasts := v.copy.(Lasting); lasts {
+		return
+	}
+	v.place = e.idle.PushBack(v)
+	if e.idle.Len() > mostIdle {
+		longest := e.idle.Front().Value.(*View)
+		longest.idle.Stop()
+		longest.closeLocked()
+	}
+}
+
+// expire closes the view after a minute without users and readers.
+func (v *View) expire() {
+	e := v.Engine
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch {
+	case v.users > 0 || e.hasEnded || e.views[v.key] != v:
+	case v.read.Swap(false):
+		v.idle.Reset(viewIdle)
+	default:
+		v.closeLocked()
+	}
+}
+
+// closeLocked closes a view without users. The caller holds Engine.mu.
+func (v *View) closeLocked() {
+	v.Engine.busyLocked(v)
+	delete(v.Engine.views, v.key)
+	v.closed.Store(true)
+	v.cancel()
+}
+
+// run keeps the copy up to date until ctx ends. It opens a lost watch again.
+func (v *View) run(ctx context.Context) {
+	l, lasts := v.copy.(Lasting)
+	for try, seen := 1, !lasts; ; try++ {
+		began := v.Engine.Clock.Now()
+		seen = seen || v.rev > 0 || v.glimpse(ctx, l, try)
+		fctx, cancel := context.WithCancel(ctx)
+		v.mu.Lock()
+		anew := v.anew
+		v.anew, v.again = false, cancel
+		v.mu.Unlock()
+		if anew {
+			v.rev = 0
+			v.copy.Renew()
+		}
+		err := v.follow(fctx)
+		if fctx.Err() != nil && ctx.Err() == nil {
+			err = errOtherData
+		}
+		cancel()
+		if ctx.Err() != nil && !v.closed.Load() {
+			err = ClosedError()
+		}
+		if lasts {
+			l.Lost(err)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		v.setSynced(false, err)
+		v.Engine.Log.Debug("watch lost", "prefix", v.Prefix, "error", err)
+		if v.Engine.Clock.Now()-began > Instant(10*time.Second) {
+			try = 1
+		}
+		if !wait.Pause(ctx, try) {
+			if lasts && !v.closed.Load() {
+				l.Lost(ClosedError()) // readers end with the client, also while the cluster is away
+			}
+			return
+		}
+	}
+}
+
+// renew empties the copy and follows the store anew.
+func (v *View) renew() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.anew = true; v.again != nil {
+		v.again()
+	}
+}
+
+var errWatchEnded = errors.New("the watch ended")
+
+// follow opens the watch before it reads the keys. Events in between then arrive twice, and the
+// second one is dropped. In the other order they would be missed.
+func (v *View) follow(ctx context.Context) error {
+	wctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
+	defer cancel()
+	ch := v.Engine.Etcd.Watch(wctx, v.Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	created, err := awaitCreated(wctx, ch)
+	if err != nil {
+		return err
+	}
+	if v.rev > 0 {
+		if err := v.Engine.lookWhose(ctx); err != nil {
+			return err
+		}
+	}
+	kvs, rev, err := v.Engine.Snapshot(ctx, v.Prefix)
+	if err != nil {
+		return err
+	}
+	if rev < created || rev < v.rev {
+		return fmt.Errorf("read %s: at revision %d, below %d", v.Prefix, rev, max(created, v.rev))
+	}
+	v.rev = rev
+	v.Engine.proof.own.Proved()
+	v.copy.Reset(kvs, rev)
+	v.setSynced(true, nil)
+	for r := range ch {
+		if err := r.Err(); err != nil {
+			return err
+		}
+		events := r.Events
+		for len(events) > 0 && events[0].Kv.ModRevision <= rev {
+			events = events[1:] // in the snapshot already
+		}
+		if len(events) > 0 {
+			v.rev = max(v.rev, events[len(events)-1].Kv.ModRevision)
+			v.copy.Apply(events)
+		}
+	}
+	return errWatchEnded
+}
+
+func awaitCreated(ctx context.Context, ch clientv3.WatchChan) (int64, error) {
+	t := time.NewTimer(TryTimeout)
+	defer t.Stop()
+	select {
+	case r, ok := <-ch:
+		switch {
+		case !ok:
+			return 0, errWatchEnded
+		case r.Err() != nil:
+			return 0, watchError(r.Err())
+		case !r.Created:
+			return 0, errors.New("the watch sent events before it was created")
+		}
+		return r.Header.GetRevision(), nil
+	case <-t.C:
+		return 0, fmt.Errorf("open the watch: no answer in %v", TryTimeout)
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+}
+
+// watchError converts etcd's text for a refused watch into the error that other requests would get.
+func watchError(err error) error {
+	for _, e := range []error{rpctypes.ErrPermissionDenied, rpctypes.ErrUserEmpty} {
+		if strings.HasSuffix(err.Error(), e.Error()) {
+			return e
+		}
+	}
+	return err
+}
+
+// glimpse reads the keys from the disk of the member that is asked, without a quorum: a member that
+// is cut off still has its last state. It returns false if the member does not answer. Later tries
+// wait longer, since the member may be slow.
+func (v *View) glimpse(ctx context.Context, l Lasting, try int) bool {
+	ctx, cancel := context.WithTimeout(ctx, min(glimpseTimeout*time.Duration(try), TryTimeout))
+	defer cancel()
+	kvs, rev, err := v.Engine.Snapshot(ctx, v.Prefix, clientv3.WithSerializable())
+	if err != nil {
+		return false
+	}
+	l.Glimpse(kvs, rev)
+	return true
+}
+
+func (v *View) setSynced(to bool, why error) {
+	if !Denied(why) {
+		why = nil
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.synced != to || why != nil || v.trouble != nil {
+		v.synced, v.trouble = to, why
+		v.moved.Tell()
+	}
+}
+
+// isRead keeps the view open for readers that do not count as users.
+func (v *View) isRead() {
+	if !v.read.Load() {
+		v.read.Store(true)
+	}
+}
+
+// Follows reports whether the copy is up to date, as far as this process knows.
+func (v *View) Follows() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.synced
+}
+
+// Ready waits until the copy follows the store. It returns ctx's error, or the server's if this
+// user may not read the keys.
+func (v *View) Ready(ctx context.Context) error {
+	return wait.Until(ctx, func() (bool, <-chan struct{}, error) {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		return v.synced, v.moved.Next(), v.trouble
+	})
+}

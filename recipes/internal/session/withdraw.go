@@ -1,0 +1,213 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// A Withdrawal removes a claim from its line for good. It runs in the background until the
+// server has confirmed it, the lease is gone, or the engine closes, which revokes the lease.
+type Withdrawal struct {
+	done chan struct{}
+	err  error // valid after done; nil if the key stood until we deleted it, as far as known
+}
+
+// Withdraw starts the withdrawal of the claim, or returns the one that was started before. It
+// deletes no key but the claim's own.
+//
+// A put of unknown outcome may still be on its way, say through a paused leader. It could
+// arrive after the delete and bring the claim back. So where a put may still be under way, the
+// same transaction writes the claim's void key. Every put of the claim demands that the void
+// key is absent. Both keys end with the lease.
+func (cl *Claim) Withdraw() *Withdrawal {
+	w, first := cl.begin()
+	if first {
+		go w.run(cl, 1)
+	}
+	return w
+}
+
+// BeginWithdrawal is Withdraw for a caller who waits for the answer anyway. Unless run is nil, the
+// caller must call it: it works on the caller's goroutine until ctx ends, and leaves the rest to the
+// background. So nobody has to be woken, which can take as long as the request itself.
+func (cl *Claim) BeginWithdrawal() (w *Withdrawal, run func(ctx context.Context)) {
+	w, first := cl.begin()
+	if !first {
+		return w, nil
+	}
+	return w, func(ctx context.Context) {
+		if ctx.Err() != nil {
+			go w.run(cl, 1)
+			return
+		}
+		e := cl.Line.View.Engine
+		both, cancel := wait.Either(ctx, e.Context)
+		defer cancel()
+		if err := e.withdrawing(both, cl, 1); err != errEnded || e.Context.Err() != nil {
+			w.over(cl, err)
+			return
+		}
+		go w.run(cl, 2) // the first request may have taken effect
+	}
+}
+
+// begin reports whether this is the first call, and the caller must run the withdrawal. Close
+// waits for it, on whatever goroutine it runs.
+func (cl *Claim) begin() (w *Withdrawal, first bool) {
+	e := cl.Line.View.Engine
+	cl.once.Do(func() {
+		cl.out = &Withdrawal{done: make(chan struct{})}
+		if cl.tries == 0 {
+			cl.out.end(cl, nil)
+			return
+		}
+		e.mu.Lock()
+		if first = !e.hasEnded; first {
+			e.pending[cl.out] = struct{}{}
+			e.bg.Add(1)
+		}
+		e.mu.Unlock()
+		if !first {
+			cl.out.end(cl, errEnded)
+		}
+	})
+	return cl.out, first
+}
+
+// run withdraws the claim, beginning with try number try.
+func (w *Withdrawal) run(cl *Claim, try int) {
+	e := cl.Line.View.Engine
+	w.over(cl, e.withdrawing(e.Context, cl, try))
+}
+
+func (w *Withdrawal) over(cl *Claim, err error) {
+	e := cl.Line.View.Engine
+	defer e.bg.Done()
+	e.mu.Lock()
+	delete(e.pending, w)
+	e.mu.Unlock()
+	w.end(cl, err)
+}
+
+func (w *Withdrawal) end(cl *Claim, err error) {
+	w.err = err
+	cl.Forget()
+	close(w.done)
+}
+
+func (w *Withdrawal) isDone() bool {
+	select {
+	case <-w.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// IsWithdrawn reports whether the claim is out for good. Only the goroutine that withdraws it
+// may ask.
+func (cl *Claim) IsWithdrawn() bool { return cl.out != nil && cl.out.isDone() }
+
+var (
+	ErrKeyGone = errors.New("its key had been deleted")
+	errEnded   = fmt.Errorf("%w before the server answered; the lease is revoked with all others", ErrClosed)
+)
+
+// withdrawing removes the claim, beginning with try number try. It returns errEnded if ctx ends
+// first.
+func (e *Engine) withdrawing(ctx context.Context, cl *Claim, try int) error {
+	rev, _, _ := cl.Look()
+	void := cl.mayArrive(rev)
+	for ; ; try++ {
+		deleted, err := e.withdrawOnce(ctx, cl, void, waits(try))
+		switch {
+		case err == nil && (deleted || try > 1): // an earlier try may have deleted it
+			return nil
+		case err == nil:
+			return ErrKeyGone
+		case LeaseGone(err):
+			return ErrLeaseGone
+		case void && Refused(err):
+			// There is no space for the void key. At least free the line, then try again.
+			if _, err := e.withdrawOnce(ctx, cl, false, waits(try)); err != nil {
+				e.Log.Debug("claim not withdrawn", "key", cl.Key, "error", err)
+			}
+		}
+		e.Log.Debug("claim not withdrawn", "key", cl.Key, "error", err)
+		if !wait.Pause(ctx, try) {
+			return errEnded
+		}
+	}
+}
+
+// mayArrive reports whether a put of the claim may still be under way. The claim stands in line
+// since rev.
+func (cl *Claim) mayArrive(rev int64) bool { return rev == 0 || cl.tries > 1 }
+
+// ReplacedBy returns the operations that delete the claim together with the put of another one,
+// and keep it void while the other one's lease lives. Withdraw must follow.
+func (cl *Claim) ReplacedBy(by *Claim) []clientv3.Op {
+	return []clientv3.Op{clientv3.OpDelete(cl.Key), clientv3.OpPut(cl.void, "", clientv3.WithLease(by.Session.ID))}
+}
+
+// removal returns the operations that delete the claim's key and, with void, rule out any later
+// put.
+func (cl *Claim) removal(void bool) []clientv3.Op {
+	ops := []clientv3.Op{clientv3.OpDelete(cl.Key)}
+	if void {
+		ops = append(ops, clientv3.OpPut(cl.void, "", clientv3.WithLease(cl.Session.ID)))
+	}
+	return ops
+}
+
+// removed notes that another transaction has taken the claim out. No withdrawal is needed.
+func (cl *Claim) removed() {
+	cl.once.Do(func() {
+		cl.out = &Withdrawal{done: make(chan struct{})}
+		cl.out.end(cl, nil)
+	})
+}
+
+// withdrawOnce sends one request. It needs no condition, since nobody else puts the claim's key.
+func (e *Engine) withdrawOnce(ctx context.Context, cl *Claim, void bool, patience time.Duration) (deleted bool, err error) {
+	tctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	var n, rev int64
+	if void {
+		r, err := e.Etcd.Txn(space.Reserve(tctx)).Then(cl.removal(true)...).Commit()
+		if err != nil {
+			return false, err
+		}
+		n, rev = r.Responses[0].GetResponseDeleteRange().GetDeleted(), r.Header.Revision
+	} else {
+		r, err := e.Etcd.Delete(tctx, cl.Key) // which costs the members less than a transaction
+		if err != nil {
+			return false, err
+		}
+		n, rev = r.Deleted, r.Header.Revision
+	}
+	if n > 0 {
+		cl.Line.Hears(rev)
+	}
+	return n > 0, nil
+}
+
+// Wait waits until the claim is out for good, or ctx ends.
+func (w *Withdrawal) Wait(ctx context.Context) error {
+	if w.isDone() {
+		return w.err
+	}
+	select {
+	case <-w.done:
+		return w.err
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
+	}
+}
