@@ -18,7 +18,7 @@ func clientOf(cfg node.Config) node.Config {
 }
 
 // A client needs no disk and no port. It takes locks like any node, outlives the death of a member,
-// and is never given a place, though one is free.
+// and never becomes a member, though the cluster has room for one.
 func TestClient(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -125,7 +125,7 @@ func TestLateMachineKeepsACopy(t *testing.T) {
 func TestLeaveAndJoin(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any patience: nothing is free by its end
+	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any timeout: nothing is free by its end
 	ctx := within(t, 3*time.Minute)
 	i := c.Leader()
 	n, name := c.Node(i), c.Config(i).Name

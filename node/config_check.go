@@ -94,11 +94,11 @@ func (c *Config) check() error {
 		return refuse(fmt.Sprintf("CloseTimeout is %v", c.CloseTimeout), "a timeout cannot be negative", "leave CloseTimeout zero for 10s")
 	}
 	if control := c.inner().ControlSocket(); control != "" {
-		if _, err := sockets.Place(control); err != nil {
+		if _, err := sockets.Locate(control); err != nil {
 			return err
 		}
 	}
-	if err := c.checkPlaces(); err != nil {
+	if err := c.checkLocations(); err != nil {
 		return err
 	}
 	if err := apps.Check(c.apps(), c.inner(), c.ZooKeeper != nil); err != nil {
@@ -128,9 +128,9 @@ func (c *FilesConfig) check() (err error) {
 	return err
 }
 
-// checkPlaces refuses paths that are in each other's way. Start would find that only after it has
+// checkLocations refuses paths that are in each other's way. Start would find that only after it has
 // created some of them.
-func (c *Config) checkPlaces() error {
+func (c *Config) checkLocations() error {
 	dirs := []struct{ field, path string }{{"DataDir", c.DataDir}, {"WALDir", c.WALDir}, {"Files.Dir", c.Files.Dir}}
 	if c.Files.Space < 0 { // the directory is not used
 		dirs = dirs[:2]

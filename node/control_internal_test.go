@@ -47,7 +47,7 @@ func TestControlAfterFailedAccept(t *testing.T) {
 	r.Body.Close()
 }
 
-// Who may not use the socket is told so, and not to start another node.
+// A user who may not use the socket is told so, and not to start another node.
 func TestSocketOfAnotherUser(t *testing.T) {
 	err := Remote{Socket: "/run/peer/peer.sock"}.unreachable(&net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.EACCES)})
 	var p *Error
@@ -59,6 +59,6 @@ func TestSocketOfAnotherUser(t *testing.T) {
 // unstarted returns a node that has its parts, and no directory.
 func unstarted(t *testing.T, cfg Config) control {
 	n := newNode(t.Context(), cfg)
-	t.Cleanup(func() { n.core.Slot.Close() })
+	t.Cleanup(func() { n.core.Router.Close() })
 	return control{n}
 }

@@ -346,7 +346,7 @@ func request(t *testing.T, n *node.Node, method, path string) *http.Response {
 	return resp
 }
 
-// Who reads the events, and be it by hundreds, keeps nobody from asking how the node is.
+// Even hundreds of readers of the events do not block a request for the status.
 func TestStatusBesideManyReaders(t *testing.T) {
 	t.Parallel()
 	n := start(t, node.Config{})

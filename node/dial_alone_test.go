@@ -13,7 +13,7 @@ import (
 
 // After a power cut one of three machines is back. A program that uses its node by the socket has
 // the last known settings and services, like one that has the node inside: they are on this disk.
-// Defaults in the place of what people had set could do harm.
+// Defaults instead of what people had set could do harm.
 func TestDialAfterPowerCut(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

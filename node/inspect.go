@@ -92,7 +92,7 @@ func (in *Inspection) look(given Config) error {
 
 // ask asks the running node's etcd for the version of its data.
 func (in *Inspection) ask(cfg env.Config) error {
-	s, err := sockets.Place(cfg.ControlSocket())
+	s, err := sockets.Locate(cfg.ControlSocket())
 	if err != nil {
 		return err
 	}

@@ -77,7 +77,7 @@ func TestInspect(t *testing.T) {
 		if err := os.WriteFile(tt.path, []byte(tt.content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		os.Remove(filepath.Join(cfg.DataDir, "state.copy")) // it would stand in
+		os.Remove(filepath.Join(cfg.DataDir, "state.copy")) // it would be used instead
 		_, serr := node.Start(t.Context(), cfg)
 		if in := node.Inspect(cfg); len(in.Problems) != 1 || in.Problems[0].Code != tt.code || serr == nil || serr.Error() != in.Problems[0].String() {
 			t.Errorf("%s: %+v, and Start says %v", tt.what, in, serr)

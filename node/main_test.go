@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 }
 
 func child(dir string) {
-	n, err := node.Start(context.Background(), node.Config{DataDir: dir, EtcdConfig: noFsync, TTL: 10 * time.Minute}) // longer than any patience
+	n, err := node.Start(context.Background(), node.Config{DataDir: dir, EtcdConfig: noFsync, TTL: 10 * time.Minute}) // longer than any timeout
 	if err != nil {
 		fmt.Println("error:", err)
 		os.Exit(1)

@@ -97,7 +97,7 @@ func TestOwnCertificates(t *testing.T) {
 	}
 }
 
-// Who has a certificate that does not do is told so, and so are the others.
+// A node with an unusable certificate is told so, and so are the others.
 func TestOwnCertificatesThatDoNotDo(t *testing.T) {
 	t.Parallel()
 	month := time.Now().Add(30 * 24 * time.Hour)

@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Three vote, the fourth has a copy, and the cluster has no place for the other two.
+// Three vote, the fourth has a copy, and the cluster needs no member on the other two.
 func TestGuests(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -33,7 +33,7 @@ func TestGuests(t *testing.T) {
 	t.Run("remove", func(t *testing.T) { guestRemoves(t, c) })
 }
 
-// guests returns a cluster of three voters and a copy, and that many nodes for which it has no place.
+// guests returns a cluster of three voters and a copy, and that many nodes that get no member.
 // Their numbers begin at 4.
 func guests(t *testing.T, many int) *nodetest.Machines {
 	t.Helper()
@@ -93,7 +93,7 @@ func guestServes(t *testing.T, c *nodetest.Machines) {
 	})
 }
 
-// Other processes of a guest's machine use its etcd.sock as on each other machine: etcd's own
+// Other processes of a served node's machine use its etcd.sock as on each other machine: etcd's own
 // client, and etcd's own locks. Its member does not lead, and the writes get there all the same.
 func guestSocket(t *testing.T, c *nodetest.Machines) {
 	ctx := within(t, 3*time.Minute)
@@ -151,7 +151,7 @@ func guestSocket(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// What a guest held is free at once after Close, and after a start of a process that was killed.
+// What a served node held is free at once after Close, and after a start of a process that was killed.
 func guestGivesBack(t *testing.T, c *nodetest.Machines) {
 	ctx := within(t, 3*time.Minute)
 	locked := func(what string) {
@@ -179,7 +179,7 @@ func guestGivesBack(t *testing.T, c *nodetest.Machines) {
 	locked("killed")
 }
 
-// After its start a guest lets the next machine go only once all voters are there: its disk may
+// After its start a served node lets the next machine go only once all voters are there: its disk may
 // replace that of one.
 func guestSettles(t *testing.T, c *nodetest.Machines) {
 	ctx := within(t, 3*time.Minute)
@@ -200,7 +200,7 @@ func guestSettles(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// A watch on a guest tells each event once and in order, while members die and when the guest gets
+// A watch on a served node tells each event once and in order, while members die and when that node gets
 // a member of its own.
 func guestWatch(t *testing.T, c *nodetest.Machines) {
 	ctx := within(t, 3*time.Minute)
@@ -258,7 +258,7 @@ func guestWatch(t *testing.T, c *nodetest.Machines) {
 		}
 	}
 	c.Stop(5)
-	c.Stop(3) // who has the copy leaves, and the guest gets it
+	c.Stop(3) // the learner leaves, and the served node replaces it
 	if err := c.Node(0).Remove(ctx, "n4"); err != nil {
 		t.Fatal(err)
 	}
@@ -279,7 +279,7 @@ func guestWatch(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// A guest whose serving member is cut off or dies goes on with another one, with its lock.
+// A served node whose serving member is cut off or dies goes on with another one, with its lock.
 func guestOutlivesMembers(t *testing.T, c *nodetest.Machines) {
 	ctx := within(t, 3*time.Minute)
 	n := c.Node(4)
@@ -318,11 +318,11 @@ func guestOutlivesMembers(t *testing.T, c *nodetest.Machines) {
 	}
 }
 
-// A guest takes out a member that is lost, and none that runs. It hears when that is done, though the
-// place goes to another node. It stands behind guestWatch, after which n5 has the copy.
+// A served node takes out a member that is lost, and none that runs. It hears when that is done, though the membership
+// goes to another node. It stands behind guestWatch, after which n5 has the copy.
 func guestRemoves(t *testing.T, c *nodetest.Machines) {
 	ctx := within(t, 3*time.Minute)
-	n, next := c.Restart(3), c.Restart(5) // n4 had a place before, so n6 gets the next one
+	n, next := c.Restart(3), c.Restart(5) // n4 was a member before, so n6 becomes the next one
 	for _, x := range []*node.Node{n, next} {
 		eventually(t, "it is served", x, func() bool { return x.Status().ServedBy != "" })
 	}

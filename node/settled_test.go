@@ -33,7 +33,7 @@ func TestSettledLetsTheNextGo(t *testing.T) {
 	}
 }
 
-// A spare has its place once all voters are there. From then on it is settled, whoever fails; so are
+// A spare has its final role once all voters are there. From then on it is settled, whoever fails; so are
 // the voters. If it is started again, its machine may be new, and it looks again.
 func TestSettledSpare(t *testing.T) {
 	testenv.Long(t)

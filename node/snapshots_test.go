@@ -43,7 +43,7 @@ func TestSnapshots(t *testing.T) {
 		if err != nil || got != in {
 			t.Errorf("%+v is read as %+v, %v", in, got, err)
 		}
-		// Who gets a backup must not become a member by it.
+		// A backup must not let its reader become a member.
 		secret, err := os.ReadFile(filepath.Join(dir, "cluster.secret"))
 		if err != nil {
 			t.Fatal(err)

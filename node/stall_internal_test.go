@@ -44,7 +44,7 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 			locked = true
 		}
 	}
-	<-h.Lost() // so its lease could not be proven, and that call still waits
+	<-h.Lost() // so its lease could not be confirmed, and that call still waits
 	closed := make(chan error, 1)
 	go func() { closed <- n.Close() }()
 	select {

@@ -93,7 +93,7 @@ func TestStatusOfMembers(t *testing.T) {
 	if member(n, away).Leader { // without its leader the cluster has no quorum for a moment
 		away = 2
 	}
-	// Of one that was killed gossip takes seconds to notice. Who asks is told at once.
+	// Gossip takes seconds to notice a killed node. A request for the status shows it at once.
 	c.Kill(away)
 	s, err := (node.Remote{Socket: n.Socket()}).Status(within(t, 10*time.Second))
 	if err != nil {

@@ -143,7 +143,7 @@ func (m *Machines) add(c node.Config, block int) {
 	}
 	c.Join, c.BasePort, c.Ports = m.join, 0, portsOf(block)
 	if m.dns != nil {
-		c.Name, c.Ports, c.Listen = name, portsOf(m.dns.block), m.dns.place(name)
+		c.Name, c.Ports, c.Listen = name, portsOf(m.dns.block), m.dns.assign(name)
 	}
 	m.all = append(m.all, &machine{cfg: c, gate: &bootstrap.Gate{}})
 }

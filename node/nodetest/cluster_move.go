@@ -23,7 +23,7 @@ func (m *Machines) Readdress(which ...int) {
 	m.Kill(running...)
 	if m.dns != nil {
 		for _, i := range which {
-			m.all[i].cfg.Listen = m.dns.place(fmt.Sprint("n", i+1))
+			m.all[i].cfg.Listen = m.dns.assign(fmt.Sprint("n", i+1))
 		}
 		return
 	}

@@ -61,8 +61,8 @@ func (r *resolver) begin(n, block int) (join []string) {
 	return join
 }
 
-// place gives the machine a new address, and returns the address.
-func (r *resolver) place(name string) string {
+// assign gives the machine a new address, and returns the address.
+func (r *resolver) assign(name string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.last = r.last.Next()

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// settledAll waits until all nodes that run have their place.
+// settledAll waits until all nodes that run have their final role.
 func settledAll(t *testing.T, m *nodetest.Machines) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -88,7 +88,7 @@ func TestClusterRaftCutOff(t *testing.T) {
 func TestClusterKill(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any patience: no lock is free by its end
+	c := nodetest.Cluster(t, 3, node.Config{TTL: 10 * time.Minute}) // longer than any timeout: no lock is free by its end
 	ctx := within(t, 30*time.Second)
 	lock := func(i int, name string) {
 		t.Helper()

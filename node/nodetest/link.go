@@ -145,9 +145,9 @@ func (l *link) sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// awaitLeader waits for a leader, for at most patience.
-func (l *link) awaitLeader(ctx context.Context, patience time.Duration) (found bool, err error) {
-	end := time.NewTimer(patience)
+// awaitLeader waits for a leader, for at most maxWait.
+func (l *link) awaitLeader(ctx context.Context, maxWait time.Duration) (found bool, err error) {
+	end := time.NewTimer(maxWait)
 	defer end.Stop()
 	for {
 		moves := l.v.leaderMoves() // subscribe before the check, so that no change is missed

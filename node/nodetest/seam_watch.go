@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// leaderPatience is how long a watch that requires a leader lives without one:
+// leaderTimeout is how long a watch that requires a leader lives without one:
 // three election timeouts.
-const leaderPatience = 3 * time.Second
+const leaderTimeout = 3 * time.Second
 
 // faultyWatcher injects faults into the watches of a process. One goroutine sits
 // between each watch and its consumer.
@@ -175,11 +175,11 @@ func (f *faultyWatch) carry(r clientv3.WatchResponse) bool {
 // leaderIsThere holds back a watch's responses while there is no leader. If
 // that takes too long, it ends a watch that requires a leader.
 func (f *faultyWatch) leaderIsThere() bool {
-	patience := time.Duration(math.MaxInt64)
+	maxWait := time.Duration(math.MaxInt64)
 	if f.requires {
-		patience = leaderPatience
+		maxWait = leaderTimeout
 	}
-	found, err := f.l.awaitLeader(f.ctx, patience)
+	found, err := f.l.awaitLeader(f.ctx, maxWait)
 	if err == nil && !found && f.deliver(failed(rpctypes.ErrNoLeader)) {
 		f.l.v.bite(NoLeader)
 	}

@@ -84,7 +84,7 @@ func TestCrash(t *testing.T) {
 		if _, err := v.Recipes().Mutex("x").Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		// The last proof was at most a third of the TTL before the crash.
+		// The last quorum check was at most a third of the TTL before the crash.
 		if d := time.Since(crashed); d < ttl*2/3-time.Second/10 || d > ttl+time.Second {
 			t.Errorf("free %v after the crash", d)
 		}
@@ -96,7 +96,7 @@ func TestCrash(t *testing.T) {
 	})
 }
 
-// Who was paused past the TTL is not valid on its first instruction after.
+// A holder that was paused past the TTL is not valid on its first instruction after.
 func TestPause(t *testing.T) {
 	nodetest.Virtual(t, 5, func(t *testing.T, v *nodetest.VirtualNode) {
 		const ttl = 2 * time.Second
@@ -126,7 +126,7 @@ func TestPause(t *testing.T) {
 	})
 }
 
-// Who is paused does not hear either that there is no leader.
+// A paused process does not hear either that there is no leader.
 func TestPauseWithoutLeader(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		p := v.Process("p")

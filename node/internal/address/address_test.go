@@ -51,7 +51,7 @@ func TestAddressChangesMeanwhile(t *testing.T) {
 	}
 }
 
-// A node that has moved to a stand-in, which the machine keeps, goes back when it can.
+// A node that has moved to a fallback address, which the machine keeps, goes back when it can.
 func TestAddressComesBack(t *testing.T) {
 	var a Own
 	for _, addr := range []string{"192.0.2.1", "127.0.0.1"} {

@@ -37,7 +37,7 @@ type API struct {
 	// Ended is closed when the node has ended.
 	Ended <-chan struct{}
 	// Streams limits how many streams are served at a time. Other handlers may share this limit.
-	Streams Slots
+	Streams Capacity
 	// Kinds lists the kinds that are served. If it is nil, all kinds are served.
 	Kinds []kinds.Kind
 }
@@ -53,7 +53,7 @@ var errStarting = &problem.Error{Problem: problem.Problem{
 	Code: "starting", What: "the node is still starting", Why: "it reads its data", Do: "wait for it: peer wait-ready",
 }, Err: recipes.ErrNoQuorum}
 
-// A Mux is an [http.ServeMux], or a stand-in that records the patterns.
+// A Mux is an [http.ServeMux], or a fake that records the patterns.
 type Mux interface {
 	Handle(pattern string, h http.Handler)
 	HandleFunc(pattern string, h func(http.ResponseWriter, *http.Request))
@@ -128,7 +128,7 @@ func Exact(next http.Handler) http.Handler {
 			refuse(w, err)
 			return
 		}
-		ctx, done := patient(r)
+		ctx, done := whileWaiting(r)
 		defer done()
 		r = r.WithContext(ctx)
 		if u := *r.URL; query != u.RawQuery {

@@ -34,9 +34,9 @@ func OnSocket(ctx context.Context, c *net.UnixConn) context.Context {
 	return context.WithValue(ctx, socketKey{}, socket{c, ctx})
 }
 
-// patient returns a context for r that lasts while the caller may still wait for the answer. A Unix
+// whileWaiting returns a context for r that lasts while the caller may still wait for the answer. A Unix
 // socket tells that. TCP does not, so a request gets answerTimeout there, and a stream ends.
-func patient(r *http.Request) (_ context.Context, done func()) {
+func whileWaiting(r *http.Request) (_ context.Context, done func()) {
 	sending := r.Context()
 	s, unix := sending.Value(socketKey{}).(socket)
 	_, bounded := sending.Deadline() // by a middleware
@@ -70,7 +70,7 @@ func (s socket) listens() bool {
 	return err == nil
 }
 
-// whileSending undoes patient. A hold ends when its caller stops sending, since a proxy passes the
+// whileSending undoes whileWaiting. A hold ends when its caller stops sending, since a proxy passes the
 // death of a caller on in that way.
 func whileSending(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {

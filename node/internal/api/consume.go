@@ -36,9 +36,9 @@ type item struct {
 	valid    func() bool       // reports whether the caller still holds the item
 	finish   func(error) error // applies a verdict, given as the error that a Go handler would return
 
-	turn    chan struct{} // a lock: holds a token while a verdict is being applied
-	verdict string        // the verdict that settled the item; guarded by turn
-	over    bool          // it is too late for a verdict; guarded by turn
+	mutex   chan struct{} // holds a token while a verdict is being applied
+	verdict string        // the verdict that settled the item; guarded by mutex
+	over    bool          // it is too late for a verdict; guarded by mutex
 	settled chan struct{} // closed when verdict is set
 }
 
@@ -62,8 +62,8 @@ func (it *item) settle(verdict string, result error) error {
 	if it.verdicts != nil && !slices.Contains(it.verdicts, verdict) {
 		return requestError("this item cannot be settled as "+verdict, "only the items of a queue can be settled that way", "send one of: "+strings.Join(it.verdicts, ", "))
 	}
-	it.turn <- struct{}{}
-	defer func() { <-it.turn }()
+	it.mutex <- struct{}{}
+	defer func() { <-it.mutex }()
 	switch {
 	case it.verdict == verdict:
 		return nil
@@ -158,7 +158,7 @@ func (k *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMessa
 // offer gives an item to the caller, and waits until the item is settled. An error says why the caller
 // will never settle it.
 func (k *consumer) offer(ctx context.Context, it *item) error {
-	it.turn, it.settled = make(chan struct{}, 1), make(chan struct{})
+	it.mutex, it.settled = make(chan struct{}, 1), make(chan struct{})
 	id := k.hs.keep(k.caller, it)
 	defer func() { k.hs.drop(id, past(it.verdict)) }() // keep only the verdict, and not the item's value
 	defer context.AfterFunc(ctx, k.lines.hurry)()
@@ -179,8 +179,8 @@ func (k *consumer) offer(ctx context.Context, it *item) error {
 			}
 		}
 	}
-	it.turn <- struct{}{} // wait for a verdict that is being applied: it still counts
-	defer func() { <-it.turn }()
+	it.mutex <- struct{}{} // wait for a verdict that is being applied: it still counts
+	defer func() { <-it.mutex }()
 	it.over = true
 	if it.verdict != "" {
 		return nil

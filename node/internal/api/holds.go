@@ -34,7 +34,7 @@ type Holds struct {
 	// Caller names the process that sent a request.
 	Caller func(*http.Request) string
 	// Room bounds how many callers hold something or wait for it.
-	Room Slots
+	Room Capacity
 	// API writes the settings. It also says which kinds are served, and when the node has ended.
 	API API
 	// Uptime reads the clock that the callers use. If it is nil, that clock is the time since the
@@ -112,7 +112,7 @@ type event struct {
 	// with a different clock will find its own time outside that interval.
 	From  float64 `json:"from,omitempty"`
 	Until float64 `json:"until,omitempty"`
-	Stale bool    `json:"stale,omitempty"` // the node has no proof of a majority
+	Stale bool    `json:"stale,omitempty"` // the node cannot confirm a majority
 }
 
 // ending is the line that tells the caller to stop, or that it has lost a hold.

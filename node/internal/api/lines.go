@@ -20,11 +20,11 @@ const (
 
 // lines is a long-lived answer: one JSON object per line.
 type lines struct {
-	w    http.ResponseWriter
-	turn chan struct{} // a lock: holds a token during a write, which blocks if nobody reads
-	last time.Time     // when the last line was written; guarded by turn
+	w     http.ResponseWriter
+	mutex chan struct{} // holds a token during a write, which blocks if nobody reads
+	last  time.Time     // when the last line was written; guarded by mutex
 
-	client *recipes.Client // says whether the node has proof of a majority; may be nil
+	client *recipes.Client // says whether the node has confirmed a majority; may be nil
 
 	begun atomic.Bool
 	stuck atomic.Bool // a write timed out, since the caller did not read
@@ -35,7 +35,7 @@ type lines struct {
 }
 
 func newLines(w http.ResponseWriter) *lines {
-	l := &lines{w: w, turn: make(chan struct{}, 1), rc: http.NewResponseController(w)}
+	l := &lines{w: w, mutex: make(chan struct{}, 1), rc: http.NewResponseController(w)}
 	// The server's timeouts would end the answer as soon as it is idle. A server that cannot set
 	// deadlines has no such timeouts.
 	l.rc.SetReadDeadline(time.Time{})
@@ -48,12 +48,12 @@ func newLines(w http.ResponseWriter) *lines {
 
 // say writes v as a line, and flushes it.
 func (l *lines) say(v any) error {
-	l.turn <- struct{}{}
-	defer func() { <-l.turn }()
+	l.mutex <- struct{}{}
+	defer func() { <-l.mutex }()
 	return l.write(v)
 }
 
-// write is like say, but its caller already holds the lock l.turn.
+// write is like say, but its caller already holds l.mutex.
 func (l *lines) write(v any) error {
 	text, err := values.Line(v)
 	if err != nil {
@@ -82,11 +82,11 @@ func (l *lines) write(v any) error {
 // After that, repeat writes v whenever no line was written for one beat.
 func (l *lines) repeat(first time.Duration, v event) (stop func()) {
 	var t *time.Timer
-	over := false // guarded by turn
-	l.turn <- struct{}{}
+	over := false // guarded by mutex
+	l.mutex <- struct{}{}
 	t = time.AfterFunc(first, func() {
-		l.turn <- struct{}{}
-		defer func() { <-l.turn }()
+		l.mutex <- struct{}{}
+		defer func() { <-l.mutex }()
 		silent := time.Since(l.last)
 		switch {
 		case over:
@@ -96,16 +96,16 @@ func (l *lines) repeat(first time.Duration, v event) (stop func()) {
 			t.Reset(beat)
 		}
 	})
-	<-l.turn
+	<-l.mutex
 	return func() {
 		t.Stop()
-		l.turn <- struct{}{}
+		l.mutex <- struct{}{}
 		over = true
-		<-l.turn
+		<-l.mutex
 	}
 }
 
-// checked returns e, or a line that says stale while the node has no proof of a majority. Then nothing
+// checked returns e, or a line that says stale while the node cannot confirm a majority. Then nothing
 // comes to a caller that waits, and others may no longer see an instance.
 func (l *lines) checked(e event) event {
 	if l.client != nil && l.client.Majority().Err != nil {

@@ -11,7 +11,7 @@ import (
 
 // serveSemaphore holds units of a semaphore for the caller.
 func (hs *Holds) serveSemaphore(w http.ResponseWriter, r *http.Request) {
-	var wait patience
+	var wait maxWait
 	limit, weight := 0, 1
 	number := func(n *int) func(string) error {
 		return func(v string) (err error) {

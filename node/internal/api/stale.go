@@ -9,11 +9,11 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// SayStale makes the stream say when the node loses its proof of a majority, and when it has one again.
+// SayStale makes the stream say when the node can no longer confirm a majority, and when it can again.
 // It does so in comments, since a client that knows no other events would take their data for its own.
 func (s *Stream) SayStale(c *recipes.Client) { s.onMajority(c, func(bool) {}) }
 
-// onMajority is SayStale, and also calls changed. It calls it at once if there is no proof now.
+// onMajority is SayStale, and also calls changed. It calls it at once if no majority is confirmed now.
 func (s *Stream) onMajority(c *recipes.Client, changed func(stale bool)) {
 	was := false
 	note := func(m recipes.Majority) {
@@ -27,7 +27,7 @@ func (s *Stream) onMajority(c *recipes.Client, changed func(stale bool)) {
 		}
 		changed(was)
 	}
-	note(firstProof(s.open, c))
+	note(firstQuorumCheck(s.open, c))
 	s.run(func(ctx context.Context) {
 		for m := range c.WatchMajority(ctx) {
 			note(m)
@@ -35,8 +35,8 @@ func (s *Stream) onMajority(c *recipes.Client, changed func(stale bool)) {
 	})
 }
 
-// firstProof is c.Majority, but it gives a client that has just begun a moment for its first proof.
-func firstProof(ctx context.Context, c *recipes.Client) (m recipes.Majority) {
+// firstQuorumCheck is c.Majority, but it gives a client that has just begun a moment for its first quorum check.
+func firstQuorumCheck(ctx context.Context, c *recipes.Client) (m recipes.Majority) {
 	ctx, cancel := context.WithTimeout(ctx, firstWait)
 	defer cancel()
 	for m = range c.WatchMajority(ctx) {

@@ -15,15 +15,15 @@ import (
 
 const heartbeat = 15 * time.Second
 
-// Slots limit how many streams are open at a time. Streams last long, and must leave room for short
+// A Capacity limits how many streams are open at a time. Streams last long, and must leave room for short
 // requests, such as those for the status.
-type Slots chan struct{}
+type Capacity chan struct{}
 
-// AtMost returns Slots for n streams.
-func AtMost(n int) Slots { return make(Slots, n) }
+// AtMost returns a Capacity of n streams.
+func AtMost(n int) Capacity { return make(Capacity, n) }
 
-// Serve calls serve if a slot is free. Otherwise it returns the error with which to refuse the request.
-func (s Slots) Serve(serve func()) error {
+// Serve calls serve if a permit is free. Otherwise it returns the error with which to refuse the request.
+func (s Capacity) Serve(serve func()) error {
 	select {
 	case s <- struct{}{}:
 		defer func() { <-s }()

@@ -22,7 +22,7 @@ import (
 // returns after the release.
 type acquire func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error
 
-// stream begins a long-lived answer, if a slot is free. It calls do, and ends the answer with the
+// stream begins a long-lived answer, if a permit is free. It calls do, and ends the answer with the
 // error that do returns.
 func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Duration, do func(c *recipes.Client, l *lines, quiet func()) error) {
 	c := hs.Client()
@@ -118,7 +118,7 @@ func released(ctx context.Context, h *recipes.Held) error {
 
 func (hs *Holds) serveLock(w http.ResponseWriter, r *http.Request) {
 	var o struct {
-		wait   patience
+		wait   maxWait
 		shared bool
 	}
 	err := parameters(r, "?wait=30s&shared=true", map[string]func(string) error{
@@ -167,13 +167,13 @@ func (hs *Holds) serveCandidate(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// patience is how long a caller is willing to wait, as set by ?wait=.
-type patience struct {
+// maxWait is how long a caller is willing to wait, as set by ?wait=.
+type maxWait struct {
 	never bool
 	most  time.Duration // 0 means no limit
 }
 
-func (p *patience) parse(v string) (err error) {
+func (p *maxWait) parse(v string) (err error) {
 	if wait, err := strconv.ParseBool(v); err == nil && v != "1" { // "1" may be meant as one second, and not as true
 		p.never = !wait
 		return nil
@@ -186,7 +186,7 @@ func (p *patience) parse(v string) (err error) {
 
 // first returns the delay before the first line of the answer. For a caller that does not wait the
 // delay is long, so that a refusal comes as an HTTP status.
-func (p patience) first() time.Duration {
+func (p maxWait) first() time.Duration {
 	if p.never {
 		return 2 * answerTimeout
 	}
@@ -194,7 +194,7 @@ func (p patience) first() time.Duration {
 }
 
 // take calls its callback with the timeout that p allows.
-func (p patience) take(ctx context.Context, take func(context.Context) (*recipes.Held, error)) (*recipes.Held, error) {
+func (p maxWait) take(ctx context.Context, take func(context.Context) (*recipes.Held, error)) (*recipes.Held, error) {
 	most := p.most
 	if p.never {
 		most = answerTimeout

@@ -297,7 +297,7 @@ func (hs *Holds) serveSubscriber(w http.ResponseWriter, r *http.Request) {
 				return context.Cause(ctx) // the caller never got it
 			}
 			defer k.busy.Done()
-			var result error // guarded by the lock item.turn
+			var result error // guarded by item.mutex
 			valid := func() bool { return ctx.Err() == nil && time.Now().Before(m.Deadline()) }
 			err := k.offer(ctx, &item{
 				line: func(hold string) any {

@@ -50,15 +50,15 @@ func serveStream[T any](a API, w http.ResponseWriter, r *http.Request, states fu
 	}
 }
 
-// A stateStream sends each state once. While the node has no proof of a majority, the state is marked
+// A stateStream sends each state once. While the node cannot confirm a majority, the state is marked
 // as stale. The mark stays until the states are read anew, since the last one may be old by then.
 type stateStream struct {
 	s *Stream
 
 	mu         sync.Mutex
 	last, sent []byte // the last state, and how it was sent
-	lost       bool   // there is no proof now
-	stale      bool   // there was a time without proof since begin
+	lost       bool   // no majority is confirmed now
+	stale      bool   // the majority was unconfirmed at some time since begin
 	again      context.CancelFunc
 }
 

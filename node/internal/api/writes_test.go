@@ -114,7 +114,7 @@ func TestWrites(t *testing.T) {
 	})
 }
 
-// Whoever gets no answer is told to send again only what then takes effect once.
+// A caller that gets no answer is told to retry only if the write then takes effect once.
 func TestRepeatable(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {

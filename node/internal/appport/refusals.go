@@ -25,9 +25,9 @@ var errTooMany = fmt.Errorf("the port has %d connections already", maxConns)
 // refusals tells callers why they may not connect, in gRPC or in JSON. It uses a separate HTTP server,
 // which can only refuse.
 type refusals struct {
-	queue  *queue
-	server *http.Server
-	places listen.Capacity
+	queue   *queue
+	server  *http.Server
+	permits listen.Capacity
 }
 
 // A refusedConn is the connection of a refused caller. It stays open for a few seconds, to tell the caller why.
@@ -48,7 +48,7 @@ func newRefusals(addr net.Addr, work *sync.WaitGroup) *refusals {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	r := &refusals{queue: newQueue(addr), places: listen.Capacity{Total: 32, PerHost: 32}, server: &http.Server{
+	r := &refusals{queue: newQueue(addr), permits: listen.Capacity{Total: 32, PerHost: 32}, server: &http.Server{
 		Handler: http.HandlerFunc(refuse), Protocols: &protocols, ErrorLog: log.New(io.Discard, "", 0),
 		MaxHeaderBytes: 16 << 10, ReadTimeout: arriveWithin, IdleTimeout: time.Second,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
@@ -60,7 +60,7 @@ func newRefusals(addr net.Addr, work *sync.WaitGroup) *refusals {
 }
 
 func (r *refusals) tell(c net.Conn, app string, why error) {
-	leave, ok := r.places.Take(c)
+	leave, ok := r.permits.Take(c)
 	if !ok {
 		c.Close()
 		return

@@ -189,7 +189,7 @@ func kindText(k appwall.Kind) string {
 
 // differs returns a problem if another node's port is of another kind.
 func (s *app) differs() *problem.Problem {
-	for _, p := range s.world.Unlike() {
+	for _, p := range s.namespace.Unlike() {
 		return &problem.Problem{Code: "app-ports-differ", What: "the ports of application " + s.Name + " differ",
 			Why: "the port here " + kindText(appwall.Kind{Guard: s.guard(), Password: s.PasswordFile != ""}) + "; the port at " + p.Name + " " + kindText(p.Kind) + "; a caller may use the weakest",
 			Do:  "set ca_file, cert_file, password_file and plain of that application alike on all nodes, and restart them"}

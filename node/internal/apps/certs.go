@@ -22,11 +22,11 @@ const (
 
 // watchCerts keeps the problems of the application's own certificates up to date, until ctx ends.
 func (s *app) watchCerts(ctx context.Context) {
-	turn := make(chan struct{}, 1)
+	mutex := make(chan struct{}, 1)
 	var last []appport.Dated
 	for failed := false; ; {
 		limited, cancel := context.WithTimeoutCause(ctx, certsAgain, errors.New("the disk of "+s.CertFile+" does not answer"))
-		used, err := wait.Apart(limited, turn, func() ([]appport.Dated, error) { return s.own.Check(time.Now()) })
+		used, err := wait.Apart(limited, mutex, func() ([]appport.Dated, error) { return s.own.Check(time.Now()) })
 		if cancel(); used != nil {
 			last = used
 		}

@@ -138,7 +138,7 @@ func (a Config) check(c *env.Config) error {
 	if control == "" {
 		return nil // the directory is not known yet
 	}
-	_, err := sockets.Place(socketOf(control, a.Name))
+	_, err := sockets.Locate(socketOf(control, a.Name))
 	return err
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// shutAfter is how long the gate holds calls before the ports are closed, so that clients turn to other nodes.
+// shutAfter is how long the gate holds calls before the ports are closed, so that clients move to other nodes.
 // A cluster whose machines start together gathers sooner, and breaks no connection.
 const shutAfter = 4 * time.Second
 
@@ -88,7 +88,7 @@ func (s *app) ready(ctx context.Context) error {
 	if shut, _ := s.n.gate.Shut(); shut {
 		return errors.New("too few machines have joined the restored data")
 	}
-	if s.world.Import() != appwall.ImportThere {
+	if s.namespace.Import() != appwall.ImportThere {
 		return errors.New("the cluster does not have the import")
 	}
 	return s.n.Ready(ctx)

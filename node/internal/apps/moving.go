@@ -23,7 +23,7 @@ func (n *Apps) Begin(ctx context.Context, name string) error {
 // lacksImport returns a problem while the application waits for its import.
 func (s *app) lacksImport() *problem.Problem {
 	why := "it is marked as moving, and this cluster does not have the data of its etcd; clients would see an empty store"
-	switch state := s.world.Import(); {
+	switch state := s.namespace.Import(); {
 	case state == appwall.ImportMissing:
 	case state == appwall.ImportUnknown && s.n.Member() == nil && time.Since(s.started) >= shutAfter:
 		why = "it is marked as moving, and this node has not reached a cluster with the data of its etcd"

@@ -32,7 +32,7 @@ func (s *app) startPort(local http.Handler) error {
 		return err
 	}
 	mux := http.NewServeMux()
-	if err := s.world.RouteJSON(mux); err != nil {
+	if err := s.namespace.RouteJSON(mux); err != nil {
 		return err
 	}
 	mux.HandleFunc("GET /health", s.serveHealth)
@@ -42,12 +42,12 @@ func (s *app) startPort(local http.Handler) error {
 	}
 	mux.Handle("/", local)
 	if s.public() || len(s.n.Config().Join) > 0 {
-		s.world.Announce()
+		s.namespace.Announce()
 	}
 	port := appport.New(cfg)
 	s.open[s.Port] = port
-	s.world.Serve(port.GRPC)
-	s.http.Serve(port.HTTP, s.guardWeb(s.world.AdmitHTTP(api.Exact(mux))))
+	s.namespace.Serve(port.GRPC)
+	s.http.Serve(port.HTTP, s.guardWeb(s.namespace.AdmitHTTP(api.Exact(mux))))
 	return nil
 }
 
@@ -57,7 +57,7 @@ func (s *app) metrics() http.Handler {
 	process := prometheus.NewRegistry()
 	process.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	etcd := without("grpc_server_", embed.Gatherer().Gather)
-	return promhttp.HandlerFor(prometheus.Gatherers{process, prometheus.GathererFunc(etcd), s.world.Calls()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 8})
+	return promhttp.HandlerFor(prometheus.Gatherers{process, prometheus.GathererFunc(etcd), s.namespace.Calls()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 8})
 }
 
 // without wraps gather, and drops the families whose names have that prefix.

@@ -41,7 +41,7 @@ type Node interface {
 	Ready(context.Context) error
 	Settled(context.Context) error
 	Healthy(context.Context) error
-	API(streams api.Slots) api.API
+	API(streams api.Capacity) api.API
 	Holds() *api.Holds
 }
 
@@ -73,15 +73,15 @@ type Apps struct {
 // An app is one application with its sockets and port.
 type app struct {
 	Config
-	n       *Apps
-	sockets sockets.Pair
-	world   *appwall.World
-	callers *recipes.Client // holds locks for HTTP callers
-	files   *files.Keeper
-	open    map[int]*appport.Port // its ports, by their numbers
-	http    *api.Server           // nil before start
-	started time.Time
-	own     *appport.TLS // nil unless its ports have certificates of their own
+	n         *Apps
+	sockets   sockets.Pair
+	namespace *appwall.World
+	callers   *recipes.Client // holds locks for HTTP callers
+	files     *files.Keeper
+	open      map[int]*appport.Port // its ports, by their numbers
+	http      *api.Server           // nil before start
+	started   time.Time
+	own       *appport.TLS // nil unless its ports have certificates of their own
 
 	problems atomic.Pointer[[]problem.Problem] // the last result of keep
 	reported atomic.Pointer[[]problem.Problem] // by the server for ZooKeeper
@@ -134,7 +134,7 @@ func (s *app) start() (err error) {
 	n := s.n
 	s.started = time.Now()
 	s.http = api.NewServer(n.Log, 10*time.Minute) // etcd clients pool their connections, and do not repeat a write on a closed one
-	if s.sockets, err = sockets.Place(n.Socket(s.Name)); err != nil {
+	if s.sockets, err = sockets.Locate(n.Socket(s.Name)); err != nil {
 		return err
 	}
 	if err := s.share(&s.sockets); err != nil {
@@ -153,13 +153,13 @@ func (s *app) start() (err error) {
 	if cfg.Password, err = s.password(); err != nil {
 		return err
 	}
-	if s.world, err = appwall.New(cfg); err != nil {
+	if s.namespace, err = appwall.New(cfg); err != nil {
 		return err
 	}
 	if s.files, err = s.openFiles(); err != nil {
 		return err
 	}
-	s.callers, err = recipes.New(s.world.Client(), recipes.Options{
+	s.callers, err = recipes.New(s.namespace.Client(), recipes.Options{
 		TTL: max(n.Config().TTL, env.CallersTTL), Owner: n.Config().Name, CurrentNode: n.ID, Machines: n.Machines, Majority: n.Majority, Logger: n.Log.With("app", s.Name), Files: s.files,
 		TracerProvider: n.Config().TracerProvider,
 	})
@@ -177,7 +177,7 @@ func (s *app) start() (err error) {
 		*at.kept = listen.NewSocket(l)
 	}
 	local := s.routes(false)
-	s.world.Serve(s.limited(s.etcd))
+	s.namespace.Serve(s.limited(s.etcd))
 	s.http.Serve(s.limited(s.control), local)
 	if s.Port != 0 {
 		err = s.startPort(local)
@@ -313,7 +313,7 @@ func (s *app) keep() (problems []problem.Problem) {
 				Do: "see which program uses the port with ss -ltnp sport = :" + strconv.Itoa(port) + ", and stop that program, or change the port or its address in apps; the node tries again each second"})
 		}
 	}
-	switch s.world.Shortage() {
+	switch s.namespace.Shortage() {
 	case appwall.OverQuota:
 		problems = append(problems, problem.Problem{Code: "app-quota", What: "writes of application " + s.Name + " are refused",
 			Why: fmt.Sprintf("it has reached its quota of %d KiB; overwritten and deleted data still counts for up to a minute", s.quota()>>10),
@@ -355,8 +355,8 @@ func (s *app) stop() {
 		port.Close()
 	}
 	s.files.Close(ctx)
-	if s.world != nil {
-		s.world.Close()
+	if s.namespace != nil {
+		s.namespace.Close()
 	}
 	for _, l := range []*listen.Socket{s.etcd, s.control} {
 		if l != nil {

@@ -64,7 +64,7 @@ func (s *app) startZooKeeper() error {
 	o := ZooKeeperOptions{App: s.Name, Node: s.n.Config().Name, Quota: s.quota(), Log: s.n.Log.With("app", s.Name), Report: func(all []problem.Problem) { s.reported.Store(&all) }}
 	ctx := bounds.WithZooKeeper(s.n.serving, bounds.ZooKeeper{MaxRequest: s.ZooKeeperMaxRequest, MaxSession: s.ZooKeeperMaxSession})
 	s.n.work.Go(func() {
-		if err := s.n.ZooKeeper(ctx, s.world.Client(), port.All, o); s.n.serving.Err() == nil {
+		if err := s.n.ZooKeeper(ctx, s.namespace.Client(), port.All, o); s.n.serving.Err() == nil {
 			o.Log.Error("the server for ZooKeeper has ended", "err", err)
 		}
 	})

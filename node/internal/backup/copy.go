@@ -46,7 +46,7 @@ type copier struct {
 	revision int64         // of the snapshot that was copied last
 	mark     mark
 	backlog  backlog
-	role     sight // when copierKey was seen to change
+	role     observation // when copierKey was seen to change
 
 	sameDisk *Directory // the target, while it is on the disk of the data
 }
@@ -59,19 +59,19 @@ func (c *copier) idle(now time.Time) bool {
 	return min(c.backlog.age(now), now.Sub(c.role.at)) > copyIdle*c.interval()
 }
 
-// A turn is what a node does about the role of the copier.
-type turn int
+// A copierAction is what a node does about the role of the copier.
+type copierAction int
 
 const (
-	leave  turn = iota // another node copies
-	keep               // this node copies
-	claim              // nobody copies, and this node can
-	resign             // this node is named, and cannot
+	leave  copierAction = iota // another node copies
+	keep                       // this node copies
+	claim                      // nobody copies, and this node can
+	resign                     // this node is named, and cannot
 )
 
-// turnOf decides for the node self. named is the value of copierKey. A node is able if it has a way to
+// actionOf decides for the node self. named is the value of copierKey. A node is able if it has a way to
 // copy, and its last snapshot and its last copy did not fail. idle is the result of copier.idle.
-func turnOf(self, named string, able, idle bool, members []diagnosis.Member) turn {
+func actionOf(self, named string, able, idle bool, members []diagnosis.Member) copierAction {
 	runs := func(m diagnosis.Member) bool {
 		return !idle && m.ID == named && m.Role != "" && m.Gossip == "alive" && !m.Silent
 	}
@@ -111,7 +111,7 @@ func (n *Backup) CopyOut(ctx context.Context) {
 		role := keep
 		if n.Cluster() != nil {
 			failed := n.problems.Load()
-			role = n.takeTurn(ctx, &c, n.Copy != nil && c.err == nil && (failed == nil || len(*failed) == 0))
+			role = n.updateRole(ctx, &c, n.Copy != nil && c.err == nil && (failed == nil || len(*failed) == 0))
 		}
 		if n.Copy == nil {
 			if role == leave && n.CaughtUp(m) {
@@ -135,9 +135,9 @@ func (n *Backup) CopyOut(ctx context.Context) {
 	}
 }
 
-// takeTurn reads the mark and the role from the node's own member, and claims the role or gives it up. If a claim
+// updateRole reads the mark and the role from the node's own member, and claims the role or gives it up. If a claim
 // gets no answer, it returns claim all the same: without a majority, or in a full database, copies matter most.
-func (n *Backup) takeTurn(ctx context.Context, c *copier, able bool) turn {
+func (n *Backup) updateRole(ctx context.Context, c *copier, able bool) copierAction {
 	ctx, cancel := context.WithTimeout(ctx, othersWait)
 	defer cancel()
 	r, err := c.member.Client().Get(ctx, copiedKey, clientv3.WithRange(copierKey+"\x00"), clientv3.WithSerializable())
@@ -157,10 +157,10 @@ func (n *Backup) takeTurn(ctx context.Context, c *copier, able bool) turn {
 	n.marked.Store(c.mark.at)
 	now := time.Now()
 	if c.backlog = c.backlog.note(0, c.mark.covers(), now, c.each); rev != c.role.revision {
-		c.role = sight{rev, now}
+		c.role = observation{rev, now}
 	}
 	status := n.Status()
-	role, op := turnOf(status.ID, named, able, c.idle(now), status.Members), clientv3.OpDelete(copierKey)
+	role, op := actionOf(status.ID, named, able, c.idle(now), status.Members), clientv3.OpDelete(copierKey)
 	switch role {
 	case keep, leave:
 		return role

@@ -44,14 +44,14 @@ func (j *Job) With(ctx context.Context) context.Context { return context.WithVal
 // copy gets a receipt: a file of the same name in .quorate-CLUSTER, with "1 SIZE CHECKSUM". A copy is deleted
 // only if it matches a receipt of this cluster.
 type Directory struct {
-	path string
-	keep int
-	turn chan struct{} // see wait.Apart
+	path  string
+	keep  int
+	mutex chan struct{} // see wait.Apart
 }
 
 // NewDirectory touches no file: the directory may be a mount whose server is down.
 func NewDirectory(path string, keep int) *Directory {
-	return &Directory{path: path, keep: keep, turn: make(chan struct{}, 1)}
+	return &Directory{path: path, keep: keep, mutex: make(chan struct{}, 1)}
 }
 
 // Copy copies s, and then deletes the surplus copies. A call on a dead network mount may never return. So the
@@ -61,7 +61,7 @@ func (d *Directory) Copy(ctx context.Context, s replace.Snapshot) error {
 	if given, ok := ctx.Value(jobKey{}).(*Job); ok {
 		job, given.used = *given, d
 	}
-	_, err := wait.Apart(ctx, d.turn, func() (any, error) { return nil, d.copy(job, s) })
+	_, err := wait.Apart(ctx, d.mutex, func() (any, error) { return nil, d.copy(job, s) })
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return fmt.Errorf("%s does not answer", d.path)
@@ -166,14 +166,14 @@ func (d *Directory) prune(receipts, whole string) error {
 	all, err := datadir.ListSnapshots(receipts)
 	kept, older := 0, false
 	for _, s := range all {
-		path, proof := filepath.Join(d.path, s.Name()), filepath.Join(receipts, s.Name())
-		want, noProof := os.ReadFile(proof)
+		path, receiptPath := filepath.Join(d.path, s.Name()), filepath.Join(receipts, s.Name())
+		want, noReceipt := os.ReadFile(receiptPath)
 		found, noCopy := receiptOf(path)
 		switch {
 		case errors.Is(noCopy, fs.ErrNotExist):
-			os.Remove(proof)
-		case noProof != nil || noCopy != nil:
-			err = errors.Join(err, noProof, noCopy)
+			os.Remove(receiptPath)
+		case noReceipt != nil || noCopy != nil:
+			err = errors.Join(err, noReceipt, noCopy)
 		case !bytes.Equal(found, want):
 		case kept < d.keep || !older:
 			kept++
@@ -189,7 +189,7 @@ func (d *Directory) prune(receipts, whole string) error {
 func (d *Directory) sharesDisk(ctx context.Context, dir string) bool {
 	ctx, cancel := context.WithTimeout(ctx, othersWait)
 	defer cancel()
-	same, _ := wait.Apart(ctx, d.turn, func() (bool, error) { return oneDisk(d.path, dir), nil })
+	same, _ := wait.Apart(ctx, d.mutex, func() (bool, error) { return oneDisk(d.path, dir), nil })
 	return same
 }
 
@@ -205,12 +205,12 @@ func diskOf(path string) string {
 		return ""
 	}
 	device := fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(uint64(st.Dev)), unix.Minor(uint64(st.Dev))) // the type of Dev differs between systems
-	place, err := filepath.EvalSymlinks(device)
+	location, err := filepath.EvalSymlinks(device)
 	if err != nil {
 		return device
 	}
-	if _, err := os.Stat(place + "/partition"); err == nil {
-		return filepath.Dir(place)
+	if _, err := os.Stat(location + "/partition"); err == nil {
+		return filepath.Dir(location)
 	}
-	return place
+	return location
 }

@@ -57,17 +57,17 @@ func (n *Backup) withoutMark(revision int64) int64 {
 
 // A backlog has the times at which this node saw revisions that are not copied yet, oldest first. Its times
 // are those of the monotonic clock, so a wrong clock changes nothing.
-type backlog []sight
+type backlog []observation
 
-type sight struct {
+type observation struct {
 	revision int64
 	at       time.Time
 }
 
-// A backlog has sightsEach entries for each time between two snapshots, and at most sightsMost.
+// A backlog has observationsEach entries for each time between two snapshots, and at most observationsMost.
 const (
-	sightsEach = 16
-	sightsMost = 256
+	observationsEach = 16
+	observationsMost = 256
 )
 
 // note returns the backlog of a member that has that revision now. It does not change b, which Status may read.
@@ -75,14 +75,14 @@ func (b backlog) note(revision, copied int64, now time.Time, each time.Duration)
 	for len(b) > 0 && b[0].revision <= copied {
 		b = b[1:]
 	}
-	last := sight{revision: max(copied, 1)} // an empty store has revision 1
+	last := observation{revision: max(copied, 1)} // an empty store has revision 1
 	if len(b) > 0 {
 		last = b[len(b)-1]
 	}
-	if revision <= last.revision || now.Sub(last.at) < each/sightsEach || len(b) == sightsMost {
+	if revision <= last.revision || now.Sub(last.at) < each/observationsEach || len(b) == observationsMost {
 		return b
 	}
-	return append(slices.Clip(b), sight{revision, now})
+	return append(slices.Clip(b), observation{revision, now})
 }
 
 // age returns for how long the oldest write has gone uncopied, at least.

@@ -23,22 +23,22 @@ func TestCopiesAreJudgedByResult(t *testing.T) {
 		"one write is left": {func(int64) int64 { return 10 }, func(int64) int64 { return 9 }, 121, 181},
 		"the copies stop":   {func(m int64) int64 { return m + 2 }, func(m int64) int64 { return min(m, 62) + 2 }, 184, 244},
 	} {
-		c := copier{each: time.Hour, role: sight{at: zero}}
+		c := copier{each: time.Hour, role: observation{at: zero}}
 		var claims, tells int64
 		for minute := range int64(3000) {
 			now := zero.Add(time.Duration(minute) * time.Minute)
 			c.backlog = c.backlog.note(tt.revision(minute), tt.copied(minute), now, c.each)
-			if claims == 0 && turnOf("self", "copier", true, c.idle(now), members) == claim {
+			if claims == 0 && actionOf("self", "copier", true, c.idle(now), members) == claim {
 				claims = minute
 			}
 			if ps := c.problems(now); tells == 0 && len(ps) == 1 && ps[0].Code == "snapshot-copy-old" {
 				tells = minute
 			}
-			if fresh := (copier{each: c.each, backlog: c.backlog, role: sight{at: now}}); fresh.idle(now) {
+			if fresh := (copier{each: c.each, backlog: c.backlog, role: observation{at: now}}); fresh.idle(now) {
 				t.Fatalf("%s: a new copier gets no time", name)
 			}
 		}
-		if claims != tt.claims || tells != tt.tells || len(c.backlog) > sightsMost {
+		if claims != tt.claims || tells != tt.tells || len(c.backlog) > observationsMost {
 			t.Errorf("%s: the role is claimed at minute %d, the problem comes at %d, and the backlog has %d", name, claims, tells, len(c.backlog))
 		}
 	}

@@ -79,7 +79,7 @@ func (n *Core) stopMember() error {
 	if err := n.Runner.end((*embed.Member).Stop); err != nil {
 		errs = append(errs, err)
 	}
-	n.Slot.Close()
+	n.Router.Close()
 	if n.Cluster() != nil {
 		if err := n.Cluster().Close(); err != nil {
 			errs = append(errs, fmt.Errorf("leave gossip: %w", err))
@@ -103,7 +103,7 @@ func (n *Core) kill() {
 		if err := n.Runner.end((*embed.Member).Abandon); err != nil {
 			n.Log.Warn("kill", "err", err)
 		}
-		n.Slot.Close()               // so that the recipes reach nobody
+		n.Router.Close()             // so that the recipes reach nobody
 		n.closeClients(wait.Ended()) // callbacks are not waited for
 		if n.Cluster() != nil {
 			n.Cluster().Close()

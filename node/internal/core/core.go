@@ -38,7 +38,7 @@ type Core struct {
 	*env.Env
 	Journal   *events.Journal
 	Runner    *Runner          // starts and stops the member
-	Slot      *clientslot.Slot // holds the member or the uplink that serves this process
+	Router    *clientslot.Slot // sends this process's etcd calls to the local member, or to remote ones
 	Clients   *Clients
 	Files     Files
 	SawVoters atomic.Bool // other nodes serve this one, and it has seen all voters running; see Settled
@@ -111,10 +111,10 @@ func (n *Core) Member() *embed.Member {
 // must end with that loop's ctx.
 func (n *Core) Go(f func()) { n.loop.Go(f) }
 
-// Etcd returns the client of the slot.
-func (n *Core) Etcd() *clientv3.Client { return n.Slot.Client() }
+// Etcd returns the router's client.
+func (n *Core) Etcd() *clientv3.Client { return n.Router.Client() }
 
-// Ready waits for the proof of a majority.
+// Ready waits until a quorum check succeeds.
 func (n *Core) Ready(ctx context.Context) error {
 	if n.Starting() {
 		return fmt.Errorf("wait for quorum: the node is still starting: %w", recipes.ErrNoQuorum)
@@ -122,7 +122,7 @@ func (n *Core) Ready(ctx context.Context) error {
 	ctx, cancel := n.WhileAlive(ctx)
 	defer cancel()
 	for noRoute := false; ; {
-		err := n.Slot.Prove(ctx)
+		err := n.Router.Prove(ctx)
 		if err == nil {
 			return nil
 		}

@@ -15,7 +15,7 @@ import (
 // unstarted returns a node with a directory, in which no member has run.
 func unstarted(t *testing.T) *Core {
 	n := New(t.Context(), env.Config{Name: "a", DataDir: t.TempDir()})
-	t.Cleanup(n.Slot.Close)
+	t.Cleanup(n.Router.Close)
 	return n
 }
 

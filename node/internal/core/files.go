@@ -140,7 +140,7 @@ func filesProblems(lags []files.Lag, dir, app string) (all []problem.Problem) {
 	return all
 }
 
-// Files are kept outside the store, so they have their own say in whether a machine may go.
+// Files are kept outside the store, so they too decide whether a machine may be stopped.
 
 // settled waits until this machine has its copies.
 func (f *Files) settled(ctx context.Context) error {
@@ -187,8 +187,8 @@ func (f *Files) Refresh(ctx context.Context) {
 	f.CatchUp(ctx)
 }
 
-// MayLeave refuses if this machine would take the only copy of some files with it. force does not help
-// while waiting does.
+// MayLeave refuses if this machine would take the only copy of some files with it. force has no effect if waiting would
+// solve that.
 func (f *Files) MayLeave(s diagnosis.Status, force bool) error {
 	switch sole, ok := f.soles(s.Members)[s.ID]; {
 	case ok && sole.Coming:

@@ -26,7 +26,7 @@ func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
 	}
 	n.RevokeInherited(ctx)
 	if n.Cluster() != nil {
-		n.loop.Go(func() { n.heedWishes(ctx, m) })
+		n.loop.Go(func() { n.watchMembersKeys(ctx, m) })
 		if err := n.Dir.ForgetKept(m.Status().ClusterID); err != nil {
 			n.Log.Warn("remove the kept data, which this node no longer needs: the next start tries again", "err", err)
 		}
@@ -34,9 +34,9 @@ func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
 	n.publishAddress(ctx, m)
 }
 
-// heedWishes wakes the driver when a key below env.MembersKeys changes, so that a request need not
+// watchMembersKeys wakes the driver when a key below env.MembersKeys changes, so that a request need not
 // wait for the driver's next round.
-func (n *Core) heedWishes(ctx context.Context, m *embed.Member) {
+func (n *Core) watchMembersKeys(ctx context.Context, m *embed.Member) {
 	for range m.Client().Watch(ctx, env.MembersKeys, clientv3.WithPrefix()) { // the watch ends with the member
 		n.Cluster().Driver.Hurry()
 	}

@@ -20,7 +20,7 @@ func onFirstRequest(build func() http.Handler) http.Handler {
 }
 
 // API returns the HTTP API of this node.
-func (n *Core) API(streams api.Slots) api.API {
+func (n *Core) API(streams api.Capacity) api.API {
 	return api.API{ID: n.ID, Name: n.cfg.Name, Others: n.others, Streams: streams, Ended: n.Done(), Client: n.Started, Members: func(ctx context.Context, refresh bool) any {
 		if refresh {
 			n.Refresh(ctx)
@@ -31,7 +31,7 @@ func (n *Core) API(streams api.Slots) api.API {
 
 // Started returns the node's client; nil while the node is still starting.
 func (n *Core) Started() *recipes.Client {
-	if n.Starting() { // Start sets n.client before it changes the phase
+	if n.Starting() { // Start sets n.Clients.Own before it changes the phase
 		return nil
 	}
 	return n.Clients.Own

@@ -16,7 +16,7 @@ type monitor struct {
 	reporter   diagnosis.Reporter
 	names      diagnosis.Names          // of the members, for the log
 	served     diagnosis.ServedMachines // that this node has seen
-	spells     diagnosis.Spells         // of the other members that do not work
+	outages    diagnosis.OutagePeriods  // of the other members that do not work
 	board      diagnosis.Board          // the problems that this node tells, and has read
 	pulse      pulse                    // whether the process gets processor time
 	led        diagnosis.Since          // since when a raft leader has been known
@@ -44,16 +44,16 @@ func (o *monitor) watchLeader(m *embed.Member) {
 // addTo adds what the monitor knows to the facts.
 func (o *monitor) addTo(f *diagnosis.Facts) {
 	f.Led, f.Leaderless = o.led.For(), o.leaderless.For()
-	f.Missed, f.Spells, f.Pages, f.Hunger = o.served.Problems(f.Now), o.spells.All(), o.board.Pages(), o.pulse.Hunger()
+	f.Missed, f.OutagePeriods, f.Pages, f.Starvation = o.served.Problems(f.Now), o.outages.All(), o.board.Pages(), o.pulse.Starvation()
 }
 
 // fetchWait is the timeout of a request for another node's problems.
 const fetchWait = 5 * time.Second
 
-// share tells the other nodes this node's problems, and begins to fetch those of theirs that have changed.
+// share tells the other nodes this node's problems, and begins to fetch their changed ones.
 // Only the state loop calls it. The status has the facts f.
 func (n *Core) share(ctx context.Context, f diagnosis.Facts, s diagnosis.Status) {
-	n.monitor.spells.Note(f)
+	n.monitor.outages.Note(f)
 	c := n.Cluster()
 	if c == nil {
 		return

@@ -48,7 +48,7 @@ func (n *Core) run(ctx context.Context) {
 		}
 		n.monitor.watchLeader(m)
 		f := n.Facts()
-		f.Patience = diagnosis.MissingGrace
+		f.SilenceTimeout = diagnosis.MissingGrace
 		n.monitor.served.Note(n.ID(), f.Peers, f.Now)
 		now := n.StatusOf(f)
 		n.monitor.names.Learn(f, now)

@@ -14,17 +14,17 @@ import (
 	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/env"
-	"github.com/quorate/quorate/node/internal/standin"
+	"github.com/quorate/quorate/node/internal/fallback"
 )
 
 // A Runner runs this node's member. No other code starts or stops the member. It
 // is a [bootstrap.Member]: in a cluster the driver calls its methods, and on a single node Start
 // calls them. mu guards the fields below it.
 type Runner struct {
-	n    *Core
-	slot *clientslot.Slot
+	n      *Core
+	router *clientslot.Slot
 
-	Socket SlotSocket
+	Socket RouterSocket
 
 	tasks   sync.WaitGroup                   // each task ends when its member ends
 	removed atomic.Bool                      // the most recent member ended because it was taken off the list
@@ -39,8 +39,8 @@ type Runner struct {
 
 	mu      sync.Mutex
 	member  *embed.Member
-	lent    *clientslot.Uplink // the connection to the members of other nodes
-	unfit   standin.Cause      // why they serve this process although it has a member
+	remote  *clientslot.Uplink // the connection to the members of other nodes
+	unfit   fallback.Cause     // why they serve this process although it has a member
 	ready   <-chan struct{}    // closed once the member serves
 	leaving *embed.Member      // a member that was asked to stop and has not ended yet
 	changed wait.News          // signals each change of member
@@ -49,7 +49,7 @@ type Runner struct {
 }
 
 func newRunner(n *Core) *Runner {
-	return &Runner{n: n, slot: n.Slot, Socket: SlotSocket{n: n}, tried: make(chan struct{})}
+	return &Runner{n: n, router: n.Router, Socket: RouterSocket{n: n}, tried: make(chan struct{})}
 }
 
 // Current returns the member, nil if none runs, and a channel that closes when
@@ -64,7 +64,7 @@ func (h *Runner) set(m *embed.Member, ready <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.member, h.ready = m, ready
-	h.fillSlot()
+	h.updateRouter()
 	h.changed.Tell()
 }
 
@@ -177,7 +177,7 @@ func (h *Runner) stop(ctx context.Context) (died bool, err error) {
 	return false, nil
 }
 
-// take takes the member out of its slot, so that calls wait for the next member. It returns the
+// take takes the member out of the router, so that calls wait for the next member. It returns the
 // member that must be stopped.
 func (h *Runner) take() *embed.Member {
 	h.mu.Lock()
@@ -194,7 +194,7 @@ func (h *Runner) take() *embed.Member {
 	return m
 }
 
-// lose takes m out of its slot, after m has ended because it was removed from the member list.
+// lose takes m out of the router, after m has ended because it was removed from the member list.
 func (h *Runner) lose(m *embed.Member) {
 	if now, _ := h.Current(); now == m {
 		h.removed.Store(true)
@@ -258,7 +258,7 @@ func (n *Core) memberConfig(r *bootstrap.Roster) embed.Config {
 			CertFile: f.CertFile, KeyFile: f.KeyFile, ClientCertFile: f.ClientCertFile, ClientKeyFile: f.ClientKeyFile,
 			CAFile: f.CAFile, ServerName: f.ServerName, AllowedCNs: f.AllowedCNs,
 		},
-		Socket: n.Sockets.Etcd, SocketMode: n.Sockets.Mode, Meanwhile: n.Slot,
+		Socket: n.Sockets.Etcd, SocketMode: n.Sockets.Mode, Meanwhile: n.Router,
 		Tick: n.Config().Timing.Tick, Election: n.Config().Timing.Election, MinFreeBytes: diagnosis.MinFreeBytes, QuotaBytes: n.Config().Database,
 		Logger: n.Log, OnFatal: n.fatal, EtcdConfig: n.cfg.EtcdConfig, Governed: n.parts.Remove, LargeRequests: n.cfg.LargeRequests,
 		BeforeCopy: n.compareFirst, AllowUntestedEtcd: n.cfg.AllowUntestedEtcd,

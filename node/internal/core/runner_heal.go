@@ -28,9 +28,9 @@ type logReader func(at []uint64) (memberdir.Directory, bool)
 // readLog makes r the source of History.
 func (h *Runner) readLog(r logReader) { h.log.Store(&r) }
 
-// startLog is called before a member starts, and returns what to call with that member. What was committed stays
-// known meanwhile, and until the member has read its log again: a voter that asks must learn of it. The end of the
-// log is not known meanwhile, and an earlier one would make other nodes believe that entries are lost.
+// startLog is called before a member starts, and returns the function to call with that member. The committed entries
+// stay known until the member has read its log again, since a voter that asks must learn of them. The end of the log is
+// not known meanwhile, and an earlier one would make other nodes believe that entries are lost.
 func (h *Runner) startLog() (started func(*embed.Member)) {
 	var before memberdir.Directory
 	var known bool
@@ -102,7 +102,7 @@ func oneOfTwo(m *embed.Member) bool {
 	return len(voters) == 2 && !m.Status().Learner
 }
 
-// save is the driver's way to the state file.
+// save writes the state file for the driver.
 func (h *Runner) save(s bootstrap.State) error {
 	err := h.n.Dir.SaveState(s)
 	if err == nil {

@@ -7,32 +7,32 @@ import (
 
 	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/node/internal/standin"
+	"github.com/quorate/quorate/node/internal/fallback"
 )
 
-// Lend makes the uplink u serve this process instead of the local member. The local member gets the
-// slot back when u is nil, or when that member is ready and there is no cause against it.
-func (h *Runner) Lend(u *clientslot.Uplink, cause standin.Cause) {
+// SetRemote makes the remote connection u serve this process instead of the local member. The local member serves again
+// when u is nil, or when that member is ready and there is no cause against it.
+func (h *Runner) SetRemote(u *clientslot.Uplink, cause fallback.Cause) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.lent != u || h.unfit != cause {
-		h.lent, h.unfit = u, cause
-		h.fillSlot()
+	if h.remote != u || h.unfit != cause {
+		h.remote, h.unfit = u, cause
+		h.updateRouter()
 	}
-	if h.member != nil && (cause == standin.CutOff || cause == standin.Slow) { // a full member still hears of all writes
-		h.slot.Dismiss(h.member) // at each call, since a watch may have been opened during the move
+	if h.member != nil && (cause == fallback.CutOff || cause == fallback.Slow) { // a full member still hears of all writes
+		h.router.Dismiss(h.member) // at each call, since a watch may have been opened during the move
 	}
 }
 
-// fillSlot puts the member or the uplink into the slot. The caller holds mu.
-func (h *Runner) fillSlot() {
+// updateRouter points the router at the local member or at the remote connection. The caller holds mu.
+func (h *Runner) updateRouter() {
 	switch {
 	case h.servedLocked():
-		h.slot.PutUplink(h.lent)
+		h.router.PutUplink(h.remote)
 	case h.member != nil:
-		h.slot.Put(h.member)
+		h.router.Put(h.member)
 	default:
-		h.slot.Clear()
+		h.router.Clear()
 	}
 }
 
@@ -44,19 +44,19 @@ func (h *Runner) Served() bool {
 }
 
 func (h *Runner) servedLocked() bool {
-	return h.lent != nil && (h.member == nil || !wait.Closed(h.ready) || h.unfit != standin.None)
+	return h.remote != nil && (h.member == nil || !wait.Closed(h.ready) || h.unfit != fallback.None)
 }
 
 // unfitness returns why other members serve this process although it has a member.
-func (h *Runner) unfitness() standin.Cause {
+func (h *Runner) unfitness() fallback.Cause {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.unfit
 }
 
-// SlotSocket is etcd.sock on a node without a member. If the node has a member, the member opens that
+// RouterSocket is etcd.sock on a node without a member. If the node has a member, the member opens that
 // socket itself.
-type SlotSocket struct {
+type RouterSocket struct {
 	n *Core
 
 	mu    sync.Mutex
@@ -65,8 +65,8 @@ type SlotSocket struct {
 	taken bool        // a member owns the socket: it is starting, running or stopping
 }
 
-// Open serves etcd.sock through the slot, unless a member has the socket.
-func (d *SlotSocket) Open() {
+// Open serves etcd.sock through the router, unless a member has the socket.
+func (d *RouterSocket) Open() {
 	n := d.n
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -87,11 +87,11 @@ func (d *SlotSocket) Open() {
 		return
 	}
 	d.file, _ = os.Lstat(n.Sockets.Etcd)
-	d.stop = n.Slot.Serve(l)
+	d.stop = n.Router.Serve(l)
 }
 
 // Yield closes the socket, for a member that is about to open it.
-func (d *SlotSocket) Yield() {
+func (d *RouterSocket) Yield() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.taken = true
@@ -102,7 +102,7 @@ func (d *SlotSocket) Yield() {
 }
 
 // Free lets Open use the socket again after the member has ended.
-func (d *SlotSocket) Free() {
+func (d *RouterSocket) Free() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.taken = false

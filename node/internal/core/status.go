@@ -27,8 +27,8 @@ func (n *Core) Facts() diagnosis.Facts {
 		f.Member, f.List, f.Running, f.Rigid = m.Status(), m.Members(), true, !m.CanRedirect()
 		f.Load, f.Slow, f.Voted = m.Load(), m.Slow(), m.Voted()
 	}
-	f.Proof, _ = n.Slot.Majority()
-	f.Unfit, f.Refusals = n.Runner.unfitness(), n.Slot.Refusals()
+	f.Majority, _ = n.Router.Majority()
+	f.Unfit, f.Refusals = n.Runner.unfitness(), n.Router.Refusals()
 	if f.Phase == diagnosis.Running && n.Restarting() {
 		f.Phase = diagnosis.Starting
 	}
@@ -93,7 +93,7 @@ func (n *Core) Refresh(ctx context.Context) {
 	if n.Phase() != diagnosis.Running || c == nil || n.Restarting() {
 		return
 	}
-	n.Slot.Refresh()
+	n.Router.Refresh()
 	if s := c.Driver.Status(); !n.cfg.Client && (!s.State.Member || !s.Running) {
 		return // while joining, the driver keeps its own schedule
 	}

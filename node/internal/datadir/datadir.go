@@ -95,7 +95,7 @@ func (d Dir) Paired() string { return d.join(pairedName) }
 // Retired is the file with the notices about the secrets that the node has had.
 func (d Dir) Retired() string { return d.join(retiredName) }
 
-// Socket is the default place of the control socket.
+// Socket is the default path of the control socket.
 func (d Dir) Socket() string { return d.join("peer.sock") }
 
 // LockFile is the file that Lock locks.

@@ -91,7 +91,7 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 	switch {
 	case e.err != nil:
 		return nil, Refuse("the node's data cannot be listed, so nothing was erased", e.err.Error(), "run this as root, or as the node's user", e.err)
-	case len(e.Paths) > 0 && !d.provesNode():
+	case len(e.Paths) > 0 && !d.belongsToNode():
 		return nil, Refuse(d.Path+" is not a node's data directory, so nothing was erased", "it has no file that only a node writes, such as a valid "+stateName,
 			"name the directory of the node, as its configuration has it", nil)
 	}
@@ -109,8 +109,8 @@ func stateAt(dir string) (rules.State, bool) {
 	return rules.State{}, false
 }
 
-// provesNode goes by content, since other programs have an etcd or a state.json too.
-func (d Dir) provesNode() bool {
+// belongsToNode goes by content, since other programs have an etcd or a state.json too.
+func (d Dir) belongsToNode() bool {
 	var a Alive
 	text, _ := os.ReadFile(d.join(aliveName))
 	if json.Unmarshal(text, &a) == nil && a.Format > 0 && a.Life != "" {
@@ -151,7 +151,7 @@ func (e *Erasure) keptLog(name string) {
 }
 
 // data adds a file, or a directory that only the member uses. People put parts of it on other disks, by a link or
-// a mount. Such a place stays, and loses only the member's files. covered says that a directory above is deleted.
+// a mount. Such a location stays, and loses only the member's files. covered says that a directory above is deleted.
 func (e *Erasure) data(path string, covered bool) {
 	fi, err := os.Stat(path)
 	apart := err == nil && fi.IsDir() && isApart(path)

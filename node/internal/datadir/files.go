@@ -43,7 +43,7 @@ func LockFiles(dir string) (unlock func(), err error) {
 	}, nil
 }
 
-// keptFiles returns the directory for files, and the place in it for the files of the kept data of that
+// keptFiles returns the directory for files, and the location in it for the files of the kept data of that
 // name. They stay there because the directory may be a disk of its own.
 func (d Dir) keptFiles(kept string) (current, aside string) {
 	current = cmp.Or(d.FilesAt, d.Files())

@@ -39,47 +39,47 @@ type nextNote struct {
 	Kept    string `json:"kept"`         // the name under which the old data is kept
 }
 
-// A slot identifies one of the directories that a restore renames.
-type slot int
+// A location identifies one of the directories that a restore renames.
+type location int
 
 const (
-	dataPlace slot = iota
+	dataLive location = iota
 	dataNext
 	dataKept
-	logPlace // the three log slots are used only if the log is in WALDir
+	logLive // the three log locations are used only if the log is in WALDir
 	logNext
 	logKept
 )
 
-type move struct{ from, to slot }
+type move struct{ from, to location }
 
 // installing returns the renames that are still to do after the commit. etcd.next is renamed
 // last, so the restore is unfinished while it exists. The function is pure.
-func installing(there func(slot) bool) (moves []move) {
+func installing(there func(location) bool) (moves []move) {
 	if !there(dataNext) {
 		return nil
 	}
 	if there(logNext) {
-		if there(logPlace) {
-			moves = append(moves, move{logPlace, logKept})
+		if there(logLive) {
+			moves = append(moves, move{logLive, logKept})
 		}
-		moves = append(moves, move{logNext, logPlace})
+		moves = append(moves, move{logNext, logLive})
 	}
-	if there(dataPlace) {
-		moves = append(moves, move{dataPlace, dataKept})
+	if there(dataLive) {
+		moves = append(moves, move{dataLive, dataKept})
 	}
-	return append(moves, move{dataNext, dataPlace})
+	return append(moves, move{dataNext, dataLive})
 }
 
-func (d Dir) path(p slot, kept string) string {
+func (d Dir) path(p location, kept string) string {
 	switch p {
-	case dataPlace:
+	case dataLive:
 		return d.Member()
 	case dataNext:
 		return filepath.Join(d.Path, nextDir)
 	case dataKept:
 		return filepath.Join(d.Path, kept)
-	case logPlace:
+	case logLive:
 		return d.Log()
 	case logNext:
 		return filepath.Join(d.WAL, nextLog)
@@ -102,7 +102,7 @@ func (d Dir) Install(state bootstrap.State) error {
 		return &problem.Error{Err: embed.ErrVersion, Problem: problem.Problem{Code: "data-newer", What: "a newer version has begun to restore the data in " + d.Path,
 			Why: fmt.Sprintf("its note has format %d, and this program knows %d", note.Format, noteFormat), Do: "start that version, so that it finishes the restore"}}
 	}
-	exists := func(p slot) bool { return (p < logPlace || d.WAL != "") && there(d.path(p, note.Kept)) }
+	exists := func(p location) bool { return (p < logLive || d.WAL != "") && there(d.path(p, note.Kept)) }
 	for _, m := range installing(exists) {
 		from, to := d.path(m.from, note.Kept), d.path(m.to, note.Kept)
 		if err := os.Rename(from, to); err != nil {
@@ -113,7 +113,7 @@ func (d Dir) Install(state bootstrap.State) error {
 		}
 	}
 	// The note is no longer needed, but does no harm if it stays.
-	os.Remove(filepath.Join(d.path(dataPlace, ""), noteName))
+	os.Remove(filepath.Join(d.path(dataLive, ""), noteName))
 	return nil
 }
 

@@ -12,15 +12,15 @@ import (
 // Whatever renames a crash leaves undone, the next start does: in the end the new data are in
 // place, and the old ones are kept.
 func TestInstallAfterCrash(t *testing.T) {
-	for _, begin := range []map[slot]string{
-		{dataPlace: "old", dataNext: "new"},
+	for _, begin := range []map[location]string{
+		{dataLive: "old", dataNext: "new"},
 		{dataNext: "new"}, // the old ones were lost
-		{dataPlace: "old", dataNext: "new", logPlace: "old", logNext: "new"},
-		{dataPlace: "old", dataNext: "new", logNext: "new"},
+		{dataLive: "old", dataNext: "new", logLive: "old", logNext: "new"},
+		{dataLive: "old", dataNext: "new", logNext: "new"},
 	} {
 		for crash := range 5 {
 			disk := maps.Clone(begin)
-			there := func(p slot) bool { return disk[p] != "" }
+			there := func(p location) bool { return disk[p] != "" }
 			for _, most := range []int{crash, 5} {
 				for i, m := range installing(there) {
 					if i == most {
@@ -32,18 +32,18 @@ func TestInstallAfterCrash(t *testing.T) {
 					disk[m.to] = disk[m.from]
 					delete(disk, m.from)
 				}
-				if disk[dataNext] == "" && begin[logNext] != "" && disk[logPlace] != "new" {
+				if disk[dataNext] == "" && begin[logNext] != "" && disk[logLive] != "new" {
 					t.Fatalf("after %d renames of %v nothing tells that some are missing: %v", crash, begin, disk)
 				}
 			}
-			want := map[slot]string{dataPlace: "new"}
-			if begin[dataPlace] != "" {
+			want := map[location]string{dataLive: "new"}
+			if begin[dataLive] != "" {
 				want[dataKept] = "old"
 			}
 			if begin[logNext] != "" {
-				want[logPlace] = "new"
+				want[logLive] = "new"
 			}
-			if begin[logPlace] != "" {
+			if begin[logLive] != "" {
 				want[logKept] = "old"
 			}
 			if !maps.Equal(disk, want) {
@@ -57,7 +57,7 @@ func TestInstallAfterCrash(t *testing.T) {
 func TestInstallNeedsOrder(t *testing.T) {
 	for what, note := range map[string]string{"half a copy": "", "a copy that is whole": `{"format": 1, "etcd_cluster": "7", "kept": "kept-5-x"}`} {
 		s := Dir{Path: t.TempDir(), WAL: t.TempDir()}
-		for p, text := range map[slot]string{dataPlace: "old", dataNext: "new", logPlace: "old", logNext: "new"} {
+		for p, text := range map[location]string{dataLive: "old", dataNext: "new", logLive: "old", logNext: "new"} {
 			if err := os.Mkdir(s.path(p, ""), 0o700); err != nil {
 				t.Fatal(err)
 			}
@@ -73,12 +73,12 @@ func TestInstallNeedsOrder(t *testing.T) {
 		if err := s.Install(bootstrap.State{EtcdCluster: 5}); err != nil {
 			t.Fatal(err)
 		}
-		for _, p := range []slot{dataPlace, logPlace} {
+		for _, p := range []location{dataLive, logLive} {
 			if b, err := os.ReadFile(filepath.Join(s.path(p, ""), "data")); string(b) != "old" {
 				t.Errorf("%s: the data are %q, %v", what, b, err)
 			}
 		}
-		for _, p := range []slot{dataNext, logNext} {
+		for _, p := range []location{dataNext, logNext} {
 			if _, err := os.Stat(s.path(p, "")); err == nil {
 				t.Errorf("%s: %s is left", what, s.path(p, ""))
 			}

@@ -19,8 +19,8 @@ import (
 
 const pairedFormat = 1
 
-// Paired is the content of paired.json. The file takes the place of Cluster, Secret and Join on a
-// node whose configuration has no Join. On a running node, the file must be changed in a core.Change.
+// Paired is the content of paired.json. The file replaces Cluster, Secret and Join on a
+// node whose configuration has no Join. On a running node, the file must be changed in an env.Change.
 type Paired struct {
 	Format  int      `json:"format"`
 	Cluster string   `json:"cluster"`

@@ -26,7 +26,7 @@ func takeHourly(hours int, moved func(int) bool, clock func(time.Time) time.Time
 func always(int) bool                  { return true }
 func rightClock(t time.Time) time.Time { return t }
 
-// Whoever notices a mistake after half a day finds a snapshot from before it that is less than
+// A person who notices a mistake after half a day finds a snapshot from before it that is less than
 // two days old, and there is always one of two weeks ago.
 func TestSnapshotsReachBack(t *testing.T) {
 	t.Parallel()

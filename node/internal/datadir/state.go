@@ -17,7 +17,7 @@ import (
 // disk before the node acts, so either is good. An older version leaves the copy as it is. If that copy is ever
 // needed, the start counter shows that it is old.
 
-// LoadState reads the state file, or its copy if that file is damaged. The copy stands in for a missing file only
+// LoadState reads the state file, or its copy if that file is damaged. The copy replaces a missing file only
 // beside a member's data: without both, the node is a new one.
 func (d Dir) LoadState() (bootstrap.State, error) {
 	s, err := bootstrap.LoadState(d.Path)

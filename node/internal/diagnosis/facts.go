@@ -19,23 +19,23 @@ import (
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/standin"
+	"github.com/quorate/quorate/node/internal/fallback"
 )
 
 // Facts are the input from which a node's status and problems are computed. They are gathered without
 // blocking.
 type Facts struct {
-	ID, Name string
-	Now      time.Time
-	Phase    Phase
-	Client   bool          // the node never gets a member
-	Paired   bool          // its cluster and secret come from paired.json
-	Dead     error         // the error with which the member died
-	Socket   string        // etcd's socket
-	TTL      time.Duration // as configured
-	LeastTTL time.Duration // the shortest TTL that etcd grants
-	Patience time.Duration // how long a member may be silent before that is a problem
-	ProxyFor func(*http.Request) (*url.URL, error)
+	ID, Name       string
+	Now            time.Time
+	Phase          Phase
+	Client         bool          // the node never gets a member
+	Paired         bool          // its cluster and secret come from paired.json
+	Dead           error         // the error with which the member died
+	Socket         string        // etcd's socket
+	TTL            time.Duration // as configured
+	LeastTTL       time.Duration // the shortest TTL that etcd grants
+	SilenceTimeout time.Duration // how long a member may be silent before that is a problem
+	ProxyFor       func(*http.Request) (*url.URL, error)
 
 	// Of the member:
 	Running    bool // there is one
@@ -49,23 +49,23 @@ type Facts struct {
 	Leaderless time.Duration // how long no leader has been known
 
 	// Of whatever serves this process:
-	Proof    majority.Fact
+	Majority majority.Fact
 	Served   Served
-	Unfit    standin.Cause       // why other members serve it although it has a member
+	Unfit    fallback.Cause      // why other members serve it although it has a member
 	Refusals clientslot.Refusals // by the leader, if other members serve this process
 
 	// Of the other nodes:
-	Driver  *bootstrap.DriverStatus // nil for a single node, and at the start
-	Peers   []gossip.Peer           // nil without gossip
-	Own     netip.AddrPort          // this node's gossip address; not valid for a single node
-	Address *problem.Problem        // what is wrong with that address, or nil
-	Missed  []problem.Problem       // served machines that are gone
-	Spells  map[string]Spell        // of members that do not work, by node ID
-	Pages   map[string]Page         // what this node has read of their problems, by node ID
+	Driver        *bootstrap.DriverStatus // nil for a single node, and at the start
+	Peers         []gossip.Peer           // nil without gossip
+	Own           netip.AddrPort          // this node's gossip address; not valid for a single node
+	Address       *problem.Problem        // what is wrong with that address, or nil
+	Missed        []problem.Problem       // served machines that are gone
+	OutagePeriods map[string]OutagePeriod // of members that do not work, by node ID
+	Pages         map[string]Page         // what this node has read of their problems, by node ID
 
 	// Of the work on this machine:
-	Hung   []observe.Hang
-	Hunger Hunger
+	Hung       []observe.Hang
+	Starvation Starvation
 
 	// Of the certificates:
 	Keys    *pki.Keys // derived from the secrets; nil if there is no secret

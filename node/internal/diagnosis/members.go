@@ -136,7 +136,7 @@ func waitingState(m Member) string {
 	return "silent"
 }
 
-// successor says which node takes the place of a voter that stays silent, and when.
+// successor says which node replaces a voter that stays silent, and when.
 func successor(list []bootstrap.ListEntry, e bootstrap.ListEntry, name func(string) string) string {
 	for _, l := range list {
 		if l.Learner && l.Near {

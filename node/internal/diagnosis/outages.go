@@ -27,20 +27,20 @@ const (
 	stalledGrace  = 8 * time.Second // more than a round, so that the last answer was not merely early
 )
 
-// A Spell is the time for which a node's answers have shown the same outage.
-type Spell struct {
+// An OutagePeriod is the time for which a node's answers have shown the same outage.
+type OutagePeriod struct {
 	outage  outage
 	applied uint64
 	since   time.Time
 }
 
-// Spells has the spells of the other members, by node ID. One goroutine calls Note, and any may call All.
-type Spells struct {
-	all atomic.Pointer[map[string]Spell]
+// OutagePeriods has the periods of the other members, by node ID. One goroutine calls Note, and any may call All.
+type OutagePeriods struct {
+	all atomic.Pointer[map[string]OutagePeriod]
 }
 
-// All returns the spells. The caller must not change them.
-func (s *Spells) All() map[string]Spell {
+// All returns the periods. The caller must not change them.
+func (s *OutagePeriods) All() map[string]OutagePeriod {
 	if all := s.all.Load(); all != nil {
 		return *all
 	}
@@ -48,14 +48,14 @@ func (s *Spells) All() map[string]Spell {
 }
 
 // Note takes the answers of the driver's last round.
-func (s *Spells) Note(f Facts) {
-	was, all := s.All(), map[string]Spell{}
+func (s *OutagePeriods) Note(f Facts) {
+	was, all := s.All(), map[string]OutagePeriod{}
 	for _, m := range f.List {
 		n := f.node(m)
 		if n == nil || n.Answer == nil {
 			continue
 		}
-		now := Spell{applied: n.Answer.Applied, since: f.Now}
+		now := OutagePeriod{applied: n.Answer.Applied, since: f.Now}
 		switch {
 		case lacksMember(n):
 			now.outage = noMember
@@ -83,13 +83,13 @@ func (f Facts) outageOf(n *bootstrap.NodeStatus) outage {
 	if n == nil || !n.RPC {
 		return ""
 	}
-	spell := f.Spells[n.ID]
-	switch lasted := f.Driver.Asked.Sub(spell.since); {
-	case spell.outage == noMember && lacksMember(n) && lasted >= max(noMemberGrace, f.Patience):
+	period := f.OutagePeriods[n.ID]
+	switch lasted := f.Driver.Asked.Sub(period.since); {
+	case period.outage == noMember && lacksMember(n) && lasted >= max(noMemberGrace, f.SilenceTimeout):
 		return noMember
 	case n.Leaderless && f.Led-f.Now.Sub(f.Driver.Asked) >= LeaderlessGrace: // during an election no node knows a leader
 		return unreached
-	case spell.outage == stalled && n.Answer != nil && n.Answer.Applied == spell.applied && lasted >= max(stalledGrace, f.Patience):
+	case period.outage == stalled && n.Answer != nil && n.Answer.Applied == period.applied && lasted >= max(stalledGrace, f.SilenceTimeout):
 		return stalled
 	}
 	return ""

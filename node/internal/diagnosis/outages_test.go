@@ -37,7 +37,7 @@ func TestOutages(t *testing.T) {
 		{"a new member gets its first copy", true, 9, func(_ int, n *bootstrap.NodeStatus) { n.Answer.Applied = 0 }, "", false},
 	} {
 		s, f := newSite(), Facts{}
-		var spells Spells
+		var periods OutagePeriods
 		for round := range tt.rounds {
 			s.now = s.now.Add(5 * time.Second)
 			f = s.facts("a")
@@ -46,9 +46,9 @@ func TestOutages(t *testing.T) {
 				n.Answer.Applied = 100
 			}
 			tt.answer(round, &f.Driver.Nodes[0])
-			spells.Note(f)
+			periods.Note(f)
 		}
-		f.Now, f.Spells = f.Now.Add(time.Minute), spells.All()
+		f.Now, f.OutagePeriods = f.Now.Add(time.Minute), periods.All()
 		status := f.Status()
 		var got []string
 		for _, p := range status.Problems {
@@ -76,7 +76,7 @@ func TestNoQuorumWithoutMembers(t *testing.T) {
 func TestLeaderStopped(t *testing.T) {
 	f := newSite().facts("a")
 	f.Member.Leader, f.Led, f.Slow = f.List[1].ID, time.Hour, true
-	f.Proof.Proven, f.Proof.Lost = f.Now.Add(-time.Minute), errors.New("no answer")
+	f.Majority.Proven, f.Majority.Lost = f.Now.Add(-time.Minute), errors.New("no answer")
 	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "too slow") {
 		t.Error("while the leader's member runs:", got)
 	}

@@ -53,7 +53,7 @@ func TestDiagnose(t *testing.T) {
 		{"died untyped", func(f *Facts) { f.Phase = Stopped; f.Dead = errors.New("gone") }, "member-dead", "gone", "restart this process"},
 		{"a voter is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace) }, "voter-missing", "survives no further failure", "start what is missing"},
 		{"a voter has just died", func(f *Facts) { f.List, f.Driver = voters(0, 1) }, "voter-missing", "02: no answer; the cluster works", "start what is missing"},
-		{"a voter restarts, which is no event", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace-1); f.Patience = MissingGrace }, "", "", ""},
+		{"a voter restarts, which is no event", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace-1); f.SilenceTimeout = MissingGrace }, "", "", ""},
 		{"nobody was asked yet", func(f *Facts) { f.List, f.Driver = voters(0, 1); f.Driver.Asked = time.Time{} }, "", "", ""},
 		{"a learner is away", func(f *Facts) { f.List, f.Driver = voters(0, 0, 1); f.List[3].Learner = true }, "learner-missing", "has no vote", "start what is missing"},
 		{"one of five is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace, 0, 0) }, "voter-missing", "survives one further failure", "peer status"},
@@ -162,7 +162,7 @@ func TestQuorumReturns(t *testing.T) {
 	} {
 		f := Facts{Running: true, Phase: Running, Now: now, Led: led, Member: embed.Status{ID: 1, Leader: 1}}
 		f.List, f.Driver = voters(0, 0)
-		f.Proof = majority.Fact{Proven: now.Add(-time.Minute), Lost: majority.ErrSilent}
+		f.Majority = majority.Fact{Proven: now.Add(-time.Minute), Lost: majority.ErrSilent}
 		f.Load.Overloaded = true
 		var codes []string
 		for _, p := range diagnose(f) {
@@ -179,7 +179,7 @@ func TestNoOverloadInDoubt(t *testing.T) {
 	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	f := Facts{Running: true, Phase: Running, Now: now, Led: time.Hour, Member: embed.Status{ID: 1, Leader: 1}}
 	f.List, f.Driver = voters(time.Second)
-	f.Driver.Asked, f.Proof, f.Load.Overloaded = now, majority.Fact{Proven: now}, true
+	f.Driver.Asked, f.Majority, f.Load.Overloaded = now, majority.Fact{Proven: now}, true
 	if ps := diagnose(f); !slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == "no-quorum" }) ||
 		slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == "overloaded" }) {
 		t.Error(ps)

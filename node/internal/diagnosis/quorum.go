@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/majority"
 	"github.com/quorate/quorate/internal/problem"
-	"github.com/quorate/quorate/node/internal/standin"
+	"github.com/quorate/quorate/node/internal/fallback"
 )
 
 // votersPresent says which voters answered the cluster RPC.
@@ -123,7 +123,7 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 	}
 	t := f.votersPresent()
 	switch {
-	case f.Member.Leader != 0 && !f.lostProof():
+	case f.Member.Leader != 0 && !f.lostMajority():
 		return f.inDoubt(t)
 	case f.unanswered() && f.leaderStopped() && !f.Served.Is:
 		return problem.Problem{Code: "no-quorum", What: "no quorum: the raft leader's member has stopped",
@@ -134,10 +134,10 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 				Why: "it first commits what the last leader has left", Do: "wait a second and look again with peer status"}, true
 		}
 		return problem.Problem{}, false // see memberSlow
-	case f.Member.Leader == 0 && f.Unfit == standin.CutOff && f.Proof.Lost == nil:
+	case f.Member.Leader == 0 && f.Unfit == fallback.CutOff && f.Majority.Lost == nil:
 		return problem.Problem{Code: "no-quorum", What: "no raft leader is known to this member, so other members serve this node",
 			Why: "they answer the cluster RPC and know a leader, so raft's port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
-	case !t.majority() && len(t.absent) > 0 && (f.lostProof() || f.Leaderless >= absentGrace || f.askedSince(f.Leaderless)):
+	case !t.majority() && len(t.absent) > 0 && (f.lostMajority() || f.Leaderless >= absentGrace || f.askedSince(f.Leaderless)):
 		return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("no quorum: %d of %d voters can be reached", t.present, t.voters),
 			Why: strings.Join(t.absent, ", ") + " not answering; writes need a majority", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 	case f.Leaderless >= LeaderlessGrace:
@@ -156,13 +156,13 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 	return problem.Problem{}, false
 }
 
-// lostProof reports whether this node has had proof of a majority, and has lost it.
-func (f Facts) lostProof() bool { return f.Proof.Lost != nil && !f.Proof.Proven.IsZero() }
+// lostMajority reports whether this node has confirmed a majority before, and no longer can.
+func (f Facts) lostMajority() bool { return f.Majority.Lost != nil && !f.Majority.Proven.IsZero() }
 
-// unanswered reports whether this node has lost its proof by waiting. A member that has just restarted, as
-// for a restore, has no proof either.
+// unanswered reports whether this node has lost its majority because its quorum checks timed out. A member that has
+// just restarted, as for a restore, has no confirmed majority either.
 func (f Facts) unanswered() bool {
-	return f.lostProof() && f.Now.Sub(f.Proof.Proven) >= majority.Timeout
+	return f.lostMajority() && f.Now.Sub(f.Majority.Proven) >= majority.Timeout
 }
 
 // newLeader reports whether this member has only just learned of a leader. Reads and writes that have waited
@@ -185,7 +185,7 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 		return problem.Problem{Code: "member-slow", What: "the voters are too slow to elect a leader",
 			Why: "each vote must be on disk within timing.election, and the disks or processors take longer", Do: do}, true
 	}
-	if f.Unfit == standin.Slow {
+	if f.Unfit == fallback.Slow {
 		return problem.Problem{Code: "member-slow", What: "this node's member lags, so other members serve its programs",
 			Why: "it answers reads much later than another member; it serves again when it has kept up for a while", Do: do}, true
 	}
@@ -198,7 +198,7 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 }
 
 // inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader
-// without a majority steps down within an election time-out. If the proof stands, raft works, and
+// without a majority steps down within an election time-out. If quorum checks succeed, raft works, and
 // only the cluster RPC is blocked.
 func (f Facts) inDoubt(t votersPresent) (problem.Problem, bool) {
 	if t.majority() || len(t.absent) == 0 || !f.askedSince(f.Led) {
@@ -251,7 +251,7 @@ func (f Facts) missingMembers() (ps []problem.Problem) {
 }
 
 // silent returns the names of the voters, or learners, that have not answered for at least
-// f.patience. It also returns the causes, and the total number of voters or learners.
+// f.SilenceTimeout. It also returns the causes, and the total number of voters or learners.
 func (f Facts) silent(learners bool) (names []string, why string, of int) {
 	var whys []string
 	for _, m := range f.List {
@@ -259,7 +259,7 @@ func (f Facts) silent(learners bool) (names []string, why string, of int) {
 			continue
 		}
 		of++
-		if n := f.node(m); m.ID != f.Member.ID && n != nil && !n.RPC && n.RPCFor >= f.Patience {
+		if n := f.node(m); m.ID != f.Member.ID && n != nil && !n.RPC && n.RPCFor >= f.SilenceTimeout {
 			names = append(names, cmp.Or(n.Name, m.Name))
 			cause := n.RPCText
 			if at := strings.LastIndex(cause, ": "); at >= 0 {

@@ -123,7 +123,7 @@ func (o *openProblem) local(f Facts) bool {
 	return o.ofPart || o.code == "space-low" && f.Running || slices.Contains([]string{"clock-wrong", "cert-expired", "advertise", "state-write", "callback-hung", "starved"}, o.code)
 }
 
-// worsening has rows of codes. The status shows a later one in the place of an earlier one, whose cause stays.
+// worsening has rows of codes. In the status a later code hides an earlier one, whose cause stays.
 var worsening = [][]string{
 	{"cert-expires-soon", "cert-expired", "cert-file"},
 	{"app-cert-expires-soon", "app-cert-expired"},
@@ -138,7 +138,7 @@ var worsening = [][]string{
 // damage has the codes for data that cannot be trusted.
 var damage = []string{"data-corrupt", "data-differs", "data-damaged", "disk-old", "disk-copied", "history-lost-there", "history-lost", "history-differs-there", "history-differs", "healing"}
 
-// replaced reports whether something worse stands in the place of the problem. later are the open problems that
+// replaced reports whether a worse problem hides this one. later are the open problems that
 // began after it.
 func (o *openProblem) replaced(now Status, later []*openProblem) bool {
 	for _, row := range worsening {

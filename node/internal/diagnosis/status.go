@@ -74,11 +74,11 @@ func (s *Status) nameOf(id string) string {
 	return id
 }
 
-// hasQuorum needs the proof. A known leader is not enough, since it may have fallen silent. But a
-// node that knows no leader need not wait until its proof is lost.
+// hasQuorum needs a confirmed majority. A known leader is not enough, since it may have fallen silent. But a
+// node that knows no leader need not wait until its quorum check fails.
 func (f Facts) hasQuorum() bool {
 	switch {
-	case f.Phase == Stopped || f.Proof.Lost != nil:
+	case f.Phase == Stopped || f.Majority.Lost != nil:
 		return false
 	case f.Running:
 		return f.Member.Leader != 0 || f.Served.By.IsValid()

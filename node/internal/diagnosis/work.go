@@ -29,21 +29,21 @@ func (f Facts) hungProblems() (ps []problem.Problem) {
 	return ps
 }
 
-// A Hunger says how much the process lacks processor time.
-type Hunger int
+// A Starvation says how much the process lacks processor time.
+type Starvation int
 
 const (
-	Fed     Hunger = iota
-	Hungry         // enough to explain a slow member. Alone that is no problem: many machines are just busy
-	Starved        // timers are so late that elections and leases fail
+	NotStarved Starvation = iota
+	Contended             // enough to explain a slow member. Alone that is no problem: many machines are just busy
+	Starved               // timers are so late that elections and leases fail
 )
 
 // The thresholds of one sample.
 const (
-	hungryLate  = 200 * time.Millisecond
-	starvedLate = time.Second
-	hungryShare = 4 // its threads have waited so many times as long as they ran
-	hungerSeen  = 3 // samples; a single one may be a pause of the machine
+	contendedLate  = 200 * time.Millisecond
+	starvedLate    = time.Second
+	contendedShare = 4 // its threads have waited so many times as long as they ran
+	starvationSeen = 3 // samples; a single one may be a pause of the machine
 )
 
 // A Sample says how the process was scheduled, usually in one second.
@@ -55,34 +55,34 @@ type Sample struct {
 }
 
 // Samples has the last sixteen samples, which outlast the problem member-slow. One goroutine calls Add,
-// and any may call Hunger.
+// and any may call Starvation.
 type Samples struct {
-	hungry  uint16
-	starved uint8
-	hunger  atomic.Int32
+	contended  uint16
+	starved    uint8
+	starvation atomic.Int32
 }
 
 // Add takes the next sample.
 func (s *Samples) Add(x Sample) {
-	s.hungry, s.starved = s.hungry<<1, s.starved<<1
-	if x.Late >= hungryLate || x.Over > 0 && x.Waited >= x.Over*3/4 && x.Waited >= hungryShare*x.Ran {
-		s.hungry |= 1
+	s.contended, s.starved = s.contended<<1, s.starved<<1
+	if x.Late >= contendedLate || x.Over > 0 && x.Waited >= x.Over*3/4 && x.Waited >= contendedShare*x.Ran {
+		s.contended |= 1
 	}
 	if x.Late >= starvedLate {
 		s.starved |= 1
 	}
-	now := Fed
+	now := NotStarved
 	switch {
-	case bits.OnesCount8(s.starved) >= hungerSeen:
+	case bits.OnesCount8(s.starved) >= starvationSeen:
 		now = Starved
-	case bits.OnesCount16(s.hungry) >= hungerSeen:
-		now = Hungry
+	case bits.OnesCount16(s.contended) >= starvationSeen:
+		now = Contended
 	}
-	s.hunger.Store(int32(now))
+	s.starvation.Store(int32(now))
 }
 
-// Hunger returns what the samples show.
-func (s *Samples) Hunger() Hunger { return Hunger(s.hunger.Load()) }
+// Starvation returns what the samples show.
+func (s *Samples) Starvation() Starvation { return Starvation(s.starvation.Load()) }
 
 // BlamesDisk reports whether the problem names disks as its cause, unless the process is starved.
 func BlamesDisk(p problem.Problem) bool { return p.Code == "member-slow" || p.Code == "overloaded" }
@@ -90,7 +90,7 @@ func BlamesDisk(p problem.Problem) bool { return p.Code == "member-slow" || p.Co
 // blameProcessors puts the lack of processor time first, and takes the blame off the disks. The codes of
 // the other problems stay, since programs and alerts rely on them.
 func (f Facts) blameProcessors(ps []problem.Problem) []problem.Problem {
-	if f.Phase == Stopped || f.Hunger == Fed || f.Hunger == Hungry && !slices.ContainsFunc(ps, BlamesDisk) {
+	if f.Phase == Stopped || f.Starvation == NotStarved || f.Starvation == Contended && !slices.ContainsFunc(ps, BlamesDisk) {
 		return ps
 	}
 	starved := problem.Problem{Code: "starved", What: "this process gets too little processor time",

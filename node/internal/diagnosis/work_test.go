@@ -46,7 +46,7 @@ func TestStarved(t *testing.T) {
 			samples.Add(s)
 		}
 		f := newSite().facts("a")
-		f.Slow, f.Hunger = tt.slow, samples.Hunger()
+		f.Slow, f.Starvation = tt.slow, samples.Starvation()
 		ps := diagnose(f)
 		var codes []string
 		for _, p := range ps {

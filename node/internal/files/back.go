@@ -30,7 +30,7 @@ func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (f
 		}
 		p.back = now.revision
 		if former := (version{name, now.Former.Sum}); !p.store.Whole(name, former.sum) { // the others may just have started
-			soon, cancel := context.WithTimeout(ctx, patience)
+			soon, cancel := context.WithTimeout(ctx, reachTimeout)
 			defer cancel()
 			p.await(soon, func() bool { return p.view.source(p.cfg.ID(), former) })
 		}

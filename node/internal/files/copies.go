@@ -175,11 +175,11 @@ func (p *put) takeCensus(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
-	slots := make(chan struct{}, 30)
+	permits := make(chan struct{}, 30)
 	for id, addr := range nodes {
-		slots <- struct{}{}
+		permits <- struct{}{}
 		asking.Go(func() {
-			defer func() { <-slots }()
+			defer func() { <-permits }()
 			err := p.hello(ctx, addr)
 			p.mu.Lock()
 			defer p.mu.Unlock()

@@ -26,7 +26,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-const patience = 2 * time.Minute
+const reachTimeout = 2 * time.Minute
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -36,14 +36,14 @@ func must(t *testing.T, err error) {
 }
 
 func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), reachTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(reachTimeout); !ok(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("not in time: %s", what)
 		}
@@ -371,7 +371,7 @@ func TestFilesCopies(t *testing.T) {
 	}
 	eventually(t, "next goes", func() bool { return record(t, n, filekeys.Next("x")).Sum == "" })
 
-	// The failure of an earlier put does not count. And if another machine has the turn, this one waits.
+	// The failure of an earlier put does not count. And if another machine is putting, this one waits.
 	next, result = travelling(t, n, n, "two")
 	theirs := next
 	theirs.Node, theirs.Put = "other", "theirs"

@@ -316,11 +316,11 @@ func (r *round) has(name string, whole []string, ks keys) filekeys.Has {
 	return h
 }
 
-// patience is how long a machine tries to reach others before it reports that the fetch has failed.
-const patience = 10 * time.Second
+// reachTimeout is how long a machine tries to reach others before it reports that the fetch has failed.
+const reachTimeout = 10 * time.Second
 
 func (a *attempt) failed() bool {
-	return a.err != nil && (!errors.Is(a.err, store.ErrNoSource) || time.Since(a.since) > patience)
+	return a.err != nil && (!errors.Is(a.err, store.ErrNoSource) || time.Since(a.since) > reachTimeout)
 }
 
 // write sets one of this node's keys to value, unless the key has that value already. The value ""

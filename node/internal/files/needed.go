@@ -75,7 +75,7 @@ func (k *Keeper) lack(of version, g gap, running map[string]string) string {
 	}
 	a := k.attempts[of]
 	if a != nil {
-		g.failed, g.sought = a.failed(), !a.since.IsZero() && time.Since(a.since) > patience
+		g.failed, g.sought = a.failed(), !a.since.IsZero() && time.Since(a.since) > reachTimeout
 	}
 	switch {
 	case g.bearable():

@@ -27,7 +27,7 @@ import (
 type Routes struct {
 	Keeper  *Keeper
 	Holds   *api.Holds
-	Streams api.Slots
+	Streams api.Capacity
 
 	forwarded bool // the caller is another node, which names the origin of the put in ?by=
 }

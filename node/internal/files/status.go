@@ -35,7 +35,7 @@ func (k *Keeper) Lags() (all []Lag) {
 			lag.Why = whyOf(k.stuck[name])
 		case a == nil:
 			continue
-		case k.view.fresh() && !k.view.source(k.cfg.ID(), of) && !a.since.IsZero() && time.Since(a.since) > patience:
+		case k.view.fresh() && !k.view.source(k.cfg.ID(), of) && !a.since.IsZero() && time.Since(a.since) > reachTimeout:
 			lag.Gone = true
 		case a.failed():
 			lag.Why = whyOf(a.err)

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/pki"
 )
 
-// Who looks between the two files of a renewed pair sees no pair. That is told for
+// A check between the two writes of a renewed pair sees no pair. That is told for
 // a moment, not for an hour.
 func TestOwnCertificatesAmidRenewal(t *testing.T) {
 	keys, err := pki.Derive(pki.NewSecret(), "acme")

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// witnessed are the beginnings of the codes by which a node that works speaks of other machines.
+// witnessed are the prefixes of the codes with which a working node reports problems of other machines.
 var witnessed = strings.Fields("voter- learner- served-missing seed-silent gossip-dead gossip-udp rpc-blocked leader-space-low history-lost-there history-differs-there")
 
 // OfOthers reports whether a problem with that code is about the machines that it names.
@@ -16,8 +16,8 @@ func OfOthers(code string) bool {
 	return slices.ContainsFunc(witnessed, func(begin string) bool { return strings.HasPrefix(code, begin) })
 }
 
-// The fault of one machine gives others these problems: their writes wait, or they apply for its place. Those in
-// doubtful are just as often a fault of the machine that has them.
+// The fault of one machine gives others these problems: their writes wait, or they apply to replace it as a member.
+// Those in doubtful are just as often a fault of the machine that has them.
 var (
 	following = strings.Fields("overloaded applies copying copy-silent files-copies")
 	doubtful  = strings.Fields("no-quorum member-slow")

@@ -37,22 +37,22 @@ const (
 	election = 15 * time.Second
 
 	// A journal may come from anybody, so these bound time and memory.
-	spellsMost = 10_000 // of all machines; each has its share, from its newest events
-	causesMost = 32     // of one incident
+	periodsMost = 10_000 // of all machines; each has its share, from its newest events
+	causesMost  = 32     // of one incident
 )
 
 // Find returns the incidents in the journals, by their start. Each journal is of one machine, oldest first.
 func Find(journals [][]events.Event) []Incident {
-	var all []*spell
+	var all []*period
 	for _, journal := range journals {
-		all = append(all, spellsOf(journal, spellsMost/len(journals))...)
+		all = append(all, periodsOf(journal, periodsMost/len(journals))...)
 	}
 	return join(blame(all))
 }
 
-// blame gives each spell to the machines that have the fault.
-func blame(all []*spell) (blamed []spell) {
-	against, down := map[string][]*spell{}, map[string][]*spell{}
+// blame gives each period to the machines that have the fault.
+func blame(all []*period) (blamed []period) {
+	against, down := map[string][]*period{}, map[string][]*period{}
 	for _, s := range all {
 		if familyOf(s.code) == "" {
 			against[s.on] = append(against[s.on], s)
@@ -65,7 +65,7 @@ func blame(all []*spell) (blamed []spell) {
 		machines := []string{s.on}
 		switch {
 		case s.on != s.by:
-			// A machine that is cut off misses all others. So the word of more machines counts.
+			// A machine that is cut off misses all others. So the side with more machines is believed.
 			if voices(against[s.by], s.within) > voices(against[s.on], s.meets) {
 				machines[0] = s.by
 			}
@@ -80,9 +80,9 @@ func blame(all []*spell) (blamed []spell) {
 	return blamed
 }
 
-// voices counts the machines that have told such a spell. The spells of one machine follow each other in all.
-func voices(all []*spell, such func(*spell) bool) (n int) {
-	var last *spell
+// voices counts the machines that have reported such a period. The periods of one machine follow each other in all.
+func voices(all []*period, such func(*period) bool) (n int) {
+	var last *period
 	for _, s := range all {
 		if (last == nil || last.by != s.by) && such(s) {
 			n, last = n+1, s
@@ -91,20 +91,20 @@ func voices(all []*spell, such func(*spell) bool) (n int) {
 	return n
 }
 
-func (s *spell) meets(o *spell) bool {
+func (s *period) meets(o *period) bool {
 	return s.from.Sub(o.to) <= near && o.from.Sub(s.to) <= near
 }
 
 // within leaves less slack than meets: a fault just before or after does not discredit a witness.
-func (s *spell) within(o *spell) bool {
+func (s *period) within(o *period) bool {
 	return o.from.Sub(s.from) <= near/2 && s.to.Sub(o.to) <= near/2
 }
 
-// waitsFor reports whether the spell only follows from the downtime of others: all machines that it names did
+// waitsFor reports whether the period only follows from the downtime of others: all machines that it names did
 // not run when it began, as their own journals show, and it ended when one of them was back.
-func (s *spell) waitsFor(down map[string][]*spell) (ends bool) {
+func (s *period) waitsFor(down map[string][]*period) (ends bool) {
 	for _, name := range s.named {
-		at := slices.IndexFunc(down[name], func(d *spell) bool { return !d.alive.After(s.from) && !d.to.Before(s.from) })
+		at := slices.IndexFunc(down[name], func(d *period) bool { return !d.alive.After(s.from) && !d.to.Before(s.from) })
 		if at < 0 {
 			return false
 		}
@@ -113,31 +113,31 @@ func (s *spell) waitsFor(down map[string][]*spell) (ends bool) {
 	return ends
 }
 
-// A group is the spells of one incident. The first is on its machine, and has its start.
+// A group is the periods of one incident. The first is on its machine, and has its start.
 type group struct {
-	spells   []spell
+	periods  []period
 	earliest time.Time // the end of the group before it
 	to       time.Time
-	outage   bool // one of its own spells is a fault for sure
+	outage   bool // one of its own periods is a fault for sure
 }
 
 // follows reports whether the group has only what the outage of another machine has caused.
 func (g *group) follows(outage *group) bool {
-	first := outage.spells[0]
-	if !outage.outage || first.on == g.spells[0].on || g.spells[0].from.Sub(first.from).Abs() > near || g.to.Sub(outage.to) > near {
+	first := outage.periods[0]
+	if !outage.outage || first.on == g.periods[0].on || g.periods[0].from.Sub(first.from).Abs() > near || g.to.Sub(outage.to) > near {
 		return false
 	}
-	waited := func(s spell) bool { return s.by == g.spells[0].on && !OfOthers(s.code) }
-	return !slices.ContainsFunc(g.spells, func(s spell) bool { return slices.Contains(doubtful, s.code) && s.to.Sub(s.from) > election }) ||
-		slices.ContainsFunc(outage.spells, waited)
+	waited := func(s period) bool { return s.by == g.periods[0].on && !OfOthers(s.code) }
+	return !slices.ContainsFunc(g.periods, func(s period) bool { return slices.Contains(doubtful, s.code) && s.to.Sub(s.from) > election }) ||
+		slices.ContainsFunc(outage.periods, waited)
 }
 
 // fold gives the groups that only follow from an outage to that outage.
 func fold(all []*group) (left []*group) {
 	for _, g := range all {
-		mere := !slices.ContainsFunc(g.spells, func(s spell) bool { return !s.mayFollow() })
+		mere := !slices.ContainsFunc(g.periods, func(s period) bool { return !s.mayFollow() })
 		if at := slices.IndexFunc(all, func(o *group) bool { return mere && g.follows(o) }); at >= 0 {
-			all[at].spells = append(all[at].spells, g.spells...)
+			all[at].periods = append(all[at].periods, g.periods...)
 			all[at].to = slices.MaxFunc([]time.Time{all[at].to, g.to}, time.Time.Compare)
 		} else {
 			left = append(left, g)
@@ -146,13 +146,13 @@ func fold(all []*group) (left []*group) {
 	return left
 }
 
-func (s *spell) mayFollow() bool {
+func (s *period) mayFollow() bool {
 	return slices.Contains(following, s.code) || slices.Contains(doubtful, s.code)
 }
 
-// join makes one incident of the spells of one machine and family that meet.
-func join(all []spell) []Incident {
-	slices.SortStableFunc(all, func(a, b spell) int { return a.from.Compare(b.from) })
+// join makes one incident of the periods of one machine and family that meet.
+func join(all []period) []Incident {
+	slices.SortStableFunc(all, func(a, b period) int { return a.from.Compare(b.from) })
 	var groups []*group
 	last := map[[2]string]*group{}
 	for _, s := range all {
@@ -166,17 +166,17 @@ func join(all []spell) []Incident {
 			g, last[key], groups = next, next, append(groups, next)
 		}
 		g.outage = g.outage || key[1] == "" && !s.mayFollow()
-		if g.spells = append(g.spells, s); s.to.After(g.to) {
+		if g.periods = append(g.periods, s); s.to.After(g.to) {
 			g.to = s.to
 		}
 	}
 	found := []Incident{}
 	for _, g := range fold(groups) {
-		if !slices.ContainsFunc(g.spells, func(s spell) bool { return !s.orderly || s.to.Sub(s.from) > near }) {
+		if !slices.ContainsFunc(g.periods, func(s period) bool { return !s.orderly || s.to.Sub(s.from) > near }) {
 			continue // a restart is no incident
 		}
-		first := g.spells[0]
-		in := Incident{Machine: first.on, Start: first.from, Causes: causesOf(g.spells)}
+		first := g.periods[0]
+		in := Incident{Machine: first.on, Start: first.from, Causes: causesOf(g.periods)}
 		if first.code == "" && first.alive.Before(first.from) { // a crash that no other machine has seen
 			in.Start, in.Unseen = slices.MaxFunc([]time.Time{first.alive, g.earliest}, time.Time.Compare), true
 		}
@@ -191,13 +191,13 @@ func join(all []spell) []Incident {
 
 // causesOf returns each cause once. The first is what the machine itself has said for the longest time: the
 // first text of a problem is often a guess.
-func causesOf(spells []spell) []Cause {
+func causesOf(periods []period) []Cause {
 	var all []cause
-	for _, s := range spells {
+	for _, s := range periods {
 		all = append(all, s.causes...)
 	}
 	rank := func(c cause) int {
-		if c.SeenBy == spells[0].on {
+		if c.SeenBy == periods[0].on {
 			return 1
 		}
 		return 0

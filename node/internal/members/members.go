@@ -28,19 +28,19 @@ type Node interface {
 	Etcd() *clientv3.Client
 }
 
-// Holders are those that hold locks through the node.
+// Holders are the clients that hold locks through the node.
 type Holders interface {
 	ReleaseHolds(context.Context)
 	Resume()
 }
 
-// Files are kept outside the store, so they have their own say in whether a machine may leave.
+// Files are kept outside the store, so they too decide whether a machine may leave.
 type Files interface {
 	Refresh(context.Context)
 	MayLeave(s diagnosis.Status, force bool) error
 }
 
-// Members carries out what a person wants of the members of a node's cluster. Package node documents
+// Members carries out a person's requests to change the members of a node's cluster. Package node documents
 // the calls.
 type Members struct {
 	*env.Env
@@ -224,14 +224,14 @@ func (n *Members) Leave(ctx context.Context, force bool) error {
 func (n *Members) permitted(ctx context.Context, may func() error) error {
 	soon, cancel := context.WithTimeout(ctx, comingWait)
 	defer cancel()
-	return patiently(soon, n.Life, func() error {
+	return retry(soon, n.Life, func() error {
 		n.lookAgain(soon)
 		return may()
 	})
 }
 
-// patiently calls f until it returns nil. If the context soon ends first, it returns f's last error.
-func patiently(soon, life context.Context, f func() error) error {
+// retry calls f until it returns nil. If the context soon ends first, it returns f's last error.
+func retry(soon, life context.Context, f func() error) error {
 	for {
 		err := f()
 		if err == nil || soon.Err() != nil {

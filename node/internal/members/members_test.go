@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env/envtest"
 )
 
-// Who may be taken out, by what this node sees of the others.
+// Which members may be removed, by what this node sees of the others.
 func TestMayGo(t *testing.T) {
 	voter := func(name, rpc string) diagnosis.Member {
 		return diagnosis.Member{ID: "id-" + name, Name: name, Role: "voter", RPC: rpc, Phase: "member"}
@@ -76,12 +76,12 @@ func codeOf(err error) string {
 	return ""
 }
 
-// What stands against a wish may be over in a moment, and need not be.
+// A reason to refuse a request may pass in a moment, or may last.
 func TestPatiently(t *testing.T) {
 	t.Parallel()
 	refusal := errors.New("nobody is there yet")
 	left := 2
-	if err := patiently(t.Context(), t.Context(), func() error {
+	if err := retry(t.Context(), t.Context(), func() error {
 		if left--; left >= 0 {
 			return refusal
 		}
@@ -91,7 +91,7 @@ func TestPatiently(t *testing.T) {
 	}
 	soon, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := patiently(soon, t.Context(), func() error { return refusal }); !errors.Is(err, refusal) {
+	if err := retry(soon, t.Context(), func() error { return refusal }); !errors.Is(err, refusal) {
 		t.Errorf("it was never permitted: %v", err)
 	}
 }

@@ -25,7 +25,7 @@ type State struct {
 	Hung     []observe.Hang
 	Load     embed.Load // of the member; zero if there is none
 
-	Proven         time.Time // the last proof of a majority; zero if there was none
+	Proven         time.Time // the last successful quorum check; zero if there was none
 	CertificateEnd time.Time // zero if there is none
 
 	// These sizes are in bytes. A quota of 0 means that there is no member yet.
@@ -54,7 +54,7 @@ var (
 	leads       = desc("leads", "1 if this member is the raft leader. Only the leader reports locks, queues, topics and schedules.")
 	trouble     = desc("problem", "1 for each problem of this node that peer status shows, by its code.", "code")
 	events      = desc("events_total", "Events at this node since it started, by type.", "type")
-	places      = desc("write_places", "How many writes of each lane the member lets into its log at a time. A large write takes several places.")
+	permits     = desc("write_places", "How many writes of each lane the member lets into its log at a time. A large write takes several places.")
 	taken       = desc("write_places_taken", "The places of writes that are in the log and not yet applied.", "lane")
 	waiting     = desc("writes_waiting", "Writes that wait for a place.", "lane")
 	refused     = desc("writes_refused_total", "Writes that the member has refused because it was overloaded.", "lane")
@@ -71,7 +71,7 @@ var counted = slices.AppendSeq([]string{"leader_changed", "quorum_lost", "sessio
 
 // Describe implements [prometheus.Collector].
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{quorum, proven, leads, trouble, events, places, taken, waiting, refused, certificate, dbSize, dbInUse, dbQuota, disk} {
+	for _, d := range []*prometheus.Desc{quorum, proven, leads, trouble, events, permits, taken, waiting, refused, certificate, dbSize, dbInUse, dbQuota, disk} {
 		ch <- d
 	}
 	describeCluster(ch)
@@ -105,7 +105,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(events, prometheus.CounterValue, float64(n), t)
 	}
 	if len(now.Load.Lanes) > 0 {
-		gauge(places, float64(now.Load.Places))
+		gauge(permits, float64(now.Load.Places))
 	}
 	for _, l := range now.Load.Lanes {
 		gauge(taken, float64(l.Taken), l.Name)

@@ -209,8 +209,8 @@ func (n *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPor
 	return nil
 }
 
-// mayUseSecret refuses a grant with a secret that this machine's cluster has given up. Whoever was shut
-// out by that change would be in again.
+// mayUseSecret refuses a grant with a secret that this machine's cluster has given up. Otherwise the machines that this
+// change shut out would be in again.
 func (n *Pairer) mayUseSecret(g pairing.Grant) error {
 	secret, err := pki.ParseSecret(g.Secret)
 	if err != nil {

@@ -47,8 +47,8 @@ func exchange(c net.Conn, code Code, q Request) (Grant, error) {
 		return Grant{}, err
 	}
 	t := tls.Client(c, config)
-	var unproven *tls.CertificateVerificationError
-	if err := t.Handshake(); errors.As(err, &unproven) {
+	var unverified *tls.CertificateVerificationError
+	if err := t.Handshake(); errors.As(err, &unverified) {
 		return Grant{}, ErrWrong
 	} else if err != nil {
 		return Grant{}, fmt.Errorf("the connection broke: %w", err)

@@ -46,7 +46,7 @@ type Reports struct {
 	Settings any                    // what a report may say of the configuration
 	Metrics  func() http.Handler    // serves GET /metrics
 
-	turns sync.Map // for wait.Apart, by the name of a file
+	mutexes sync.Map // for wait.Apart, by the name of a file
 }
 
 // Missing has the fields of node.MissingMachine, which documents them.

@@ -160,9 +160,9 @@ func (r *Reports) part(ctx context.Context, sources []source) []byte {
 	made, errs := make([][]byte, len(sources)), make([]error, len(sources))
 	var making sync.WaitGroup
 	for i, s := range sources {
-		turn, _ := r.turns.LoadOrStore(s.name, make(chan struct{}, 1))
+		mutex, _ := r.mutexes.LoadOrStore(s.name, make(chan struct{}, 1))
 		making.Go(func() {
-			made[i], errs[i] = wait.Apart(ctx, turn.(chan struct{}), func() ([]byte, error) { return s.make(r, ctx) })
+			made[i], errs[i] = wait.Apart(ctx, mutex.(chan struct{}), func() ([]byte, error) { return s.make(r, ctx) })
 		})
 	}
 	making.Wait()

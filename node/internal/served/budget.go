@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// Late answers make served nodes look for other members, each look costs a handshake, and handshakes make
-// answers late. So a node has one budget for the handshakes that it causes: a few at once, then one a
-// second. Whatever happens, a thousand served nodes then cost the members a bounded amount.
+// Late answers make served nodes search for other members. Each search costs a handshake, and handshakes make answers
+// late. So a node has one budget for the handshakes that it causes: a few at once, then one a second. Whatever happens,
+// a thousand served nodes then cost the members a bounded amount.
 const (
 	handshakeEvery = time.Second
 	// handshakesAtOnce is the budget for questions that a node can do without.

@@ -44,7 +44,7 @@ func (w *route) Lead(ctx context.Context, ask func(context.Context) (uint64, err
 			if err == nil {
 				return c, nil
 			}
-			ask = w.askServing // of the newest uplink
+			ask = w.askServing // of the newest remote connection
 			if errors.Is(err, bootstrap.ErrFull) {
 				wait.Sleep(ctx, fullPause+rand.N(fullPause))
 			}
@@ -58,7 +58,7 @@ func (w *route) Lead(ctx context.Context, ask func(context.Context) (uint64, err
 // findLeader returns the leader's address, if it is known. It asks the serving member by ask, over the
 // existing connection, and asks the others only if that one does not answer. If each of a thousand
 // served nodes asked all members, the handshakes would take seconds. A serving member that is cut off knows no
-// better for a moment, but it answers no read, so the uplink leaves it.
+// better for a moment, but it answers no read, so the remote connection leaves it.
 func (w *route) findLeader(ctx context.Context, ask func(context.Context) (uint64, error)) (netip.AddrPort, bool) {
 	short, cancel := context.WithTimeout(ctx, askAllAfter)
 	defer cancel()

@@ -304,7 +304,7 @@ func (w *route) race(ctx context.Context, addrs []netip.AddrPort, anyCluster boo
 	if len(addrs) == 0 {
 		return nil, errors.New("no member is known")
 	}
-	next, under, turn := 0, 0, make(chan struct{}, 1)
+	next, under, mutex := 0, 0, make(chan struct{}, 1)
 	for {
 		accepted := make(chan struct{}, 1)
 		if next < len(addrs) {
@@ -314,7 +314,7 @@ func (w *route) race(ctx context.Context, addrs []netip.AddrPort, anyCluster boo
 				pass := func() {}
 				c, err := w.connect(ctx, at, anyCluster, func() {
 					accepted <- struct{}{}
-					pass = takeTurn(ctx, turn)
+					pass = lockHandshake(ctx, mutex)
 				})
 				if err != nil {
 					pass()
@@ -343,16 +343,16 @@ func (w *route) race(ctx context.Context, addrs []netip.AddrPort, anyCluster boo
 	}
 }
 
-// takeTurn waits until no other try of a race makes its handshake. A process that is short of processor
-// time learns late that a connection was accepted, and has begun the next tries by then. The turn ends with
-// pass, or after busyAfter.
-func takeTurn(ctx context.Context, turn chan struct{}) (pass func()) {
+// lockHandshake waits until no other try of a race makes its handshake. A process that is short of processor time
+// learns late that a connection was accepted, and has begun the next tries by then. The mutex is released by pass, or
+// after busyAfter.
+func lockHandshake(ctx context.Context, mutex chan struct{}) (pass func()) {
 	select {
-	case turn <- struct{}{}:
+	case mutex <- struct{}{}:
 	case <-ctx.Done():
 		return func() {}
 	}
-	pass = sync.OnceFunc(func() { <-turn })
+	pass = sync.OnceFunc(func() { <-mutex })
 	time.AfterFunc(busyAfter, pass)
 	return pass
 }

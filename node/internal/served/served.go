@@ -1,5 +1,5 @@
-// Package served lets the members of other nodes serve a node. The node's slot then holds a
-// [clientslot.Uplink] instead of a member.
+// Package served lets the members of other nodes serve a node. The node's router then uses a remote connection, a
+// [clientslot.Uplink], instead of a member.
 //
 // That begins when the leader's node says that the cluster needs no further member, and lasts until the
 // node's own member serves. A node with a member is served in the same way while that member is unfit.
@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
-	"github.com/quorate/quorate/node/internal/standin"
+	"github.com/quorate/quorate/node/internal/fallback"
 )
 
 // Node is what Served needs of the core.
@@ -29,12 +29,12 @@ type Node interface {
 	Go(func())
 }
 
-// A Runner has the node's own member, and decides between that one and an uplink.
+// A Runner has the node's own member, and decides between that one and a remote connection.
 type Runner interface {
 	Current() (*embed.Member, <-chan struct{})
 	Ready() <-chan struct{}
 	Served() bool
-	Lend(*clientslot.Uplink, standin.Cause)
+	SetRemote(*clientslot.Uplink, fallback.Cause)
 }
 
 // A Socket is etcd.sock, while no member has it.
@@ -51,7 +51,7 @@ type Served struct {
 	Node
 	Runner    Runner
 	Socket    Socket
-	Slot      *clientslot.Slot
+	Router    *clientslot.Slot
 	SawVoters *atomic.Bool // set once other nodes serve this one, and it has seen all voters running
 
 	route *route // of the node's present start
@@ -66,10 +66,10 @@ func (n *Served) Connect(asker *bootstrap.Asker) env.Route {
 }
 
 const (
-	// placeWait is how long a node waits to be admitted as a member before other nodes serve it.
+	// admitWait is how long a node waits to be admitted as a member before other nodes serve it.
 	// Admission can take long, for example while copying the data would stop all writes.
-	placeWait = 15 * time.Second
-	// partingFor is how long running calls may go on over an uplink that is no longer needed.
+	admitWait = 15 * time.Second
+	// partingFor is how long running calls may go on over a remote connection that is no longer needed.
 	partingFor = 5 * time.Second
 )
 
@@ -87,8 +87,8 @@ func (n *Served) Run(ctx context.Context) {
 		return
 	}
 	w := n.route
-	w.other = n.Slot.Forget
-	defer n.Slot.OnOtherData(func() {
+	w.other = n.Router.Forget
+	defer n.Router.OnOtherData(func() {
 		const text = "the cluster was built anew or set back: all that this node held has ended, and fences may begin anew"
 		n.Log.Warn(text)
 		n.Events.Add(events.Event{Type: "other_data", Text: text})
@@ -98,7 +98,7 @@ func (n *Served) Run(ctx context.Context) {
 	var up *clientslot.Uplink
 	var waits time.Time // since when this node has waited to be admitted
 	var hurried, asked time.Time
-	for in := (standIn{route: w}); ctx.Err() == nil; {
+	for in := (fallbackState{route: w}); ctx.Err() == nil; {
 		m, exchanged := n.Runner.Current()
 		rounds := n.Cluster().Driver.Changed()
 		ready := n.Runner.Ready()
@@ -117,9 +117,9 @@ func (n *Served) Run(ctx context.Context) {
 		var due <-chan time.Time // the member may turn out slow before the next tick
 		switch {
 		case m == nil:
-			in = standIn{route: w}
-			if up == nil && (d.Guest || !waits.IsZero() && time.Since(waits) >= placeWait) {
-				next = w.uplink(ctx)
+			in = fallbackState{route: w}
+			if up == nil && (d.Guest || !waits.IsZero() && time.Since(waits) >= admitWait) {
+				next = w.openRemote(ctx)
 			} else if d.State.Left {
 				next = nil
 			}
@@ -129,8 +129,8 @@ func (n *Served) Run(ctx context.Context) {
 			if next = in.try(ctx, m, signs); signs.Due() > 0 {
 				due = time.After(signs.Due())
 			}
-		case in.Cause() == standin.None && !wait.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
-		case in.Cause() == standin.None || in.returns(ctx, m, in.signs(m, n.Leaderless()), up):
+		case in.Cause() == fallback.None && !wait.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
+		case in.Cause() == fallback.None || in.returns(ctx, m, in.signs(m, n.Leaderless()), up):
 			next = nil
 		}
 		n.serveBy(ctx, up, next, in.Cause())
@@ -162,15 +162,15 @@ func (n *Served) Run(ctx context.Context) {
 	}
 	n.Socket.Yield()
 	if up != nil {
-		n.Runner.Lend(nil, standin.None) // do this first, so that no watch is resumed on the closed uplink
+		n.Runner.SetRemote(nil, fallback.None) // do this first, so that no watch is resumed on the closed connection
 		up.Close()
 	}
 }
 
-// serveBy makes the uplink next serve this process, where old has done so. Either may be nil. cause says
+// serveBy makes the remote connection next serve this process, where old has done so. Either may be nil. cause says
 // why the node's own member does not serve.
-func (n *Served) serveBy(ctx context.Context, old, next *clientslot.Uplink, cause standin.Cause) {
-	n.Runner.Lend(next, cause)
+func (n *Served) serveBy(ctx context.Context, old, next *clientslot.Uplink, cause fallback.Cause) {
+	n.Runner.SetRemote(next, cause)
 	switch {
 	case old == nil && next != nil:
 		next.Refresh()
@@ -211,15 +211,15 @@ func allNear(list []bootstrap.ListEntry, want int) bool {
 	return voters >= want
 }
 
-// uplink returns an uplink if a member would serve this node, and otherwise nil.
-func (w *route) uplink(ctx context.Context) *clientslot.Uplink {
+// openRemote returns a remote connection if a member would serve this node, and otherwise nil.
+func (w *route) openRemote(ctx context.Context) *clientslot.Uplink {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	c, err := w.find(ctx)
 	if err != nil {
 		return nil
 	}
-	w.keep(c) // for the uplink's first Dial
+	w.keep(c) // for the remote connection's first Dial
 	up, err := clientslot.NewUplink(w)
 	if err != nil {
 		w.log.Warn("use the members of other nodes", "err", err)

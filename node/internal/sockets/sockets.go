@@ -1,4 +1,4 @@
-// Package sockets places and opens the two Unix sockets of a node or an application: the control socket, and
+// Package sockets locates and opens the two Unix sockets of a node or an application: the control socket, and
 // etcd.sock beside it. Each refusal says what a person can do about it.
 package sockets
 
@@ -36,8 +36,8 @@ type Pair struct {
 	GID           int         // -1: unchanged
 }
 
-// Place returns the paths of the sockets, and refuses paths that a socket cannot have.
-func Place(control string) (Pair, error) {
+// Locate returns the paths of the sockets, and refuses paths that a socket cannot have.
+func Locate(control string) (Pair, error) {
 	s := Pair{Control: control, Mode: 0o600, DirMode: 0o700, GID: -1}
 	s.Etcd = filepath.Join(filepath.Dir(s.Control), EtcdName)
 	for _, p := range []string{s.Control, s.Etcd} {
@@ -51,9 +51,9 @@ func Place(control string) (Pair, error) {
 	return s, nil
 }
 
-// Plan is Place for sockets that the members of group may use too. group may be empty.
+// Plan is Locate for sockets that the members of group may use too. group may be empty.
 func Plan(control, group string) (Pair, error) {
-	s, err := Place(control)
+	s, err := Locate(control)
 	if err != nil || group == "" {
 		return s, err
 	}
@@ -118,7 +118,7 @@ func (s Pair) Protect(path string) error {
 }
 
 // prepareDir creates the sockets' directory. An existing directory keeps its mode, but other users
-// must not be able to write to it: they could put their socket in the place of ours.
+// must not be able to write to it: they could replace our socket with theirs.
 func (s Pair) prepareDir() error {
 	dir := filepath.Dir(s.Control)
 	err := s.checkDir()

@@ -46,9 +46,9 @@ type Report struct {
 	LastWrite time.Time
 }
 
-// takeOverPatience is how long Run retries while a lost machine has not yet been silent for long
+// takeOverTimeout is how long Run retries while a lost machine has not yet been silent for long
 // enough.
-const takeOverPatience = 30 * time.Second
+const takeOverTimeout = 30 * time.Second
 
 // Run takes over, as node.Node.TakeOver describes. Without w.Lost it only says what would happen.
 func Run(ctx context.Context, e *env.Env, core Node, w rules.Word) (Report, error) {
@@ -69,7 +69,7 @@ func Run(ctx context.Context, e *env.Env, core Node, w rules.Word) (Report, erro
 		if n.ID() == t.id && n.Err() == nil { // a new ID in the state file means success, even after an error
 			break
 		}
-		if !t.verdict.Soon || time.Since(began) > takeOverPatience {
+		if !t.verdict.Soon || time.Since(began) > takeOverTimeout {
 			return Report{}, err
 		}
 		if !n.Sleep(ctx, 250*time.Millisecond) {

@@ -22,10 +22,10 @@ type Hook struct {
 	// itself from then on, and returns the address on which the member must listen instead.
 	Raft func(public netip.AddrPort, server, client *tls.Config) (inner netip.AddrPort, err error)
 
-	// Resolve takes the place of DNS for the names in Config.Join.
+	// Resolve replaces DNS for the names in Config.Join.
 	Resolve func(ctx context.Context, host string) ([]netip.Addr, error)
 
-	// PairedListen and PairedPort take the place of Config.Listen and Config.BasePort for a paired
+	// PairedListen and PairedPort replace Config.Listen and Config.BasePort for a paired
 	// node, whose configuration has no such fields. With PairedListen set, the node does not
 	// broadcast to find an inviter. It asks only the addresses that PairedCall returns.
 	PairedListen string

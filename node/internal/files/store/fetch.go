@@ -185,7 +185,7 @@ func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
 	if err != nil {
 		return err
 	}
-	t := &tree{name: name, sum: sum, list: l, dir: s.path(name, "."+sum), parts: map[hash]place{}, coming: true}
+	t := &tree{name: name, sum: sum, list: l, dir: s.path(name, "."+sum), parts: map[hash]position{}, coming: true}
 	_, err = os.Lstat(t.dir)
 	resumed := err == nil
 	b, err := s.build(name, sum, "."+sum)
@@ -268,7 +268,7 @@ func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[has
 	}
 	defer to.Close()
 	for p := range e.parts() {
-		h, at := e.part(p), place{int32(i), int32(p)}
+		h, at := e.part(p), position{int32(i), int32(p)}
 		if resumed {
 			if _, err := e.read(to, p, buf); err == nil {
 				f.offer(h, at, 0)
@@ -289,7 +289,7 @@ func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[has
 		if w.size != e.partLen(p) {
 			return refuseEntry(e.Path, "one of its parts has the same hash as a part of a different size")
 		}
-		w.places = append(w.places, at)
+		w.positions = append(w.positions, at)
 		f.left[i]++
 	}
 	if err := to.Close(); err != nil {
@@ -313,7 +313,7 @@ func reopen(path string, e *entry) bool {
 }
 
 // offer lets other machines have a part that is written.
-func (f *fetch) offer(h hash, at place, received int) {
+func (f *fetch) offer(h hash, at position, received int) {
 	f.s.mu.Lock()
 	defer f.s.mu.Unlock()
 	f.t.parts[h] = at
@@ -386,7 +386,7 @@ func (f *fetch) askOn(ctx context.Context, l *link, batch []*wanted, fail func(e
 		case got > 0:
 			batch = f.shares.next(l)
 		case l.Whole || !f.shares.source: // pause this peer, so that the other peers are asked
-			l.after = time.Now().Add(patience)
+			l.after = time.Now().Add(partsWait)
 		}
 		f.mu.Unlock()
 	}
@@ -447,7 +447,7 @@ func (f *fetch) store(ctx context.Context, w *wanted, part []byte) error {
 	if twice {
 		return nil
 	}
-	for _, at := range w.places {
+	for _, at := range w.positions {
 		e := &f.t.list[at.entry]
 		to, err := os.OpenFile(f.path(e), os.O_WRONLY, 0)
 		if err != nil {
@@ -467,7 +467,7 @@ func (f *fetch) store(ctx context.Context, w *wanted, part []byte) error {
 			}
 		}
 	}
-	f.offer(w.hash, w.places[0], len(part))
+	f.offer(w.hash, w.positions[0], len(part))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.missing--; f.missing == 0 {

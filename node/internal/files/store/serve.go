@@ -18,8 +18,8 @@ const (
 	maxBatch = 512
 	absent   = 1<<32 - 1
 
-	// patience is how long an answer waits for parts that may be on their way to this machine.
-	patience = 300 * time.Millisecond
+	// partsWait is how long an answer waits for parts that may be on their way to this machine.
+	partsWait = 300 * time.Millisecond
 	// slowest is the timeout for sending one part to another machine.
 	slowest = 2 * time.Minute
 )
@@ -65,12 +65,12 @@ func (s *Store) serveParts(w http.ResponseWriter, r *http.Request) {
 	buf, giveBack := buffer()
 	defer giveBack()
 	rc := http.NewResponseController(w)
-	until := time.Now().Add(patience)
+	until := time.Now().Add(partsWait)
 	for ; len(hashes) > 0; hashes = hashes[sha256.Size:] {
 		part, ok := s.awaitPart(r.Context(), r.PathValue("name"), hash(hashes), buf, until, rc)
 		length := uint32(absent)
 		if ok {
-			length, until = uint32(len(part)), time.Now().Add(patience)
+			length, until = uint32(len(part)), time.Now().Add(partsWait)
 		}
 		rc.SetWriteDeadline(time.Now().Add(slowest))
 		w.Write(binary.BigEndian.AppendUint32(nil, length))

@@ -47,11 +47,11 @@ func choose(self string, salt uint64, all []Peer) []Peer {
 
 // A wanted is a part that is missing.
 type wanted struct {
-	hash   hash
-	size   int
-	places []place
-	asked  *link // the peer that was asked most recently; nil once it has answered
-	done   bool  // the part has arrived, though it may not be written yet
+	hash      hash
+	size      int
+	positions []position
+	asked     *link // the peer that was asked most recently; nil once it has answered
+	done      bool  // the part has arrived, though it may not be written yet
 }
 
 // A link is what a fetch knows of one peer.

@@ -89,14 +89,14 @@ type tree struct {
 	whole     bool
 	dir       string
 
-	parts   map[hash]place // the parts that are written, or may have been written
+	parts   map[hash]position // the parts that are written, or may have been written
 	damaged bool
 	coming  bool      // a fetch is running, and has verified the hash of every part in the map parts
 	wanted  time.Time // when it was last put, fetched or named by a key
 }
 
-// A place is the position of a part in a tree.
-type place struct{ entry, part int32 }
+// A position locates a part in a tree.
+type position struct{ entry, part int32 }
 
 // New returns the store in cfg.Dir.
 func New(cfg Config) *Store {
@@ -218,10 +218,10 @@ func (t *tree) text() ([]byte, error) {
 
 // index notes all parts of the list as present.
 func (t *tree) index() {
-	t.parts = map[hash]place{}
+	t.parts = map[hash]position{}
 	for i := range t.list {
 		for p := range t.list[i].parts() {
-			t.parts[t.list[i].part(p)] = place{int32(i), int32(p)}
+			t.parts[t.list[i].part(p)] = position{int32(i), int32(p)}
 		}
 	}
 }
@@ -347,7 +347,7 @@ func (s *Store) readPart(name string, h hash, buf []byte) ([]byte, bool) {
 func (s *Store) findPart(name string, h hash, buf []byte, passOn bool) ([]byte, bool) {
 	type candidate struct {
 		t *tree
-		place
+		position
 		fresh bool
 	}
 	var all []candidate

@@ -191,7 +191,7 @@ func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
 	before := s.scanned.parts[name]
 	s.scanned.mu.Unlock()
 	after, began := map[stamp][]byte{}, time.Now()
-	var todo []place
+	var todo []position
 	for i := range src.list {
 		e := &src.list[i]
 		if e.Size == 0 {
@@ -204,7 +204,7 @@ func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
 			e.Parts = src.list.find(first).Parts
 		} else {
 			for p := range e.parts() {
-				todo = append(todo, place{int32(i), int32(p)})
+				todo = append(todo, position{int32(i), int32(p)})
 			}
 		}
 		if st.settled(began) {

@@ -108,6 +108,6 @@ func (s *Store) Retime(ctx context.Context, name, sum string, base Base, o Other
 		}
 		defer b.close()
 		defer os.RemoveAll(b.dir)
-		return newFetch(b, &tree{name: name, sum: sum, list: l, parts: map[hash]place{}}, o).run(ctx, text, false, o)
+		return newFetch(b, &tree{name: name, sum: sum, list: l, parts: map[hash]position{}}, o).run(ctx, text, false, o)
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/wait"
-	"github.com/quorate/quorate/node/internal/standin"
+	"github.com/quorate/quorate/node/internal/fallback"
 )
 
 // A race ends as soon as its result is certain, and that result is the one of a whole race.
@@ -20,7 +20,7 @@ func TestRaceEndsEarly(t *testing.T) {
 		for own := 3 * ms; own < 1200*ms; own += 50 * ms {
 			for other := ms; other < 1200*ms; other += 50 * ms {
 				began := time.Now()
-				got, whole := race(t.Context(), read(own), read(other)), standin.Race{Own: min(own, standin.RaceLimit), Other: min(other, standin.RaceLimit)}
+				got, whole := race(t.Context(), read(own), read(other)), fallback.Race{Own: min(own, fallback.RaceLimit), Other: min(other, fallback.RaceLimit)}
 				if took := time.Since(began); got.Lags() != whole.Lags() || other <= 250*ms && took > 500*ms {
 					t.Errorf("%+v ends after %v as %+v", whole, took, got)
 				}

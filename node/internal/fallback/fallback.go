@@ -1,7 +1,7 @@
-// Package standin decides when the members of other nodes stand in for this node's member, and when
-// that member serves its process again. One rule covers all three causes: the member is cut off, it
-// lags, or its disk is full. The package has no clock and does no I/O.
-package standin
+// Package fallback decides when a node falls back from its own member to remote members, and when its own member serves
+// the process again. One rule covers all three causes: the member is cut off, it lags, or its disk is full. The package
+// has no clock and does no I/O.
+package fallback
 
 import "time"
 
@@ -81,14 +81,14 @@ func (r Race) keepsUp() bool { return r.Own < quick || r.Own <= r.Other*5/4 }
 // Others says how the members of other nodes serve the process.
 type Others uint8
 
-// What the others can do.
+// The values of Others.
 const (
 	Serve     Others = iota
 	ReadsOnly        // they answer reads, and the leader is out of reach
 	Fail
 )
 
-// A Judge remembers what is needed against moving back and forth. The zero value is ready to use.
+// A Judge has the state that prevents flapping between local and remote members. The zero value is ready to use.
 type Judge struct {
 	cause  Cause // why others serve; None while the own member serves
 	passed int   // races in a row

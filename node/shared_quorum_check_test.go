@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A new client on a node's etcd client has the node's proof of a majority before its first request. In a
+// A new client on a node's etcd client shares the node's quorum check before its first request. In a
 // flood its own probe would wait behind the writes, and its calls would blame the majority.
 func TestClientOnANodeSharesItsProof(t *testing.T) {
 	t.Parallel()

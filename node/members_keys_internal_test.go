@@ -6,7 +6,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// Who leads reads a pause and who is gone, and what is wanted.
+// The leader's node reads the pause, the nodes that are gone, and the wanted number of voters.
 func TestWishes(t *testing.T) {
 	t.Parallel()
 	n, err := Start(t.Context(), Config{})

@@ -11,8 +11,8 @@ import (
 // never is the end of what has not ended.
 var never = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// A spell is a time in which one machine had one problem, or did not run.
-type spell struct {
+// A period is a time in which one machine had one problem, or did not run.
+type period struct {
 	by, on   string // the machine whose journal has it, and the machine that it is about
 	code     string // empty if the machine did not run
 	from, to time.Time
@@ -24,39 +24,39 @@ type spell struct {
 	vague   bool      // its only cause does not name the machine that it is about
 }
 
-// A cause has the time for which it was the last word on its spell.
+// A cause records how long it was the latest explanation of its period.
 type cause struct {
 	Cause
 	stood time.Duration
 }
 
-func (s *spell) tell(c Cause) {
+func (s *period) tell(c Cause) {
 	s.settle(c.Time)
 	s.causes = append(s.causes, cause{Cause: c})
 }
 
-func (s *spell) settle(at time.Time) {
+func (s *period) settle(at time.Time) {
 	if last := len(s.causes) - 1; last >= 0 {
 		s.causes[last].stood = at.Sub(s.causes[last].Time)
 	}
 }
 
-func (s *spell) end(at time.Time) {
+func (s *period) end(at time.Time) {
 	if s.to = at; at.Before(s.from) { // the clock was set back
 		s.to = s.from
 	}
 }
 
-// A reader turns the journal of one machine into spells.
+// A reader turns the journal of one machine into periods.
 type reader struct {
 	machine string
-	all     []*spell
-	open    map[string][]*spell // by code
-	down    *spell              // nil while the node runs
+	all     []*period
+	open    map[string][]*period // by code
+	down    *period              // nil while the node runs
 }
 
-func spellsOf(journal []events.Event, most int) []*spell {
-	r := reader{open: map[string][]*spell{}}
+func periodsOf(journal []events.Event, most int) []*period {
+	r := reader{open: map[string][]*period{}}
 	first := len(journal)
 	for ; first > 0 && most > 0; first-- {
 		e := journal[first-1]
@@ -88,13 +88,13 @@ func spellsOf(journal []events.Event, most int) []*spell {
 	return r.all
 }
 
-func (r *reader) begin(on, code string, at time.Time) *spell {
-	s := &spell{by: r.machine, on: on, code: code, from: at, to: never}
+func (r *reader) begin(on, code string, at time.Time) *period {
+	s := &period{by: r.machine, on: on, code: code, from: at, to: never}
 	r.all = append(r.all, s)
 	return s
 }
 
-// problem keeps one spell open for each machine that the problem is about now.
+// problem keeps one period open for each machine that the problem is about now.
 func (r *reader) problem(e events.Event) {
 	c := Cause{Time: e.Time, Code: e.Name, Text: e.Text, SeenBy: r.machine}
 	if p := e.Problem; p != nil { // without the advice
@@ -104,14 +104,14 @@ func (r *reader) problem(e events.Event) {
 	if OfOthers(e.Name) && len(e.About) > 0 {
 		machines = e.About
 	}
-	open := slices.DeleteFunc(r.open[e.Name], func(s *spell) bool {
+	open := slices.DeleteFunc(r.open[e.Name], func(s *period) bool {
 		if !slices.Contains(machines, s.on) {
 			s.end(e.Time)
 		}
 		return s.to != never
 	})
 	for _, on := range machines {
-		at := slices.IndexFunc(open, func(s *spell) bool { return s.on == on })
+		at := slices.IndexFunc(open, func(s *period) bool { return s.on == on })
 		if at < 0 {
 			at, open = len(open), append(open, r.begin(on, e.Name, e.Time))
 		}
@@ -145,7 +145,7 @@ func (r *reader) ended(e events.Event) {
 	r.down.orderly = r.down.orderly && !failed
 }
 
-// started ends all spells: the new process tells again what is still wrong.
+// started ends all periods: the new process tells again what is still wrong.
 func (r *reader) started(at time.Time) {
 	for _, open := range r.open {
 		for _, s := range open {
