@@ -34,7 +34,7 @@ func file(t *testing.T, path string) string {
 	return string(b)
 }
 
-// The table has each kind that the library can list, and each kind of line that it keeps.
+// The table has each kind that the library can list, and each kind of wait queue that it keeps.
 func TestTableIsWhole(t *testing.T) {
 	t.Parallel()
 	client := reflect.TypeFor[*recipes.Client]()

@@ -49,8 +49,7 @@ func (c *Client) leaveCallback(ctx context.Context, h *Held) error {
 	return nil // released, or soon will be
 }
 
-// handBack starts the release of h. If Close has ended h before, the claim still stands, and is
-// withdrawn now.
+// handBack starts the release of h. If Close has ended h before, the claim still exists, and is withdrawn now.
 func (c *Client) handBack(h *Held) error {
 	_, err := h.giveBack()
 	if errors.Is(err, ErrClosed) && !h.s.RanOut() {
@@ -312,11 +311,10 @@ func (c *Client) allReturned(ctx context.Context, id clientv3.LeaseID) bool {
 	}
 }
 
-// A node whose disk is full lets other members serve its process. If none can, the process keeps its
-// leases and cannot write, while standbys on healthy machines wait. So the client then gives up its
-// roles: leaderships, the names of subscribers, and its places among a queue's consumers. It ends only
-// the context of the role's callback. The claim stays until the callback has returned, as after any
-// other end. Locks are no roles: their work may need no write.
+// A node whose disk is full lets other members serve its process. If none can, the process keeps its leases and cannot
+// write, while standbys on healthy machines wait. So the client then gives up its roles: leaderships, the names of
+// subscribers, and its membership among a queue's consumers. It ends only the context of the role's callback. The claim
+// stays until the callback has returned, as after any other end. Locks are no roles: their work may need no write.
 
 const (
 	giveWayEvery = 5 * time.Second
@@ -365,7 +363,7 @@ func (c *Client) giveWay() {
 	}
 }
 
-// wantedRoles returns the roles that run in a callback here, and for which another machine stands in line.
+// wantedRoles returns the roles that run in a callback here, and for which another machine is waiting.
 func (c *Client) wantedRoles() []*Held {
 	c.mu.Lock()
 	roles := slices.DeleteFunc(slices.Collect(maps.Keys(c.held)), func(h *Held) bool {
@@ -376,7 +374,7 @@ func (c *Client) wantedRoles() []*Held {
 	own := c.Node()
 	return slices.DeleteFunc(roles, func(h *Held) bool {
 		wanted := false
-		h.cl.Line.Look(func(order []session.Entry, _ session.Limit) {
+		h.cl.WaitQueue.Look(func(order []session.Entry, _ session.Limit) {
 			wanted = slices.ContainsFunc(order, func(e session.Entry) bool { return e.Value.Node != "" && e.Value.Node != own })
 		})
 		return !wanted
@@ -386,7 +384,7 @@ func (c *Client) wantedRoles() []*Held {
 // diskRefuses reports whether a write would be refused for lack of disk space. It writes nothing: a
 // member looks at its disk first, and then refuses the empty key before its log.
 func (c *Client) diskRefuses(reserve bool) bool {
-	ctx, cancel := context.WithTimeout(c.engine.Open, session.ProofTimeout)
+	ctx, cancel := context.WithTimeout(c.engine.Open, session.QuorumCheckTimeout)
 	defer cancel()
 	if reserve {
 		ctx = space.Reserve(ctx)

@@ -17,7 +17,7 @@ func TestDenied(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
 		f.set(func(f *faults) { f.denied = true })
-		for range 2 { // at first there is a lease, which is then not proven
+		for range 2 { // at first there is a lease, which is then not confirmed
 			for name, take := range map[string]func(ctx context.Context) error{
 				"lock":     func(ctx context.Context) error { _, err := c.Mutex("a").Lock(ctx); return err },
 				"election": func(ctx context.Context) error { _, err := c.Election("a").Campaign(ctx, ""); return err },

@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// Whom a leader named counts more than any priority, and the latest wish most.
+// Whom a leader named counts more than any priority, and the latest request most.
 func TestPreference(t *testing.T) {
 	order := []session.Value{{Priority: -1}, {}, {Priority: 3}, {Heir: 5, Priority: -9}, {Heir: 5}, {Heir: 6}}
 	for i, a := range order {

@@ -149,8 +149,8 @@ func TestLateProclaim(t *testing.T) {
 	})
 }
 
-// A candidate that yields leaves nothing behind that could stand in line again:
-// the first try to put its claim is still under way when it yields.
+// A candidate that yields leaves nothing behind that could queue again: the first try to put its claim is still under
+// way when it yields.
 func TestYieldShutsTheDoor(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		first := must(w.any.Election("x").Campaign(w.ctx, ""))
@@ -220,8 +220,7 @@ func TestLateYield(t *testing.T) {
 	})
 }
 
-// etcd's own Election, and so `etcdctl elect`, on the same prefix stands in the
-// same line, and its value is seen.
+// etcd's own Election, and so `etcdctl elect`, on the same prefix is in the same wait queue, and its value is seen.
 func TestElectionInterop(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		etcd := w.m.NewClient(newFaults().seam())

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A process that is not fit stays out of the line, leaves it, and gives way.
+// A process that is not fit stays out of the wait queue, leaves it, and gives way.
 func TestHealth(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		sick := make([]atomic.Bool, 2)
@@ -47,7 +47,7 @@ func TestHealth(t *testing.T) {
 			}
 		}
 		inLine(2)
-		sick[1].Store(true) // it leaves the line
+		sick[1].Store(true) // it leaves the wait queue
 		inLine(1)
 		sick[0].Store(true)
 		inLine(1) // one failure ends no leadership

@@ -129,8 +129,8 @@ func TestProclaimTooLate(t *testing.T) {
 	})
 }
 
-// The leadership goes when the callback has returned, and not before, whatever
-// ended its context: the end of Run, Resign, a wish for another leader.
+// The leadership goes when the callback has returned, and not before, whatever ended its context: the end of Run,
+// Resign, a request for another leader.
 func TestRunWaitsForItsCallback(t *testing.T) {
 	for name, end := range map[string]func(w *world, cancel func(), l *recipes.Leadership){
 		"ctx":     func(_ *world, cancel func(), _ *recipes.Leadership) { cancel() },

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// candidates are the keys in an election's line, in the order of keys.
+// candidates are the keys in an election's wait queue, in the order of keys.
 func (w *world) candidates(name string) []string {
 	w.t.Helper()
 	return under(w.t, w.m.Client(), "/quorate/v1/election/"+name+"/")

@@ -45,7 +45,7 @@ func whoLeads(w *world, name string) string {
 func TestTransfer(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		leads := w.standing("x", []string{"a:1", "b:1", "c:1", "d:1", "d:2"}, func(i int) recipes.ElectionOptions {
-			return recipes.ElectionOptions{Priority: i % 3} // the wish counts more
+			return recipes.ElectionOptions{Priority: i % 3} // the request counts more
 		})
 		l := <-leads
 		for _, nobody := range []string{"e", "d:3", "a", "a:1", l.Key()} {

@@ -258,7 +258,7 @@ func sameVersion(a, b filekeys.Version) bool { return a.Number == b.Number && a.
 type reader struct {
 	node          filekeys.Node
 	use           func(context.Context, FilesVersion) error
-	inUse, failed func() // release them
+	inUse, failed func() // functions that release these directories
 	worked        bool   // it has read a version before
 }
 
@@ -298,7 +298,7 @@ type FilesInfo struct {
 // versions are not listed.
 type FilesMachine struct {
 	Name    string `json:"name"`          // of its node
-	ID      string `json:"id"`            // likewise
+	ID      string `json:"id"`            // of its node
 	Number  int64  `json:"number"`        // of the version that its programs read; 0 if it has none
 	Current bool   `json:"current"`       // it has the current version, with no known damage
 	Why     string `json:"why,omitempty"` // why it cannot get that version; empty while it fetches it

@@ -41,7 +41,7 @@ func TestKeysGolden(t *testing.T) {
 		b.WriteString(session.Lock.Prefix(name) + session.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n")
 	}
 	b.WriteString(session.Semaphore.Prefix("a/b") + session.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n" + session.Semaphore.LimitKey("a/b") + "\n")
-	b.WriteString(session.VoidRoot + session.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n" + session.ProofKey + "\n")
+	b.WriteString(session.VoidRoot + session.ClaimID(0x694d8a1b2c3d4e5f, 12) + "\n" + session.QuorumCheckKey + "\n")
 	golden(t, "keys.txt", b.String())
 }
 

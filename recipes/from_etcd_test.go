@@ -76,7 +76,7 @@ func guardAfter(ctx context.Context, cli *clientv3.Client, h *recipes.Held) {
 
 func shared(cli *clientv3.Client, session *concurrency.Session) (*recipes.Client, *concurrency.Mutex, error) {
 	client, err := recipes.New(cli)                               // cli is the *clientv3.Client you have
-	m := concurrency.NewMutex(session, "/quorate/v1/lock/backup") // stands in one line with client.Mutex("backup")
+	m := concurrency.NewMutex(session, "/quorate/v1/lock/backup") // shares a wait queue with client.Mutex("backup")
 	return client, m, err
 }
 

@@ -106,22 +106,21 @@ func (g *healthRunner) watch(ctx context.Context, strikes int) (fit context.Cont
 	}
 }
 
-// Majority says whether this process is current: whether it reaches a majority of the voters, by the
-// way that its writes take. It is a fact for people, probes and caches. It never protects a lock: use
-// the context or the Deadline of what you hold.
+// Majority says whether this process is current: whether it reaches a majority of the voters, by the path that its
+// writes take. It is a fact for people, probes and caches. It never protects a lock: use the context or the Deadline of
+// what you hold.
 type Majority struct {
-	// Proven is when the process last had proof of a majority; zero if it never had. On a node without a
-	// member, and in a process without a node, it may be ten seconds old while all is well.
+	// Proven is when the process last confirmed a majority; zero if it never did. On a node without a member, and in a
+	// process without a node, it may be ten seconds old while all is well.
 	Proven time.Time
 
-	// Err is nil while the process is current. It wraps ErrNoQuorum and names the cause until the first
-	// proof, and after requests have had no answer for three seconds. A cluster that refuses writes
-	// because it is busy or full has a majority. After Close, the error of Client.Majority also wraps
-	// ErrClosed.
+	// Err is nil while the process is current. It wraps ErrNoQuorum and names the cause until the first successful
+	// quorum check, and after requests have had no answer for three seconds. A cluster that refuses writes because it
+	// is busy or full has a majority. After Close, the error of Client.Majority also wraps ErrClosed.
 	Err error
 }
 
-// Majority returns what is known now, and never waits. If the last proof is older than three seconds,
+// Majority returns what is known now, and never waits. If the last successful quorum check is older than three seconds,
 // it asks for a new one in the background.
 func (c *Client) Majority() Majority {
 	m, _ := c.majority()
@@ -135,7 +134,7 @@ func (c *Client) majority() (Majority, <-chan struct{}) {
 	fact, changed := c.engine.Majority()
 	m := Majority{Proven: fact.Proven}
 	if fact.Lost != nil {
-		m.Err = session.Unproven(fact.Lost)
+		m.Err = session.Unconfirmed(fact.Lost)
 	}
 	if time.Since(fact.Proven) >= majority.Timeout {
 		c.engine.Refresh()
@@ -143,9 +142,9 @@ func (c *Client) majority() (Majority, <-chan struct{}) {
 	return m, changed
 }
 
-// WatchMajority yields the Majority now, and again whenever the process becomes current or ceases to
-// be. It ends with ctx, or when the client is closed. While it runs, the process asks for a proof
-// whenever it has had none for three seconds.
+// WatchMajority yields the Majority now, and again whenever the process becomes current or ceases to be. It ends with
+// ctx, or when the client is closed. While it runs, the process sends a quorum check whenever none has succeeded for
+// three seconds.
 func (c *Client) WatchMajority(ctx context.Context) iter.Seq[Majority] {
 	return func(yield func(Majority) bool) {
 		t := time.NewTicker(majority.Timeout / 3)

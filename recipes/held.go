@@ -27,7 +27,7 @@ type Held struct {
 	span  *observe.Span // of the holding
 
 	inCallback bool // guarded by c.mu
-	counted    bool // likewise: in c.callbacks, so that it is known when its user has ended
+	counted    bool // guarded by c.mu; it is counted in c.callbacks, so its user's end is known
 
 	ended  atomic.Bool
 	lost   chan struct{}
@@ -142,7 +142,7 @@ func (h *Held) Context(parent context.Context) context.Context {
 	v, _ := h.ties.Load(key)
 	t, known := v.(*tied)
 	if !known {
-		ctx, cancel := context.WithCancelCause(context.WithValue(h.span.Within(parent), h, parent)) // for beyond
+		ctx, cancel := context.WithCancelCause(context.WithValue(h.span.Within(parent), h, parent)) // Held.beyond reads this value
 		t = &tied{ctx, cancel}
 		h.ties.Store(key, t)
 		stop := context.AfterFunc(h.ctx, func() { cancel(context.Cause(h.ctx)) })
@@ -228,10 +228,10 @@ func (h *Held) beyond(ctx context.Context) (context.Context, context.CancelFunc)
 // giveBack starts the release, once, and does not wait for it. It returns an error if the lock was
 // already lost.
 func (h *Held) giveBack() (*session.Withdrawal, error) {
-	return h.giveBackFor(h.ctx) // which has ended when it is looked at, so nothing waits
+	return h.giveBackFor(h.ctx) // this context has ended by then, so nothing waits
 }
 
-// giveBackFor is giveBack for a caller who waits until ctx ends. It may wait itself.
+// giveBackFor is giveBack for a caller that waits until ctx ends. It may wait itself.
 func (h *Held) giveBackFor(ctx context.Context) (*session.Withdrawal, error) {
 	h.s.IsLost() // ends the session if the deadline has passed
 	h.mu.Lock()
@@ -308,7 +308,7 @@ func (h *Held) observeEnd(lost error) {
 	}
 }
 
-// ending gives package line the methods that end a Held, and hides them from users.
+// ending gives package session the methods that end a Held, and hides them from users.
 type ending Held
 
 func (h *ending) Lose(why error) bool { return (*Held)(h).lose(why) }

@@ -37,7 +37,7 @@ func TestHolderEndsBeforeItsLease(t *testing.T) {
 					t.Fatal(h.Err())
 				}
 				f.set(fault)
-				last := h.Deadline().Add(margin - ttl) // when the last proof was sent
+				last := h.Deadline().Add(margin - ttl) // when the last quorum check was sent
 				var gone time.Time
 				vanished := make(chan struct{})
 				go func() { defer close(vanished); gone = w.vanishes(h.Key()) }()
@@ -75,14 +75,14 @@ func TestHolderEndsBeforeItsLease(t *testing.T) {
 	}
 }
 
-// The deadline counts from when a proof was sent, not from when its answer came.
+// The deadline counts from when a quorum check was sent, not from when its answer came.
 func TestDeadlineFromTheSending(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{TTL: ttl})
 		h := must(c.Mutex("a").Lock(w.ctx))
 		const delay = 900 * time.Millisecond
 		f.set(func(f *faults) { f.replyDelay = delay })
-		time.Sleep(15 * time.Second) // some slow proofs
+		time.Sleep(15 * time.Second) // some slow quorum checks
 		f.set(func(f *faults) { f.replyDelay, f.cut = 0, true })
 		gone := make(chan time.Time)
 		go func() { gone <- w.vanishes(h.Key()) }()
@@ -221,7 +221,7 @@ func TestNothingGrantedWhileSuspect(t *testing.T) {
 		go func() { must(c.Mutex("a").Lock(w.ctx)); got <- time.Now() }()
 		time.Sleep(time.Second)
 		f.set(func(f *faults) { f.noRenewals = true })
-		time.Sleep(5 * time.Second) // it fails to prove itself, its deadline is not reached
+		time.Sleep(5 * time.Second) // it fails its quorum check, its deadline is not reached
 		if err := first.Release(w.ctx); err != nil {
 			t.Fatal(err)
 		}

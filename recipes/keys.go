@@ -75,15 +75,15 @@ func (k *Keys) Fresh() Freshness { return Freshness(k.copy.Look().Fresh) }
 // Turn returns a number that changes whenever the copy shows something new, keys or their
 // Freshness. It takes a few nanoseconds. If you cache decoded values, compare Turn to know whether
 // to decode again.
-func (k *Keys) Turn() uint64 { return k.copy.Look().Data.turn }
+func (k *Keys) Turn() uint64 { return k.copy.Look().Data.epoch }
 
-// Watch first yields all keys. After that, each turn yields the changes since the turn before, in
-// key order. A turn without changes means that the Freshness has changed.
+// Watch first yields all keys. After that, each iteration yields the changes since the previous one, in key order. An
+// iteration without changes means that the Freshness has changed.
 //
-// All turns together make up the store as of the last Freshness.Revision, whatever happened to
-// the connection and however slow the reader is. Deletions are reported too. Watch follows a state,
-// not a log: if a key changes quickly, it may yield only the last value. If the cluster is
-// recreated or restored, Watch yields the difference to the new keys.
+// All iterations together make up the store as of the last Freshness.Revision, whatever happened to the connection and
+// however slow the reader is. Deletions are reported too. Watch follows a state, not a log: if a key changes quickly,
+// it may yield only the last value. If the cluster is recreated or restored, Watch yields the difference to the new
+// keys.
 //
 // It ends with ctx, or when the client is closed; then the last Freshness has ErrClosed.
 func (k *Keys) Watch(ctx context.Context) iter.Seq2[[]Change, Freshness] {
@@ -117,28 +117,28 @@ func (e entry) equal(o entry) bool { return e.revision == o.revision && bytes.Eq
 
 // keysShown is a copy as readers see it.
 type keysShown struct {
-	of   *keysCopy
-	tree *btree.BTreeG[entry]
-	turn uint64    // tells it from all others
-	upto int64     // how many changes are in it; see keysCopy.recent
-	step *keysStep // from the state before; nil if not every change since then is known
+	of    *keysCopy
+	tree  *btree.BTreeG[entry]
+	epoch uint64    // distinguishes this state from all others
+	upto  int64     // how many changes are in it; see keysCopy.recent
+	step  *keysStep // from the state before; nil if not every change since then is known
 }
 
 // A keysStep is what changed from one state to the next. The first reader computes it for all
 // readers. Each reader gets its own slice.
 type keysStep struct {
-	after uint64 // the turn of the state before
+	after uint64 // the epoch of the state before
 	once  sync.Once
 	cs    []Change
 }
 
 // keysCopy keeps the keys under one prefix.
 type keysCopy struct {
-	turns *atomic.Uint64       // of the whole client
-	tree  *btree.BTreeG[entry] // readers may have it: a change makes another one
+	epochs *atomic.Uint64       // the counter of the whole client
+	tree   *btree.BTreeG[entry] // readers may have it: a change makes another one
 
 	mu     sync.Mutex         // guards what follows, which readers look up
-	count  int64              // of changes
+	count  int64              // how many changes there were
 	recent [recentKeys]string // the keys of the last ones; number n is at n % recentKeys
 	since  int64              // changes up to here are not in recent
 
@@ -148,7 +148,7 @@ type keysCopy struct {
 var _ session.Contents[keysShown] = (*keysCopy)(nil)
 
 func newKeysCopy(v *session.View) *session.Copy[keysShown] {
-	return session.NewCopy(v, fmt.Sprintf("the keys under %q", v.Prefix), &keysCopy{turns: &v.Engine.Turns, tree: noKeys()})
+	return session.NewCopy(v, fmt.Sprintf("the keys under %q", v.Prefix), &keysCopy{epochs: &v.Engine.Epochs, tree: noKeys()})
 }
 
 // Replace takes all keys. It does not know the single changes. If the cluster has other data,
@@ -167,7 +167,7 @@ func (c *keysCopy) take(tree *btree.BTreeG[entry]) {
 	c.since = c.count
 }
 
-// Change takes the events since then.
+// Change applies new events.
 func (c *keysCopy) Change(events []*clientv3.Event) time.Duration {
 	c.tree = c.tree.Clone() // copies only what is written below
 	c.mu.Lock()
@@ -187,9 +187,9 @@ func (c *keysCopy) Change(events []*clientv3.Event) time.Duration {
 
 // Show shows the present tree.
 func (c *keysCopy) Show(s *session.Shown[keysShown]) {
-	s.Data = keysShown{of: c, tree: c.tree, turn: c.turns.Add(1), upto: c.count}
+	s.Data = keysShown{of: c, tree: c.tree, epoch: c.epochs.Add(1), upto: c.count}
 	if c.shown.upto >= c.since && c.count-c.shown.upto <= recentKeys {
-		s.Data.step = &keysStep{after: c.shown.turn}
+		s.Data.step = &keysStep{after: c.shown.epoch}
 	}
 	c.shown = s.Data
 }
@@ -202,9 +202,9 @@ func treeOf(kvs []*mvccpb.KeyValue) *btree.BTreeG[entry] {
 	return t
 }
 
-// since returns the changes that a reader needs who last saw the state was, in key order.
+// since returns the changes since the state was, in key order.
 func (now keysShown) since(was keysShown) []Change {
-	if s := now.step; s != nil && s.after == was.turn {
+	if s := now.step; s != nil && s.after == was.epoch {
 		s.once.Do(func() { s.cs = now.compare(was) })
 		return slices.Clone(s.cs)
 	}

@@ -53,13 +53,13 @@ func (m *Mutex) Info(ctx context.Context) (LockInfo, error) {
 // may skip all but the last. It yields nothing while the cluster does not answer. When ctx ends
 // or the client is closed, the last pair has the error.
 func (m *Mutex) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
-	return watchLine(ctx, m.c, m.req, m.err, lockInfo)
+	return watchWaitQueue(ctx, m.c, m.req, m.err, lockInfo)
 }
 
 // Locks asks the server for all locks that somebody holds, sorted by name and all as of one
 // moment. See Mutex.Info.
 func (c *Client) Locks(ctx context.Context) ([]LockInfo, error) {
-	return listLines(ctx, c, session.Lock, lockInfo)
+	return listWaitQueues(ctx, c, session.Lock, lockInfo)
 }
 
 func lockInfo(name string, order []session.Entry, lim session.Limit) LockInfo {
@@ -67,7 +67,7 @@ func lockInfo(name string, order []session.Entry, lim session.Limit) LockInfo {
 	return LockInfo{Name: name, Path: session.Lock.Prefix(name), Holders: h, Waiters: w}
 }
 
-// contenders splits a line into those that hold and those that wait.
+// contenders splits a wait queue into those that hold and those that wait.
 func contenders(kind *session.Kind, order []session.Entry, lim session.Limit) (holders, waiters []Contender) {
 	all := make([]Contender, len(order))
 	for i, e := range order {
@@ -80,13 +80,13 @@ func contenders(kind *session.Kind, order []session.Entry, lim session.Limit) (h
 	return all[:n:n], all[n:]
 }
 
-// A describer describes a line for users. It must not keep order.
+// A describer describes a wait queue for users. It must not keep order.
 type describer[T any] func(name string, order []session.Entry, lim session.Limit) T
 
-// lookAt asks the server for one line.
+// lookAt asks the server for one wait queue.
 func lookAt[T any](ctx context.Context, c *Client, r request, describe describer[T]) (info T, err error) {
 	err = c.engine.Ask(ctx, "read the holders of "+r.what(), func(ctx context.Context) error {
-		order, lim, _, err := c.engine.ReadLine(ctx, r.kind, r.name)
+		order, lim, _, err := c.engine.ReadWaitQueue(ctx, r.kind, r.name)
 		if err == nil {
 			info = describe(r.name, order, lim)
 		}
@@ -95,8 +95,8 @@ func lookAt[T any](ctx context.Context, c *Client, r request, describe describer
 	return info, err
 }
 
-// listLines asks the server for all lines of a kind, as of one revision.
-func listLines[T any](ctx context.Context, c *Client, kind *session.Kind, describe describer[T]) ([]T, error) {
+// listWaitQueues asks the server for all wait queues of a kind, as of one revision.
+func listWaitQueues[T any](ctx context.Context, c *Client, kind *session.Kind, describe describer[T]) ([]T, error) {
 	prefix := kind.All()
 	var kvs []*mvccpb.KeyValue
 	err := c.engine.Ask(ctx, "list every "+kind.Noun, func(ctx context.Context) (err error) {
@@ -107,7 +107,7 @@ func listLines[T any](ctx context.Context, c *Client, kind *session.Kind, descri
 		return nil, err
 	}
 	byName := map[string]T{}
-	for name, own := range lines(prefix, kvs) {
+	for name, own := range waitQueues(prefix, kvs) {
 		order, lim := session.Parse(kind.LimitKey(name), own)
 		byName[name] = describe(name, order, lim)
 	}
@@ -118,8 +118,8 @@ func listLines[T any](ctx context.Context, c *Client, kind *session.Kind, descri
 	return all, nil
 }
 
-// lines groups keys by the name of their line. They must be sorted.
-func lines(prefix string, kvs []*mvccpb.KeyValue) iter.Seq2[string, []*mvccpb.KeyValue] {
+// waitQueues groups keys by the name of their wait queue. They must be sorted.
+func waitQueues(prefix string, kvs []*mvccpb.KeyValue) iter.Seq2[string, []*mvccpb.KeyValue] {
 	return func(yield func(string, []*mvccpb.KeyValue) bool) {
 		for len(kvs) > 0 {
 			escaped, _, _ := strings.Cut(strings.TrimPrefix(string(kvs[0].Key), prefix), "/")
@@ -130,13 +130,13 @@ func lines(prefix string, kvs []*mvccpb.KeyValue) iter.Seq2[string, []*mvccpb.Ke
 			if name, ok := session.NameOf(escaped); ok && n > 0 && !yield(name, kvs[:n]) {
 				return
 			}
-			kvs = kvs[max(n, 1):] // skip a key that is in no line
+			kvs = kvs[max(n, 1):] // skip a key that is in no wait queue
 		}
 	}
 }
 
-// watchLine yields a line now and after each change, from this process's copy.
-func watchLine[T any](ctx context.Context, c *Client, r request, err error, describe describer[T]) iter.Seq2[T, error] {
+// watchWaitQueue yields a wait queue now and after each change, from this process's copy.
+func watchWaitQueue[T any](ctx context.Context, c *Client, r request, err error, describe describer[T]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var none T
 		if err != nil {
@@ -145,7 +145,7 @@ func watchLine[T any](ctx context.Context, c *Client, r request, err error, desc
 		}
 		open, cancel := wait.Either(ctx, c.engine.Open)
 		defer cancel()
-		l := c.engine.Line(r.kind, r.name)
+		l := c.engine.WaitQueue(r.kind, r.name)
 		defer l.View.Leave()
 		why := l.View.Ready(open)
 		for ; why == nil && open.Err() == nil; why = l.View.Ready(open) {

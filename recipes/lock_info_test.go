@@ -137,7 +137,7 @@ func TestBreak(t *testing.T) {
 		}
 		close(late)
 		free(t, <-next)
-		free(t, <-last) // unless the first try stood in line now
+		free(t, <-last) // unless the first try joined the wait queue now
 
 		// One that waits goes to the end.
 		h = must(a.Mutex("x").Lock(w.ctx))

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// etcd's own Mutex (and so `etcdctl lock`) on the same prefix stands in the same
-// line: neither holds while the other does, and both get their turn.
+// etcd's own Mutex (and so `etcdctl lock`) on the same prefix is in the same wait queue: neither holds while the other
+// does, and both get their turn.
 func TestInterop(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -105,7 +105,7 @@ func TestNoUpgrade(t *testing.T) {
 	})
 }
 
-// etcd's own Mutex stands in the same line: it waits for readers, and they for it.
+// etcd's own Mutex is in the same wait queue: it waits for readers, and they for it.
 func TestReadersAndForeignWriter(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

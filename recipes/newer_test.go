@@ -9,8 +9,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// What a newer build may write while this one uses the same cluster: whoever stands in a line
-// counts, and an item that is not understood is left to those who do.
+// What a newer build may write while this one uses the same cluster: whoever is in a wait queue counts, and an item
+// that is not understood is left to those who do.
 func TestKeysOfNewerBuilds(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, _ := w.process(recipes.Options{})

@@ -9,8 +9,8 @@ import (
 func TestQueueLoadRefuses(t *testing.T) {
 	for _, c := range []struct {
 		load
-		patience time.Duration
-		want     bool
+		maxWait time.Duration
+		want    bool
 	}{
 		{load{writes: mostWaiting - 1}, time.Second, false},
 		{load{writes: mostWaiting}, time.Second, true},
@@ -21,8 +21,8 @@ func TestQueueLoadRefuses(t *testing.T) {
 		{load{writes: 9 * fullGroup, round: time.Second}, time.Second, true},
 		{load{writes: 9, bytes: 9 * mostBytes, round: time.Second}, time.Second, true},
 	} {
-		if got := c.refuses(c.patience); got != c.want {
-			t.Errorf("%+v with a patience of %v: %v", c.load, c.patience, got)
+		if got := c.refuses(c.maxWait); got != c.want {
+			t.Errorf("%+v with a patience of %v: %v", c.load, c.maxWait, got)
 		}
 	}
 }

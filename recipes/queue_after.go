@@ -20,7 +20,7 @@ const (
 	mostWoken = 100 // followers that one transaction writes anew
 	mostNamed = 100 // dead letters in QueueInfo.WaitsFor, and items in QueueInfo.Working
 
-	notePatience = time.Second // for the note that items were removed
+	noteTimeout = time.Second // for the note that items were removed
 )
 
 // checkAfter refuses an ItemOptions.After that cannot work.
@@ -117,7 +117,7 @@ func (q *queue) noteRemoved(ctx context.Context, es []edit) {
 	if es = es[:min(len(es), mostRemembered)]; len(es) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, notePatience)
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
 	lease, _, err := q.c.queueing.windowLease(ctx, q.opt.Window, len(es), 0)
 	for some := range slices.Chunk(es, mostWoken) {

@@ -203,7 +203,7 @@ func TestAfterOldCopy(t *testing.T) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		time.AfterFunc(15*time.Second, func() { // the consumer has its copy by then
-			// With a delay, Requeue does not write it anew, which would stop the take by itself.
+			// With a delay, Requeue does not write it anew, which would stop the delivery by itself.
 			must(q.Enqueue(w.ctx, "test", recipes.ItemOptions{After: []string{build}, Delay: time.Millisecond}))
 			time.Sleep(time.Second)
 			must(0, q.Requeue(w.ctx, "build"))

@@ -32,10 +32,10 @@ var (
 // Break returns when the delivery is over. The error wraps ErrNoItem if no consumer has that item with
 // that fence, and ErrTaken if the consumer's version is too old.
 func (q *Queue[T]) Break(ctx context.Context, id string, fence int64) error {
-	return q.q.breakTake(ctx, id, fence)
+	return q.q.breakDelivery(ctx, id, fence)
 }
 
-func (q *queue) breakTake(ctx context.Context, id string, fence int64) error {
+func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error {
 	what := fmt.Sprintf("break item %q of queue %q", id, q.name)
 	b, _, err := q.summary(ctx)
 	if err != nil {
@@ -43,7 +43,7 @@ func (q *queue) breakTake(ctx context.Context, id string, fence int64) error {
 	}
 	var it *backlog.Item
 	for _, one := range b.Items {
-		if one.Place == backlog.Taken && one.Mod == fence && (one.ID == id || one.Name() == id) {
+		if one.Status == backlog.Taken && one.Mod == fence && (one.ID == id || one.Name() == id) {
 			it = one
 		}
 	}
@@ -77,17 +77,17 @@ func (q *queue) breakTake(ctx context.Context, id string, fence int64) error {
 	}
 }
 
-// obeyLocked breaks the takes of this consumer for which there is a request.
+// obeyLocked breaks this consumer's deliveries for which a break was requested.
 func (k *consumer) obeyLocked() {
 	for _, r := range k.q.backlog.Breaks {
-		if t, ok := k.q.backlog.Handed(k.share, r).(*take); ok {
+		if t, ok := k.q.backlog.Handed(k.share, r).(*delivery); ok {
 			t.interruptLocked(errBroken)
 		}
 	}
 }
 
-// limitLocked begins the time limit of a take.
-func (t *take) limitLocked(d time.Duration) {
+// limitLocked begins the time limit of a delivery.
+func (t *delivery) limitLocked(d time.Duration) {
 	t.limit = time.AfterFunc(d, func() {
 		t.k.q.mu.Lock()
 		defer t.k.q.mu.Unlock()
@@ -97,7 +97,7 @@ func (t *take) limitLocked(d time.Duration) {
 
 // interruptLocked takes the item from its handler, unless a verdict was first. leave ends k.ctx and
 // takes the lock before it waits for k.settling, so nothing is added during that wait.
-func (t *take) interruptLocked(why error) {
+func (t *delivery) interruptLocked(why error) {
 	if t.asked || t.gone || t.k.ctx.Err() != nil {
 		return
 	}
@@ -114,7 +114,7 @@ func (t *take) interruptLocked(why error) {
 
 // takeBack changes the item, so that the handler's Guard fails, and keeps it until the handler has let
 // go or its deadline is over. If the consumer ends first, the item is freed with the presence.
-func (t *take) takeBack() {
+func (t *delivery) takeBack() {
 	k := t.k
 	ttl := time.NewTimer(k.held.TTL()) // no deadline that was told is later
 	defer ttl.Stop()
@@ -141,11 +141,11 @@ func (t *take) takeBack() {
 		v.Delay = 0 // a person waits for it
 	}
 	work := observe.Work{ID: t.id, Attempt: t.state.Attempt, Fence: t.mod}
-	k.carryOut(&take{k: k, id: t.id, mod: kept.ModRevision, value: kept.Value, state: t.state, label: t.label, work: work, quiet: true}, v, nil)
+	k.carryOut(&delivery{k: k, id: t.id, mod: kept.ModRevision, value: kept.Value, state: t.state, label: t.label, work: work, quiet: true}, v, nil)
 }
 
 // markBroken returns the item as it is afterwards; nil if this consumer does not have it any more.
-func (t *take) markBroken() (kept *mvccpb.KeyValue) {
+func (t *delivery) markBroken() (kept *mvccpb.KeyValue) {
 	k, s, key := t.k, t.state, t.k.of.itemKey(t.id)
 	s.Broken = true
 	get := clientv3.OpGet(key)
@@ -168,7 +168,7 @@ func (t *take) markBroken() (kept *mvccpb.KeyValue) {
 }
 
 // deadline returns the consumer's deadline. After a break it does not move any more.
-func (t *take) deadline() time.Time {
+func (t *delivery) deadline() time.Time {
 	d := t.k.held.Deadline()
 	t.k.q.mu.Lock()
 	defer t.k.q.mu.Unlock()
@@ -187,7 +187,7 @@ type handlerContext struct {
 }
 
 // contextFor returns the context for the handler of t.
-func (w *handlerContext) contextFor(t *take) context.Context {
+func (w *handlerContext) contextFor(t *delivery) context.Context {
 	if w.ctx == nil || w.ctx.Err() != nil {
 		w.ctx, w.halt = context.WithCancelCause(w.parent)
 	}

@@ -59,7 +59,7 @@ type writes struct {
 
 	mu      sync.Mutex
 	waiting []*write
-	bytes   int             // of those
+	bytes   int             // size of the waiting writes
 	groups  int             // under way
 	doubt   bool            // the last group was not answered
 	busy    int             // groups in a row that the server refused as busy
@@ -228,7 +228,7 @@ func (g *writes) answered() bool {
 	doubt := g.doubt
 	g.mu.Unlock()
 	for try := 1; doubt && wait.Pause(g.c.engine.Context, try); try++ {
-		ctx, cancel := context.WithTimeout(g.c.engine.Context, session.ProofTimeout)
+		ctx, cancel := context.WithTimeout(g.c.engine.Context, session.QuorumCheckTimeout)
 		_, err := g.c.engine.Probe(ctx)
 		cancel()
 		if doubt = err != nil; doubt {
@@ -317,7 +317,7 @@ func (g *writes) send(group []*write) (again []*write) {
 	}
 	switch half := len(group) / 2; {
 	case session.Busy(err):
-		return g.turnedAway(group, err, only)
+		return g.rejected(group, err, only)
 	case !session.Refused(err):
 		return g.doubtful(group, err)
 	case half > 0:
@@ -348,10 +348,9 @@ func (g *writes) note(err error, sent, now session.Instant) (only bool) {
 	return g.groups == 1
 }
 
-// turnedAway returns the writes to send again after a busy server refused them, and reports the error
-// to the others. While other groups of this client are under way, those may be the only cause. So
-// the refusal does not count then.
-func (g *writes) turnedAway(group []*write, err error, only bool) (again []*write) {
+// rejected returns the writes to send again after a busy server refused them, and reports the error to the others.
+// While other groups of this client are under way, those may be the only cause. So the refusal does not count then.
+func (g *writes) rejected(group []*write, err error, only bool) (again []*write) {
 	for _, w := range group {
 		if w.refusable && only {
 			w.refusals++

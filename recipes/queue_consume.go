@@ -21,7 +21,7 @@ const (
 
 // A handler works on one item. The operations in more are carried out together with the item's
 // ack.
-type handler func(ctx context.Context, t *take) (more []clientv3.Op, err error)
+type handler func(ctx context.Context, t *delivery) (more []clientv3.Op, err error)
 
 // consume handles up to n items at a time, until ctx ends or the client is closed. After the
 // loss of its lease it continues on another one, while the earlier handlers end.
@@ -81,7 +81,7 @@ func (k *consumer) serve(ctx, working context.Context, n int, free chan struct{}
 			}
 		}()
 		for more {
-			more = k.turn(ctx, w, p, free, handle)
+			more = k.handleNext(ctx, w, p, free, handle)
 		}
 	}
 	for range n {
@@ -89,8 +89,8 @@ func (k *consumer) serve(ctx, working context.Context, n int, free chan struct{}
 	}
 }
 
-// turn waits for an item and handles it. It returns false if no other will come.
-func (k *consumer) turn(ctx context.Context, w *handlerContext, p *pace, free chan struct{}, handle handler) bool {
+// handleNext waits for an item and handles it. It returns false if no other will come.
+func (k *consumer) handleNext(ctx context.Context, w *handlerContext, p *pace, free chan struct{}, handle handler) bool {
 	select {
 	case free <- struct{}{}:
 		defer func() { <-free }()
@@ -106,7 +106,7 @@ func (k *consumer) turn(ctx context.Context, w *handlerContext, p *pace, free ch
 	return len(ts) > 0
 }
 
-func (k *consumer) work(w *handlerContext, t *take, p *pace, handle handler) {
+func (k *consumer) work(w *handlerContext, t *delivery, p *pace, handle handler) {
 	ctx := w.parent
 	k.seen.Begin(&t.work, t.label.Trace, t.label.TraceState)
 	var more []clientv3.Op
@@ -136,7 +136,7 @@ func (k *consumer) work(w *handlerContext, t *take, p *pace, handle handler) {
 
 // fit reports whether to handle the item: its payload exists, and not too many consumers have died
 // while they had it.
-func (k *consumer) fit(ctx context.Context, t *take) bool {
+func (k *consumer) fit(ctx context.Context, t *delivery) bool {
 	if t.isGone() || errors.Is(k.held.Err(), ErrLost) {
 		return false // another consumer may have it by now
 	}
@@ -208,7 +208,7 @@ type receiver struct {
 
 // receive waits for up to n items and passes them to deliver, whose error rejects an item. It
 // returns as soon as one was delivered.
-func (q *queue) receive(ctx context.Context, n int, deliver func(*take) error) error {
+func (q *queue) receive(ctx context.Context, n int, deliver func(*delivery) error) error {
 	if q.err != nil {
 		return q.err
 	}
@@ -233,7 +233,7 @@ func (q *queue) receive(ctx context.Context, n int, deliver func(*take) error) e
 
 // deliver reports whether it has delivered any item. The others go back, and the attempt does
 // not count. leave waits for that, so nothing is handed out after it has begun.
-func (k *consumer) deliver(ctx context.Context, n int, deliver func(*take) error) (some bool) {
+func (k *consumer) deliver(ctx context.Context, n int, deliver func(*delivery) error) (some bool) {
 	k.q.mu.Lock()
 	over := k.over
 	if !over {
@@ -324,7 +324,7 @@ func (q *queue) unused(r *receiver, k *consumer) bool {
 type Delivery[T any] struct {
 	Item[T]
 
-	t   *take
+	t   *delivery
 	ops []clientv3.Op
 }
 
@@ -349,8 +349,8 @@ type Delivery[T any] struct {
 // A single process with n = 1 gets the items in order: by priority, then by commit. With more,
 // they begin in about that order.
 func (q *Queue[T]) Consume(ctx context.Context, n int, handle func(ctx context.Context, d *Delivery[T]) error) error {
-	return q.q.consume(ctx, n, func(ctx context.Context, t *take) ([]clientv3.Op, error) {
-		d, err := delivery[T](t)
+	return q.q.consume(ctx, n, func(ctx context.Context, t *delivery) ([]clientv3.Op, error) {
+		d, err := typedDelivery[T](t)
 		if err != nil {
 			return nil, err
 		}
@@ -372,8 +372,8 @@ func Reject(reason string) error { return backlog.Never(reason) }
 // decoded as T goes to the dead letters.
 func (q *Queue[T]) Receive(ctx context.Context, n int) ([]*Delivery[T], error) {
 	var ds []*Delivery[T]
-	err := q.q.receive(ctx, n, func(t *take) error {
-		d, err := delivery[T](t)
+	err := q.q.receive(ctx, n, func(t *delivery) error {
+		d, err := typedDelivery[T](t)
 		if err == nil {
 			ds = append(ds, d)
 		}
@@ -382,7 +382,7 @@ func (q *Queue[T]) Receive(ctx context.Context, n int) ([]*Delivery[T], error) {
 	return ds, err
 }
 
-func delivery[T any](t *take) (*Delivery[T], error) {
+func typedDelivery[T any](t *delivery) (*Delivery[T], error) {
 	it, err := itemOf[T](t.id, t.state, t.label, t.payload)
 	if err != nil {
 		return nil, Reject(err.Error())
@@ -424,7 +424,7 @@ func (d *Delivery[T]) Deadline() time.Time { return d.t.deadline() }
 // other. In a handler of Consume, the first successful Settle counts, and not the handler's
 // result.
 func (d *Delivery[T]) Settle(result error) error {
-	if !d.t.awaitTurn() {
+	if !d.t.lockSettle() {
 		return nil
 	}
 	v := backlog.Judge(result, d.t.state.Attempt, false, d.t.k.of.retries())
@@ -434,12 +434,12 @@ func (d *Delivery[T]) Settle(result error) error {
 	}
 	c := make(chan error, 1)
 	d.t.end(v, ops, func(err error) { c <- err })
-	return d.t.endTurn(<-c)
+	return d.t.unlockSettle(<-c)
 }
 
-// awaitTurn waits for a Settle that is under way. If two ran at the same time, a repeated request
-// could mistake the other's result for its own. It returns false if the item is settled.
-func (t *take) awaitTurn() bool {
+// lockSettle waits for a Settle that is under way. If two ran at the same time, a repeated request could mistake the
+// other's result for its own. It returns false if the item is settled.
+func (t *delivery) lockSettle() bool {
 	for {
 		t.k.q.mu.Lock()
 		before, settled := t.settling, t.settled
@@ -454,7 +454,7 @@ func (t *take) awaitTurn() bool {
 	}
 }
 
-func (t *take) endTurn(err error) error {
+func (t *delivery) unlockSettle(err error) error {
 	t.k.q.mu.Lock()
 	defer t.k.q.mu.Unlock()
 	close(t.settling)

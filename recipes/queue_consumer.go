@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	mostTakes   = 120                    // items asked for by one transaction
+	mostAsked   = 120                    // items asked for by one transaction
 	mostOut     = 1024                   // items of one consumer that are handed out and not settled
 	idleForLong = 100 * time.Millisecond // give back what was taken ahead and not needed for this long
 	lastAnswers = time.Second            // how long a stopping consumer waits for items that it asked for
 )
 
-// A consumer takes items for this process while its presence, a leased key, stands. That key is
-// deleted last. Items of a consumer without a presence are free.
+// A consumer takes items for this process while its presence, a leased key, exists. That key is deleted last. Items of
+// a consumer without a presence are free.
 //
-// An item's own key says who has it. So the consumer learns from the copy which items it got,
-// not from the answers to its transactions: these may come late, or not at all.
+// An item's own key says who has it. So the consumer learns from the copy which items it got, not from the answers to
+// its transactions: these may come late, or not at all.
 type consumer struct {
 	c     *Client
 	of    *queue
@@ -40,15 +40,15 @@ type consumer struct {
 	ctx      context.Context // ends when the consumer takes no more items
 	stop     context.CancelFunc
 	taking   sync.WaitGroup
-	round    time.Duration  // duration of the last take; this and failed are owned by take
-	failed   int            // takes in a row that failed
+	round    time.Duration  // duration of the last request for items; this and failed are owned by take
+	failed   int            // requests for items that failed in a row
 	settling sync.WaitGroup // verdicts under way
 
 	delivering sync.WaitGroup // calls of Receive that may have items to give back
 
 	// guarded by q.mu
 	limiter backlog.Limiter
-	callers []*caller       // who waits for items, in the order of the calls
+	callers []*caller       // calls that wait for items, in their order
 	ahead   int             // items to take beyond what callers wait for
 	idle    session.Instant // since when items wait for a caller; 0 if none do
 	over    bool            // nothing is taken or handed out any more
@@ -57,7 +57,7 @@ type consumer struct {
 // A caller waits for items.
 type caller struct {
 	max int
-	got chan []*take // gets one answer, or is closed
+	got chan []*delivery // gets one answer, or is closed
 }
 
 // newConsumer makes this process one more consumer of the queue. leave must follow, and then
@@ -68,7 +68,7 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 		return nil, err
 	}
 	k := &consumer{c: q.c, of: q, q: q.c.openQueue(q.kind, q.name), held: h}
-	k.share = backlog.NewShare(h.Key()[len(k.q.line.Root):])
+	k.share = backlog.NewShare(h.Key()[len(k.q.waitQueue.Root):])
 	k.seen = q.c.observer.Handlers(observe.Items, q.shown(), q.opt.TTL)
 	k.limiter = backlog.NewLimiter(backlog.Limits{PerSecond: q.opt.PerSecond, AtOnce: q.opt.AtOnce}, q.c.engine.Clock.Now())
 	k.ctx, k.stop = context.WithCancel(h.ctx)
@@ -85,7 +85,7 @@ func (q *queue) presence(ctx context.Context) (*Held, error) {
 	value := session.Value{Owner: q.opt.Owner, Obeys: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MostPerSecond)}
 	var full error // the last refusal for lack of space
 	for try := 1; ; try++ {
-		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, line: func() *session.Line { return q.c.openQueue(q.kind, q.name).line }})
+		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, waitQueue: func() *session.WaitQueue { return q.c.openQueue(q.kind, q.name).waitQueue }})
 		if session.Busy(err) && wait.Pause(ctx, try) {
 			continue
 		}
@@ -132,8 +132,7 @@ func (k *consumer) close() {
 	k.callers = nil
 }
 
-// awaitAsked waits until the copy shows the result of the last take, also while the client
-// closes.
+// awaitAsked waits until the copy shows the result of the last request for items, also while the client closes.
 func (k *consumer) awaitAsked() {
 	ctx, cancel := context.WithTimeout(k.held.s.Gone, lastAnswers)
 	defer cancel()
@@ -207,7 +206,7 @@ func (k *consumer) needLocked() int {
 	}
 	// etcd adds up the widest part of each level, and a follower has two conditions for each item
 	// that it waits for.
-	most := mostTakes - 2*k.q.backlog.Widest
+	most := mostAsked - 2*k.q.backlog.Widest
 	return min(need-k.share.Idle.Len()-k.share.Asked, most, mostOut-k.share.Out)
 }
 
@@ -271,7 +270,7 @@ func (k *consumer) ask(its []*backlog.Item, asks []ask) {
 	for together := true; ; {
 		ifs, then := k.transaction(asks, together)
 		sent := k.c.engine.Clock.Now()
-		tctx, cancel := context.WithTimeout(k.c.queueing.settles.ctx, session.TryTimeout) // a take leads to an ack, so it may use the reserve
+		tctx, cancel := context.WithTimeout(k.c.queueing.settles.ctx, session.TryTimeout) // a delivery leads to an ack, so it may use the reserve
 		r, err := k.c.engine.Etcd.Txn(tctx).If(ifs...).Then(then...).Commit()
 		cancel()
 		k.round = min(time.Duration(k.c.engine.Clock.Now()-sent), time.Second)
@@ -296,7 +295,7 @@ func (k *consumer) ask(its []*backlog.Item, asks []ask) {
 
 // next waits for up to n items, and returns as soon as there is one. It returns none when ctx
 // or the consumer ends.
-func (k *consumer) next(ctx context.Context, n int) []*take {
+func (k *consumer) next(ctx context.Context, n int) []*delivery {
 	k.q.mu.Lock()
 	if k.over {
 		k.q.mu.Unlock()
@@ -307,7 +306,7 @@ func (k *consumer) next(ctx context.Context, n int) []*take {
 		defer k.feedLocked()
 		return k.beginLocked(n)
 	}
-	c := &caller{max: n, got: make(chan []*take, 1)}
+	c := &caller{max: n, got: make(chan []*delivery, 1)}
 	k.callers = append(k.callers, c)
 	k.feedLocked()
 	if len(k.callers) > 0 {
@@ -345,7 +344,7 @@ func (k *consumer) feedLocked() {
 }
 
 // beginLocked hands out up to n items for a caller to work on.
-func (k *consumer) beginLocked(n int) []*take {
+func (k *consumer) beginLocked(n int) []*delivery {
 	ts := k.handOutLocked(n)
 	k.limiter.Begin(k.q.backlog, len(ts), k.c.engine.Clock.Now)
 	k.idle = 0
@@ -357,21 +356,20 @@ func (k *consumer) beginLocked(n int) []*take {
 	return ts
 }
 
-func (k *consumer) handOutLocked(n int) (ts []*take) {
+func (k *consumer) handOutLocked(n int) (ts []*delivery) {
 	k.q.backlog.HandOut(k.share, n, func(it *backlog.Item) backlog.Handed {
-		t := newTake(k, it)
+		t := newDelivery(k, it)
 		ts = append(ts, t)
 		return t
 	})
 	return ts
 }
 
-// A queueCopy is this process's copy of a queue: the backlog and the line of its consumers.
-// Both stand under one prefix, so they always show the same revision. An item whose owner is
-// not in the copy is therefore free.
+// A queueCopy is this process's copy of a queue: the backlog and the wait queue of its consumers. Both are under one
+// prefix, so they always show the same revision. An item whose owner is not in the copy is therefore free.
 type queueCopy struct {
-	v    *session.View
-	line *session.Line
+	v         *session.View
+	waitQueue *session.WaitQueue
 
 	mu        sync.Mutex
 	backlog   *backlog.Backlog
@@ -382,7 +380,7 @@ type queueCopy struct {
 // openQueue returns the copy of a queue, for one more user. v.Leave must follow.
 func (c *Client) openQueue(kind *session.Kind, name string) *queueCopy {
 	return session.OpenView(c.engine, kind.Prefix(name)+"q/", func(v *session.View) *queueCopy {
-		return &queueCopy{v: v, line: session.NewLine(v, v.Prefix+backlog.ConsumerPart, kind.Rule, ""), backlog: backlog.New(kind.Gated), consumers: map[string]*consumer{}}
+		return &queueCopy{v: v, waitQueue: session.NewWaitQueue(v, v.Prefix+backlog.ConsumerPart, kind.Rule, ""), backlog: backlog.New(kind.Gated), consumers: map[string]*consumer{}}
 	})
 }
 
@@ -391,12 +389,12 @@ func (q *queueCopy) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	claims := q.backlog.Reset(kvs, len(q.v.Prefix), q.v.Engine.Clock.Now(), time.Now())
 	q.changedLocked()
 	q.mu.Unlock()
-	q.line.Reset(claims, rev)
+	q.waitQueue.Reset(claims, rev)
 }
 
 func (q *queueCopy) Renew() {
 	q.Reset(nil, math.MaxInt64)
-	q.line.Renew()
+	q.waitQueue.Renew()
 }
 
 func (q *queueCopy) Apply(events []*clientv3.Event) {
@@ -405,7 +403,7 @@ func (q *queueCopy) Apply(events []*clientv3.Event) {
 	q.changedLocked()
 	q.mu.Unlock()
 	if len(claims) > 0 {
-		q.line.Apply(claims)
+		q.waitQueue.Apply(claims)
 	}
 }
 

@@ -38,7 +38,7 @@ func (q *Queue[T]) Remove(ctx context.Context, id string) error {
 			}
 		}
 		for _, it := range b.Items {
-			if _, l, _ := it.Read(); it.Place == backlog.Taken && (it.ID == id || string(l.ID) == id) {
+			if _, l, _ := it.Read(); it.Status == backlog.Taken && (it.ID == id || string(l.ID) == id) {
 				return es, takenError(q.q.name, id, b.Consumers[it.Owner].Claim.Value.Owner)
 			}
 		}
@@ -391,11 +391,10 @@ const (
 	mostDeleted = 1000 // keys of one transaction of Delete; a larger one would hold up all other writes
 )
 
-// Purge removes all items that nobody has taken, and returns how many. Dead letters stay, and so do
-// items that are enqueued meanwhile. It works while the store is full.
+// Purge removes all items that nobody has taken, and returns how many. Dead letters stay, and so do items that are
+// enqueued meanwhile. It works while the store is full.
 //
-// It may fail half way. No item that stays then begins before its turn. After a lost answer the
-// count is too low.
+// It may fail half way. No item that stays then begins out of order. After a lost answer the count is too low.
 func (q *Queue[T]) Purge(ctx context.Context) (int, error) {
 	done, err := q.q.purge(ctx)
 	q.q.noteRemoved(ctx, done)

@@ -39,7 +39,7 @@ const (
 	deadPart    = "dead/"    // + <id>
 	idPart      = "id/"      // + <escaped ItemOptions.ID>: enqueued within the window
 	removedPart = "removed/" // + <id>: removed within the window, so it was never done
-	slotPart    = "slot/"    // + <number>: taken places of a bounded queue
+	slotPart    = "slot/"    // + <number>: the used capacity of a bounded queue, one key for each item
 )
 
 // enqueue puts payloads into the queue, in batches.
@@ -280,11 +280,11 @@ func (b *batch) await(ctx context.Context, w *write, c <-chan answer) answer {
 	}
 	if b.q.c.queueing.writes.drop(w) {
 		if errors.Is(err, context.DeadlineExceeded) && b.q.c.queueing.writes.answering(b.began) {
-			err = errors.Join(ErrBusy, err) // it has waited behind other writes, or was turned away
+			err = errors.Join(ErrBusy, err) // it has waited behind other writes, or was rejected
 		}
 		return answer{err: err}
 	}
-	t := time.NewTimer(withdrawPatience)
+	t := time.NewTimer(withdrawTimeout)
 	defer t.Stop()
 	select {
 	case a := <-c:
@@ -354,7 +354,7 @@ func (q *Queue[T]) Op(v T) (clientv3.Op, error) {
 type queueing struct {
 	c *Client
 
-	// What adds data never shares a transaction or a line with what frees space. So a settlement does
+	// Writes that add data never share a transaction or a wait queue with writes that free space. So a settlement does
 	// not wait behind a flood, and no new data gets into the reserve of a full store.
 	writes  *writes
 	settles *writes // may use the reserve
@@ -420,7 +420,7 @@ func (r *reached) revision(ctx context.Context, e *session.Engine, now session.I
 	}
 	ctx, cancel := context.WithTimeout(ctx, reachedWait)
 	defer cancel()
-	if a, err := e.Etcd.Get(ctx, session.ProofKey, clientv3.WithKeysOnly(), clientv3.WithSerializable()); err == nil {
+	if a, err := e.Etcd.Get(ctx, session.QuorumCheckKey, clientv3.WithKeysOnly(), clientv3.WithSerializable()); err == nil {
 		r.rev.Store(a.Header.GetRevision())
 	}
 	return r.rev.Load()
@@ -472,8 +472,8 @@ func (q *queueing) windowLease(ctx context.Context, d time.Duration, n int, gone
 	return w.lease, w.since + session.Instant(d/4), nil
 }
 
-// These bound the writes of one client that wait for their turn. Without a bound, a flood would
-// fill the memory, and each write would be sent only when its caller has given up.
+// These bound the writes of one client that wait to be sent. Without a bound, a flood would fill the memory, and each
+// write would be sent only when its caller has given up.
 const (
 	mostWaiting      = 32_768
 	mostWaitingBytes = 64 << 20
@@ -497,12 +497,12 @@ type load struct {
 // groups returns about how many groups the load fills.
 func (l load) groups() int { return max(l.writes/fullGroup, l.bytes/mostBytes) }
 
-// refuses reports whether one more write must be refused, if it may wait for patience.
-func (l load) refuses(patience time.Duration) bool {
+// refuses reports whether one more write must be refused, if it may wait for maxWait.
+func (l load) refuses(maxWait time.Duration) bool {
 	if l.writes >= mostWaiting || l.bytes >= mostWaitingBytes {
 		return true
 	}
-	return l.groups() > 0 && l.round*time.Duration(l.groups())/mostGroups > patience
+	return l.groups() > 0 && l.round*time.Duration(l.groups())/mostGroups > maxWait
 }
 
 // admit returns an error that wraps ErrBusy if a new write would wait too long. A caller that adds
@@ -515,20 +515,20 @@ func (g *writes) admit(ctx context.Context) error {
 		l.round = 0 // this may be an election, after which all that waits is sent quickly
 	}
 	g.mu.Unlock()
-	if l.groups() > 0 && l.refuses(patienceOf(ctx)) {
+	if l.groups() > 0 && l.refuses(maxWaitOf(ctx)) {
 		return errCrowded
 	}
 	return nil
 }
 
-// patienceOf is the longest expected wait with which a write is accepted. As at a member's door, that is a
+// maxWaitOf is the longest expected wait with which a write is accepted. As in a member's admission control, that is a
 // quarter of its caller's time.
-func patienceOf(ctx context.Context) time.Duration {
+func maxWaitOf(ctx context.Context) time.Duration {
 	return max(admit.MaxWait(ctx, 4*longestWait)/2, 0)
 }
 
-// answering reports whether the cluster has answered a group since began, and lately. A caller
-// that has waited in vain then waited for other writes, and not for a majority.
+// answering reports whether the cluster has answered a group since began, and lately. If so, a caller that timed out
+// was waiting for other writes, not for a majority.
 func (g *writes) answering(began session.Instant) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -127,7 +127,7 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 			}
 			k.mu.Lock()
 			now, rest := q.q.c.engine.Clock.Now(), session.Longest
-			k.backlog.Ripen(now)
+			k.backlog.PromoteDue(now)
 			if it, some := k.backlog.Delayed.Min(); some {
 				rest = time.Duration(it.Due - now)
 			}
@@ -235,7 +235,7 @@ func (c *Client) queues(ctx context.Context, kind *session.Kind) ([]QueueInfo, e
 			}, clientv3.WithKeysOnly())
 		})
 		if err != nil || len(kvs) == 0 {
-			slices.SortFunc(qs, func(a, b QueueInfo) int { return strings.Compare(a.Name, b.Name) }) // "a-b/" stands before "a/"
+			slices.SortFunc(qs, func(a, b QueueInfo) int { return strings.Compare(a.Name, b.Name) }) // "a-b/" sorts before "a/"
 			return qs, err
 		}
 		escaped, _, _ := strings.Cut(string(kvs[0].Key[len(prefix):]), "/")
@@ -313,8 +313,8 @@ func (q *queue) payload(ctx context.Context, id string) (payload []byte, err err
 func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
 	n, stuck := b.Count, b.Stuck(dead)
 	for it := range stuck {
-		if it.Place != backlog.Held {
-			n[it.Place]--
+		if it.Status != backlog.Held {
+			n[it.Status]--
 			n[backlog.Waiting]++
 		}
 	}

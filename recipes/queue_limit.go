@@ -69,9 +69,8 @@ func (q *Queue[T]) SetLimits(ctx context.Context, l QueueLimits) error {
 	})
 }
 
-// slots is this process's copy of the taken places of a bounded queue. Each item is put
-// together with the key of a free, numbered slot. So the bound is exact, and two enqueues
-// conflict only if they choose the same slot.
+// slots is this process's copy of the used slots of a bounded queue. Each item is put together with the key of a free,
+// numbered slot. So the bound is exact, and two enqueues conflict only if they choose the same slot.
 type slots struct {
 	v *session.View
 

@@ -134,7 +134,7 @@ func TestQueueCrash(t *testing.T) {
 	})
 }
 
-// A take of which the answer is lost is a take, and the item comes once.
+// A request for an item counts even if its answer is lost, and the item comes once.
 func TestQueueTakeUnanswered(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

@@ -132,14 +132,14 @@ const askKeys = time.Second
 // put them into groups and assign the groups.
 func (r *Registration) RunAssigned(ctx context.Context, keys iter.Seq[string], work func(ctx context.Context, key string, h *Held) error) error {
 	open, cancel := wait.Either(ctx, r.ctx)
-	w := workplace{r: r, work: work, mine: map[string]context.CancelCauseFunc{}}
+	w := assigner{r: r, work: work, mine: map[string]context.CancelCauseFunc{}}
 	defer w.running.Wait()
 	defer cancel() // before, also if keys panics
 	s := r.c.Service(r.service)
 	for open.Err() == nil {
-		turn, end := context.WithTimeout(open, askKeys)
+		round, end := context.WithTimeout(open, askKeys)
 		var among []worker // nil until the keys are shared
-		for now := range s.copy.Watch(turn) {
+		for now := range s.copy.Watch(round) {
 			if all := now.Data.workers(); among == nil || !slices.Equal(all, among) {
 				w.share(open, now.Data, keys)
 				among = all
@@ -156,8 +156,8 @@ func (r *Registration) RunAssigned(ctx context.Context, keys iter.Seq[string], w
 	return registrationClosed(r.id)
 }
 
-// A workplace is one RunAssigned.
-type workplace struct {
+// An assigner is one call of RunAssigned.
+type assigner struct {
 	r       *Registration
 	work    func(context.Context, string, *Held) error
 	mine    map[string]context.CancelCauseFunc // ends the work on a key; also of those that are done
@@ -165,7 +165,7 @@ type workplace struct {
 }
 
 // share starts work on newly assigned keys, and stops work on keys that have moved away.
-func (w *workplace) share(ctx context.Context, now shown, keys iter.Seq[string]) {
+func (w *assigner) share(ctx context.Context, now shown, keys iter.Seq[string]) {
 	ours, id := map[string]bool{}, w.r.Instance().ID
 	all := slices.Compact(slices.Sorted(keys))
 	for i, who := range now.shares(all) {
@@ -183,16 +183,16 @@ func (w *workplace) share(ctx context.Context, now shown, keys iter.Seq[string])
 		if w.mine[key] == nil {
 			ctx, end := context.WithCancelCause(ctx)
 			w.mine[key] = end
-			w.running.Go(func() { w.tend(ctx, key) })
+			w.running.Go(func() { w.workOn(ctx, key) })
 		}
 	}
 }
 
-// tend works on a key until that is done, or ctx ends.
-func (w *workplace) tend(ctx context.Context, key string) {
+// workOn works on a key until that is done, or ctx ends.
+func (w *assigner) workOn(ctx context.Context, key string) {
 	lock := w.r.c.Mutex(lockOf(w.r.service, key), LockOptions{TTL: w.r.ttl})
 	for failed, stuck := 0, false; ; {
-		t := w.turn(ctx, lock, key)
+		t := w.runOnce(ctx, lock, key)
 		if ctx.Err() != nil || t.led && t.err == nil && t.cause == nil {
 			return
 		}
@@ -205,8 +205,8 @@ func (w *workplace) tend(ctx context.Context, key string) {
 	}
 }
 
-// turn is one call of work. It resembles the term of a leader.
-func (w *workplace) turn(ctx context.Context, lock *Mutex, key string) (t term) {
+// runOnce is one call of work. It resembles the term of a leader.
+func (w *assigner) runOnce(ctx context.Context, lock *Mutex, key string) (t term) {
 	ended := make(chan struct{})
 	go func() { // of its own, since work may end it, as t.FailNow does
 		defer close(ended)

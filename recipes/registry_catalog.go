@@ -55,18 +55,18 @@ type shown struct {
 	records []*record // one for each ID
 	serving group
 	zones   map[string]*group // those in the zones of readers
-	turn    uint64            // tells this state from all others
+	epoch   uint64            // tells this state from all others
 }
 
 // Turn returns a number that changes whenever the copy shows something new, instances or their
 // Freshness. It takes a few nanoseconds. If you cache what you compute from [Service.List], compare
 // Turn to know whether to compute it again.
-func (s *Service) Turn() uint64 { return s.copy.Look().Data.turn }
+func (s *Service) Turn() uint64 { return s.copy.Look().Data.epoch }
 
-// newCatalog returns an empty catalog. After the cluster was set up anew, it keeps instances for
-// patience unless they register again.
-func newCatalog(v *session.View, service string, patience time.Duration) *catalog {
-	c := &catalog{service: service, byKey: map[string]*record{}, zones: map[string]struct{}{}, formers: formers{patience: patience}}
+// newCatalog returns an empty catalog. After the cluster was set up anew, it keeps instances for timeout unless they
+// register again.
+func newCatalog(v *session.View, service string, timeout time.Duration) *catalog {
+	c := &catalog{service: service, byKey: map[string]*record{}, zones: map[string]struct{}{}, formers: formers{timeout: timeout}}
 	c.copy = session.NewCopy(v, fmt.Sprintf("the instances of service %q", service), c)
 	return c
 }
@@ -104,8 +104,8 @@ func (c *catalog) Inherit(was shown) {
 	c.take(rs)
 }
 
-// Change takes the events since then. Publishing a state walks over all instances, at about 30 ns
-// each. Without batches, a process would do nothing else while thousands restart.
+// Change applies new events. Publishing a state walks over all instances, at about 30 ns each. Without batches, a
+// process would do nothing else while thousands restart.
 func (c *catalog) Change(events []*clientv3.Event) time.Duration {
 	for _, e := range events {
 		if e.Type == mvccpb.Event_DELETE {
@@ -209,7 +209,7 @@ func recordOf(service, prefix string, kv *mvccpb.KeyValue) *record {
 
 // Show shows what is known now. Instances that are awaited make it stale.
 func (c *catalog) Show(s *session.Shown[shown]) {
-	s.Data = shown{records: c.formers.among(newest(c.order)), zones: make(map[string]*group, len(c.zones)), turn: c.copy.View.Engine.Turns.Add(1)}
+	s.Data = shown{records: c.formers.among(newest(c.order)), zones: make(map[string]*group, len(c.zones)), epoch: c.copy.View.Engine.Epochs.Add(1)}
 	if len(c.formers.records) > 0 && s.Fresh.Err == nil {
 		s.Fresh.StaleSince, s.Fresh.Err = c.formers.since, errFormer
 	}
@@ -243,7 +243,7 @@ func list(rs []*record) []Instance {
 // compare checks whether another node has an instance with the same ID. If so, it appends this
 // node's ID to ours. It runs after each put of a claim: of two processes that register at the same
 // time, the one whose put came later sees the other.
-func (r *Registration) compare(p *post) error {
+func (r *Registration) compare(p *claimState) error {
 	ctx, cancel := p.cl.Session.During(r.ctx)
 	defer cancel()
 	ctx, end := context.WithTimeout(ctx, session.TryTimeout)

@@ -44,7 +44,7 @@ func (p Picked) Done() {
 // allocate. The error wraps ErrNoInstance if none serves.
 func (s *Service) Pick(p Policy) (Picked, error) {
 	now := s.copy.Look()
-	r := now.Data.near(s.zone).pick(p, &s.turn)
+	r := now.Data.near(s.zone).pick(p, &s.picks)
 	if r == nil {
 		return Picked{}, s.nobody(now)
 	}
@@ -110,7 +110,7 @@ func (g *group) weight(i int) int64 {
 }
 
 // pick returns nil if there is nobody.
-func (g *group) pick(p Policy, turn *atomic.Uint64) *record {
+func (g *group) pick(p Policy, picks *atomic.Uint64) *record {
 	n := len(g.records)
 	switch {
 	case n == 0:
@@ -124,7 +124,7 @@ func (g *group) pick(p Policy, turn *atomic.Uint64) *record {
 	case Weighted:
 		r := rand.Uint64()
 		k, _ := bits.Mul64(r, uint64(n))
-		x, _ := bits.Mul64(r, uint64(g.upto[n-1])) // a random place in the whole sum; it lies in part k
+		x, _ := bits.Mul64(r, uint64(g.upto[n-1])) // a random position in the whole sum; it lies in part k
 		i := g.guide[k]
 		for g.upto[i] <= int64(x) {
 			i++
@@ -141,7 +141,7 @@ func (g *group) pick(p Policy, turn *atomic.Uint64) *record {
 		}
 		return g.records[i]
 	}
-	return g.records[turn.Add(1)%uint64(n)]
+	return g.records[picks.Add(1)%uint64(n)]
 }
 
 // nobody returns the error for a pick without a result.

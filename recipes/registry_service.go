@@ -44,7 +44,7 @@ type Service struct {
 	prefix string
 	zone   string
 	copy   session.Reader[shown]
-	turn   atomic.Uint64 // counts picks, for RoundRobin
+	picks  atomic.Uint64 // counts picks, for RoundRobin
 }
 
 // Freshness says how current a local copy is.
@@ -66,7 +66,7 @@ type Freshness struct {
 func (c *Client) Service(name string, opts ...ServiceOptions) *Service {
 	s := &Service{c: c, name: name, prefix: session.Service.Prefix(name)}
 	s.copy.Open, s.copy.Err = s.open, checkName("service", name)
-	s.turn.Store(uint64(rand.Uint32())) // so that processes which start together begin with different ones
+	s.picks.Store(uint64(rand.Uint32())) // so that processes which start together begin with different ones
 	if len(opts) > 0 {
 		s.zone = opts[0].Zone
 		if opts[0].Endpoints && s.copy.Err == nil {
@@ -154,7 +154,7 @@ func (c *Client) Services(ctx context.Context) ([]ServiceInfo, error) {
 	all := []ServiceInfo{}
 	err := c.engine.Ask(ctx, "list the services", func(ctx context.Context) error {
 		kvs, _, err := c.engine.Snapshot(ctx, prefix)
-		for name, own := range lines(prefix, kvs) {
+		for name, own := range waitQueues(prefix, kvs) {
 			if name != settingform.Refusers {
 				all = append(all, serviceInfo(name, session.Service.Prefix(name), own))
 			}

@@ -307,7 +307,7 @@ func TestCopyAfterCompaction(t *testing.T) {
 	})
 }
 
-// A copy that cannot follow says so, also while its process has proof of a majority.
+// A copy that cannot follow says so, also while its process has confirmed a majority.
 func TestCopyThatCannotFollow(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

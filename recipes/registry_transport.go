@@ -82,8 +82,8 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if !strings.EqualFold(req.URL.Host, t.s.name) {
 		return t.base.RoundTrip(req)
 	}
-	body := newDraft(req.Body)
-	others := hunt{s: t.s, policy: t.policy, tried: map[*usage]struct{}{}}
+	body := newRetryBody(req.Body)
+	others := instanceSearch{s: t.s, policy: t.policy, tried: map[*usage]struct{}{}}
 	var failed error // error of the last instance
 	for repeated := false; ; {
 		r, err := others.next()
@@ -120,7 +120,7 @@ func gaveUp(ctx context.Context) bool {
 
 // send sends the request to one instance. It returns whether the request may have left this
 // process.
-func (t *transport) send(req *http.Request, body *draft, r *record) (resp *http.Response, sent bool, err error) {
+func (t *transport) send(req *http.Request, body *retryBody, r *record) (resp *http.Response, sent bool, err error) {
 	const dialing, dialed = 1, 2
 	var conn atomic.Int32
 	out := req.WithContext(httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{
@@ -133,7 +133,7 @@ func (t *transport) send(req *http.Request, body *draft, r *record) (resp *http.
 	if out.Host == "" {
 		out.Host = req.URL.Host
 	}
-	if body != nil { // a nil *draft would not be a nil Body
+	if body != nil { // a nil *retryBody would not be a nil Body
 		out.Body = body
 	}
 	r.use.load.Add(1)
@@ -146,10 +146,10 @@ func (t *transport) send(req *http.Request, body *draft, r *record) (resp *http.
 	return resp, true, nil
 }
 
-// A hunt finds instances for a request, never the same one twice: first those that were
-// reachable, and among them the ones in the zone. Even if no instance is reachable, it looks at
-// each one only a few times in total. It does not scan all instances for each attempt.
-type hunt struct {
+// An instanceSearch finds instances for a request, never the same one twice: first those that were reachable, and among
+// them the ones in the zone. Even if no instance is reachable, it looks at each one only a few times in total. It does
+// not scan all instances for each attempt.
+type instanceSearch struct {
 	s      *Service
 	policy Policy
 	tried  map[*usage]struct{}
@@ -160,7 +160,7 @@ type hunt struct {
 }
 
 // next returns the next instance; nil and the reason if none is left.
-func (h *hunt) next() (*record, error) {
+func (h *instanceSearch) next() (*record, error) {
 	if now := h.s.copy.Look(); now != h.now {
 		h.now, h.round, h.looked = now, 0, 0
 	}
@@ -184,10 +184,10 @@ func (h *hunt) next() (*record, error) {
 
 // pick returns an instance that ok accepts: by the policy, or, if that finds none soon, the
 // next one in turn. An instance that was refused in turn stays refused for this round.
-func (h *hunt) pick(g *group, ok func(*record) bool) *record {
+func (h *instanceSearch) pick(g *group, ok func(*record) bool) *record {
 	n := len(g.records)
 	for range min(n, 3) {
-		if r := g.pick(h.policy, &h.s.turn); ok(r) {
+		if r := g.pick(h.policy, &h.s.picks); ok(r) {
 			return r
 		}
 	}
@@ -215,30 +215,30 @@ func replayable(req *http.Request) bool {
 	return a || b
 }
 
-// A draft is the body of a request that may have to be sent to another instance. If a transport
-// closes it without reading, it stays open until finish says that no other attempt follows.
-type draft struct {
+// A retryBody is the body of a request that may have to be sent to another instance. If a transport closes it without
+// reading, it stays open until finish says that no other attempt follows.
+type retryBody struct {
 	io.ReadCloser
 	mu                     sync.Mutex
 	read, closed, finished bool
 }
 
-// newDraft returns nil for a request without a body.
-func newDraft(body io.ReadCloser) *draft {
+// newRetryBody returns nil for a request without a body.
+func newRetryBody(body io.ReadCloser) *retryBody {
 	if body == nil || body == http.NoBody {
 		return nil
 	}
-	return &draft{ReadCloser: body}
+	return &retryBody{ReadCloser: body}
 }
 
-func (d *draft) Read(b []byte) (int, error) {
+func (d *retryBody) Read(b []byte) (int, error) {
 	d.mu.Lock()
 	d.read = true
 	d.mu.Unlock()
 	return d.ReadCloser.Read(b)
 }
 
-func (d *draft) Close() error {
+func (d *retryBody) Close() error {
 	d.mu.Lock()
 	d.closed = true
 	keep := !d.read && !d.finished
@@ -251,7 +251,7 @@ func (d *draft) Close() error {
 
 // again returns the body for another attempt, from its beginning. It returns false if that is
 // impossible.
-func (d *draft) again(req *http.Request) (*draft, bool) {
+func (d *retryBody) again(req *http.Request) (*retryBody, bool) {
 	if d == nil {
 		return nil, true
 	}
@@ -268,11 +268,11 @@ func (d *draft) again(req *http.Request) (*draft, bool) {
 	if err != nil {
 		return d, false
 	}
-	return newDraft(body), true
+	return newRetryBody(body), true
 }
 
 // finish says that no other attempt follows. It closes the body if nobody else will.
-func (d *draft) finish(attempted bool) {
+func (d *retryBody) finish(attempted bool) {
 	if d == nil {
 		return
 	}

@@ -91,7 +91,7 @@ func storm(w *world, rng *rand.Rand) int {
 	return ref.turns
 }
 
-// work takes turns with the lock, each with a limit to its patience.
+// work takes turns with the lock, each with a timeout.
 func work(ctx context.Context, c *recipes.Client, ref *referee, r *rand.Rand, over time.Time) {
 	for time.Now().Before(over) {
 		tctx, cancel := context.WithTimeout(ctx, time.Duration(r.IntN(30000))*time.Millisecond)

@@ -34,10 +34,9 @@ func (c *Client) Semaphore(name string, limit int, opts ...LockOptions) *Semapho
 	return s
 }
 
-// Acquire waits in line until it holds weight units of the semaphore, at least 1. In all else it
-// works like Mutex.Lock. The error wraps ErrWeight if weight is above the limit, also if the limit
-// is lowered during the wait. The fence names the holder, for Break. It does not order holders,
-// since several hold at a time.
+// Acquire waits until it holds weight units of the semaphore, at least 1. In all else it works like Mutex.Lock. The
+// error wraps ErrWeight if weight is above the limit, also if the limit is lowered during the wait. The fence names the
+// holder, for Break. It does not order holders, since several hold at a time.
 func (s *Semaphore) Acquire(ctx context.Context, weight int) (*Held, error) {
 	return s.acquire(ctx, weight, false)
 }
@@ -92,7 +91,7 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int) error {
 	open := false // whether a put was not answered
 	err := s.c.engine.Ask(ctx, "set the limit of "+s.req.what(), func(ctx context.Context) error {
 		key := s.req.kind.LimitKey(s.req.name)
-		order, was, _, err := s.c.engine.ReadLine(ctx, s.req.kind, s.req.name)
+		order, was, _, err := s.c.engine.ReadWaitQueue(ctx, s.req.kind, s.req.name)
 		if err != nil {
 			return err
 		}
@@ -139,13 +138,13 @@ func (s *Semaphore) Info(ctx context.Context) (SemaphoreInfo, error) {
 
 // Watch yields the semaphore's state now, and again after each change; see Mutex.Watch.
 func (s *Semaphore) Watch(ctx context.Context) iter.Seq2[SemaphoreInfo, error] {
-	return watchLine(ctx, s.c, s.req, s.err, s.info)
+	return watchWaitQueue(ctx, s.c, s.req, s.err, s.info)
 }
 
 // Semaphores asks the server for all semaphores that somebody holds or that have a limit set,
 // sorted by name and all as of one moment.
 func (c *Client) Semaphores(ctx context.Context) ([]SemaphoreInfo, error) {
-	return listLines(ctx, c, session.Semaphore, semaphoreInfo)
+	return listWaitQueues(ctx, c, session.Semaphore, semaphoreInfo)
 }
 
 // info uses the handle's own limit where no other is known.
@@ -178,7 +177,7 @@ func (s *Semaphore) Remove(ctx context.Context) error {
 	}
 	var used error
 	err := s.c.engine.Ask(ctx, "remove "+s.req.what(), session.Bounded(func(ctx context.Context) error {
-		order, was, rev, err := s.c.engine.ReadLine(ctx, s.req.kind, s.req.name)
+		order, was, rev, err := s.c.engine.ReadWaitQueue(ctx, s.req.kind, s.req.name)
 		if len(order) > 0 {
 			used = problem.Refuse(ErrLocked, "locked", s.req.what()+" is in use, and was not removed", fmt.Sprintf("%d hold it or wait for it, first %s", len(order), order[0].Who()),
 				"stop them first: "+s.req.kind.Command("show", s.req.name))

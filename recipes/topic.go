@@ -106,8 +106,8 @@ func newTopic(c *Client, name string, o TopicOptions) *topic {
 
 // PublishOptions are options for Publish and Op. The zero value is ready to use.
 type PublishOptions struct {
-	// Path is the message's place in the topic's tree, such as web/box1/errors. Subscribers choose
-	// by it; see SubscribeOptions.Only. Up to 1024 bytes. No part may be empty or a wildcard.
+	// Path is the message's position in the topic's tree, such as web/box1/errors. Subscribers choose by it; see
+	// SubscribeOptions.Only. Up to 1024 bytes. No part may be empty or a wildcard.
 	Path string
 
 	// ID makes it safe to repeat a Publish: for ten minutes a second message with that ID is
@@ -133,7 +133,7 @@ type PublishOptions struct {
 // use, Publish waits, and the error wraps ErrFull if ctx ends meanwhile. If more messages arrive than the
 // cluster can take, the error wraps ErrBusy at once.
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id string, err error) {
-	if err := t.t.c.publishing.load.turnsAway(ctx); err != nil { // first, since a flood gets no further
+	if err := t.t.c.publishing.load.rejectEarly(ctx); err != nil { // first, since a flood gets no further
 		return "", err
 	}
 	o := firstOption(opts)

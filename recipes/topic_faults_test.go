@@ -168,7 +168,7 @@ func TestTopicTakeOver(t *testing.T) {
 	})
 }
 
-// Operations of OnAck take effect once for each message, and the stored place never goes back.
+// Operations of OnAck take effect once for each message, and the stored position never goes back.
 func TestTopicOnAck(t *testing.T) {
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
 		l, until := newLedger(), time.Now().Add(25*time.Second)
@@ -198,7 +198,7 @@ func TestTopicOnAck(t *testing.T) {
 	})
 }
 
-// A holder's own write that arrives late neither moves its place back nor repeats an effect.
+// A holder's own write that arrives late neither moves its position back nor repeats an effect.
 func TestTopicLateWrite(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		p := v.Process("sub", recipes.Options{TTL: time.Minute})

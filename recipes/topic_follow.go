@@ -64,7 +64,7 @@ type Message[T any] struct {
 
 // messageOf returns a message as users see it. The error says why its value is not a T.
 func messageOf[T any](m topiclog.Message) (*Message[T], error) {
-	out := &Message[T]{ID: m.Place.ID(), Number: m.Number, Path: m.Path, At: time.UnixMilli(m.At), Missed: m.Missed, Traceparent: m.Trace, Tracestate: m.TraceState}
+	out := &Message[T]{ID: m.Position.ID(), Number: m.Number, Path: m.Path, At: time.UnixMilli(m.At), Missed: m.Missed, Traceparent: m.Trace, Tracestate: m.TraceState}
 	stored := values.FromLine(m.Value)
 	if shared, ok := any(&out.Value).(*values.Shared); ok {
 		if json.Valid(stored) { // else it was written by hand
@@ -120,7 +120,7 @@ func (t *topic) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, rev i
 
 // checkReached refuses a position that the store has not reached: a reader would skip all messages
 // up to it.
-func (t *topic) checkReached(p topiclog.Place, rev int64) error {
+func (t *topic) checkReached(p topiclog.Position, rev int64) error {
 	if p.Rev > rev {
 		return t.idError(p.ID(), "this cluster has not issued that ID")
 	}
@@ -292,7 +292,7 @@ type topicOutline struct {
 
 func (t *topic) outline(ctx context.Context) (o topicOutline, err error) {
 	err = t.ask(ctx, session.Bounded(func(ctx context.Context) error {
-		r, err := t.c.engine.Etcd.Txn(ctx).Then(clientv3.OpGet(t.logKey(topiclog.CutKey)), clientv3.OpGet(t.logKey(topiclog.TurnKey)),
+		r, err := t.c.engine.Etcd.Txn(ctx).Then(clientv3.OpGet(t.logKey(topiclog.CutKey)), clientv3.OpGet(t.logKey(topiclog.EpochKey)),
 			clientv3.OpGet(t.logKey(topiclog.BatchKeys), clientv3.WithPrefix(), clientv3.WithCountOnly())).Commit()
 		if err != nil {
 			return err
@@ -304,13 +304,13 @@ func (t *topic) outline(ctx context.Context) (o topicOutline, err error) {
 	return o, err
 }
 
-func (o topicOutline) unused() bool { return o.batches == 0 && o.bare.CutRev == 0 && o.bare.Turn == 0 }
+func (o topicOutline) unused() bool { return o.batches == 0 && o.bare.CutRev == 0 && o.bare.Epoch == 0 }
 
-// reachedBy reports whether a copy has all that the log had. Batches are only added until cut or turn
-// changes. So a copy with the same two keys and as many batches is the same log.
+// reachedBy reports whether a copy has all that the log had. Batches are only added until the cut or the epoch changes.
+// So a copy with the same two keys and as many batches is the same log.
 func (o topicOutline) reachedBy(now *session.Shown[topiclog.Log]) bool {
 	l := now.Data
-	return now.Fresh.Revision >= o.rev || l.CutRev == o.bare.CutRev && l.Turn == o.bare.Turn && len(l.Batches) == o.batches
+	return now.Fresh.Revision >= o.rev || l.CutRev == o.bare.CutRev && l.Epoch == o.bare.Epoch && len(l.Batches) == o.batches
 }
 
 // logAt returns the log as the outline saw it, or a later one. It is the copy that all readers of this

@@ -46,7 +46,7 @@ type TopicSubscriber struct {
 	Name     string `json:"name"`
 	Owner    string `json:"owner,omitempty"`   // of the process that has the name; empty if none has
 	Node     string `json:"node,omitempty"`    // ID of the node that this process uses, if known
-	Waiting  int    `json:"waiting,omitempty"` // other processes that stand in line for the name
+	Waiting  int    `json:"waiting,omitempty"` // other processes that wait for the name
 	At       string `json:"at,omitempty"`      // ID of the last message that is done
 	Behind   int    `json:"behind"`            // kept messages that come after that one
 	Missed   int64  `json:"missed"`            // messages that were dropped before it had them, ever
@@ -65,7 +65,7 @@ func (t *Topic[T]) Info(ctx context.Context) (TopicInfo, error) {
 }
 
 func (t *topic) info(ctx context.Context, read func(context.Context) (topiclog.Log, error)) (TopicInfo, error) {
-	marks, locks, err := t.subscribers(ctx) // first, so that no place is ahead of the log
+	marks, locks, err := t.subscribers(ctx) // first, so that no position is ahead of the log
 	if err != nil {
 		return TopicInfo{}, err
 	}
@@ -80,10 +80,10 @@ func (t *topic) info(ctx context.Context, read func(context.Context) (topiclog.L
 // of each. A client reads one log at a time, so many lists cost no more memory than one.
 func (t *topic) readLog(ctx context.Context) (log topiclog.Log, err error) {
 	err = t.ask(ctx, func(ctx context.Context) error {
-		turn := t.c.publishing.listTurn()
+		mutex := t.c.publishing.listMutex()
 		select {
-		case turn <- struct{}{}:
-			defer func() { <-turn }()
+		case mutex <- struct{}{}:
+			defer func() { <-mutex }()
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -122,7 +122,7 @@ func (t *topic) infoOf(log topiclog.Log, marks, locks []*mvccpb.KeyValue) TopicI
 		i.Oldest, i.Newest = time.UnixMilli(log.Batches[0].At), time.UnixMilli(log.Batches[n-1].At)
 	}
 	claims := map[string][]session.Entry{}
-	for name, own := range lines(session.Lock.All(), locks) {
+	for name, own := range waitQueues(session.Lock.All(), locks) {
 		claims[name], _ = session.Parse("", own)
 	}
 	for _, kv := range marks {
@@ -131,7 +131,7 @@ func (t *topic) infoOf(log topiclog.Log, marks, locks []*mvccpb.KeyValue) TopicI
 			continue
 		}
 		m, _ := topiclog.DecodeMark(kv.Value) // one that cannot be read has done nothing, as far as we know
-		s := TopicSubscriber{Name: name, At: m.Place.ID(), Behind: log.Behind(m.Place), Missed: m.Missed + max(log.Cut.Count-m.Number, 0), Rejected: m.Rejected}
+		s := TopicSubscriber{Name: name, At: m.Position.ID(), Behind: log.Behind(m.Position), Missed: m.Missed + max(log.Cut.Count-m.Number, 0), Rejected: m.Rejected}
 		if order := claims[t.lockName(name)]; len(order) > 0 {
 			s.Owner, s.Node, s.Waiting = order[0].Value.Owner, order[0].Value.Node, len(order)-1
 		}
@@ -213,7 +213,7 @@ func (c *Client) Topics(ctx context.Context) ([]TopicInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(all, func(a, b TopicInfo) int { return strings.Compare(a.Name, b.Name) }) // "a-b/" stands before "a/"
+	slices.SortFunc(all, func(a, b TopicInfo) int { return strings.Compare(a.Name, b.Name) }) // "a-b/" sorts before "a/"
 	return all, nil
 }
 
@@ -313,9 +313,9 @@ func (t *topic) handled(ctx context.Context, id string) error {
 }
 
 // appendLate appends the subscriber of that key, quoted, unless it has passed p.
-func (t *topic) appendLate(late []string, key string, value []byte, p topiclog.Place) []string {
+func (t *topic) appendLate(late []string, key string, value []byte, p topiclog.Position) []string {
 	name, ok := session.NameOf(key[len(t.markKey("")):])
-	if m, _ := topiclog.DecodeMark(value); ok && m.Place.Compare(p) < 0 {
+	if m, _ := topiclog.DecodeMark(value); ok && m.Position.Compare(p) < 0 {
 		return append(late, fmt.Sprintf("%q", name))
 	}
 	return late

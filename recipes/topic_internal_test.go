@@ -13,10 +13,10 @@ import (
 func TestTopicGolden(t *testing.T) {
 	const key = "m0000000000a3f2-9c01b5e2d477-0000000007"
 	tp, long := newTopic(nil, "a/b", TopicOptions{}), newTopic(nil, strings.Repeat("ä", 100), TopicOptions{})
-	place := topiclog.Place{Rev: 0xa3f4, Key: key, Line: 17}
-	mark := topiclog.Mark{Place: place, Number: 812, Missed: 5, Untold: 2, Rejected: 1}
+	place := topiclog.Position{Rev: 0xa3f4, Key: key, Line: 17}
+	mark := topiclog.Mark{Position: place, Number: 812, Missed: 5, Untold: 2, Rejected: 1}
 	golden(t, "topic.txt", strings.Join([]string{
-		tp.logKey(key), tp.logKey(topiclog.CutKey), tp.logKey(topiclog.TurnKey), tp.markKey("push/7"), tp.idKey("order/4711"),
+		tp.logKey(key), tp.logKey(topiclog.CutKey), tp.logKey(topiclog.EpochKey), tp.markKey("push/7"), tp.idKey("order/4711"),
 		session.Lock.Prefix(tp.lockName("push/7")), session.Lock.Prefix(long.lockName("push/7")), place.ID(),
 		topiclog.Encode(time.UnixMilli(1766465696123), topiclog.Entry{Path: "web/box 1/ä", Value: []byte(`{"disk":"full"}`)}, topiclog.Entry{Value: []byte("7")}),
 		topiclog.Cut{Count: 640, Rev: 4711, Limits: topiclog.Limits{Keep: 3600, Bound: 200, Bytes: 1 << 20}}.Encode(),
@@ -30,17 +30,17 @@ func TestTopicGolden(t *testing.T) {
 	}
 }
 
-// A batch that may have arrived demands the turn of its first try, whatever other batches have learned.
+// A batch that may have arrived demands the epoch of its first try, whatever other batches have learned.
 func TestTopicKeepsTurn(t *testing.T) {
 	c := &Client{engine: &session.Engine{Context: t.Context()}}
 	c.queueing = newQueueing(c)
 	p := c.publishing.of(newTopic(c, "t", TopicOptions{}))
 	b := p.newBatch()
 	b.messages = []*outgoing{{}}
-	p.turn.Store(5)
+	p.epoch.Store(5)
 	first, _, _ := b.op().Txn()
 	b.w.sent++
-	p.turn.Store(9)
+	p.epoch.Store(9)
 	if second, _, _ := b.op().Txn(); !reflect.DeepEqual(first, second) {
 		t.Error("the second try has other conditions than the first")
 	}

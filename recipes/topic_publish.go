@@ -34,7 +34,7 @@ type publishing struct {
 	listing chan struct{} // see readLog
 }
 
-func (ps *publishing) listTurn() chan struct{} {
+func (ps *publishing) listMutex() chan struct{} {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if ps.listing == nil {
@@ -46,10 +46,10 @@ func (ps *publishing) listTurn() chan struct{} {
 // A publisher is one client's state for a topic, shared by all its handles. It puts the messages
 // that come at the same time into one batch, and keeps the topic within its limits.
 type publisher struct {
-	t    *topic
-	turn atomic.Int64 // revision of the key turn, as the last refusal told it; 0 if it is not known
+	t     *topic
+	epoch atomic.Int64 // the topic's epoch, as the last refusal reported it; 0 if it is not known
 
-	opener atomic.Pointer[topicBatch] // see learnTurn
+	opener atomic.Pointer[topicBatch] // see learnEpoch
 
 	mu       sync.Mutex
 	open     *topicBatch // takes more messages, and is not sent yet; or nil
@@ -115,7 +115,7 @@ func (t *topic) publish(ctx context.Context, e topiclog.Entry, o PublishOptions)
 		return "", t.notPublished(ctx, began, err)
 	}
 	_ = p.awaitTrim(ctx, p.unannouncedLocked) // so the limits are stored; the message is published in any case
-	return topiclog.Place{Rev: b.rev, Key: b.key, Line: m.line}.ID(), nil
+	return topiclog.Position{Rev: b.rev, Key: b.key, Line: m.line}.ID(), nil
 }
 
 // sendAlone publishes a message with a condition of its own. It is a batch of one, so that the
@@ -237,7 +237,7 @@ func (b *topicBatch) await(m *outgoing) error {
 	if b.leave(m) {
 		return err
 	}
-	t := time.NewTimer(withdrawPatience)
+	t := time.NewTimer(withdrawTimeout)
 	defer t.Stop()
 	select {
 	case <-b.ended:
@@ -252,9 +252,10 @@ func (b *topicBatch) await(m *outgoing) error {
 
 // A topicBatch is the messages that one key gets. It is sent until it is answered.
 //
-// Each try demands that the key is absent, and that the topic's key "turn" is unchanged since the
-// first try. No batch is dropped under the turn in which it was put. So no try succeeds after
-// another has. No try demands that "turn" is absent, since it is absent again once the topic is removed.
+// Each try demands that the key is absent, and that the topic's epoch (the revision of topiclog.EpochKey) is the same
+// as at the first try. A trim that drops a batch of the current epoch begins a new epoch. Otherwise a late try would
+// find its key absent, and publish the batch again. No try demands that the epoch key is absent, since it is absent
+// again once the topic is removed.
 type topicBatch struct {
 	p      *publisher
 	w      write
@@ -273,10 +274,10 @@ type topicBatch struct {
 
 	// Owned by the goroutine that sends the write.
 	key, value string
-	turn       int64 // what the tries demand
+	epoch      int64 // the epoch that the tries demand
 	since      int64 // a revision that the store had reached before the first of these tries
 	began      time.Time
-	doubt      bool // a try under an earlier turn may have arrived
+	doubt      bool // a try in an earlier epoch may have arrived
 
 	ended chan struct{} // closes when key, rev and err are final
 	rev   int64         // at which it was put
@@ -331,22 +332,22 @@ func (b *topicBatch) seal() {
 
 func (b *topicBatch) op() clientv3.Op {
 	t := b.p.t
-	// Another batch may have learned of a newer turn. Under that one, this batch could have been
-	// dropped already, and would come again.
+	// Another batch may have learned of a newer epoch. In that one, this batch could have been dropped already, and
+	// would come again.
 	if b.w.sent == 0 {
-		b.turn, b.since = b.p.turn.Load(), t.c.queueing.reached.rev.Load()
+		b.epoch, b.since = b.p.epoch.Load(), t.c.queueing.reached.rev.Load()
 	}
-	turn := t.logKey(topiclog.TurnKey)
-	if b.turn == 0 {
-		return b.learnTurn(turn)
+	epoch := t.logKey(topiclog.EpochKey)
+	if b.epoch == 0 {
+		return b.learnEpoch(epoch)
 	}
 	if b.seal(); b.key == "" {
 		return clientv3.OpTxn(nil, nil, nil)
 	}
 	key := t.logKey(b.key)
-	ifs := append([]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(turn), "=", b.turn), session.Absent(key)}, b.guard...)
+	ifs := append([]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(epoch), "=", b.epoch), session.Absent(key)}, b.guard...)
 	then := []clientv3.Op{clientv3.OpPut(key, b.value)}
-	instead := []clientv3.Op{clientv3.OpGet(turn), clientv3.OpGet(key, clientv3.WithKeysOnly())}
+	instead := []clientv3.Op{clientv3.OpGet(epoch), clientv3.OpGet(key, clientv3.WithKeysOnly())}
 	if b.id != "" {
 		known := t.idKey(b.id)
 		ifs = append(ifs, session.Absent(known))
@@ -356,9 +357,9 @@ func (b *topicBatch) op() clientv3.Op {
 	return clientv3.OpTxn(ifs, then, instead)
 }
 
-// learnTurn is a try that only reads the turn. One batch at a time also makes the first turn, since a
-// transaction may put a key only once.
-func (b *topicBatch) learnTurn(key string) clientv3.Op {
+// learnEpoch is a try that only reads the epoch. One batch at a time also creates the epoch key, since a transaction
+// may put a key only once.
+func (b *topicBatch) learnEpoch(key string) clientv3.Op {
 	get := clientv3.OpGet(key)
 	then := []clientv3.Op{get}
 	if b.p.opener.CompareAndSwap(nil, b); b.p.opener.Load() == b {
@@ -372,8 +373,8 @@ var errMayBeDropped = fmt.Errorf("%w: an answer was lost, and the topic has drop
 func (b *topicBatch) answered(r *pb.ResponseOp, rev int64, err error) {
 	txn := r.GetResponseTxn()
 	b.p.opener.CompareAndSwap(b, nil)
-	if err == nil && b.turn == 0 {
-		b.p.turn.CompareAndSwap(0, rangedKey(txn, len(txn.GetResponses())-1).ModRevision)
+	if err == nil && b.epoch == 0 {
+		b.p.epoch.CompareAndSwap(0, rangedKey(txn, len(txn.GetResponses())-1).ModRevision)
 		if txn.GetSucceeded() {
 			b.p.begunAnew()
 		}
@@ -384,19 +385,19 @@ func (b *topicBatch) answered(r *pb.ResponseOp, rev int64, err error) {
 		b.end(rev, err)
 		return
 	}
-	turn, own, known := rangedKey(txn, 0).ModRevision, rangedKey(txn, 1), rangedKey(txn, 2)
-	b.p.turn.Store(turn)
-	// An earlier try can have arrived and been dropped only if the turn has changed since it was sent.
-	b.doubt = b.doubt || b.w.sent > 1 && turn != b.turn && (turn > b.since || turn == 0)
+	epoch, own, known := rangedKey(txn, 0).ModRevision, rangedKey(txn, 1), rangedKey(txn, 2)
+	b.p.epoch.Store(epoch)
+	// An earlier try can have arrived and been dropped only if the epoch has changed since it was sent.
+	b.doubt = b.doubt || b.w.sent > 1 && epoch != b.epoch && (epoch > b.since || epoch == 0)
 	switch {
 	case own.CreateRevision != 0: // an earlier try has arrived
 		b.end(own.CreateRevision, nil)
-	case known.CreateRevision != 0: // likewise, or another message has this ID; both keys have one revision
+	case known.CreateRevision != 0: // an earlier try arrived, or another message has this ID; both keys have one revision
 		b.key = string(known.Value)
 		b.end(known.CreateRevision, nil)
 	case b.doubt && b.id == "":
 		b.end(0, errMayBeDropped)
-	case turn == b.turn: // only the guard is left to blame
+	case epoch == b.epoch: // only the guard is left to blame
 		b.end(0, ErrLost)
 	default:
 		// No earlier try can arrive any more, and none has. With an ID that is sure if the next try
@@ -464,22 +465,22 @@ type publishLoad struct {
 	pace admit.Pace // in bytes; zero while few wait
 }
 
-// refusal returns why one more message must not wait, or "". It may wait for patience.
-func (l *publishLoad) refusal(cost int, patience time.Duration) string {
+// refusal returns why one more message must not wait, or "". It may wait for maxWait.
+func (l *publishLoad) refusal(cost int, maxWait time.Duration) string {
 	switch {
 	case l.waiting > 0 && l.waiting+cost > mostPublishing:
 		return fmt.Sprintf("this process has %d MiB of messages that wait to be published, which is the limit", mostPublishing>>20)
-	case l.pace.Wait(l.waiting) > patience:
+	case l.pace.Wait(l.waiting) > maxWait:
 		return "this process publishes faster than the members can store, so the message would wait too long"
 	}
 	return ""
 }
 
-// turnsAway returns an error if enter would refuse even the smallest message.
-func (l *publishLoad) turnsAway(ctx context.Context) error {
+// rejectEarly returns an error if enter would refuse even the smallest message.
+func (l *publishLoad) rejectEarly(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.pace == (admit.Pace{}) || l.refusal(publishCost, patienceOf(ctx)) == "" {
+	if l.pace == (admit.Pace{}) || l.refusal(publishCost, maxWaitOf(ctx)) == "" {
 		return nil
 	}
 	return errCrowded
@@ -496,7 +497,7 @@ func (l *publishLoad) enter(ctx context.Context, cost int) (refusal string) {
 	if l.pace == (admit.Pace{}) {
 		l.pace = admit.NewPace()
 	}
-	if refusal = l.refusal(cost, patienceOf(ctx)); refusal == "" {
+	if refusal = l.refusal(cost, maxWaitOf(ctx)); refusal == "" {
 		l.waiting += cost
 	}
 	return refusal

@@ -126,7 +126,7 @@ func TestTopicRemove(t *testing.T) {
 func TestTopicRemovedBetweenTries(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
-		f.set(func(f *faults) { // the first transaction makes the turn
+		f.set(func(f *faults) { // the first transaction creates the epoch key
 			f.lostReply, f.hang = func(n int) bool { return n == 2 }, func(n int) bool { return n == 3 }
 		})
 		result := make(chan error, 1)

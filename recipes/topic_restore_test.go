@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A restore waits for a subscriber's lock as for any other. Then the subscriber goes on from its place
-// in the snapshot, and a follower gets the new messages.
+// A restore waits for a subscriber's lock as for any other. Then the subscriber goes on from its position in the
+// snapshot, and a follower gets the new messages.
 func TestTopicRestore(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -98,7 +98,7 @@ func TestTopicNamed(t *testing.T) {
 			t.Errorf("forget one that runs: %v", err)
 		}
 
-		publishAll(tp, "e") // its place is not due yet
+		publishAll(tp, "e") // its position is not due yet
 		v.Elapse(10 * time.Millisecond)
 		if err := errors.Join(first.stop(), other.stop()); !errors.Is(err, context.Canceled) || errors.Is(err, recipes.ErrUnknownOutcome) {
 			t.Errorf("the end: %v", err)
@@ -120,7 +120,7 @@ func TestTopicNamed(t *testing.T) {
 			t.Errorf("forget twice: %v", err)
 		}
 
-		publishAll(tp, "g h") // Close stores the place, too
+		publishAll(tp, "g h") // Close stores the position, too
 		v.Elapse(10 * time.Millisecond)
 		if err := v.Process("two").Recipes().Close(ctx); err != nil || !errors.Is(second.stop(), recipes.ErrClosed) {
 			t.Errorf("close: %v", err)
@@ -368,7 +368,7 @@ func TestTopicIDLease(t *testing.T) {
 	})
 }
 
-// While its place cannot be stored, a subscriber handles 1,000 messages or for two seconds.
+// While its position cannot be stored, a subscriber handles 1,000 messages or for two seconds.
 func TestTopicUnstored(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		slow := recipes.SubscribeOptions{TTL: time.Minute}

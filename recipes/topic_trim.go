@@ -38,7 +38,7 @@ type trimming struct {
 	due             float64   // the part of the limits at which the next trim begins
 	trimmed         time.Time // when the last one began
 	trims           bool      // one is under way
-	done            wait.News // of its end
+	done            wait.News // signals the end of a trim
 }
 
 // want notes the limits of a handle. New ones are stored with the next message.
@@ -229,8 +229,8 @@ func batchesBefore(bs []topiclog.Batch, rev int64) []topiclog.Batch {
 // drop deletes the oldest batches and counts their messages. It returns the revision of that change, or 0
 // if another process has trimmed or removed the topic first.
 func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs []topiclog.Batch) (int64, error) {
-	key, turn := t.logKey(topiclog.CutKey), t.logKey(topiclog.TurnKey)
-	ifs := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", log.CutRev), clientv3.Compare(clientv3.CreateRevision(turn), "=", log.Born)}
+	key, epoch := t.logKey(topiclog.CutKey), t.logKey(topiclog.EpochKey)
+	ifs := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", log.CutRev), clientv3.Compare(clientv3.CreateRevision(epoch), "=", log.Born)}
 	var ops []clientv3.Op
 	for _, b := range bs {
 		cut.Count, cut.Rev = cut.Count+int64(b.N), b.Rev
@@ -241,8 +241,8 @@ func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs
 		ifs = append(ifs, clientv3.Compare(clientv3.CreateRevision(t.logKey(bs[0].Key)), "=", bs[0].Rev)) // a topic may have neither of the two keys
 		ctx = space.Reserve(ctx)
 	}
-	if len(bs) > 0 && cut.Rev >= log.Turn { // a late try of such a batch would put it again
-		ops = append(ops, clientv3.OpPut(turn, ""))
+	if len(bs) > 0 && cut.Rev >= log.Epoch { // a late try of such a batch would put it again
+		ops = append(ops, clientv3.OpPut(epoch, ""))
 	}
 	ctx, cancel := context.WithTimeout(ctx, session.TryTimeout)
 	defer cancel()
@@ -306,12 +306,12 @@ type topicSpace struct {
 	mu      sync.Mutex
 	written int  // bytes since the last question
 	due     int  // at which to ask again; 0 before the first message
-	asks    bool // a goroutine does
+	asks    bool // a goroutine is asking
 	full    bool
-	free    wait.News // of the end of full
+	free    wait.News // signals that the database is no longer full
 
 	largest string    // the largest topics, for people
-	listed  time.Time // when they were
+	listed  time.Time // when they were listed
 }
 
 // count notes a batch, and asks in the background if that is due.
@@ -452,7 +452,7 @@ func (t *topic) remove(ctx context.Context) error {
 		// No subscriber has come since. And a request that arrives late leaves a later topic alone.
 		ifs := []clientv3.Cmp{
 			clientv3.Compare(clientv3.CreateRevision(t.lockPrefix()), "<", o.rev+1).WithPrefix(),
-			clientv3.Compare(clientv3.CreateRevision(t.logKey(topiclog.TurnKey)), "=", o.bare.Born),
+			clientv3.Compare(clientv3.CreateRevision(t.logKey(topiclog.EpochKey)), "=", o.bare.Born),
 		}
 		// The keys of IDs stay: a repeated try of a batch relies on its key.
 		all := []clientv3.Op{clientv3.OpDelete(t.logKey(""), clientv3.WithPrefix()), clientv3.OpDelete(t.markKey(""), clientv3.WithPrefix())}

@@ -53,8 +53,8 @@ func TestLostAnswer(t *testing.T) {
 	}
 }
 
-// A put of unknown outcome arrives after its caller gave up, and after the
-// withdrawal: it must not stand in line.
+// A put of unknown outcome arrives after its caller gave up, and after the withdrawal: it must not be in the wait
+// queue.
 func TestLatePut(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})
@@ -87,8 +87,7 @@ func TestLatePut(t *testing.T) {
 	})
 }
 
-// The first put is under way while the second gets through, is granted and
-// released: the first must find the door shut.
+// The first put is under way while the second gets through, is granted and released: the first must be refused.
 func TestLateFirstPut(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A lease that nothing stands on any more is given back, so that a process which asks
-// for many TTLs in the course of time does not keep, and prove, one for each of them.
+// A lease that nothing stands on any more is given back, so that a process which asks for many TTLs in the course of
+// time does not keep, and renew, one for each of them.
 func TestUnusedLeases(t *testing.T) {
 	testenv.Long(t)
 	virtually(t, func(t *testing.T, w *world) {

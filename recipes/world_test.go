@@ -75,7 +75,7 @@ func (w *world) process(o recipes.Options) (*recipes.Client, *faults) {
 	return c, f
 }
 
-// keys are the keys in a lock's line.
+// keys are the keys in a lock's wait queue.
 func (w *world) keys(name string) (ks []string) {
 	w.t.Helper()
 	return under(w.t, w.m.Client(), "/quorate/v1/lock/"+name+"/")

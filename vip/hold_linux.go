@@ -74,7 +74,7 @@ func (h *holder) fit(ctx context.Context) error {
 	return nil
 }
 
-// lead has the addresses for one term. Run resigns only after it has returned.
+// lead holds the addresses for one term. Run resigns only after it has returned.
 func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	t := &term{machine: h.machine}
 	if err := t.renew(l); err != nil {
@@ -105,7 +105,7 @@ var errReturned = errors.New("the work that runs with it has ended")
 // leadership hides the methods that would resign.
 type leadership struct{ Term }
 
-// keep renews the term until returned is closed, or says why the addresses must go before that.
+// keep renews the term until returned is closed, or returns why the addresses must go before that.
 func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	tick := time.NewTicker(min(h.TTL/5, renewMost))
 	defer tick.Stop()

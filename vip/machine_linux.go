@@ -47,7 +47,7 @@ func openMachine(name string, wanted []netip.Prefix, device string) (_ *machine,
 	if err := m.removeLeftovers(); err != nil {
 		return nil, err
 	}
-	if err := m.place(wanted); err != nil {
+	if err := m.chooseDevice(wanted); err != nil {
 		return nil, err
 	}
 	m.gate.device = m.device
@@ -118,8 +118,8 @@ func (m *machine) removeLeftovers() error {
 	return kernelError(m.gate.remove())
 }
 
-// place chooses the device, and the prefixes for it.
-func (m *machine) place(wanted []netip.Prefix) error {
+// chooseDevice chooses the device, and the prefixes for it.
+func (m *machine) chooseDevice(wanted []netip.Prefix) error {
 	own, err := m.assigned()
 	if err != nil {
 		return kernelError(err)

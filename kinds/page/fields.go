@@ -14,7 +14,7 @@ import (
 func byFields(k kinds.Kind) (l layout) {
 	var fields []reflect.StructField
 	for _, f := range reflect.VisibleFields(k.Type) {
-		if f.IsExported() && !f.Anonymous && f.Tag.Get("json") != "-" && f.Name != "Path" { // where the keys are is for programs
+		if f.IsExported() && !f.Anonymous && f.Tag.Get("json") != "-" && f.Name != "Path" { // Path is for programs
 			fields, l.heads = append(fields, f), append(l.heads, f.Name)
 		}
 	}

@@ -165,7 +165,7 @@ func queues(ctx context.Context, c *recipes.Client, s Section, now time.Time) (S
 func topics(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
 	all, err := kinds.Topics.List(ctx, c)
 	return rows(s, all, func(t recipes.TopicInfo) []Cell {
-		var troubled, well []string // the first are named before the others
+		var troubled, well []string // the troubled ones are named first
 		for _, sub := range t.Subscribers {
 			text := fmt.Sprintf("%s (%s): %d behind", sub.Name, cmp.Or(sub.Owner, "nobody"), sub.Behind)
 			if sub.Missed > 0 {

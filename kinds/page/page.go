@@ -32,14 +32,13 @@ var (
 	//go:embed page.js
 	js string
 
-	tmpl   = template.Must(template.New("page").Funcs(template.FuncMap{"plain": turns.Replace, "pieces": problem.Pieces}).Parse(html))
+	tmpl   = template.Must(template.New("page").Funcs(template.FuncMap{"plain": bidiEscaper.Replace, "pieces": problem.Pieces}).Parse(html))
 	policy = "default-src 'none'; connect-src 'self'; script-src '" + hash(js) + "'; style-src '" + hash(css) +
 		"'; base-uri 'none'; form-action 'none'; frame-ancestors 'self'"
 )
 
-// turns makes the characters visible that change the writing direction. They could make one name
-// look like another.
-var turns = strings.NewReplacer("\u202a", `\u202a`, "\u202b", `\u202b`, "\u202c", `\u202c`, "\u202d", `\u202d`, "\u202e", `\u202e`,
+// bidiEscaper makes characters that change the writing direction visible. They could make one name look like another.
+var bidiEscaper = strings.NewReplacer("\u202a", `\u202a`, "\u202b", `\u202b`, "\u202c", `\u202c`, "\u202d", `\u202d`, "\u202e", `\u202e`,
 	"\u2066", `\u2066`, "\u2067", `\u2067`, "\u2068", `\u2068`, "\u2069", `\u2069`)
 
 func hash(text string) string {

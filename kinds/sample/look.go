@@ -26,7 +26,7 @@ type Picture struct {
 	Services   map[string]recipes.ServiceInfo    `json:"services"`
 }
 
-// A Key is what etcd has of one.
+// A Key is one key as etcd has it.
 type Key struct {
 	Value    []byte `json:"value"`
 	Created  int64  `json:"created"`

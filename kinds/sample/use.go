@@ -39,7 +39,7 @@ func Use(ctx context.Context, c *recipes.Client) error {
 	return nil
 }
 
-// refused: nothing that is held is given to a second one.
+// refused checks that nothing that is held is given to a second holder.
 func (u use) refused() error {
 	if _, err := u.Mutex("held").TryLock(u.ctx); !errors.Is(err, recipes.ErrLocked) {
 		return fmt.Errorf("TryLock of a lock that is held: %v", err)
@@ -142,7 +142,7 @@ func delivered(ctx context.Context, q *recipes.Queue[string], name string, want 
 	return nil
 }
 
-// gates: what was let through comes, and no more.
+// gates: only the items that were let through are delivered.
 func (u use) gates() error {
 	for name, want := range map[string]recipes.QueueInfo{"closed": {Held: 2}, "opened": {Ready: 1, Held: 1}} {
 		i, err := gate(u, name).Info(u.ctx)

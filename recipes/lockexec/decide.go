@@ -21,9 +21,9 @@ const (
 	kill // again and again, until no process is left
 )
 
-// glance is how often the deadline is checked while nothing happens, since timers stand still
-// while the machine sleeps.
-const glance = 500 * time.Millisecond
+// wakeEvery is how often the deadline is checked while nothing happens, since timers stand still while the machine
+// sleeps.
+const wakeEvery = 500 * time.Millisecond
 
 // decide returns what to do now, and when to decide again. TERM comes a grace before the
 // deadline. KILL comes a grace after TERM, and by the deadline in any case. After TERM the
@@ -37,11 +37,11 @@ func decide(s situation) (step, time.Time) {
 	case s.termed.IsZero() && (s.lost || s.cancelled || !s.now.Before(s.deadline.Add(-s.grace))):
 		return term, s.now
 	case !s.termed.IsZero() && !s.now.Before(end):
-		return kill, s.now.Add(glance / 10)
+		return kill, s.now.Add(wakeEvery / 10)
 	case !s.termed.IsZero():
-		return wait, earlier(end, s.now.Add(glance))
+		return wait, earlier(end, s.now.Add(wakeEvery))
 	}
-	return wait, earlier(s.deadline.Add(-s.grace), s.now.Add(glance))
+	return wait, earlier(s.deadline.Add(-s.grace), s.now.Add(wakeEvery))
 }
 
 func earlier(a, b time.Time) time.Time {

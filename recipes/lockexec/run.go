@@ -22,9 +22,8 @@ import (
 
 // Options are options for Run. The zero value is ready to use.
 type Options struct {
-	// Grace is the time between TERM and KILL. If zero, or more than a quarter of the lock's
-	// TTL, it is that quarter: with a longer one, a command would end although its lock only
-	// waits for its next proof.
+	// Grace is the time between TERM and KILL. If zero, or more than a quarter of the lock's TTL, it is that quarter:
+	// with a longer one, a command would end although its lock only waits for its next renewal.
 	Grace time.Duration
 
 	// StopGrace is the time between TERM and KILL if ctx ends while the lock is safe. If zero, Grace.
@@ -247,14 +246,14 @@ func (g *group) watch(ctx context.Context, h hold, cmd *exec.Cmd, ended <-chan e
 				killed = s.now
 			}
 			if s.now.Sub(killed) > time.Second { // it hangs in the kernel, and each look at all processes costs time
-				again = s.now.Add(glance)
+				again = s.now.Add(wakeEvery)
 			}
 		}
 		g.tell(s)
 		nap := min(time.Until(again), g.grace/4) // so the watchdog hears of a new deadline in time
 		if ended == nil {
 			nap = min(nap, rest)
-			rest = min(rest*5/4, glance)
+			rest = min(rest*5/4, wakeEvery)
 		}
 		if !termed.IsZero() { // a stopped process cannot end, also one that stopped after TERM
 			g.SignalGroup(syscall.SIGCONT)

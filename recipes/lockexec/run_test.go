@@ -196,7 +196,7 @@ func TestInDoubt(t *testing.T) {
 			go func() {
 				await(t, notes, "started")
 				f.mu.Lock()
-				deadline = time.Now().Add(grace + time.Second) // the last proof arrives
+				deadline = time.Now().Add(grace + time.Second) // the last quorum check arrives
 				f.deadline = deadline
 				f.mu.Unlock()
 				await(t, notes, "terminated")

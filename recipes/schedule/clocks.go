@@ -12,9 +12,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// clocks says which slots the clocks of the machines have reached. A machine that waits for a
-// second clock claims its slot here. A machine that finds the claim of another, and whose clock has
-// reached that slot too, agrees.
+// clocks says which due times the clocks of the machines have reached. A machine that waits for a second clock claims
+// its due time here. Another machine agrees to that claim once its own clock has reached that time.
 type clocks struct {
 	Version int       `json:"v"`
 	By      string    `json:"by"`   // the name of the machine that claims
@@ -37,9 +36,9 @@ func (m machine) is(o machine) bool {
 // near is the largest difference between correct clocks.
 const near = time.Minute
 
-// reach returns the record as a machine updates it. now is the machine's clock. slot is its newest
-// slot, or the zero time if it waits for none. It returns c itself if nothing changes.
-func (c clocks) reach(me machine, now, slot time.Time) clocks {
+// reach returns the record as a machine updates it. now is the machine's clock. due is its newest due time, or the zero
+// time if it waits for none. It returns c itself if nothing changes.
+func (c clocks) reach(me machine, now, due time.Time) clocks {
 	other := c.claimedBeside(me)
 	ahead := c.Agreed.Sub(now) > near
 	if other && !c.Slot.After(now) && (ahead || c.Slot.After(c.Agreed)) {
@@ -47,13 +46,13 @@ func (c clocks) reach(me machine, now, slot time.Time) clocks {
 		// agreed were wrong.
 		c.Agreed, ahead = c.Slot, false
 	}
-	if slot.After(c.Agreed) && other && !c.Slot.Before(slot) {
-		// The other is further ahead. Its claim does not stay, since its clock may be wrong; if it
-		// still wants the slot, it claims again.
-		c.By, c.Node, c.Slot, c.Agreed = me.name, me.node, slot, slot
+	if due.After(c.Agreed) && other && !c.Slot.Before(due) {
+		// The other is further ahead. Its claim does not stay, since its clock may be wrong; if it still wants the due
+		// time, it claims again.
+		c.By, c.Node, c.Slot, c.Agreed = me.name, me.node, due, due
 	}
-	if slot.After(c.Agreed) || ahead && !slot.IsZero() {
-		c.By, c.Node, c.Slot = me.name, me.node, slot
+	if due.After(c.Agreed) || ahead && !due.IsZero() {
+		c.By, c.Node, c.Slot = me.name, me.node, due
 	}
 	return c
 }
@@ -63,10 +62,10 @@ func (c clocks) claimedBeside(me machine) bool {
 	return c.By != "" && !me.is(machine{c.Node, c.By})
 }
 
-// begins reports whether a slot may begin. A slot long before Agreed may not: a later one has taken
-// its place, and the clock that reaches it now is late.
-func (c clocks) begins(slot time.Time) bool {
-	return !slot.After(c.Agreed) && c.Agreed.Sub(slot) <= near
+// begins reports whether the run for a due time may begin. It may not if that time is long before Agreed: a later one
+// has replaced it, and the clock that reaches it now is late.
+func (c clocks) begins(due time.Time) bool {
+	return !due.After(c.Agreed) && c.Agreed.Sub(due) <= near
 }
 
 var pid = regexp.MustCompile(`:[0-9]+$`)
@@ -75,10 +74,10 @@ var pid = regexp.MustCompile(`:[0-9]+$`)
 // ID is the name of its machine.
 func machineOf(node, owner string) machine { return machine{node, pid.ReplaceAllString(owner, "")} }
 
-// agreed reports whether slot may begin: the clocks of two machines have reached it, or no other
-// machine runs the schedule. slot is the zero time if this machine waits for none.
-func (r *runner) agreed(ctx context.Context, now, slot time.Time) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// agreed reports whether the run for due may begin: the clocks of two machines have reached that time, or no other
+// machine runs the schedule. due is the zero time if this machine waits for none.
+func (r *runner) agreed(ctx context.Context, now, due time.Time) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	got, err := r.c.Etcd().Get(ctx, clocksKey(r.name))
 	if err != nil {
@@ -87,14 +86,14 @@ func (r *runner) agreed(ctx context.Context, now, slot time.Time) (bool, error) 
 	me := machineOf(r.c.Node(), r.c.Owner())
 	was, mod := readClocks(got.Kvs)
 	other := was.claimedBeside(me) // else there is probably none, and nothing need be written
-	if !other && !slot.IsZero() && !was.reach(me, now, slot).begins(slot) {
+	if !other && !due.IsZero() && !was.reach(me, now, due).begins(due) {
 		if alone, err := r.alone(ctx); alone || err != nil {
 			return alone, err
 		}
 	}
 	is := was
 	for {
-		is = was.reach(me, now, slot)
+		is = was.reach(me, now, due)
 		is.Version = 1
 		if is == was {
 			break
@@ -108,11 +107,11 @@ func (r *runner) agreed(ctx context.Context, now, slot time.Time) (bool, error) 
 		if t.Succeeded {
 			break
 		}
-		// Again at once: where answers are slow, the next slot would be due.
+		// Again at once: where answers are slow, the next run would be due.
 		was, mod = readClocks(t.Responses[0].GetResponseRange().Kvs)
 	}
-	if slot.IsZero() || is.begins(slot) || !other {
-		return is.begins(slot), nil
+	if due.IsZero() || is.begins(due) || !other {
+		return is.begins(due), nil
 	}
 	return r.alone(ctx)
 }

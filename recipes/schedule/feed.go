@@ -12,16 +12,15 @@ import (
 )
 
 const (
-	glance     = 10 * time.Second // clocks are set and machines sleep: look again
-	patience   = 5 * time.Second  // with one request
-	disagree   = 24 * time.Hour   // by how much clocks may, without a second run
-	mostDead   = 100              // dead letters that are kept
-	firstPause = 20 * time.Millisecond
+	wakeEvery      = 10 * time.Second // clocks are set and machines sleep: look again
+	requestTimeout = 5 * time.Second  // of one request
+	disagree       = 24 * time.Hour   // by how much clocks may differ without causing a second run
+	mostDead       = 100              // dead letters that are kept
+	firstPause     = 20 * time.Millisecond
 )
 
-// feed puts each slot into the queue when it is due, until ctx ends or there are no more. It
-// reports whether the slots have run out. All processes do the same: the slot is the item's ID, so
-// the queue has it once.
+// feed puts each due time into the queue when it has come, until ctx ends or there are no more. It reports whether the
+// due times have run out. All processes do the same: the due time is the item's ID, so the queue has it once.
 func (r *runner) feed(ctx context.Context) (over bool) {
 	seen := r.begin(ctx)
 	pause := firstPause
@@ -36,24 +35,23 @@ func (r *runner) feed(ctx context.Context) (over bool) {
 		}
 		if now.Before(next) {
 			r.agreed(ctx, now, time.Time{}) // others may wait for a second clock
-			sleep(ctx, min(next.Sub(r.now()), glance))
+			sleep(ctx, min(next.Sub(r.now()), wakeEvery))
 			pause = firstPause
 			continue
 		}
-		slot := r.newest(seen, now)
-		if ok, err := r.agreed(ctx, now, slot); ok && err == nil && r.enqueue(ctx, slot) {
-			seen, pause = slot, firstPause
+		due := r.newest(seen, now)
+		if ok, err := r.agreed(ctx, now, due); ok && err == nil && r.enqueue(ctx, due) {
+			seen, pause = due, firstPause
 			continue
 		}
 		sleep(ctx, pause)
-		pause = min(pause*5/4, glance) // so a slot is late by a quarter more than the second clock
+		pause = min(pause*5/4, wakeEvery) // so a run is late by a quarter more than the second clock
 	}
 	return false
 }
 
-// newest returns the last slot after seen, up to now. It looks close to now first, since there
-// may be many.
-func (r *runner) newest(seen, now time.Time) (slot time.Time) {
+// newest returns the last due time after seen, up to now. It looks close to now first, since there may be many.
+func (r *runner) newest(seen, now time.Time) (due time.Time) {
 	for back := time.Second; ; back *= 4 {
 		from := now.Add(-back)
 		last := !from.After(seen) || back > 1e6*time.Hour
@@ -61,30 +59,30 @@ func (r *runner) newest(seen, now time.Time) (slot time.Time) {
 			from = seen
 		}
 		for t := r.next(from); !t.IsZero() && !t.After(now); t = r.next(t) {
-			slot = t
+			due = t
 		}
-		if last || !slot.IsZero() {
-			return slot
+		if last || !due.IsZero() {
+			return due
 		}
 	}
 }
 
-// enqueue reports whether the slot is in the queue, or was. Its ID is remembered until the next
-// slot and a day more, so a clock that is less than a day late starts no second run.
-func (r *runner) enqueue(ctx context.Context, slot time.Time) bool {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// enqueue reports whether the due time is in the queue, or was. Its ID is remembered until the next due time and a day
+// more, so a clock that is less than a day late starts no second run.
+func (r *runner) enqueue(ctx context.Context, due time.Time) bool {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	gap := time.Duration(0)
-	if next := r.next(slot); !next.IsZero() {
-		gap = next.Sub(slot)
+	if next := r.next(due); !next.IsZero() {
+		gap = next.Sub(due)
 	}
 	window := (gap + disagree).Truncate(time.Hour) + time.Hour // few different ones, since each has a lease
-	_, err := r.queue(recipes.QueueOptions{Window: window}).Enqueue(ctx, task{Slot: slot}, recipes.ItemOptions{ID: slot.Format(time.RFC3339Nano)})
+	_, err := r.queue(recipes.QueueOptions{Window: window}).Enqueue(ctx, task{Slot: due}, recipes.ItemOptions{ID: due.Format(time.RFC3339Nano)})
 	return err == nil
 }
 
-// begin returns the time after which slots are due: that of the last run, or now if the schedule
-// is new or its times were changed.
+// begin returns the time after which runs are due: the due time of the last run, or now if the schedule is new or its
+// times were changed.
 func (r *runner) begin(ctx context.Context) time.Time {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		if seen, err := r.tryBegin(ctx); err == nil {
@@ -97,7 +95,7 @@ func (r *runner) begin(ctx context.Context) time.Time {
 var errMeanwhile = errors.New("another process has changed it")
 
 func (r *runner) tryBegin(ctx context.Context) (seen time.Time, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if err := r.dropOld(ctx); err != nil {
 		return seen, err
@@ -142,7 +140,7 @@ func (r *runner) dropOld(ctx context.Context) error {
 // drained waits until the queue is empty.
 func (r *runner) drained(ctx context.Context) bool {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
-		tctx, cancel := context.WithTimeout(ctx, patience)
+		tctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		n, err := r.queue(recipes.QueueOptions{}).Len(tctx)
 		cancel()
 		if err == nil && n == 0 {

@@ -13,18 +13,18 @@ import (
 
 // run handles an item of the queue. An error gives it back, for this process or another.
 func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
-	slot, triggered := d.Value.Slot, d.Value.Triggered
+	due, triggered := d.Value.Slot, d.Value.Triggered
 	if !triggered {
-		if r.leftOut(ctx, slot) {
+		if r.leftOut(ctx, due) {
 			return nil
 		}
-		if over, err := r.overtaken(ctx, slot); over || err != nil {
+		if over, err := r.overtaken(ctx, due); over || err != nil {
 			return err
 		}
 	}
-	last := lastRun{Version: 1, Slot: slot, Triggered: triggered, By: r.c.Owner(), Began: r.now()}
+	last := lastRun{Version: 1, Slot: due, Triggered: triggered, By: r.c.Owner(), Began: r.now()}
 	r.tellBegin(ctx, d, last)
-	job := &Job{Slot: slot, Attempt: d.Attempt, Triggered: triggered, d: d}
+	job := &Job{Slot: due, Attempt: d.Attempt, Triggered: triggered, d: d}
 	err := r.do(ctx, job)
 	if err != nil && ctx.Err() != nil && !r.opt.Once {
 		return err
@@ -33,7 +33,7 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	notes := func() []clientv3.Op {
 		ops := []clientv3.Op{clientv3.OpPut(lastKey(r.name), encode(last))}
 		if !triggered {
-			ops = append(ops, clientv3.OpPut(dueKey(r.name), encode(dueAfter{Version: 1, After: slot, Next: r.next(slot)})))
+			ops = append(ops, clientv3.OpPut(dueKey(r.name), encode(dueAfter{Version: 1, After: due, Next: r.next(due)})))
 		}
 		return ops
 	}
@@ -52,8 +52,8 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	}
 	if err != nil {
 		last.Error = shorten(err.Error())
-		r.opt.Logger.Warn("a scheduled job failed", "schedule", r.name, "slot", slot, "error", err)
-		r.c.Warn(recipes.Event{Type: "run_failed", Name: r.name, Text: "the run of " + slot.Format(time.RFC3339) + " has failed", Fence: d.Fence(), Error: last.Error})
+		r.opt.Logger.Warn("a scheduled job failed", "schedule", r.name, "slot", due, "error", err)
+		r.c.Warn(recipes.Event{Type: "run_failed", Name: r.name, Text: "the run of " + due.Format(time.RFC3339) + " has failed", Fence: d.Fence(), Error: last.Error})
 	}
 	d.OnAck(notes()...)
 	return nil
@@ -68,22 +68,22 @@ func (r *runner) tellBegin(ctx context.Context, d *recipes.Delivery[task], last 
 	}
 }
 
-// overtaken reports whether a later slot was run already: two processes may put theirs into the
-// queue at the same time. A much later slot is ignored, since wrong clocks caused it.
-// It asks until it has an answer, and returns an error only if ctx ends first.
-func (r *runner) overtaken(ctx context.Context, slot time.Time) (bool, error) {
+// overtaken reports whether a later due time was run already: two processes may put theirs into the queue at the same
+// time. A much later due time is ignored, since wrong clocks caused it. It asks until it has an answer, and returns an
+// error only if ctx ends first.
+func (r *runner) overtaken(ctx context.Context, due time.Time) (bool, error) {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
-		if last, err := r.lastSlot(ctx); err == nil {
-			by := last.Sub(slot)
+		if last, err := r.lastDue(ctx); err == nil {
+			by := last.Sub(due)
 			return by > 0 && by <= near, nil
 		}
 	}
 	return false, context.Cause(ctx)
 }
 
-// lastSlot returns the last slot that was run, or the zero time if that is not known.
-func (r *runner) lastSlot(ctx context.Context) (time.Time, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// lastDue returns the last due time that was run, or the zero time if that is not known.
+func (r *runner) lastDue(ctx context.Context) (time.Time, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	got, err := r.c.Etcd().Get(ctx, dueKey(r.name))
 	var last dueAfter
@@ -93,32 +93,31 @@ func (r *runner) lastSlot(ctx context.Context) (time.Time, error) {
 	return last.After, nil
 }
 
-// leftOut reports whether a slot must be skipped: it is too late, or a later one waits in the
-// queue. It asks the queue for that, because a clock may be wrong. If slots come as fast as they
-// are skipped, a later one always waits. So the process runs the slot that was the newest when it
-// began to skip.
-func (r *runner) leftOut(ctx context.Context, slot time.Time) bool {
-	if r.opt.Late > 0 && r.now().Sub(slot) > r.opt.Late {
+// leftOut reports whether a due time must be skipped: it is too late, or a later one waits in the queue. It asks the
+// queue for that, because a clock may be wrong. If due times come as fast as they are skipped, a later one always
+// waits. So the process runs the due time that was the newest when it began to skip.
+func (r *runner) leftOut(ctx context.Context, due time.Time) bool {
+	if r.opt.Late > 0 && r.now().Sub(due) > r.opt.Late {
 		return true
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.instead.IsZero() && time.Since(r.since) < near { // else another process has run it long ago
-		left := slot.Before(r.instead)
+		left := due.Before(r.instead)
 		if !left {
 			r.instead = time.Time{}
 		}
 		return left
 	}
 	r.instead, r.since = time.Time{}, time.Now()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	its, err := r.queue(recipes.QueueOptions{}).Peek(ctx, 10)
 	if err != nil {
 		return false
 	}
 	for _, it := range its {
-		if !it.Value.Triggered && it.Value.Slot.After(slot) && it.Value.Slot.After(r.instead) {
+		if !it.Value.Triggered && it.Value.Slot.After(due) && it.Value.Slot.After(r.instead) {
 			r.instead = it.Value.Slot
 		}
 	}

@@ -25,7 +25,7 @@ var ErrNotFound = errors.New("no such schedule")
 // began last; they are empty if there was none yet.
 type Info struct {
 	Name      string    `json:"name"`
-	Next      time.Time `json:"next,omitzero"`      // the slot after the last one that was run; in the past if it is overdue
+	Next      time.Time `json:"next,omitzero"`      // the due time after that of the last run; in the past if it is overdue
 	Slot      time.Time `json:"slot,omitzero"`      // of that run
 	Triggered bool      `json:"triggered,omitzero"` // that run came from Trigger
 	By        string    `json:"by,omitzero"`        // recipes.Options.Owner of the process
@@ -62,14 +62,13 @@ func List(ctx context.Context, src recipes.Source) ([]Info, error) {
 			in.Slot, in.Triggered, in.By, in.Began, in.Ended, in.Error = last.Slot, last.Triggered, last.By, last.Began, last.Ended, last.Error
 		}
 	}
-	slices.SortFunc(all, func(a, b Info) int { return strings.Compare(a.Name, b.Name) }) // keys are escaped, and stand in another order
+	slices.SortFunc(all, func(a, b Info) int { return strings.Compare(a.Name, b.Name) }) // keys are escaped, so they sort differently
 	return all, nil
 }
 
-// Trigger runs the job of a schedule now, once, on one of the processes that run it. If a run is
-// under way, or none of these processes lives, it begins later. The slots stay as they are. If
-// Trigger returns nil, the run is on the disks of a majority. The error wraps ErrNotFound if
-// nobody has ever run that schedule.
+// Trigger runs the job of a schedule now, once, on one of the processes that run it. If a run is under way, or none of
+// these processes lives, it begins later. The due times stay as they are. If Trigger returns nil, the run is on the
+// disks of a majority. The error wraps ErrNotFound if nobody has ever run that schedule.
 func Trigger(ctx context.Context, src recipes.Source, name string) error {
 	r := &runner{c: src.Recipes(), name: name}
 	got, err := read(ctx, r.c, dueKey(name), clientv3.WithKeysOnly())

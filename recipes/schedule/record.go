@@ -15,11 +15,11 @@ func dueKey(name string) string    { return root + url.PathEscape(name) + "/due"
 func lastKey(name string) string   { return root + url.PathEscape(name) + "/last" }
 func clocksKey(name string) string { return root + url.PathEscape(name) + "/clocks" }
 
-// dueAfter says which slot was to follow. If a schedule has another one after the same time, its
-// times were changed.
+// dueAfter says which due time was to follow. If a schedule has another one after the same time, its times were
+// changed.
 type dueAfter struct {
 	Version int       `json:"v"`
-	After   time.Time `json:"after"` // the slot of the last run, or when the schedule was first seen
+	After   time.Time `json:"after"` // the due time of the last run, or when the schedule was first seen
 	Next    time.Time `json:"next,omitzero"`
 }
 

@@ -33,13 +33,12 @@ func (e every) Next(t time.Time) time.Time {
 
 // Options for Run; the zero value is usable. All processes should use the same.
 type Options struct {
-	// Once says that a run whose process died or stopped is not begun again, even if it died
-	// right before the job's first line. Without Once, a slot is given up when three processes
-	// have died in its run. It is a dead letter of the queue then.
+	// Once says that a run whose process died or stopped is not begun again, even if it died right before the job's
+	// first line. Without Once, a run is given up when three processes have died in it. It is a dead letter of the
+	// queue then.
 	Once bool
 
-	// Late is how late a run may begin, by the clock of the process that has it. If zero, until
-	// the next slot is due.
+	// Late is how late a run may begin, by the clock of the process that has it. If zero, until the next run is due.
 	Late time.Duration
 
 	// TTL of the lease: how long a dead process keeps its run from the others. If zero, the
@@ -55,7 +54,7 @@ type Options struct {
 // A Job is one run of a schedule.
 type Job struct {
 	Slot      time.Time // when it was due, in UTC; not when it began
-	Attempt   int       // 1, and one more for each process that died in a run of this slot
+	Attempt   int       // 1, and one more for each process that died in a run for this due time
 	Triggered bool      // Trigger asked for it, and Slot is the time of that call
 
 	d   *recipes.Delivery[task]
@@ -84,25 +83,23 @@ type task struct {
 	Triggered bool      `json:"triggered,omitempty"`
 }
 
-const mostStarts = 3 // of one slot, by processes that died in its run
+const mostStarts = 3 // of one due time, by processes that died in its run
 
-// Run calls do for each slot of the schedule of that name, on one of the processes that call
-// Run, until ctx ends or the client is closed. The error says which. It returns nil if when has
-// no more times and the last run is over.
+// Run calls do for each due time of the schedule of that name, on one of the processes that call Run, until ctx ends or
+// the client is closed. The error says which. It returns nil if when has no more times and the last run is over.
 //
-// The context of do ends with ctx, and when this process may lose the run. An error of do is
-// logged and noted, and the slot is over: a job that wants another try has to do that itself.
-// Only if the context of do had ended by then does the slot go to another process.
-// recipes.Options.Drain lets a run finish after ctx has ended.
+// The context of do ends with ctx, and when this process may lose the run. An error of do is logged and noted, and the
+// run is over: a job that wants another try has to do that itself. Only if the context of do had ended by then does the
+// run go to another process. recipes.Options.Drain lets a run finish after ctx has ended.
 //
-// src is a node or a *recipes.Client. The error wraps recipes.ErrOption if the times of when
-// depend on the moment of asking, or come more often than once a second.
+// src is a node or a *recipes.Client. The error wraps recipes.ErrOption if the times of when depend on the moment of
+// asking, or come more often than once a second.
 func Run(ctx context.Context, src recipes.Source, name string, when When, do func(ctx context.Context, job *Job) error, opts ...Options) error {
 	r, err := newRunner(src.Recipes(), name, when, opts)
 	if err != nil {
 		return err
 	}
-	if do == nil { // else the first slot, perhaps days later, would panic
+	if do == nil { // else the first run, perhaps days later, would panic
 		return fmt.Errorf("schedule %q: %w: it has no job; give it a function", name, recipes.ErrOption)
 	}
 	r.do = do
@@ -140,7 +137,7 @@ type runner struct {
 	opt  Options
 
 	mu      sync.Mutex
-	instead time.Time // the slot for which earlier ones are left out, or zero
+	instead time.Time // the due time for which earlier ones are left out, or zero
 	since   time.Time // when that was decided
 }
 

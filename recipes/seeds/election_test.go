@@ -17,13 +17,11 @@ import (
 
 const electionKeys = allKeys + "election/"
 
-// TestElection holds the promises about elections over a thousand seeds: one
-// leader per fence, fences grow, no two leaders are valid at once, the head of
-// the line on the server is the leader, a leader's context ends before its key
-// goes, and under Run its callback has returned by then; observers never go back
-// to an older leader, nor to an older value of one; with the faults over somebody
-// leads, and in the end nothing is left in line. All this with priorities,
-// transfers, health checks that fail and callbacks that do.
+// TestElection holds the promises about elections over a thousand seeds: one leader per fence, fences grow, no two
+// leaders are valid at once, the head of the wait queue on the server is the leader, a leader's context ends before its
+// key goes, and under Run its callback has returned by then; observers never go back to an older leader, nor to an
+// older value of one; with the faults over somebody leads, and in the end nothing is left in the wait queue. All this
+// with priorities, transfers, health checks that fail and callbacks that do.
 func TestElection(t *testing.T) {
 	testenv.Long(t)
 	over(t, plan{

@@ -147,8 +147,8 @@ func (j *judge) someHolder(r *rand.Rand) *recipes.Held {
 	return valid[r.IntN(len(valid))]
 }
 
-// watch looks at every key that goes from a line under prefix: its holder must have known
-// before. The function it returns ends it.
+// watch looks at every key that goes from a wait queue under prefix: its holder must have known before. The function it
+// returns ends it.
 func (j *judge) watch(prefix string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup

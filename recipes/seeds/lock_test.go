@@ -23,11 +23,10 @@ const (
 	lockKeys  = allKeys + "lock/"
 )
 
-// TestLock holds the promises about locks over a thousand seeds: fences
-// strictly grow; of the Valid() intervals of one lock's holders no two overlap,
-// unless both only read; the head of the line on the server is the holder; a holder's context ends
-// before its key goes; with the faults over, every lock can be had, and in the
-// end nothing is left in any line.
+// TestLock holds the promises about locks over a thousand seeds: fences strictly grow; of the Valid() intervals of one
+// lock's holders no two overlap, unless both only read; the head of the wait queue on the server is the holder; a
+// holder's context ends before its key goes; with the faults over, every lock can be had, and in the end nothing is
+// left in any wait queue.
 func TestLock(t *testing.T) {
 	testenv.Long(t)
 	over(t, plan{
@@ -155,8 +154,7 @@ func (l *lockers) victim(r *rand.Rand) string {
 	return h.Key()
 }
 
-// afterFaults checks that what a crashed process left is gone after its TTL, what the users
-// hold after their patience.
+// afterFaults checks that what a crashed process left is gone after its TTL, what the users hold after their timeout.
 func (l *lockers) afterFaults() {
 	for i := range lockNames {
 		name := lockName(i)
@@ -174,8 +172,7 @@ func (l *lockers) afterFaults() {
 	}
 }
 
-// idle: what nobody wants any more leaves the lines while the sessions it was
-// under live on.
+// idle: what nobody wants any more leaves the wait queues while the sessions it was under live on.
 func (l *lockers) idle() {
 	if left := l.w.keys(lockKeys); len(left) > 0 {
 		l.w.t.Errorf("left in line by live processes: %v", left)
@@ -184,7 +181,7 @@ func (l *lockers) idle() {
 
 func (l *lockers) left(string) bool { return false }
 
-// release gives back what was acquired, with some patience.
+// release gives back what was acquired, within a timeout.
 func release(w *world, h *recipes.Held, r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond+upTo(r, 2*time.Second))
 	defer cancel()
@@ -258,7 +255,7 @@ func TestSlowAnswers(t *testing.T) {
 	}
 }
 
-// dir is the line a key stands in.
+// dir is the wait queue of a key.
 func dir(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
 
 // lease is the one a key stands on: its last part is <lease-hex>.<n>.

@@ -50,7 +50,7 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 	if s.err != nil {
 		return s.err
 	}
-	var tried stamp // the newest version at the last turn
+	var tried stamp // the newest version at the last iteration
 	var done int64  // the version that f returned nil for
 	for fails := 0; ; {
 		now, err := s.due(ctx, tried, fails)
@@ -206,7 +206,7 @@ func (s *Setting[T]) follow(ctx context.Context, service *recipes.Service, versi
 			return err
 		}
 		if try == 0 || pause(ctx, try) {
-			s.hope(ctx, service, version, settled)
+			s.awaitCopy(ctx, service, version, settled)
 		}
 		if ctx.Err() != nil {
 			return s.notApplied(ctx, version, behind)
@@ -214,9 +214,9 @@ func (s *Setting[T]) follow(ctx context.Context, service *recipes.Service, versi
 	}
 }
 
-// hope waits until this process's copy of the service says that it is worth asking the cluster,
-// but not for long. Two instances with one ID are one there, and a new one may be missing.
-func (s *Setting[T]) hope(ctx context.Context, service *recipes.Service, version int64, settled bool) {
+// awaitCopy waits until this process's copy of the service says that it is worth asking the cluster, but not for long.
+// The copy shows two instances with one ID as one, and may lack a new instance.
+func (s *Setting[T]) awaitCopy(ctx context.Context, service *recipes.Service, version int64, settled bool) {
 	ctx, cancel := context.WithTimeout(ctx, lookAgain)
 	defer cancel()
 	for all := range service.Watch(ctx) {

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// patience is how long a process that starts with a bad version looks for a good one.
-const patience = time.Second
+// searchTimeout is how long a process that starts with a bad version looks for a good one.
+const searchTimeout = time.Second
 
 // same reports whether both are the very same bytes of the copy.
 func same(a, b []byte) bool { return len(a) > 0 && len(b) > 0 && &a[0] == &b[0] }
@@ -20,7 +20,7 @@ func (s *Setting[T]) look() *shown[T] {
 	if s.err != nil {
 		return s.now.Load()
 	}
-	if now := s.now.Load(); now.known && now.turn == s.keys.Turn() {
+	if now := s.now.Load(); now.known && now.epoch == s.keys.Turn() {
 		return now
 	}
 	return s.take()
@@ -36,12 +36,12 @@ func (s *Setting[T]) take() *shown[T] {
 	}()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	turn := s.keys.Turn()
+	epoch := s.keys.Turn()
 	fresh := s.keys.Fresh() // before the value, which is as new or newer
 	b, _ := s.keys.Get(s.key)
 	last := s.now.Load()
 	next := *last
-	next.turn = turn
+	next.epoch = epoch
 	next.known = last.known || fresh.Err == nil
 	if next.known != last.known || !next.known && last.away == nil {
 		next.away = fresh.Err
@@ -64,7 +64,7 @@ func (s *Setting[T]) take() *shown[T] {
 
 // newestGood returns the newest former version that is good, for a process that has seen none.
 func (s *Setting[T]) newestGood(def Version[T]) Version[T] {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), searchTimeout)
 	defer cancel()
 	r, err := s.c.Etcd().Get(ctx, s.was, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend))
 	if err != nil {

@@ -116,6 +116,6 @@ func List(ctx context.Context, src recipes.Source, prefix string) ([]Info, error
 			return nil, err
 		}
 	}
-	slices.SortFunc(all, func(a, b Info) int { return strings.Compare(a.Name, b.Name) }) // keys are escaped, and stand in another order
+	slices.SortFunc(all, func(a, b Info) int { return strings.Compare(a.Name, b.Name) }) // keys are escaped, so they sort differently
 	return all, nil
 }

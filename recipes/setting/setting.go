@@ -75,7 +75,7 @@ type shown[T any] struct {
 	Version[T]
 	raw    []byte // what was read last, whether it is shown or not
 	newest stamp  // of raw
-	turn   uint64 // of the copy that it was read from
+	epoch  uint64 // of the copy that it was read from
 	change int    // changes whenever Watch must yield
 	known  bool   // a copy that followed the cluster has said that this is the value
 	away   error  // why it is not known

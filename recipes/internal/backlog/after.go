@@ -7,13 +7,12 @@ import (
 	"time"
 )
 
-// A follower is an item that waits for others (ItemOptions.After). Its state has the version
-// FollowerVersion, so builds that would begin it too early leave it alone. Its first take proves
-// that the others are done, and a done item never comes back. From then on it is an item like any
-// other.
+// A follower is an item that waits for others (ItemOptions.After). Its state has the version FollowerVersion, so builds
+// that would begin it too early leave it alone. Its first delivery shows that the others are done, and a done item
+// never comes back. From then on it is an item like any other.
 //
-// A backlog holds a follower back while one of the others is in the queue. It does not know the
-// dead letters, so the server decides when a consumer asks for the follower.
+// A backlog holds a follower back while one of the others is in the queue. It does not know the dead letters, so the
+// server decides when a consumer asks for the follower.
 const (
 	FollowerVersion = 2
 	MostAfter       = 50 // items that one follower waits for
@@ -43,7 +42,7 @@ func understood(s State, l Label) bool {
 	return n > 0 && n <= MostAfter
 }
 
-// Rested returns the state of a follower whose take the server has refused.
+// Rested returns the state of a follower that the server has refused to deliver.
 func (s State) Rested() State {
 	r := State{Version: FollowerVersion, Slot: s.Slot, Rests: s.Rests + 1, Why: "waits for a dead letter"}
 	r.Lasting(min(firstRest<<min(max(s.Rests, 0), 8), longestRest))
@@ -97,11 +96,11 @@ func (b *Backlog) unfollow(it *Item) {
 	}
 }
 
-// stir checks again the followers of an item that has come or gone. Their rest ends, because the
-// dead letter that caused it may have been this item.
-func (b *Backlog) stir(id string) {
+// recheckFollowers checks again the followers of an item that has come or gone. Their rest ends, because the dead
+// letter that caused it may have been this item.
+func (b *Backlog) recheckFollowers(id string) {
 	for f := range b.followers[id] {
-		if f.Place == Asked {
+		if f.Status == Asked {
 			continue // the server decides, and the copy will show how
 		}
 		b.lift(f)

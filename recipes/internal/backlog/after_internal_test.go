@@ -43,9 +43,9 @@ func TestRestEnds(t *testing.T) {
 	remove := func(id string) {
 		b.Apply([]*clientv3.Event{{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: []byte(ItemPart + id)}}}, 0, 1)
 	}
-	expect := func(rests, delayed place) {
+	expect := func(rests, delayed status) {
 		t.Helper()
-		if r, d := b.Items["rests"].Place, b.Items["delayed"].Place; r != rests || d != delayed {
+		if r, d := b.Items["rests"].Status, b.Items["delayed"].Status; r != rests || d != delayed {
 			t.Errorf("places %d and %d, want %d and %d", r, d, rests, delayed)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A Backlog is this process's copy of a queue. It is pure: it has no clock and does no I/O.
-// Reset and Apply take what the server says, and then put each item into its place.
+// A Backlog is this process's copy of a queue. It is pure: it has no clock and does no I/O. Reset and Apply take what
+// the server says, and then update the status of each item.
 type Backlog struct {
 	Items     map[string]*Item     // by ID
 	Consumers map[string]*Presence // of all processes, by their ID
@@ -31,12 +31,12 @@ type Backlog struct {
 	Delayed *btree.BTreeG[*Item] // the next due first
 	Cut     *Cut                 // of a condition queue; else nil
 	ordered *btree.BTreeG[*Item] // items with a key, by key and age
-	Count   [places]int
+	Count   [statuses]int
 
 	followers map[string]map[*Item]struct{} // by the ID of each item that they wait for
 	Widest    int                           // no follower waits for more items; 0 if there are no followers
 
-	loose   []*Item             // items whose place arrange must find
+	loose   []*Item             // items whose status arrange must compute
 	touched map[string]struct{} // keys that may have a new first item
 }
 
@@ -55,11 +55,11 @@ type Item struct {
 	since  int64           // when it could be taken, in Unix ms
 	seen   session.Instant // when it was enqueued, as far as this process knows
 	Due    session.Instant // cannot be taken before
-	Place  place
+	Status status
 	Broken bool            // see State.Broken; it is not handed out
 	Sure   bool            // Choose found that it suits the consumer best
 	share  *Share          // of our consumer that asked for the item or has it; else nil
-	left   session.Instant // since when we leave it to the consumer that it suits best; 0 if we do not
+	left   session.Instant // since when we leave it to its preferred consumer; 0 if we do not
 	out    Handed          // who works on it; nil if nobody of ours
 }
 
@@ -75,20 +75,19 @@ type Handed interface {
 	Over()
 }
 
-// A place says what can happen to an item next. It follows from the item and the others, and is
-// never set by hand.
-type place uint8
+// A status says what can happen to an item next. It follows from the item and the others, and is never set by hand.
+type status uint8
 
 const (
-	nowhere place = iota
-	Ready         // can be taken
-	Delayed       // cannot be taken yet
-	Behind        // waits for an older item of its key
-	Waiting       // waits for other items of the queue
-	Held          // waits for the condition
-	Asked         // we have asked for it
-	Taken         // a living consumer has it
-	places  = iota
+	nowhere  status = iota
+	Ready           // can be taken
+	Delayed         // cannot be taken yet
+	Behind          // waits for an older item of its key
+	Waiting         // waits for other items of the queue
+	Held            // waits for the condition
+	Asked           // we have asked for it
+	Taken           // a living consumer has it
+	statuses = iota
 )
 
 // A Presence is a living consumer of any process.
@@ -124,8 +123,7 @@ func New(gated bool) *Backlog {
 	return b
 }
 
-// before is the order of delivery: by priority, then by commit, then by the place in the
-// transaction.
+// before is the order of delivery: by priority, then by commit, then by the position in the transaction.
 func before(a, b *Item) bool {
 	if a.priority != b.priority {
 		return a.priority > b.priority
@@ -190,7 +188,7 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since
 
 func (b *Backlog) add(it *Item) *Item {
 	b.Items[it.ID] = it
-	b.stir(it.ID)
+	b.recheckFollowers(it.ID)
 	it.hash = rendezvous.Hash(it.ID)
 	if it.order != "" {
 		it.hash = rendezvous.Hash(it.order) // so that items of one key suit the same consumer
@@ -210,7 +208,7 @@ func (b *Backlog) remove(id []byte) {
 func (b *Backlog) forget(it *Item) {
 	delete(b.Items, it.ID)
 	b.unfollow(it)
-	b.stir(it.ID)
+	b.recheckFollowers(it.ID)
 	if it.order != "" {
 		b.ordered.Delete(it)
 		b.touched[it.order] = struct{}{}
@@ -228,7 +226,7 @@ func (b *Backlog) appear(id string, kv *mvccpb.KeyValue) {
 
 func (b *Backlog) vanish(id string) {
 	for _, it := range b.Items {
-		if it.Place == Taken && it.Owner == id {
+		if it.Status == Taken && it.Owner == id {
 			b.lift(it)
 			b.loose = append(b.loose, it)
 		}
@@ -240,17 +238,17 @@ func (b *Backlog) vanish(id string) {
 	}
 }
 
-// arrange puts every changed item into its place.
+// arrange gives every changed item its status.
 func (b *Backlog) arrange(now session.Instant) {
 	for k := range b.touched {
-		if first := b.first(k); first != nil && first.Place == Behind {
+		if first := b.first(k); first != nil && first.Status == Behind {
 			b.lift(first)
 			b.loose = append(b.loose, first)
 		}
 		delete(b.touched, k)
 	}
 	for _, it := range b.loose {
-		if it.Place == nowhere && b.Items[it.ID] == it {
+		if it.Status == nowhere && b.Items[it.ID] == it {
 			b.lay(it, now)
 		}
 	}
@@ -271,7 +269,7 @@ func (b *Backlog) first(key string) (first *Item) {
 	return first
 }
 
-func (b *Backlog) placeOf(it *Item, now session.Instant) place {
+func (b *Backlog) statusOf(it *Item, now session.Instant) status {
 	switch {
 	case b.Consumers[it.Owner] != nil:
 		return Taken
@@ -289,11 +287,11 @@ func (b *Backlog) placeOf(it *Item, now session.Instant) place {
 	return Ready
 }
 
-// lay puts an item into its place. lift must have removed it before.
+// lay gives an item its status, and indexes it. lift must have been called before.
 func (b *Backlog) lay(it *Item, now session.Instant) {
-	it.Place = b.placeOf(it, now)
-	b.Count[it.Place]++
-	switch it.Place {
+	it.Status = b.statusOf(it, now)
+	b.Count[it.Status]++
+	switch it.Status {
 	case Ready:
 		b.ready.ReplaceOrInsert(it)
 	case Delayed:
@@ -311,12 +309,12 @@ func (b *Backlog) lay(it *Item, now session.Instant) {
 	}
 }
 
-// lift removes an item from its place. It must come before any change of the item.
+// lift removes an item from the index of its status. It must come before any change of the item.
 func (b *Backlog) lift(it *Item) {
-	if it.Place != nowhere {
-		b.Count[it.Place]--
+	if it.Status != nowhere {
+		b.Count[it.Status]--
 	}
-	switch it.Place {
+	switch it.Status {
 	case Ready:
 		b.ready.Delete(it)
 	case Delayed:
@@ -336,5 +334,5 @@ func (b *Backlog) lift(it *Item) {
 		it.out.Over()
 		it.out = nil
 	}
-	it.Place, it.share, it.left = nowhere, nil, 0
+	it.Status, it.share, it.left = nowhere, nil, 0
 }

@@ -262,7 +262,7 @@ func TestChooseApart(t *testing.T) {
 		}
 	}
 	for _, it := range b.Items {
-		if it.Place == Asked {
+		if it.Status == Asked {
 			b.lift(it)
 			b.lay(it, 1)
 		}

@@ -37,13 +37,13 @@ func (b *Backlog) Handed(s *Share, r Break) Handed {
 	return nil
 }
 
-// Working returns up to n taken items, those first that were taken first.
+// Working returns up to n taken items, the longest taken first.
 func (b *Backlog) Working(n int) (its []*Item) {
 	if b.Count[Taken] == 0 {
 		return nil
 	}
 	for _, it := range b.Items {
-		if it.Place == Taken {
+		if it.Status == Taken {
 			its = append(its, it)
 		}
 	}

@@ -24,7 +24,7 @@ const (
 // leaves items to consumers that they suit better. again is when to choose again, because of
 // those items or of delayed ones; 0 if there are none.
 func (b *Backlog) Choose(s *Share, n int, now session.Instant, leave time.Duration) (its []*Item, again session.Instant) {
-	b.Ripen(now)
+	b.PromoteDue(now)
 	if b.Paused || n <= 0 {
 		return nil, 0
 	}
@@ -68,8 +68,8 @@ func Sooner(a, b session.Instant) session.Instant {
 	return a
 }
 
-// Ripen makes the items ready whose delay is over.
-func (b *Backlog) Ripen(now session.Instant) {
+// PromoteDue makes delayed items ready once their delay is over.
+func (b *Backlog) PromoteDue(now session.Instant) {
 	for {
 		it, ok := b.Delayed.Min()
 		if !ok || it.Due > now {
@@ -92,11 +92,11 @@ func (b *Backlog) suits(it *Item, s *Share) bool {
 	return true
 }
 
-// Unask puts back the items that s asked for without success, for example because the queue was
-// paused. Items that have changed since keep their place.
+// Unask puts back the items that s asked for without success, for example because the queue was paused. Items that have
+// changed since keep their status.
 func (b *Backlog) Unask(s *Share, its []*Item, now session.Instant) {
 	for _, it := range its {
-		if it.Place == Asked && it.share == s {
+		if it.Status == Asked && it.share == s {
 			b.lift(it)
 			b.lay(it, now)
 		}
@@ -120,7 +120,7 @@ func (b *Backlog) HandOut(s *Share, n int, hand func(*Item) Handed) {
 // waits. The items in stuck cannot be taken.
 func (b *Backlog) Oldest(stuck map[*Item]bool) (since int64) {
 	for _, it := range b.Items {
-		if it.Place != Ready && it.Place != Behind && it.Place != Asked || stuck[it] {
+		if it.Status != Ready && it.Status != Behind && it.Status != Asked || stuck[it] {
 			continue
 		}
 		if it.since > 0 && (since == 0 || it.since < since) {
@@ -134,9 +134,9 @@ func (b *Backlog) Oldest(stuck map[*Item]bool) (since int64) {
 // yet come last.
 func (b *Backlog) Next() []*Item {
 	its := slices.Collect(maps.Values(b.Items))
-	its = slices.DeleteFunc(its, func(it *Item) bool { return it.Place == Taken })
+	its = slices.DeleteFunc(its, func(it *Item) bool { return it.Status == Taken })
 	due := func(it *Item) session.Instant { // the latest instant means "unknown"
-		switch it.Place {
+		switch it.Status {
 		case Held, Waiting:
 			return math.MaxInt64
 		case Delayed:

@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A Cut divides the items of a condition queue. Items up to the cut are let through; younger
-// ones wait for the next opening. It is a place in the order of commits, (revision, ID), since
-// all items of one transaction have one revision.
+// A Cut divides the items of a condition queue. Items up to the cut are let through; younger ones wait for the next
+// opening. It is a position in the order of commits, (revision, ID), since all items of one transaction have one
+// revision.
 type Cut struct {
 	cutValue
 	Mod   int64 // revision of its key; 0 if the queue was never opened
@@ -97,7 +97,7 @@ func (b *Backlog) setCut(kv *mvccpb.KeyValue) {
 		return
 	}
 	for _, it := range b.Items { // somebody deleted the key, so all items wait again
-		if it.Place != Taken && it.Place != Asked {
+		if it.Status != Taken && it.Status != Asked {
 			b.lift(it)
 			b.loose = append(b.loose, it)
 		}

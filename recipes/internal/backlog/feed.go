@@ -66,7 +66,7 @@ func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now session.Instant, w
 	return claims
 }
 
-// Apply takes the events since then. Delays in them count from now, so dates do not matter.
+// Apply applies new events. Delays in them count from now, so dates do not matter.
 func (b *Backlog) Apply(events []*clientv3.Event, skip int, now session.Instant) (claims []*clientv3.Event) {
 	justNow := func(int64) time.Duration { return 0 }
 	for _, e := range events {

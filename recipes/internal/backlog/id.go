@@ -71,7 +71,7 @@ func appendHex(b []byte, n uint64, digits int) []byte {
 	return b
 }
 
-// An Order is what an ID says about the place of its item.
+// An Order is what an ID says about the position of its item.
 type Order struct {
 	Priority int
 	Since    int64 // the item was committed after this revision
@@ -119,7 +119,7 @@ func (b *Backlog) First(n int, last string) (its []*Item, ok bool) {
 			return nil, false // it may wait for an item that was not read
 		}
 		p := it.priority
-		if it.Place == Delayed || it.Place == Held || p < end.Priority || p == end.Priority && it.Rev > end.Since {
+		if it.Status == Delayed || it.Status == Held || p < end.Priority || p == end.Priority && it.Rev > end.Since {
 			return nil, false // an item that was not read may come before it
 		}
 	}

@@ -28,7 +28,7 @@ type State struct {
 	Slot    int    `json:"slot,omitempty"`    // of a bounded queue, from 1
 	Why     string `json:"why,omitempty"`     // why it came back or died
 	Broken  bool   `json:"broken,omitempty"`  // its owner has taken it from the handler, and waits for that to let go
-	Rests   int    `json:"rests,omitempty"`   // of a follower: how often in a row its take was refused
+	Rests   int    `json:"rests,omitempty"`   // of a follower: how often in a row its delivery was refused
 }
 
 // Label is the part of an item that never changes.
@@ -72,7 +72,7 @@ func Restated(value []byte, s State) []byte {
 	return append(append(s.appendTo(make([]byte, 0, len(rest)+len(s.Owner)+64)), '\n'), rest...)
 }
 
-// appendTo writes a state as JSON. Every take has one, so the usual forms, {"v":1} and
+// appendTo writes a state as JSON. Every delivery has one, so the usual forms, {"v":1} and
 // {"v":1,"owner":"1f.1","attempt":1,"taken":1766400000000}, have a fast path.
 func (s State) appendTo(b []byte) []byte {
 	switch usual := (State{Version: Version, Owner: s.Owner, Attempt: s.Attempt, Taken: s.Taken}); {

@@ -82,9 +82,9 @@ type Limiter struct {
 // NewLimiter returns the limiter of a consumer that begins now.
 func NewLimiter(own Limits, now session.Instant) Limiter { return Limiter{own: own, born: now} }
 
-// from returns before when the consumer takes nothing. With PerSecond it waits for a second: the
-// others may just have used the part that is now its own. A stored limit below 1 also binds processes
-// that take one item and end, so it makes a new consumer wait for its whole period.
+// from returns the earliest time at which the consumer may take an item. With PerSecond it waits for a second: the
+// others may just have used the part that is now its own. A stored limit below 1 also binds processes that take one
+// item and end, so it makes a new consumer wait for its whole period.
 func (l *Limiter) from(stored Limits) session.Instant {
 	switch {
 	case stored.PerSecond > 0:

@@ -33,14 +33,14 @@ func ClosedError() error {
 	}, Err: ErrClosed}
 }
 
-// LostMajority reports whether this process has had proof of a majority, and has lost it.
+// LostMajority reports whether this process had confirmed a majority, and has lost it since.
 func (e *Engine) LostMajority() bool {
 	f, _ := e.Majority()
 	return f.Lost != nil && !f.Proven.IsZero()
 }
 
-// Slow reports whether a majority has answered other requests since then, and still does. A call that
-// began then and has no answer must not blame the majority.
+// Slow reports whether a majority has answered other requests since began, and still does. An unanswered call that is
+// that old must not blame the majority.
 func (e *Engine) Slow(began Instant) bool {
 	f, _ := e.Majority()
 	return f.AnsweredWithin(min(time.Duration(e.Clock.Now()-began), majority.Timeout))

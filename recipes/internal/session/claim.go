@@ -13,33 +13,32 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A Claim is the key of one attempt in a line. The key is put once at most, and never again
-// after it was deleted. The lowest create revision holds.
+// A Claim is the key of one attempt in a wait queue. The key is put once at most, and never again after it was deleted.
+// The claim with the lowest create revision holds.
 type Claim struct {
-	Line    *Line
-	Session *Session
-	Key     string
-	void    string        // while this key exists, the claim's key cannot be put
-	Wake    chan struct{} // signals a change of head, gone or the value
-	Forget  func()        // removes the claim from its line; repeated calls do nothing
+	WaitQueue *WaitQueue
+	Session   *Session
+	Key       string
+	void      string        // while this key exists, the claim's key cannot be put
+	Wake      chan struct{} // signals a change of head, gone or the value
+	Forget    func()        // removes the claim from its wait queue; repeated calls do nothing
 
 	tries int // puts that were sent and not refused; owned by the claimant, then by the withdrawal
 
 	once sync.Once // guards out
 	out  *Withdrawal
 
-	// Guarded by Line.mu.
+	// Guarded by WaitQueue.mu.
 	rev  int64 // create revision; 0 until it is known
-	head bool  // it holds, by the line's rule
+	head bool  // it holds, by the wait queue's rule
 	gone bool
 	held Holder
 }
 
-// Enter adds a claim to its line before the key can exist. So the line misses nothing that
-// happens to the key.
-func (l *Line) Enter(s *Session) *Claim {
+// Enter adds a claim to its wait queue before the key can exist, so the wait queue misses no event of the key.
+func (l *WaitQueue) Enter(s *Session) *Claim {
 	id := ClaimID(s.ID, s.claims.Add(1))
-	cl := &Claim{Line: l, Session: s, Key: l.Root + id, void: VoidRoot + id, Wake: make(chan struct{}, 1)}
+	cl := &Claim{WaitQueue: l, Session: s, Key: l.Root + id, void: VoidRoot + id, Wake: make(chan struct{}, 1)}
 	cl.Forget = sync.OnceFunc(func() {
 		l.mu.Lock()
 		delete(l.claims, cl.Key)
@@ -87,10 +86,10 @@ func loseAll(ls []loss) {
 // Deleted notes that the server found the claim's key deleted. When it returns, the holder has lost
 // its lock.
 func (cl *Claim) Deleted() {
-	cl.Line.mu.Lock()
+	cl.WaitQueue.mu.Lock()
 	cl.gone = true
 	of := cl.held
-	cl.Line.mu.Unlock()
+	cl.WaitQueue.mu.Unlock()
 	if of != nil {
 		loseAll([]loss{{of, cl.Session}})
 	}
@@ -98,44 +97,44 @@ func (cl *Claim) Deleted() {
 
 // Hold makes h the holder of the claim. It returns false if the claim or its session is gone.
 func (cl *Claim) Hold(h Holder) bool {
-	cl.Line.mu.Lock()
+	cl.WaitQueue.mu.Lock()
 	gone := cl.gone
 	cl.held = h
-	cl.Line.mu.Unlock()
+	cl.WaitQueue.mu.Unlock()
 	if !gone && cl.Session.hold(h) {
 		return true
 	}
-	cl.Line.mu.Lock()
+	cl.WaitQueue.mu.Lock()
 	cl.held = nil
-	cl.Line.mu.Unlock()
+	cl.WaitQueue.mu.Unlock()
 	return false
 }
 
-// stands notes that the line's copy contains the claim. The caller holds Line.mu. Once the
-// claim holds, only a new value wakes its owner.
-func (cl *Claim) stands(e Entry) {
+// notePresent notes that the wait queue's copy contains the claim. The caller holds WaitQueue.mu. Once the claim holds,
+// only a new value wakes its owner.
+func (cl *Claim) notePresent(e Entry) {
 	if cl.rev = e.Rev; !cl.head || e.Mod != e.Rev {
 		cl.nudge()
 	}
 }
 
-// Entry returns the claim's key as the line's copy has it; false if the copy lacks it.
+// Entry returns the claim's key as the wait queue's copy has it; false if the copy lacks it.
 func (cl *Claim) Entry() (Entry, bool) {
-	cl.Line.mu.Lock()
-	defer cl.Line.mu.Unlock()
-	if i := cl.Line.place(cl); i >= 0 {
-		return cl.Line.order[i], true
+	cl.WaitQueue.mu.Lock()
+	defer cl.WaitQueue.mu.Unlock()
+	if i := cl.WaitQueue.indexOf(cl); i >= 0 {
+		return cl.WaitQueue.order[i], true
 	}
 	return Entry{}, false
 }
 
 func (cl *Claim) Look() (rev int64, head, gone bool) {
-	cl.Line.mu.Lock()
-	defer cl.Line.mu.Unlock()
+	cl.WaitQueue.mu.Lock()
+	defer cl.WaitQueue.mu.Unlock()
 	return cl.rev, cl.head, cl.gone
 }
 
-// A Position is a claim's place in its line, as this process's copy has it.
+// A Position says where a claim is in this process's copy of its wait queue.
 type Position struct {
 	Order []Entry // valid only during the call
 	Limit Limit
@@ -144,30 +143,30 @@ type Position struct {
 	Holds bool
 }
 
-// Position calls f with the claim's position. The line does not change meanwhile.
+// Position calls f with the claim's position. The wait queue does not change meanwhile.
 func (cl *Claim) Position(f func(Position)) {
-	l := cl.Line
+	l := cl.WaitQueue
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	f(Position{Order: l.order, Limit: l.limit, At: l.place(cl), Known: cl.rev != 0 && l.rev >= cl.rev, Holds: cl.head})
+	f(Position{Order: l.order, Limit: l.limit, At: l.indexOf(cl), Known: cl.rev != 0 && l.rev >= cl.rev, Holds: cl.head})
 }
 
-// confirm notes the server's answer that the claim stands in line since rev.
+// confirm notes the server's answer that the claim has been in the wait queue since rev.
 func (cl *Claim) confirm(rev int64, head bool) {
-	l := cl.Line
+	l := cl.WaitQueue
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	cl.rev, l.heardRev = rev, max(l.heardRev, rev)
 	cl.head = cl.head || head || l.wasEmptyLocked(rev)
 	if l.rev >= rev { // the copy is newer than the put
-		cl.gone = cl.gone || l.place(cl) < 0
+		cl.gone = cl.gone || l.indexOf(cl) < 0
 	}
 }
 
-// wasEmptyLocked reports whether the line is known to have been empty right before revision rev.
-// Then a claim that was put at rev is the first, and need not wait until the copy shows it. Each
-// change of the store has the next revision, so nobody can have come in between.
-func (l *Line) wasEmptyLocked(rev int64) bool {
+// wasEmptyLocked reports whether the wait queue is known to have been empty right before revision rev. Then a claim
+// that was put at rev is the first, and need not wait until the copy shows it. Each change of the store has the next
+// revision, so nobody can have come in between.
+func (l *WaitQueue) wasEmptyLocked(rev int64) bool {
 	whole := len(l.View.Prefix) <= len(l.Root) // see Engine.Part
 	return whole && l.rev == rev-1 && len(l.order) == 0 && l.limitKey == ""
 }
@@ -177,23 +176,22 @@ func Absent(key string) clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
 }
 
-// Put sends the claim once. If an earlier try got through, Put finds that one instead of
-// standing in line twice. With onlyFree it puts the claim only into an empty line, where it
-// holds at once. The operations in along are carried out together with the put.
+// Put sends the claim once. If an earlier try got through, Put finds that one and does not queue twice. With onlyFree
+// it puts the claim only into an empty wait queue, where it holds at once. The operations in along are carried out
+// together with the put.
 //
-// The transaction does not ask who else stands in line; the line's copy shows that when the put
-// arrives in it. A range inside the transaction would be slow: the store keeps deleted keys
-// until it is compacted, so every member would walk over all claims of the last half minute
-// while it applies the put.
+// The transaction does not ask for the other claims; the local copy shows that when the put arrives in it. A range
+// inside the transaction would be slow: the store keeps deleted keys until it is compacted, so every member would walk
+// over all claims of the last half minute while it applies the put.
 func (cl *Claim) Put(ctx context.Context, value string, onlyFree bool, along ...clientv3.Op) error {
 	cl.tries++
 	tctx, cancel := context.WithTimeout(ctx, waits(cl.tries))
 	defer cancel()
 	free := Absent(cl.Key)
 	if onlyFree {
-		free = Absent(cl.Line.View.Prefix).WithPrefix()
+		free = Absent(cl.WaitQueue.View.Prefix).WithPrefix()
 	}
-	txn := cl.Line.View.Engine.Etcd.Txn(reserveFor(tctx, value)).
+	txn := cl.WaitQueue.View.Engine.Etcd.Txn(reserveFor(tctx, value)).
 		If(free, Absent(cl.void)).
 		Then(append(along, clientv3.OpPut(cl.Key, value, clientv3.WithLease(cl.Session.ID)))...)
 	if cl.tries > 1 { // else there is nothing of ours to find
@@ -241,7 +239,7 @@ func (cl *Claim) WasSent() bool { return cl.tries > 0 }
 func (cl *Claim) Rewrite(ctx context.Context, value string, mod int64) (now int64, done bool, err error) {
 	tctx, cancel := context.WithTimeout(ctx, TryTimeout)
 	defer cancel()
-	r, err := cl.Line.View.Engine.Etcd.Txn(tctx).
+	r, err := cl.WaitQueue.View.Engine.Etcd.Txn(tctx).
 		If(clientv3.Compare(clientv3.ModRevision(cl.Key), "=", mod)).
 		Then(clientv3.OpPut(cl.Key, value, clientv3.WithLease(cl.Session.ID))).
 		Else(clientv3.OpGet(cl.Key)).
@@ -261,9 +259,9 @@ func (cl *Claim) Rewrite(ctx context.Context, value string, mod int64) (now int6
 }
 
 func (cl *Claim) markGone() {
-	cl.Line.mu.Lock()
+	cl.WaitQueue.mu.Lock()
 	cl.gone = true
-	cl.Line.mu.Unlock()
+	cl.WaitQueue.mu.Unlock()
 }
 
 func Ranged(r *clientv3.TxnResponse, i int) []*mvccpb.KeyValue {

@@ -21,10 +21,10 @@ type Clock struct {
 	before    time.Duration        // suspended at base
 
 	wall   func(time.Time) int64 // the wall clock, in Unix ns; for tests
-	looked atomic.Pointer[look]  // the last one
+	looked atomic.Pointer[look]  // the latest reading of suspended
 }
 
-// A look is a reading of suspended, which takes several system calls.
+// A look is a cached reading of suspended, which takes several system calls.
 type look struct {
 	ran   time.Duration // since base
 	ahead time.Duration // the wall clock less ran
@@ -55,10 +55,10 @@ func (c *Clock) Time(i Instant) time.Time {
 	return c.base.Add(time.Duration(i) - c.slept(time.Now()))
 }
 
-// slept returns how long the machine has slept since base, at the reading t. The kernel moves the
-// wall clock on by each sleep, before any process runs again. So while that clock and the
-// monotonic one agree with the last look, there was no sleep since. Somebody may have set the
-// wall clock back by as much as the machine slept: a look is trusted for a moment only.
+// slept returns how long the machine has slept since base, at the reading t. The kernel moves the wall clock on by each
+// sleep, before any process runs again. So there was no new sleep while the two clocks differ by as much as in the
+// cached reading. That reading is trusted for a moment only, since somebody may set the wall clock back by as much as
+// the machine slept.
 func (c *Clock) slept(t time.Time) time.Duration {
 	ran := t.Sub(c.base)
 	ahead := time.Duration(c.wall(t)) - ran

@@ -4,5 +4,5 @@ package session
 
 import "time"
 
-// suspended is unknown on this system. The first proof after a sleep finds the lease gone.
+// suspended is unknown on this system. The first quorum check after a sleep finds the lease gone.
 func suspended() time.Duration { return 0 }

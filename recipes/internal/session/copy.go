@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// firstPatience is how long the first reader of a copy waits for the cluster.
-const firstPatience = time.Second
+// firstReadTimeout is how long the first reader of a copy waits for the cluster.
+const firstReadTimeout = time.Second
 
 // A Copy is a lasting replica whose readers see one state after another, and take no lock. It
 // handles a lost watch, a refused first read and a replaced cluster in the same way for all kinds
@@ -24,24 +24,23 @@ const firstPatience = time.Second
 type Copy[T any] struct {
 	View     *View
 	Contents Contents[T]
-	what     string // for people
+	what     string // names the copy in errors
 
 	now   atomic.Pointer[Shown[T]] // nil until there is something to show
-	first chan struct{}            // closed when there is
+	first chan struct{}            // closed once there is something to show
 
 	mu    sync.Mutex // held while a method of Contents runs
 	fresh Freshness
-	anew  bool      // the next Reset is of other data
+	anew  bool      // the next Reset has the data of another cluster
 	shown time.Time // when now was last set
-	later bool      // a timer will set it again
+	later bool      // a timer will set now again
 }
 
 // Contents are what a copy knows, in the form that its recipe needs.
 type Contents[T any] interface {
 	// Replace replaces the contents by these keys. anew says that the cluster has other data now.
 	Replace(kvs []*mvccpb.KeyValue, anew bool)
-	// Change takes the events since then. It returns the least time between two states that
-	// readers are shown.
+	// Change applies new events. It returns the least time between two states that readers are shown.
 	Change(events []*clientv3.Event) (pace time.Duration)
 	// Inherit takes over what an earlier copy has shown.
 	Inherit(T)
@@ -70,8 +69,8 @@ func NewCopy[T any](v *View, what string, contents Contents[T]) *Copy[T] {
 	return &Copy[T]{View: v, Contents: contents, what: what, first: make(chan struct{}), fresh: Freshness{StaleSince: time.Now()}}
 }
 
-// Glimpse takes the keys from a member's disk, if they are newer than the known ones.
-func (c *Copy[T]) Glimpse(kvs []*mvccpb.KeyValue, rev int64) {
+// Preload takes the keys from a member's disk, if they are newer than the known ones.
+func (c *Copy[T]) Preload(kvs []*mvccpb.KeyValue, rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if rev > c.fresh.Revision {
@@ -115,7 +114,7 @@ func (c *Copy[T]) Renew() {
 	c.anew = true
 }
 
-// Apply takes the events since then, and shows them at once, or as soon as the pace allows.
+// Apply applies new events, and shows them at once, or as soon as the pace allows.
 func (c *Copy[T]) Apply(events []*clientv3.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,12 +178,12 @@ func (c *Copy[T]) freshLocked() Freshness {
 		fresh.StaleSince = fact.Proven
 	}
 	if fresh.Err == nil {
-		fresh.Err = Unproven(fact.Lost)
+		fresh.Err = Unconfirmed(fact.Lost)
 	}
 	return fresh
 }
 
-// Reconsider shows the copy again if the proof of a majority has made it stale or current.
+// Reconsider shows the copy again if a quorum check has made it stale or current.
 func (c *Copy[T]) Reconsider() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -204,15 +203,15 @@ func (c *Copy[T]) showLocked() {
 	}
 }
 
-// await returns the current state, as soon as there is one; nil if ctx ends first. After
-// firstPatience, or when the client is closed, it returns the known state, marked as outdated.
+// await returns the current state, as soon as there is one; nil if ctx ends first. After firstReadTimeout, or when the
+// client is closed, it returns the known state, marked as outdated.
 func (c *Copy[T]) await(ctx context.Context) *Shown[T] {
 	select {
 	case <-c.first:
 		return c.now.Load()
 	default:
 	}
-	t := time.NewTimer(firstPatience)
+	t := time.NewTimer(firstReadTimeout)
 	defer t.Stop()
 	why, e := ClosedError(), c.View.Engine
 	select {
@@ -223,7 +222,7 @@ func (c *Copy[T]) await(ctx context.Context) *Shown[T] {
 	case <-e.Context.Done():
 	case <-t.C:
 		why = &problem.Error{Problem: problem.Problem{
-			Code: "no-quorum", What: fmt.Sprintf("%s could not be read in %v", c.what, firstPatience),
+			Code: "no-quorum", What: fmt.Sprintf("%s could not be read in %v", c.what, firstReadTimeout),
 			Why: "no majority of the members answers" + e.WhoIsMissing(), Do: "see who is missing: peer status",
 		}, Err: ErrNoQuorum}
 	}
@@ -239,9 +238,9 @@ func (c *Copy[T]) await(ctx context.Context) *Shown[T] {
 // A Reader is a handle on a copy. The first read opens the copy. If the copy was closed because
 // nobody read it, the next read opens it again.
 type Reader[T any] struct {
-	Open func() *Copy[T] // by OpenView
+	Open func() *Copy[T] // calls OpenView
 	Err  error           // why there is no copy to read, if that is so
-	None T               // what is read then
+	None T               // what readers get if Err is set
 
 	copy atomic.Pointer[Copy[T]]
 }

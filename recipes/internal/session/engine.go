@@ -23,7 +23,7 @@ type Engine struct {
 	Etcd  *clientv3.Client
 	Clock *Clock
 
-	shared *admit.Limiter // of all engines on Etcd; nil if it has none
+	shared *admit.Limiter // admission control of all engines on Etcd; nil if there is none
 
 	Context     context.Context // ends when all background work must end
 	stopWorking context.CancelFunc
@@ -31,7 +31,7 @@ type Engine struct {
 
 	Open       context.Context // ends when the client begins to close
 	Shut       context.CancelFunc
-	keep       context.Context // ends when keepers must stop proving leases
+	keep       context.Context // ends when keepers must stop renewing leases
 	endKeeping context.CancelFunc
 	keeping    sync.WaitGroup
 
@@ -44,14 +44,14 @@ type Engine struct {
 	probing  bool          // whether probeAlways runs
 	awake    chan struct{} // closes with Wake; nil unless the engine rests
 
-	Turns atomic.Uint64 // counts what copies of keys have shown
+	Epochs atomic.Uint64 // counts the states that copies of keys have shown
 
 	source atomic.Pointer[pb.ResponseHeader] // the newest answer that heard has seen
-	proof  majorityProof
+	quorum quorumState
 
 	leasesMu sync.Mutex
 	leases   map[clientv3.LeaseID]bool // leases that may be ours; true if the next start may end them early
-	given    wait.News                 // of leases that are gone
+	given    wait.News                 // signals that a lease is gone
 }
 
 // Hooks connect an engine with its client.
@@ -85,7 +85,7 @@ func New(c *clientv3.Client, h Hooks) *Engine {
 	e.Context, e.stopWorking = context.WithCancel(context.Background())
 	e.keep, e.endKeeping = context.WithCancel(e.Context)
 	e.Open, e.Shut = context.WithCancel(e.Context)
-	e.proof.own.OnChange(e.proof.changed)
+	e.quorum.own.OnChange(e.quorum.changed)
 	if e.Source != nil {
 		context.AfterFunc(e.Context, e.Source.OnOtherData(func() {
 			e.source.Store(nil) // so that the next answer does not end the next sessions

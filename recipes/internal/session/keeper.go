@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	ProofTimeout = time.Second     // the least time for each of the two requests of a proof, unless the TTL is short
-	TryTimeout   = 5 * time.Second // for one try of any other request
-	glance       = time.Second     // how often the keeper looks whether the machine has slept
-	unusedFor    = 5 * time.Minute // how long a lease without claims is kept
+	QuorumCheckTimeout = time.Second     // least timeout of each request of a quorum check, unless the TTL is short
+	TryTimeout         = 5 * time.Second // for one try of any other request
+	wakeEvery          = time.Second     // how often the keeper checks whether the machine has slept
+	unusedFor          = 5 * time.Minute // how long a lease without claims is kept
 )
 
 // Terms are the conditions of a lease. Its times are whole seconds, unless it is marked.
@@ -43,27 +43,26 @@ func (t Terms) usable(seconds int64) time.Duration {
 	return granted
 }
 
-// A Keeper keeps one live session for its terms: it takes a lease, proves it again and again,
-// and takes another one after a loss. All claims on the same terms share the lease. After five
-// minutes without claims the keeper gives the lease back, and takes one again when somebody
-// asks: a process may use many different TTLs over time.
+// A Keeper keeps one live session for its terms: it takes a lease, confirms it by regular quorum checks, and takes
+// another one after a loss. All claims on the same terms share the lease. After five minutes without claims the keeper
+// gives the lease back, and takes one again when somebody asks: a process may use many different TTLs over time.
 type Keeper struct {
 	e *Engine
 	Terms
 
-	probe  chan struct{} // asks for a proof now
+	probe  chan struct{} // asks for a quorum check now
 	wanted chan struct{} // somebody waits for a session
-	slow   time.Duration // how long the next proof may take, judged by the last one; owned by run
+	slow   time.Duration // timeout of the next quorum check, judged by the last one; owned by run
 
-	answers  answerTimes
-	entrance admit.Limiter
-	refused  atomic.Pointer[Instant] // when the server last refused a lease or a claim as too busy; or nil
+	answers   answerTimes
+	admission admit.Limiter
+	refused   atomic.Pointer[Instant] // when the server last refused a lease or a claim as too busy; or nil
 
 	mu        sync.Mutex
 	cur       *Session  // nil while there is none
-	trouble   error     // why the server refuses a lease or its proof
+	trouble   error     // why the server refuses a lease or its quorum check
 	published int       // how often cur and trouble were published
-	moved     wait.News // of cur, trouble and the session's state
+	moved     wait.News // signals a change of cur, trouble or the session's state
 }
 
 func newKeeper(e *Engine, t Terms) *Keeper {
@@ -125,7 +124,7 @@ func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, e
 	return live, err
 }
 
-// Hurry asks for a proof now. Callers have a hint that the lease is gone.
+// Hurry asks for a quorum check now. Callers have a hint that the lease is gone.
 func (k *Keeper) Hurry() { wait.Poke(k.probe) }
 
 // NoteBusy reports whether the server refused a request as too busy, and remembers that.
@@ -138,9 +137,9 @@ func (k *Keeper) NoteBusy(err error) bool {
 	return true
 }
 
-// WasBusy reports whether the server was too busy for a lease or a claim since then. A call that got
-// no answer in that time met an overloaded cluster, not one without a majority. One try before then
-// counts too, because a call may wait for a try that the keeper has begun earlier.
+// WasBusy reports whether the server was too busy for a lease or a claim after the instant since. A call that got no
+// answer in that time met an overloaded cluster, not one without a majority. The time of one earlier try counts too,
+// because a call may wait for a try that the keeper had already begun.
 func (k *Keeper) WasBusy(since Instant) bool {
 	at := k.refused.Load()
 	return at != nil && *at >= since-Instant(TryTimeout)
@@ -172,11 +171,11 @@ func (k *Keeper) run(ctx context.Context) {
 		}
 		try, busy = 0, 0
 		select {
-		case <-k.wanted: // those who asked get this session
+		case <-k.wanted: // the callers that asked get this session
 		default:
 		}
 		k.publish(s, nil)
-		if k.e.rests() != nil { // since the lease was asked for
+		if k.e.rests() != nil { // Rest was called during the grant
 			s.End(ErrResting)
 		}
 		k.keep(ctx, s)
@@ -187,7 +186,7 @@ func (k *Keeper) run(ctx context.Context) {
 		}
 		k.publish(nil, nil)
 		if errors.Is(s.why, errUnused) {
-			k.e.Go(func() { k.e.giveBack(s.ID) }) // at once, even with a delay: nothing stands on it
+			k.e.Go(func() { k.e.giveBack(s.ID) }) // at once, even with a delay: no key uses the lease
 			select {
 			case <-k.wanted:
 			case <-ctx.Done():
@@ -204,16 +203,15 @@ func (k *Keeper) run(ctx context.Context) {
 	}
 }
 
-// waits is how long try number try of a repeatable request may take. A request can get lost
-// with the raft leader or the connection that carried it, and nobody reports that. So the first
-// tries are short: otherwise one outage could swallow the request, and the next outage its retry.
-func waits(try int) time.Duration { return min(ProofTimeout<<min(try-1, 3), TryTimeout) }
+// waits returns the timeout for the given try of a repeatable request. A request can get lost with the raft leader or
+// the connection that carried it, and nobody reports that. So the first tries are short: otherwise one outage could
+// swallow the request, and the next outage its retry.
+func waits(try int) time.Duration { return min(QuorumCheckTimeout<<min(try-1, 3), TryTimeout) }
 
-// grant takes a lease. The grant counts as a proof sent before the request, since the lease
-// came into being after that, by an entry that a majority agreed on. If an earlier try still
-// creates a lease, that one has no keys and expires by itself.
-func (k *Keeper) grant(ctx context.Context, patience time.Duration) (*Session, error) {
-	tctx, cancel := context.WithTimeout(ctx, patience)
+// grant takes a lease. The grant counts as a quorum check at the time of sending, since a majority agreed to the lease
+// after that. If an earlier try still creates a lease, that one has no keys and expires by itself.
+func (k *Keeper) grant(ctx context.Context, timeout time.Duration) (*Session, error) {
+	tctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	sent, before := k.e.Clock.Now(), k.e.source.Load()
 	r, err := k.e.Etcd.Grant(space.Reserve(tctx), k.seconds())
@@ -235,14 +233,14 @@ func (k *Keeper) grant(ctx context.Context, patience time.Duration) (*Session, e
 	return s, nil
 }
 
-// keep proves the session until it is lost or ctx ends.
+// keep renews the session until it is lost or ctx ends.
 func (k *Keeper) keep(ctx context.Context, s *Session) {
 	for {
 		l := s.snapshot()
 		l.brisk = k.Marked && s.isHeld()
 		left := time.Duration(l.next() - k.e.Clock.Now())
-		t := time.NewTimer(min(max(left, 0), glance))
-		due := left <= glance
+		t := time.NewTimer(min(max(left, 0), wakeEvery))
+		due := left <= wakeEvery
 		select {
 		case <-t.C:
 		case <-k.probe:
@@ -257,7 +255,7 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 		if !due {
 			continue
 		}
-		err := k.prove(ctx, s)
+		err := k.checkQuorum(ctx, s)
 		switch {
 		case Denied(err):
 			k.publish(s, err)
@@ -271,24 +269,24 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 	}
 }
 
-// patience is how long each request of a proof may take. It is short, since a request can get
-// lost with the raft leader. Where every answer is slow it grows, or no proof would ever
-// succeed. It always leaves time for another try before the deadline.
-func (k *Keeper) patience(left time.Duration) time.Duration {
-	return max(min(ProofTimeout, k.TTL/2), min(k.slow, left/3, TryTimeout))
+// checkTimeout is the timeout of each request of a quorum check. It is short, since a request can get lost with the
+// raft leader. It grows where every answer is slow, or no check would ever succeed. It always leaves time for another
+// try before the deadline.
+func (k *Keeper) checkTimeout(left time.Duration) time.Duration {
+	return max(min(QuorumCheckTimeout, k.TTL/2), min(k.slow, left/3, TryTimeout))
 }
 
-// prove sends one proof: the linearizable read first, then the keep-alive.
-func (k *Keeper) prove(ctx context.Context, s *Session) error {
+// checkQuorum sends one quorum check: the linearizable read first, then the keep-alive.
+func (k *Keeper) checkQuorum(ctx context.Context, s *Session) error {
 	sent := k.e.Clock.Now()
-	patience := k.patience(time.Duration(s.snapshot().until() - sent))
-	k.slow = 2 * patience // replaced below if the proof succeeds
-	readTerm, err := k.read(ctx, patience)
+	timeout := k.checkTimeout(time.Duration(s.snapshot().until() - sent))
+	k.slow = 2 * timeout // replaced below if the check succeeds
+	readTerm, err := k.read(ctx, timeout)
 	if err != nil {
 		s.failed()
 		return fmt.Errorf("read before the lease is renewed: %w", err)
 	}
-	ttl, keepTerm, err := k.keepAlive(ctx, patience, s.ID)
+	ttl, keepTerm, err := k.keepAlive(ctx, timeout, s.ID)
 	switch {
 	case LeaseGone(err):
 		s.End(ErrLeaseGone)
@@ -299,18 +297,18 @@ func (k *Keeper) prove(ctx context.Context, s *Session) error {
 	}
 	k.slow = 2 * time.Duration(k.e.Clock.Now()-sent)
 	k.answered(sent)
-	return s.proved(proof{sent: sent, ttl: ttl, readTerm: readTerm, keepTerm: keepTerm})
+	return s.confirmed(quorumCheck{sent: sent, ttl: ttl, readTerm: readTerm, keepTerm: keepTerm})
 }
 
-func (k *Keeper) read(ctx context.Context, patience time.Duration) (term uint64, err error) {
-	tctx, cancel := context.WithTimeout(ctx, patience)
+func (k *Keeper) read(ctx context.Context, timeout time.Duration) (term uint64, err error) {
+	tctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	h, err := k.e.Probe(tctx)
 	return h.GetRaftTerm(), err
 }
 
-func (k *Keeper) keepAlive(ctx context.Context, patience time.Duration, id clientv3.LeaseID) (ttl time.Duration, term uint64, err error) {
-	tctx, cancel := context.WithTimeout(ctx, patience)
+func (k *Keeper) keepAlive(ctx context.Context, timeout time.Duration, id clientv3.LeaseID) (ttl time.Duration, term uint64, err error) {
+	tctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r, err := k.e.Etcd.KeepAliveOnce(tctx, id)
 	if err != nil {

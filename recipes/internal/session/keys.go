@@ -10,10 +10,10 @@ import (
 
 // The key map; ../../DESIGN.md has the whole table.
 const (
-	Root     = "/quorate/v1/"
-	ProofKey = Root + "sys/proof" // never written; proofs read it
-	VoidRoot = Root + "sys/void/" // + <lease-hex>.<n>: while it exists, that claim cannot be put
-	MaxName  = 255                // bytes, before escaping
+	Root           = "/quorate/v1/"
+	QuorumCheckKey = Root + "sys/proof" // never written; quorum checks read it
+	VoidRoot       = Root + "sys/void/" // + <lease-hex>.<n>: while it exists, that claim cannot be put
+	MaxName        = 255                // bytes, before escaping
 )
 
 // NameOf returns the name that is escaped in a key; false if there is none.
@@ -29,8 +29,7 @@ func ClaimID(lease clientv3.LeaseID, n uint64) string {
 
 func ValidName(name string) bool { return name != "" && len(name) <= MaxName }
 
-// isForeign reports whether a key in a line is not ours. etcd's own Mutex and Election use only
-// the lease as ID.
+// isForeign reports whether a key in a wait queue is not ours. etcd's own Mutex and Election use only the lease as ID.
 func isForeign(key string) bool {
 	return !strings.Contains(key[strings.LastIndexByte(key, '/')+1:], ".")
 }

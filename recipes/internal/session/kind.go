@@ -9,15 +9,14 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A Kind is one sort of line: where its claims stand, what people call them, and which
-// of them hold.
+// A Kind is one sort of wait queue: where its keys are, what people call its claims, and which of them hold.
 type Kind struct {
 	path        string // its part of the keys: /quorate/v1/<path>/<name>/
 	Noun        string // what people call the thing that a claim holds
 	topic       string // the word after "peer" in commands about it
 	Rule        Rule
-	HasLimitKey bool // a limit stands in the line, and each claim has a weight
-	Yields      bool // the first in line lets a preferred one hold in its place
+	HasLimitKey bool // the wait queue has a limit key, and each claim has a weight
+	Yields      bool // the first claim lets a preferred one go ahead
 	Gated       bool // of queues: a condition holds their items back
 }
 
@@ -31,15 +30,15 @@ var (
 	Condition = &Kind{path: "cond", Noun: "consumer", topic: "queue", Rule: everybody, Gated: true}
 )
 
-// All is where the lines of the kind stand.
+// All returns the prefix of all wait queues of the kind.
 func (k *Kind) All() string { return Root + k.path + "/" }
 
-// Prefix is where one line stands. The name is escaped, "/" included, so that one name
-// never reaches into another's keys.
+// Prefix returns the prefix of one wait queue. The name is escaped, "/" included, so that one name never reaches into
+// another's keys.
 func (k *Kind) Prefix(name string) string { return k.All() + url.PathEscape(name) + "/" }
 
-// LimitKey is the key of the limit. It is under the line's prefix, so that one copy has claims and
-// limit in order. It is empty for kinds without a limit.
+// LimitKey is the key of the limit. It is under the wait queue's prefix, so that one copy has claims and limit in
+// order. It is empty for kinds without a limit.
 func (k *Kind) LimitKey(name string) string {
 	if !k.HasLimitKey {
 		return ""
@@ -52,8 +51,8 @@ func (k *Kind) Command(verb, name string) string {
 	return "peer " + k.topic + " " + verb + " " + problem.Name(name)
 }
 
-// A Rule returns how many claims at the front of a line hold. A claim that holds must go on
-// holding, whichever claims join behind it or leave, since a process may decide by an old copy.
+// A Rule returns how many claims at the front of a wait queue hold. A claim that holds must go on holding, whichever
+// claims join behind it or leave, since a process may decide by an old copy.
 type Rule func(order []Entry, lim Limit) int
 
 // exclusive lets one claim hold: the one with the lowest create revision.

@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// claims reads a line: w a writer, r a reader, a digit who wants so much of a
-// semaphore.
+// claims reads a wait queue: w a writer, r a reader, a digit who wants so much of a semaphore.
 func claims(line string) (order []Entry) {
 	for i, c := range line {
 		e := Entry{Rev: int64(i + 1)}

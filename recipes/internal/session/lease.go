@@ -84,10 +84,9 @@ func (e *Engine) leaveToTTL(id clientv3.LeaseID) error {
 	return err
 }
 
-// retire revokes the lease of a lost session, but not early. Holders have until the earliest
-// natural end to notice the loss. And registrations may need the lease longer, until they stand
-// on another one: after an election the new leader gives every lease its whole TTL again. A
-// lease with a delay is never revoked: the server ends it.
+// retire revokes the lease of a lost session, but not early. Holders have until the earliest natural end to notice the
+// loss. And registrations may need the lease longer, until they have moved to another one: after an election the new
+// leader gives every lease its whole TTL again. A lease with a delay is never revoked: the server ends it.
 func (e *Engine) retire(s *Session) {
 	if s.snapshot().delay > 0 {
 		e.forget(s.ID)
@@ -97,7 +96,7 @@ func (e *Engine) retire(s *Session) {
 		if left := time.Duration(s.snapshot().expires() - e.Clock.Now()); left > 0 && s.why != ErrLeaseGone && !wait.Sleep(e.Context, left) {
 			return
 		}
-		if !s.deserted(e.Context) {
+		if !s.awaitStays(e.Context) {
 			return
 		}
 		e.giveBack(s.ID)

@@ -9,8 +9,8 @@ import (
 type state uint8
 
 const (
-	live    state = iota // proven recently: claims may be granted
-	suspect              // not proven recently: holders keep what they have, nothing is granted
+	live    state = iota // confirmed recently: claims may be granted
+	suspect              // not confirmed recently: holders keep what they have, nothing is granted
 	lost                 // the server may have ended the lease; this is final
 )
 
@@ -18,12 +18,11 @@ const (
 // the server, for a TTL of 2 s or more. A shorter TTL has an eighth.
 const minMargin = 250 * time.Millisecond
 
-// A proof is a linearizable read followed by a keep-alive. The keep-alive alone proves nothing:
-// a raft leader that was paused and replaced still accepts renewals. The read went through a
-// majority after sent. If the keep-alive was answered in the read's term or a later one, its
-// leader had not been replaced before sent. And every leader elected since gives all leases
-// their whole TTL again.
-type proof struct {
+// A quorumCheck is a linearizable read followed by a keep-alive. The keep-alive alone is not enough: a raft leader that
+// was paused and replaced still accepts renewals. The read went through a majority after sent. If the keep-alive was
+// answered in the read's term or a later one, its leader had not been replaced before sent. And every leader elected
+// since gives all leases their whole TTL again.
+type quorumCheck struct {
 	sent               Instant // before the read was sent
 	ttl                time.Duration
 	readTerm, keepTerm uint64 // raft terms in the two answers
@@ -35,8 +34,8 @@ type life struct {
 	ttl      time.Duration // as granted by the server, without delay
 	delay    time.Duration // how much longer the server keeps the lease
 	brisk    bool          // it is marked (see Terms), and something is held under it
-	sent     Instant       // when the newest valid proof was sent
-	failures int           // failed proofs since
+	sent     Instant       // when the newest valid quorum check was sent
+	failures int           // failed quorum checks since then
 	failedAt Instant       // when the last of them failed
 	over     bool          // lost for ever
 }
@@ -48,8 +47,7 @@ func (l life) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl
 // until is the deadline of all claims under the lease.
 func (l life) until() Instant { return l.sent + Instant(l.ttl-l.margin()) }
 
-// expires is when the server may end the lease at the earliest, counted from the sending of the
-// proof.
+// expires is when the server may end the lease at the earliest, counted from the sending of the quorum check.
 func (l life) expires() Instant { return l.sent + Instant(l.ttl+l.delay) }
 
 func (l life) state(now Instant) state {
@@ -62,8 +60,8 @@ func (l life) state(now Instant) state {
 	return live
 }
 
-// proved takes a proof that arrived at now. The error says why it does not count.
-func (l *life) proved(now Instant, p proof) error {
+// confirmed records a quorum check that was answered at now. The error says why it does not count.
+func (l *life) confirmed(now Instant, p quorumCheck) error {
 	if l.state(now) == lost {
 		l.over = true
 		return fmt.Errorf("the lease was renewed only after its deadline")
@@ -78,7 +76,7 @@ func (l *life) proved(now Instant, p proof) error {
 	return nil
 }
 
-// failed notes that a proof failed.
+// failed notes that a quorum check failed.
 func (l *life) failed(now Instant) {
 	l.failures++
 	l.failedAt = now
@@ -90,8 +88,9 @@ func (l *life) failed(now Instant) {
 // ended notes that the lease is gone on the server.
 func (l *life) ended() { l.over = true }
 
-// period is the time between two proofs when all goes well. A marked TTL is chosen close to the length of
-// an election, so more of it must be left when one begins. A waiter only loses its place, and proofs are costly.
+// period is the time between two quorum checks when all goes well. A marked TTL is chosen close to the length of an
+// election, so more of it must be left when one begins. That applies only to holders: a waiter only loses its position,
+// and checks are costly.
 func (l life) period() time.Duration {
 	if l.brisk {
 		return l.ttl / 5
@@ -99,8 +98,8 @@ func (l life) period() time.Duration {
 	return l.ttl / 3
 }
 
-// next is when to send the next proof: a period after the last one. After a failure
-// it is sent at once, then at growing intervals.
+// next is when to send the next quorum check: a period after the last one. After a failure it is sent at once, then at
+// growing intervals.
 func (l life) next() Instant {
 	if l.failures == 0 {
 		return l.sent + Instant(l.period())

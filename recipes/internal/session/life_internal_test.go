@@ -58,22 +58,22 @@ func TestProof(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		arrived Instant
-		p       proof
+		p       quorumCheck
 		counts  bool
 		state   state   // at arrived
 		until   Instant // afterwards
 	}{
-		{"same term", 104 * sec, proof{103 * sec, ttl, 7, 7}, true, live, 112 * sec},
-		{"the deadline counts from the sending", 106 * sec, proof{103 * sec, ttl, 7, 7}, true, live, 112 * sec},
-		{"a leader elected since", 104 * sec, proof{103 * sec, ttl, 7, 8}, true, live, 112 * sec},
-		{"a deposed leader's keep-alive", 104 * sec, proof{103 * sec, ttl, 8, 7}, false, suspect, 109 * sec},
-		{"no term in the keep-alive", 104 * sec, proof{103 * sec, ttl, 8, 0}, false, suspect, 109 * sec},
-		{"after the deadline", 109 * sec, proof{103 * sec, ttl, 7, 7}, false, lost, 109 * sec},
-		{"older than the last", 104 * sec, proof{99 * sec, ttl, 7, 7}, true, live, 109 * sec},
-		{"the server gives more", 104 * sec, proof{103 * sec, 20 * time.Second, 7, 7}, true, live, 121 * sec},
+		{"same term", 104 * sec, quorumCheck{103 * sec, ttl, 7, 7}, true, live, 112 * sec},
+		{"the deadline counts from the sending", 106 * sec, quorumCheck{103 * sec, ttl, 7, 7}, true, live, 112 * sec},
+		{"a leader elected since", 104 * sec, quorumCheck{103 * sec, ttl, 7, 8}, true, live, 112 * sec},
+		{"a deposed leader's keep-alive", 104 * sec, quorumCheck{103 * sec, ttl, 8, 7}, false, suspect, 109 * sec},
+		{"no term in the keep-alive", 104 * sec, quorumCheck{103 * sec, ttl, 8, 0}, false, suspect, 109 * sec},
+		{"after the deadline", 109 * sec, quorumCheck{103 * sec, ttl, 7, 7}, false, lost, 109 * sec},
+		{"older than the last", 104 * sec, quorumCheck{99 * sec, ttl, 7, 7}, true, live, 109 * sec},
+		{"the server gives more", 104 * sec, quorumCheck{103 * sec, 20 * time.Second, 7, 7}, true, live, 121 * sec},
 	} {
 		l := life{ttl: ttl, sent: 100 * sec}
-		if err := l.proved(tc.arrived, tc.p); (err == nil) != tc.counts {
+		if err := l.confirmed(tc.arrived, tc.p); (err == nil) != tc.counts {
 			t.Errorf("%s: %v", tc.name, err)
 		}
 		if st := l.state(tc.arrived); st != tc.state || l.until() != tc.until {
@@ -82,7 +82,7 @@ func TestProof(t *testing.T) {
 	}
 	late := life{ttl: ttl, sent: 100 * sec}
 	late.failed(110 * sec)
-	if err := late.proved(111*sec, proof{110 * sec, ttl, 7, 7}); err == nil || late.state(111*sec) != lost {
+	if err := late.confirmed(111*sec, quorumCheck{110 * sec, ttl, 7, 7}); err == nil || late.state(111*sec) != lost {
 		t.Error("a lost session came back")
 	}
 }

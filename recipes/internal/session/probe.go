@@ -26,7 +26,7 @@ var errOtherData = errors.New("the cluster has other data than before: it was re
 func (e *Engine) Probe(ctx context.Context) (*pb.ResponseHeader, error) {
 	before := e.source.Load()
 	answered := e.asking()
-	r, err := e.Etcd.Get(ctx, ProofKey, clientv3.WithKeysOnly())
+	r, err := e.Etcd.Get(ctx, QuorumCheckKey, clientv3.WithKeysOnly())
 	answered(err)
 	if err != nil {
 		return nil, err
@@ -35,9 +35,9 @@ func (e *Engine) Probe(ctx context.Context) (*pb.ResponseHeader, error) {
 	return r.Header, nil
 }
 
-// lookWhose sends a probe when a view has lost its watch, before the view reads its keys again. The
-// watch may have been lost because the cluster was recreated. The view's context has ended then.
-func (e *Engine) lookWhose(ctx context.Context) error {
+// checkSameData sends a probe when a view has lost its watch, before the view reads its keys again. The watch may have
+// been lost because the cluster was recreated. The view's context has ended then.
+func (e *Engine) checkSameData(ctx context.Context) error {
 	tctx, cancel := context.WithTimeout(ctx, TryTimeout)
 	defer cancel()
 	if _, err := e.Probe(tctx); err != nil && !Denied(err) { // a user may be allowed to read only the view's keys
@@ -82,7 +82,7 @@ func (e *Engine) probeAlways() {
 			return
 		}
 		if e.source.Load() != last {
-			continue // a session's proof has looked already
+			continue // a session's quorum check has compared them already
 		}
 		ctx, cancel := context.WithTimeout(e.Context, TryTimeout)
 		if _, err := e.Probe(ctx); err != nil {

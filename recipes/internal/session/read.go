@@ -136,8 +136,8 @@ func (e *Engine) pages(ctx context.Context, key, end string, each func([]*mvccpb
 	}
 }
 
-// ReadLine reads one line from the server, as of revision rev.
-func (e *Engine) ReadLine(ctx context.Context, kind *Kind, name string) (order []Entry, lim Limit, rev int64, err error) {
+// ReadWaitQueue reads one wait queue from the server, as of revision rev.
+func (e *Engine) ReadWaitQueue(ctx context.Context, kind *Kind, name string) (order []Entry, lim Limit, rev int64, err error) {
 	kvs, rev, err := e.Snapshot(ctx, kind.Prefix(name))
 	order, lim = Parse(kind.LimitKey(name), kvs)
 	return order, lim, rev, err
@@ -178,11 +178,11 @@ func (e *Engine) Ask(ctx context.Context, what string, read func(context.Context
 // server. The limit doubles with each try, up to a minute, so that large answers arrive over
 // slow links too.
 func Bounded(request func(context.Context) error) func(context.Context) error {
-	patience := TryTimeout
+	timeout := TryTimeout
 	return func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		patience = min(2*patience, time.Minute)
+		timeout = min(2*timeout, time.Minute)
 		return request(ctx)
 	}
 }

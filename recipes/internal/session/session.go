@@ -18,7 +18,7 @@ type Session struct {
 	clk    *Clock
 	ID     clientv3.LeaseID
 	notify func() // the state may have changed
-	hurry  func() // prove it now
+	hurry  func() // asks for a quorum check now
 	claims atomic.Uint64
 
 	until    atomic.Int64 // life.until, readable without the lock
@@ -92,7 +92,7 @@ func (s *Session) check() bool {
 	return true
 }
 
-// Deadline is when the session ends if no further proof succeeds.
+// Deadline is when the session ends if no further quorum check succeeds.
 func (s *Session) Deadline() Instant { return Instant(s.until.Load()) }
 
 // TTL is the time to live that the server granted.
@@ -101,9 +101,9 @@ func (s *Session) TTL() time.Duration { return s.snapshot().ttl }
 // Alive reports whether the deadline is still ahead. It only reads the clock.
 func (s *Session) Alive() bool { return s.clk.Now() < s.Deadline() }
 
-func (s *Session) proved(p proof) error {
+func (s *Session) confirmed(p quorumCheck) error {
 	s.mu.Lock()
-	err := s.life.proved(s.clk.Now(), p)
+	err := s.life.confirmed(s.clk.Now(), p)
 	if err == nil && s.why == nil {
 		s.until.Store(int64(s.life.until()))
 	}
@@ -165,7 +165,7 @@ func (s *Session) endLocked(why error) {
 	s.notify()
 }
 
-// A Holder holds something while its claim stands and its session lives.
+// A Holder holds something while its claim exists and its session lives.
 type Holder interface {
 	// Lose ends that. It returns true to the first caller only. That caller must call Report,
 	// after it has called Lose on every holder that loses something with this one. Lose must not
@@ -212,8 +212,8 @@ func (s *Session) During(ctx context.Context) (context.Context, context.CancelFu
 	return wait.Either(ctx, s.Gone)
 }
 
-// Stay keeps a lost session's lease from being revoked until leave is called. A registration
-// uses it to remain visible until it stands on another lease.
+// Stay keeps a lost session's lease from being revoked until leave is called. A registration uses it to remain visible
+// until it has moved to another lease.
 func (s *Session) Stay() (leave func()) {
 	s.mu.Lock()
 	s.stays++
@@ -226,8 +226,8 @@ func (s *Session) Stay() (leave func()) {
 	})
 }
 
-// deserted waits until every Stay has left. It returns false if ctx ends first.
-func (s *Session) deserted(ctx context.Context) bool {
+// awaitStays waits until every Stay has ended. It returns false if ctx ends first.
+func (s *Session) awaitStays(ctx context.Context) bool {
 	for {
 		s.mu.Lock()
 		n := s.stays

@@ -71,12 +71,12 @@ func (k *Keeper) checkElection() {
 	}
 }
 
-// ttlForElection is the least TTL that outlasts an election. That takes up to two timeouts. The rest is
-// for the margin, and for the age of the last proof.
+// ttlForElection is the least TTL that outlasts an election. That takes up to two timeouts. The rest is for the margin,
+// and for the age of the last quorum check.
 func ttlForElection(timeout time.Duration) time.Duration { return timeout * 5 / 2 }
 
-// ttlForAnswers is the least TTL for answers that take so long, in steps of half a second. A deadline must
-// cover two proofs, and each may wait for several syncs of the disk.
+// ttlForAnswers is the least TTL for answers that take so long, in steps of half a second. A deadline must cover two
+// quorum checks, and each may wait for several syncs of the disk.
 func ttlForAnswers(took time.Duration) time.Duration {
 	return (8*took + leasemark.Least - 1).Truncate(leasemark.Least)
 }

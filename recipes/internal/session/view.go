@@ -21,7 +21,7 @@ import (
 const (
 	viewIdle       = time.Minute            // how long a view stays open after its last user
 	mostIdle       = 1000                   // views kept open without a user: 20 MB
-	glimpseTimeout = 250 * time.Millisecond // for a read that needs no other member
+	preloadTimeout = 250 * time.Millisecond // for a read that needs no other member
 )
 
 // A View keeps this process's copy of the keys under one prefix up to date, by one long-lived
@@ -34,19 +34,19 @@ type View struct {
 	copy   Replica
 	cancel context.CancelFunc
 
-	users int             // guarded by Engine.mu, as are the next two
-	idle  *time.Timer     // closes the view when it fires
-	place *linked.Element // in Engine.idle, or nil
+	users    int             // guarded by Engine.mu, as are the next two
+	idle     *time.Timer     // closes the view when it fires
+	idleElem *linked.Element // in Engine.idle, or nil
 
 	rev int64 // the copy holds everything up to here; owned by run
 
-	read   atomic.Bool // by readers that are no users, since the last check
+	read   atomic.Bool // set by readers that do not count as users; cleared by expire
 	closed atomic.Bool // the copy is not updated any more
 
 	mu      sync.Mutex
-	synced  bool      // a watch follows
+	synced  bool      // a watch keeps the copy up to date
 	trouble error     // etcd has users, and this one may not read the keys
-	moved   wait.News // of synced and trouble
+	moved   wait.News // signals a change of synced or trouble
 	anew    bool      // the cluster got other data after the watch was opened
 	again   func()    // ends the watch; run then opens another
 }
@@ -56,8 +56,8 @@ type View struct {
 type Replica interface {
 	// Reset replaces the copy by all keys under the prefix, in their order, as of rev.
 	Reset(kvs []*mvccpb.KeyValue, rev int64)
-	// Apply takes the events since then, in their order. All events of one revision come in one
-	// call, which may hold several revisions.
+	// Apply applies new events, in their order. All events of one revision come in one call, which may hold several
+	// revisions.
 	Apply(events []*clientv3.Event)
 	// Renew says that the cluster has other data now. What follows is unrelated to the copy.
 	Renew()
@@ -66,9 +66,9 @@ type Replica interface {
 // A Lasting replica is read also while its view cannot follow the store.
 type Lasting interface {
 	Replica
-	// Glimpse takes the keys from the disk of the member that was asked. They may be old. It is
-	// called before the first Reset, or never.
-	Glimpse(kvs []*mvccpb.KeyValue, rev int64)
+	// Preload takes the keys from the disk of the member that was asked. They may be old. It is called before the first
+	// Reset, or never.
+	Preload(kvs []*mvccpb.KeyValue, rev int64)
 	// Lost says that the copy may be outdated from now on, until the next Reset.
 	Lost(why error)
 }
@@ -96,8 +96,8 @@ func OpenView[R Replica](e *Engine, prefix string, fresh func(*View) R) R {
 		if !e.probing {
 			e.probing = e.goLocked(e.probeAlways)
 		}
-		if _, shows := v.copy.(reconsidering); shows && !e.proof.told {
-			e.proof.told = e.goLocked(e.tellCopies)
+		if _, shows := v.copy.(reconsidering); shows && !e.quorum.told {
+			e.quorum.told = e.goLocked(e.tellCopies)
 		}
 	}
 	v.joinLocked()
@@ -121,9 +121,9 @@ func (v *View) joinLocked() {
 
 // busyLocked removes a view from the list of idle ones.
 func (e *Engine) busyLocked(v *View) {
-	if v.place != nil {
-		e.idle.Remove(v.place)
-		v.place = nil
+	if v.idleElem != nil {
+		e.idle.Remove(v.idleElem)
+		v.idleElem = nil
 	}
 }
 
@@ -146,7 +146,7 @@ func (v *View) Leave() {
 	if _, lasts := v.copy.(Lasting); lasts {
 		return
 	}
-	v.place = e.idle.PushBack(v)
+	v.idleElem = e.idle.PushBack(v)
 	if e.idle.Len() > mostIdle {
 		longest := e.idle.Front().Value.(*View)
 		longest.idle.Stop()
@@ -181,7 +181,7 @@ func (v *View) run(ctx context.Context) {
 	l, lasts := v.copy.(Lasting)
 	for try, seen := 1, !lasts; ; try++ {
 		began := v.Engine.Clock.Now()
-		seen = seen || v.rev > 0 || v.glimpse(ctx, l, try)
+		seen = seen || v.rev > 0 || v.preload(ctx, l, try)
 		fctx, cancel := context.WithCancel(ctx)
 		v.mu.Lock()
 		anew := v.anew
@@ -241,7 +241,7 @@ func (v *View) follow(ctx context.Context) error {
 		return err
 	}
 	if v.rev > 0 {
-		if err := v.Engine.lookWhose(ctx); err != nil {
+		if err := v.Engine.checkSameData(ctx); err != nil {
 			return err
 		}
 	}
@@ -253,7 +253,7 @@ func (v *View) follow(ctx context.Context) error {
 		return fmt.Errorf("read %s: at revision %d, below %d", v.Prefix, rev, max(created, v.rev))
 	}
 	v.rev = rev
-	v.Engine.proof.own.Proved()
+	v.Engine.quorum.own.Proved()
 	v.copy.Reset(kvs, rev)
 	v.setSynced(true, nil)
 	for r := range ch {
@@ -303,17 +303,17 @@ func watchError(err error) error {
 	return err
 }
 
-// glimpse reads the keys from the disk of the member that is asked, without a quorum: a member that
-// is cut off still has its last state. It returns false if the member does not answer. Later tries
-// wait longer, since the member may be slow.
-func (v *View) glimpse(ctx context.Context, l Lasting, try int) bool {
-	ctx, cancel := context.WithTimeout(ctx, min(glimpseTimeout*time.Duration(try), TryTimeout))
+// preload reads the keys from the disk of the member that is asked, without a quorum: a member that is cut off still
+// has its last state. It returns false if the member does not answer. Later tries wait longer, since the member may be
+// slow.
+func (v *View) preload(ctx context.Context, l Lasting, try int) bool {
+	ctx, cancel := context.WithTimeout(ctx, min(preloadTimeout*time.Duration(try), TryTimeout))
 	defer cancel()
 	kvs, rev, err := v.Engine.Snapshot(ctx, v.Prefix, clientv3.WithSerializable())
 	if err != nil {
 		return false
 	}
-	l.Glimpse(kvs, rev)
+	l.Preload(kvs, rev)
 	return true
 }
 

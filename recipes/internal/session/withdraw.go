@@ -12,11 +12,11 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A Withdrawal removes a claim from its line for good. It runs in the background until the
-// server has confirmed it, the lease is gone, or the engine closes, which revokes the lease.
+// A Withdrawal removes a claim from its wait queue for good. It runs in the background until the server has confirmed
+// it, the lease is gone, or the engine closes, which revokes the lease.
 type Withdrawal struct {
 	done chan struct{}
-	err  error // valid after done; nil if the key stood until we deleted it, as far as known
+	err  error // valid after done; nil if the key existed until we deleted it, as far as known
 }
 
 // Withdraw starts the withdrawal of the claim, or returns the one that was started before. It
@@ -34,9 +34,9 @@ func (cl *Claim) Withdraw() *Withdrawal {
 	return w
 }
 
-// BeginWithdrawal is Withdraw for a caller who waits for the answer anyway. Unless run is nil, the
-// caller must call it: it works on the caller's goroutine until ctx ends, and leaves the rest to the
-// background. So nobody has to be woken, which can take as long as the request itself.
+// BeginWithdrawal is Withdraw for a caller that waits for the answer anyway. The caller must call run, unless that is
+// nil. run works on the caller's goroutine until ctx ends, and leaves the rest to the background. That saves waking a
+// goroutine, which can take as long as the request itself.
 func (cl *Claim) BeginWithdrawal() (w *Withdrawal, run func(ctx context.Context)) {
 	w, first := cl.begin()
 	if !first {
@@ -47,7 +47,7 @@ func (cl *Claim) BeginWithdrawal() (w *Withdrawal, run func(ctx context.Context)
 			go w.run(cl, 1)
 			return
 		}
-		e := cl.Line.View.Engine
+		e := cl.WaitQueue.View.Engine
 		both, cancel := wait.Either(ctx, e.Context)
 		defer cancel()
 		if err := e.withdrawing(both, cl, 1); err != errEnded || e.Context.Err() != nil {
@@ -61,7 +61,7 @@ func (cl *Claim) BeginWithdrawal() (w *Withdrawal, run func(ctx context.Context)
 // begin reports whether this is the first call, and the caller must run the withdrawal. Close
 // waits for it, on whatever goroutine it runs.
 func (cl *Claim) begin() (w *Withdrawal, first bool) {
-	e := cl.Line.View.Engine
+	e := cl.WaitQueue.View.Engine
 	cl.once.Do(func() {
 		cl.out = &Withdrawal{done: make(chan struct{})}
 		if cl.tries == 0 {
@@ -83,12 +83,12 @@ func (cl *Claim) begin() (w *Withdrawal, first bool) {
 
 // run withdraws the claim, beginning with try number try.
 func (w *Withdrawal) run(cl *Claim, try int) {
-	e := cl.Line.View.Engine
+	e := cl.WaitQueue.View.Engine
 	w.over(cl, e.withdrawing(e.Context, cl, try))
 }
 
 func (w *Withdrawal) over(cl *Claim, err error) {
-	e := cl.Line.View.Engine
+	e := cl.WaitQueue.View.Engine
 	defer e.bg.Done()
 	e.mu.Lock()
 	delete(e.pending, w)
@@ -135,7 +135,7 @@ func (e *Engine) withdrawing(ctx context.Context, cl *Claim, try int) error {
 		case LeaseGone(err):
 			return ErrLeaseGone
 		case void && Refused(err):
-			// There is no space for the void key. At least free the line, then try again.
+			// There is no space for the void key. At least unblock the wait queue, then try again.
 			if _, err := e.withdrawOnce(ctx, cl, false, waits(try)); err != nil {
 				e.Log.Debug("claim not withdrawn", "key", cl.Key, "error", err)
 			}
@@ -147,8 +147,7 @@ func (e *Engine) withdrawing(ctx context.Context, cl *Claim, try int) error {
 	}
 }
 
-// mayArrive reports whether a put of the claim may still be under way. The claim stands in line
-// since rev.
+// mayArrive reports whether a put of the claim may still be under way. rev is the claim's create revision.
 func (cl *Claim) mayArrive(rev int64) bool { return rev == 0 || cl.tries > 1 }
 
 // ReplacedBy returns the operations that delete the claim together with the put of another one,
@@ -176,8 +175,8 @@ func (cl *Claim) removed() {
 }
 
 // withdrawOnce sends one request. It needs no condition, since nobody else puts the claim's key.
-func (e *Engine) withdrawOnce(ctx context.Context, cl *Claim, void bool, patience time.Duration) (deleted bool, err error) {
-	tctx, cancel := context.WithTimeout(ctx, patience)
+func (e *Engine) withdrawOnce(ctx context.Context, cl *Claim, void bool, timeout time.Duration) (deleted bool, err error) {
+	tctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var n, rev int64
 	if void {
@@ -194,7 +193,7 @@ func (e *Engine) withdrawOnce(ctx context.Context, cl *Claim, void bool, patienc
 		n, rev = r.Deleted, r.Header.Revision
 	}
 	if n > 0 {
-		cl.Line.Hears(rev)
+		cl.WaitQueue.Hears(rev)
 	}
 	return n > 0, nil
 }

@@ -10,20 +10,19 @@ import (
 // ErrAgain says that a claim failed through no fault of its caller, who should make another.
 var ErrAgain = errors.New("claim lost while waiting")
 
-// Yield moves this process to the end of the line: one transaction deletes the claim and puts
-// another one, if the preferred claim to still stands in line. The claim must be at the head,
-// and nobody may know yet that it holds. If to has left, the claim keeps its place and Yield
-// returns nil and no error.
+// Yield moves this process to the end of the wait queue: one transaction deletes the claim and puts another one, if the
+// preferred claim to is still waiting. The claim must be at the head, and nobody may know yet that it holds. If to has
+// left, the claim keeps its position and Yield returns nil and no error.
 //
-// After an error the outcome is unknown, and the caller must withdraw both claims. Keys of
-// claims are never used again, so a late request does no harm.
+// After an error the outcome is unknown, and the caller must withdraw both claims. Keys of claims are never used again,
+// so a late request does no harm.
 func (cl *Claim) Yield(ctx context.Context, value string, to Entry) (behind *Claim, err error) {
 	tctx, cancel := context.WithTimeout(ctx, TryTimeout)
 	defer cancel()
-	e := cl.Line.View.Engine
+	e := cl.WaitQueue.View.Engine
 	rev, _, _ := cl.Look()
-	cl.Line.View.join()
-	next := cl.Line.Enter(cl.Session)
+	cl.WaitQueue.View.join()
+	next := cl.WaitQueue.Enter(cl.Session)
 	defer func() {
 		if behind == nil {
 			next.Withdraw()

@@ -10,10 +10,10 @@ import (
 // A Message is an entry as a reader gets it.
 type Message struct {
 	Entry
-	Place  Place
-	At     int64 // Unix ms
-	Number int64
-	Missed int64 // messages right before it that were dropped before this reader had them
+	Position Position
+	At       int64 // Unix ms
+	Number   int64
+	Missed   int64 // messages right before it that were dropped before this reader had them
 
 	// Until is when it becomes older than Keep, on the log's clock. It is negative for a message that was
 	// dropped: that only tells a reader at the end of the log how far the topic has come.
@@ -29,9 +29,9 @@ func (m *Message) Refresh(l Log) { m.Until = l.until(m.since) }
 // Gone reports whether it is too late to deliver the message. The reader then counts it as missed.
 func (m Message) Gone(now time.Time) bool { return m.clock.at(now) >= m.Until }
 
-// A Start says where a reader without a stored place begins. The zero value is the oldest message.
+// A Start says where a reader without a stored position begins. The zero value is the oldest message.
 type Start struct {
-	After Place     // behind this message
+	After Position  // behind this message
 	Rev   int64     // behind all that was committed up to this revision
 	Since time.Time // with the first batch that was sent at this time or later
 
@@ -59,8 +59,8 @@ func ParseStart(id string) (s Start, ok bool) {
 
 // A Cursor is a reader's position in a log. It stays valid as the log changes.
 type Cursor struct {
-	Place  Place // of the last message that it has passed
-	Number int64 // of that message
+	Position Position // of the last message that it has passed
+	Number   int64    // of that message
 
 	start Start // until the first message, since a copy can get batches from before the start later
 
@@ -68,12 +68,12 @@ type Cursor struct {
 	removed      int64 // messages that went with a removed topic, and that no message has reported yet
 }
 
-// Begin returns a cursor that stands at the start.
+// Begin returns a cursor at the start.
 func (l Log) Begin(s Start) Cursor {
-	c := Cursor{Place: s.After, Number: l.Newest() - int64(l.Behind(s.After)), start: s, born: l.Born, newest: l.Newest()}
+	c := Cursor{Position: s.After, Number: l.Newest() - int64(l.Behind(s.After)), start: s, born: l.Born, newest: l.Newest()}
 	switch last := l.Cut.Last(); {
 	case s.After.Rev == 0:
-		c.Place = last
+		c.Position = last
 	case l.Cut.Rev > s.After.Rev || last.Compare(s.After) > 0:
 		c.Number-- // a later message was dropped; an ID does not tell how many
 	}
@@ -88,7 +88,7 @@ func (l Log) Begin(s Start) Cursor {
 
 // skip passes the batches before the start, and returns the index of the next one.
 func (c *Cursor) skip(l Log) int {
-	i := l.search(c.Place)
+	i := l.search(c.Position)
 	for ; i < len(l.Batches); i++ {
 		b, s := l.Batches[i], c.start
 		old := s.After.Rev == 0 && !s.Now.IsZero() && l.clock.at(s.Now) >= l.until(b.since)
@@ -96,7 +96,7 @@ func (c *Cursor) skip(l Log) int {
 			break
 		}
 		rest, _ := l.from(i + 1)
-		c.Place, c.Number = b.End(), l.Newest()-int64(rest)
+		c.Position, c.Number = b.End(), l.Newest()-int64(rest)
 	}
 	c.start.Now = time.Time{} // a message that comes later and is old already counts as missed
 	return i
@@ -111,8 +111,8 @@ func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
 	c.born, c.newest = l.Born, l.Newest()
 	i := c.skip(l)
 	if i == len(l.Batches) {
-		if last := l.Cut.Last(); c.Number < l.Cut.Count && last.Rev != 0 && last.Compare(c.Place) >= 0 {
-			room = append(room, c.pass(Message{Place: last, Number: l.Cut.Count, Until: -1, clock: l.clock}))
+		if last := l.Cut.Last(); c.Number < l.Cut.Count && last.Rev != 0 && last.Compare(c.Position) >= 0 {
+			room = append(room, c.pass(Message{Position: last, Number: l.Cut.Count, Until: -1, clock: l.clock}))
 		}
 		return room, 0
 	}
@@ -126,8 +126,8 @@ func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
 	for line := range b.N {
 		var text []byte
 		text, lines, _ = bytes.Cut(lines, newline)
-		m := Message{Place: Place{b.Rev, b.Key, line}, At: b.At, Number: first + int64(line), Until: until, since: b.since, clock: l.clock}
-		if m.Place.Compare(c.Place) <= 0 {
+		m := Message{Position: Position{b.Rev, b.Key, line}, At: b.At, Number: first + int64(line), Until: until, since: b.since, clock: l.clock}
+		if m.Position.Compare(c.Position) <= 0 {
 			continue
 		}
 		if m.Entry = decodeEntry(text); line < len(b.traces) {
@@ -145,7 +145,7 @@ func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
 func (c *Cursor) pass(m Message) Message {
 	// Numbers go back when an earlier version has dropped batches without a count.
 	m.Missed = max(m.Number-c.Number-1, 0) + c.removed
-	c.Place, c.Number, c.removed = m.Place, m.Number, 0
+	c.Position, c.Number, c.removed = m.Position, m.Number, 0
 	return m
 }
 
@@ -155,7 +155,7 @@ type Choice struct {
 	missed int64 // since the last message that was taken
 }
 
-// Take reports whether the reader gets m. If so, m also tells what the messages before it would have told.
+// Take reports whether the reader gets m. If so, m.Missed includes the counts of the skipped messages before it.
 func (c *Choice) Take(m *Message, now time.Time) bool {
 	c.missed += m.Missed
 	switch {

@@ -20,8 +20,8 @@ const Version = 1
 
 // The keys beside the batches, below topic/<name>/log/.
 const (
-	CutKey  = "cut"
-	TurnKey = "turn"
+	CutKey   = "cut"
+	EpochKey = "turn"
 )
 
 // BatchKeys is what the keys of batches begin with, below topic/<name>/log/.
@@ -102,22 +102,22 @@ type head struct {
 	States  []string `json:"tracestates"`
 }
 
-// A Place names a message. The zero value stands before all messages.
-type Place struct {
+// A Position names a message. The zero value comes before all messages.
+type Position struct {
 	Rev  int64  // create revision of its batch
 	Key  string // of its batch, below log/
 	Line int    // in its batch, from 0
 }
 
-// Compare orders places as all subscribers get their messages.
-func (p Place) Compare(o Place) int {
+// Compare orders positions as all subscribers get their messages.
+func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.Rev, o.Rev), strings.Compare(p.Key, o.Key), cmp.Compare(p.Line, o.Line))
 }
 
 const revisionDigits = 14
 
-// ID returns the place as a text that sorts as places do; empty for the zero value.
-func (p Place) ID() string {
+// ID returns the position as a text that sorts in the same order; empty for the zero value.
+func (p Position) ID() string {
 	if p.Rev == 0 {
 		return ""
 	}
@@ -136,16 +136,16 @@ func padded(b []byte, n int64, base, digits int) []byte {
 	return append(b, text...)
 }
 
-// ParseID is the reverse of Place.ID.
-func ParseID(id string) (p Place, ok bool) {
+// ParseID is the reverse of Position.ID.
+func ParseID(id string) (p Position, ok bool) {
 	first, last := strings.IndexByte(id, '.'), strings.LastIndexByte(id, '.')
 	if first == last {
-		return Place{}, id == ""
+		return Position{}, id == ""
 	}
 	rev, _ := strconv.ParseUint(id[:first], 16, 63)
 	line, _ := strconv.ParseUint(id[last+1:], 10, 31)
-	if p = (Place{int64(rev), id[first+1 : last], int(line)}); p.ID() != id || !isBatch(p.Key) || strings.ContainsFunc(id, unicode.IsControl) { // an ID is written into event streams
-		return Place{}, false
+	if p = (Position{int64(rev), id[first+1 : last], int(line)}); p.ID() != id || !isBatch(p.Key) || strings.ContainsFunc(id, unicode.IsControl) { // an ID is written into event streams
+		return Position{}, false
 	}
 	return p, true
 }
@@ -178,8 +178,8 @@ type Cut struct {
 	Limits
 }
 
-// Last returns the place of the last message that was dropped; the zero value if that is not known.
-func (c Cut) Last() Place {
+// Last returns the position of the last message that was dropped; the zero value if that is not known.
+func (c Cut) Last() Position {
 	p, _ := ParseID(c.ID)
 	return p
 }
@@ -193,10 +193,10 @@ func (c Cut) Encode() string {
 
 // A Mark is the value of a key below at/: how far a named subscriber has come.
 type Mark struct {
-	Place    Place // of the last message that is done
-	Number   int64 // of that message
-	Missed   int64 // messages that were dropped before it had them, ever
-	Untold   int64 // those of them that no handled message has reported yet
+	Position Position // of the last message that is done
+	Number   int64    // of that message
+	Missed   int64    // messages that were dropped before it had them, ever
+	Untold   int64    // those of them that no handled message has reported yet
 	Rejected int64
 }
 
@@ -211,7 +211,7 @@ type storedMark struct {
 
 // Encode returns the value of the key.
 func (m Mark) Encode() string {
-	b, _ := json.Marshal(storedMark{Version, m.Place.ID(), m.Number, m.Missed, m.Untold, m.Rejected}) // cannot fail
+	b, _ := json.Marshal(storedMark{Version, m.Position.ID(), m.Number, m.Missed, m.Untold, m.Rejected}) // cannot fail
 	return string(b)
 }
 

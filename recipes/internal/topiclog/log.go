@@ -39,8 +39,8 @@ func newBatch(key string, kv *mvccpb.KeyValue) Batch {
 	return Batch{Rev: kv.CreateRevision, Key: key, At: h.At, Version: h.Version, N: bytes.Count(kv.Value, newline), size: len(kv.Value), lines: lines, traces: h.Traces, states: h.States}
 }
 
-// End is the place of its last message.
-func (b Batch) End() Place { return Place{b.Rev, b.Key, max(b.N-1, 0)} }
+// End is the position of its last message.
+func (b Batch) End() Position { return Position{b.Rev, b.Key, max(b.N-1, 0)} }
 
 // A Log is a topic at one revision. Batches are only added at its end and dropped at its beginning,
 // so the current keys give the same information as their events. A copy of a Log stays as it is
@@ -49,8 +49,8 @@ type Log struct {
 	Batches []Batch // by create revision, then by key
 	Cut     Cut
 	CutRev  int64 // mod revision of the key cut; 0 if there is none
-	Turn    int64 // likewise of the key turn
-	Born    int64 // create revision of the key turn, which ends only with the topic
+	Epoch   int64 // mod revision of EpochKey; 0 if there is none
+	Born    int64 // create revision of EpochKey, which is deleted only with the topic
 
 	clock clock // on which ages are measured
 
@@ -88,8 +88,8 @@ func (l *Log) put(key string, kv *mvccpb.KeyValue, arrived int64) {
 	case key == CutKey:
 		l.Cut, l.CutRev = Cut{}, kv.ModRevision
 		_ = json.Unmarshal(kv.Value, &l.Cut) // the next cut replaces what cannot be read
-	case key == TurnKey:
-		l.Turn, l.Born = kv.ModRevision, kv.CreateRevision
+	case key == EpochKey:
+		l.Epoch, l.Born = kv.ModRevision, kv.CreateRevision
 	case isBatch(key):
 		b := newBatch(key, kv)
 		b.since = cmp.Or(arrived, min(b.At, l.clock.set.UnixMilli()))
@@ -176,12 +176,12 @@ func (l Log) Bytes() int {
 }
 
 // search returns the index of the first batch that has a message behind p.
-func (l Log) search(p Place) int {
+func (l Log) search(p Position) int {
 	return sort.Search(len(l.Batches), func(i int) bool { return l.Batches[i].End().Compare(p) > 0 })
 }
 
 // Behind returns how many of the messages that are kept come after p.
-func (l Log) Behind(p Place) int {
+func (l Log) Behind(p Position) int {
 	i := l.search(p)
 	n, _ := l.from(i)
 	if i < len(l.Batches) && l.Batches[i].Rev == p.Rev && l.Batches[i].Key == p.Key {

@@ -63,8 +63,8 @@ func TestEventsAndState(t *testing.T) {
 				t.Fatalf("seed %d, revision %d: an earlier state has changed", seed, rev)
 			}
 			for i, m := range ms {
-				if m.Number != cut.Count+int64(i)+1 || m.Missed != 0 || m.Path != "a b/ä" || l.Behind(m.Place) != len(ms)-i-1 {
-					t.Fatalf("seed %d: message %d is %+v, with %d behind it", seed, i, m, l.Behind(m.Place))
+				if m.Number != cut.Count+int64(i)+1 || m.Missed != 0 || m.Path != "a b/ä" || l.Behind(m.Position) != len(ms)-i-1 {
+					t.Fatalf("seed %d: message %d is %+v, with %d behind it", seed, i, m, l.Behind(m.Position))
 				}
 			}
 		}

@@ -9,38 +9,38 @@ import (
 	"github.com/quorate/quorate/internal/admit"
 )
 
-// A new claim costs this process more than its write: it reads the line, and opens a watch. In a
-// flood of claims the process would do only that, and never meet the member's door. So claims wait
-// at an entrance first, where waiting costs nothing. A claim leaves the entrance once it stands in
-// its line.
+// A new claim costs this process more than its write: it reads the wait queue, and opens a watch. In a flood of claims
+// the process would be busy with that, and the member's admission control would never see the load. So claims first
+// wait for admission in the process, where waiting costs nothing. A claim returns its permit once it is in its wait
+// queue.
 
 // Admit waits until this process has room for one more new claim. The caller calls leave once.
 //
 // Without try, Admit waits until ctx ends. With try it returns ErrBusy at once if the wait would take
 // much of the caller's time, unless the majority is lost.
 func (k *Keeper) Admit(ctx context.Context, try bool) (leave func(), err error) {
-	leave, err = k.entrance.Enter(ctx, k.e.patience(ctx, try))
+	leave, err = k.admission.Enter(ctx, k.e.maxWait(ctx, try))
 	if err == admit.ErrHopeless {
 		k.NoteBusy(ErrBusy)
 		return nil, ErrBusy
 	}
-	if err != nil && k.entrance.Moves() { // other claims get their answers
+	if err != nil && k.admission.Moves() { // other claims get their answers
 		k.NoteBusy(ErrBusy)
 	}
 	return leave, err
 }
 
-// patience is how long a claim may wait at an entrance; 0 means for as long as it takes.
-func (e *Engine) patience(ctx context.Context, try bool) time.Duration {
+// maxWait is how long a claim may wait for admission; 0 means no limit.
+func (e *Engine) maxWait(ctx context.Context, try bool) time.Duration {
 	if !try || e.LostMajority() {
 		return 0
 	}
 	return admit.MaxWait(ctx, TryTimeout)
 }
 
-// AdmitFirst is Admit for the first claim of an engine, which also costs a lease. Each engine has room for
-// its own first claim. So in a flood of new engines, these claims wait at the entrance of the etcd client that
-// they share. The caller may call leave several times.
+// AdmitFirst is Admit for the first claim of an engine, which also costs a lease. An engine always admits its own first
+// claim. So when many clients start at once, their claims wait for admission on the shared etcd client. The caller may
+// call leave several times.
 func (e *Engine) AdmitFirst(ctx context.Context, try bool) (leave func(), err error) {
 	e.mu.Lock()
 	first := len(e.keepers) == 0
@@ -51,7 +51,7 @@ func (e *Engine) AdmitFirst(ctx context.Context, try bool) (leave func(), err er
 	if f, _ := e.Majority(); e.Source != nil && f.Lost != nil {
 		return func() {}, nil // the cause is no overload, and the keeper's own wait reports it
 	}
-	place, err := e.shared.Enter(ctx, e.patience(ctx, try))
+	release, err := e.shared.Enter(ctx, e.maxWait(ctx, try))
 	switch {
 	case err == admit.ErrHopeless:
 		return nil, ErrBusy
@@ -60,7 +60,7 @@ func (e *Engine) AdmitFirst(ctx context.Context, try bool) (leave func(), err er
 	case err != nil:
 		return nil, err
 	}
-	place = sync.OnceFunc(place)
-	late := time.AfterFunc(TryTimeout, place) // an engine that rests must not keep the others out
-	return func() { late.Stop(); place() }, nil
+	release = sync.OnceFunc(release)
+	late := time.AfterFunc(TryTimeout, release) // an engine that rests must not keep the others out
+	return func() { late.Stop(); release() }, nil
 }

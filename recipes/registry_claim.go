@@ -19,8 +19,8 @@ import (
 // transaction has at most 128 operations.
 const maxFormer = 50
 
-// A post is what the goroutine of a registration knows about its claim.
-type post struct {
+// A claimState is what the goroutine of a registration knows about its claim.
+type claimState struct {
 	cl      *session.Claim
 	sent    int   // version in all tries of its put; 0 if there was none, -1 if they differ
 	mod     int64 // revision of the value on the server; 0 until the put is confirmed
@@ -41,7 +41,7 @@ const (
 
 // next decides that step. over says whether the session is lost or the key gone; declared is
 // the version that the server should have.
-func (p post) next(over bool, declared int) step {
+func (p claimState) next(over bool, declared int) step {
 	switch {
 	case p.cl == nil || over:
 		return stepMove
@@ -56,7 +56,7 @@ func (p post) next(over bool, declared int) step {
 // run keeps the instance on the server until the registration or the client is closed. Then it
 // removes it.
 func (r *Registration) run() {
-	var p post
+	var p claimState
 	for try := 0; r.ctx.Err() == nil; {
 		err := r.advance(&p)
 		r.report(p, err)
@@ -72,7 +72,7 @@ func (r *Registration) run() {
 }
 
 // advance does one step, or waits until there may be one.
-func (r *Registration) advance(p *post) error {
+func (r *Registration) advance(p *claimState) error {
 	r.mu.Lock()
 	declared, in := r.declared, r.shownLocked()
 	r.mu.Unlock()
@@ -102,11 +102,11 @@ func (r *Registration) advance(p *post) error {
 }
 
 // move makes a new claim under the live session.
-func (r *Registration) move(p *post) error {
+func (r *Registration) move(p *claimState) error {
 	if p.cl != nil {
 		r.former = append(slices.DeleteFunc(r.former, (*session.Claim).IsWithdrawn), p.cl)
 		r.k.Hurry() // if the key is gone, the whole lease may be
-		*p = post{}
+		*p = claimState{}
 	}
 	s, err := r.k.Session(r.ctx)
 	if err == nil {
@@ -116,7 +116,7 @@ func (r *Registration) move(p *post) error {
 	return err
 }
 
-func (r *Registration) put(p *post, value string, version int) error {
+func (r *Registration) put(p *claimState, value string, version int) error {
 	if p.sent == 0 {
 		p.sent = version
 	} else if p.sent != version {
@@ -133,12 +133,12 @@ func (r *Registration) put(p *post, value string, version int) error {
 	for _, old := range r.former {
 		old.Withdraw()
 	}
-	r.desert(len(r.stays) - 1)
+	r.releaseLeases(len(r.stays) - 1)
 	return nil
 }
 
-// desert releases the first n leases that the registration has used.
-func (r *Registration) desert(n int) {
+// releaseLeases releases the first n leases that the registration has used.
+func (r *Registration) releaseLeases(n int) {
 	for _, leave := range r.stays[:n] {
 		leave()
 	}
@@ -156,8 +156,8 @@ func (r *Registration) replace(by *session.Claim) (ops []clientv3.Op) {
 	return ops
 }
 
-// send puts the claim. It stops waiting for the answer when the session is lost, or when the
-// claim's copy shows that it stands.
+// send puts the claim. It stops waiting for the answer when the session is lost, or when the claim's copy shows that it
+// exists.
 func (r *Registration) send(cl *session.Claim, value string) error {
 	ctx, cancel := cl.Session.During(r.ctx)
 	var watching sync.WaitGroup
@@ -177,7 +177,7 @@ func (r *Registration) send(cl *session.Claim, value string) error {
 	return err
 }
 
-func (r *Registration) rewrite(p *post, value string, version int) error {
+func (r *Registration) rewrite(p *claimState, value string, version int) error {
 	ctx, cancel := p.cl.Session.During(r.ctx)
 	defer cancel()
 	now, done, err := p.cl.Rewrite(ctx, value, p.mod)
@@ -193,7 +193,7 @@ func (r *Registration) rewrite(p *post, value string, version int) error {
 
 // refused returns the error of a write; nil if the claim is over, since the next step then
 // deals with it.
-func (r *Registration) refused(p *post, err error) error {
+func (r *Registration) refused(p *claimState, err error) error {
 	if session.LeaseGone(err) {
 		p.cl.Session.End(session.ErrLeaseGone)
 	}
@@ -204,13 +204,13 @@ func (r *Registration) refused(p *post, err error) error {
 }
 
 // isOver reports whether the claim's session is lost or its key gone.
-func (p *post) isOver() bool {
+func (p *claimState) isOver() bool {
 	_, _, gone := p.cl.Look()
 	return gone || p.cl.Session.IsLost()
 }
 
 // report tells everybody who waits.
-func (r *Registration) report(p post, err error) {
+func (r *Registration) report(p claimState, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.standing, r.trouble = p.version, nil
@@ -221,8 +221,8 @@ func (r *Registration) report(p post, err error) {
 }
 
 // leave removes the instance for good.
-func (r *Registration) leave(p post) {
-	r.desert(len(r.stays))
+func (r *Registration) leave(p claimState) {
+	r.releaseLeases(len(r.stays))
 	claims := r.former
 	if p.cl != nil {
 		claims = append(claims, p.cl)
@@ -248,10 +248,10 @@ var errFormer = errors.New("the cluster was recreated or restored, and some inst
 
 // formers are the former instances that the cluster does not have yet.
 type formers struct {
-	records  []*record // one for each ID, by ID
-	since    time.Time
-	patience time.Duration
-	end      *time.Timer // forgets them
+	records []*record // one for each ID, by ID
+	since   time.Time
+	timeout time.Duration
+	end     *time.Timer // forgets them
 }
 
 func findID(rs []*record, id string) (int, bool) {
@@ -299,7 +299,7 @@ func (c *catalog) await(rs []*record) {
 		return
 	}
 	var end *time.Timer
-	end = time.AfterFunc(f.patience, func() {
+	end = time.AfterFunc(f.timeout, func() {
 		c.copy.Adjust(func(follows bool) bool {
 			over := f.end == end && follows // else the next Reset decides
 			if over {

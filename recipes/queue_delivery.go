@@ -17,9 +17,9 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// A take is an item that was handed out. It is over when the item's key changes. While the
-// consumer's presence exists, only that consumer changes the key.
-type take struct {
+// A delivery is an item that was handed out. It is over when the item's key changes. While the consumer's presence
+// exists, only that consumer changes the key.
+type delivery struct {
 	k       *consumer
 	id      string
 	mod     int64 // revision at which it was taken
@@ -32,15 +32,15 @@ type take struct {
 
 	// Guarded by k.q.mu.
 	asked bool                      // a verdict has been sent
-	gone  bool                      // the copy shows another revision, or the take is broken
-	ends  []context.CancelCauseFunc // of contexts that end with the take
+	gone  bool                      // the copy shows another revision, or the delivery is broken
+	ends  []context.CancelCauseFunc // cancel the contexts that end with the delivery
 
 	// For a break; guarded by k.q.mu.
 	halt   context.CancelCauseFunc // ends the context of the handler, while that runs
 	limit  *time.Timer             // of QueueOptions.TimeLimit
 	told   time.Time               // the last deadline that was told
 	broken error                   // why the item was taken from the handler; set once
-	letGo  chan struct{}           // signals that the handler of a broken take has a result
+	letGo  chan struct{}           // signals that the handler of a broken delivery has a result
 
 	// For Delivery.Settle; guarded by k.q.mu.
 	settling chan struct{} // closed when the Settle under way ends; nil if there is none
@@ -48,27 +48,27 @@ type take struct {
 	doubt    bool // the outcome of an earlier call is unknown
 }
 
-func newTake(k *consumer, it *backlog.Item) *take {
+func newDelivery(k *consumer, it *backlog.Item) *delivery {
 	s, l, payload := it.Read()
-	return &take{k: k, id: it.ID, mod: it.Mod, value: it.Value, state: s, label: l, payload: payload,
+	return &delivery{k: k, id: it.ID, mod: it.Mod, value: it.Value, state: s, label: l, payload: payload,
 		work: observe.Work{ID: it.ID, Attempt: s.Attempt, Fence: it.Mod}}
 }
 
-// guard is the condition that the take is not over.
-func (t *take) guard() clientv3.Cmp {
+// guard is the condition that the delivery is not over.
+func (t *delivery) guard() clientv3.Cmp {
 	return clientv3.Compare(clientv3.ModRevision(t.k.of.itemKey(t.id)), "=", t.mod)
 }
 
-func (t *take) isGone() bool {
+func (t *delivery) isGone() bool {
 	t.k.q.mu.Lock()
 	defer t.k.q.mu.Unlock()
 	return t.gone
 }
 
-func (t *take) valid() bool { return !t.isGone() && t.k.held.Valid() }
+func (t *delivery) valid() bool { return !t.isGone() && t.k.held.Valid() }
 
-// context returns a context that ends with the take at the latest.
-func (t *take) context(parent context.Context) context.Context {
+// context returns a context that ends with the delivery at the latest.
+func (t *delivery) context(parent context.Context) context.Context {
 	parent, end := context.WithCancelCause(t.work.Context(parent))
 	ctx := t.k.held.Context(parent)
 	context.AfterFunc(ctx, func() { end(nil) }) // so that parent does not keep it
@@ -80,8 +80,8 @@ func (t *take) context(parent context.Context) context.Context {
 	return ctx
 }
 
-// Over notes that the take is over. The caller holds k.q.mu.
-func (t *take) Over() {
+// Over notes that the delivery is over. The caller holds k.q.mu.
+func (t *delivery) Over() {
 	why := cmp.Or(t.broken, ErrLost)
 	if t.asked {
 		why = ErrReleased
@@ -96,7 +96,7 @@ func (t *take) Over() {
 }
 
 // ops returns the operations that carry out a verdict.
-func (t *take) ops(v backlog.Verdict) []clientv3.Op {
+func (t *delivery) ops(v backlog.Verdict) []clientv3.Op {
 	s := backlog.State{Version: backlog.Version, Attempt: t.state.Attempt, Why: v.Why}
 	if v.Uncounted {
 		s.Attempt, s.Why = s.Attempt-1, t.state.Why
@@ -127,10 +127,10 @@ func (q *queue) deletion(id string, s backlog.State, l backlog.Label) []clientv3
 	return ops
 }
 
-// end carries out a verdict, with the operations in more in the same transaction. done gets the
-// result. ErrLost means that the item had been taken from this consumer. Any error without
-// ErrLost and ErrUnknownOutcome means that the server refused the request, and the take stands.
-func (t *take) end(v backlog.Verdict, more []clientv3.Op, done func(error)) {
+// end carries out a verdict, with the operations in more in the same transaction. done gets the result. ErrLost means
+// that the item had been taken from this consumer. Any error without ErrLost and ErrUnknownOutcome means that the
+// server refused the request, and the delivery goes on.
+func (t *delivery) end(v backlog.Verdict, more []clientv3.Op, done func(error)) {
 	k := t.k
 	k.q.mu.Lock()
 	first, broken := !t.asked, t.broken
@@ -151,9 +151,8 @@ func (t *take) end(v backlog.Verdict, more []clientv3.Op, done func(error)) {
 		return clientv3.OpTxn([]clientv3.Cmp{t.guard()}, ops, []clientv3.Op{clientv3.OpGet(k.held.Key(), clientv3.WithKeysOnly())})
 	}
 	if first && v.Fate == backlog.Done && len(ops) == 1 {
-		// While the presence stands, the item is as this take left it, or an earlier try has
-		// deleted it already. That does not hold after another verdict, which may have given
-		// the item back.
+		// While the presence exists, the item is as this delivery left it, or an earlier try has deleted it already.
+		// That does not hold after another verdict, which may have given the item back.
 		w.under, w.bare = k.held, &ops[0]
 	}
 	w.again = func() bool { return !errors.Is(k.held.Err(), ErrLost) }
@@ -171,9 +170,9 @@ func (t *take) end(v backlog.Verdict, more []clientv3.Op, done func(error)) {
 	}
 }
 
-// tell counts a verdict that was stored, and tells of a failure. After an error that leaves the take
-// standing, the verdict is sent again and told then.
-func (t *take) tell(v backlog.Verdict, err error) {
+// tell counts a verdict that was stored, and tells of a failure. After an error that does not end the delivery, the
+// verdict is sent again and told then.
+func (t *delivery) tell(v backlog.Verdict, err error) {
 	seen, result := t.k.seen, resultOf(v)
 	if err == nil && (result != observe.Later || t.work.Begun()) { // items that were taken ahead go back too
 		seen.Count(result)
@@ -187,7 +186,7 @@ func (t *take) tell(v backlog.Verdict, err error) {
 }
 
 // outcome interprets the answer to the last try of w.
-func (t *take) outcome(w *write, r *pb.ResponseOp, err error) error {
+func (t *delivery) outcome(w *write, r *pb.ResponseOp, err error) error {
 	txn := r.GetResponseTxn()
 	switch {
 	case errors.Is(err, ErrUnknownOutcome):
@@ -199,7 +198,7 @@ func (t *take) outcome(w *write, r *pb.ResponseOp, err error) error {
 	case w.sent == 1:
 		return fmt.Errorf("%w: another consumer has it, or it is gone", ErrLost)
 	case len(txn.GetResponses()[0].GetResponseRange().GetKvs()) > 0:
-		// The presence stands, so nobody else has changed the item: an earlier try of ours did.
+		// The presence exists, so nobody else has changed the item: an earlier try of ours did.
 		return nil
 	}
 	return fmt.Errorf("%w, and this consumer's lease is gone: %w", ErrUnknownOutcome, ErrLost)
@@ -208,7 +207,7 @@ func (t *take) outcome(w *write, r *pb.ResponseOp, err error) error {
 // carryOut writes a verdict in the background. If the server refuses the operations in more,
 // the item has failed. If it refuses the verdict itself, or has no space, carryOut tries again
 // while this consumer exists.
-func (k *consumer) carryOut(t *take, v backlog.Verdict, more []clientv3.Op) {
+func (k *consumer) carryOut(t *delivery, v backlog.Verdict, more []clientv3.Op) {
 	k.settling.Add(1)
 	try := 0
 	var done func(error)
@@ -225,7 +224,7 @@ func (k *consumer) carryOut(t *take, v backlog.Verdict, more []clientv3.Op) {
 			if wait.Pause(k.ctx, try) {
 				t.end(v, more, done)
 			} else {
-				k.settling.Done() // the presence goes, and the take with it
+				k.settling.Done() // the presence goes, and the delivery with it
 			}
 		}):
 			return
@@ -285,7 +284,7 @@ func (q *queue) first(ctx context.Context, n int) (its []*backlog.Item, err erro
 		known, enough := false, n
 		err := q.c.engine.Stream(ctx, prefix, clientv3.GetPrefixRangeEnd(prefix), func(part []*mvccpb.KeyValue) bool {
 			if kvs = append(kvs, part...); len(kvs) >= enough {
-				enough = 2 * len(kvs) // so that all looks together cost no more than two of the last
+				enough = 2 * len(kvs) // so that all checks together cost at most twice the last one
 				id, _ := q.idOf(kvs[len(kvs)-1])
 				its, known = q.backlogOf(kvs).First(n, id)
 			}

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// One watch a line, however many claims, closed after idling.
+// One watch a wait queue, however many claims, closed after idling.
 func TestOneWatchALine(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		c, f := w.process(recipes.Options{})

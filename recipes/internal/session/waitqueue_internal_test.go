@@ -9,38 +9,38 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// testLine is a copy in which all claims are ours.
-type testLine struct {
-	*Line
+// testWaitQueue is a copy in which all claims are ours.
+type testWaitQueue struct {
+	*WaitQueue
 	rev int64
 }
 
-func newTestLine(kind *Kind) *testLine {
+func newTestWaitQueue(kind *Kind) *testWaitQueue {
 	prefix := kind.Prefix("x")
-	return &testLine{Line: &Line{View: &View{Prefix: prefix}, Root: prefix, rule: kind.Rule, limitKey: kind.LimitKey("x"), claims: map[string]*Claim{}}}
+	return &testWaitQueue{WaitQueue: &WaitQueue{View: &View{Prefix: prefix}, Root: prefix, rule: kind.Rule, limitKey: kind.LimitKey("x"), claims: map[string]*Claim{}}}
 }
 
 // put is the event of a new claim at the end.
-func (l *testLine) put(v Value) *clientv3.Event {
+func (l *testWaitQueue) put(v Value) *clientv3.Event {
 	l.rev++
-	cl := &Claim{Line: l.Line, Key: l.Root + ClaimID(0x694d9a0f5c3e1a07, uint64(l.rev)), Wake: make(chan struct{}, 1)}
+	cl := &Claim{WaitQueue: l.WaitQueue, Key: l.Root + ClaimID(0x694d9a0f5c3e1a07, uint64(l.rev)), Wake: make(chan struct{}, 1)}
 	l.claims[cl.Key] = cl
 	return &clientv3.Event{Type: mvccpb.Event_PUT, Kv: &mvccpb.KeyValue{Key: []byte(cl.Key), Value: []byte(v.Encode()), CreateRevision: l.rev, ModRevision: l.rev}}
 }
 
-func (l *testLine) remove(key string) *clientv3.Event {
+func (l *testWaitQueue) remove(key string) *clientv3.Event {
 	l.rev++
 	delete(l.claims, key)
 	return &clientv3.Event{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: l.rev}}
 }
 
-// Whoever holds by the line's rule has been told so, and nobody else, whatever comes
-// and goes; and every claim is found where it stands.
+// Whoever holds by the wait queue's rule has been told so, and nobody else, whatever comes and goes; and every claim is
+// found where it stands.
 func TestLineTellsWhoHolds(t *testing.T) {
 	for _, kind := range []*Kind{Lock, Election, Semaphore, Service} {
 		for seed := range uint64(200) {
 			rnd := rand.New(rand.NewPCG(seed, 0))
-			l := newTestLine(kind)
+			l := newTestWaitQueue(kind)
 			all := map[string]*mvccpb.KeyValue{}
 			for range 60 {
 				var events []*clientv3.Event
@@ -71,8 +71,8 @@ func TestLineTellsWhoHolds(t *testing.T) {
 				n := l.rule(l.order, l.limit)
 				for i, e := range l.order {
 					cl := l.claims[e.Key]
-					if cl.head != (i < n) || cl.gone || l.place(cl) != i {
-						t.Fatalf("%s, seed %d: %d of %d, where %d hold: head %v, gone %v, found at %d", kind.Noun, seed, i, len(l.order), n, cl.head, cl.gone, l.place(cl))
+					if cl.head != (i < n) || cl.gone || l.indexOf(cl) != i {
+						t.Fatalf("%s, seed %d: %d of %d, where %d hold: head %v, gone %v, found at %d", kind.Noun, seed, i, len(l.order), n, cl.head, cl.gone, l.indexOf(cl))
 					}
 				}
 			}
@@ -80,13 +80,13 @@ func TestLineTellsWhoHolds(t *testing.T) {
 	}
 }
 
-// BenchmarkLongLine is what a process does for each that leaves the front of a line
-// and stands at its end again: it must not grow with the line.
+// BenchmarkLongLine is what a process does for each that leaves the front of a wait queue and stands at its end again:
+// it must not grow with the wait queue.
 func BenchmarkLongLine(b *testing.B) {
 	for name, v := range map[string]Value{"writers": {}, "readers": {Shared: true}} {
 		for _, n := range []int{1, 5000} {
 			b.Run(fmt.Sprint(name, "/", n), func(b *testing.B) {
-				l := newTestLine(Lock)
+				l := newTestWaitQueue(Lock)
 				for range n {
 					l.Apply([]*clientv3.Event{l.put(v)})
 				}

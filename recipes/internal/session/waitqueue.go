@@ -13,28 +13,27 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A Line is this process's copy of all claims for one thing, in the order of their create
-// revisions.
-type Line struct {
+// A WaitQueue is this process's copy of all claims for one thing, in the order of their create revisions.
+type WaitQueue struct {
 	View     *View
-	Root     string // prefix of all claims in the line; the view's may be longer
+	Root     string // prefix of all its claims; the view's may be longer
 	rule     Rule
-	limitKey string // where a semaphore's limit stands; else empty
+	limitKey string // the key of a semaphore's limit; else empty
 
 	mu       sync.Mutex
 	rev      int64 // the copy contains everything up to here
-	heardRev int64 // the newest change of the line that the server has told this process of
+	heardRev int64 // the newest change that the server has reported to this process
 	order    []Entry
-	let      int               // how many at the front of order hold; those of ours know it
+	let      int               // how many claims at the front of order hold; ours have been told
 	limit    Limit             // of a semaphore
 	claims   map[string]*Claim // ours, by key
 	moved    wait.News
 }
 
-// An Entry is one claim in a line, of any process.
+// An Entry is one claim in a wait queue, of any process.
 type Entry struct {
 	Key   string
-	Rev   int64 // create revision, the place in line
+	Rev   int64 // create revision, which decides the position
 	Mod   int64 // revision of the value
 	Value Value
 }
@@ -51,36 +50,35 @@ func ByRevision(a, b Entry) int {
 	return cmp.Or(cmp.Compare(a.Rev, b.Rev), cmp.Compare(a.Key, b.Key))
 }
 
-// Line returns the line of that name, for one claim or reader. Claim.Forget or View.Leave must
-// follow.
-func (e *Engine) Line(kind *Kind, name string) *Line { return e.Part(kind, name, "") }
+// WaitQueue returns the wait queue of that name, for one claim or reader. Claim.Forget or View.Leave must follow.
+func (e *Engine) WaitQueue(kind *Kind, name string) *WaitQueue { return e.Part(kind, name, "") }
 
-// Part returns a copy of a line that contains only the claims whose IDs begin with part. It is
-// for claims that need no others.
-func (e *Engine) Part(kind *Kind, name, part string) *Line {
-	return OpenView(e, kind.Prefix(name)+part, func(v *View) *Line {
-		return NewLine(v, kind.Prefix(name), kind.Rule, kind.LimitKey(name))
+// Part returns a copy of a wait queue that contains only the claims whose IDs begin with part. It is for claims that
+// need no others.
+func (e *Engine) Part(kind *Kind, name, part string) *WaitQueue {
+	return OpenView(e, kind.Prefix(name)+part, func(v *View) *WaitQueue {
+		return NewWaitQueue(v, kind.Prefix(name), kind.Rule, kind.LimitKey(name))
 	})
 }
 
-func NewLine(v *View, root string, rule Rule, limitKey string) *Line {
-	return &Line{View: v, Root: root, rule: rule, limitKey: limitKey, claims: map[string]*Claim{}}
+func NewWaitQueue(v *View, root string, rule Rule, limitKey string) *WaitQueue {
+	return &WaitQueue{View: v, Root: root, rule: rule, limitKey: limitKey, claims: map[string]*Claim{}}
 }
 
-// Reset replaces the copy by the line as of rev.
-func (l *Line) Reset(kvs []*mvccpb.KeyValue, rev int64) {
+// Reset replaces the copy by the wait queue as of rev.
+func (l *WaitQueue) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	order, lim := Parse(l.limitKey, kvs)
 	l.mu.Lock()
 	l.order, l.let, l.limit, l.rev = order, 0, lim, rev
 	for _, e := range order {
 		if cl := l.claims[e.Key]; cl != nil {
-			cl.stands(e)
+			cl.notePresent(e)
 		}
 	}
 	var gone []loss
 	for _, cl := range l.claims {
 		switch {
-		case l.place(cl) >= 0:
+		case l.indexOf(cl) >= 0:
 		case cl.rev != 0 && cl.rev <= rev: // a claim that may not have been put yet may be absent
 			gone = cl.goneLocked(gone)
 		}
@@ -90,15 +88,15 @@ func (l *Line) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	loseAll(gone)
 }
 
-func (l *Line) Renew() {
-	l.Reset(nil, math.MaxInt64) // all claims that were known to stand are gone
+func (l *WaitQueue) Renew() {
+	l.Reset(nil, math.MaxInt64) // all claims that were known to exist are gone
 	l.mu.Lock()
 	l.rev, l.heardRev = 0, 0
 	l.mu.Unlock()
 }
 
-// Apply takes the events since then.
-func (l *Line) Apply(events []*clientv3.Event) {
+// Apply applies new events.
+func (l *WaitQueue) Apply(events []*clientv3.Event) {
 	put := make([]Entry, len(events)) // read without the lock: the owner of a new claim wants the lock right now
 	for i, e := range events {
 		if e.Type == mvccpb.Event_PUT {
@@ -130,7 +128,7 @@ func (l *Line) Apply(events []*clientv3.Event) {
 			l.order, l.let = slices.Insert(l.order, i, en), min(l.let, i)
 		}
 		if cl != nil {
-			cl.stands(en)
+			cl.notePresent(en)
 		}
 	}
 	l.admitLocked()
@@ -139,7 +137,7 @@ func (l *Line) Apply(events []*clientv3.Event) {
 }
 
 // limitLocked takes a new limit. It wakes the claims that want more than the limit.
-func (l *Line) limitLocked(e *clientv3.Event) {
+func (l *WaitQueue) limitLocked(e *clientv3.Event) {
 	l.limit = Limit{}
 	if e.Type != mvccpb.Event_DELETE {
 		l.limit = limitOf(e.Kv)
@@ -151,7 +149,7 @@ func (l *Line) limitLocked(e *clientv3.Event) {
 
 func (e Entry) Foreign() bool { return isForeign(e.Key) }
 
-// Parse separates the keys under a line's prefix into claims, in their order, and the limit.
+// Parse separates the keys under a wait queue's prefix into claims, in their order, and the limit.
 func Parse(limitKey string, kvs []*mvccpb.KeyValue) (order []Entry, lim Limit) {
 	order = make([]Entry, 0, len(kvs))
 	for _, kv := range kvs {
@@ -176,7 +174,7 @@ func EntryOf(kv *mvccpb.KeyValue) Entry {
 }
 
 // removeLocked removes entry i. Removing the first one moves no others.
-func (l *Line) removeLocked(i int) {
+func (l *WaitQueue) removeLocked(i int) {
 	switch {
 	case i == 0:
 		l.order[0] = Entry{}
@@ -189,9 +187,8 @@ func (l *Line) removeLocked(i int) {
 	}
 }
 
-// place returns the index of one of our claims in order, or -1. A claim that is in order knows
-// its revision.
-func (l *Line) place(cl *Claim) int {
+// indexOf returns the index of one of our claims in l.order, or -1. A claim that is in l.order knows its revision.
+func (l *WaitQueue) indexOf(cl *Claim) int {
 	if i, ok := slices.BinarySearchFunc(l.order, Entry{Key: cl.Key, Rev: cl.rev}, ByRevision); ok {
 		return i
 	}
@@ -199,25 +196,24 @@ func (l *Line) place(cl *Claim) int {
 }
 
 // Hears notes that the server told this process of a change at rev.
-func (l *Line) Hears(rev int64) {
+func (l *WaitQueue) Hears(rev int64) {
 	l.mu.Lock()
 	l.heardRev = max(l.heardRev, rev)
 	l.mu.Unlock()
 }
 
-// Look calls f with the line, which f must not keep, and returns a channel that closes with the
-// next change. whole is false if the copy lacks a change that the server has told this process
-// of. So a leader never sees a state in which nobody leads.
-func (l *Line) Look(f func(order []Entry, lim Limit)) (whole bool, moved <-chan struct{}) {
+// Look calls f with the wait queue, which f must not keep, and returns a channel that closes with the next change.
+// whole is false if the copy lacks a change that the server has told this process of. So a leader never sees a state in
+// which nobody leads.
+func (l *WaitQueue) Look(f func(order []Entry, lim Limit)) (whole bool, moved <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f(l.order, l.limit)
 	return l.rev >= l.heardRev, l.moved.Next()
 }
 
-// admitLocked tells our claims that hold now, and everybody who looks at the line. It wakes
-// nobody else.
-func (l *Line) admitLocked() {
+// admitLocked tells our claims that hold now, and everybody who looks at the wait queue. It wakes nobody else.
+func (l *WaitQueue) admitLocked() {
 	l.moved.Tell()
 	n := l.rule(l.order, l.limit)
 	for i := l.let; i < n; i++ { // the earlier ones know it
