@@ -16,7 +16,7 @@ import (
 type OwnAddr struct {
 	Explicit string           // an IP address; used if it is not empty
 	Listen   netip.Addr       // the listen address; used unless it is 0.0.0.0 or ::
-	Seeds    []netip.AddrPort // of [ParseJoin]
+	Seeds    []netip.AddrPort // from [ParseJoin]
 	Port     int              // this node's gossip port, used to find this node among the seeds
 
 	// Unlisted says that the join list has host names or "dns:" entries, or that Discover is set. Near
@@ -160,14 +160,14 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "check that the network is up (ip -brief address), or set advertise to the address at which the other machines reach this one")
 }
 
-// beyond holds addresses that are reserved for documentation, so only a default route leads to them. No
+// documentationAddrs holds addresses that are reserved for documentation, so only a default route leads to them. No
 // packet is sent there.
-var beyond = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:9"), netip.MustParseAddrPort("[2001:db8::1]:9")}
+var documentationAddrs = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:9"), netip.MustParseAddrPort("[2001:db8::1]:9")}
 
 // guess returns the source address of the default route. Without such a route it returns the machine's
 // only address, or else the zero Addr.
 func (o OwnAddr) guess() netip.Addr {
-	for _, to := range beyond {
+	for _, to := range documentationAddrs {
 		if a, err := o.host.route(to); err == nil && a.IsGlobalUnicast() {
 			return a
 		}
@@ -208,7 +208,7 @@ func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownN
 			return o
 		}
 	}
-	o.Near = s.anybody(ctx, is, o.Port)
+	o.Near = s.firstFound(ctx, is, o.Port)
 	return o
 }
 

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	clientPace  = 10 * time.Second       // between two requests to the leader's node
-	clientFirst = 50 * time.Millisecond  // the first pause between rounds while no leader is known
-	clientMost  = 2 * time.Second        // the longest pause between such rounds
-	clientWait  = 2 * time.Second        // timeout of a request
-	clientMore  = 100 * time.Millisecond // extra wait for other answers after the leader has answered
+	clientInterval   = 10 * time.Second       // between two requests to the leader's node
+	clientFirstPause = 50 * time.Millisecond  // the first pause between rounds while no leader is known
+	clientMaxPause   = 2 * time.Second        // the longest pause between such rounds
+	clientWait       = 2 * time.Second        // timeout of a request
+	clientGrace      = 100 * time.Millisecond // extra wait for other answers after the leader has answered
 )
 
 // ClientConfig is what [StartClient] needs.
@@ -41,9 +41,8 @@ type ClientConfig struct {
 	Logger *slog.Logger
 }
 
-// A Client takes the place of the [Driver] on a node that never has a member. It only asks who the
-// members are. It does not announce itself, so no node can put it on a roster, admit it, or wait
-// for it.
+// A Client replaces the [Driver] on a node that never has a member. It only asks who the members are. It does not
+// announce itself, so no node can put it on a roster, admit it, or wait for it.
 type Client struct {
 	cfg    ClientConfig
 	hurry  chan struct{}
@@ -111,7 +110,7 @@ func (c *Client) Close() {
 func (c *Client) run(ctx context.Context) {
 	defer close(c.done)
 	var seeds []netip.AddrPort
-	for pause, all := clientFirst, true; ; {
+	for pause, all := clientFirstPause, true; ; {
 		asked := time.Now()
 		at, led := c.leader()
 		if led && !all { // ask only the leader: a thousand clients then send a hundred requests a second
@@ -133,11 +132,11 @@ func (c *Client) run(ctx context.Context) {
 			return
 		}
 		c.show(asked, seeds)
-		next := clientPace*3/4 + rand.N(clientPace/2)
+		next := clientInterval*3/4 + rand.N(clientInterval/2)
 		if _, led = c.leader(); led {
-			pause = clientFirst
+			pause = clientFirstPause
 		} else {
-			next, pause = pause+rand.N(pause), min(2*pause, clientMost)
+			next, pause = pause+rand.N(pause), min(2*pause, clientMaxPause)
 		}
 		select {
 		case <-ctx.Done():
@@ -187,7 +186,7 @@ func (c *Client) ask(ctx context.Context, addrs []netip.AddrPort) {
 		case r.err != nil:
 			r.answer, r.when = c.answers[r.at].answer, c.answers[r.at].when
 		case late == nil && r.leads(c.home), late == nil && c.home == (Hash{}) && r.leads(r.answer.Member):
-			late = time.AfterFunc(clientMore, cancel)
+			late = time.AfterFunc(clientGrace, cancel)
 			defer late.Stop()
 		}
 		c.answers[r.at] = r.heard

@@ -120,7 +120,7 @@ func TestClientAsksLittle(t *testing.T) {
 		// Its next start needs no machine of the list, and waits for none.
 		w.off(2)
 		c = w.client(t, 1, 2, 3)
-		time.Sleep(2 * clientMore)
+		time.Sleep(2 * clientGrace)
 		if s := c.Status(); s.Leader != 5 {
 			t.Errorf("after a restart: %+v", s)
 		}
@@ -181,7 +181,7 @@ func TestClientFollowsAnExchangeOfAddresses(t *testing.T) {
 		w.answers[machineAt(1)] = moved
 		w.mu.Unlock()
 		for range 20 {
-			time.Sleep(2 * clientPace)
+			time.Sleep(2 * clientInterval)
 			if s := c.Status(); s.Leader != 2 || s.Nodes[1].Founder.RPC != machineAt(1) {
 				t.Fatalf("%+v", s)
 			}

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	changeWait  = 5 * time.Second // timeout of one step of Govern, including the read of the member list
-	restLearner = time.Hour       // how long a node must wait to rejoin after its learner obstructed the cluster
-	lonelyAfter = 120             // rounds without a known leader, after which View.Lonely is set
-	idBits      = 44              // size of the random step between a node's raft IDs: room for 2²⁰ IDs
+	changeWait      = 5 * time.Second // timeout of one step of Govern, including the read of the member list
+	learnerCooldown = time.Hour       // how long a node must wait to rejoin after its learner obstructed the cluster
+	lonelyAfter     = 120             // rounds without a known leader, after which View.Lonely is set
+	idBits          = 44              // size of the random step between a node's raft IDs: room for 2²⁰ IDs
 )
 
 // leadership is what the Driver knows of each member during one term as raft leader. A
@@ -25,15 +25,14 @@ type leadership struct {
 	term      uint64
 	committed uint64 // the commit index in the previous round
 	counted   time.Time
-	members   map[RaftID]*standing
+	members   map[RaftID]*memberCounters
 	why       []rules.Reason // why Govern cannot do more
 	busy      bool           // a node is joining, or is about to
 }
 
-// standing counts, for one member and one term, the consecutive rounds in which the
-// member was up to date (near), showed no sign of running (silent), or was not up to
-// date (late).
-type standing struct {
+// memberCounters counts, for one member and one term, the consecutive rounds in which the member was up to date (near),
+// showed no sign of running (silent), or was not up to date (late).
+type memberCounters struct {
 	near, silent, late int
 	wasNear            bool // in any round
 }
@@ -59,7 +58,7 @@ func (d *Driver) govern(heard []rules.Seen) {
 		return
 	}
 	if d.leadership == nil || d.leadership.term != r.Term {
-		d.leadership = &leadership{term: r.Term, members: map[RaftID]*standing{}}
+		d.leadership = &leadership{term: r.Term, members: map[RaftID]*memberCounters{}}
 	}
 	ctx, cancel := context.WithTimeout(d.ctx, changeWait)
 	defer cancel()
@@ -71,8 +70,8 @@ func (d *Driver) govern(heard []rules.Seen) {
 	v := d.view
 	v.Nodes = heard
 	d.leadership.count(d.state, v, r, &l)
-	l.Resting = d.resters()
-	if all := rules.Databases(d.state, v, l); all != l.Databases { // a failure must not hold up changes of members, which may be its cure
+	l.Resting = d.restingNodes()
+	if all := rules.Databases(d.state, v, l); all != l.Databases { // a failure must not delay membership changes, which may fix it
 		if err := d.changing.Change(ctx, Step{Kind: StepDatabases, Databases: all}); err != nil && d.ctx.Err() == nil {
 			d.log.Warn("publish the sizes of the members' databases", "err", err)
 		}
@@ -109,7 +108,7 @@ func (r *leadership) count(s State, v rules.View, raft Raft, l *Leading) {
 	for _, e := range l.List {
 		m := r.members[e.ID]
 		if m == nil {
-			m = &standing{}
+			m = &memberCounters{}
 			r.members[e.ID] = m
 		}
 		a, alive := rules.Alive(s, v, e)
@@ -180,14 +179,14 @@ func (d *Driver) change(ctx context.Context, s Step) {
 		return // the next round tries again
 	}
 	if s.Kind == StepRemove && slices.Contains([]string{"corrupt", "copy-too-big", "late"}, s.Why) {
-		d.resting[s.Node] = time.Now().Add(restLearner)
+		d.resting[s.Node] = time.Now().Add(learnerCooldown)
 	}
 	d.log.Info("changed the members", "step", s.Kind, "node", s.Node, "why", s.Why)
 	if s.Kind != StepReturned {
 		d.cfg.Notify(stepEvent(s, who))
 	}
 	d.news.Add(1) // so that the affected node asks this node again at once
-	d.stir()
+	d.noteNews()
 	d.wake()
 }
 
@@ -222,8 +221,8 @@ func stepEvent(s Step, who string) DriverEvent {
 	return DriverEvent{Type: "voters_changed", Text: fmt.Sprintf("the wanted number of voters is now %d", s.Voters)}
 }
 
-// resters returns the nodes that must wait before they may join again.
-func (d *Driver) resters() []string {
+// restingNodes returns the nodes that must wait before they may join again.
+func (d *Driver) restingNodes() []string {
 	var l []string
 	for id, until := range d.resting {
 		if time.Now().After(until) {
@@ -263,13 +262,13 @@ func (d *Driver) expel() error {
 	return d.stopped()
 }
 
-// solitude counts the rounds in which no member of a cluster with a leader answered.
-func (d *Driver) solitude() {
+// countLeaderless counts the rounds in which no member of a cluster with a leader answered.
+func (d *Driver) countLeaderless() {
 	if slices.ContainsFunc(d.view.Nodes, func(n rules.Seen) bool { return n.Fresh && n.Answer != nil && n.Answer.Led() }) {
-		d.lonely = 0
+		d.leaderlessRounds = 0
 	} else if time.Since(d.alone) >= rules.CountEvery {
-		d.lonely++
+		d.leaderlessRounds++
 		d.alone = time.Now()
 	}
-	d.view.Lonely = d.lonely >= lonelyAfter
+	d.view.Lonely = d.leaderlessRounds >= lonelyAfter
 }

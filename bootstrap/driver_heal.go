@@ -12,16 +12,16 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A CheckedMember is a [ChangingMember] whose log and data can be compared with those of the others. Only with
-// such a member does a node heal. History may be called from any goroutine, and Sum has its own. The other
-// calls come from the Driver's goroutine.
+// A CheckedMember is a [ChangingMember] whose log and data can be compared with those of other members. A node can heal
+// only if its member is a CheckedMember. History may be called from any goroutine, and Sum runs on a separate
+// goroutine. All other calls come from the Driver's goroutine.
 type CheckedMember interface {
-	// History describes the log, whether the member runs or not, with a mark for each index in at that is
-	// committed and known. It returns nil if there is no log that can be read. It does not block.
+	// History describes the log, even if the member is stopped. The result has a mark for each index in at that is
+	// committed and known. History returns nil if there is no readable log. It does not block.
 	History(at []uint64) *rules.History
 
-	// Damage says what is wrong with the member's files, if they have failed their checks. Look must then
-	// report DataWhole without an error. Expel ends the damage.
+	// Damage says what is wrong with the member's files, if they have failed their checks. Look must then report
+	// DataWhole without an error. Expel clears the damage.
 	Damage() string
 
 	// Revision returns the present revision of the running member's data.
@@ -30,13 +30,14 @@ type CheckedMember interface {
 	// Sum returns a checksum of the data at that revision, which is never 0, and [rules.Check.Witness].
 	Sum(ctx context.Context, revision int64) (sum uint64, witness bool, err error)
 
-	// Agreed says that all members have reported the checksum that Sum has returned last.
+	// Agreed tells the member that all members have reported the checksum that Sum last returned.
 	Agreed()
 
 	// Alarmed reports whether writes are refused because members differ.
 	Alarmed() bool
 
-	// Alarm raises that alarm for the given members, or for none in particular. Without raise it lifts all of them.
+	// Alarm raises that alarm and names the members in odd, which may be empty. If raise is false, it clears all such
+	// alarms.
 	Alarm(ctx context.Context, raise bool, odd []RaftID) error
 
 	// Unsound is called before a plan with a Damage is saved.
@@ -47,32 +48,32 @@ const (
 	compareEvery = 30 * time.Minute // damage is noticed within an hour, even if one comparison fails
 	compareAgain = 5 * time.Second  // the first pause after a comparison without agreement; it doubles
 	sumWait      = 5 * time.Minute
-	aloneAfter   = 3 * time.Second // a second process with this node's ID has shown itself by then
+	aloneAfter   = 3 * time.Second // a second process with this node's ID is noticed within this time
 	toldMost     = 16
 )
 
-// checks is the Driver's part of healing and of the comparisons.
+// checks holds the Driver's state for healing and for data comparisons.
 type checks struct {
-	member CheckedMember // nil if the member is none
+	member CheckedMember // nil if the member is not a CheckedMember
 
-	// For answers.
+	// Read when the node answers a request.
 	own   atomic.Pointer[rules.Check]
 	plan  atomic.Pointer[rules.Plan]
-	marks atomic.Pointer[[]rules.Mark] // of this log, where another one differs
+	marks atomic.Pointer[[]rules.Mark] // this log's marks at the indexes where another log differs
 
 	// Owned by the Driver's goroutine.
 	earlier []*Answer
 	damaged time.Time // since when the plan has had a Damage
-	cancel  func()    // ends the computation of own
-	began   time.Time // of the present comparison
-	covered []string  // what running returned then
+	cancel  func()    // cancels the computation of the checksum in own
+	began   time.Time // when the current comparison began
+	covered []string  // the result of running at that time
 	pause   time.Duration
 	alarmed bool // the present comparison began during an alarm
 	odd     bool
 	differ  *rules.Reason
 }
 
-// attest adds what the node says of its data to an answer.
+// attest adds the facts about the node's data to an answer.
 func (c *checks) attest(a *Answer) {
 	if c.member == nil {
 		return
@@ -88,8 +89,8 @@ func (c *checks) attest(a *Answer) {
 	}
 }
 
-// seeData adds the facts about the member's log and data to the view.
-func (d *Driver) seeData() {
+// observeData adds the facts about the member's log and data to the view.
+func (d *Driver) observeData() {
 	c, v := &d.checks, &d.view
 	if c.member == nil {
 		return
@@ -106,7 +107,7 @@ func (d *Driver) seeData() {
 		at = append(at, m.Index)
 	}
 	v.Checked, v.Log, v.Earlier, v.Odd, v.Damaged, v.Now = true, c.member.History(at), c.earlier, c.odd && d.running, c.member.Damage(), time.Now()
-	v.Alone = d.plan.Damage != "" && time.Since(c.damaged) >= aloneAfter && !d.twinSeen()
+	v.Alone = d.plan.Damage != "" && time.Since(c.damaged) >= aloneAfter && !d.duplicateSeen()
 	var differ []rules.Mark
 	if v.Log != nil {
 		for _, m := range v.Log.Marks {
@@ -118,21 +119,22 @@ func (d *Driver) seeData() {
 	c.marks.Store(&differ)
 }
 
-// twinSeen reports whether gossip has lately seen this node's ID at two addresses.
-func (d *Driver) twinSeen() bool {
+// duplicateSeen reports whether gossip has lately seen this node's ID at two addresses.
+func (d *Driver) duplicateSeen() bool {
 	return d.cfg.Gossip != nil && slices.ContainsFunc(d.cfg.Gossip.Conflicts(), func(c gossip.Conflict) bool {
 		return c.ID == d.state.ID && time.Since(c.Seen) < conflictFor
 	})
 }
 
-// noteDamage runs before the plan is saved: after a crash, the data is set aside without such a plan.
+// noteDamage must run before the plan is saved. After a crash, the data is set aside without a plan that names the
+// damage.
 func (d *Driver) noteDamage(p rules.Plan) {
 	if p.Damage != "" {
 		d.checks.member.Unsound(p.Damage, p.Healed != nil)
 	}
 }
 
-// showDamage puts the plan into the answers, and makes the others ask if it is news.
+// showDamage publishes the plan's damage in this node's answers. If that is news, it makes the other nodes ask again.
 func (d *Driver) showDamage(p rules.Plan) {
 	if p.Kind == rules.Expel {
 		p.Damage = ""
@@ -155,9 +157,9 @@ func (d *Driver) announce() {
 	d.wake()
 }
 
-// standsAside reports whether other members should serve this node in the place of its damaged one. A copy of a
-// disk is not served: the programs of both machines would take themselves for one.
-func (d *Driver) standsAside() bool {
+// servedWhileDamaged reports whether other members should serve this node while its own member is damaged. A copied
+// disk is not served, because the programs on both machines would act as the same node.
+func (d *Driver) servedWhileDamaged() bool {
 	if d.plan.Kind == Join {
 		return d.state.Healed.Within(time.Minute, time.Now())
 	}
@@ -165,13 +167,13 @@ func (d *Driver) standsAside() bool {
 	return d.plan.Damage != "" && d.plan.Damage != rules.DamageMissing && leader != 0 && !d.cfg.Own.Manual && d.state.Yields == nil && !d.plan.Overtaken && (d.plan.Damage != rules.DamageOld || d.view.Alone)
 }
 
-// compare takes part in the comparison that the leader's node has named, and draws the conclusions.
+// compare takes part in the comparison that the leader's node has started, and acts on the result.
 func (d *Driver) compare(heard []rules.Seen) {
 	c := &d.checks
 	if c.member == nil {
 		return
 	}
-	if c.earlier == nil && d.state.Member { // voters that are behind need two rounds to know it, and must not elect a leader first
+	if c.earlier == nil && d.state.Member { // voters need two rounds to learn that they are behind, and must not elect a leader before that
 		d.wake()
 	}
 	c.earlier = []*Answer{}
@@ -191,7 +193,7 @@ func (d *Driver) compare(heard []rules.Seen) {
 	found, alarmed := rules.Compare(d.state, v, r.List), c.member.Alarmed()
 	d.conclude(found, r.ID, alarmed)
 	if leads {
-		d.direct(found, alarmed)
+		d.leadComparison(found, alarmed)
 		return
 	}
 	for _, a := range c.earlier {
@@ -222,8 +224,9 @@ func (d *Driver) conclude(found rules.Comparison, self RaftID, alarmed bool) {
 	}
 }
 
-// direct is the leader's part: it keeps etcd's alarm true, and begins the next comparison when one is due.
-func (d *Driver) direct(found rules.Comparison, alarmed bool) {
+// leadComparison runs on the leader's node. It raises or clears etcd's alarm to match the result, and starts the next
+// comparison when one is due.
+func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
 	c := &d.checks
 	// Only a comparison that began during the alarm may lift it: the damage may be newer than an earlier one.
 	if raise := found.Alarm && !alarmed; raise || found.Agree && alarmed && c.alarmed {
@@ -250,7 +253,7 @@ func (d *Driver) direct(found rules.Comparison, alarmed bool) {
 	d.announce()
 }
 
-// running names the other members that serve, each with its process.
+// running lists the other members that serve, each with the boot ID of its process.
 func (c *checks) running() (members []string) {
 	for _, a := range c.earlier {
 		if a.Runs != 0 && a.Leader != 0 && a.Member != (Hash{}) && a.History != nil {
@@ -260,7 +263,7 @@ func (c *checks) running() (members []string) {
 	return members
 }
 
-// beginCheck makes that check this member's, and computes its sum. nil ends the present one.
+// beginCheck makes next this member's current check, and computes its checksum. If next is nil, the current check ends.
 func (d *Driver) beginCheck(next *rules.Check) {
 	c := &d.checks
 	if c.cancel != nil {

@@ -39,7 +39,7 @@ func TestComparisonsAreDue(t *testing.T) {
 		d := &Driver{ctx: t.Context()}
 		d.checks.member = m
 		round := func() {
-			d.direct(rules.Comparison{Done: true, Agree: true, All: true}, m.alarmed)
+			d.leadComparison(rules.Comparison{Done: true, Agree: true, All: true}, m.alarmed)
 			d.wg.Wait()
 		}
 		for began := time.Now(); time.Since(began) <= time.Hour; time.Sleep(roundRun) {

@@ -69,10 +69,10 @@ func TestStableNeedsTwoLooks(t *testing.T) {
 		boot   string
 		stable bool
 	}{{0, "b", false}, {499 * time.Millisecond, "b", false}, {500 * time.Millisecond, "b", true}, {time.Second, "c", false}, {1500 * time.Millisecond, "c", true}} {
-		d.meet(now)
+		d.addKnownNodes(now)
 		a := other
 		a.Boot = tt.boot
-		d.hear(&result{addr: netip.MustParseAddrPort("10.0.0.2:4781"), answer: &a}, now.Add(tt.after))
+		d.storeAnswer(&result{addr: netip.MustParseAddrPort("10.0.0.2:4781"), answer: &a}, now.Add(tt.after))
 		if got := d.nodes[other.ID].stable; got != tt.stable {
 			t.Errorf("after %v with boot %s: stable = %v", tt.after, tt.boot, got)
 		}
@@ -84,7 +84,7 @@ func TestTwins(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
 	at := netip.MustParseAddrPort("10.0.0.2:4781")
 	hear := func(id, boot string) []rules.Seen {
-		return d.hear(&result{addr: at, answer: &Answer{ID: id, Boot: boot, Advertise: Founder{ID: id, RPC: at}}}, time.Now())
+		return d.storeAnswer(&result{addr: at, answer: &Answer{ID: id, Boot: boot, Advertise: Founder{ID: id, RPC: at}}}, time.Now())
 	}
 	if s := hear("1111111111111111", "a"); s != nil {
 		t.Errorf("the first: %+v", s)
@@ -104,9 +104,9 @@ func TestTwins(t *testing.T) {
 func TestNodesAreBounded(t *testing.T) {
 	d := bareDriver(t, func() (Answer, error) { return Answer{}, ErrUnreachable })
 	for range 3 * nodesMax {
-		d.meet(time.Now())
+		d.addKnownNodes(time.Now())
 		id := NewState().ID
-		d.hear(&result{answer: &Answer{ID: id, Boot: "b"}}, time.Now())
+		d.storeAnswer(&result{answer: &Answer{ID: id, Boot: "b"}}, time.Now())
 		d.hints.add(Caller{ID: id, RPC: netip.MustParseAddrPort("10.0.0.2:4781")})
 	}
 	if len(d.nodes) > nodesMax || len(d.hints.addrs(nil)) > nodesMax || len(d.targets()) > nodesMax {

@@ -67,8 +67,8 @@ func (d *Driver) order(ctx context.Context, o order) error {
 	}
 }
 
-// obey returns s with the operator's request applied.
-func (o *orders) obey(s State) State {
+// applyTo returns s with the operator's request applied.
+func (o *orders) applyTo(s State) State {
 	o.mu.Lock()
 	if o.given.some {
 		o.given.done = append(o.taken.done, o.given.done...)
@@ -83,8 +83,8 @@ func (o *orders) obey(s State) State {
 	return s
 }
 
-// obeyed tells the waiting callers that their request is on disk.
-func (o *orders) obeyed() {
+// acknowledge tells the waiting callers that their request is on disk.
+func (o *orders) acknowledge() {
 	for _, c := range o.taken.done {
 		close(c)
 	}

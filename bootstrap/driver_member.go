@@ -27,10 +27,9 @@ type ChangingMember interface {
 	// Without a list the member restarts from its directory, as Start does for a
 	// founder. It uses the node's current advertised address in this case too.
 	//
-	// Ready is closed once the member has completed a linearizable read. The member
-	// then has all writes that were acknowledged before. In a running cluster, etcd's
-	// ready signal comes seconds later and proves less. After Ready, the directories
-	// that Expel set aside for the same etcd cluster may be deleted.
+	// Ready is closed once the member has completed a linearizable read. The member then has all writes that were
+	// acknowledged before. In a running cluster, etcd's ready signal comes seconds later and guarantees less. After
+	// Ready, the directories that Expel set aside for the same etcd cluster may be deleted.
 	Enter(ctx context.Context, list []ListEntry, id RaftID) error
 
 	// Expel stops the member if it runs, and renames its directory and log to

@@ -17,11 +17,11 @@ const (
 	// So all nodes find that machine.
 	askLate = 3 * time.Second
 
-	lookSoon  = time.Second      // between lookups while a machine is missing
-	lookEager = 30 * time.Second // how long lookSoon applies
-	lookSlow  = 5 * time.Second  // between later lookups in DNS
-	lookCalm  = 30 * time.Second // between later calls of Discover, which may cost money
-	lookRare  = 5 * time.Minute  // between "dns:" or Discover lookups while no machine is missing; finds other clusters
+	lookupSoon     = time.Second      // between lookups while a machine is missing
+	lookupEagerFor = 30 * time.Second // how long lookupSoon applies
+	lookupSlow     = 5 * time.Second  // between later lookups in DNS
+	lookupDiscover = 30 * time.Second // between later calls of Discover, which may cost money
+	lookupRare     = 5 * time.Minute  // between "dns:" or Discover lookups while no machine is missing; finds other clusters
 )
 
 // A source is one way to find machines: a host name, a "dns:" entry, or Discover. Only the Driver's
@@ -30,27 +30,27 @@ type source struct {
 	name    Name // the zero Name for Discover
 	machine bool // name stands for one machine of the join list
 
-	found             // the result of the last lookup
-	looked  bool      // a lookup has ended
-	worked  bool      // a lookup has found an address, or ended without an error
-	busy    bool      // a lookup is in progress
-	first   time.Time // when the first lookup began
-	next    time.Time // when the next lookup may begin
-	missing time.Time // when a machine that this source may find went missing; zero if none is missing
+	found              // the result of the last lookup
+	lookedUp bool      // a lookup has ended
+	worked   bool      // a lookup has found an address, or ended without an error
+	busy     bool      // a lookup is in progress
+	first    time.Time // when the first lookup began
+	next     time.Time // when the next lookup may begin
+	missing  time.Time // when a machine that this source may find went missing; zero if none is missing
 
 	as    string    // its last state, for Seed.For
 	since time.Time // when that state began
 }
 
-// look is the result of one lookup.
-type look struct {
+// lookup is the result of one lookup.
+type lookup struct {
 	of *source
 	found
 }
 
 // pending reports whether a decision should still wait for DNS to answer for the name.
 func (s *source) pending() bool {
-	return !s.looked && (s.first.IsZero() || time.Since(s.first) < dnsWait)
+	return !s.lookedUp && (s.first.IsZero() || time.Since(s.first) < dnsWait)
 }
 
 // sources returns one source for each part of the search, the machines first.
@@ -76,16 +76,16 @@ func (d *Driver) newSources() {
 			s.next = d.began.Add(askLate)
 		}
 	}
-	d.looks = make(chan look, len(d.sources)) // each source has one lookup at a time, so no send blocks
+	d.lookups = make(chan lookup, len(d.sources)) // each source has one lookup at a time, so no send blocks
 }
 
 // forming tells whether this node may still become a founder.
 func (d *Driver) forming() bool { return !d.state.Started && d.state.Home == (Hash{}) }
 
-// miss records, after a round, which sources may find a machine that is missing. On a guest no machine
-// counts as missing, because a guest asks only one node.
-func (d *Driver) miss(now time.Time) {
-	_, hosted := d.host()
+// noteMissing records, after a round, which sources may find a machine that is missing. On a served node no machine
+// counts as missing, because a served node asks only one node.
+func (d *Driver) noteMissing(now time.Time) {
+	_, asksLeader := d.leaderAddr()
 	heard, members := false, 0
 	claimed := map[string]bool{d.cfg.Own.Is: true}
 	for _, n := range d.view.Nodes {
@@ -108,10 +108,10 @@ func (d *Driver) miss(now time.Time) {
 	}
 	for _, s := range d.sources {
 		switch {
-		case hosted || s.machine && !missing[s.name.String()] || !s.machine && !some:
+		case asksLeader || s.machine && !missing[s.name.String()] || !s.machine && !some:
 			s.missing = time.Time{}
 		case s.missing.IsZero():
-			if s.missing = now; s.looked {
+			if s.missing = now; s.lookedUp {
 				s.next = now
 			}
 		}
@@ -123,19 +123,18 @@ func (d *Driver) miss(now time.Time) {
 
 // due returns when the source's next lookup is due, and whether a lookup is needed at all.
 func (d *Driver) due(s *source) (time.Time, bool) {
-	_, hosted := d.host()
+	_, asksLeader := d.leaderAddr()
 	switch {
 	case s.busy:
 		return time.Time{}, false
 	case !s.missing.IsZero():
 		return s.next, true
 	}
-	return cmp.Or(s.next, d.began).Add(lookRare), !s.machine && !hosted
+	return cmp.Or(s.next, d.began).Add(lookupRare), !s.machine && !asksLeader
 }
 
-// lookUp starts the lookups that are due. It returns a channel that fires when the next one is due,
-// or nil.
-func (d *Driver) lookUp() <-chan time.Time {
+// startLookups starts the lookups that are due. It returns a channel that fires when the next one is due, or nil.
+func (d *Driver) startLookups() <-chan time.Time {
 	now := time.Now()
 	var soonest time.Time
 	for _, s := range d.sources {
@@ -148,7 +147,7 @@ func (d *Driver) lookUp() <-chan time.Time {
 			}
 		default:
 			s.busy, s.first = true, cmp.Or(s.first, now)
-			d.wg.Go(func() { d.looks <- look{s, d.lookAt(s.name)} })
+			d.wg.Go(func() { d.lookups <- lookup{s, d.runLookup(s.name)} })
 		}
 	}
 	if soonest.IsZero() {
@@ -157,42 +156,42 @@ func (d *Driver) lookUp() <-chan time.Time {
 	return time.After(soonest.Sub(now))
 }
 
-// lookAt does one lookup, on a separate goroutine. It passes the addresses to gossip directly, because
-// the Driver's goroutine may be busy starting the member.
-func (d *Driver) lookAt(n Name) found {
+// runLookup does one lookup, on a separate goroutine. It passes the addresses to gossip directly, because the Driver's
+// goroutine may be busy starting the member.
+func (d *Driver) runLookup(n Name) found {
 	own := d.cfg.Own.Advertise.Gossip
-	f := d.cfg.Search.look(d.ctx, n, int(own.Port()), own.Addr().IsLoopback())
+	f := d.cfg.Search.lookup(d.ctx, n, int(own.Port()), own.Addr().IsLoopback())
 	if d.cfg.Gossip != nil {
 		d.cfg.Gossip.AddTargets(f.at...)
 	}
 	return f
 }
 
-// take stores the result of a lookup, and reports whether it changed. A failure also clears the last
-// addresses. Otherwise a node that has moved could not claim its host name while DNS is down, because
-// the stale addresses would contradict the claim.
-func (s *source) take(l found) (news bool) {
+// store stores the result of a lookup, and reports whether it changed. A failure also clears the last addresses.
+// Otherwise a node that has moved could not claim its host name while DNS is down, because the stale addresses would
+// contradict the claim.
+func (s *source) store(l found) (news bool) {
 	now := time.Now()
-	news = !s.looked || !slices.Equal(s.at, l.at) || (s.err == nil) != (l.err == nil)
-	s.found, s.looked, s.busy = l, true, false
+	news = !s.lookedUp || !slices.Equal(s.at, l.at) || (s.err == nil) != (l.err == nil)
+	s.found, s.lookedUp, s.busy = l, true, false
 	s.worked = s.worked || l.err == nil || len(l.at) > 0
 	switch {
-	case now.Sub(s.missing) < lookEager:
-		s.next = now.Add(lookSoon)
+	case now.Sub(s.missing) < lookupEagerFor:
+		s.next = now.Add(lookupSoon)
 	case s.name == (Name{}):
-		s.next = now.Add(lookCalm)
+		s.next = now.Add(lookupDiscover)
 	default:
-		s.next = now.Add(lookSlow)
+		s.next = now.Add(lookupSlow)
 	}
 	return news
 }
 
-// takeLooks stores the results of finished lookups. It runs only between rounds, so that the decision
-// after a round sees the same addresses that the round asked.
-func (d *Driver) takeLooks() {
-	for len(d.looks) > 0 {
-		l := <-d.looks
-		l.of.take(l.found)
+// storeLookups stores the results of finished lookups. It runs only between rounds, so that the decision after a round
+// sees the same addresses that the round asked.
+func (d *Driver) storeLookups() {
+	for len(d.lookups) > 0 {
+		l := <-d.lookups
+		l.of.store(l.found)
 	}
 }
 
@@ -208,15 +207,15 @@ func (d *Driver) foundAddrs() []netip.AddrPort {
 	return l
 }
 
-// seeSources puts the sources into the view.
-func (d *Driver) seeSources(now time.Time) {
+// observeSources puts the sources into the view.
+func (d *Driver) observeSources(now time.Time) {
 	d.view.Blind = !slices.ContainsFunc(d.sources, func(s *source) bool { return s.worked })
 	for _, s := range d.sources {
 		if s.machine {
 			d.view.Seeds = append(d.view.Seeds, d.named(s, now))
 		}
 	}
-	d.miss(now)
+	d.noteMissing(now)
 }
 
 // named converts a host name of the join list into a Seed for the view.
@@ -226,8 +225,8 @@ func (d *Driver) named(src *source, now time.Time) rules.Seed {
 	case len(src.at) > 0:
 		s.Addr = src.at[0]
 	case src.err != nil:
-		s.Text = causeOfLook(src.err)
-	case !src.looked:
+		s.Text = causeOfLookup(src.err)
+	case !src.lookedUp:
 		s.Text = "it does not answer"
 	}
 	for _, at := range src.at {
@@ -262,13 +261,13 @@ func (d *Driver) searchProblems() (ps []problem.Problem) {
 
 // problem returns why the source fails. It reports a failure only while a machine is missing.
 func (s *source) problem() (problem.Problem, bool) {
-	if !s.looked || s.missing.IsZero() || s.err == nil && len(s.at) > 0 {
+	if !s.lookedUp || s.missing.IsZero() || s.err == nil && len(s.at) > 0 {
 		return problem.Problem{}, false
 	}
 	why := "it found no machine"
 	switch {
 	case s.err != nil:
-		why = causeOfLook(s.err)
+		why = causeOfLookup(s.err)
 	case s.loopback.IsValid():
 		why = "it leads only to " + s.loopback.String() + ", a loopback address"
 	}

@@ -42,7 +42,7 @@ func TestNewsAmidARound(t *testing.T) {
 		d.ask()
 		d.step()
 		start := time.Now()
-		if d.rest(); time.Since(start) > roundGap {
+		if d.awaitRound(); time.Since(start) > roundGap {
 			t.Errorf("the next round began after %v", time.Since(start))
 		}
 	})

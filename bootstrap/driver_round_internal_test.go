@@ -40,7 +40,7 @@ func TestSwallowingAddressIsForgotten(t *testing.T) {
 		for range 4 * hintBad {
 			d.ask()
 			d.step()
-			d.rest()
+			d.awaitRound()
 		}
 		if slices.Contains(d.targets(), gone) {
 			t.Errorf("still asked after %d failures", d.addrs[gone].bad)

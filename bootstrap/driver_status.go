@@ -100,7 +100,7 @@ func (d *Driver) show() {
 		d.cfg.Gossip.SetPhase(d.phase(), member)
 	}
 	now := time.Now()
-	s := &DriverStatus{State: d.state, Phase: d.phase(), Plan: d.plan.Kind, Running: d.running, Guest: d.guest() || d.standsAside(), Asked: d.judged}
+	s := &DriverStatus{State: d.state, Phase: d.phase(), Plan: d.plan.Kind, Running: d.running, Guest: d.isServed() || d.servedWhileDamaged(), Asked: d.judged}
 	s.Seeds = slices.DeleteFunc(slices.Clone(d.view.Seeds), func(x rules.Seed) bool { return !x.Addr.IsValid() })
 	peers := map[string]Peer{}
 	for _, p := range d.peers() {
@@ -133,7 +133,7 @@ func (d *Driver) show() {
 	}
 	silence := max(udpSilence, time.Duration(4*len(s.Nodes))*time.Second)
 	for _, n := range s.Nodes {
-		// A member without a roster still asks machines that have left, and may be in other clusters by now.
+		// A member without a roster still asks machines that have left. Those may be in other clusters by now.
 		bound := d.state.Pledge != nil || d.state.Home != (Hash{}) && (!d.state.Member || n.RPCFault == rules.FaultLarge)
 		if p, ok := n.faultProblem(bound); ok && !slices.Contains(s.Problems, p) {
 			s.Problems = append(s.Problems, p)
@@ -282,10 +282,10 @@ func (d *Driver) conflicts() []problem.Problem {
 // resolved reports whether the node of a conflict is known to have left one of the two addresses. Gossip
 // repeats an old address for a while, and says nothing when it stops.
 func (d *Driver) resolved(c gossip.Conflict) bool {
-	if c.ID != d.state.ID { // a node that moved back leaves no sign, and two that run report that themselves
+	if c.ID != d.state.ID { // a node that moved back leaves no trace, and two running copies report the conflict themselves
 		return time.Since(c.Seen) > conflictFor/3 || !slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have })
 	}
-	m := d.addrs[netip.AddrPortFrom(c.Other.Addr(), c.Other.Port()+1)] // see twins
+	m := d.addrs[netip.AddrPortFrom(c.Other.Addr(), c.Other.Port()+1)] // see duplicateAddrs
 	return m != nil && (m.bad > 0 || m.got != nil && m.got.answer != nil && m.got.answer.ID != c.ID)
 }
 

@@ -48,7 +48,7 @@ func TestConflictsAreShown(t *testing.T) {
 	if p := d.conflicts(); len(p) != 1 || p[0].Code != "gossip-conflict" {
 		t.Errorf("problems = %v", p)
 	}
-	if twins := d.twins(); len(twins) != 1 || twins[0] != netip.MustParseAddrPort("10.0.0.9:4781") {
+	if twins := d.duplicateAddrs(); len(twins) != 1 || twins[0] != netip.MustParseAddrPort("10.0.0.9:4781") {
 		t.Errorf("our twin is asked at %v", twins)
 	}
 }

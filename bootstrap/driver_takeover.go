@@ -27,10 +27,10 @@ type YieldingMember interface {
 	EndHolds(end bool)
 }
 
-// An OvertakenMember is a [Member] that wants to know what a take-over has lost.
+// An OvertakenMember is a [Member] that wants to know how many of its log entries a take-over has lost.
 type OvertakenMember interface {
-	// Unshared notes, beside the member's data, that the cluster which took over lacks its last entries.
-	// The Driver calls it before that data is set aside.
+	// Unshared records, beside the member's data, that the new cluster lacks this many of the member's last log
+	// entries. The Driver calls it before that data is set aside.
 	Unshared(entries uint64)
 }
 
@@ -63,7 +63,7 @@ func (d *Driver) askFirst() bool {
 			pause = roundFast
 		}
 		d.sleep(min(pause, most-waited))
-		d.takeLate()
+		d.recordLate()
 	}
 }
 
@@ -78,8 +78,8 @@ func (d *Driver) slowPeer() bool {
 	})
 }
 
-// takeLate records the late results of earlier rounds, so that the next round asks those addresses again.
-func (d *Driver) takeLate() {
+// recordLate records the late results of earlier rounds, so that the next round asks those addresses again.
+func (d *Driver) recordLate() {
 	for {
 		select {
 		case r := <-d.results:
@@ -90,8 +90,8 @@ func (d *Driver) takeLate() {
 	}
 }
 
-// seeLog adds the position of the member's last log entry to the view.
-func (d *Driver) seeLog() {
+// observeLog adds the position of the member's last log entry to the view.
+func (d *Driver) observeLog() {
 	d.view.End, d.view.Runs, d.view.Leads = d.data.End, d.running, false
 	if !d.running || d.changing == nil {
 		return
@@ -111,7 +111,8 @@ func (d *Driver) endHolds(end bool) {
 	}
 }
 
-// noteUnshared runs before the plan is saved: after a crash, the data is set aside without such a plan.
+// noteUnshared must run before the plan is saved. After a crash, the data is set aside without a plan that has the
+// count.
 func (d *Driver) noteUnshared(p rules.Plan) {
 	if m, ok := d.cfg.Member.(OvertakenMember); ok && p.Unshared > 0 {
 		m.Unshared(p.Unshared)

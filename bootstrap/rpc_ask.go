@@ -55,16 +55,16 @@ type Asker struct {
 	cfg AskConfig
 	t   *http.Transport
 
-	mu    sync.Mutex
-	tls   *tls.Config // see Retrust
-	conns map[*askConn]struct{}
-	holes map[string]bool // the addresses to which only small packets pass
-	done  bool
+	mu         sync.Mutex
+	tls        *tls.Config // see Retrust
+	conns      map[*askConn]struct{}
+	blackHoles map[string]bool // the addresses to which only small packets pass
+	done       bool
 }
 
 // NewAsker makes an Asker. It ignores proxy settings and connects to peers directly.
 func NewAsker(cfg AskConfig) *Asker {
-	a := &Asker{cfg: cfg, tls: cfg.TLS, conns: map[*askConn]struct{}{}, holes: map[string]bool{}}
+	a := &Asker{cfg: cfg, tls: cfg.TLS, conns: map[*askConn]struct{}{}, blackHoles: map[string]bool{}}
 	a.t = &http.Transport{
 		Proxy: nil, DialTLSContext: a.dialTLS, TLSNextProto: map[string]func(string, *tls.Conn) http.RoundTripper{},
 		ResponseHeaderTimeout: rpcWait, MaxResponseHeaderBytes: rpcHeader,

@@ -12,45 +12,44 @@ import (
 )
 
 const (
-	// placeWait is how long a new connection waits for a place (see capListener). When a member
-	// dies, hundreds of its guests connect to other members at once, and behind NAT they all come
-	// from one address. A refused guest would retry with ever longer pauses.
-	placeWait = time.Second
-	// lobbyMost is the maximum number of waiting connections. One address may use half of that.
-	lobbyMost = 2048
+	// permitWait is how long a new connection waits for a permit (see capListener). When a member dies, hundreds of its
+	// served nodes connect to other members at once, and behind NAT they all come from one address. A refused served
+	// node would retry with ever longer pauses.
+	permitWait = time.Second
+	// backlogMax is the maximum number of waiting connections. One address may use half of that.
+	backlogMax = 2048
 )
 
-var errNoPlace = errors.New("too many callers have not shown a certificate yet")
+var errNoPermit = errors.New("too many callers have not shown a certificate yet")
 
-// capListener limits the connections whose callers have not shown a certificate yet, in total and
-// for each address. Each such connection needs a place, like a token of a semaphore. Further
-// connections wait in order of arrival, and cost no processor time meanwhile. If too many wait, a
-// new one is closed at once.
+// capListener limits the connections whose callers have not shown a certificate yet, in total and for each address.
+// Each such connection needs a permit. Further connections wait in order of arrival, and cost no processor time
+// meanwhile. If too many wait, a new one is closed at once.
 type capListener struct {
 	net.Listener
-	gate  *Gate
-	lobby listen.Capacity // connections that wait for a place or have one
-	all   chan struct{}   // has a value for each place that is taken
+	gate    *Gate
+	backlog listen.Capacity // connections that hold or wait for a permit
+	all     chan struct{}   // has one value for each permit in use
 
 	mu    sync.Mutex
-	hosts map[netip.Addr]*hostPlaces
+	hosts map[netip.Addr]*hostPermits
 }
 
-// hostPlaces are the places of one address.
-type hostPlaces struct {
+// hostPermits are the permits of one address.
+type hostPermits struct {
 	taken chan struct{}
-	users int // connections that wait for a place or have one
+	users int // connections that hold or wait for a permit
 }
 
 func newCapListener(l net.Listener, gate *Gate) *capListener {
-	waiting := lobbyMost
+	waiting := backlogMax
 	var files syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) == nil { // leave enough file descriptors for the member
-		waiting = int(min(files.Cur/8, lobbyMost))
+		waiting = int(min(files.Cur/8, backlogMax))
 	}
 	return &capListener{
-		Listener: l, gate: gate, lobby: listen.Capacity{Total: rpcConns + waiting, PerHost: rpcPerHost + waiting/2},
-		all: make(chan struct{}, rpcConns), hosts: map[netip.Addr]*hostPlaces{},
+		Listener: l, gate: gate, backlog: listen.Capacity{Total: rpcConns + waiting, PerHost: rpcPerHost + waiting/2},
+		all: make(chan struct{}, rpcConns), hosts: map[netip.Addr]*hostPermits{},
 	}
 }
 
@@ -60,9 +59,9 @@ func (l *capListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if leave, ok := l.lobby.Take(c); ok {
+		if leave, ok := l.backlog.Take(c); ok {
 			if l.gate.Add(c) {
-				return &capConn{Conn: c, l: l, left: make(chan struct{}), leaveLobby: leave}, nil
+				return &capConn{Conn: c, l: l, left: make(chan struct{}), leaveBacklog: leave}, nil
 			}
 			leave()
 		}
@@ -70,14 +69,14 @@ func (l *capListener) Accept() (net.Conn, error) {
 	}
 }
 
-// take waits for a place, for placeWait at most or until cancel is closed.
-func (l *capListener) take(host netip.Addr, cancel <-chan struct{}) (free func(), ok bool) {
+// acquire waits for a permit, for at most permitWait or until cancel is closed.
+func (l *capListener) acquire(host netip.Addr, cancel <-chan struct{}) (free func(), ok bool) {
 	h := l.count(host, 1)
-	t := time.NewTimer(placeWait)
+	t := time.NewTimer(permitWait)
 	defer t.Stop()
-	enter := func(places chan<- struct{}) bool {
+	enter := func(permits chan<- struct{}) bool {
 		select {
-		case places <- struct{}{}:
+		case permits <- struct{}{}:
 			return true
 		case <-t.C:
 		case <-cancel:
@@ -94,14 +93,14 @@ func (l *capListener) take(host netip.Addr, cancel <-chan struct{}) (free func()
 	return nil, false
 }
 
-// count adds n to the number of connections that hold or wait for a place of this address. It
-// returns the address's places.
-func (l *capListener) count(host netip.Addr, n int) *hostPlaces {
+// count adds n to the number of connections that hold or wait for a permit of this address. It returns the address's
+// permits.
+func (l *capListener) count(host netip.Addr, n int) *hostPermits {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h := l.hosts[host]
 	if h == nil {
-		h = &hostPlaces{taken: make(chan struct{}, rpcPerHost)}
+		h = &hostPermits{taken: make(chan struct{}, rpcPerHost)}
 		l.hosts[host] = h
 	}
 	if h.users += n; h.users == 0 {
@@ -110,44 +109,44 @@ func (l *capListener) count(host netip.Addr, n int) *hostPlaces {
 	return h
 }
 
-// capConn waits for its place in the first Read, which is on the connection's own goroutine.
+// capConn waits for its permit in the first Read, which is on the connection's own goroutine.
 type capConn struct {
 	net.Conn
-	l          *capListener
-	leaveLobby func()
+	l            *capListener
+	leaveBacklog func()
 
-	placed  sync.Once
-	free    func() // frees its place; nil if it got none
-	leaving sync.Once
-	left    chan struct{}
-	records records
+	acquiring sync.Once
+	free      func() // releases the permit; nil if the connection got none
+	leaving   sync.Once
+	left      chan struct{}
+	records   records
 }
 
 func (c *capConn) Write(p []byte) (int, error) { return c.records.write(c.Conn, p) }
 
 func (c *capConn) Read(p []byte) (int, error) {
-	c.placed.Do(func() {
+	c.acquiring.Do(func() {
 		var host netip.Addr
 		if a, ok := c.RemoteAddr().(*net.TCPAddr); ok {
 			host = a.AddrPort().Addr().Unmap()
 		}
-		c.free, _ = c.l.take(host, c.left)
+		c.free, _ = c.l.acquire(host, c.left)
 	})
 	if c.free == nil {
-		return 0, errNoPlace
+		return 0, errNoPermit
 	}
 	return c.Conn.Read(p)
 }
 
-// leave gives up the connection's place, or its wait for one. It may be called again.
+// leave gives up the connection's permit, or its wait for one. It may be called again.
 func (c *capConn) leave() {
 	c.leaving.Do(func() {
 		close(c.left)
-		c.placed.Do(func() {}) // waits until a blocked Read has stopped waiting
+		c.acquiring.Do(func() {}) // waits until a blocked Read has stopped waiting
 		if c.free != nil {
 			c.free()
 		}
-		c.leaveLobby()
+		c.leaveBacklog()
 	})
 }
 

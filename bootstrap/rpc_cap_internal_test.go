@@ -41,11 +41,11 @@ func TestNewcomersWait(t *testing.T) {
 				t.Fatalf("with a free place: %v after %v", err, took)
 			}
 		}
-		time.AfterFunc(placeWait/2, all[0].(*capConn).leave) // its caller has shown a certificate
-		if took, err := read(accept()); took != placeWait/2 || err != nil {
-			t.Errorf("a place is free after %v: %v after %v", placeWait/2, err, took)
+		time.AfterFunc(permitWait/2, all[0].(*capConn).leave) // its caller has shown a certificate
+		if took, err := read(accept()); took != permitWait/2 || err != nil {
+			t.Errorf("a place is free after %v: %v after %v", permitWait/2, err, took)
 		}
-		if took, err := read(accept()); took != placeWait || !errors.Is(err, errNoPlace) {
+		if took, err := read(accept()); took != permitWait || !errors.Is(err, errNoPermit) {
 			t.Errorf("no place is free: %v after %v", err, took)
 		}
 		closed := accept()
@@ -62,14 +62,14 @@ func TestNewcomersWait(t *testing.T) {
 	})
 }
 
-// One address takes no more than its share, all together no more than all places.
+// One address takes no more than its share, all together no more than all permits.
 func TestPlacesOfAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newCapListener(pipes{}, nil)
 		for host := range byte(rpcConns/rpcPerHost + 1) {
 			got := 0
 			for range rpcPerHost + 1 {
-				if _, ok := l.take(netip.AddrFrom4([4]byte{10, 0, 0, host}), nil); ok {
+				if _, ok := l.acquire(netip.AddrFrom4([4]byte{10, 0, 0, host}), nil); ok {
 					got++
 				}
 			}

@@ -55,8 +55,8 @@ func (a *Asker) Retrust(c *tls.Config, cut bool) {
 	}
 }
 
-// config returns the configuration for a connection that dial has returned. dial has recorded that
-// connection, so it either gets the configuration of the last Retrust, or is closed by it.
+// config returns the TLS configuration for a connection that dial has returned. dial has already recorded that
+// connection. So the connection either gets the configuration of the last Retrust, or that Retrust closes it.
 func (a *Asker) config(proto string) *tls.Config {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -65,11 +65,11 @@ func (a *Asker) config(proto string) *tls.Config {
 	return c
 }
 
-// dialTLS opens a connection for requests. It goes on after the request has given up.
+// dialTLS opens a connection for requests. The handshake continues even if the request has timed out.
 func (a *Asker) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	raw, err := a.dial(ctx, network, addr)
 	if err != nil {
-		a.noteHole(addr, false)
+		a.noteBlackHole(addr, false)
 		return nil, err
 	}
 	raw.SetDeadline(time.Now().Add(rpcWait))
@@ -88,7 +88,7 @@ func (a *Asker) dialTLS(ctx context.Context, network, addr string) (net.Conn, er
 	if err != nil {
 		raw.Close()
 	}
-	a.noteHole(addr, errors.Is(err, os.ErrDeadlineExceeded) && a.onlySmallPasses(ctx, addr))
+	a.noteBlackHole(addr, errors.Is(err, os.ErrDeadlineExceeded) && a.onlySmallPasses(ctx, addr))
 	if err != nil {
 		return nil, err
 	}
@@ -103,10 +103,10 @@ func (a *Asker) compare(chain []*x509.Certificate) rules.Clash {
 	return a.cfg.Compare(chain)
 }
 
-// onlySmallPasses reports whether the process at addr answers a small request, and not a large one that was
-// sent before it. A handshake also hangs at a process that is frozen, or has too little processor time.
-// But Go's HTTPS server refuses a request in plain text after its first bytes, at no cost. So such a
-// process treats both requests alike.
+// onlySmallPasses reports whether the process at addr answers a small request, but not a large request that was sent
+// first. That tells a path that drops large packets from a frozen or starved process, at which a handshake hangs too.
+// Go's HTTPS server cheaply refuses a plain-text request after its first bytes, so a slow process treats both requests
+// alike.
 func (a *Asker) onlySmallPasses(ctx context.Context, addr string) bool {
 	var conns []net.Conn
 	for _, padding := range []int{3000, 0} {
@@ -140,24 +140,24 @@ func (a *Asker) onlySmallPasses(ctx context.Context, addr string) bool {
 
 const probeWait = time.Second
 
-// noteHole records whether the way to addr drops large packets.
-func (a *Asker) noteHole(addr string, is bool) {
+// noteBlackHole records whether the path to addr drops large packets.
+func (a *Asker) noteBlackHole(addr string, is bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !is {
-		delete(a.holes, addr)
-	} else if len(a.holes) < nodesMax {
-		a.holes[addr] = true
+		delete(a.blackHoles, addr)
+	} else if len(a.blackHoles) < nodesMax {
+		a.blackHoles[addr] = true
 	}
 }
 
-// failure classifies the error of a request to addr. A request gives up before its handshake does, so
-// failure also uses what an earlier handshake has found.
+// failure classifies the error of a request to addr. A request times out before its handshake does, so failure also
+// uses what an earlier handshake has found.
 func (a *Asker) failure(addr string, err error) error {
 	err = classify(err)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.holes[addr] && errors.Is(err, ErrUnreachable) {
+	if a.blackHoles[addr] && errors.Is(err, ErrUnreachable) {
 		return fmt.Errorf("%w: %w", ErrUnreachable, errLargePackets)
 	}
 	return err

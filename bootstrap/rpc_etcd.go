@@ -79,11 +79,11 @@ func readGreeting(r *bufio.Reader) (cluster uint64, err error) {
 	return uint64(binary.BigEndian.Uint32(b[11:]))<<32 | uint64(binary.BigEndian.Uint32(b[17:])), nil
 }
 
-// Etcd connects to the member of the node whose cluster RPC is at addr. The member sends the first
-// bytes, and does so only while it knows a leader. So a successful connection proves that the member
-// serves. Etcd fails for a member that is starting, cut off, stopped or of an older version. The error
-// for a member with too many guests wraps [ErrFull]. If accepted is not nil, Etcd calls it as soon as
-// the TCP connection is established. The handshake begins when that call returns.
+// Etcd connects to the member of the node whose cluster RPC is at addr. The member sends the first bytes, and does so
+// only while it knows a leader. So a successful connection proves that the member serves. Etcd fails for a member that
+// is starting, cut off, stopped or of an older version. The error for a member with too many served nodes wraps
+// [ErrFull]. If accepted is not nil, Etcd calls it as soon as the TCP connection is established. The handshake begins
+// when that call returns.
 func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*EtcdConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, etcdWait)
 	defer cancel()

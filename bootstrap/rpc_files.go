@@ -26,7 +26,7 @@ func (r *RPC) offerFiles(c *tls.Config) {
 	}
 	c.NextProtos = append(c.NextProtos, FilesProto)
 	r.srv.TLSNextProto[FilesProto] = func(_ *http.Server, c *tls.Conn, _ http.Handler) {
-		proven(c)
+		authenticated(c)
 		r.cfg.Files(filesConn{c, c.NetConn()})
 	}
 }

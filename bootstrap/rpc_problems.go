@@ -7,8 +7,8 @@ import (
 	"net/netip"
 )
 
-// problemsPath is where a node is asked for its present problems. Only a node whose [Answer] or gossip
-// has a digest of them is asked, so older versions never are.
+// problemsPath is where a node is asked for its present problems. A node is asked only if its [Answer] or gossip has a
+// digest of problems, so older versions are never asked.
 const problemsPath = "/v1/problems"
 
 // problemsMost is the most bytes in an answer.

@@ -28,7 +28,7 @@ const (
 // A Search holds the entries of a join list that are not addresses, and resolves them. The zero
 // value is empty.
 type Search struct {
-	Names, Pools []Name // of [ParseJoin]
+	Names, Pools []Name // from [ParseJoin]
 
 	// Discover returns names or addresses of machines. The results are used even if it also returns an
 	// error. Discover may be nil.
@@ -62,8 +62,8 @@ func (f *found) add(local bool, addrs ...netip.AddrPort) {
 	f.at = f.at[:min(len(f.at), foundMax)]
 }
 
-// look asks DNS for the name, or calls Discover for the zero Name.
-func (s Search) look(ctx context.Context, n Name, port int, local bool) found {
+// lookup asks DNS for the name, or calls Discover for the zero Name.
+func (s Search) lookup(ctx context.Context, n Name, port int, local bool) found {
 	if n == (Name{}) {
 		return s.discover(ctx, port, local)
 	}
@@ -113,22 +113,22 @@ func (s Search) discover(ctx context.Context, port int, local bool) found {
 			f.loopback = e.loopback
 		}
 		if f.err == nil && e.err != nil {
-			f.err = fmt.Errorf("%s: %s", l.Names[i].Host, causeOfLook(e.err))
+			f.err = fmt.Errorf("%s: %s", l.Names[i].Host, causeOfLookup(e.err))
 		}
 	}
 	return f
 }
 
-// anybody returns the addresses of the first other machine that is found within dnsWait. It looks up the
-// last host name only if the other lookups find nothing soon: see askLate.
-func (s Search) anybody(ctx context.Context, is string, port int) []netip.AddrPort {
+// firstFound returns the addresses of the first other machine that is found within dnsWait. It looks up the last host
+// name only if the other lookups find nothing soon: see askLate.
+func (s Search) firstFound(ctx context.Context, is string, port int) []netip.AddrPort {
 	ctx, cancel := context.WithTimeout(ctx, dnsWait)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	results := make(chan found, len(s.Names)+len(s.Pools)+1)
 	open := 0
-	look := func(after time.Duration, f func() found) {
+	lookup := func(after time.Duration, f func() found) {
 		open++
 		wg.Go(func() {
 			select {
@@ -144,11 +144,11 @@ func (s Search) anybody(ctx context.Context, is string, port int) []netip.AddrPo
 			after = dnsWait * 3 / 4
 		}
 		if n.String() != is {
-			look(after, func() found { return s.resolve(ctx, n, false) })
+			lookup(after, func() found { return s.resolve(ctx, n, false) })
 		}
 	}
 	if s.Discover != nil {
-		look(0, func() found { return s.discover(ctx, port, false) })
+		lookup(0, func() found { return s.discover(ctx, port, false) })
 	}
 	for range open {
 		select {
@@ -163,8 +163,8 @@ func (s Search) anybody(ctx context.Context, is string, port int) []netip.AddrPo
 	return nil
 }
 
-// causeOfLook returns the text of a lookup's error, without the name that was looked up.
-func causeOfLook(err error) string {
+// causeOfLookup returns the text of a lookup's error, without the name that was looked up.
+func causeOfLookup(err error) string {
 	if e := (*net.DNSError)(nil); errors.As(err, &e) && e.Err != "" {
 		return e.Err
 	}

@@ -29,15 +29,17 @@ type SearchingClient struct {
 func StartSearchingClient(cfg ClientConfig, s Search, port int, rpc func([]netip.AddrPort) []netip.AddrPort) *SearchingClient {
 	c := &SearchingClient{search: s, port: port, sources: s.sources()}
 	listed := cfg.Seeds
-	cfg.Seeds = func(ctx context.Context) []netip.AddrPort { return slices.Concat(listed(ctx), rpc(c.lookUp(ctx))) }
+	cfg.Seeds = func(ctx context.Context) []netip.AddrPort {
+		return slices.Concat(listed(ctx), rpc(c.startLookups(ctx)))
+	}
 	c.mu.Lock() // no lookup may begin before c.Client is set
 	defer c.mu.Unlock()
 	c.Client = StartClient(cfg)
 	return c
 }
 
-// lookUp starts the lookups that are due, and returns the addresses that the previous lookups found.
-func (c *SearchingClient) lookUp(ctx context.Context) (at []netip.AddrPort) {
+// startLookups starts the lookups that are due, and returns the addresses that the previous lookups found.
+func (c *SearchingClient) startLookups(ctx context.Context) (at []netip.AddrPort) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now, led := time.Now(), c.Client.Status().Guest
@@ -51,10 +53,10 @@ func (c *SearchingClient) lookUp(ctx context.Context) (at []netip.AddrPort) {
 		}
 		s.busy = true
 		c.wg.Go(func() {
-			f := c.search.look(ctx, s.name, c.port, true) // a client advertises no address, so loopback does no harm
+			f := c.search.lookup(ctx, s.name, c.port, true) // a client advertises no address, so loopback does no harm
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			if s.take(f) {
+			if s.store(f) {
 				c.Hurry()
 			}
 		})

@@ -18,14 +18,14 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/tree"
 )
 
-// A checkpoint has three steps. A server cuts the log, which begins a new generation. It stores the tree as it was
-// at that cut, in parts. Then it puts the base, and deletes all that is older. Each step counts only while the cut
-// is the newest. So a server that dies or stalls is simply overtaken by the next cut.
+// A checkpoint has three steps. A server cuts the log, which begins a new generation. It stores the tree as it was at
+// that cut, in parts. Then it puts the base, and deletes everything older. Each step counts only while the cut is the
+// newest. So a server that dies or stalls is simply overtaken by the next cut.
 
 const (
 	leastLogBytes = 1 << 20 // between two checkpoints
 	partBytes     = 512 << 10
-	cutPatience   = 10 * time.Second // for a checkpoint that makes no progress
+	cutTimeout    = 10 * time.Second // how long a checkpoint may make no progress
 )
 
 var (
@@ -45,27 +45,28 @@ type logState struct {
 	beforeCut, sinceCut int64 // bytes of the entries that no checkpoint has yet
 
 	unfinished int       // cuts since the base
-	progress   time.Time // when the last of them was made, or got a part
+	progress   time.Time // when the last of these cuts was made, or got a part
 
-	fragmentAt time.Time // when an entry that is not whole yet last got a fragment
+	fragmentAt time.Time // when an incomplete entry last got a fragment
 }
 
 func (l *logState) unsaved() int64 { return l.beforeCut + l.sinceCut }
 
 func (l *logState) grow(bytes int64) { l.sinceCut += bytes }
 
-// has reports whether an entry of that generation can stand at that revision. A load does not see cuts that were
+// has reports whether an entry of that generation can exist at that revision. A load does not see cuts that were
 // overtaken, so the generation may be newer than the last one that is known.
 func (l *logState) has(gen, revision int64) bool { return l.gen <= gen && gen < revision }
 
-// due reports whether the log should be cut. A checkpoint costs as much as the tree, so it waits until the log is
-// as large. A new cut throws away an unfinished checkpoint, whose parts may only be waiting at a busy store. So
-// each unfinished one doubles the patience. A cut also throws away fragments, which make the log long themselves.
+// due reports whether the log should be cut. A checkpoint costs as much as the tree, so it waits until the log is as
+// large. A new cut throws away an unfinished checkpoint, whose parts may only be waiting at a busy store. So each
+// unfinished checkpoint doubles the timeout. A cut also throws away pending fragments, which may themselves be what
+// made the log long.
 func (l *logState) due(now time.Time, quota int64) bool {
-	if now.Sub(l.fragmentAt) < cutPatience {
+	if now.Sub(l.fragmentAt) < cutTimeout {
 		return false
 	}
-	if l.unfinished > 0 && now.Sub(l.progress) < cutPatience<<min(l.unfinished-1, 5) {
+	if l.unfinished > 0 && now.Sub(l.progress) < cutTimeout<<min(l.unfinished-1, 5) {
 		return false
 	}
 	return l.unsaved() > min(max(min(leastLogBytes, quota/16), l.base.bytes), quota/treeShare)
@@ -129,11 +130,11 @@ func (s *server) sawBase(kv *mvccpb.KeyValue) error {
 	return errDiverged
 }
 
-// checkpoint stores the tree of the cut gen. It reports whether the last step has succeeded, which must also pass the
-// guards in last. A repeated step does no harm.
+// checkpoint stores the tree of the cut gen. It reports whether the last step has succeeded. That step must also pass
+// the guards in last. A repeated step does no harm.
 func (s *server) checkpoint(gen int64, sum uint32, encoded []byte, last ...clientv3.Cmp) bool {
 	var packed bytes.Buffer
-	zip, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // the level is valid, and a Buffer takes all
+	zip, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // the level is valid, and a Buffer never fails
 	zip.Write(encoded)
 	zip.Close()
 
@@ -152,7 +153,7 @@ func (s *server) checkpoint(gen int64, sum uint32, encoded []byte, last ...clien
 		}
 	}
 	return step(last,
-		clientv3.OpPut(baseKey, base{gen, sum, int64(packed.Len())}.encode()), // first, so that watches know why keys go
+		clientv3.OpPut(baseKey, base{gen, sum, int64(packed.Len())}.encode()), // first, so that watchers know why keys are deleted
 		clientv3.OpDelete(treeKeys, clientv3.WithRange(treeKeys+hex(gen))),
 		clientv3.OpDelete(logKeys, clientv3.WithRange(logKeys+hex(gen))))
 }
@@ -167,7 +168,7 @@ func (s *server) readCheckpoint(prefix string, revision int64) (t *tree.Tree, er
 		t, err = tree.Decode(zip)
 	}
 	switch {
-	case parts.err != nil: // that says nothing about the data
+	case parts.err != nil: // an error of the store says nothing about the data
 		return nil, fmt.Errorf("read the checkpoint: %w", parts.err)
 	case err != nil:
 		return nil, &brokenError{"the checkpoint", err}

@@ -22,11 +22,11 @@ const (
 
 	readBuffer = 16 << 10 // a larger packet is read only with a permit
 	keptBuffer = 32 << 10 // a larger buffer for answers is freed when it is sent
-	writeBytes = 64 << 10 // are written at a time, so that a slow reader is seen to make progress
-	mostPings  = 512      // pass the line while a write makes no progress
+	writeBytes = 64 << 10 // the size of one write, so that a slow reader is seen to make progress
+	mostPings  = 512      // pings that may bypass the wait queue while a socket write makes no progress
 )
 
-// A conn is one connection of a client. Three goroutines serve it: converse reads, send writes, and keep renews
+// A conn is one connection of a client. Three goroutines serve it: readLoop reads, send writes, and renewLoop renews
 // the session's lease.
 type conn struct {
 	server *server
@@ -46,13 +46,13 @@ type conn struct {
 	timeout   time.Duration // does not change after the welcome
 	session   *tree.Session // nil before the welcome, and does not change after it
 	lease     lease
-	heardAt   time.Time // when the client last showed that it lives
+	heardAt   time.Time // when the client last showed a sign of life
 	unrenewed bool      // no renewal has begun since then
 
-	line    line
-	held    bool // a request has arrived, and waits for room
-	closing bool
-	left    bool // the client has closed its session
+	waitQueue waitQueue
+	held      bool // a request has arrived, and waits for room
+	closing   bool
+	left      bool // the client has closed its session
 
 	out          wire.Writer // packets that send has not taken yet
 	sending      int         // bytes that send has taken, until it has written all of them
@@ -67,8 +67,8 @@ type conn struct {
 	received, sent int64 // packets
 }
 
-// converse reads from a client until the connection ends.
-func (s *server) converse(sock net.Conn) {
+// readLoop reads from a client until the connection ends.
+func (s *server) readLoop(sock net.Conn) {
 	defer sock.Close()
 	defer context.AfterFunc(s.life, func() { sock.Close() })()
 	from := bufio.NewReaderSize(sock, readBuffer)
@@ -103,7 +103,7 @@ func (s *server) converse(sock net.Conn) {
 		return
 	}
 	s.spawn(c.send)
-	s.spawn(func() { c.keep(welcomeWithin) })
+	s.spawn(func() { c.renewLoop(welcomeWithin) })
 	for c.receive(from) {
 	}
 }
@@ -121,7 +121,7 @@ func (c *conn) receive(from *bufio.Reader) bool {
 	}
 	var memory permit
 	if size > readBuffer {
-		ok := c.await(func() bool { return !c.line.full() })
+		ok := c.await(func() bool { return !c.waitQueue.full() })
 		if ok {
 			memory, ok = c.borrow(size)
 		}
@@ -146,17 +146,17 @@ func (c *conn) receive(from *bufio.Reader) bool {
 	return true
 }
 
-// admit waits until a request is answered or in line. It reports false if the connection ends first.
+// admit waits until a request is answered or queued. It reports false if the connection ends first.
 func (c *conn) admit(r *request, ping bool) (ok bool) {
 	taken := false
 	try := func() bool {
 		if c.answerAtOnce(r, ping) {
 			taken = true
-		} else if !c.line.full() && c.ownPermit(r) {
+		} else if !c.waitQueue.full() && c.ownPermit(r) {
 			c.enqueue(r)
 			taken = true
 		}
-		return taken || !c.line.full()
+		return taken || !c.waitQueue.full()
 	}
 	if ok = c.await(try); ok && !taken { // only the permit is missing
 		if r.permit, ok = c.borrow(len(r.Body)); ok {
@@ -166,8 +166,8 @@ func (c *conn) admit(r *request, ping bool) (ok bool) {
 	return ok
 }
 
-// await is for a packet that has begun to arrive. It waits until ready, which it calls under the lock, is true. It
-// reports false if the connection ends first.
+// await waits, on behalf of a packet that has begun to arrive, until ready returns true. It calls ready under the lock.
+// It reports false if the connection ends first.
 func (c *conn) await(ready func() bool) (ok bool) {
 	for first := true; ; first = false {
 		c.server.locked(func() {
@@ -231,9 +231,9 @@ func (c *conn) send() {
 	}
 }
 
-// wrote notes that send is in no write.
+// wrote notes that send has finished its write.
 func (c *conn) wrote() {
-	if c.held && c.sending+len(c.out) >= unsentPause { // the client is not silent; it is we who do not read
+	if c.held && c.sending+len(c.out) >= unsentPause { // the client is not silent; the server has paused reading
 		c.heard()
 	}
 	if c.pings >= mostPings {
@@ -242,7 +242,7 @@ func (c *conn) wrote() {
 	c.writingSince, c.pings = time.Time{}, 0
 }
 
-// exchange takes a buffer that is written, and returns the next one.
+// exchange takes back a buffer that has been written, and returns the next buffer to write.
 func (c *conn) exchange(written wire.Writer) (next wire.Writer) {
 	c.charge(-len(written))
 	c.server.feedStarved()
@@ -254,13 +254,14 @@ func (c *conn) exchange(written wire.Writer) (next wire.Writer) {
 	return next
 }
 
-// maySend reports whether a packet could not make the client outlive its lease. A client that is refused, or has
-// closed its session, trusts nothing. One whose session has expired learns that when it connects again.
+// maySend reports whether a packet can be sent without making the client trust its session beyond the lease. A client
+// that was refused, or has closed its session, trusts no session. A client whose session has expired learns that when
+// it connects again.
 func (c *conn) maySend() bool {
 	return c.server.life.Err() == nil && (c.session == nil || c.left || c.lease.covers(time.Now(), c.timeout))
 }
 
-// push takes the buffer to which the caller has appended a packet.
+// push stores out, which is c.out with one more packet appended, and wakes send.
 func (c *conn) push(out wire.Writer) {
 	if c.closing {
 		return
@@ -273,7 +274,7 @@ func (c *conn) push(out wire.Writer) {
 	wait.Poke(c.sendable)
 }
 
-// hangUp ends the connection after a last try to send its buffer. The session stays, and so do the writes in line.
+// hangUp ends the connection after a last try to send its buffer. The session stays, and so do the queued writes.
 func (c *conn) hangUp() {
 	if c.closing {
 		return
@@ -281,10 +282,10 @@ func (c *conn) hangUp() {
 	s := c.server
 	c.closing = true
 	c.end()
-	c.sock.SetWriteDeadline(time.Now().Add(c.patience()))
+	c.sock.SetWriteDeadline(time.Now().Add(c.maxWait()))
 	delete(s.conns, c.token)
 	s.watches.forget(c)
-	if len(c.line.waiting) > 0 {
+	if len(c.waitQueue.waiting) > 0 {
 		s.memory.orphans = append(s.memory.orphans, c)
 	}
 }

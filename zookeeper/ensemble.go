@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-// The servers of an application learn by a roll call which of them run, and what their clocks say. Each puts its
-// reports under a key of its own, and sees those of the others through the watch. That needs no lease, which would
-// make the application look used, and an idle port writes only once in an hour.
+// The servers of an application use a roll call to learn which of them run, and what their clocks say. Each server puts
+// its reports under its own key, and sees the other reports through the watch. That needs no lease, which would make
+// the application look used. An idle port writes only once an hour.
 //
 // No report changes the tree. The roll call only decides the time that a server writes into its entries, and the
 // mode that it tells monitors.
@@ -22,7 +22,7 @@ import (
 const (
 	answerWithin = time.Second      // a server that takes longer to answer a call is absent
 	doubtWithin  = 30 * time.Second // the same, for a server whose own clock has gone back
-	rollLasts    = 5 * time.Second  // monitors cause no call while the last one is younger
+	rollLasts    = 5 * time.Second  // requests of monitors start no roll call while the last one is younger than this
 	rollEvery    = time.Hour        // clocks drift
 	clockStep    = time.Second      // a server whose clock was set by more says hello again
 )
@@ -69,7 +69,7 @@ type ensemble struct {
 	callUptime   int64     // when it sent that
 
 	epoch   int64 // this server's wall clock less its uptime, when it last said hello
-	greeted bool  // it has seen that hello
+	greeted bool  // this server has seen its hello in the watch
 	doubts  bool  // its clock is behind the reports that it has loaded, and no other server has answered yet
 	ready   bool  // the others have had their time to answer that hello
 }
@@ -170,9 +170,9 @@ func (s *server) sawReport(kv *mvccpb.KeyValue) {
 	}
 }
 
-// heardPeer takes note of another server's report. A report that was made after our call is younger than that call,
-// however late it arrives. That bounds the other's clock. Only an estimate outside of these bounds is changed, so
-// clocks that agree are not moved by the time that reports take.
+// heardPeer records another server's report. A report that answers our call was made after that call, however late it
+// arrives. That bounds the other server's clock. Only an estimate outside these bounds is changed, so the delay of
+// reports does not move clocks that agree.
 func (s *server) heardPeer(node string, r report) {
 	e := &s.ensemble
 	p := e.peers[node]
@@ -199,7 +199,7 @@ func (p *peer) awaited(now time.Time, within time.Duration) bool {
 	return p.owes != 0 && now.Sub(p.askedAt) < within
 }
 
-// answered reports whether each peer has answered, or has had so much time.
+// answered reports whether each peer has answered, or has had the duration within to do so.
 func (e *ensemble) answered(now time.Time, within time.Duration) bool {
 	for _, p := range e.peers {
 		if p.awaited(now, within) {
@@ -223,9 +223,9 @@ func (s *server) clockReady(now time.Time) bool {
 	return e.ready
 }
 
-// clock returns the time of the ensemble: that of the clock in the middle, so a single wrong one is outvoted. An even
-// number has two in the middle. Then the later one gives znodes their times, and the earlier one ends their TTLs. So
-// neither can make a znode go early.
+// clock returns the time of the ensemble: the median of its clocks, so a single wrong clock is outvoted. An even number
+// of clocks has two medians. The later one then gives znodes their times, and the earlier one ends their TTLs. So
+// neither clock can make a znode expire early.
 func (s *server) clock() (early, late int64) {
 	clocks := append(make([]int64, 0, 8), s.wallClock().UnixMilli())
 	for _, p := range s.ensemble.peers {
@@ -237,7 +237,7 @@ func (s *server) clock() (early, late int64) {
 	return clocks[(len(clocks)-1)/2], clocks[len(clocks)/2]
 }
 
-// callIfOlder begins a roll call, unless the last one is younger than that. It reports whether it is.
+// callIfOlder begins a roll call, unless the last one is younger than age. It reports whether no call was needed.
 func (e *ensemble) callIfOlder(now time.Time, age time.Duration) (young bool) {
 	if young = len(e.peers) == 0 || now.Sub(e.calledAt) < age; !young {
 		e.owe(calling)

@@ -89,7 +89,7 @@ func (s *server) saw(kv *mvccpb.KeyValue, deleted bool) error {
 		s.sawFormat(kv, deleted)
 	case deleted:
 		if key == cutKey || key == baseKey || isEntry && numberAfter(logKeys, key) >= s.log.base.gen {
-			return errDeleted // no checkpoint deletes these, so it was somebody like peer app rm
+			return errDeleted // no checkpoint deletes these keys, so something like peer app rm did
 		}
 	case isEntry:
 		return s.sawEntry(kv)
@@ -128,24 +128,24 @@ func (s *server) sawEntry(kv *mvccpb.KeyValue) error {
 	if entry.Limit != s.treeLimit() {
 		s.troubles.otherQuota, s.troubles.otherLimit = now, entry.Limit
 	}
-	mine := s.normal.land(key)
+	mine := s.normal.finishBatch(key)
 	writer, _, _ := strings.Cut(path.Base(key), "-")
 	s.pace.wrote(now, writer, int64(len(value)+keyBytes), mine != nil)
 	if mine == nil {
-		mine = s.urgent.land(key)
+		mine = s.urgent.finishBatch(key)
 	}
-	s.tree.Apply(kv.ModRevision, entry, func(place int, result tree.Result) {
+	s.tree.Apply(kv.ModRevision, entry, func(position int, result tree.Result) {
 		if result.Full {
 			s.troubles.full = now
 		}
-		if item := entry.Items[place]; item.Op == tree.OpOpen {
-			s.tie(s.tree.Session(item.Session))
+		if item := entry.Items[position]; item.Op == tree.OpOpen {
+			s.bindLease(s.tree.Session(item.Session))
 		}
 		for _, event := range result.Events { // first, so that no client sees new data before its event
 			s.watches.fire(event, s.tree.Zxid())
 		}
-		if mine != nil && mine[place].conn != nil {
-			mine[place].conn.applied(mine[place], result)
+		if mine != nil && mine[position].conn != nil {
+			mine[position].conn.applied(mine[position], result)
 		}
 		if c := s.conns[result.Ousted]; c != nil {
 			c.hangUp()
@@ -154,10 +154,10 @@ func (s *server) sawEntry(kv *mvccpb.KeyValue) error {
 	return nil
 }
 
-// reach waits until the tree has all that the store had at that revision. Most revisions are those of other keys,
-// and only the watch can tell that nothing of ours was among them. reach asks it after that much patience.
-func (s *server) reach(ctx context.Context, revision int64, patience time.Duration) error {
-	ask := time.NewTimer(patience)
+// reach waits until the tree reflects the store at that revision. Most revisions belong to other keys, and only a
+// progress notification of the watch shows that none of ours changed. reach requests one after askAfter.
+func (s *server) reach(ctx context.Context, revision int64, askAfter time.Duration) error {
+	ask := time.NewTimer(askAfter)
 	defer ask.Stop()
 	for {
 		var moved <-chan struct{}
@@ -188,7 +188,7 @@ func (s *server) askMajority(ctx context.Context) (revision int64, term uint64, 
 	if err != nil {
 		return 0, 0, err
 	}
-	if answer.Header.Revision < known { // the watch would wait in silence for its revision
+	if answer.Header.Revision < known { // the watch would wait for its revision without any error
 		s.fail(errOtherData)
 		return 0, 0, errOtherData
 	}

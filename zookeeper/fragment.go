@@ -15,7 +15,7 @@ import (
 )
 
 // An entry that is too large for one write of the store is put in fragments, one after the other. The last one has the
-// entry's own key, so its revision is the entry's place in the log. Fragments without their last one have no effect.
+// entry's own key, so its revision is the entry's position in the log. Fragments without their last one have no effect.
 
 const (
 	// fragmentFormat begins each fragment. It is the newest format; the entry inside still has tree.Format.

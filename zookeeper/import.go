@@ -62,7 +62,7 @@ type Imported struct {
 	Oversized int `json:"oversized,omitempty"` // znodes that cannot be written again; see ImportOptions.Oversized
 }
 
-// importer is who cuts the log for an import.
+// importer is the name under which an import cuts the log.
 const importer = "import"
 
 // Import copies the tree of a running ZooKeeper into an application that has no znodes and no sessions. The
@@ -155,10 +155,10 @@ type copier struct {
 	limit int64
 
 	replacements replacements
-	lacking      map[string]string // identities without one, each with a path
+	lacking      map[string]string // identities without a replacement, each with a path
 }
 
-// batch is for how many znodes the copier asks at once.
+// batch is how many znodes the copier requests at once.
 const batch = 256
 
 func (c *copier) walk(from *source) (err error) {

@@ -170,7 +170,7 @@ func (z *source) read(paths []string, each func(path string, n sourceZnode) erro
 	}()
 	defer func() { <-sent }()
 
-	var refusal error // all answers are read even after one, so that the session can be closed
+	var refusal error // all answers are read even after a refusal, so that the session can be closed
 	for _, path := range paths {
 		var answers [3]*wire.Reader
 		for i := range answers {

@@ -8,18 +8,18 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// keptStreams is how many streams a server keeps between renewals. To open one costs more than the renewal itself.
+// keptStreams is how many streams a server keeps between renewals. Opening a stream costs more than the renewal itself.
 const keptStreams = 4
 
-// A leaseStream carries one keep-alive at a time. It is kept only after that has its answer, so no renewal can get
-// the answer to an earlier one.
+// A leaseStream carries one keep-alive at a time. It is reused only after that keep-alive was answered, so no renewal
+// can get the answer to an earlier one.
 type leaseStream struct {
 	pb.Lease_LeaseKeepAliveClient
 	end context.CancelFunc
 }
 
 // keepAlive extends a lease once, and returns the raft term of the answer. If reuse is set, it may take a kept stream.
-// That may lead to a member which has failed meanwhile, so only a first try should.
+// A kept stream may lead to a member that has failed meanwhile, so only a first try should set reuse.
 func (s *server) keepAlive(ctx context.Context, id int64, reuse bool) (term uint64, err error) {
 	if !reuse || s.leaseClient == nil {
 		renewed, err := s.client.KeepAliveOnce(ctx, clientv3.LeaseID(id))
@@ -56,7 +56,8 @@ func (s *server) keepAlive(ctx context.Context, id int64, reuse bool) (term uint
 	return renewed.GetHeader().GetRaftTerm(), nil
 }
 
-// putBack keeps a stream that has answered. If it has not, the others probably lead to the same member, and go too.
+// putBack keeps a stream for reuse if it has answered. Otherwise it closes all kept streams too, since they probably
+// lead to the same member.
 func (s *server) putBack(stream leaseStream, answered bool) {
 	if answered {
 		select {

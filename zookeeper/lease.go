@@ -32,9 +32,9 @@ const (
 
 // A lease is what a connection knows about the lease of its session.
 type lease struct {
-	id     int64
-	ttl    time.Duration
-	proven time.Time // the lease surely lasts for ttl from then
+	id        int64
+	ttl       time.Duration
+	confirmed time.Time // the lease is confirmed to last for ttl from this time
 }
 
 // ttlFor returns the TTL of the lease for a session with that timeout: a second more, in whole seconds.
@@ -45,11 +45,11 @@ func ttlFor(timeout time.Duration) time.Duration {
 // covers reports whether a packet may be sent now. A client trusts its session for two thirds of the timeout after
 // the last packet that it got, and holds its locks for that long. The lease must outlast that.
 func (l lease) covers(now time.Time, timeout time.Duration) bool {
-	return now.Add(timeout*2/3 + clockMargin).Before(l.proven.Add(l.ttl))
+	return now.Add(timeout*2/3 + clockMargin).Before(l.confirmed.Add(l.ttl))
 }
 
-// tie makes a session end with its lease, which may be gone already.
-func (s *server) tie(session *tree.Session) {
+// bindLease makes a session end with its lease, which may be gone already.
+func (s *server) bindLease(session *tree.Session) {
 	if session == nil {
 		return
 	}
@@ -67,12 +67,12 @@ func (s *server) sawLease(id int64, ended bool) {
 		return
 	}
 	delete(s.leases, id)
-	s.tie(s.tree.Session(last))
+	s.bindLease(s.tree.Session(last))
 }
 
-// A spare is the lease of a session that its client has closed. To make a lease and to revoke it takes four writes
-// of the store, and the session itself only two. So the next session takes the lease over, if it comes soon. A
-// late renewal for the former session does no harm, and a lease that is revoked is no spare any more.
+// A spare is the lease of a session that its client has closed. Granting and revoking a lease takes four writes of the
+// store, and the session itself only two. So the next session takes the lease over, if it comes soon. A late renewal
+// for the former session does no harm, and a lease that is revoked is no spare any more.
 type spare struct {
 	lease
 	since time.Time
@@ -84,7 +84,7 @@ func (s *server) newLease(ctx context.Context, timeout time.Duration) (l lease, 
 	s.locked(func() {
 		fits := func(p spare) bool {
 			_, lives := s.leases[p.id]
-			return lives && p.ttl == ttl && time.Since(p.proven) < timeout/4
+			return lives && p.ttl == ttl && time.Since(p.confirmed) < timeout/4
 		}
 		if i := slices.IndexFunc(s.spares, fits); i >= 0 {
 			l = s.spares[i].lease
@@ -125,30 +125,30 @@ func (s *server) retireSpares(now time.Time) {
 
 var errOldLeader = errors.New("a former leader has answered the renewal")
 
-// renew extends a lease, and waits until the tree is current. It returns the time from which both are proven. It
+// renew extends a lease, and waits until the tree is current. It returns the time from which both are confirmed. It
 // tries again until ctx ends, or the lease is gone.
-func (s *server) renew(ctx context.Context, id int64) (proven time.Time, err error) {
+func (s *server) renew(ctx context.Context, id int64) (confirmed time.Time, err error) {
 	for try := 0; ; try++ {
 		check, err := s.renewOnce(ctx, try, id)
 		if err == nil {
 			if err := s.reach(ctx, check.revision, 0); err != nil {
-				return proven, fmt.Errorf("this node's tree lags behind: %w", err)
+				return confirmed, fmt.Errorf("this node's tree lags behind: %w", err)
 			}
 			return check.began, nil
 		}
 		if errors.Is(err, rpctypes.ErrLeaseNotFound) || !wait.Pause(ctx, try) {
-			return proven, err
+			return confirmed, err
 		}
 	}
 }
 
-// renewOnce makes one try. A leader that was deposed, and does not know it yet, still answers renewals. The check
-// before it tells the term of the true leader. Any later leader has given all leases their whole TTL since the check
-// began.
+// renewOnce makes one try. A leader that was deposed, and does not know it yet, still answers renewals. The quorum
+// check before the renewal returns the term of the true leader. Any later leader has given all leases their whole TTL
+// since the check began.
 func (s *server) renewOnce(ctx context.Context, try int, id int64) (*quorumCheck, error) {
 	ctx, cancel := forTry(ctx, try)
 	defer cancel()
-	check, err := s.checkQuorum(ctx, try == 0) // a later try needs more time than the check of another may have
+	check, err := s.checkQuorum(ctx, try == 0) // a later try may need more time than a shared check has left
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ type quorumCheck struct {
 	err      error
 }
 
-// checkQuorum makes a check. If share is set, it takes one that has just begun instead.
+// checkQuorum makes a quorum check. If share is set, it joins a check that has just begun, if there is one.
 func (s *server) checkQuorum(ctx context.Context, share bool) (check *quorumCheck, err error) {
 	s.locked(func() {
 		if share = share && s.check != nil && time.Since(s.check.began) < shareCheckFor; !share {

@@ -154,7 +154,7 @@ func TestACheckpointThatStallsIsOvertaken(t *testing.T) {
 			s.Elapse(time.Second)
 			c.do(create("/kept", "", persistent))
 			s.port("b")
-			s.eventually(2*cutPatience, "the other node's checkpoint", func() bool { return s.keys(logKeys) == 0 })
+			s.eventually(2*cutTimeout, "the other node's checkpoint", func() bool { return s.keys(logKeys) == 0 })
 			end()
 			s.Elapse(5 * time.Second)
 			if !s.port("c").connect().has("/kept") || s.keys(treeKeys) != 1 || c.hungUp() {

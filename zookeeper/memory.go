@@ -7,22 +7,22 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-// The memory for requests and that for answers are bounded for the port as a whole. Each connection has a little of
-// its own, so clients with small requests go on while others have taken all that is shared. Whoever needs more waits
-// for its turn: its requests stay in the socket, or in its line.
+// The memory for requests and the memory for answers are each bounded for the whole port. Each connection also has a
+// small private budget, so clients with small requests continue while others have used up the shared memory. A
+// connection that needs more must wait. Its requests then stay in the socket, or in its wait queue.
 const (
-	ownRequests    = 32 << 10 // bytes of one connection
-	allOwnRequests = 32 << 20 // these bytes of all connections; a line can outlast its connection
+	ownRequests    = 32 << 10 // the private budget of one connection, in bytes
+	allOwnRequests = 32 << 20 // the private budgets of all connections; a wait queue can outlast its connection
 	sharedRequests = 64 << 20
 	requestBytes   = 128 // what a request takes beside its packet
 
 	ownAnswers    = 16 << 10
 	unsentPause   = 1 << 20 // no further request of a connection is answered while it has so much to send
 	sharedAnswers = 64 << 20
-	mostReserved  = 16 << 20 // of these, for requests behind writes, which may wait for long; past it they go one by one
+	mostReserved  = 16 << 20 // the part of sharedAnswers for requests behind writes, which may wait long; past it they go one by one
 
-	// mostUnsent is for events, which cannot wait, and must not be dropped. Past it the connection with the most is
-	// closed. Its client sets its watches again.
+	// mostUnsent bounds events, which cannot wait and must not be dropped. Past it, the connection with the most unsent
+	// bytes is closed. Its client sets its watches again.
 	mostUnsent = 128 << 20
 )
 
@@ -32,9 +32,9 @@ type memory struct {
 	borrowers   int           // connections that wait for shared
 
 	unsent   int     // bytes of answers and events: in buffers, or reserved
-	reserved int     // the latter
-	starved  []*conn // those that wait until unsent is below sharedAnswers, in their order
-	orphans  []*conn // those that have ended, and still have requests in their lines
+	reserved int     // the reserved part of unsent
+	starved  []*conn // connections that wait until unsent is below sharedAnswers, in order
+	orphans  []*conn // connections that have ended, and still have queued requests
 }
 
 // A permit is the memory of one request. The zero value is none.
@@ -65,21 +65,21 @@ func (c *conn) borrow(size int) (_ permit, ok bool) {
 // ownPermit reports whether a request has a permit, or has got one without waiting.
 func (c *conn) ownPermit(r *request) bool {
 	own, bytes := &c.server.memory.own, int64(len(r.Body)+requestBytes)
-	if r.permit.from == nil && c.line.bytes+bytes <= ownRequests && own.Try(bytes, allOwnRequests) {
+	if r.permit.from == nil && c.waitQueue.bytes+bytes <= ownRequests && own.Try(bytes, allOwnRequests) {
 		r.permit = permit{own, bytes}
 	}
 	return r.permit.from != nil
 }
 
-// freeOrphans frees the lines of ended connections that can have no effect any more.
+// freeOrphans frees the queued requests of ended connections, once those requests can have no effect.
 func (s *server) freeOrphans() {
 	kept := s.memory.orphans[:0]
 	for _, c := range s.memory.orphans {
 		c.advance() // its requests no longer wait for room
-		for len(c.line.waiting) > 0 && (c.session == nil || !c.hasSession()) {
+		for len(c.waitQueue.waiting) > 0 && (c.session == nil || !c.hasSession()) {
 			c.pop()
 		}
-		if len(c.line.waiting) > 0 {
+		if len(c.waitQueue.waiting) > 0 {
 			kept = append(kept, c)
 		}
 	}
@@ -87,14 +87,14 @@ func (s *server) freeOrphans() {
 	s.memory.orphans = kept
 }
 
-// mayAnswer reports whether there is room for the answer to a request. The last answer that passes may exceed the
-// bound, so one of any size gets its turn.
+// mayAnswer reports whether there is room for the answer to a request. The last admitted answer may exceed the bound,
+// so that an answer of any size is sent eventually.
 func (c *conn) mayAnswer(r *request) bool {
 	m := &c.server.memory
 	switch {
 	case c.closing: // its answers are dropped
 		return true
-	case c.unsent >= unsentPause: // send comes back when it has written
+	case c.unsent >= unsentPause: // send calls advance again after its write
 		return false
 	case m.unsent < sharedAnswers || c.unsent+c.answerBytes(r) <= ownAnswers:
 		return true
@@ -105,11 +105,11 @@ func (c *conn) mayAnswer(r *request) bool {
 	return false
 }
 
-// reserve sets memory aside for the answer to a request in line, and reports whether it could. That answer cannot
-// wait once a write behind it is on its way.
+// reserve sets memory aside for the answer to a queued request, and reports whether it could. That answer cannot wait
+// once a write behind it is in flight.
 func (c *conn) reserve(r *request) bool {
 	m := &c.server.memory
-	if c.line.passed > 0 && m.reserved >= mostReserved || !c.mayAnswer(r) {
+	if c.waitQueue.passed > 0 && m.reserved >= mostReserved || !c.mayAnswer(r) {
 		return false
 	}
 	r.reserved = c.answerBytes(r)
@@ -118,8 +118,8 @@ func (c *conn) reserve(r *request) bool {
 	return true
 }
 
-// answerBytes estimates the answer to a request by the present tree, and by the writes in line before it. It is too
-// low for a long multi, or if another client makes a znode larger meanwhile; mostUnsent covers that.
+// answerBytes estimates the answer to a request by the present tree, and by the writes queued before it. It is too low
+// for a long multi, or if another client makes a znode larger meanwhile; mostUnsent covers that.
 func (c *conn) answerBytes(r *request) int {
 	const statBytes = 96 // with the head of an answer
 	switch r.Op {
@@ -143,11 +143,11 @@ func (c *conn) answerBytes(r *request) int {
 func (c *conn) znodeBytes(op wire.Op, path string) int {
 	switch n := c.server.tree.At(path); {
 	case n == nil:
-		return c.line.largest
+		return c.waitQueue.largest
 	case op == wire.GetData:
-		return max(len(n.Data()), c.line.largest)
+		return max(len(n.Data()), c.waitQueue.largest)
 	case op == wire.GetACL:
-		return max(len(wire.Writer{}.Grants(n.ACL().Grants())), c.line.largest)
+		return max(len(wire.Writer{}.Grants(n.ACL().Grants())), c.waitQueue.largest)
 	default:
 		return textBytes(n.Children())
 	}
@@ -160,7 +160,7 @@ func textBytes(list []string) (sum int) {
 	return sum
 }
 
-// charge counts bytes that the connection has to send, or no longer has.
+// charge adds bytes, which may be negative, to what the connection has to send.
 func (c *conn) charge(bytes int) {
 	if !c.discarded {
 		c.unsent += bytes
@@ -176,7 +176,7 @@ func (c *conn) discard() {
 	c.sock.SetWriteDeadline(time.Now()) // send holds a buffer while it writes
 }
 
-// feedStarved lets the connections go on that wait for room, as far as there is some.
+// feedStarved resumes the connections that wait for room, as far as there is room.
 func (s *server) feedStarved() {
 	for m := &s.memory; len(m.starved) > 0 && m.unsent < sharedAnswers; {
 		c := m.starved[0]
@@ -208,7 +208,7 @@ func (s *server) evictStalled(now time.Time) {
 		return
 	}
 	for _, c := range s.conns {
-		if c.unsent > ownAnswers && !c.writingSince.IsZero() && now.Sub(c.writingSince) > c.patience() {
+		if c.unsent > ownAnswers && !c.writingSince.IsZero() && now.Sub(c.writingSince) > c.maxWait() {
 			c.evict()
 		}
 	}

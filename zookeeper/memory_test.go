@@ -147,7 +147,7 @@ func TestASlowReaderKeepsItsSessionBehindAFullLine(t *testing.T) {
 	onSite(t, 1, func(s *site) {
 		a := s.port("a")
 		a.connect().do(create("/n", strings.Repeat("x", 40<<10), persistent))
-		r, asks := a.slowReader(), slices.Repeat([]ask{get("/n")}, 2*lineRequests)
+		r, asks := a.slowReader(), slices.Repeat([]ask{get("/n")}, 2*queuedRequests)
 		s.work.Go(func() { r.send(asks...) })
 		if !r.read(len(asks), 50*time.Millisecond) {
 			s.Error("the reader was closed")

@@ -14,29 +14,29 @@ import (
 
 // ZooKeeper promises that a client's requests take effect, and are answered, in the order in which it sent them.
 
-// The bounds of one connection's line.
+// The bounds of one connection's wait queue.
 const (
-	lineRequests = 1024
-	lineBytes    = 1 << 20
+	queuedRequests = 1024
+	queuedBytes    = 1 << 20
 )
 
-// A line has the requests of one connection that wait: writes that are not applied yet, the reads behind them, and
-// all for whose answers there is no room.
-type line struct {
-	waiting []*request
-	passed  int   // so many at the front have room for their answers; a lane has the writes among them
-	inLane  int   // how many writes that lane has
-	lane    *lane // which lane that is
-	bytes   int64 // of their permits
-	largest int   // the largest write since the line was empty
+// A waitQueue holds the waiting requests of one connection: writes that are not applied yet, the reads behind them, and
+// all requests whose answers have no room.
+type waitQueue struct {
+	waiting    []*request
+	passed     int         // so many at the front have room for their answers; the writes among them are submitted
+	submitted  int         // how many writes are in a write queue, or in flight
+	writeQueue *writeQueue // the write queue that has them
+	bytes      int64       // the sum of the requests' permits
+	largest    int         // the largest write since the queue was empty
 }
 
-func (l *line) full() bool { return len(l.waiting) >= lineRequests || l.bytes >= lineBytes }
+func (l *waitQueue) full() bool { return len(l.waiting) >= queuedRequests || l.bytes >= queuedBytes }
 
-// enqueue puts a request that has a permit in line.
+// enqueue appends a request that has a permit to the wait queue.
 func (c *conn) enqueue(r *request) {
 	c.count()
-	l := &c.line
+	l := &c.waitQueue
 	r.Session = c.hello.Session
 	l.waiting, l.bytes = append(l.waiting, r), l.bytes+r.permit.bytes
 	if r.isWrite() {
@@ -45,9 +45,9 @@ func (c *conn) enqueue(r *request) {
 	c.advance()
 }
 
-// pop takes the first request out of the line, and frees its memory.
+// pop takes the first request out of the wait queue, and frees its memory.
 func (c *conn) pop() *request {
-	l := &c.line
+	l := &c.waitQueue
 	r := l.waiting[0]
 	l.waiting[0], l.waiting = nil, l.waiting[1:]
 	l.passed, l.bytes = max(0, l.passed-1), l.bytes-r.permit.bytes
@@ -70,8 +70,8 @@ func (r *request) isWrite() bool {
 	return false
 }
 
-// newRequest makes a request of a packet. No password enters the log, and nothing that the store would refuse
-// for ever.
+// newRequest converts a packet to a request. It keeps passwords out of the log, and also writes that the store would
+// always refuse.
 func (c *conn) newRequest(xid int32, op wire.Op, body []byte) *request {
 	s := c.server
 	r := &request{Item: tree.Item{Conn: c.token, Op: op, Body: body}, conn: c, xid: xid, arrived: time.Now()}
@@ -124,15 +124,15 @@ func digest(credentials string) string {
 	return user + ":" + base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// answerAtOnce answers a request that need not wait in line, and reports whether it has. Only a ping passes the
-// line, so neither a slow write nor a slow reader costs a session unless the line is full.
+// answerAtOnce answers a request that need not be queued, and reports whether it did. Only a ping bypasses the wait
+// queue. So neither a slow write nor a slow reader costs a session, unless the queue is full.
 func (c *conn) answerAtOnce(r *request, ping bool) bool {
 	switch {
 	case c.session == nil:
 		return false
 	case ping && c.pings < mostPings:
 		c.pings++
-	case len(c.line.waiting) > 0 || r.isWrite() || !c.mayAnswer(r):
+	case len(c.waitQueue.waiting) > 0 || r.isWrite() || !c.mayAnswer(r):
 		return false
 	}
 	c.count()
@@ -152,11 +152,11 @@ func (c *conn) applied(r *request, result tree.Result) {
 		c.welcome(result.Code)
 		return
 	}
-	if len(c.line.waiting) == 0 || c.line.waiting[0] != r { // an earlier write was dropped, since it was fenced
+	if len(c.waitQueue.waiting) == 0 || c.waitQueue.waiting[0] != r { // an earlier write was dropped, since it was fenced
 		return
 	}
 	c.pop()
-	c.line.inLane--
+	c.waitQueue.submitted--
 	c.reply(r, result.Code, result.Answer)
 	if r.Op == wire.Close && result.Code == wire.OK {
 		c.left = true
@@ -166,11 +166,11 @@ func (c *conn) applied(r *request, result tree.Result) {
 	c.advance()
 }
 
-// advance answers the reads at the front of the line. It does so before the next item is applied, so they see the
-// write before them, and not the one behind them. It hands writes to a lane, as far as there is room for all answers
-// up to theirs.
+// advance answers the reads at the front of the wait queue. It does so before the next item is applied, so they see the
+// write before them, and not the write behind them. It submits each write to a write queue once there is room for all
+// answers up to that write's.
 func (c *conn) advance() {
-	l := &c.line
+	l := &c.waitQueue
 	for c.session != nil && len(l.waiting) > 0 && !l.waiting[0].isWrite() && (l.passed > 0 || c.mayAnswer(l.waiting[0])) {
 		c.answerRead(c.pop())
 	}
@@ -182,11 +182,11 @@ func (c *conn) advance() {
 		if !r.isWrite() {
 			continue
 		}
-		to := c.laneFor(r)
+		to := c.writeQueueFor(r)
 		if to == nil {
 			break
 		}
-		l.lane, l.inLane = to, l.inLane+1
+		l.writeQueue, l.submitted = to, l.submitted+1
 		to.add(r)
 	}
 	if c.held {
@@ -194,18 +194,18 @@ func (c *conn) advance() {
 	}
 }
 
-// laneFor returns the lane for a connection's next write, or nil if it must wait. The lanes overtake each other,
-// so the writes of a connection are in one lane at a time.
-func (c *conn) laneFor(r *request) *lane {
-	s, l := c.server, &c.line
+// writeQueueFor returns the write queue for a connection's next write, or nil if the write must wait. One write queue
+// can overtake the other, so the writes of a connection are in only one of them at a time.
+func (c *conn) writeQueueFor(r *request) *writeQueue {
+	s, l := c.server, &c.waitQueue
 	switch {
-	case l.inLane > 0 && l.lane == &s.normal:
+	case l.submitted > 0 && l.writeQueue == &s.normal:
 		return &s.normal
 	case r.Op == wire.Close:
 		return &s.urgent
 	case r.addsNothing() && s.allowance.take(time.Now(), int64(r.Size()+keyBytes), s.Quota/allowanceShare):
 		return &s.urgent
-	case l.inLane == 0:
+	case l.submitted == 0:
 		return &s.normal
 	}
 	return nil
@@ -227,7 +227,7 @@ func (r *request) addsNothing() bool {
 	return true
 }
 
-// reply appends an answer to the buffer. That of a failure has no body.
+// reply appends an answer to the buffer. The answer to a failed request has no body.
 func (c *conn) reply(r *request, code wire.Code, body []byte) {
 	switch {
 	case r.Op == wire.SASL: // Java reads a token before it looks at the code. It gives up if there is none

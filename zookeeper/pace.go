@@ -12,11 +12,11 @@ const (
 
 func (s *server) treeLimit() int64 { return s.Quota / treeShare }
 
-// budget returns the bytes by which the log may grow in a minute. A minute can see two budgets, a burst and the
-// steady flow, and the checkpoints add as much again.
+// budget returns the bytes by which the log may grow in a minute. One minute can use two budgets: a burst, and the
+// steady flow. Checkpoints add as much again.
 func (s *server) budget() int64 { return max(s.Quota-4*s.log.base.bytes, s.Quota/2) / 4 }
 
-// mayWrite returns how many bytes the normal lane may write now, or how long it must wait.
+// mayWrite returns how many bytes the normal write queue may write now, or how long it must wait.
 func (s *server) mayWrite(now time.Time) (bytes int, pause time.Duration) {
 	if !s.clockReady(now) {
 		return 0, 50 * time.Millisecond
@@ -43,17 +43,17 @@ func (b *bucket) spend(now time.Time, bytes, budget int64) {
 	b.at = now
 }
 
-// A pace slows down the normal lane. Its bucket has the entries of all servers.
+// A pace is the rate limiter of the normal write queue. Its bucket counts the entries of all servers.
 type pace struct {
 	bucket
-	turn time.Time // when the debt that this server found last has drained
+	drainedAt time.Time // when the debt that this server found last has drained
 
 	writers  map[string]bool // the servers that have written since this one last found no debt
 	ownAt    time.Time       // when this server's last normal entry came
 	ownBytes int64           // and its size
 }
 
-// wrote takes note of a server's entry. own is set for those of this server's normal lane.
+// wrote takes note of a server's entry. own is set for entries from this server's normal write queue.
 func (p *pace) wrote(now time.Time, server string, bytes int64, own bool) {
 	if p.writers == nil {
 		p.writers = map[string]bool{}
@@ -76,7 +76,7 @@ func (p *pace) take(now time.Time, budget int64) (bytes int64, pause time.Durati
 		return time.Duration(bytes / float64(budget) * float64(time.Minute))
 	}
 	share := p.ownAt.Add(drains(float64(2 * int64(len(p.writers)) * p.ownBytes)))
-	if pause := min(p.turn.Sub(now), share.Sub(now)); pause > 0 {
+	if pause := min(p.drainedAt.Sub(now), share.Sub(now)); pause > 0 {
 		return 0, pause
 	}
 	p.spend(now, 0, budget)
@@ -84,11 +84,11 @@ func (p *pace) take(now time.Time, budget int64) (bytes int64, pause time.Durati
 	if debt < 0 {
 		clear(p.writers)
 	}
-	p.turn = now.Add(drains(debt))
+	p.drainedAt = now.Add(drains(debt))
 	return max(int64(-debt), budget/600), 0
 }
 
-// An allowance bounds what the clients of one server send through the urgent lane, since any client can send
+// An allowance bounds what the clients of one server send through the urgent write queue, since any client can send
 // deletes without end. Its bucket has only their requests.
 type allowance struct{ bucket }
 

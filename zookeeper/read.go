@@ -111,7 +111,7 @@ func (c *conn) readACL(path string) (wire.Writer, wire.Code) {
 	return wire.Writer{}.Grants(grants).Stat(n.Stat()), wire.OK
 }
 
-// hiddenHash is what ZooKeeper shows in the place of a hash.
+// hiddenHash is what ZooKeeper shows instead of a hash.
 const hiddenHash = ":x"
 
 func (c *conn) countBelow(path string) (wire.Writer, wire.Code) {

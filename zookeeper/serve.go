@@ -33,7 +33,7 @@ type Options = struct {
 	// Quota is the application's quota in bytes. The tree may take an eighth of it. If zero, 64 MiB.
 	Quota int64
 
-	// Log gets what no client is told. If nil, nothing is logged.
+	// Log gets the reasons that the protocol cannot tell a client. If nil, nothing is logged.
 	Log *slog.Logger
 
 	// Report is called with all present problems whenever they change. It must not block. If nil,
@@ -83,7 +83,7 @@ func (p *port) serve(ctx context.Context, l net.Listener) error {
 		work.Go(func() {
 			select {
 			case arrivals <- sock:
-			case <-time.After(p.patience()): // the client tries another node
+			case <-time.After(p.maxWait()): // the client tries another node
 				sock.Close()
 			case <-life.Done():
 				sock.Close()
@@ -92,7 +92,7 @@ func (p *port) serve(ctx context.Context, l net.Listener) error {
 	}
 }
 
-// A port is what lasts while servers come and go.
+// A port holds the state that outlasts a server.
 type port struct {
 	Options
 	bounds.ZooKeeper
@@ -122,8 +122,8 @@ func newPort(client *clientv3.Client, o Options, l bounds.ZooKeeper) *port {
 	return p
 }
 
-// patience returns how long a new connection may wait for a server. A load that takes long has probably no majority.
-func (p *port) patience() time.Duration {
+// maxWait returns how long a new connection may wait for a server. A load that takes long has probably no majority.
+func (p *port) maxWait() time.Duration {
 	if closed := p.closedAt.Load(); closed != nil {
 		return time.Until(closed.Add(loadWait))
 	}

@@ -22,8 +22,8 @@ const (
 
 	mostTimeout = time.Hour // the highest MaxSession
 
-	// moveWithin is how long a node may take to move a session to itself. After that the client is better off
-	// at another node, since its lease runs.
+	// moveWithin is how long a node may take to move a session to itself. After that the client is better off at
+	// another node, since its lease is running out.
 	moveWithin = 5 * time.Second
 
 	passwordBytes = 16
@@ -31,8 +31,8 @@ const (
 
 var errCutOff = errors.New("this node does not reach a majority")
 
-// greet asks the log for a new session, or for the one that the client names. When that item is applied, this
-// server has all that the client can have seen through another one.
+// greet asks the log for a new session, or for the one that the client names. When that item is applied, this server
+// has everything that the client can have seen through another server.
 func (c *conn) greet(hello wire.Hello) error {
 	s := c.server
 	c.timeout = min(max(time.Duration(hello.Timeout)*time.Millisecond, leastTimeout), s.MaxSession)
@@ -53,7 +53,7 @@ func (c *conn) greet(hello wire.Hello) error {
 	case hello.Session != 0:
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.life, c.patience())
+	ctx, cancel := context.WithTimeout(c.life, c.maxWait())
 	defer cancel()
 	l, err := s.newLease(ctx, c.timeout)
 	if err != nil {
@@ -79,8 +79,8 @@ func (s *server) lostMajority() {
 	}
 }
 
-// patience is the timeout for the node's own waits. A client with a long session need not wait longer than others.
-func (c *conn) patience() time.Duration { return min(c.timeout, usualTimeout) }
+// maxWait is the timeout for the node's own waits. A client with a long session need not wait longer than others.
+func (c *conn) maxWait() time.Duration { return min(c.timeout, usualTimeout) }
 
 func (c *conn) move() {
 	var former int64
@@ -99,7 +99,7 @@ func (c *conn) welcome(code wire.Code) {
 	case code == wire.SessionMoved: // this server had not seen the session's last move
 		c.move()
 		return
-	case code == wire.OK && c.hello.Seen > s.tree.Zxid(): // the store was put back, and the client knows a future
+	case code == wire.OK && c.hello.Seen > s.tree.Zxid(): // the store was restored, and the client has seen a later zxid
 		s.urgent.add(&request{Item: tree.Expire(c.hello.Session)})
 		fallthrough
 	case code != wire.OK:
@@ -118,9 +118,9 @@ func (c *conn) welcome(code wire.Code) {
 	c.advance()
 }
 
-// keep renews the session's lease after each packet of the client, but at most eight times in a timeout. If a
-// renewal takes a third of the timeout, keep hangs up. The client then still has time to find another node.
-func (c *conn) keep(welcomeWithin time.Duration) {
+// renewLoop renews the session's lease after each packet of the client, but at most eight times in a timeout. If a
+// renewal takes a third of the timeout, renewLoop hangs up. The client then still has time to find another node.
+func (c *conn) renewLoop(welcomeWithin time.Duration) {
 	defer c.drop()
 	s := c.server
 	select {
@@ -132,8 +132,8 @@ func (c *conn) keep(welcomeWithin time.Duration) {
 		return
 	}
 	for c.renewalDue() {
-		ctx, cancel := context.WithTimeout(s.life, c.patience()/3)
-		proven, err := s.renew(ctx, c.session.Lease)
+		ctx, cancel := context.WithTimeout(s.life, c.maxWait()/3)
+		confirmed, err := s.renew(ctx, c.session.Lease)
 		cancel()
 		if err != nil {
 			if !errors.Is(err, rpctypes.ErrLeaseNotFound) {
@@ -142,7 +142,7 @@ func (c *conn) keep(welcomeWithin time.Duration) {
 			return
 		}
 		s.locked(func() {
-			if c.lease.proven = proven; c.sending > 0 {
+			if c.lease.confirmed = confirmed; c.sending > 0 {
 				wait.Poke(c.sendable)
 			}
 		})
@@ -150,7 +150,7 @@ func (c *conn) keep(welcomeWithin time.Duration) {
 	<-c.flushed
 }
 
-// heard notes that the client lives.
+// heard notes a sign of life from the client.
 func (c *conn) heard() {
 	if c.heardAt = time.Now(); !c.unrenewed {
 		c.unrenewed = true
@@ -158,11 +158,11 @@ func (c *conn) heard() {
 	}
 }
 
-// renewalDue waits until the lease should be renewed, or never again. The last packet of a connection that has
-// ended counts too, since its client has a whole timeout to come back.
+// renewalDue waits until the lease should be renewed. It returns false if no renewal will be due again. The last packet
+// of an ended connection counts too, since its client has a whole timeout to come back.
 func (c *conn) renewalDue() (due bool) {
 	select { // only this goroutine changes the lease after the welcome
-	case <-time.After(time.Until(c.lease.proven.Add(c.timeout / 8))):
+	case <-time.After(time.Until(c.lease.confirmed.Add(c.timeout / 8))):
 	case <-c.life.Done():
 	}
 	for {
@@ -181,8 +181,8 @@ func (c *conn) renewalDue() (due bool) {
 	}
 }
 
-// eventWaits reports whether the lease may be renewed for a packet that it does not cover. A client that lives pings
-// within two thirds of its timeout. After that nothing is renewed, so events cannot keep a dead client's session.
+// eventWaits reports whether the lease may be renewed for a packet that it does not cover. A live client pings within
+// two thirds of its timeout. After that nothing is renewed, so events cannot keep a dead client's session.
 func (c *conn) eventWaits(now time.Time) bool {
 	return !c.closing && c.sending > 0 && !c.lease.covers(now, c.timeout) && now.Sub(c.heardAt) < c.timeout*2/3
 }
@@ -202,7 +202,7 @@ func (c *conn) ip() string {
 	return from.Addr().Unmap().WithZone("").String()
 }
 
-// randomID returns a positive number. ZooKeeper's tools take a negative owner for the mark of a container or a TTL.
+// randomID returns a positive number. ZooKeeper's tools read a negative owner as the mark of a container or a TTL.
 func randomID() int64 {
 	var b [8]byte
 	rand.Read(b[:])

@@ -9,7 +9,7 @@ import (
 const (
 	mostWatches   = 500_000 // of all connections of one port
 	sharedWatches = 400_000 // a connection may take four fifths of what the others have left of these
-	ownWatches    = 96      // the rest is kept, so that each of 1,024 connections can have so many
+	ownWatches    = 96      // the rest is reserved, so that each of 1,024 connections can have this many
 )
 
 // watchKinds is a set of the ways in which one connection watches one path.
@@ -114,7 +114,7 @@ func (w *watches) fire(e tree.Event, zxid int64) {
 	}
 }
 
-// noZxid is that of an event which a client has missed, as in ZooKeeper.
+// noZxid is the zxid of an event that a client has missed, as in ZooKeeper.
 const noZxid = -1
 
 func (c *conn) tell(event wire.EventType, path string, zxid int64) {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// version is that of the ZooKeeper whose answers this port gives. Clients choose their features by it.
+// version is the ZooKeeper version that this port reports. Clients choose their features by it.
 const version = "3.9.0-quorate"
 
 const (
@@ -62,7 +62,7 @@ func (s *server) serving() bool {
 // outstanding returns how many requests wait.
 func (s *server) outstanding() (n int) {
 	for _, c := range s.conns {
-		n += len(c.line.waiting)
+		n += len(c.waitQueue.waiting)
 	}
 	return n
 }
@@ -74,7 +74,7 @@ func (s *server) describe(withClients bool) string {
 	if withClients {
 		b.WriteString("Clients:\n")
 		for _, c := range s.conns {
-			fmt.Fprintf(&b, " /%s[1](queued=%d,recved=%d,sent=%d)\n", c.sock.RemoteAddr(), len(c.line.waiting), c.received, c.sent)
+			fmt.Fprintf(&b, " /%s[1](queued=%d,recved=%d,sent=%d)\n", c.sock.RemoteAddr(), len(c.waitQueue.waiting), c.received, c.sent)
 		}
 		b.WriteString("\n")
 	}

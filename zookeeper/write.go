@@ -29,51 +29,53 @@ type request struct {
 	reserved int // bytes for its answer
 }
 
-// A lane carries requests into the log, in their order. It has one entry on its way at a time, and the next entry
-// takes all that has queued up meanwhile.
+// A writeQueue batches requests into log entries, in order. It has one entry in flight at a time. The next entry takes
+// all requests that have queued up meanwhile.
 //
-// A server has two lanes, because an entry that the store refuses must be sent until it is in. While that holds up
-// the normal lane, sessions still begin, move and end in the urgent one, and locks are released. The urgent lane
-// passes the pace, and may use the store's reserve.
-type lane struct {
+// A server has two write queues, because an entry that the store refuses must be retried until it is stored. While that
+// blocks the normal queue, the urgent queue still opens, moves and ends sessions, and releases locks. The urgent queue
+// bypasses the rate limit, and may use the store's reserve.
+type writeQueue struct {
 	letter string
 	queue  []*request
 	wake   chan struct{} // the queue has grown
 
-	flying []*request // those of the entry that is on its way
-	key    string     // that entry's key at the last try
+	inFlight []*request // the requests of the entry that is in flight
+	key      string     // that entry's key at the last try
 }
 
-func newLane(letter string) lane { return lane{letter: letter, wake: make(chan struct{}, 1)} }
+func newWriteQueue(letter string) writeQueue {
+	return writeQueue{letter: letter, wake: make(chan struct{}, 1)}
+}
 
-func (l *lane) add(r *request) {
+func (l *writeQueue) add(r *request) {
 	l.queue = append(l.queue, r)
 	wait.Poke(l.wake)
 }
 
-// board moves requests from the queue into an entry: at least one, and then up to so many bytes.
-func (l *lane) board(bytes int) (items []tree.Item) {
+// startBatch moves requests from the queue into an entry: at least one, and then up to so many bytes.
+func (l *writeQueue) startBatch(bytes int) (items []tree.Item) {
 	for _, r := range l.queue {
 		if bytes -= r.Size(); len(items) == tree.MostItems || bytes < 0 && len(items) > 0 {
 			break
 		}
 		items = append(items, r.Item)
 	}
-	l.flying = slices.Clone(l.queue[:len(items)])
+	l.inFlight = slices.Clone(l.queue[:len(items)])
 	l.queue = slices.Delete(l.queue, 0, len(items))
 	return items
 }
 
-// land returns the requests of the entry with that key, if it is this lane's.
-func (l *lane) land(key string) (landed []*request) {
+// finishBatch returns the requests of the entry with that key, if the entry came from this queue.
+func (l *writeQueue) finishBatch(key string) (finished []*request) {
 	if key == l.key {
-		landed, l.flying = l.flying, nil
+		finished, l.inFlight = l.inFlight, nil
 	}
-	return landed
+	return finished
 }
 
-// write turns the queue of a lane into entries, until the server ends.
-func (s *server) write(l *lane) {
+// write turns the requests of a write queue into entries, until the server ends.
+func (s *server) write(l *writeQueue) {
 	for n := int64(0); ; n++ {
 		entry, ok := s.nextEntry(l)
 		if !ok {
@@ -83,10 +85,10 @@ func (s *server) write(l *lane) {
 	}
 }
 
-// nextEntry waits until the lane has requests and may write. ok is false if the server has ended.
-func (s *server) nextEntry(l *lane) (entry tree.Entry, ok bool) {
+// nextEntry waits until the write queue has requests and may write. ok is false if the server has ended.
+func (s *server) nextEntry(l *writeQueue) (entry tree.Entry, ok bool) {
 	for s.life.Err() == nil {
-		var turn <-chan time.Time
+		var resume <-chan time.Time
 		s.locked(func() {
 			if len(l.queue) == 0 {
 				return
@@ -96,18 +98,18 @@ func (s *server) nextEntry(l *lane) (entry tree.Entry, ok bool) {
 				bytes, pause = s.mayWrite(now)
 			}
 			if pause > 0 {
-				turn = time.After(pause)
+				resume = time.After(pause)
 				return
 			}
 			_, late := s.clock()
-			entry = tree.Entry{Time: late, Limit: s.treeLimit(), Items: l.board(bytes)}
+			entry = tree.Entry{Time: late, Limit: s.treeLimit(), Items: l.startBatch(bytes)}
 		})
 		if entry.Items != nil {
 			return entry, true
 		}
 		select {
 		case <-l.wake:
-		case <-turn:
+		case <-resume:
 		case <-s.life.Done():
 		}
 	}
@@ -122,17 +124,17 @@ func (s *server) nextEntry(l *lane) (entry tree.Entry, ok bool) {
 //     the server sees a cut, it has seen all before it, and so knows whether the entry is in.
 //
 // A refusal proves nothing about an earlier try. So an entry is never given up, and never changed.
-func (s *server) deliver(l *lane, name string, records []logRecord) {
+func (s *server) deliver(l *writeQueue, name string, records []logRecord) {
 	ctx := s.life
 	if l == &s.urgent {
 		ctx = space.Reserve(ctx)
 	}
 	var answered int64                            // the generation for which the store has given an answer
-	for try, sent := 0, 0; s.life.Err() == nil; { // so many records have an answer
+	for try, sent := 0, 0; s.life.Err() == nil; { // sent counts the records that the store has answered
 		var gen int64
 		var key string
 		s.locked(func() {
-			if l.flying != nil {
+			if l.inFlight != nil {
 				gen, key = s.log.gen, logKeys+hex(s.log.gen)+"/"+name
 				if key != l.key { // a new generation needs all records again
 					l.key, sent = key, 0
@@ -182,8 +184,8 @@ func forTry(ctx context.Context, try int) (context.Context, context.CancelFunc) 
 	return context.WithTimeout(ctx, time.Second<<min(try, 3))
 }
 
-// dropFenced takes the requests out of the queues that could only fail: their session has ended, or has another
-// connection. So the queues stay bounded while the log stands still and clients connect again and again.
+// dropFenced removes the queued requests that could only fail, because their session has ended or has another
+// connection. So the queues stay bounded while the log stands still and clients keep reconnecting.
 func (s *server) dropFenced() {
 	fenced := func(r *request) bool {
 		session := s.tree.Session(r.Session)

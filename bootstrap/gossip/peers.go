@@ -42,8 +42,8 @@ func (g *Gossip) enlist(id string, alive bool) {
 	}
 }
 
-// wronglyDead reports whether the peer counts as dead only because it was once foreign. memberlist has
-// had it as alive all the time, and so will never say that it has joined.
+// wronglyDead reports whether the peer counts as dead only because it was once foreign. memberlist has listed the peer
+// as alive all the time, so it will never report a join for it.
 func (g *Gossip) wronglyDead(id string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

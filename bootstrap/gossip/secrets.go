@@ -7,12 +7,13 @@ import (
 	"slices"
 )
 
-// Rekey replaces Config.Key and Config.Secrets while gossip runs, and announces the new fingerprints. One
-// caller at a time.
+// Rekey replaces Config.Key and Config.Secrets while gossip runs, and announces the new fingerprints. Rekey must not be
+// called concurrently.
 func (g *Gossip) Rekey(key []byte, s Secrets) error {
 	keys := (&Config{Key: key, Secrets: s}).keys()
 	err := errors.Join(g.keyring.AddKey(key), g.keyring.UseKey(key))
-	// memberlist removes a key by moving the later ones, while others read them. So the last goes first.
+	// memberlist removes a key by shifting the later keys, while other goroutines read them. So remove the last key
+	// first.
 	for _, old := range slices.Backward(g.keyring.GetKeys()[1:]) {
 		if !bytes.Equal(old, s.AlsoKey) {
 			err = errors.Join(err, g.keyring.RemoveKey(old))

@@ -6,15 +6,15 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// A node without data calls too, if it sees no member: it may be the only one that got a new address.
-// There may be a thousand such nodes. So only members follow these calls, and of the nodes that see
-// each other only one calls. Gossip then tells the others.
+// A node without data also broadcasts a call if it sees no member, since it may be the only node that got a new
+// address. There may be a thousand such nodes. So only members act on these calls, and among the nodes that see each
+// other only one sends a call. Gossip then tells the others.
 
 // servedCall is sealed into such a call after the cluster's name, so that older builds ignore the call.
 const servedCall = "\x00served"
 
-// lostMembers reports whether this node has a cluster and no data, sees no member, and has the lowest
-// ID of the nodes that it sees without data.
+// lostMembers reports whether this node has a cluster but no data, and sees no member. The node must also have the
+// lowest ID among the nodes without data that it sees.
 func (g *Gossip) lostMembers() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -28,11 +28,11 @@ func (g *Gossip) lostMembers() bool {
 
 func hasNoData(p Peer) bool { return p.Phase == "served" || p.Phase == "joining" }
 
-// goodbye begins the message by which a node without data tells the members that it stops on purpose.
-// Its ID and its boot ID follow. memberlist does not say whether a node has left or died.
+// goodbye is the prefix of the message that a node without data sends to the members when it stops on purpose. The
+// node's ID and boot ID follow. The message is needed because memberlist does not say whether a node has left or died.
 const goodbye = "goodbye 1 "
 
-// sayGoodbye sends that message. If it is lost, the members miss this node for a while.
+// sayGoodbye sends that message. If it is lost, the members report this node as missing for a while.
 func (g *Gossip) sayGoodbye() {
 	g.mu.Lock()
 	self := g.self
@@ -50,7 +50,7 @@ func (g *Gossip) sayGoodbye() {
 	}
 }
 
-// NotifyMsg takes a goodbye.
+// NotifyMsg handles a goodbye message.
 func (d delegate) NotifyMsg(b []byte) {
 	who, ok := strings.CutPrefix(string(b), goodbye)
 	id, boot, _ := strings.Cut(who, " ")

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// DefaultDatabase is the size limit of a database whose node names none, in bytes. Older builds name none.
+// DefaultDatabase is the size limit of a database, in bytes, if its node reports no limit. Older builds report none.
 const DefaultDatabase = 512 << 20
 
 // MostDatabase is the highest size limit that a node may have.
@@ -45,13 +45,14 @@ func Databases(s State, v View, l Leading) string {
 	return strings.Join(lines, "")
 }
 
-// small reports whether the leader's file is too large for that node. Its member would stop all writes.
+// small reports whether the leader's file is too large for that node's size limit. That node's member would stop all
+// writes.
 func (g *governing) small(a *Answer) bool {
 	size := database(a.Database)
 	return size < database(g.v.Database) && g.l.Used > size/8*7
 }
 
-// smaller returns a notice if another member keeps this node's larger database from counting.
+// smaller returns a notice if another member's smaller size limit overrides this node's limit.
 func (d *decision) smaller(a *Answer) []Reason {
 	if a.Member != d.s.MemberOf() || database(a.Database) >= database(d.v.Database) {
 		return nil

@@ -81,7 +81,7 @@ func (d *decision) evidence(a *Answer) *Evidence {
 	if a.Member != (Hash{}) && a.Member != d.h {
 		return &Evidence{Roster: a.Member, By: a.ID}
 	}
-	if a.Evidence != nil && a.Evidence.Roster != d.h && !d.hearsay(a) {
+	if a.Evidence != nil && a.Evidence.Roster != d.h && !d.unlistedWithoutData(a) {
 		return a.Evidence
 	}
 	return nil

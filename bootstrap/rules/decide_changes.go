@@ -15,7 +15,7 @@ func (d *decision) changes() (Kind, []Reason) {
 	case s.Left && !s.Started:
 		return Wait, []Reason{{Code: "left", Roster: d.home()}}
 	case s.Home != (Hash{}):
-		return d.homeward()
+		return d.joinHome()
 	case s.Started:
 		return "", nil
 	}
@@ -30,8 +30,8 @@ func (d *decision) home() Hash {
 	return d.h
 }
 
-// homeward decides for a node that a cluster has admitted, or that waits to be admitted.
-func (d *decision) homeward() (Kind, []Reason) {
+// joinHome decides for a node that a cluster has admitted, or that waits to be admitted.
+func (d *decision) joinHome() (Kind, []Reason) {
 	s, v := d.s, d.v
 	d.plan.Home, d.plan.Evidence = s.Home, s.Evidence
 	switch {
@@ -59,7 +59,7 @@ func (d *decision) homeward() (Kind, []Reason) {
 	if s.Started && d.leader() != nil {
 		return Expel, []Reason{{Code: "id-spent", Roster: s.Home}}
 	}
-	if kind, r := d.adrift(); kind != "" {
+	if kind, r := d.orphaned(); kind != "" {
 		return kind, r
 	}
 	return Join, d.joining()
@@ -148,7 +148,7 @@ func (d *decision) late() (Kind, []Reason) {
 	case d.plan.Evidence != nil:
 		d.plan.Home = d.plan.Evidence.Roster
 		switch home, by := d.clusters(); {
-		case len(by) > 1: // no cluster gives way, so a person must choose
+		case len(by) > 1: // neither cluster yields, so an operator must choose
 			return Wait, []Reason{{Code: "two-clusters", Roster: home, Nodes: by}}
 		case len(by) == 1:
 			d.plan.Home = home
@@ -234,12 +234,11 @@ func (d *decision) joining() []Reason {
 	case lead == nil: // the leader is briefly silent, or this node cannot reach it
 		return []Reason{{Code: "leader-silent", Roster: home, Nodes: members}}
 	}
-	return []Reason{d.place(lead)}
+	return []Reason{d.notAdmitted(lead)}
 }
 
-// place returns why the leader has not admitted this node yet, judging by the leader's member
-// list.
-func (d *decision) place(lead *Answer) Reason {
+// notAdmitted returns why the leader has not admitted this node yet, judging by the leader's member list.
+func (d *decision) notAdmitted(lead *Answer) Reason {
 	r := Reason{Code: "applies", Roster: d.plan.Home, Nodes: []NodeRef{d.ref(lead.ID)}}
 	for _, e := range lead.List {
 		switch {

@@ -22,7 +22,7 @@ func (d *decision) overtaken() (Kind, []Reason) {
 	case s.Yields != nil && winner == nil && d.released():
 		d.plan.released = true
 		return "", nil
-	case s.Yields != nil && (s.Yields.Member == 0 || winner == nil): // a take-over ends a dispute about the logs
+	case s.Yields != nil && (s.Yields.Member == 0 || winner == nil): // a take-over ends any dispute about the logs
 		return d.yield(s.Yields)
 	case winner == nil:
 		return "", nil
@@ -34,10 +34,10 @@ func (d *decision) overtaken() (Kind, []Reason) {
 	return d.yield(&Yield{Home: winner.Member, By: winner.ID, Name: winner.Name})
 }
 
-// shutOut returns a node that took over from this node's cluster, and then gave up the secret that this
-// node still has. The two cannot compare their logs, so this node stops whatever it has written. A
-// changed secret alone stops nobody: without a take-over there is only one cluster. Only a holder of this
-// node's secret can make the proof, so a machine that was itself shut out cannot stop this one.
+// shutOut returns a node that took over from this node's cluster, and then dropped the secret that this node still has.
+// The two nodes cannot compare their logs, so this node stops, however much it has written. A changed secret alone
+// stops no node: without a take-over there is only one cluster. Only a holder of this node's secret can sign the
+// evidence, so a machine that was itself shut out cannot stop this node.
 func (d *decision) shutOut() (by NodeRef, ok bool) {
 	for _, n := range d.v.Nodes {
 		if d.s.Member && slices.Contains(n.Clash.TookOver, d.s.Cluster().Short()) {

@@ -20,7 +20,7 @@ func (d *decision) unbound() (Kind, []Reason) {
 	if r := d.differences(); r != nil {
 		return Wait, r
 	}
-	if r := d.crowded(); r != nil {
+	if r := d.tooManyNodes(); r != nil {
 		return Wait, r
 	}
 	c := d.candidates()
@@ -103,7 +103,7 @@ func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 
 // enoughSeeds reports whether n machines are a majority of the join list. Any two rosters with
 // such a majority share an entry of the list, and so they share a node. An open list has no
-// entries: see crowded.
+// entries: see tooManyNodes.
 func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true

@@ -1,10 +1,10 @@
 package rules
 
-// Gathered returns how many machines of the join list are in this node's cluster, and how many are a majority of
-// that list. Two clusters cannot both have such a majority. A list that names no machine has none, and a
-// majority of the voters stands in for it.
+// Gathered returns how many machines of the join list are in this node's cluster, and how many are a majority of that
+// list. Two clusters cannot both have such a majority. If the list names no machine, a majority of the voters is used
+// instead.
 //
-// Members count. Machines that only wait for a place count too, if the cluster wants too few voters for a majority.
+// Members count. Machines that wait to become members count too, if the cluster wants too few voters for a majority.
 func Gathered(s State, v View) (have, want int) {
 	d, own := decision{s: &s, v: &v}, s.MemberOf()
 	if want = Quorum(len(v.Seeds)); v.Open() || len(v.Seeds) == 0 {

@@ -59,7 +59,7 @@ func (g *governing) choose() Step {
 		}
 	}
 	count := g.count()
-	if step := cmp.Or(g.healer(), count); step.Kind != StepNone {
+	if step := cmp.Or(g.removeForHealing(), count); step.Kind != StepNone {
 		return step
 	}
 	n := len(g.voters)
@@ -177,7 +177,7 @@ func (g *governing) out() (out ListEntry, goes bool) {
 	return out, rank > 0
 }
 
-// useless returns why a learner must be removed, or "". needed says that other nodes want its place.
+// useless returns why a learner must be removed, or "". needed says that other nodes want to become the learner.
 func (g *governing) useless(e ListEntry, needed bool) string {
 	a := g.of(e.Node)
 	switch {
@@ -280,13 +280,15 @@ func (g *governing) name(node string) string {
 // makes the file grow.
 func (g *governing) full() bool { return g.l.Quota > 0 && g.l.Used > g.l.Quota/8*7 }
 
-// stands reports whether the member has the answering node's ID or address.
-func (a *Answer) stands(e ListEntry) bool {
+// conflictsWith reports whether the member e has the answering node's ID or address.
+func (a *Answer) conflictsWith(e ListEntry) bool {
 	return a.ID == e.Node || SameURL(a.Advertise.PeerURL, e.URL)
 }
 
 // succeeds reports whether the answering node can be admitted only after the member e is removed.
-func (g *governing) succeeds(a *Answer, e ListEntry) bool { return a.stands(e) || g.sameMachine(a, e) }
+func (g *governing) succeeds(a *Answer, e ListEntry) bool {
+	return a.conflictsWith(e) || g.sameMachine(a, e)
+}
 
 // sameMachine reports whether the answering node and the member e claim the same host name on the join list. A
 // machine must have only one vote. If its old member stayed listed, losing its new disk would cost the cluster

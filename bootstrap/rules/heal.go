@@ -26,13 +26,15 @@ type Healing struct {
 	Damage string `json:"damage"`
 }
 
-// Within reports whether the healing was less than d before now. It holds for d into the future too: a clock that
-// is a little behind must not allow the next healing, and one that was far ahead must not forbid it for years.
+// Within reports whether the healing was less than d before now. A healing up to d in the future counts too, so a clock
+// that is a little behind does not allow the next healing. One further in the future does not count, so a clock that
+// was far ahead does not forbid healing for years.
 func (h *Healing) Within(d time.Duration, now time.Time) bool {
 	return h != nil && now.Sub(time.Unix(h.At, 0)).Abs() < d
 }
 
-// oldDisk reports whether the reasons of blocked say only that the disk may be an earlier state of itself.
+// oldDisk reports whether all reasons in why, the result of blocked, say that the disk may have been restored to an
+// earlier state.
 func oldDisk(why []Reason) bool {
 	return why != nil && !slices.ContainsFunc(why, func(r Reason) bool { return r.Code != "disk-old" && r.Code != "disk-copied" })
 }
@@ -59,7 +61,7 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
 		if d.majority() == nil && slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return n.Fresh }) {
-			r.Cure = d.elsewhere(damage)
+			r.Cure = d.cureWithoutMajority(damage)
 		}
 		return Blocked, []Reason{r}
 	}
@@ -77,7 +79,7 @@ func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	return Expel, healing
 }
 
-// mayHeal returns the leader's answer, and what keeps this node from healing, if anything does.
+// mayHeal returns the leader's answer, and the obstacle that keeps this node from healing, if there is one.
 func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	s, v := d.s, d.v
 	lead, others := d.leader(), d.majority()
@@ -90,7 +92,7 @@ func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 		return lead, "the machines have different versions"
 	case s.EtcdCluster != 0 && uint64(lead.History.Cluster) != s.EtcdCluster:
 		return lead, "the other machines have the data of another cluster"
-	case v.Log != nil && (v.Log.Committed > lead.History.End || v.Log.parts(lead.History) != 0):
+	case v.Log != nil && (v.Log.Committed > lead.History.End || v.Log.divergesAt(lead.History) != 0):
 		return lead, "this machine has writes that the others lack"
 	case damage == DamageOld && !v.Alone:
 		return lead, "a copy of this disk may run elsewhere"
@@ -123,7 +125,8 @@ func (d *decision) majority() (well []*Answer) {
 	return well
 }
 
-// healedLately asks the others too, since this node's own record is lost when its disk is set back.
+// healedLately reports whether this node has healed recently. It also uses the records of other nodes, since this
+// node's own record is lost when its disk is set back.
 func (d *decision) healedLately() bool {
 	for i := range d.v.Nodes {
 		if a := d.answer(i); a != nil && slices.ContainsFunc(a.Known, func(k Counter) bool {
@@ -135,17 +138,17 @@ func (d *decision) healedLately() bool {
 	return d.s.Healed.Within(HealsEvery, d.v.Now)
 }
 
-// cure returns what a person can do for a node that cannot heal. It never names a step that loses a write which
-// a machine that answers still has.
+// cure returns the advice for an operator whose node cannot heal. The advice never loses a write that a reachable
+// machine still has.
 func (d *decision) cure(damage, obstacle string) string {
 	if d.majority() != nil {
 		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"
 	}
-	return "start the machines that are missing, and it heals by itself if the other voters are a majority; otherwise " + d.elsewhere(damage)
+	return "start the machines that are missing, and it heals by itself if the other voters are a majority; otherwise " + d.cureWithoutMajority(damage)
 }
 
-// elsewhere returns the way out if the other voters are no majority.
-func (d *decision) elsewhere(damage string) string {
+// cureWithoutMajority returns the advice for the case that the other voters are not a majority.
+func (d *decision) cureWithoutMajority(damage string) string {
 	var best *Answer
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.s.Cluster() && a.Damage == "" && (best == nil || a.end() > best.end()) {
@@ -161,9 +164,10 @@ func (d *decision) elsewhere(damage string) string {
 	return "see which machine has data: peer status there; if all others are lost for good, go on with this data: peer take-over"
 }
 
-// renew returns the state with counters above all that a later state of its disk can have had. The node is then
-// no old copy any more, and never enters under a raft ID that it may have voted with. Each admission raises the
-// start counter, and the raft ID by at most 2⁴⁴. The margin is for starts that only a silent node has seen.
+// renew raises the state's start counter and raft ID above any value that a later state of this disk can have had. The
+// node then no longer counts as an old copy, and never enters under a raft ID that it may have voted with. Each
+// admission raises the start counter, and raises the raft ID by at most 2⁴⁴. The margin covers starts that only a
+// silent node has seen.
 func (s State) renew() State {
 	const margin = 64
 	lost := max(s.Doubt, s.Starts) - s.Starts + margin
@@ -172,10 +176,10 @@ func (s State) renew() State {
 	return s
 }
 
-// healer returns the step that removes a member which asks for it in order to heal. Only one heals at a time: none
-// while a vote is missing from the list, or while another node gets its copy or waits for one. The list shows that
-// to each later leader too, and no write is needed, which etcd's alarm would refuse.
-func (g *governing) healer() Step {
+// removeForHealing returns the step that removes a member whose node asks to heal. Only one member heals at a time. So
+// no member is removed while the list lacks a voter, or while another node gets or waits for its copy of the data. Each
+// later leader can see that from the list. No write is needed, which matters because etcd's alarm would refuse it.
+func (g *governing) removeForHealing() Step {
 	var asks []ListEntry
 	for i := range g.v.Nodes {
 		if a := g.fresh(i); a != nil && a.Heals && a.Runs == 0 && cmp.Or(a.Home, a.Member) == g.home {
@@ -190,7 +194,7 @@ func (g *governing) healer() Step {
 		return Step{}
 	}
 	e, well := asks[0], 0
-	if at := slices.IndexFunc(asks, func(x ListEntry) bool { return x.Learner }); at >= 0 { // a learner holds the only place for a copy
+	if at := slices.IndexFunc(asks, func(x ListEntry) bool { return x.Learner }); at >= 0 { // etcd allows only one learner, and the healed node must rejoin as one
 		e = asks[at]
 	}
 	for _, o := range g.voters {

@@ -48,7 +48,7 @@ var healTexts = map[string]func(Reason) problem.Problem{
 
 const generalCure = "if the other voters are a majority, it heals by itself, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
 
-// cure returns the advice that fits the other machines' answers, or else the general one.
+// cure returns the advice that fits the other machines' answers, or else the general advice.
 func (r Reason) cure(general string) string {
 	if r.Cure != "" {
 		return r.Cure
@@ -56,5 +56,6 @@ func (r Reason) cure(general string) string {
 	return general
 }
 
-// writes counts log entries, which also include the grants of leases. The logs may have parted earlier than is known.
+// writes formats a number of log entries, which also include lease grants. The number is a lower bound, since the logs
+// may have diverged earlier than is known.
 func writes(n int) string { return fmt.Sprintf("%d or more writes", n) }

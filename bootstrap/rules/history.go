@@ -18,7 +18,7 @@ type Mark struct {
 	Sum   uint32 `json:"s,omitempty"` // a checksum of its content; 0 if the log no longer has the entry
 }
 
-// A History is what a member says of its log, whether the member runs or not.
+// A History describes a member's log, even if the member is stopped.
 type History struct {
 	Cluster RaftID `json:"cluster"` // etcd's cluster ID. Logs with different IDs cannot be compared
 	Member  RaftID `json:"member"`
@@ -28,12 +28,12 @@ type History struct {
 	Committed uint64   `json:"committed,omitempty"`
 	Voters    []RaftID `json:"voters,omitempty"`
 
-	// Marks has the first known entry of each recent term, the last committed entry, and those that
-	// differ from the marks of another member.
+	// Marks has the first known entry of each recent term, the last committed entry, and the entries that differ from
+	// another member's marks.
 	Marks []Mark `json:"marks,omitempty"`
 }
 
-// Contradicts reports whether no log can have both entries. In one log the terms never fall.
+// Contradicts reports whether the two entries cannot be in the same log. Within one log, terms never decrease.
 func (m Mark) Contradicts(o Mark) bool {
 	if m.Index == o.Index {
 		return m.Term != o.Term || m.Sum != o.Sum && m.Sum != 0 && o.Sum != 0
@@ -41,8 +41,8 @@ func (m Mark) Contradicts(o Mark) bool {
 	return m.Index < o.Index && m.Term > o.Term || m.Index > o.Index && m.Term < o.Term
 }
 
-// parts returns the lowest index at which the two members are known to have committed different entries, or 0.
-func (h *History) parts(o *History) (at uint64) {
+// divergesAt returns the lowest index at which the two members are known to have committed different entries, or 0.
+func (h *History) divergesAt(o *History) (at uint64) {
 	for _, a := range h.Marks {
 		for _, b := range o.Marks {
 			if i := min(a.Index, b.Index); a.Contradicts(b) && (at == 0 || i < at) {
@@ -78,15 +78,15 @@ func (d *decision) history() (Kind, []Reason) {
 	return "", nil
 }
 
-// contradicted returns why this member stops, if another one has committed other entries. The member goes on,
-// with a notice, if the voters that do not contradict it are a quorum and no such log is longer. With a
-// shorter log it would give out fences again that the other member has given out.
+// contradicted returns why this member must stop, if another member has committed different entries. This member keeps
+// running, with a notice, if the voters that do not contradict it are a quorum and no contradicting log is longer. With
+// a shorter log it would reissue fences that the other member has already issued.
 func (d *decision) contradicted() *Yield {
 	own := d.v.Log
 	var longest *Yield
 	agree, shorter := len(own.Voters), false
 	for _, a := range d.logs() {
-		at := own.parts(a.History)
+		at := own.divergesAt(a.History)
 		if at == 0 {
 			continue
 		}
@@ -111,10 +111,10 @@ func (d *decision) contradicted() *Yield {
 // since counts the committed entries from that index on.
 func since(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 }
 
-// behind returns why this member stops, if it belongs to a quorum of voters that all lack an entry which another
-// member knows to be committed. Each quorum had a voter with that entry, so a disk has lost it. These voters
-// could elect a leader and go on without it. If a running voter has the entry, those with the lowest IDs go on, as
-// far as they are no quorum. They can then only elect that voter, and catch up.
+// behind returns why this member must stop, if a quorum of voters, including this member, lacks an entry that another
+// member knows to be committed. Every quorum once had a voter with that entry, so a disk has lost it. These voters
+// could elect a leader and continue without the entry. If a running voter has the entry, the lagging voters with the
+// lowest IDs keep running, as long as they are fewer than a quorum. They can then elect only that voter, and catch up.
 //
 // A log's end counts only if it was read after the entry was known to be committed; otherwise it shows mere lag.
 // This node's end is read after the round. The ends of other voters are compared with the round before.
@@ -151,7 +151,7 @@ func (d *decision) behind() *Yield {
 		}
 	}
 	for _, a := range logs {
-		if a.Yields == d.home() && own.parts(a.History) == 0 && a.History.End < own.Committed && d.leader() == nil && !d.v.Leads {
+		if a.Yields == d.home() && own.divergesAt(a.History) == 0 && a.History.End < own.Committed && d.leader() == nil && !d.v.Leads {
 			d.plan.Notices = append(d.plan.Notices, Reason{Code: "history-lost-there", Nodes: []NodeRef{d.ref(a.ID)}, Have: int(own.Committed - a.History.End)})
 			break
 		}
@@ -177,9 +177,9 @@ func (d *decision) yielded(y *Yield) Reason {
 	return r
 }
 
-// withdrawn reports whether the node for whose log this one has stopped has given that log up, or whether each
-// quorum has a voter with the lost entries again. Silence is not enough, nor is an answer without a log: the log
-// may only be unreadable.
+// withdrawn reports whether the reason for the stop y is gone. Either the other node has given up the log for which
+// this node stopped, or every quorum again has a voter with the lost entries. Silence is not enough. Nor is an answer
+// without a log, since the log may only be unreadable.
 func (d *decision) withdrawn(y *Yield) bool {
 	if y.Ours == 0 && d.recovered(y) {
 		return true
@@ -200,7 +200,7 @@ func (d *decision) recovered(y *Yield) bool {
 	}
 	has, have := logs[by].History, 0
 	for _, a := range logs {
-		if slices.Contains(has.Voters, a.History.Member) && a.History.Committed >= d.v.Log.End+y.Theirs && has.parts(a.History) == 0 {
+		if slices.Contains(has.Voters, a.History.Member) && a.History.Committed >= d.v.Log.End+y.Theirs && has.divergesAt(a.History) == 0 {
 			have++
 		}
 	}

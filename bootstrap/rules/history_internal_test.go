@@ -80,10 +80,10 @@ func TestSearchLogsOfPair(t *testing.T) {
 // A member knows only the first entry of each term of a log that the other has cut. The terms still show it.
 func TestTermsContradict(t *testing.T) {
 	old := &History{Marks: []Mark{{1, 2, 0}, {315, 2, 7}}}
-	if at := old.parts(&History{Marks: []Mark{{1, 2, 0}, {255, 3, 0}, {90_000, 3, 8}}}); at != 255 {
+	if at := old.divergesAt(&History{Marks: []Mark{{1, 2, 0}, {255, 3, 0}, {90_000, 3, 8}}}); at != 255 {
 		t.Errorf("they part at %d", at)
 	}
-	if at := old.parts(&History{Marks: []Mark{{1, 2, 0}, {316, 3, 0}, {90_000, 3, 8}}}); at != 0 {
+	if at := old.divergesAt(&History{Marks: []Mark{{1, 2, 0}, {316, 3, 0}, {90_000, 3, 8}}}); at != 0 {
 		t.Errorf("one that lags parts at %d", at)
 	}
 }

@@ -49,7 +49,7 @@ func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 			}
 		}
 		i := slices.IndexFunc(nodes, func(n Seen) bool { return n.ID == k.ID })
-		if i < 0 { // a node that is no longer asked: see Driver.circle in package bootstrap
+		if i < 0 { // a node that is no longer asked: see Driver.splitPeers in package bootstrap
 			return k.RPC == a.Advertise.RPC || a.hadMember()
 		}
 		n := &nodes[i]

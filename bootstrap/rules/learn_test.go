@@ -56,7 +56,7 @@ func TestLearnAfterManyAddresses(t *testing.T) {
 	}
 }
 
-// Sixty-four guests that answer keep no voter out of the memory: an old copy of its disk is found out.
+// Sixty-four served nodes that answer keep no voter out of the memory: an old copy of its disk is found out.
 func TestLearnMemberAmongGuests(t *testing.T) {
 	for _, asked := range []bool{true, false} {
 		s := rules.NewState()

@@ -110,10 +110,10 @@ func (d *decision) answers(node string) bool {
 	return false
 }
 
-// crowded returns why nodes with an open join list must not form a cluster now. Two rosters are sure to
-// share a node only if the number of nodes is below twice the roster size. A node that has fallen silent
-// counts too: it may be pledged.
-func (d *decision) crowded() []Reason {
+// tooManyNodes returns why nodes with an open join list must not form a cluster now. Two rosters are sure to share a
+// node only if the number of nodes is below twice the roster size. A node that has fallen silent counts too: it may be
+// pledged.
+func (d *decision) tooManyNodes() []Reason {
 	if !d.v.Open() {
 		return nil
 	}

@@ -103,7 +103,8 @@ func (r Reason) logEnd() string {
 	return " (this one's: " + r.Ours + "; peer status shows the other's)"
 }
 
-// Reset stands in advice for the command that makes a stopped node a new one. The Driver fills in the directory.
+// Reset is the placeholder in advice for the command that makes a stopped node a new one. The Driver fills in the
+// directory.
 const Reset = "peer reset --data-dir DIR"
 
 // StartThem is the advice for machines that do not answer, if no better cause is known.

@@ -12,8 +12,8 @@ type Check struct {
 	Sum      uint64 `json:"sum,omitempty"`    // 0 while it is not known
 	Failed   bool   `json:"failed,omitempty"` // there will be no Sum in this comparison
 
-	// Witness says that the member has got no copy of another member's database since all members last agreed.
-	// A copy has the faults of its source, so it proves nothing.
+	// Witness says that the member has received no copy of another member's database since all members last agreed. A
+	// copy has the faults of its source, so it is no independent evidence.
 	Witness bool `json:"witness,omitempty"`
 }
 
@@ -85,9 +85,10 @@ func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	return c
 }
 
-// odd reports whether the others prove that the data of x is the damaged one. Those that agree with each other
-// must be a quorum of the voters, and have the version of x. They must also have at least two witnesses, and more
-// than x has: two disks do not get the same fault, but a copy has it too.
+// odd reports whether the other members show that x has the damaged data. The members that agree with each other must
+// be a quorum of the voters, and must run the same version as x. They must also include at least two witnesses, and
+// more witnesses than agree with x. The reason: two disks do not develop the same fault, but a copy inherits the fault
+// of its source.
 func odd(x sum, sums []sum, voters int) bool {
 	count := func(of uint64) (votes, witnesses int) {
 		for _, o := range sums {
@@ -107,8 +108,9 @@ func odd(x sum, sums []sum, voters int) bool {
 	})
 }
 
-// differing describes the two sides. Nodes is the one that a person should doubt first: the smaller one, or else
-// the one with fewer votes. It names a single machine, since only one at a time may give up its data.
+// differing describes the two sides of a failed comparison. The reason's Nodes is from the side that an operator should
+// suspect first: the smaller side, or else the side with fewer votes. It names a single machine, since only one machine
+// at a time may give up its data.
 func (g *governing) differing(sums []sum, voters int) *Reason {
 	weight := func(x sum) (n int) {
 		for _, o := range sums {

@@ -44,10 +44,10 @@ type LostNode struct {
 // No check can prove that a silent node is switched off: only the operator can know that. So the checks
 // refuse whenever there is a sign that the operator is wrong, or that there is a better way.
 func MayTakeOver(s State, v View, w Word) Verdict {
-	t := taking{governing: governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}, w: &w}
+	t := takeOverCheck{governing: governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}, w: &w}
 	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
 	switch {
-	case s.Yields != nil && s.Yields.Member != 0: // a person chooses between two logs, whichever is longer or has a leader
+	case s.Yields != nil && s.Yields.Member != 0: // an operator chooses between two logs, regardless of which is longer or has a leader
 		checks = []func() *Reason{t.hasCopy, t.overrule, t.namesKnown, t.allNamed}
 	case s.Yields != nil: // the node overrules a running cluster, so no node has to be silent
 		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}
@@ -60,8 +60,8 @@ func MayTakeOver(s State, v View, w Word) Verdict {
 	return t.Verdict
 }
 
-// taking holds the working state of one call of MayTakeOver.
-type taking struct {
+// takeOverCheck holds the working state of one call of MayTakeOver.
+type takeOverCheck struct {
 	governing
 	Verdict
 	w       *Word
@@ -69,7 +69,7 @@ type taking struct {
 	damaged string   // the kind of this node's damage
 }
 
-func (t *taking) about(code string, ids ...string) *Reason {
+func (t *takeOverCheck) about(code string, ids ...string) *Reason {
 	r := &Reason{Code: code}
 	for _, id := range ids {
 		r.Nodes = append(r.Nodes, t.known(id))
@@ -77,14 +77,14 @@ func (t *taking) about(code string, ids ...string) *Reason {
 	return r
 }
 
-func (t *taking) seen(id string) Seen {
+func (t *takeOverCheck) seen(id string) Seen {
 	if at := slices.IndexFunc(t.v.Nodes, func(n Seen) bool { return n.ID == id }); at >= 0 {
 		return t.v.Nodes[at]
 	}
 	return Seen{For: t.w.After} // the node has no known address, so it is never asked
 }
 
-func (t *taking) lose(id string) {
+func (t *takeOverCheck) lose(id string) {
 	if slices.ContainsFunc(t.Lost, func(n LostNode) bool { return n.ID == id }) {
 		return
 	}
@@ -102,7 +102,7 @@ func (t *taking) lose(id string) {
 }
 
 // called returns the IDs of the members and overruled nodes with that name or ID.
-func (t *taking) called(word string) []string {
+func (t *takeOverCheck) called(word string) []string {
 	var ids, all []string
 	for _, e := range t.w.List {
 		all = append(all, e.Node)
@@ -125,7 +125,7 @@ func (t *taking) called(word string) []string {
 
 // hasCopy refuses if this node never had all the data, cannot read it, or is blocked. Data that is old or
 // differs may be the best that is left: the other checks refuse if a node with better data answers.
-func (t *taking) hasCopy() *Reason {
+func (t *takeOverCheck) hasCopy() *Reason {
 	blocked := t.blocked()
 	t.damaged, _ = t.damage(blocked)
 	switch {
@@ -142,7 +142,7 @@ func (t *taking) hasCopy() *Reason {
 }
 
 // longest returns the other member of this cluster with the longest log, or nil.
-func (t *taking) longest() (best *Answer) {
+func (t *takeOverCheck) longest() (best *Answer) {
 	for i := range t.v.Nodes {
 		if a := t.fresh(i); a != nil && a.Member != (Hash{}) && a.Member == t.s.Cluster() && !unreadable(a.Damage) && a.Damage != DamageDiffers &&
 			(best == nil || a.end() > best.end()) {
@@ -152,7 +152,7 @@ func (t *taking) longest() (best *Answer) {
 	return best
 }
 
-func (t *taking) noLeaderAnswers() *Reason {
+func (t *takeOverCheck) noLeaderAnswers() *Reason {
 	if a := t.leader(); a != nil {
 		return t.about("take-over-needless", a.ID)
 	}
@@ -161,7 +161,7 @@ func (t *taking) noLeaderAnswers() *Reason {
 
 // majorityGone refuses while the voters that run are a majority. Otherwise it records the voters that do
 // not run as lost.
-func (t *taking) majorityGone() *Reason {
+func (t *takeOverCheck) majorityGone() *Reason {
 	var here []string
 	voters := 0
 	for _, e := range t.w.List {
@@ -192,7 +192,7 @@ func (t *taking) majorityGone() *Reason {
 }
 
 // rivals returns the members of the clusters that this node would overrule.
-func (t *taking) rivals() []string {
+func (t *takeOverCheck) rivals() []string {
 	var ids []string
 	for i := range t.v.Nodes {
 		if a := t.fresh(i); a != nil && a.goesOn() {
@@ -207,7 +207,7 @@ func (t *taking) rivals() []string {
 	return ids
 }
 
-func (t *taking) overrule() *Reason {
+func (t *takeOverCheck) overrule() *Reason {
 	t.Overruled = []Hash{t.s.Yields.Home}
 	for _, id := range t.rivals() {
 		t.lose(id)
@@ -219,7 +219,7 @@ func (t *taking) overrule() *Reason {
 }
 
 // namesKnown refuses a name that matches no other member, or matches several members.
-func (t *taking) namesKnown() *Reason {
+func (t *takeOverCheck) namesKnown() *Reason {
 	for _, word := range t.w.Lost {
 		ids := t.called(word)
 		switch {
@@ -235,7 +235,7 @@ func (t *taking) namesKnown() *Reason {
 }
 
 // words returns the names of the lost nodes, as an operator must pass them to --lost.
-func (t *taking) words() string {
+func (t *takeOverCheck) words() string {
 	var l []string
 	for _, n := range t.Lost {
 		l = append(l, n.Word)
@@ -243,7 +243,7 @@ func (t *taking) words() string {
 	return strings.Join(l, ",")
 }
 
-func (t *taking) lostIDs() (ids []string) {
+func (t *takeOverCheck) lostIDs() (ids []string) {
 	for _, n := range t.Lost {
 		ids = append(ids, n.ID)
 	}
@@ -251,13 +251,13 @@ func (t *taking) lostIDs() (ids []string) {
 }
 
 // resigned reports whether the node says that its member of this cluster has stopped permanently.
-func (t *taking) resigned(id string) bool {
+func (t *takeOverCheck) resigned(id string) bool {
 	a := t.of(id)
 	return a != nil && (a.Applies || a.Damage != "" && a.Runs == 0 || a.Yields != (Hash{}) || a.Home != (Hash{}) && a.Home != t.home)
 }
 
 // allSilent refuses if a lost or named node shows any sign of life, or showed one a moment ago.
-func (t *taking) allSilent() *Reason {
+func (t *takeOverCheck) allSilent() *Reason {
 	ids := slices.DeleteFunc(append(t.lostIDs(), t.named...), t.resigned)
 	for _, id := range ids {
 		if t.of(id) != nil || slices.Contains(t.w.Open, id) && !t.succeeded(id) {
@@ -279,7 +279,7 @@ func (t *taking) allSilent() *Reason {
 
 // succeeded reports whether a different node answers at the address of the node id. That means that the
 // machine has a new disk.
-func (t *taking) succeeded(id string) bool {
+func (t *takeOverCheck) succeeded(id string) bool {
 	for i := range t.v.Nodes {
 		if a := t.fresh(i); a != nil && a.ID != id && a.Advertise.RPC == t.seen(id).Addr {
 			return true
@@ -288,7 +288,7 @@ func (t *taking) succeeded(id string) bool {
 	return false
 }
 
-func (t *taking) longestLog() *Reason {
+func (t *takeOverCheck) longestLog() *Reason {
 	if a := t.longest(); a != nil && a.end() > t.v.End.Index {
 		return t.about("take-over-behind", a.ID)
 	}
@@ -297,7 +297,7 @@ func (t *taking) longestLog() *Reason {
 
 // returnIsSafe refuses if several lost voters could serve their old data when they return together. They
 // check for a take-over before they start only if JoinOnly is set; see [AsksFirst].
-func (t *taking) returnIsSafe() *Reason {
+func (t *takeOverCheck) returnIsSafe() *Reason {
 	if n := len(slices.DeleteFunc(t.lostIDs(), t.resigned)); n > 1 && !t.v.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}
 	}
@@ -306,7 +306,7 @@ func (t *taking) returnIsSafe() *Reason {
 
 // leaderGone refuses while any voter knows a leader: perhaps only this node cannot reach that leader.
 // Learners are ignored, because a learner never forgets a leader that fell silent.
-func (t *taking) leaderGone() *Reason {
+func (t *takeOverCheck) leaderGone() *Reason {
 	for _, e := range t.w.List {
 		a := t.of(e.Node)
 		if !e.Learner && (e.Node == t.s.ID && t.w.Leader != 0 || a != nil && a.Member == t.home && a.Led()) {
@@ -319,7 +319,7 @@ func (t *taking) leaderGone() *Reason {
 
 // allNamed refuses unless the operator has named every lost node. A request that names no node passes:
 // it only asks what would happen.
-func (t *taking) allNamed() *Reason {
+func (t *takeOverCheck) allNamed() *Reason {
 	for _, n := range t.Lost {
 		if len(t.w.Lost) > 0 && !slices.Contains(t.named, n.ID) {
 			r := t.about("take-over-unnamed", n.ID)

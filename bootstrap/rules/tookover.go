@@ -30,8 +30,8 @@ type TookOver struct {
 	Overruled bool `json:"overruled,omitempty"`
 }
 
-// Yield records why a node stays stopped: it met a cluster that has written more since a take-over, or a member
-// of its own cluster with writes that it lacks.
+// Yield records why a node stays stopped. Either it met a cluster that has written more since a take-over, or it met a
+// member of its own cluster with writes that it lacks.
 type Yield struct {
 	Home Hash   `json:"home"`           // that cluster
 	By   string `json:"by"`             // the ID of its node with the longest log
@@ -40,7 +40,7 @@ type Yield struct {
 	// These fields are set if Home is the node's own cluster; see history.go.
 	Member RaftID `json:"member,omitempty"` // the member of that node
 	Ours   uint64 `json:"ours,omitempty"`   // committed entries that only this node has, at least
-	Theirs uint64 `json:"theirs,omitempty"` // likewise of that node
+	Theirs uint64 `json:"theirs,omitempty"` // likewise, entries that only that node has
 }
 
 // covers reports whether the node that took over had the whole log that ends at end, or all but its

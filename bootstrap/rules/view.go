@@ -53,7 +53,7 @@ type View struct {
 	Log     *History  // its log, read after the round, with a mark for each index of the answers; nil if it has none
 	Earlier []*Answer // the answers of the round before
 	Check   *Check    // its part in the present comparison
-	Odd     bool      // [Compare] has found that its member is one of the odd ones
+	Odd     bool      // [Compare] has found that a majority contradicts its member's data
 	Damaged string    // what is wrong with the member's files; empty if nothing is
 	Alone   bool      // its disk has been in doubt for some seconds, and no other process with its ID was noticed
 	Now     time.Time // the wall clock, only for [HealsEvery]
@@ -121,7 +121,7 @@ type Seen struct {
 	Fault Fault         // why there is no fresh answer
 	Text  string        // the error of the request, for display
 	For   time.Duration // how long it has been silent; for display and for MayTakeOver
-	Clash Clash         // from the last handshake at Addr; it outlasts a silence
+	Clash Clash         // from the last handshake at Addr; kept while the node is silent
 }
 
 // Kind is what a [Plan] says to do.

@@ -21,7 +21,7 @@ func TestInstalledPages(t *testing.T) {
 	}
 	l := line{cmdline.Line{Path: []cmdline.Level{{Name: "peer"}}}}
 	want := "see " + docDir + "/docs/operations.md, and docs/recipes.md"
-	if got := l.here("see docs/operations.md, and docs/recipes.md", ""); got != want {
+	if got := l.rewriteCommands("see docs/operations.md, and docs/recipes.md", ""); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

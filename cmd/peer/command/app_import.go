@@ -59,8 +59,8 @@ func runAppImport(c *call) error {
 		return c.usage("--replace-acl is for a ZooKeeper", "name that with --zookeeper HOST:PORT")
 	case from == "":
 		return c.usage("FROM is empty", "it names the data directory of an etcd, and --zookeeper names a ZooKeeper; an unset variable may be the cause")
-	case ofZooKeeper(from):
-		return mend(plain(from)+" has the data of a ZooKeeper, not of an etcd", "a tree is imported from a ZooKeeper that runs, not from its files",
+	case isZooKeeperData(from):
+		return configError(plain(from)+" has the data of a ZooKeeper, not of an etcd", "a tree is imported from a ZooKeeper that runs, not from its files",
 			"start a ZooKeeper on that data and the node, and run: peer app import "+name+" --zookeeper HOST:PORT")
 	}
 	s, err := c.importSettings(name)
@@ -91,8 +91,8 @@ func runAppImport(c *call) error {
 	return c.printf("%s\n", importedText(name, did.Imported, o.DryRun))
 }
 
-// ofZooKeeper reports whether path is ZooKeeper's directory version-2, a file in it, or up to two levels above it.
-func ofZooKeeper(path string) bool {
+// isZooKeeperData reports whether path is ZooKeeper's directory version-2, a file in it, or up to two levels above it.
+func isZooKeeperData(path string) bool {
 	if _, err := os.Stat(filepath.Join(path, "member")); err == nil {
 		return false
 	}
@@ -105,11 +105,11 @@ func ofZooKeeper(path string) bool {
 // importSettings returns the configuration of the node that will have the data. With nothing but --data-dir, the
 // name and the size cannot be checked here; the node's start then refuses a mismatch.
 func (c *call) importSettings(name string) (*settings, error) {
-	s, err := c.settings("wal-dir") // that flag is etcd's
+	s, err := c.settings("wal-dir") // here --wal-dir names etcd's directory, not the node's
 	if err != nil {
 		return nil, err
 	}
-	if err := s.demand(); err != nil {
+	if err := s.requireConfigured(); err != nil {
 		return nil, err
 	}
 	if c.flags.IsSet("data-dir") && !c.flags.IsSet("config") && s.origins["apps"] == "" {
@@ -120,7 +120,7 @@ func (c *call) importSettings(name string) (*settings, error) {
 		return nil, err
 	}
 	if len(s.Join) > 0 && !s.StartAlone {
-		return nil, mend("the configuration has join, and not start_alone", "the other nodes would form a cluster without the imported data", "set start_alone: true on all nodes")
+		return nil, configError("the configuration has join, and not start_alone", "the other nodes would form a cluster without the imported data", "set start_alone: true on all nodes")
 	}
 	return s, nil
 }
@@ -196,7 +196,7 @@ func (c *call) importZooKeeper(name string) error {
 		if err != nil {
 			return err
 		}
-		defer client.Close(ctx) // it holds nothing
+		defer client.Close(ctx) // the client holds no locks
 		done, err = zookeeper.Import(ctx, client.Etcd(), trimmed(c.flags.String("zookeeper")), zookeeper.ImportOptions{
 			Digests: *c.flags.Generic("digest").(*many), ReplaceACLs: *c.flags.Generic("replace-acl").(*many), Quota: app.Quota, MaxRequest: app.ZooKeeperMaxRequest,
 			Oversized: func(path string, request int64) {

@@ -55,8 +55,8 @@ func command(c *cli.Command, run func(*call) error) *cli.Command {
 	return c
 }
 
-// acting is like command, for a command that has both an action and subcommands.
-func acting(c *cli.Command, run func(*call) error, commands ...*cli.Command) *cli.Command {
+// commandWithSubcommands is like command, for a command that has both an action and subcommands.
+func commandWithSubcommands(c *cli.Command, run func(*call) error, commands ...*cli.Command) *cli.Command {
 	c = command(c, run)
 	c.Flags[len(c.Flags)-1] = cmdline.Mark{Acts: true}
 	c.Subcommands = commands
@@ -124,11 +124,11 @@ func (n noun[T]) commands(o Options) []*cli.Command {
 			Description: "Runs until it is stopped. If changes come quickly, it may show only the latest change.\n" +
 				"With -o json it prints one object per line.",
 			Flags: []cli.Flag{formats(), socketFlag(o)},
-		}, heard(n.runWatch)),
+		}, cancelOnClosedPipe(n.runWatch)),
 	}
 }
 
-// read calls do with the noun that --stale chooses. An error names that flag where it helps.
+// read calls do with the noun n, or with n.stale if --stale is set. An error suggests --stale if that flag would help.
 func (n noun[T]) read(c *call, what string, do func(context.Context, *recipes.Client, noun[T]) error) error {
 	if n.stale != nil && c.flags.Bool("stale") {
 		n.list, n.get, n.stale = n.stale.list, n.stale.get, nil

@@ -32,7 +32,7 @@ func TestCleanInput(t *testing.T) {
 		{`PEER_TLS_ALLOWED_CNS=Peer One, Peer Two`, "tls:\n  allowed_cns: [\"Peer One\", \"Peer Two\"]\n"},
 	} {
 		s := fresh()
-		if err := errors.Join(s.readEnv([]string{tt.env}), s.weigh()); err != nil || s.yaml(false) != tt.want {
+		if err := errors.Join(s.readEnv([]string{tt.env}), s.refuseDoubtful()); err != nil || s.yaml(false) != tt.want {
 			t.Errorf("%s: %v, %q, want %q", tt.env, err, s.yaml(false), tt.want)
 		}
 	}
@@ -80,13 +80,13 @@ func TestDoubts(t *testing.T) {
 		}
 		err := s.readEnv([]string{tt.env})
 		if err == nil {
-			err = s.weigh()
+			err = s.refuseDoubtful()
 		}
-		if got := whole(err); !strings.HasPrefix(got, tt.want) || codeOf(err) != codeMend {
+		if got := whole(err); !strings.HasPrefix(got, tt.want) || codeOf(err) != codeConfig {
 			t.Errorf("%s: %s", tt.env, got)
 		}
 		s.DataDir = old
-		if err := s.weigh(); err != nil || len(s.notes()) != 1 {
+		if err := s.refuseDoubtful(); err != nil || len(s.notes()) != 1 {
 			t.Errorf("%s, with data: %v, %q", tt.env, err, s.notes())
 		}
 		// What another place says otherwise is no matter any more.

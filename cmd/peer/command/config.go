@@ -75,7 +75,7 @@ func runConfigCheck(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := s.demand(); err != nil {
+	if err := s.requireConfigured(); err != nil {
 		return err
 	}
 	if err := s.complete(); err != nil {
@@ -110,14 +110,14 @@ func runConfigCheck(c *call) error {
 	return c.printf("in order: %s, a node of cluster %s with %s\n", plain(s.Name), s.Cluster, voters)
 }
 
-// demand returns an error if nothing is configured, so that a daemon does not start on defaults alone.
-func (s *settings) demand() error {
+// requireConfigured returns an error if nothing is configured, so that a daemon does not start on defaults alone.
+func (s *settings) requireConfigured() error {
 	for path, origin := range s.origins {
 		if path != "socket" && path != "files.dir" && origin != "" { // the systemd unit always sets files.dir
 			return nil
 		}
 	}
-	return mend("there is no configuration", "no "+defaultConfig+", no PEER_ variable and no flag configures this node",
+	return configError("there is no configuration", "no "+defaultConfig+", no PEER_ variable and no flag configures this node",
 		"write into "+defaultConfig+", with the same content on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
 			"and copy "+defaultSecret+" to every machine; create it only once: (umask 077; peer secret new >"+defaultSecret+")\n"+
 			"a single node needs only data_dir; for experiments, peer dev needs no configuration")
@@ -232,23 +232,23 @@ func (s *settings) explain(err error) error {
 	if len(where) > 0 {
 		told.Why += " (" + strings.Join(where, ", ") + ")"
 	}
-	return &coded{codeMend, &problem.Error{Problem: told.Problem, Err: err}}
+	return &coded{codeConfig, &problem.Error{Problem: told.Problem, Err: err}}
 }
 
 // A remark is a warning about a configured value.
 type remark struct {
 	path string // of the key
 	text string
-	err  error // set instead of text if a new node must refuse the value; see weigh
+	err  error // set instead of text if a new node must refuse the value; see refuseDoubtful
 }
 
 func (s *settings) doubt(k key, err error) {
 	s.remarks = append(s.remarks, remark{path: k.path, err: err})
 }
 
-// weigh refuses values that are almost certainly mistakes, if the node is new. A node that already
-// has data gets just a warning, because it ran with this configuration before.
-func (s *settings) weigh() error {
+// refuseDoubtful refuses values that are almost certainly mistakes, if the node is new. A node that already has data
+// gets just a warning, because it ran with this configuration before.
+func (s *settings) refuseDoubtful() error {
 	old := hasData(s.DataDir)
 	for i, r := range s.remarks {
 		switch {
@@ -288,9 +288,9 @@ func hasData(dir string) bool {
 	return err == nil && bytes.Contains(state, []byte(`"pledge"`))
 }
 
-// place returns the path that the user meant by the text given; see pathOf. But if the literal path
-// is already in use, such as a directory called ~, place returns that path and adds a warning.
-func (s *settings) place(k key, origin, given string) string {
+// resolvePath returns the path that the user meant by the text given; see pathOf. But if the literal path is already in
+// use, such as a directory called ~, resolvePath returns that path and adds a warning.
+func (s *settings) resolvePath(k key, origin, given string) string {
 	path, err := pathOf(given)
 	if path == given && err == nil {
 		return path
@@ -356,7 +356,7 @@ func runConfigFromEtcd(c *call) error {
 		yaml, warnings, err = settings.Translate(app)
 	}
 	if errors.Is(err, etcdconf.ErrConfig) {
-		return &coded{codeMend, err}
+		return &coded{codeConfig, err}
 	} else if err != nil {
 		return err
 	}
@@ -376,7 +376,7 @@ func (c *call) readEtcdFile(file string) (*etcdconf.Settings, error) {
 		text, err = readConfig(file)
 	}
 	if err != nil {
-		return nil, mend(plain(file)+" cannot be read", err.Error(), "name etcd's configuration, and run the command as a user who may read it")
+		return nil, configError(plain(file)+" cannot be read", err.Error(), "name etcd's configuration, and run the command as a user who may read it")
 	}
 	host, _ := os.Hostname() // only for %H and $HOSTNAME
 	settings, err := etcdconf.Read(file, text, etcdconf.Machine{ReadFile: readConfig, Glob: filepath.Glob, LookupEnv: os.LookupEnv, Hostname: host})

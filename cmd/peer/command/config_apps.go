@@ -56,7 +56,7 @@ func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.N
 		}
 		apps = append(apps, a)
 	}
-	s.takeApps(origin, apps)
+	s.storeApps(origin, apps)
 	return nil
 }
 
@@ -77,7 +77,7 @@ func (k key) setAppsText(s *settings, origin, text string) error {
 			break
 		}
 		if len(words) == 0 || strings.Contains(words[0], "=") {
-			return mend(origin+": apps has an application without a name", "commas separate applications, and spaces separate their keys",
+			return configError(origin+": apps has an application without a name", "commas separate applications, and spaces separate their keys",
 				`write it as in "patroni port=2379 group=postgres,shop"`)
 		}
 		a, seen := node.App{Name: words[0]}, map[string]bool{}
@@ -89,7 +89,7 @@ func (k key) setAppsText(s *settings, origin, text string) error {
 		}
 		apps = append(apps, a)
 	}
-	s.takeApps(origin, apps)
+	s.storeApps(origin, apps)
 	return nil
 }
 
@@ -180,7 +180,7 @@ func unbracketed(address string) string {
 
 var bracketed = regexp.MustCompile(`^\[([0-9a-fA-F:.]+)\]$`)
 
-func (s *settings) takeApps(origin string, apps []node.App) {
+func (s *settings) storeApps(origin string, apps []node.App) {
 	s.Apps, s.origins["apps"] = apps, origin
 }
 

@@ -68,7 +68,7 @@ func FuzzAppsKey(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		s, again := fresh(), fresh()
 		if err := s.readEnv([]string{"PEER_APPS=" + text}); err != nil {
-			if codeOf(err) != codeMend {
+			if codeOf(err) != codeConfig {
 				t.Fatalf("code %d: %v", codeOf(err), err)
 			}
 			return

@@ -51,7 +51,7 @@ func TestCopying(t *testing.T) {
 		data + "/copies":           "inside data_dir",
 	} {
 		s := settings{Config: node.Config{DataDir: data}, copyTo: target}
-		err := s.copying()
+		err := s.setUpCopying()
 		if err == nil {
 			err = s.CopySnapshot(t.Context(), in)
 		}
@@ -68,7 +68,7 @@ func TestCopying(t *testing.T) {
 func TestStartLeavesTargetAlone(t *testing.T) {
 	t.Parallel()
 	s := settings{copyTo: "/bin/sh -c true"}
-	if err := s.copying(); err != nil {
+	if err := s.setUpCopying(); err != nil {
 		t.Fatalf("the start has looked: %v", err)
 	}
 	for _, err := range []error{s.checkCopying(t.Context()), s.CopySnapshot(t.Context(), node.SnapshotInfo{})} {
@@ -85,7 +85,7 @@ func TestKeepCopiesIsChecked(t *testing.T) {
 		"without snapshots.copy": {keepCopies: 3},
 		"is a command":           {copyTo: "cp {} /mnt", keepCopies: 3},
 	} {
-		if err := s.copying(); err == nil || !strings.Contains(err.Error(), want) {
+		if err := s.setUpCopying(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}

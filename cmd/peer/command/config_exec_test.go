@@ -33,7 +33,7 @@ func TestCommandFindsMachines(t *testing.T) {
 	} {
 		s := &settings{}
 		s.Join = []string{"n7", tt.entry}
-		if err := s.discovery(); err != nil || !slices.Equal(s.Join, []string{"n7"}) || !strings.Contains(s.yaml(false), "exec:") {
+		if err := s.setUpDiscovery(); err != nil || !slices.Equal(s.Join, []string{"n7"}) || !strings.Contains(s.yaml(false), "exec:") {
 			t.Fatalf("%s: join is %q, %v; shown as\n%s", tt.entry, s.Join, err, s.yaml(false))
 		}
 		found, err := s.Discover(t.Context())
@@ -43,13 +43,13 @@ func TestCommandFindsMachines(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if found, err := machinesBy(ctx, []string{"sh", "-c", "printf 10.0.0.1; sleep 600"}); found != nil || err == nil || !strings.Contains(err.Error(), "in time") {
+	if found, err := discoverByCommand(ctx, []string{"sh", "-c", "printf 10.0.0.1; sleep 600"}); found != nil || err == nil || !strings.Contains(err.Error(), "in time") {
 		t.Errorf("a command that hangs finds %q, %v", found, err)
 	}
 	for entry, why := range map[string]string{"exec:": "no command", "exec:peers | sort": "no shell", "exec:peers 'a": "is not closed"} {
 		s := &settings{}
 		s.Join = []string{entry}
-		if err := s.discovery(); err == nil || !strings.Contains(err.Error(), why) {
+		if err := s.setUpDiscovery(); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%s: %v", entry, err)
 		}
 	}

@@ -75,7 +75,7 @@ func (c *call) settings(others ...string) (*settings, error) {
 			return nil, err
 		}
 	case chosen || !errors.Is(err, fs.ErrNotExist):
-		return nil, mend("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another file with --config")
+		return nil, configError("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another file with --config")
 	}
 	before := cmp.Or(s.Socket, DefaultSocket)
 	if err := s.readEnv(os.Environ()); err != nil {
@@ -159,7 +159,7 @@ func (s *settings) readEnv(environ []string) error {
 	if text, ok := notKeys[strings.ToLower(strings.TrimPrefix(name, envPrefix))]; ok {
 		why = text
 	}
-	return mend("the environment has the unknown variable "+name, why, "correct it, or unset "+name)
+	return configError("the environment has the unknown variable "+name, why, "correct it, or unset "+name)
 }
 
 // linkName matches the variables by which Kubernetes, and Docker's links, tell a container about
@@ -179,7 +179,7 @@ func (k key) split(text string) []string {
 	if !k.isList() {
 		return []string{text}
 	}
-	text = unlisted(trimmed(text))
+	text = trimBrackets(trimmed(text))
 	if k.path != "join" {
 		return strings.Split(text, ",")
 	}
@@ -201,9 +201,9 @@ func (k key) split(text string) []string {
 	return texts
 }
 
-// unlisted removes the brackets around a list. A list has brackets if the user copied it from the
-// configuration file. The brackets of an IPv6 address, such as [fd00::1], are kept.
-func unlisted(text string) string {
+// trimBrackets removes the brackets around a list. A list has brackets if the user copied it from the configuration
+// file. The brackets of an IPv6 address, such as [fd00::1], are kept.
+func trimBrackets(text string) string {
 	rest, opened := strings.CutPrefix(text, "[")
 	rest, closed := strings.CutSuffix(rest, "]")
 	if !opened || !closed || strings.IndexByte(rest, ']') < strings.IndexByte(rest, '[') {
@@ -225,7 +225,7 @@ func (s *settings) complete() error {
 			return err
 		}
 	}
-	if err := s.weigh(); err != nil {
+	if err := s.refuseDoubtful(); err != nil {
 		return err
 	}
 	if len(s.Join) > 0 || s.secretFile != "" {
@@ -233,10 +233,10 @@ func (s *settings) complete() error {
 			return err
 		}
 	}
-	if err := s.discovery(); err != nil {
+	if err := s.setUpDiscovery(); err != nil {
 		return err
 	}
-	if err := s.copying(); err != nil {
+	if err := s.setUpCopying(); err != nil {
 		return err
 	}
 	s.ZooKeeper = zookeeper.Serve
@@ -265,7 +265,7 @@ func (s *settings) secret() error {
 			return nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
-			return mend("the credential "+file+" cannot be read", err.Error(), "see LoadCredential= of the unit")
+			return configError("the credential "+file+" cannot be read", err.Error(), "see LoadCredential= of the unit")
 		}
 	}
 	if s.secretFile == "" {
@@ -290,14 +290,14 @@ func (s *settings) readFile(file string, text []byte) error {
 		case err == io.EOF:
 			return nil
 		case err != nil:
-			if known := slip(file, text); known != nil {
+			if known := findTypo(file, text); known != nil {
 				return known
 			}
-			return mend(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it, and check the file with "+checkOf(file))
+			return configError(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it, and check the file with "+checkOf(file))
 		case !first:
-			return mend(r.at(&doc)+": a second document begins here", "the file must have a single YAML document", "remove the line of dashes")
-		case len(doc.Content) == 1 && doc.Content[0].Kind == yaml.ScalarNode && slip(file, text) != nil:
-			return slip(file, text)
+			return configError(r.at(&doc)+": a second document begins here", "the file must have a single YAML document", "remove the line of dashes")
+		case len(doc.Content) == 1 && doc.Content[0].Kind == yaml.ScalarNode && findTypo(file, text) != nil:
+			return findTypo(file, text)
 		case len(doc.Content) == 1:
 			if err := r.group("", doc.Content[0]); err != nil {
 				return err
@@ -328,14 +328,14 @@ func (r fileReader) group(prefix string, n *yaml.Node) error {
 	name := strings.TrimSuffix(prefix, ".")
 	if n.Kind != yaml.MappingNode {
 		if name == "" {
-			return mend(r.at(n)+": there are no keys here", "the file must consist of lines of the form key: value", "write it as in cluster: acme")
+			return configError(r.at(n)+": there are no keys here", "the file must consist of lines of the form key: value", "write it as in cluster: acme")
 		}
-		return mend(fmt.Sprintf("%s: %s has the wrong shape", r.at(n), name), "it takes the keys "+strings.Join(names(prefix), ", "), fmt.Sprintf("write it as in %s: {%s: …}", name, names(prefix)[0]))
+		return configError(fmt.Sprintf("%s: %s has the wrong shape", r.at(n), name), "it takes the keys "+strings.Join(names(prefix), ", "), fmt.Sprintf("write it as in %s: {%s: …}", name, names(prefix)[0]))
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		word, value := n.Content[i], n.Content[i+1]
 		if before := r.lines[prefix+word.Value]; before > 0 {
-			return mend(fmt.Sprintf("%s: the key %s is there twice", r.at(word), shown(prefix+word.Value)), fmt.Sprintf("it was set in line %d already", before), "remove one of the two")
+			return configError(fmt.Sprintf("%s: the key %s is there twice", r.at(word), shown(prefix+word.Value)), fmt.Sprintf("it was set in line %d already", before), "remove one of the two")
 		}
 		r.lines[prefix+word.Value] = word.Line
 		if err := r.key(prefix, word, value); err != nil {
@@ -392,7 +392,7 @@ func (r fileReader) unknown(prefix string, word *yaml.Node) error {
 	if text, ok := notKeys[prefix+word.Value]; ok {
 		why = text
 	}
-	return mend(fmt.Sprintf("%s: unknown key %s", r.at(word), shown(prefix+word.Value)), why, "correct or remove it, and look at it with "+checkOf(r.file))
+	return configError(fmt.Sprintf("%s: unknown key %s", r.at(word), shown(prefix+word.Value)), why, "correct or remove it, and look at it with "+checkOf(r.file))
 }
 
 // names returns the names of the keys directly below prefix, as they are written in the file.
@@ -430,7 +430,7 @@ func inUTF8(file string, text []byte) ([]byte, error) {
 	for i, line := range strings.Split(string(text), "\n") {
 		if c := code(line); !utf8.ValidString(c) {
 			bad := strings.IndexFunc(c, func(r rune) bool { return r == utf8.RuneError })
-			return nil, mend(fmt.Sprintf("%s:%d: the byte %#x is not UTF-8", file, i+1, c[bad]), "the file was saved in another encoding, so its meaning is unclear", "save it as UTF-8, and check the file with "+checkOf(file))
+			return nil, configError(fmt.Sprintf("%s:%d: the byte %#x is not UTF-8", file, i+1, c[bad]), "the file was saved in another encoding, so its meaning is unclear", "save it as UTF-8, and check the file with "+checkOf(file))
 		}
 	}
 	return bytes.ToValidUTF8(text, []byte("\ufffd")), nil
@@ -445,14 +445,13 @@ var (
 	equal = regexp.MustCompile(`^\s*([a-z_]+)\s*=`)
 )
 
-// slip looks for the reason why a file is not YAML or has no keys. It returns an error for the
-// first mistake that is hard to see, such as a tab or a lookalike character, or nil if it finds
-// none.
-func slip(file string, text []byte) error {
+// findTypo looks for the reason why a file is not YAML or has no keys. It returns an error for the first mistake that
+// is hard to see, such as a tab or a lookalike character, or nil if it finds none.
+func findTypo(file string, text []byte) error {
 	for i, line := range strings.Split(string(text), "\n") {
 		c := code(line)
 		found := func(what, why, do string) error {
-			return mend(fmt.Sprintf("%s:%d: %s", file, i+1, what), why, do+", and check the file with "+checkOf(file))
+			return configError(fmt.Sprintf("%s:%d: %s", file, i+1, what), why, do+", and check the file with "+checkOf(file))
 		}
 		indent := c[:len(c)-len(strings.TrimLeft(c, " \t"))]
 		switch {
@@ -469,18 +468,18 @@ func slip(file string, text []byte) error {
 				return found(fmt.Sprintf("the invisible character %U is not a space", r), "text copied from a web page or a chat often has such characters", "type the line again")
 			}
 		}
-		if m := tight.FindStringSubmatch(c); m != nil && len(under(m[1])) > 0 {
+		if m := tight.FindStringSubmatch(c); m != nil && len(pathsUnder(m[1])) > 0 {
 			return found("there is no space after "+m[1]+":", "without a space, YAML reads key and value as one word", "put one there")
 		}
-		if m := equal.FindStringSubmatch(c); m != nil && len(under(m[1])) > 0 {
+		if m := equal.FindStringSubmatch(c); m != nil && len(pathsUnder(m[1])) > 0 {
 			return found(m[1]+" is followed by =", "YAML needs a colon and a space between a key and its value", "write "+m[1]+": …")
 		}
 	}
 	return nil
 }
 
-// under returns the paths of the keys that a name in the file can mean.
-func under(name string) (paths []string) {
+// pathsUnder returns the paths of the keys that a name in the file can mean.
+func pathsUnder(name string) (paths []string) {
 	for _, k := range keys {
 		if k.group() == name || strings.HasSuffix(k.path, "."+name) {
 			paths = append(paths, k.path)

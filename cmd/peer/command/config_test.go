@@ -124,7 +124,7 @@ func TestConfigFileRefused(t *testing.T) {
 		{"cluster: a\nname: K\xf6ln\n", `f:2: the byte 0xf6 is not UTF-8 | the file was saved in another encoding`},
 	} {
 		err := fresh().readFile("f", []byte(tt.file))
-		if got := whole(err); !strings.HasPrefix(got, tt.want) || strings.Contains(got, secret) || codeOf(err) != codeMend {
+		if got := whole(err); !strings.HasPrefix(got, tt.want) || strings.Contains(got, secret) || codeOf(err) != codeConfig {
 			t.Errorf("%q: %q (code %d), want %q", tt.file, got, codeOf(err), tt.want)
 		}
 	}
@@ -152,7 +152,7 @@ func TestEnvironment(t *testing.T) {
 		s := fresh()
 		err := s.readEnv(strings.Fields(tt.env))
 		if err != nil {
-			if got := whole(err); tt.want == "" || !strings.HasPrefix(got, tt.want) || strings.Contains(got, "quorate1-") || codeOf(err) != codeMend {
+			if got := whole(err); tt.want == "" || !strings.HasPrefix(got, tt.want) || strings.Contains(got, "quorate1-") || codeOf(err) != codeConfig {
 				t.Errorf("%s: %s", tt.env, got)
 			}
 			continue
@@ -180,7 +180,7 @@ func TestExplain(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := s.complete()
-		if got := whole(err); !strings.HasPrefix(got, tt.want) || codeOf(err) != codeMend {
+		if got := whole(err); !strings.HasPrefix(got, tt.want) || codeOf(err) != codeConfig {
 			t.Errorf("%q: got  %s\nwant %s", tt.file, got, tt.want)
 		}
 	}
@@ -214,7 +214,7 @@ func TestCheckRefuses(t *testing.T) {
 		if err == nil {
 			err = s.readSecrets()
 		}
-		if got := whole(err); !strings.HasPrefix(got, tt.want) || err != nil && codeOf(err) != codeMend {
+		if got := whole(err); !strings.HasPrefix(got, tt.want) || err != nil && codeOf(err) != codeConfig {
 			t.Errorf("%q: got  %s\nwant %s", tt.file, got, tt.want)
 		}
 	}
@@ -279,7 +279,7 @@ func FuzzConfigFile(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		s := fresh()
 		if err := s.readFile("f", text); err != nil {
-			if codeOf(err) != codeMend {
+			if codeOf(err) != codeConfig {
 				t.Fatalf("code %d: %v", codeOf(err), err)
 			}
 			return

@@ -53,7 +53,7 @@ func runRun(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := s.demand(); err != nil {
+	if err := s.requireConfigured(); err != nil {
 		return err
 	}
 	if err := s.complete(); err != nil {
@@ -94,16 +94,16 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 	if err != nil {
 		up.log.Error("cannot read the watchdog's interval, so the watchdog is not notified", "err", err)
 	}
-	var feed <-chan time.Time
+	var pingWatchdog <-chan time.Time
 	if interval > 0 {
 		t := time.NewTicker(interval / 3)
 		defer t.Stop()
-		feed = t.C
+		pingWatchdog = t.C
 	}
-	look := time.NewTicker(time.Second)
-	defer look.Stop()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
 	was, last := "", ""
-	var alone stranded
+	var alone socketWatch
 	watched, cancel := context.WithCancel(c.ctx)
 	hangs := make(chan error, 1)
 	var watch sync.WaitGroup
@@ -130,9 +130,9 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 			up.tell("STOPPING=1", "STATUS=the node hangs")
 			n.Close()
 			return failure(codeError, "the node hangs", err.Error(), "no action is needed if the node is restarted automatically; if this happens again, look for disk errors: dmesg")
-		case <-look.C:
+		case <-ticker.C:
 			s := n.Status()
-			if err := alone.look(n.Socket(), s); err != nil {
+			if err := alone.check(n.Socket(), s); err != nil {
 				up.tell("STOPPING=1", "STATUS=nobody can reach the node")
 				n.Close()
 				return err
@@ -147,8 +147,8 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 					up.log.Info(now)
 				}
 			}
-		case <-feed:
-			up.feed(c.ctx, interval/3, n.Healthy)
+		case <-pingWatchdog:
+			up.pingWatchdog(c.ctx, interval/3, n.Healthy)
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (s *settings) startError(err error) error {
 		return err
 	case errors.Is(err, syscall.EADDRNOTAVAIL), errors.Is(err, bootstrap.ErrAdvertise) && !errors.Is(err, bootstrap.ErrJoin) && s.Advertise == "" && s.Listen == "":
 		return &coded{codeError, err} // the network may not be up yet, so a restart can help
-	case scarce(err):
+	case lacksResources(err):
 		return &coded{codeError, err}
 	case errors.As(err, &p):
 		return s.explain(err)
@@ -170,10 +170,10 @@ func (s *settings) startError(err error) error {
 	return err
 }
 
-// scarce reports whether the node did not start because the machine lacks disk space, memory or
-// open files. Such a shortage can end on its own, for example when a log is rotated. The node
-// should then start without an operator's help.
-func scarce(err error) bool {
+// lacksResources reports whether the node did not start because the machine lacks disk space, memory or open files.
+// Such a shortage can end on its own, for example when a log is rotated. The node should then start without an
+// operator's help.
+func lacksResources(err error) bool {
 	return errors.Is(err, rpctypes.ErrNoSpace) || slices.ContainsFunc([]error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.ENOMEM, syscall.ENFILE},
 		func(e error) bool { return errors.Is(err, e) })
 }
@@ -182,13 +182,12 @@ func scarce(err error) bool {
 // watchdog and the probes of Kubernetes restart a hung node too. But Docker does not restart a
 // container whose health check fails.
 const (
-	hungEvery = 10 * time.Second
-	hungLooks = 6
+	hungEvery  = 10 * time.Second
+	hungChecks = 6
 )
 
-// hung calls healthy periodically. It returns the last error after hungLooks failures in a row, or
-// nil when ctx ends. Node.Healthy contacts no other node, so a lost quorum does not stop the
-// daemon.
+// hung calls healthy periodically. It returns the last error after hungChecks failures in a row, or nil when ctx ends.
+// Node.Healthy contacts no other node, so a lost quorum does not stop the daemon.
 func hung(ctx context.Context, healthy func(context.Context) error) error {
 	t := time.NewTicker(hungEvery)
 	defer t.Stop()
@@ -207,29 +206,29 @@ func hung(ctx context.Context, healthy func(context.Context) error) error {
 		case err == nil:
 			bad = 0
 		default:
-			if bad++; bad == hungLooks {
+			if bad++; bad == hungChecks {
 				return err
 			}
 		}
 	}
 }
 
-// strandedLooks is how many seconds an unreachable node keeps running.
-const strandedLooks = 5
+// socketGoneChecks is how many seconds an unreachable node keeps running.
+const socketGoneChecks = 5
 
-// stranded counts the seconds for which the node has been unreachable because its socket's
-// directory was removed. The node may lack the permission to recreate that directory. But systemd
-// recreates a RuntimeDirectory= at each start, so the daemon exits and lets systemd restart it.
-// Without systemd a restart would not help, so the daemon keeps running.
-type stranded int
+// socketWatch counts the seconds for which the node has been unreachable because its socket's directory was removed.
+// The node may lack the permission to recreate that directory. But systemd recreates a RuntimeDirectory= at each start,
+// so the daemon exits and lets systemd restart it. Without systemd a restart would not help, so the daemon keeps
+// running.
+type socketWatch int
 
-func (s *stranded) look(socket string, now node.Status) error {
+func (s *socketWatch) check(socket string, now node.Status) error {
 	at := slices.IndexFunc(now.Problems, func(p node.Problem) bool { return p.Code == "socket-gone" })
 	if at < 0 || !slices.Contains(filepath.SplitList(os.Getenv("RUNTIME_DIRECTORY")), filepath.Dir(socket)) {
 		*s = 0
 		return nil
 	}
-	if *s++; *s < strandedLooks {
+	if *s++; *s < socketGoneChecks {
 		return nil
 	}
 	p := now.Problems[at]
@@ -278,8 +277,8 @@ func (s supervisor) starting() (started func()) {
 	}
 }
 
-// feed tells the watchdog that the node is alive, if the node's health check passes within limit.
-func (s supervisor) feed(ctx context.Context, limit time.Duration, healthy func(context.Context) error) {
+// pingWatchdog tells the watchdog that the node is alive, if the node's health check passes within limit.
+func (s supervisor) pingWatchdog(ctx context.Context, limit time.Duration, healthy func(context.Context) error) {
 	try, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if err := healthy(try); err == nil {

@@ -56,12 +56,12 @@ func systemd(t *testing.T) (supervisor, func() string) {
 // The watchdog is fed by a healthy node, and by nothing else.
 func TestWatchdogFood(t *testing.T) {
 	up, said := systemd(t)
-	up.feed(t.Context(), time.Second, func(context.Context) error { return errors.New("the state loop is stuck") })
-	up.feed(t.Context(), time.Millisecond, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+	up.pingWatchdog(t.Context(), time.Second, func(context.Context) error { return errors.New("the state loop is stuck") })
+	up.pingWatchdog(t.Context(), time.Millisecond, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 	if got := said(); got != "" {
 		t.Errorf("a sick node said %q", got)
 	}
-	up.feed(t.Context(), time.Second, func(context.Context) error { return nil })
+	up.pingWatchdog(t.Context(), time.Second, func(context.Context) error { return nil })
 	if got := said(); got != "WATCHDOG=1\n" {
 		t.Errorf("a healthy node said %q", got)
 	}
@@ -134,13 +134,13 @@ func TestStranded(t *testing.T) {
 		{"", gone, false},
 	} {
 		t.Setenv("RUNTIME_DIRECTORY", tt.dirs)
-		var s stranded
+		var s socketWatch
 		var err error
-		for range strandedLooks {
+		for range socketGoneChecks {
 			if err != nil {
 				t.Errorf("%q: it ends early", tt.dirs)
 			}
-			err = s.look("/run/peer/peer.sock", tt.now)
+			err = s.check("/run/peer/peer.sock", tt.now)
 		}
 		if (err != nil) != tt.ends || err != nil && codeOf(err) != codeError {
 			t.Errorf("%q, %v: %v", tt.dirs, tt.now.Problems, err)

@@ -28,7 +28,7 @@ import (
 )
 
 func devCommand() *cli.Command {
-	return acting(&cli.Command{
+	return commandWithSubcommands(&cli.Command{
 		Name:  "dev",
 		Usage: "start a node for development, without configuration",
 		Description: "Runs a single node in this process. The node needs no configuration, and uses no\n" +
@@ -120,7 +120,7 @@ func (c *call) startError(err error) error {
 	told := p.Problem
 	told.Do = strings.NewReplacer("DataDir", "--dir", // name this command's flag instead of the Go field
 		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program", "; to begin with nothing: ", "; or name another --dir; to begin with nothing: ").Replace(told.Do)
-	return &coded{codeMend, &problem.Error{Problem: told, Err: err}}
+	return &coded{codeConfig, &problem.Error{Problem: told, Err: err}}
 }
 
 // endError wraps the error with which a node stopped on its own. A restart fixes most causes. The
@@ -130,7 +130,7 @@ func endError(err error) error {
 	if errors.As(err, &p) {
 		switch p.Code {
 		case "data-damaged", "data-newer", "member-removed":
-			return &coded{codeMend, err}
+			return &coded{codeConfig, err}
 		}
 	}
 	if err == nil {
@@ -269,7 +269,7 @@ func runFleet(c *call, n int) (err error) {
 	dir := c.path("dir")
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "peer-dev-"); err != nil {
-			return failure(codeMend, "no temporary directory can be made", err.Error(), "name a directory with --dir, or set TMPDIR")
+			return failure(codeConfig, "no temporary directory can be made", err.Error(), "name a directory with --dir, or set TMPDIR")
 		}
 		defer func() {
 			if rerr := os.RemoveAll(dir); rerr != nil && err == nil {
@@ -281,14 +281,14 @@ func runFleet(c *call, n int) (err error) {
 		return fmt.Errorf("find %s: %w", dir, err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return failure(codeMend, dir+" cannot be created", err.Error(), "name another directory with --dir")
+		return failure(codeConfig, dir+" cannot be created", err.Error(), "name another directory with --dir")
 	}
 	lock, err := disk.LockDir(dir)
 	if errors.Is(err, disk.ErrInUse) {
-		return failure(codeMend, dir+" is in use", err.Error(), "stop the process that uses it, or name another directory with --dir")
+		return failure(codeConfig, dir+" is in use", err.Error(), "stop the process that uses it, or name another directory with --dir")
 	}
 	if err != nil {
-		return failure(codeMend, dir+" cannot be written", err.Error(), "make it writable for this user, or name another directory with --dir")
+		return failure(codeConfig, dir+" cannot be written", err.Error(), "make it writable for this user, or name another directory with --dir")
 	}
 	defer lock.Unlock()
 	p, err := loadPlan(dir, n)
@@ -311,11 +311,11 @@ func readPlan(dir string, n int) (p plan, err error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return p, err
 	case err != nil:
-		return p, failure(codeMend, file+" cannot be read", err.Error(), "name another directory with --dir")
+		return p, failure(codeConfig, file+" cannot be read", err.Error(), "name another directory with --dir")
 	case json.Unmarshal(text, &p) != nil || len(p.Bases) == 0 || len(p.Bases) != len(p.Join):
-		return p, failure(codeMend, file+" cannot be read", "it is not what dev --nodes writes there", "name another directory with --dir")
+		return p, failure(codeConfig, file+" cannot be read", "it is not what dev --nodes writes there", "name another directory with --dir")
 	case len(p.Bases) != n:
-		return p, failure(codeMend, fmt.Sprintf("%s holds %d nodes", dir, len(p.Bases)), fmt.Sprintf("--nodes is %d", n), fmt.Sprintf("use --nodes %d, or another --dir", len(p.Bases)))
+		return p, failure(codeConfig, fmt.Sprintf("%s holds %d nodes", dir, len(p.Bases)), fmt.Sprintf("--nodes is %d", n), fmt.Sprintf("use --nodes %d, or another --dir", len(p.Bases)))
 	}
 	return p, nil
 }
@@ -328,7 +328,7 @@ func loadPlan(dir string, n int) (plan, error) {
 	}
 	file := filepath.Join(dir, planFile)
 	if _, err := os.Stat(filepath.Join(dir, "state.json")); err == nil {
-		return p, failure(codeMend, dir+" holds one node", fmt.Sprintf("--nodes is %d", n), "leave out --nodes, or use another --dir")
+		return p, failure(codeConfig, dir+" holds one node", fmt.Sprintf("--nodes is %d", n), "leave out --nodes, or use another --dir")
 	}
 	p = plan{Cluster: "dev", Secret: node.NewSecret()}
 	for range n {
@@ -346,7 +346,7 @@ func loadPlan(dir string, n int) (plan, error) {
 		err = disk.WriteFile(file, text, 0o600) // durable, because the nodes' data is useless without the secret
 	}
 	if err != nil {
-		return p, failure(codeMend, file+" cannot be written", err.Error(), "name another directory with --dir")
+		return p, failure(codeConfig, file+" cannot be written", err.Error(), "name another directory with --dir")
 	}
 	return p, nil
 }

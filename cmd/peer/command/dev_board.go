@@ -98,9 +98,8 @@ func (b *board) paint() {
 	io.WriteString(b.w, out.String())
 }
 
-// unsaid returns ps without the problems about missing members, since headline already names those
-// members.
-func unsaid(ps []node.Problem) []node.Problem {
+// withoutMissing returns ps without the problems about missing members, since headline already names those members.
+func withoutMissing(ps []node.Problem) []node.Problem {
 	return slices.DeleteFunc(slices.Clone(ps), func(p node.Problem) bool {
 		return p.Code == "voter-missing" || p.Code == "learner-missing"
 	})
@@ -122,7 +121,7 @@ func (f *fleet) rows() []row {
 			r.status = "does not answer"
 		default:
 			r.status = headline(n.seen)
-			if p := unsaid(n.seen.Problems); len(p) > 0 && n.seen.Phase == node.Running {
+			if p := withoutMissing(n.seen.Problems); len(p) > 0 && n.seen.Phase == node.Running {
 				r.status += "; problem: " + plain(p[0].What)
 			}
 		}
@@ -132,22 +131,22 @@ func (f *fleet) rows() []row {
 }
 
 const (
-	lookPeriod = 200 * time.Millisecond // the interval between two polls of a node's status
-	lookLimit  = 2 * time.Second        // the timeout of one poll: the polled node may have to wait for a paused node
+	pollPeriod  = 200 * time.Millisecond // the interval between two polls of a node's status
+	pollTimeout = 2 * time.Second        // the timeout of one poll: the polled node may have to wait for a paused node
 )
 
 // watch polls a node's status.
 func (f *fleet) watch(ctx context.Context, n *devNode) {
-	t := time.NewTicker(lookPeriod)
+	t := time.NewTicker(pollPeriod)
 	defer t.Stop()
 	for {
-		try, cancel := context.WithTimeout(ctx, lookLimit)
+		try, cancel := context.WithTimeout(ctx, pollTimeout)
 		s, err := node.Remote{Socket: n.socket()}.Status(try)
 		cancel()
 		select {
 		case <-ctx.Done():
 			return
-		case f.looks <- look{n, s, err}:
+		case f.polls <- pollResult{n, s, err}:
 		}
 		select {
 		case <-ctx.Done():
@@ -157,7 +156,7 @@ func (f *fleet) watch(ctx context.Context, n *devNode) {
 	}
 }
 
-func (f *fleet) look(l look) {
+func (f *fleet) notePoll(l pollResult) {
 	l.n.fault = l.err
 	if l.err == nil {
 		l.n.seen = l.status

@@ -43,7 +43,7 @@ type fleet struct {
 
 	spawner chan func() // see startOn
 	exits   chan exited
-	looks   chan look
+	polls   chan pollResult
 	asks    chan ask
 
 	ready  bool // all nodes have reached quorum since the start
@@ -56,14 +56,14 @@ type devNode struct {
 	name, dir string
 	base      int
 
-	cmd     *exec.Cmd // nil if no process runs
-	kill    *time.Timer
-	state   string // shown to the user: running, paused, stopping, killed, …
-	doom    string // the state once the process has ended
-	again   bool   // restart the node once the process has ended
-	waiting []chan error
-	seen    node.Status
-	fault   error // the error of the last poll; if set, the field seen is from an earlier poll
+	cmd      *exec.Cmd // nil if no process runs
+	kill     *time.Timer
+	state    string // shown to the user: running, paused, stopping, killed, …
+	endState string // the state once the process has ended
+	again    bool   // restart the node once the process has ended
+	waiting  []chan error
+	seen     node.Status
+	fault    error // the error of the last poll; if set, the field seen is from an earlier poll
 }
 
 type (
@@ -71,7 +71,7 @@ type (
 		n   *devNode
 		err error
 	}
-	look struct {
+	pollResult struct {
 		n      *devNode
 		status node.Status
 		err    error
@@ -86,7 +86,7 @@ func newFleet(c *call, dir string, p plan) (*fleet, error) {
 	f := &fleet{
 		c: c, dir: dir, plan: p, exe: exe, args: append(c.again("node"), "--log-level="+c.flags.String("log-level")),
 		board: newBoard(c.app.Writer), begin: time.Now(),
-		spawner: make(chan func()), exits: make(chan exited), looks: make(chan look), asks: make(chan ask),
+		spawner: make(chan func()), exits: make(chan exited), polls: make(chan pollResult), asks: make(chan ask),
 	}
 	for i, base := range p.Bases {
 		name := "n" + strconv.Itoa(i+1)
@@ -127,8 +127,8 @@ func (f *fleet) run() error {
 			f.end()
 		case x := <-f.exits:
 			f.ended(x)
-		case l := <-f.looks:
-			f.look(l)
+		case l := <-f.polls:
+			f.notePoll(l)
 		case a := <-f.asks:
 			a.reply(f.do(a))
 		}
@@ -155,11 +155,11 @@ func (f *fleet) startOn(ctx context.Context) {
 // start starts the process of a node.
 func (f *fleet) start(n *devNode) error {
 	if err := os.MkdirAll(n.dir, 0o700); err != nil {
-		return failure(codeMend, n.dir+" cannot be created", err.Error(), "name another directory with --dir")
+		return failure(codeConfig, n.dir+" cannot be created", err.Error(), "name another directory with --dir")
 	}
 	log, err := os.OpenFile(n.log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return failure(codeMend, n.log()+" cannot be opened", err.Error(), "name another directory with --dir")
+		return failure(codeConfig, n.log()+" cannot be opened", err.Error(), "name another directory with --dir")
 	}
 	defer log.Close()
 	cmd := exec.Command(f.exe)
@@ -173,7 +173,7 @@ func (f *fleet) start(n *devNode) error {
 	if err := <-done; err != nil {
 		return fmt.Errorf("start %s: %w", n.name, err)
 	}
-	n.cmd, n.state, n.doom, n.again, n.seen, n.fault = cmd, "running", "", false, node.Status{}, nil
+	n.cmd, n.state, n.endState, n.again, n.seen, n.fault = cmd, "running", "", false, node.Status{}, nil
 	// If the process has already ended, this write fails, and Wait reports the exit.
 	json.NewEncoder(stdin).Encode(child{Name: n.name, Dir: n.dir, Base: n.base, plan: f.plan})
 	go func() { f.exits <- exited{n, cmd.Wait()} }()
@@ -181,8 +181,8 @@ func (f *fleet) start(n *devNode) error {
 }
 
 // stop asks the node's process to shut down cleanly, and kills it after stopLimit.
-func (n *devNode) stop(doom string) {
-	n.state, n.doom = "stopping", doom
+func (n *devNode) stop(endState string) {
+	n.state, n.endState = "stopping", endState
 	process := n.cmd.Process
 	n.signal(syscall.SIGTERM)
 	n.signal(syscall.SIGCONT) // a paused process handles no signal
@@ -230,18 +230,18 @@ func (f *fleet) ended(x exited) {
 		n.kill.Stop()
 		n.kill = nil
 	}
-	n.state = n.doom
+	n.state = n.endState
 	var err error
 	switch {
 	case n.again:
 		err = f.start(n)
-	case n.doom == "":
+	case n.endState == "":
 		n.state = "ended"
 		words := fmt.Sprintf("%s ended by itself: %v", n.name, x.err)
 		if x.err == nil {
 			words = n.name + " ended by itself"
 		}
-		if last := lastWords(n.log(), f.c.app.Name); last != "" {
+		if last := finalMessages(n.log(), f.c.app.Name); last != "" {
 			words += "\n" + last
 		}
 		f.board.say(words)
@@ -267,9 +267,9 @@ func (n *devNode) answer(err error) {
 func (n *devNode) log() string    { return filepath.Join(n.dir, "log") }
 func (n *devNode) socket() string { return filepath.Join(n.dir, "peer.sock") }
 
-// lastWords returns the user-facing messages that are at the end of a log file. These are the lines
-// that begin with the program's name.
-func lastWords(file, program string) string {
+// finalMessages returns the user-facing messages that are at the end of a log file. These are the lines that begin with
+// the program's name.
+func finalMessages(file, program string) string {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return ""
@@ -363,7 +363,7 @@ func (f *fleet) do(a ask) error {
 		}
 		fallthrough
 	case "kill":
-		n.state, n.doom = "stopping", "killed"
+		n.state, n.endState = "stopping", "killed"
 		if err := n.signal(syscall.SIGKILL); err != nil {
 			return err
 		}
@@ -379,7 +379,7 @@ func (f *fleet) do(a ask) error {
 func (f *fleet) listen() (net.Listener, error) {
 	path := filepath.Join(f.dir, fleetSock)
 	if len(path) > 104 {
-		return nil, failure(codeMend, "the path "+path+" is too long for a socket", fmt.Sprintf("it has %d bytes", len(path)), "name a shorter directory with --dir, or set TMPDIR to one")
+		return nil, failure(codeConfig, "the path "+path+" is too long for a socket", fmt.Sprintf("it has %d bytes", len(path)), "name a shorter directory with --dir, or set TMPDIR to one")
 	}
 	os.Remove(path)
 	l, err := net.Listen("unix", path)
@@ -387,7 +387,7 @@ func (f *fleet) listen() (net.Listener, error) {
 		err = os.Chmod(path, 0o600)
 	}
 	if err != nil {
-		return nil, failure(codeMend, path+" cannot be opened", err.Error(), "name another directory with --dir")
+		return nil, failure(codeConfig, path+" cannot be opened", err.Error(), "name another directory with --dir")
 	}
 	return l, nil
 }

@@ -6,8 +6,8 @@ import "testing"
 func TestRestartWhileStopping(t *testing.T) {
 	restart, kill := make(chan error, 1), make(chan error, 1)
 	f := &fleet{nodes: []*devNode{
-		{name: "n1", state: "stopping", doom: "killed", again: true, waiting: []chan error{restart}},
-		{name: "n2", state: "stopping", doom: "killed", waiting: []chan error{kill}},
+		{name: "n1", state: "stopping", endState: "killed", again: true, waiting: []chan error{restart}},
+		{name: "n2", state: "stopping", endState: "killed", waiting: []chan error{kill}},
 	}}
 	f.end()
 	for _, n := range f.nodes {

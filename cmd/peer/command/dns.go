@@ -19,7 +19,7 @@ func (s *settings) dnsAddr() (netip.AddrPort, error) {
 	}
 	addr, err := nameserver.ParseAddr(s.dns)
 	if err != nil {
-		return addr, mend(s.origins["dns"]+": dns is "+shown(s.dns), err.Error(), "write it as in dns: 127.0.0.1:8600, or leave it out")
+		return addr, configError(s.origins["dns"]+": dns is "+shown(s.dns), err.Error(), "write it as in dns: 127.0.0.1:8600, or leave it out")
 	}
 	return addr, nil
 }

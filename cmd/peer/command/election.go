@@ -150,7 +150,7 @@ func runElectionRun(c *call) error {
 		return recipes.ErrStandDown
 	})
 	if err != nil {
-		return c.takeError(err)
+		return c.recipeError(err)
 	}
 	return ended
 }
@@ -223,7 +223,7 @@ func runElectionStand(c *call) error {
 	if c.ctx.Err() == nil && ctx.Err() != nil {
 		return failure(codeError, "the port "+addr+" is no longer served", context.Cause(ctx).Error(), "start this command again")
 	}
-	return c.takeError(err)
+	return c.recipeError(err)
 }
 
 // listenAddress parses the value of --http. It accepts host:port, a port alone, or an http:// URL.

@@ -32,7 +32,7 @@ const (
 	codeFalse    = 3
 	codeNoQuorum = 4
 	codeLost     = 5
-	codeMend     = 78
+	codeConfig   = 78
 	codeNotExec  = 126
 	codeNotFound = 127
 	codeSignal   = 128
@@ -126,7 +126,7 @@ func codeOf(err error) int {
 		return codeLost
 	case errors.Is(err, recipes.ErrNoQuorum):
 		return codeNoQuorum
-	case errors.Is(err, context.DeadlineExceeded) && space.Cause(err) == nil: // a full store is no empty queue
+	case errors.Is(err, context.DeadlineExceeded) && space.Cause(err) == nil: // a write that times out on a full store is an error, not a false condition
 		return codeFalse
 	case errors.Is(err, context.Canceled): // the product's main cancelled ctx
 		return codeSignal + int(syscall.SIGINT)
@@ -141,7 +141,7 @@ func refused(err error) bool {
 	return space.Cause(err) != nil || etcderr.Busy(err) && !errors.Is(err, recipes.ErrUnknownOutcome)
 }
 
-// explainRefusal gives such an error of any command the words that HTTP has for it.
+// explainRefusal describes such a refusal with the same problem as the HTTP API, for any command.
 func explainRefusal(err error) error {
 	if own := (*coded)(nil); errors.As(err, &own) || !refused(err) {
 		return err
@@ -160,7 +160,7 @@ func report(w io.Writer, program string, err error) {
 		bad *cmdline.UsageError
 		p   *problem.Error
 	)
-	if errors.As(err, &own) && (own.err == nil || own == errDeaf) {
+	if errors.As(err, &own) && (own.err == nil || own == errReaderClosed) {
 		return
 	}
 	say := func(format string, args ...any) { say(w, program, format, args...) }
@@ -194,8 +194,8 @@ func inProduct(app *cli.App, err error) error {
 	return failure(codeOf(err), p.What, p.Why, "make sure that "+app.Name+" runs, or name its socket with --socket or PEER_SOCKET")
 }
 
-// say writes to stderr, and begins every line with the program's name. Messages quote names and
-// owners that other processes chose, so it escapes what a terminal or a log would obey.
+// say writes to stderr, and begins every line with the program's name. Messages quote names and owners that other
+// processes chose, so say escapes control characters.
 func say(w io.Writer, program, format string, args ...any) {
 	text := controls.ReplaceAllStringFunc(strings.TrimRight(fmt.Sprintf(format, args...), "\n"), func(c string) string {
 		return strings.Trim(strconv.Quote(c), `"`)
@@ -208,19 +208,18 @@ var controls = regexp.MustCompile(`[\x00-\x08\x0b-\x1f\x7f-\x9f]`)
 
 func quote(s string) string { return strconv.Quote(s) }
 
-// errDeaf ends a command if the reader of its stdout has closed the pipe, as with "| head". The
-// command prints no message, and exits with the code of SIGPIPE.
-var errDeaf = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("the reader of the output has gone")}
+// errReaderClosed ends a command if the reader of its stdout has closed the pipe, as with "| head". The command prints
+// no message, and exits with the code of SIGPIPE.
+var errReaderClosed = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("the reader of the output has gone")}
 
 // A line is the command line of a call. It rewrites advice to use the command names of this
 // program.
 type line struct{ cmdline.Line }
 
-// here rewrites the commands that text mentions, so that the user can type them in this program.
-// Quorate's messages say "peer status", but a product may have mounted that command as "acme
-// cluster status". The parameter flags is appended to each command that talks to a node, unless
-// --socket already follows that command.
-func (l line) here(text, flags string) string {
+// rewriteCommands rewrites the commands that text mentions, so that the user can type them in this program. Quorate's
+// messages say "peer status", but a product may have mounted that command as "acme cluster status". The parameter flags
+// is appended to each command that talks to a node, unless --socket already follows that command.
+func (l line) rewriteCommands(text, flags string) string {
 	commands := Commands()
 	text = docPages.ReplaceAllStringFunc(text, installed)
 	names := regexp.MustCompile(`\b(?:peer|` + regexp.QuoteMeta(cmdline.PathName(l.Mounted())) + `) ([a-z-]+)( --socket| (?:new|show)\b)?`)
@@ -276,7 +275,7 @@ func (l line) withAdvice(err error) error {
 		}
 	}
 	told := p.Problem
-	told.Why, told.Do = l.here(told.Why, flags), l.here(told.Do, flags)
+	told.Why, told.Do = l.rewriteCommands(told.Why, flags), l.rewriteCommands(told.Do, flags)
 	if told == p.Problem {
 		return err
 	}

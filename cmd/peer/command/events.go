@@ -38,7 +38,7 @@ func eventsCommand(o Options) *cli.Command {
 			timeoutFlag("give up reading the journal after `D`", journalTimeout),
 			outputFlag("table", "json"), socketFlag(o),
 		},
-	}, heard(runEvents))
+	}, cancelOnClosedPipe(runEvents))
 }
 
 func runEvents(c *call) error {
@@ -65,7 +65,7 @@ func runEvents(c *call) error {
 			}
 			continue
 		}
-		if err := c.printf("%s\n", c.line.here(eventLine(e), "")); err != nil {
+		if err := c.printf("%s\n", c.line.rewriteCommands(eventLine(e), "")); err != nil {
 			return err
 		}
 	}
@@ -123,7 +123,7 @@ func runJournal(c *call) error {
 		if c.format() == "json" {
 			err = c.jsonLine(e)
 		} else {
-			err = c.printf("%s\n", c.line.here(journalLine(e, time.Local, width), ""))
+			err = c.printf("%s\n", c.line.rewriteCommands(journalLine(e, time.Local, width), ""))
 		}
 		if err != nil {
 			return err
@@ -190,10 +190,10 @@ func journalLine(e node.Event, zone *time.Location, width int) string {
 	return strings.TrimRight(line+eventText(e), ": ") // a report may lack the text
 }
 
-// changes has the commands that change a recipe through the etcd socket, where the node does not see who asks.
-// They tell the node afterwards. The number is the index of an argument that the journal has too: a fence, a version
-// or a limit. It has no ID of an item, since users may choose those.
-var changes = map[string]int{
+// journaled lists the commands that change a recipe through the etcd socket, where the node cannot see the caller.
+// These commands report the change to the node afterwards. The number is the index of an argument that the journal
+// records too: a fence, a version or a limit. The journal records no item IDs, since users may choose those.
+var journaled = map[string]int{
 	"setting set": 0, "setting secret": 0, "setting delete": 0, "setting rollback": 1,
 	"lock break": 1, "semaphore break": 1, "semaphore limit": 1, "semaphore rm": 0, "election resign": 0, "election transfer": 0,
 	"queue break": 2, "queue remove": 0, "queue purge": 0, "queue limit": 0, "queue pause": 0, "queue resume": 0,
@@ -201,15 +201,15 @@ var changes = map[string]int{
 	"topic forget": 0, "topic purge": 0, "topic rm": 0, "schedule trigger": 0, "schedule remove": 0,
 }
 
-// recordWait bounds the request that tells the node.
+// recordWait bounds the request that reports a change to the node.
 const recordWait = 5 * time.Second
 
-// withJournal makes the commands of changes record who has run them. above has the words before the commands.
+// withJournal makes the commands in journaled record who has run them. above holds the parent command words.
 func withJournal(above string, commands []*cli.Command) []*cli.Command {
 	for _, cmd := range commands {
 		words := above + cmd.Name
 		withJournal(words+" ", cmd.Subcommands)
-		if _, ok := changes[words]; !ok {
+		if _, ok := journaled[words]; !ok {
 			continue
 		}
 		run := cmd.Action
@@ -224,13 +224,14 @@ func withJournal(above string, commands []*cli.Command) []*cli.Command {
 	return commands
 }
 
-// record reports no error: the change is done, and an older node keeps no journal.
+// record reports a change to the node's journal. It ignores errors: the change is done, and an older node keeps no
+// journal.
 func (c *call) record(words string) {
 	if words == "semaphore limit" && c.arg(1) == "" || words == "queue limit" && !slices.ContainsFunc([]string{"at-once", "per-second", "clear"}, c.flags.IsSet) {
 		return // it has only printed the limit
 	}
 	text := words
-	if n, err := strconv.ParseInt(strings.TrimSpace(c.arg(changes[words])), 10, 64); err == nil && changes[words] > 0 {
+	if n, err := strconv.ParseInt(strings.TrimSpace(c.arg(journaled[words])), 10, 64); err == nil && journaled[words] > 0 {
 		text += " " + strconv.FormatInt(n, 10)
 	}
 	for _, flag := range []string{"all", "purge", "clear"} {

@@ -168,7 +168,7 @@ func runFilesFollow(c *call) error {
 		return c.usage(quote(name)+" is not a valid name for files", "a name has 1 to 63 characters from a-z, 0-9, - and _")
 	}
 	if len(c.line.Cmd) == 0 {
-		return heard(func(c *call) error {
+		return cancelOnClosedPipe(func(c *call) error {
 			ctx, fail := context.WithCancelCause(c.ctx)
 			defer fail(nil)
 			return c.followFiles(ctx, name, func(_ context.Context, v recipes.FilesVersion) error {

@@ -41,7 +41,7 @@ func (c *call) guard(g *node.Guard) error {
 	if err != nil {
 		return execError(c.line.Cmd[0], err)
 	}
-	c.signals.take(func(s os.Signal) {
+	c.signals.forwardTo(func(s os.Signal) {
 		n, ok := s.(syscall.Signal)
 		if ok && !(fromTerminal(n) && inForeground(os.Stdin)) {
 			c.pass(cmd, n)
@@ -50,7 +50,7 @@ func (c *call) guard(g *node.Guard) error {
 			syscall.Kill(syscall.Getpid(), syscall.SIGSTOP)
 		}
 	})
-	defer c.signals.take(nil)
+	defer c.signals.forwardTo(nil)
 	defer context.AfterFunc(c.ctx, func() { // an earlier signal or the product may cancel ctx
 		s := syscall.SIGTERM
 		if sig := (signalError{}); errors.As(context.Cause(c.ctx), &sig) {
@@ -126,7 +126,7 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 		pid, status, err := reap(0)
 		if err != nil { // no child is left
 			if foreign != nil {
-				c.keeps(foreign)
+				c.reportNotFreed(foreign)
 			}
 			return code, nil
 		}
@@ -140,9 +140,9 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 			continue
 		}
 		killed := statusCode(status) > 128 // a killed program has not handed over to a successor
-		left, background, err := taken(g)
-		if killed && inUse(err) && lapses(g) {
-			left, _, err = taken(g)
+		left, background, err := awaitLegacy(g)
+		if killed && inUse(err) && unlocksSoon(g) {
+			left, _, err = awaitLegacy(g)
 		}
 		switch {
 		case inUse(err):
@@ -153,7 +153,7 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 				code = background
 			}
 		case err != nil:
-			c.keeps(err)
+			c.reportNotFreed(err)
 			return code, nil
 		case left == nil:
 			return code, nil
@@ -164,8 +164,8 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 	}
 }
 
-// keeps tells the user why the program's locks are not freed early.
-func (c *call) keeps(err error) { report(c.app.ErrWriter, c.app.Name, c.notFreed(err)) }
+// reportNotFreed tells the user why the program's locks are not freed early.
+func (c *call) reportNotFreed(err error) { report(c.app.ErrWriter, c.app.Name, c.notFreed(err)) }
 
 // successor is a placeholder PID. It stands for any descendant that takes over the data directory
 // from CMD.
@@ -178,16 +178,15 @@ func (c *call) successorRuns() bool {
 	return slices.Contains(childrenOf(os.Getpid()), holder)
 }
 
-// succession is how long a process that CMD has started may need to take CMD's place.
-const succession = 5 * time.Second
+// successorWait is how long a process that CMD has started may need to replace CMD.
+const successorWait = 5 * time.Second
 
-// taken returns the leases that the dead program held, or nil if it held none. A program that
-// closed its node, or never had one, may have started a successor. So while descendants still run,
-// taken waits, for at most the duration succession. If a successor locks the data directory
-// meanwhile, the error wraps node.ErrInUse. code is the exit code of the last descendant that ended
-// during the wait.
-func taken(g *node.Guard) (left *node.Legacy, code int, err error) {
-	for end := time.Now().Add(succession); ; time.Sleep(20 * time.Millisecond) {
+// awaitLegacy returns the leases that the dead program held, or nil if it held none. A program that closed its node, or
+// never had one, may have started a successor. So while descendants still run, awaitLegacy waits, for at most
+// successorWait. If a successor locks the data directory meanwhile, the error wraps node.ErrInUse. code is the exit
+// code of the last descendant that ended during the wait.
+func awaitLegacy(g *node.Guard) (left *node.Legacy, code int, err error) {
+	for end := time.Now().Add(successorWait); ; time.Sleep(20 * time.Millisecond) {
 		pid, status, none := reap(syscall.WNOHANG)
 		for pid > 0 { // a process that has ended is not a successor
 			code = statusCode(status)
@@ -210,10 +209,9 @@ func taken(g *node.Guard) (left *node.Legacy, code int, err error) {
 	}
 }
 
-// lapses reports whether the data directory becomes unlocked within a second. The lock can briefly
-// outlive a killed process: between fork and exec, a child still holds its parent's open files and
-// their locks.
-func lapses(g *node.Guard) bool {
+// unlocksSoon reports whether the data directory becomes unlocked within a second. The lock can briefly outlive a
+// killed process: between fork and exec, a child still holds its parent's open files and their locks.
+func unlocksSoon(g *node.Guard) bool {
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		left, err := g.Take()
 		if err == nil {

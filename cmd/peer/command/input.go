@@ -45,8 +45,8 @@ func trimmed(text string) string {
 	}
 }
 
-// unread matches shell syntax that no shell has expanded, such as $HOME in a configuration value.
-var unread = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]*|\$[({][^)}]*[)}]?|\\[ '"()&$]`)
+// unexpanded matches shell syntax that no shell has expanded, such as $HOME in a configuration value.
+var unexpanded = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]*|\$[({][^)}]*[)}]?|\\[ '"()&$]`)
 
 // pathOf converts text, which no shell has expanded, to the path that the user meant. It expands ~
 // to a home directory, and removes a URL scheme.
@@ -96,11 +96,11 @@ func givenPath(text string) string {
 	return text
 }
 
-// mostWarnings is how many texts one command warns of. A log file may have thousands.
+// mostWarnings is the maximum number of warnings about values in one command. A log file may cause thousands.
 const mostWarnings = 3
 
-// pastedHelp describes VALUE, for the help of the commands that use a pasted.
-const pastedHelp = "VALUE is JSON, and keeps its bytes. Anything else is stored as a string, with a warning\n" +
+// valueHelp describes VALUE, for the help of the commands that use a valueParser.
+const valueHelp = "VALUE is JSON, and keeps its bytes. Anything else is stored as a string, with a warning\n" +
 	"if it looks like a mistake. If VALUE is -, each line of stdin is one value. Empty lines\n" +
 	"between lines of JSON are skipped. An indented JSON document on stdin is refused."
 
@@ -108,22 +108,22 @@ func textFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "text", Usage: "store VALUE, or each line, as a string, even if it is or looks like JSON", DisableDefaultText: true}
 }
 
-// A pasted turns what people give as VALUE into the values of items or messages.
-type pasted struct {
+// A valueParser converts the user's VALUE into the values of items or messages.
+type valueParser struct {
 	noun   string // "item" or "message"
 	text   bool   // the flag --text
 	note   func(format string, args ...any)
 	warned int
 }
 
-// pasted needs a command with textFlag.
-func (c *call) pasted(noun string) *pasted {
-	return &pasted{noun: noun, text: c.flags.Bool("text"), note: c.note}
+// valueParser returns the parser for VALUE. The command must have textFlag.
+func (c *call) valueParser(noun string) *valueParser {
+	return &valueParser{noun: noun, text: c.flags.Bool("text"), note: c.note}
 }
 
 // one converts a text to a value. It refuses text that is not UTF-8. JSON encoding would replace the
 // invalid bytes, and so corrupt a file name, for example.
-func (p *pasted) one(word string) (json.RawMessage, error) {
+func (p *valueParser) one(word string) (json.RawMessage, error) {
 	if !utf8.ValidString(word) {
 		return nil, failure(codeError, "the "+p.noun+" "+quote(word[:min(len(word), 100)])+" is not UTF-8", p.noun+"s are JSON, which allows only UTF-8", "convert it with iconv, or send it as base64")
 	}
@@ -132,7 +132,7 @@ func (p *pasted) one(word string) (json.RawMessage, error) {
 	}
 	bare := []byte(strings.TrimPrefix(word, "\ufeff"))
 	if begin := bytes.TrimSpace(bare); len(begin) > 0 && (begin[0] == '[' || begin[0] == '{') {
-		if err := jsonvalues.Check(bare, recipes.ErrValue); err != nil { // package json takes very deep JSON for text
+		if err := jsonvalues.Check(bare, recipes.ErrValue); err != nil { // package json would mistake very deeply nested JSON for text
 			return nil, err
 		}
 	}
@@ -148,8 +148,8 @@ func (p *pasted) one(word string) (json.RawMessage, error) {
 	return values.Encode(word)
 }
 
-// suspect is called for a text that is not JSON. It says what the text was probably meant to be, and
-// how to mend it. Log lines often begin with "[", so that alone is no sign.
+// suspect is called for a text that is not JSON. It says what the text was probably meant to be, and how to fix it. Log
+// lines often begin with "[", so that alone is no sign.
 func suspect(s string) (what, do string) {
 	s = strings.TrimSpace(s)
 	switch {
@@ -158,27 +158,27 @@ func suspect(s string) (what, do string) {
 	case s[0] == '{' || s[0] == '[' && (s == "[" || likeJSON.MatchString(s) || s[len(s)-1] == ']' && strings.Contains(s, ",")):
 		return "begins like JSON, but is not valid JSON", "mend it"
 	}
-	return mistaken(s, "")
+	return guessMistake(s, "")
 }
 
 // word converts VALUE itself.
-func (p *pasted) word(word string) (json.RawMessage, error) {
+func (p *valueParser) word(word string) (json.RawMessage, error) {
 	if !p.text && strings.TrimSpace(word) == "" {
 		p.note("warning: the %s is empty; an unset variable or a failed command may be the cause; add --text if it is meant to be empty", p.noun)
 	}
 	return p.one(word)
 }
 
-// lines yields a value for each line of r, as soon as that line is read. Only before the first line of
-// plain text does it hold lines back: empty ones, and one that may begin an indented document. After
-// that the input is text, such as a log, and a document in it is no reason to stop.
+// lines yields a value for each line of r, as soon as that line is read. Until the first line of plain text, it holds
+// back empty lines, and a line that may begin an indented JSON document. After that the input counts as text, such as a
+// log, and an indented document in it is not an error.
 //
 // The last pair may have an error. It wraps bufio.ErrTooLong for a line that is too long.
-func (p *pasted) lines(r io.Reader) iter.Seq2[json.RawMessage, error] {
+func (p *valueParser) lines(r io.Reader) iter.Seq2[json.RawMessage, error] {
 	return func(yield func(json.RawMessage, error) bool) {
 		var held []string
 		begun := ""                  // the held line that may begin a document
-		plain, some := p.text, false // whether there was a line of text, and one of JSON
+		plain, some := p.text, false // plain: a line of text was seen; some: a line of JSON was seen
 		flush := func() bool {
 			for _, line := range held {
 				if v, err := p.one(line); !yield(v, err) || err != nil {
@@ -247,7 +247,7 @@ func beginsDocument(s string) bool {
 	return errors.Is(json.NewDecoder(strings.NewReader(s+"\n")).Decode(&v), io.ErrUnexpectedEOF)
 }
 
-func (p *pasted) indentedError(line int) error {
+func (p *valueParser) indentedError(line int) error {
 	return failure(codeError, fmt.Sprintf("stdin has a JSON document of several lines, at line %d", line),
 		"each line is one "+p.noun+", so its pieces would be stored as strings",
 		`put each document on one line with jq -c . FILE, or give one document as VALUE with "$(cat FILE)"; add --text if the lines are meant to be text`)
@@ -257,8 +257,8 @@ func exactFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "exact", Usage: "add no line break to the value on stdin, as the check of a signature needs it", DisableDefaultText: true}
 }
 
-// stdinOf returns the input of CMD for a value, in a command with exactFlag. A shell's read fails on a
-// line without an end, so the value gets one.
+// stdinOf returns CMD's input for a value. The command must have exactFlag. A shell's read fails on a line without a
+// newline, so stdinOf appends one unless --exact is set.
 func (c *call) stdinOf(value json.RawMessage) io.Reader {
 	if c.flags.Bool("exact") || bytes.HasSuffix(value, []byte("\n")) {
 		return bytes.NewReader(value)
@@ -350,8 +350,8 @@ func (b byteSize) String() string {
 	return fmt.Sprint(n, unit)
 }
 
-// noteWildcard warns if a name or key looks like a pattern. Names may have any bytes, so the command goes on.
-// instead says what to write for several.
+// noteWildcard warns if a name or key looks like a pattern. Names may have any bytes, so the command continues. The
+// parameter instead tells the user how to select several.
 func (c *call) noteWildcard(name, instead string) {
 	if w := values.FindWildcard(name); w != "" {
 		c.note("%s is not a wildcard here, so %s is read as it stands; %s", quote(w), quote(name), instead)

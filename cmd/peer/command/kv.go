@@ -63,7 +63,7 @@ func kvCommand(o Options) *cli.Command {
 				"KEY it watches all keys. It reports on stderr when the watch is ready, and prints\n" +
 				"every change from then on.",
 			Flags: []cli.Flag{prefix("watch all keys that begin with KEY"), outputFlag("text", "json"), socketFlag(o)},
-		}, heard(runKVWatch)),
+		}, cancelOnClosedPipe(runKVWatch)),
 	)
 }
 

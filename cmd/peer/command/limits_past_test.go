@@ -216,7 +216,7 @@ func (w *world) check(text string) string {
 	}
 	var said strings.Builder
 	app.Writer, app.ErrWriter = &said, &said
-	if code := Run(w.ctx, app, []string{"peer", "config", "check", "--config", file}); code != codeMend {
+	if code := Run(w.ctx, app, []string{"peer", "config", "check", "--config", file}); code != codeConfig {
 		w.t.Errorf("exit code %d: %s", code, &said)
 	}
 	return said.String()

@@ -63,8 +63,8 @@ var limits = []limit{
 	{"node/internal/files mostTakes", plainNumber, "files: puts that copy at a time", "further ones wait", nil},
 
 	{"cmd/peer/internal/nameserver mostTold", plainNumber, "DNS: records in an answer", "a random selection is sent", nil},
-	{"cmd/peer/internal/nameserver farDatagram", inBytes, "DNS: an answer over UDP to a public address", "it is truncated", nil},
-	{"cmd/peer/internal/nameserver nearDatagram", inBytes, "DNS: an answer over UDP to a private address", "it is truncated", nil},
+	{"cmd/peer/internal/nameserver publicDatagram", inBytes, "DNS: an answer over UDP to a public address", "it is truncated", nil},
+	{"cmd/peer/internal/nameserver privateDatagram", inBytes, "DNS: an answer over UDP to a private address", "it is truncated", nil},
 	{"cmd/peer/internal/nameserver mostCopies", plainNumber, "DNS: services with a local copy", "further ones need a majority", nil},
 	{"cmd/peer/internal/nameserver mostHosts", plainNumber, "DNS: host names of instances", "further ones are left out", nil},
 	{"cmd/peer/internal/nameserver mostQuestions", plainNumber, "DNS: queries in progress", "SERVFAIL", nil},

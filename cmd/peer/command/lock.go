@@ -21,7 +21,7 @@ import (
 )
 
 func lockCommand(o Options) *cli.Command {
-	return acting(&cli.Command{
+	return commandWithSubcommands(&cli.Command{
 		Name:  "lock",
 		Usage: "run a command while holding a lock", ArgsUsage: "NAME -- CMD [ARG…]",
 		Description: "Waits for the lock NAME, runs CMD, releases the lock, and exits with CMD's code. CMD\n" +
@@ -160,7 +160,7 @@ func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, 
 // ends. Meanwhile all signals except SIGTSTP are passed on to cmd.
 func (c *call) holding(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (int, error) {
 	signals := make(chan os.Signal, 16)
-	c.signals.take(func(s os.Signal) {
+	c.signals.forwardTo(func(s os.Signal) {
 		if s == syscall.SIGTSTP {
 			// A suspended holder does not renew its lock, and a suspended CMD would make others wait until a
 			// user resumes it.
@@ -172,10 +172,10 @@ func (c *call) holding(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (
 		default: // 16 signals are already waiting for CMD
 		}
 	})
-	defer c.signals.take(nil)
+	defer c.signals.forwardTo(nil)
 	takeBack := lendTerminal(cmd, c.note)
 	defer takeBack()
-	return lockexec.Run(ctx, held, cmd, lockexec.Options{Signals: signals, Unwatched: c.unwatched})
+	return lockexec.Run(ctx, held, cmd, lockexec.Options{Signals: signals, Unwatched: c.warnUnwatched})
 }
 
 // runHolding runs CMD under the lock and exits with CMD's code.

@@ -130,7 +130,7 @@ func membersTable(w io.Writer, all []node.MemberStatus) {
 	t := newTable(w)
 	fmt.Fprintln(t, "NAME\tROLE\tADDRESS\tSTATE\tSAFE TO SWITCH OFF")
 	for _, m := range all {
-		name, safe := plain(called(m)), "yes"
+		name, safe := plain(displayName(m)), "yes"
 		if m.Self {
 			name += " (this)"
 		}

@@ -53,15 +53,14 @@ func (c *call) printf(format string, args ...any) error {
 
 func printError(err error) error {
 	if errors.Is(err, syscall.EPIPE) {
-		return errDeaf
+		return errReaderClosed
 	}
 	return &coded{codeError, fmt.Errorf("print: %w", err)} // set the exit code here, so that the error does not look like a failure of the node
 }
 
-// heard wraps a command that prints a stream. It cancels the command as soon as the reader of
-// stdout has closed the pipe, as with "| head -1". The next write would detect that too, but the
-// next write may be days away.
-func heard(run func(*call) error) func(*call) error {
+// cancelOnClosedPipe wraps a command that prints a stream. It cancels the command as soon as the reader of stdout has
+// closed the pipe, as with "| head -1". The next write would detect that too, but the next write may be days away.
+func cancelOnClosedPipe(run func(*call) error) func(*call) error {
 	return func(c *call) error {
 		out, ok := c.app.Writer.(*os.File)
 		if !ok {
@@ -70,14 +69,14 @@ func heard(run func(*call) error) func(*call) error {
 		ctx, cancel := context.WithCancelCause(c.ctx)
 		defer cancel(nil)
 		go func() {
-			if deaf(ctx, out) {
-				cancel(errDeaf)
+			if readerClosed(ctx, out) {
+				cancel(errReaderClosed)
 			}
 		}()
 		c.ctx = ctx
 		err := run(c)
-		if err != nil && context.Cause(ctx) == error(errDeaf) {
-			return errDeaf
+		if err != nil && context.Cause(ctx) == error(errReaderClosed) {
+			return errReaderClosed
 		}
 		return err
 	}
@@ -137,8 +136,8 @@ func toYAML(v any) ([]byte, error) {
 	return b.Bytes(), enc.Close()
 }
 
-// yamlLevels is how many levels of YAML are indented. Deeper ones share a line, since indenting costs
-// the size times the depth.
+// yamlLevels is how many levels of YAML are indented. Deeper levels share a line, since indentation grows with size
+// times depth.
 const yamlLevels = 16
 
 // yamlNode converts a decoded JSON value to a YAML node. Numbers keep their original text.

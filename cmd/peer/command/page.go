@@ -30,7 +30,7 @@ func pageCommand(o Options) *cli.Command {
 			"To read it on another machine, log in from there with ssh -L 8080:localhost:8080 HOST,\n" +
 			"and run this command with --port 8080.",
 		Flags: []cli.Flag{&cli.IntFlag{Name: "port", Usage: "listen on `PORT` of localhost; 0 picks a free port"}, socketFlag(o)},
-	}, heard(runPage))
+	}, cancelOnClosedPipe(runPage))
 }
 
 func runPage(c *call) error {

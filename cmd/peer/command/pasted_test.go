@@ -9,7 +9,7 @@ import (
 
 // readPasted returns the values of stdin with "|" between them, and all that was said.
 func readPasted(stdin string, text bool) (values, said string, err error) {
-	p := &pasted{noun: "item", text: text, note: func(format string, args ...any) { said += fmt.Sprintf(format+"\n", args...) }}
+	p := &valueParser{noun: "item", text: text, note: func(format string, args ...any) { said += fmt.Sprintf(format+"\n", args...) }}
 	var vs []string
 	for v, e := range p.lines(strings.NewReader(stdin)) {
 		if err = e; err == nil {
@@ -65,7 +65,7 @@ func FuzzPasted(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, stdin string) {
-		p := &pasted{note: func(string, ...any) {}}
+		p := &valueParser{note: func(string, ...any) {}}
 		for v, err := range p.lines(strings.NewReader(stdin)) {
 			if err == nil && !json.Valid(v) {
 				t.Errorf("%q gives %q", stdin, v)

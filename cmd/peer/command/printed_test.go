@@ -44,7 +44,7 @@ func TestPrintedCommands(t *testing.T) {
 var shellWord = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|\S)+`)
 
 func typeable(root cmdline.Level, printed string) error {
-	for _, text := range []string{printed, line{cmdline.Line{Path: []cmdline.Level{root}}}.here(printed, "--socket s")} {
+	for _, text := range []string{printed, line{cmdline.Line{Path: []cmdline.Level{root}}}.rewriteCommands(printed, "--socket s")} {
 		words := shellWord.FindAllString(text, -1)
 		if i := slices.IndexFunc(words, func(w string) bool { return strings.ContainsRune("<>|&", rune(w[0])) }); i >= 0 {
 			words = words[:i]

@@ -52,7 +52,7 @@ func queueCommand(o Options) *cli.Command {
 	}, append([]*cli.Command{
 		command(&cli.Command{
 			Name: "enqueue", Usage: "put an item into a queue", ArgsUsage: "NAME VALUE",
-			Description: pastedHelp + "\nPrints the ID of each item.\n\n" +
+			Description: valueHelp + "\nPrints the ID of each item.\n\n" +
 				"With --after, the item waits while any of the named items is still in the queue or is\n" +
 				"a dead letter. --after takes at most 50 IDs, which enqueue must have printed for this\n" +
 				"queue. Repeat --after, or separate the IDs by commas or line breaks. An item of\n" +
@@ -158,8 +158,8 @@ func (c *call) withQueue(verb string, do func(context.Context, *rawQueue) error)
 	})
 }
 
-// notePattern warns of a name that other systems would take for a pattern. It is a valid name, but
-// hardly the one that is meant.
+// notePattern warns about a queue name that other systems would treat as a pattern. The name is valid, but probably not
+// what the user means.
 func (c *call) notePattern(name string) {
 	if values.FindWildcard(name) != "" {
 		c.note("warning: %s is the name of one queue, and matches no others; %s lists the queues", quote(name), c.self("queue ls"))
@@ -189,7 +189,7 @@ func runEnqueue(c *call) error {
 			o.After = append(o.After, idOf(strings.TrimSpace(id)))
 		}
 	}
-	in := c.pasted("item")
+	in := c.valueParser("item")
 	if c.arg(1) != "-" {
 		v, err := in.word(c.arg(1))
 		if err != nil {
@@ -220,8 +220,8 @@ func runEnqueue(c *call) error {
 	})
 }
 
-// idOf returns the ID that a word names. This program prints an ID with unprintable bytes in quotes,
-// and no command line can hold a zero byte. So such an ID is given as it was printed.
+// idOf returns the ID that a word names. This program prints an ID with unprintable bytes in quotes, and no command
+// line can hold a zero byte. So the user passes such an ID as it was printed.
 func idOf(word string) string {
 	if id, err := strconv.Unquote(word); err == nil && plain(id) == word {
 		return id
@@ -389,7 +389,7 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 	return b.String()
 }
 
-// workingTable lists the taken items, and what waits for each.
+// workingTable lists the items that are being delivered, and what waits for each.
 func workingTable(w io.Writer, its []recipes.TakenItem, now time.Time) {
 	t := newTable(w)
 	fmt.Fprint(t, "\n\nTAKEN ITEM\tFENCE\tCONSUMER\tAGE\tATTEMPT\tHOLDS UP")

@@ -90,12 +90,12 @@ func (c *call) nextItem(q *rawQueue, name string) (*recipes.Delivery[json.RawMes
 	case errors.Is(err, recipes.ErrOption) && errors.As(err, &p):
 		return nil, c.usage(p.What, p.Why)
 	case errors.Is(err, recipes.ErrNoQuorum), space.Cause(err) != nil, ctx.Err() == nil, c.ctx.Err() != nil:
-		return nil, c.takeError(err)
+		return nil, c.recipeError(err)
 	}
 	none := "no item in queue " + quote(name) + " within " + c.flags.Duration("timeout").String()
-	look, end := context.WithTimeout(c.ctx, 3*time.Second)
+	infoCtx, end := context.WithTimeout(c.ctx, 3*time.Second)
 	defer end()
-	if i, err := q.Info(look); err == nil && i.Paused {
+	if i, err := q.Info(infoCtx); err == nil && i.Paused {
 		return nil, failure(codeFalse, none, "the queue is paused", c.self("queue resume "+problem.Name(name)))
 	}
 	return nil, failure(codeFalse, none, "", "wait longer, or see "+c.self("queue show "+problem.Name(name)))

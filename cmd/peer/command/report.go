@@ -23,7 +23,7 @@ import (
 )
 
 func reportCommand(o Options) *cli.Command {
-	return acting(&cli.Command{
+	return commandWithSubcommands(&cli.Command{
 		Name: "report", Usage: "write one file about all machines, to send to the vendor",
 		Description: "Writes a zip file, and prints its path. For each machine that answers, it has the\n" +
 			"status, the journal, the configuration, versions, metrics, goroutines, a heap profile\n" +
@@ -66,7 +66,7 @@ func runReport(c *call) error {
 		return err
 	}
 	defer cancel()
-	var archive bytes.Buffer // in memory, since the disk may be the full one
+	var archive bytes.Buffer // in memory, since the disk may be full
 	if err := c.report(ctx, &archive); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (c *call) report(ctx context.Context, archive *bytes.Buffer) error {
 		}
 	}
 	var cfg *node.Config // stays nil if the configuration is another node's, or is refused
-	if abs, _ := filepath.Abs(dir); bad == nil && s.demand() == nil && s.complete() == nil && s.DataDir == abs {
+	if abs, _ := filepath.Abs(dir); bad == nil && s.requireConfigured() == nil && s.complete() == nil && s.DataDir == abs {
 		cfg = &s.Config
 	}
 	err := node.ReportStopped(ctx, archive, dir, cfg)
@@ -131,7 +131,7 @@ func (c *call) report(ctx context.Context, archive *bytes.Buffer) error {
 	return err
 }
 
-// causeOf leaves out the path, which the message has already.
+// causeOf returns the cause of a file error without the path, which the message already has.
 func causeOf(err error) error {
 	if p := (*fs.PathError)(nil); errors.As(err, &p) {
 		return p.Err
@@ -158,21 +158,21 @@ func runReportShow(c *call) error {
 	defer f.Close()
 	r, err := node.ReadReport(f, fi.Size())
 	if p := (*problem.Error)(nil); errors.As(err, &p) {
-		return failure(codeError, plain(file)+" is not a report that this program can read", p.Why, c.line.here(p.Do, ""))
+		return failure(codeError, plain(file)+" is not a report that this program can read", p.Why, c.line.rewriteCommands(p.Do, ""))
 	}
 	if c.format() == "json" || c.format() == "yaml" {
 		return c.print(r, nil)
 	}
 	out := bufio.NewWriter(printer{c.app.Writer}) // the text of a large report is never all in memory
-	tellReport(out, r)
+	printReport(out, r)
 	return out.Flush()
 }
 
 // clockSlack is how far a machine's clock may be from the time of the report, since machines take a while to answer.
 const clockSlack = 15 * time.Second
 
-// tellReport prints the story. Every text in r is a stranger's, and goes through plain.
-func tellReport(w io.Writer, r node.Report) {
+// printReport prints a report for people. Every text in r is untrusted, and must go through plain.
+func printReport(w io.Writer, r node.Report) {
 	_, offset := r.Time.Zone()
 	zone := time.FixedZone("", offset)
 	fmt.Fprintf(w, "Report of cluster %s, made at %s\n", plain(r.Cluster), r.Time.Format(time.DateTime+" -07:00"))
@@ -221,7 +221,8 @@ func section[T any](w io.Writer, title string, all []T, line func(T) string) {
 	}
 }
 
-// incidentLine has the text of the main cause, and the codes of the others. The timeline has their texts.
+// incidentLine formats an incident with the text of its main cause and the codes of its other causes. The timeline has
+// their texts.
 func incidentLine(in node.Incident, zone *time.Location, width int) string {
 	lasted := "not over"
 	if !in.End.IsZero() {
@@ -258,7 +259,7 @@ type repeated struct {
 	since time.Time
 }
 
-// failures returns each kind of failure on each machine, by the last time that it happened.
+// failures returns each kind of failure on each machine, ordered by its last occurrence.
 func failures(all []node.Event) (found []repeated) {
 	kind := func(e node.Event) [3]string { return [3]string{e.Machine, e.Type, e.Name} }
 	seen := map[[3]string][]int{}

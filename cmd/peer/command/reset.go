@@ -104,8 +104,8 @@ func (c *call) erase(cfg node.Config) error {
 	return nil
 }
 
-// configuredFiles returns files.dir of a configuration, if that is the configuration of the node in dir. The node
-// does not record that directory. A node that cannot start for its configuration must still be erasable.
+// configuredFiles returns files.dir from a configuration file, if the file belongs to the node in dir. The node does
+// not record that directory. A bad configuration is not an error: a node that cannot start must still be erasable.
 func configuredFiles(file, dir string) string {
 	s := &settings{origins: map[string]string{}, base: file}
 	text, err := readConfig(file)
@@ -115,7 +115,7 @@ func configuredFiles(file, dir string) string {
 	if abs, _ := filepath.Abs(dir); abs != filepath.Clean(cmp.Or(s.DataDir, defaultDataDir)) {
 		return ""
 	}
-	if _, err := os.Stat(s.Files.Dir); errors.Is(err, fs.ErrNotExist) { // the node has never made it
+	if _, err := os.Stat(s.Files.Dir); errors.Is(err, fs.ErrNotExist) { // the node never created the directory
 		return ""
 	}
 	return s.Files.Dir
@@ -143,7 +143,7 @@ func runInspect(c *call) error {
 	in := node.Inspect(s.Config)
 	if err := c.print(in, func(w io.Writer) {
 		for _, p := range in.Problems {
-			fmt.Fprintf(w, "%s\n  why: %s\n  do: %s\n", p.What, p.Why, c.line.here(p.Do, ""))
+			fmt.Fprintf(w, "%s\n  why: %s\n  do: %s\n", p.What, p.Why, c.line.rewriteCommands(p.Do, ""))
 		}
 		if len(in.Problems) > 0 {
 			return
@@ -166,7 +166,7 @@ func runInspect(c *call) error {
 		return err
 	}
 	if len(in.Problems) > 0 {
-		return &coded{codeMend, nil}
+		return &coded{codeConfig, nil}
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func (c *call) checkAlsoTrust(s *settings) error {
 	}
 	also, err := s.AlsoTrust.Fingerprint()
 	if errors.Is(err, fs.ErrNotExist) {
-		return mend("also_trust names "+s.alsoFile+", which does not exist", "also_trust is set in "+s.origins["also_trust"],
+		return configError("also_trust names "+s.alsoFile+", which does not exist", "also_trust is set in "+s.origins["also_trust"],
 			"put the second secret there; if the change of the secret is over, drop also_trust")
 	}
 	if err != nil {
@@ -157,7 +157,7 @@ func secretsTable(all []node.MemberStatus) string {
 		if shows == "" {
 			shows, also = "not known", "not known"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", called(m), shows, also)
+		fmt.Fprintf(t, "%s\t%s\t%s\n", displayName(m), shows, also)
 	}
 	t.Flush()
 	return b.String() + secretsAdvice(all) + "\n" +
@@ -171,7 +171,7 @@ func secretsAdvice(all []node.MemberStatus) string {
 	var unknown []string
 	for _, m := range all {
 		if m.Shows == "" {
-			unknown = append(unknown, called(m))
+			unknown = append(unknown, displayName(m))
 		}
 		same = same && m.Shows == first.Shows && m.AlsoTrusts == first.AlsoTrusts
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 func semaphoreCommand(o Options) *cli.Command {
-	return acting(&cli.Command{
+	return commandWithSubcommands(&cli.Command{
 		Name:  "semaphore",
 		Usage: "run a command while holding a part of a semaphore", ArgsUsage: "NAME -- CMD [ARG…]",
 		Description: "Waits until enough units of the semaphore NAME are free. Waiters are served in the\n" +

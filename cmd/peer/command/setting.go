@@ -28,7 +28,7 @@ import (
 )
 
 func settingCommand(o Options) *cli.Command {
-	looks := settingNoun.commands(o) // ls, show and watch
+	readCommands := settingNoun.commands(o) // ls, show and watch
 	ifVersion := &cli.IntFlag{Name: "if-version", Usage: "change the setting only if it is at version `N`, else exit with 3; 0 means never set", DefaultText: "any"}
 	return group(&cli.Command{
 		Name:  "setting",
@@ -36,7 +36,7 @@ func settingCommand(o Options) *cli.Command {
 		Description: "Each change makes a version. The last 20 versions are kept. Go programs read settings\n" +
 			"with recipes/setting. For other programs, use setting watch.",
 	},
-		looks[0], looks[1],
+		readCommands[0], readCommands[1],
 		command(&cli.Command{
 			Name: "set", Usage: "give a setting a value", ArgsUsage: "NAME [VALUE]",
 			Description: "VALUE is JSON. Anything else is stored as text. Text that looks like a mistake is\n" +
@@ -84,7 +84,7 @@ func settingCommand(o Options) *cli.Command {
 			Name: "rollback", Usage: "give a setting the value of an earlier version", ArgsUsage: "NAME VERSION",
 			Description: "A rollback makes a new version. Prints the number of that version.", Flags: askFlags(o, ifVersion),
 		}, runSettingRollback),
-		settingWatchCommand(o, looks[2]))
+		settingWatchCommand(o, readCommands[2]))
 }
 
 // anySetting is a setting with a raw JSON value, which is the type that the setting commands use.
@@ -187,7 +187,7 @@ var settingNoun = noun[setting.Info]{
 		return func(yield func(setting.Info, error) bool) {
 			had := false
 			for now, err := range setting.Follow(ctx, c, name) {
-				if err == nil && had && now.Number == 0 { // the store was emptied, which is no deletion
+				if err == nil && had && now.Number == 0 { // the store was emptied; that is not a deletion of the setting
 					continue
 				}
 				if had = now.Number > 0; !yield(now, err) {
@@ -204,7 +204,7 @@ var settingNoun = noun[setting.Info]{
 	},
 }
 
-// staleMark follows the version of a setting that no majority has confirmed.
+// staleMark returns the text that is printed after a setting's version if no majority has confirmed that version.
 func staleMark(s setting.Info) string {
 	if s.Stale {
 		return " (stale)"
@@ -316,7 +316,7 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 	case !text && (bare[0] == '{' || bare[0] == '['):
 		return nil, failure(codeError, "the value begins like JSON, but is not valid JSON", err.Error(), "fix it, or add --text if it is meant to be text")
 	case !text:
-		if what, do := mistaken(string(bare), file); what != "" {
+		if what, do := guessMistake(string(bare), file); what != "" {
 			return nil, failure(codeError, "the value "+what, "it would be stored as text, and a program that expects another type could not use it", do+", or add --text if it is meant to be text")
 		}
 	}
@@ -338,10 +338,9 @@ var (
 	plainKey = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]*$`)
 )
 
-// mistaken is called for a text s that is not JSON. It guesses what the user meant, and says how to
-// fix s. The results are empty for plain text, such as a sentence, a name, an address or a
-// program's configuration.
-func mistaken(s, file string) (what, do string) {
+// guessMistake is called for a text s that is not JSON. It guesses what the user meant, and says how to fix s. The
+// results are empty for plain text, such as a sentence, a name, an address or a program's configuration.
+func guessMistake(s, file string) (what, do string) {
 	if v, ok := foreign[s]; ok {
 		return "is " + quote(s) + ", which JSON does not know", "write " + v
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-func settingWatchCommand(o Options, look *cli.Command) *cli.Command {
+func settingWatchCommand(o Options, plainWatch *cli.Command) *cli.Command {
 	return command(&cli.Command{
 		Name: "watch", Usage: "write a setting into a file and run a command, now and after each change", ArgsUsage: "NAME [-- CMD [ARG…]]",
 		Description: "The value is written to FILE. A string is written as plain text, and any other value\n" +
@@ -55,7 +55,7 @@ func settingWatchCommand(o Options, look *cli.Command) *cli.Command {
 		case c.flags.IsSet("service"), c.flags.IsSet("id"):
 			return c.usage("--service and --id need --file or CMD", "nothing is applied without them")
 		}
-		return heard(settingNoun.runWatch)(c)
+		return cancelOnClosedPipe(settingNoun.runWatch)(c)
 	})
 }
 

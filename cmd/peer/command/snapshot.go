@@ -235,7 +235,7 @@ func runSnapshotRestore(c *call) error {
 	if c.format() != "table" {
 		return c.print(did, nil)
 	}
-	return c.printf("%s\n", c.line.here(restoredText(did, dry), ""))
+	return c.printf("%s\n", c.line.rewriteCommands(restoredText(did, dry), ""))
 }
 
 // restoredText summarizes the result of a restore in one line.

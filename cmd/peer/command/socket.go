@@ -216,8 +216,8 @@ func (c *call) reach(ctx context.Context, what string, err error) error {
 // uses that node's sockets. Products that mount our commands do not get this flag, since they may
 // have a --config of their own.
 
-// clientPatience is how long a command with --config looks for the cluster before it gives up.
-const clientPatience = 10 * time.Second
+// clientTimeout is how long a command with --config looks for the cluster before it gives up.
+const clientTimeout = 10 * time.Second
 
 // withClientFlag gives --config to the commands that talk to a node. The flag is hidden in each
 // command's help, since peer's top-level help describes it.
@@ -279,7 +279,7 @@ func (c *call) clientSettings() (*settings, error) {
 	}
 	text, err := readConfig(file)
 	if err != nil {
-		return nil, mend("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another file with --config")
+		return nil, configError("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another file with --config")
 	}
 	s := &settings{origins: map[string]string{}, base: file}
 	if err := s.readFile(file, text); err != nil {
@@ -289,12 +289,12 @@ func (c *call) clientSettings() (*settings, error) {
 		return nil, err
 	}
 	if len(s.Join) == 0 {
-		return nil, mend("the configuration "+file+" has no join", "with --config the command needs the key join to find the cluster", "name the configuration of a cluster; for a single node, use --socket")
+		return nil, configError("the configuration "+file+" has no join", "with --config the command needs the key join to find the cluster", "name the configuration of a cluster; for a single node, use --socket")
 	}
 	s.Config = node.Config{Client: true, Cluster: s.Cluster, Join: s.Join, Voters: s.Voters, BasePort: s.BasePort, Ports: s.Ports, TLS: s.TLS, AlsoTrust: s.AlsoTrust, Apps: c.clientApps(s.Apps),
 		Logger: slog.New(slog.DiscardHandler)}
 	s.remarks = slices.DeleteFunc(s.remarks, func(r remark) bool { return r.path != "join" && r.path != "cluster" })
-	if err := s.weigh(); err != nil {
+	if err := s.refuseDoubtful(); err != nil {
 		return nil, err
 	}
 	return s, s.secret()
@@ -312,12 +312,12 @@ func secretEnv() []string {
 // awaitCluster waits until members serve the client node n. The commands status, page and
 // wait-ready run even if no member serves n, since their job is to report what is wrong.
 func (c *call) awaitCluster(n *node.Node) error {
-	patience := clientPatience
+	maxWait := clientTimeout
 	if d := c.flags.Duration("timeout"); d > 0 {
-		patience = min(patience, d)
+		maxWait = min(maxWait, d)
 	}
-	looks := slices.Contains([]string{"status", "page", "wait-ready"}, c.line.Last().Name)
-	for end := time.Now().Add(patience); ; {
+	diagnoses := slices.Contains([]string{"status", "page", "wait-ready"}, c.line.Last().Name)
+	for end := time.Now().Add(maxWait); ; {
 		ctx, cancel := context.WithTimeout(c.ctx, 100*time.Millisecond)
 		err := n.Ready(ctx)
 		cancel()
@@ -326,14 +326,14 @@ func (c *call) awaitCluster(n *node.Node) error {
 		}
 		problems := slices.DeleteFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "client-listed" })
 		switch late := time.Now().After(end); {
-		case looks && (late || len(problems) > 0):
+		case diagnoses && (late || len(problems) > 0):
 			return nil
 		case len(problems) > 0 && problems[0].Code == "client-refused":
-			return &coded{codeMend, &problem.Error{Problem: problems[0]}}
+			return &coded{codeConfig, &problem.Error{Problem: problems[0]}}
 		case late && len(problems) > 0:
 			return &coded{codeNoQuorum, &problem.Error{Problem: problems[0]}}
 		case late:
-			return failure(codeNoQuorum, "the cluster did not answer within "+patience.String(), err.Error(), "see "+c.self("status")+" --socket "+problem.Word(n.Socket()))
+			return failure(codeNoQuorum, "the cluster did not answer within "+maxWait.String(), err.Error(), "see "+c.self("status")+" --socket "+problem.Word(n.Socket()))
 		}
 	}
 }

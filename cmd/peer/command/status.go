@@ -50,7 +50,7 @@ func runStatus(c *call) error {
 	case "yaml":
 		return c.yaml(s)
 	}
-	return c.printf("%s", c.line.here(statusTable(s, time.Now()), ""))
+	return c.printf("%s", c.line.rewriteCommands(statusTable(s, time.Now()), ""))
 }
 
 // statusTable formats the status in human-readable form. Ages are relative to now.
@@ -82,8 +82,8 @@ func statusTable(s node.Status, now time.Time) string {
 	if s.Quorate != "" {
 		fmt.Fprintf(&b, "\nquorate %s\n", plain(s.Quorate))
 	}
-	for _, m := range untold(s) {
-		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or look for the cause on that machine: peer status\n", called(m), at(m), silence(m, now))
+	for _, m := range unreported(s) {
+		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or look for the cause on that machine: peer status\n", displayName(m), at(m), silence(m, now))
 	}
 	siteProblems(&b, s)
 	return b.String()
@@ -153,10 +153,10 @@ func verdict(s node.Status, now time.Time) string {
 	}
 	parts := []string{fmt.Sprintf("%s: node %s of cluster %s is %s", h.Text, plain(s.Name), s.Cluster, is), "quorum " + quorum}
 	if isSeveral(s) && s.Phase == node.Running {
-		parts = append(parts, there(s, h))
+		parts = append(parts, memberCount(s, h))
 	}
 	for _, m := range h.Missing {
-		part := "missing " + called(m)
+		part := "missing " + displayName(m)
 		if m.Since != nil && m.Gossip != "alive" {
 			part += " for " + age(*m.Since, now)
 		}
@@ -176,9 +176,9 @@ func verdict(s node.Status, now time.Time) string {
 	return strings.Join(parts, ", ")
 }
 
-// untold returns the missing members that no problem mentions yet. A node of an older version
-// reports a missing member only after ten seconds.
-func untold(s node.Status) []node.MemberStatus {
+// unreported returns the missing members that no problem mentions yet. A node of an older version reports a missing
+// member only after ten seconds.
+func unreported(s node.Status) []node.MemberStatus {
 	return slices.DeleteFunc(s.Health().Missing, func(m node.MemberStatus) bool {
 		return slices.ContainsFunc(s.Problems, func(p node.Problem) bool {
 			name := cmp.Or(m.Name, m.ID)
@@ -227,8 +227,8 @@ func ending(end *time.Time, now time.Time) string {
 	return "end in " + age(now, *end) + ", on " + end.UTC().Format(time.DateOnly)
 }
 
-// siteProblems prints the problems of all machines. Only those of this node begin with "problem", as scripts
-// expect.
+// siteProblems prints the problems of all machines. Only the lines for this node's problems begin with "problem", as
+// scripts expect.
 func siteProblems(w io.Writer, s node.Status) {
 	for _, site := range s.SiteProblems() {
 		p, where := site.Problem, plain(site.Where())
@@ -259,8 +259,8 @@ func siteProblems(w io.Writer, s node.Status) {
 // fewNames names machines in a few words.
 func fewNames(names []string) string { return plain(node.SiteProblem{Others: names}.Where()) }
 
-// showHung prints the callbacks of a recipe that hang on any machine. The keys of the recipe do not show
-// them, since their items and locks were taken away. The empty name stands for all of that kind.
+// showHung prints a recipe's callbacks that hang on any machine. The recipe's keys do not show them, since these
+// callbacks have lost their items and locks. An empty name selects all recipes of that kind.
 func (c *call) showHung(ctx context.Context, w io.Writer, kind, name string) {
 	s, err := c.remote().Status(ctx)
 	if err != nil {
@@ -269,7 +269,7 @@ func (c *call) showHung(ctx context.Context, w io.Writer, kind, name string) {
 	hungTable(w, s.Hung, kind, name, time.Now())
 }
 
-// hungTable lists such callbacks below what show prints.
+// hungTable lists hung callbacks, below the output of show.
 func hungTable(w io.Writer, all []node.HungCallback, kind, name string, now time.Time) {
 	all = slices.DeleteFunc(slices.Clone(all), func(h node.HungCallback) bool { return h.Kind != kind || name != "" && h.Name != name })
 	if len(all) == 0 {
@@ -310,17 +310,17 @@ func headline(s node.Status) string {
 		}
 	}
 	h := s.Health()
-	line := role + ", " + there(s, h) + ", quorum"
+	line := role + ", " + memberCount(s, h) + ", quorum"
 	switch {
 	case !s.Quorum:
-		line = "no quorum, " + there(s, h)
+		line = "no quorum, " + memberCount(s, h)
 	case h.Doubt:
 		line += " in doubt"
 	}
 	if len(h.Missing) > 0 {
 		names := make([]string, len(h.Missing))
 		for i, m := range h.Missing {
-			names[i] = called(m)
+			names[i] = displayName(m)
 		}
 		line += ", missing " + strings.Join(names, ", ")
 	} else if len(h.Elsewhere) > 0 {
@@ -329,17 +329,17 @@ func headline(s node.Status) string {
 	return line
 }
 
-// called returns a member's display name.
-func called(m node.MemberStatus) string {
+// displayName returns a member's display name.
+func displayName(m node.MemberStatus) string {
 	if m.Name != "" {
 		return plain(m.Name)
 	}
 	return m.ID
 }
 
-// there returns a text such as "2 of 3 members", which says how many members answer. Nodes that run
-// no etcd member are not counted.
-func there(s node.Status, h node.Health) string {
+// memberCount returns a text such as "2 of 3 members", which says how many members answer. Nodes that run no etcd
+// member are not counted.
+func memberCount(s node.Status, h node.Health) string {
 	n := 0
 	for _, m := range s.Members {
 		if m.Role != "" {

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stopGlance is how often lendTerminal checks whether CMD was suspended, for example by Ctrl-Z.
-const stopGlance = 100 * time.Millisecond
+// suspendPoll is how often lendTerminal checks whether CMD was suspended, for example by Ctrl-Z.
+const suspendPoll = 100 * time.Millisecond
 
 // lendTerminal makes CMD's process group the terminal's foreground group, so that an editor or a
 // shell under a lock can read keys, and gets Ctrl-C itself. It does so only if peer is in the
@@ -34,7 +34,7 @@ func lendTerminal(cmd *exec.Cmd, note func(string, ...any)) (takeBack func()) {
 	done := make(chan struct{})
 	var watch sync.WaitGroup
 	watch.Go(func() {
-		tick := time.NewTicker(stopGlance)
+		tick := time.NewTicker(suspendPoll)
 		defer tick.Stop()
 		for gone := 0; ; {
 			select {
@@ -102,9 +102,9 @@ func columns(f *os.File) int {
 	return int(size.Col)
 }
 
-// deaf returns true as soon as the reader of the pipe f has closed its end. If ctx ends first, it
-// returns false within a second.
-func deaf(ctx context.Context, f *os.File) bool {
+// readerClosed returns true as soon as the reader of the pipe f has closed its end. If ctx ends first, it returns false
+// within a second.
+func readerClosed(ctx context.Context, f *os.File) bool {
 	for fds := []unix.PollFd{{Fd: int32(f.Fd())}}; ctx.Err() == nil; {
 		n, err := unix.Poll(fds, 1000)
 		if n > 0 {

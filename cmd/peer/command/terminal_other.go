@@ -15,8 +15,8 @@ func lendTerminal(*exec.Cmd, func(string, ...any)) (takeBack func()) { return fu
 // columns returns 0: terminals are not detected on this system.
 func columns(*os.File) int { return 0 }
 
-// deaf returns false: on this system only a write shows that the reader has closed the pipe.
-func deaf(context.Context, *os.File) bool { return false }
+// readerClosed returns false: on this system only a write shows that the reader has closed the pipe.
+func readerClosed(context.Context, *os.File) bool { return false }
 
 // childAttr puts a process into its own group, so that Ctrl-C does not reach
 // it. The process notices its parent's end when its stdin closes.

@@ -167,7 +167,7 @@ func topicText(i recipes.TopicInfo, _ time.Time) string {
 func publishCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "publish", Usage: "add a message to a topic", ArgsUsage: "NAME VALUE",
-		Description: pastedHelp + "\nA line is published as soon as it is read. Prints the ID of each message.\n\n" +
+		Description: valueHelp + "\nA line is published as soon as it is read. Prints the ID of each message.\n\n" +
 			"--keep, --bound and --bytes are stored, and apply to all publishers from then on.",
 		Flags: askFlags(o, textFlag(),
 			&cli.StringFlag{Name: "path", Usage: "publish the message under `PATH` within the topic, such as web/box1/errors"},
@@ -210,7 +210,7 @@ func runPublish(c *call) error {
 		id, err = c.publishLines(t, o)
 	} else {
 		var v json.RawMessage
-		if v, err = c.pasted("message").word(c.arg(1)); err == nil {
+		if v, err = c.valueParser("message").word(c.arg(1)); err == nil {
 			id, err = c.publish(t, v, o)
 		}
 	}
@@ -263,7 +263,7 @@ func (c *call) publishLines(t *messages, o recipes.PublishOptions) (id string, e
 	defer close(ended)
 	go func() { // a read of stdin cannot be interrupted; this goroutine may end only with the process
 		defer close(lines)
-		for v, err := range c.pasted("message").lines(c.app.Reader) {
+		for v, err := range c.valueParser("message").lines(c.app.Reader) {
 			select {
 			case lines <- line{v, err}:
 			case <-ended:

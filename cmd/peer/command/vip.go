@@ -86,9 +86,9 @@ func runVIP(c *call) error {
 	case errors.Is(err, vip.ErrDevice) && errors.As(err, &p): // the network may still be coming up, so a restart can help
 		return failure(codeError, p.What, p.Why, "give --device one of those that this shows: ip -brief address")
 	case errors.Is(err, vip.ErrUnsupported):
-		return &coded{codeMend, err}
+		return &coded{codeConfig, err}
 	default:
-		return c.takeError(err)
+		return c.recipeError(err)
 	}
 }
 

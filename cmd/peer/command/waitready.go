@@ -69,8 +69,8 @@ func runWaitReady(c *call) error {
 		return &coded{codeFalse, serr}
 	case hangs:
 		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not answer within %v", limit), err.Error(), "if this continues, restart the node, and look for disk errors: dmesg")
-	case s.Phase == node.Running && s.Quorum && lacks(s) != "":
-		return failure(codeFalse, fmt.Sprintf("do not go on with the next machine: this one did not get its files within %v", limit), plain(lacks(s)),
+	case s.Phase == node.Running && s.Quorum && missingFiles(s) != "":
+		return failure(codeFalse, fmt.Sprintf("do not go on with the next machine: this one did not get its files within %v", limit), plain(missingFiles(s)),
 			"wait again, with a longer --timeout; "+c.self("files ls")+" shows which machines have them")
 	case s.Phase == node.Running && s.Quorum:
 		return failure(codeFalse, fmt.Sprintf("do not go on with the next machine: this node did not get its place in the cluster within %v", limit), whyUnsettled(s),
@@ -79,8 +79,8 @@ func runWaitReady(c *call) error {
 	return failure(codeFalse, fmt.Sprintf("the node was not ready within %v", limit), fmt.Sprintf("it is %s, quorum %v", s.Phase, s.Quorum), do)
 }
 
-// lacks says which files the node still must get.
-func lacks(s node.Status) (all string) {
+// missingFiles says which files the node must still fetch.
+func missingFiles(s node.Status) (all string) {
 	for _, m := range s.Members {
 		all += m.Lacks
 	}
@@ -93,7 +93,7 @@ func whyUnsettled(s node.Status) string {
 	learns := false
 	for _, m := range s.Health().Missing {
 		if m.Role == "voter" {
-			gone = append(gone, called(m))
+			gone = append(gone, displayName(m))
 		}
 	}
 	for _, m := range s.Members {

@@ -109,7 +109,7 @@ func Offered(who wire.Identity) bool {
 	return who == anyone
 }
 
-// resolve checks the ACL that a client has sent, and puts the client's digests in the place of "auth".
+// resolve checks the ACL that a client has sent, and replaces "auth" with the client's digests.
 func (s *step) resolve(asked []wire.Grant) (ACL, bool) {
 	var grants []wire.Grant
 	seen := map[wire.Grant]bool{}

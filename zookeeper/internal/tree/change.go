@@ -140,8 +140,8 @@ func (s *step) delete(c change) wire.Code {
 	return wire.OK
 }
 
-// remove is the one way in which a znode goes, also at the end of a session. So the parent's pzxid always
-// tells a client that moves what it has missed.
+// remove is the only function that deletes a znode, also at the end of a session. So the parent's pzxid always tells a
+// client that reconnects what it has missed.
 func (s *step) remove(path string) {
 	dir, _ := Split(path)
 	n, parent := s.znodes[path], s.znodes[dir]
@@ -262,7 +262,7 @@ func failedMulti(failed int, code wire.Code, parts int) (w wire.Writer) {
 // Reapable returns an item for each container that has lost its last child, and for each TTL node that is
 // too old at that time.
 func (t *Tree) Reapable(now int64) (items []Item) {
-	for path := range t.mortal {
+	for path := range t.expiring {
 		if t.znodes[path].dead(now) {
 			items = append(items, Item{Op: OpReap, Body: wire.Writer{}.Text(path)})
 		}
@@ -270,7 +270,8 @@ func (t *Tree) Reapable(now int64) (items []Item) {
 	return items
 }
 
-// reap looks again, since the znode may have got a child or new data while the item was on its way.
+// reap deletes a dead container or TTL node. It checks the znode again, since the znode may have got a child or new
+// data while the item was in flight.
 func (s *step) reap(path string) wire.Code {
 	if n := s.znodes[path]; n != nil && n.dead(s.now) {
 		s.remove(path)

@@ -57,13 +57,13 @@ func Decode(from io.Reader) (*Tree, error) {
 				version: r.Int32(), aversion: r.Int32(), born: r.Int32(), owner: r.Int64(), ttl: r.Int64(),
 			}
 		})
-		if !ok || !t.hasPlaceFor(path, n) {
+		if !ok || !t.canLink(path, n) {
 			return nil, fmt.Errorf("%w at the znode %.200q", ErrDamaged, path)
 		}
 		n.data = bytes.Clone(n.data)
 		t.link(path, n)
 	}
-	// The end must be that of the reader too, which may have a checksum there.
+	// The reader must end here too. It may verify a checksum at its end.
 	if !ok || w.next(func(r *wire.Reader) { r.Bool() }) || w.err != io.EOF || t.znodes["/"] == nil {
 		return nil, ErrDamaged
 	}
@@ -100,7 +100,7 @@ func (w *window) next(parse func(*wire.Reader)) bool {
 	}
 }
 
-func (t *Tree) hasPlaceFor(path string, n *Znode) bool {
+func (t *Tree) canLink(path string, n *Znode) bool {
 	if t.znodes[path] != nil || !validPath(path) || n.owner != 0 && t.sessions[n.owner] == nil {
 		return false
 	}
@@ -126,16 +126,16 @@ func (t *Tree) Adopt(path string, data []byte, grants []wire.Grant, stat wire.St
 	if old := t.znodes[path]; old != nil {
 		n.children = old.children
 		t.size -= old.cost(path)
-	} else if !t.hasPlaceFor(path, n) {
+	} else if !t.canLink(path, n) {
 		return false
 	}
 	t.link(path, n)
 	return true
 }
 
-// Replace prepares a tree of adopted znodes to take the place of old, at that revision of the store. All later
-// zxids are above those of old, and above the zxid of the other ZooKeeper. The sum differs from that of old, so
-// the nodes that have old notice.
+// Replace prepares a tree of adopted znodes to replace old, at that revision of the store. All later zxids are above
+// those of old, and above the zxid of the other ZooKeeper. The sum differs from that of old, so the nodes that have old
+// notice.
 func (t *Tree) Replace(old *Tree, revision, zxid int64) {
 	t.offset = max(old.offset, zxid-revision*MostItems)
 	t.zxid = t.offset + revision*MostItems

@@ -29,7 +29,7 @@ func CheckFormat(r *wire.Reader) error {
 	return nil
 }
 
-// An Entry is a batch of writes. The node that makes it also writes down all that differs between nodes.
+// An Entry is a batch of writes. The node that makes it also records all inputs that differ between nodes.
 type Entry struct {
 	Time  int64 // in milliseconds since 1970
 	Limit int64 // no write makes the tree grow beyond this size
@@ -113,17 +113,17 @@ type step struct {
 
 // Apply carries out the entry that the store has at that revision. It calls done after each item, so done
 // sees the tree as that item has left it.
-func (t *Tree) Apply(revision int64, e Entry, done func(place int, r Result)) {
-	for place, it := range e.Items {
+func (t *Tree) Apply(revision int64, e Entry, done func(position int, r Result)) {
+	for position, it := range e.Items {
 		if it.Op != wire.Sync && it.Op != wire.Auth { // in ZooKeeper these two are no writes
-			t.zxid = t.offset + revision*MostItems + int64(place)
+			t.zxid = t.offset + revision*MostItems + int64(position)
 		}
 		s := step{Tree: t, now: e.Time, limit: e.Limit, session: t.sessions[it.Session]}
 		if s.Answer, s.Code = s.apply(it); s.Code != wire.OK {
 			s.Answer = nil
 		}
 		t.sum = crc32.Update(t.sum+uint32(s.Code)+uint32(t.size), crc32.IEEETable, s.Answer)
-		done(place, s.Result)
+		done(position, s.Result)
 	}
 }
 
@@ -148,7 +148,7 @@ func (s *step) apply(it Item) (wire.Writer, wire.Code) {
 		return nil, s.end()
 	case wire.Auth:
 		return nil, s.session.identify(r.Text())
-	case wire.Sync: // its place in the log is all that it needs
+	case wire.Sync: // a sync needs only its position in the log
 		return wire.Writer{}.Text(r.Text()), wire.OK
 	case wire.Multi:
 		return s.multi(r)

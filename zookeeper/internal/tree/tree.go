@@ -1,8 +1,8 @@
 // Package tree computes ZooKeeper's znodes and sessions from the entries of a log.
 //
-// The tree is a function of the log, and all nodes compute it. So nothing here may depend on a clock,
-// on the order of a map, on a setting of the machine, or on what a later Go does otherwise. And the log is
-// stored: whoever changes an answer to a write, or what a write does, needs a new [Format].
+// The tree is a function of the log, and all nodes compute it. So nothing here may depend on a clock, on the order of a
+// map, on a setting of the machine, or on behaviour that a later Go may change. The log is also stored, so any change
+// to a write's effect or answer needs a new [Format].
 //
 // A Tree has no lock, and even its reads must not run at the same time.
 package tree
@@ -20,7 +20,7 @@ import (
 type Tree struct {
 	znodes   map[string]*Znode // by path
 	sessions map[int64]*Session
-	mortal   map[string]struct{} // the paths of containers and TTL nodes
+	expiring map[string]struct{} // the paths of containers and TTL nodes
 
 	zxid   int64  // of the last write
 	offset int64  // is added to each zxid, so that they go on above those of an import
@@ -67,7 +67,7 @@ func New() *Tree {
 }
 
 func bare() *Tree {
-	return &Tree{znodes: map[string]*Znode{}, sessions: map[int64]*Session{}, mortal: map[string]struct{}{}}
+	return &Tree{znodes: map[string]*Znode{}, sessions: map[int64]*Session{}, expiring: map[string]struct{}{}}
 }
 
 // Zxid returns the zxid of the last write.
@@ -166,7 +166,7 @@ func (t *Tree) link(path string, n *Znode) {
 		t.sessions[n.owner].ephemerals[path] = struct{}{}
 	}
 	if n.ttl != 0 {
-		t.mortal[path] = struct{}{}
+		t.expiring[path] = struct{}{}
 	}
 }
 
@@ -178,7 +178,7 @@ func (t *Tree) unlink(path string) {
 	dir, name := Split(path)
 	parent := t.znodes[dir]
 	delete(parent.children, name)
-	if at, found := slices.BinarySearch(parent.listed, name); found && at == 0 { // the front of a queue moves no names
+	if at, found := slices.BinarySearch(parent.listed, name); found && at == 0 { // removing the first name, as a queue does, shifts no other names
 		parent.listed[0], parent.listed = "", parent.listed[1:]
 	} else if found {
 		parent.listed = slices.Delete(parent.listed, at, at+1)
@@ -186,7 +186,7 @@ func (t *Tree) unlink(path string) {
 	if n.owner != 0 {
 		delete(t.sessions[n.owner].ephemerals, path)
 	}
-	delete(t.mortal, path)
+	delete(t.expiring, path)
 }
 
 // Split returns the parent of a path, and the name below it. The parent is empty if the path has no slash.

@@ -82,7 +82,7 @@ func dump(t *Tree) string {
 		lines = append(lines, fmt.Sprint(s.ID, s.Conn, s.Lease, s.Timeout, s.password, s.identities, s.Ephemerals()))
 	}
 	slices.Sort(lines)
-	return fmt.Sprint(strings.Join(lines, "\n"), "\n", len(t.znodes), t.size, slices.Sorted(maps.Keys(t.mortal)))
+	return fmt.Sprint(strings.Join(lines, "\n"), "\n", len(t.znodes), t.size, slices.Sorted(maps.Keys(t.expiring)))
 }
 
 func TestCodes(t *testing.T) {

@@ -69,7 +69,7 @@ const (
 	ChildrenChanged EventType = 4
 )
 
-// EventXid stands in the place of a request's number when the server sends an event.
+// EventXid replaces a request's number when the server sends an event.
 const EventXid = -1
 
 // Request appends the packet of a request. xid is the client's number for it.

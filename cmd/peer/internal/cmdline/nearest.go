@@ -12,7 +12,7 @@ import (
 // unknownCommand says what was typed and what was probably meant.
 func unknownCommand(at Level, word string) (what, why string) {
 	names := commandNames(at)
-	for _, meant := range elsewhere[word] {
+	for _, meant := range otherTools[word] {
 		if slices.Contains(names, meant) {
 			return "unknown command " + strconv.Quote(word), "here it is " + meant
 		}
@@ -20,23 +20,23 @@ func unknownCommand(at Level, word string) (what, why string) {
 	return "unknown command " + strconv.Quote(word), guess(Nearest(word, names))
 }
 
-// guess proposes a name, unless it destroys something. People type what is proposed without reading its help.
-// The next nearest name would only mislead.
+// guess suggests a name, unless that command or flag is destructive. People type a suggestion without reading its help.
+// Suggesting the next nearest name instead would only mislead.
 func guess(name string) string {
-	if slices.Contains(destroying, name) {
+	if slices.Contains(destructive, name) {
 		return ""
 	}
 	return "the nearest is " + name
 }
 
-// destroying has the commands and flags that delete or replace data, take away what another holds, or
-// take a machine out of its cluster.
-var destroying = append(strings.Fields(`leave unpair accept take-over reset restore import rollback back purge drop waive forget
+// destructive lists the commands and flags that delete or replace data, take away what another process holds, or remove
+// a machine from its cluster.
+var destructive = append(strings.Fields(`leave unpair accept take-over reset restore import rollback back purge drop waive forget
 	break resign revoke kill --force --give-up-data --erase --yes --purge --all --clear --lost --no-wait --without --without-users`), deleting...)
 
-// elsewhere maps command names of other tools to ours. This map is tried first, because the command
-// with the nearest spelling may do the opposite: the nearest to get would be set.
-var elsewhere = map[string][]string{
+// otherTools maps command names of other tools to ours. This map is tried first, because the command with the nearest
+// spelling may do the opposite: the nearest to get would be set.
+var otherTools = map[string][]string{
 	"get":    {"show"},
 	"list":   {"ls"},
 	"put":    {"set", "enqueue"},
@@ -105,9 +105,9 @@ func commandNames(at Level) []string {
 // name with the longer common prefix, and then the one that comes first in names.
 func Nearest(word string, names []string) string {
 	best, least, shared := "", 0, 0
-	word = spoken(word)
+	word = normalize(word)
 	for _, n := range names {
-		d, s := edits(word, spoken(n)), common(word, spoken(n))
+		d, s := edits(word, normalize(n)), common(word, normalize(n))
 		if best == "" || d < least || d == least && s > shared {
 			best, least, shared = n, d, s
 		}
@@ -115,8 +115,8 @@ func Nearest(word string, names []string) string {
 	return best
 }
 
-// spoken normalizes a name, so that dataDir, data-dir and DATA_DIR are the same.
-func spoken(name string) string {
+// normalize normalizes a name, so that dataDir, data-dir and DATA_DIR are the same.
+func normalize(name string) string {
 	var b strings.Builder
 	for i, r := range name {
 		if unicode.IsUpper(r) && i > 0 && unicode.IsLower(rune(name[i-1])) {

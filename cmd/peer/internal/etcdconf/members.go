@@ -29,8 +29,8 @@ type member struct {
 	PeerURLs []string
 }
 
-// meet asks the process for its members, and says its addresses as this host knows them.
-func (s *Settings) meet(ctx context.Context, p process) error {
+// readMembers asks the etcd process for its members, and records its addresses as this host sees them.
+func (s *Settings) readMembers(ctx context.Context, p process) error {
 	var addresses []netip.Addr // of etcd's own network
 	err := inNetworkOf(p, func() error {
 		all, err := net.InterfaceAddrs()
@@ -75,7 +75,8 @@ func ownNetwork(p process) bool {
 	return ours != theirs
 }
 
-// askMembers uses the port for peers. Unlike that for clients, it needs no user, and takes etcd's own certificate.
+// askMembers asks at etcd's peer port. Unlike the client port, the peer port needs no user, and accepts etcd's own
+// certificate.
 func (s *Settings) askMembers(ctx context.Context, p process, addresses []netip.Addr) (members []member, err error) {
 	t := translation{Settings: s}
 	listeners := t.endpoints("listen-peer-urls")
@@ -119,7 +120,7 @@ func (s *Settings) membersAt(ctx context.Context, p process, at netip.AddrPort, 
 		// The server needs no check: the address is on this host, and the process itself listens there.
 		conn = tls.Client(raw, &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }})
 	}
-	fmt.Fprintf(conn, "GET /members HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", at) // the read tells of an error
+	fmt.Fprintf(conn, "GET /members HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", at) // a write error shows in the read
 	answer, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 1<<20)), nil)
 	if err != nil {
 		return nil, err
@@ -131,7 +132,7 @@ func (s *Settings) membersAt(ctx context.Context, p process, at netip.AddrPort, 
 	return members, nil
 }
 
-// peerCertificate returns what etcd shows to its peers.
+// peerCertificate returns the certificate that etcd presents to its peers.
 func (s *Settings) peerCertificate(p process) (tls.Certificate, error) {
 	read := func(name, made string) ([]byte, error) {
 		return p.readFile(s.path(cmp.Or(s.get("peer-client-"+name).Value, s.get("peer-"+name).Value, filepath.Join(s.dataDir(), "fixtures", "peer", made))))
@@ -144,8 +145,8 @@ func (s *Settings) peerCertificate(p process) (tls.Certificate, error) {
 	return tls.X509KeyPair(cert, key)
 }
 
-// leaveNetwork replaces the addresses of a container's network, which has those given. Only the advertised URLs
-// tell how the host forwards ports to it.
+// leaveNetwork replaces the addresses in inner, which belong to a container's network. Only the advertised URLs show
+// how the host forwards ports to the container.
 func (s *Settings) leaveNetwork(inner []netip.Addr) {
 	t := translation{Settings: s}
 	isInner := func(e endpoint) bool {

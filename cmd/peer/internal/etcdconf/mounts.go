@@ -26,7 +26,7 @@ func mountsIn(file string) (all []mount) {
 	return all
 }
 
-// below returns what is left of path below dir, and whether path is dir or lies in it.
+// below returns path relative to dir, and whether path is dir or lies inside it.
 func below(dir, path string) (rest string, ok bool) {
 	rest, err := filepath.Rel(dir, path)
 	return rest, err == nil && filepath.IsLocal(rest)
@@ -38,7 +38,7 @@ func sameFile(a, b string) bool {
 	return err == nil && other == nil && os.SameFile(x, y)
 }
 
-// seenAs returns the path that one of the process's links below /proc has for the process itself.
+// seenAs returns the target of one of the process's links below /proc, as the process itself sees that path.
 func (p process) seenAs(link string) (string, error) {
 	root, err := os.Readlink(p.proc("root"))
 	path, other := os.Readlink(link)
@@ -48,8 +48,8 @@ func (p process) seenAs(link string) (string, error) {
 	return path, cmp.Or(err, other)
 }
 
-// resolve returns a path by which this process reaches the file that p knows by that absolute path. It follows
-// symbolic links itself, since the kernel would begin an absolute one at this process's root.
+// resolve translates an absolute path of the process p into a path that this process can open. It follows symbolic
+// links itself, since the kernel would resolve an absolute link from this process's root.
 func (p process) resolve(path string) string {
 	const mostLinks = 40
 	done, left := "/", strings.Split(path, "/")
@@ -76,8 +76,8 @@ func (p process) readFile(path string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, 1<<20))
 }
 
-// hostPath returns the path on this host of a file that p knows by that path, or "" if there is none. The result
-// is never a guess: it names the same file as the path same does.
+// hostPath translates a path of the process p into a path on this host, or returns "" if there is none. The result is
+// never a guess: it names the same file as the parameter same.
 func (p process) hostPath(path, same string) string {
 	root, _ := os.Readlink(p.proc("root"))
 	candidates, ours := []string{path, filepath.Join(root, path)}, mountsIn("/proc/self/mountinfo")
@@ -101,7 +101,8 @@ func (p process) hostPath(path, same string) string {
 	return ""
 }
 
-// onHost returns the host's path of a file. It keeps a symbolic link if it can, since renewals change those.
+// onHost returns the host's path of a file. It keeps a symbolic link if it can, since certificate renewals repoint such
+// links.
 func (p process) onHost(path string) (string, error) {
 	file := p.resolve(path)
 	if host := cmp.Or(p.hostPath(path, file), p.hostPath(strings.TrimPrefix(file, p.proc("root")), file)); host != "" {

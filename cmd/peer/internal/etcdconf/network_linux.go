@@ -8,14 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inNetworkOf calls do on a thread that is in the network namespace of p. The sockets that do makes stay there.
+// inNetworkOf calls do on a thread that is in the network namespace of p. Sockets that the function do creates stay in
+// that namespace.
 func inNetworkOf(p process, do func() error) error {
 	if !ownNetwork(p) {
 		return do()
 	}
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // it stays locked, so the thread ends with this goroutine, and no other runs on it
+		runtime.LockOSThread() // never unlocked, so the thread ends with this goroutine and runs no other goroutine
 		theirs, err := os.Open(p.proc("ns", "net"))
 		if err == nil {
 			defer theirs.Close()

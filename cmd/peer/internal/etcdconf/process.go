@@ -35,7 +35,7 @@ var etcdName = regexp.MustCompile(`^etcd([-_.]?v?\d.*)?$`)
 
 func (p process) namedEtcd() bool { return etcdName.MatchString(filepath.Base(p.args[0])) }
 
-// findFiles looks which database and log the process has open. Unlike its flags, these cannot mislead.
+// findFiles finds the database and the log that the process has open. Unlike its flags, open files cannot mislead.
 func (p *process) findFiles() error {
 	open, err := os.ReadDir(p.proc("fd"))
 	for _, fd := range open {
@@ -65,7 +65,7 @@ func running() (all []process, denied error) {
 		}
 		if err := p.findFiles(); errors.Is(err, fs.ErrPermission) {
 			denied = err
-		} else if p.db != "" { // a gateway or a proxy has none
+		} else if p.db != "" { // a gateway or a proxy has no database
 			all = append(all, p)
 		}
 	}
@@ -123,7 +123,7 @@ func Ask(ctx context.Context, pid int) (*Settings, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.meet(ctx, p); err != nil { // it reads etcd's own paths, so it comes first
+	if err := s.readMembers(ctx, p); err != nil { // first, since it reads the paths as etcd sees them
 		return nil, err
 	}
 	s.certificatesAt(p.onHost)
@@ -194,7 +194,8 @@ func (p process) findData(s *Settings) {
 	}
 }
 
-// CompareWithRunning withholds the import of data that lies where a file says, while etcd runs on other data.
+// CompareWithRunning withholds the import command if the configured data directory has data, but the running etcd uses
+// other data.
 func (s *Settings) CompareWithRunning() {
 	db := filepath.Join(s.dataDir(), "member", "snap", "db")
 	if _, err := os.Stat(db); err != nil {

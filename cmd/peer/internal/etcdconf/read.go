@@ -40,7 +40,7 @@ type Settings struct {
 	dir string // etcd's working directory, if it is known
 
 	asked bool     // initial-cluster is the present list of members
-	guess bool     // the data's place on this host is not certain
+	guess bool     // the data's location on this host is not certain
 	notes []string // what needs a decision
 }
 

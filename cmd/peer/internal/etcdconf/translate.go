@@ -21,7 +21,7 @@ import (
 var used = []string{"name", "data-dir", "wal-dir", "initial-cluster", "initial-advertise-peer-urls", "listen-client-urls", "cert-file", "key-file",
 	"trusted-ca-file", "ca-file", "client-cert-auth", "quota-backend-bytes", "heartbeat-interval", "election-timeout", "advertise-client-urls", "max-request-bytes", "max-txn-ops"}
 
-// unenforced are the settings by which etcd kept callers out that a port here admits.
+// unenforced are etcd's access restrictions that an application's port does not enforce.
 var unenforced = map[string]string{
 	"client-crl-file":              "revoked certificates are admitted again; make a new CA if there are any",
 	"client-cert-allowed-hostname": "every certificate of the CA is admitted, whatever its name",
@@ -50,7 +50,7 @@ const (
 	basePort, portsEachNode = 4780, 10
 )
 
-// A translation is a peer.yaml in the making. It keeps its first error.
+// A translation is a peer.yaml that is being written. It keeps its first error.
 type translation struct {
 	*Settings
 	lines, warnings []string
@@ -164,7 +164,7 @@ func (t *translation) endpoints(setting string) (all []endpoint) {
 	return all
 }
 
-// cluster writes who the nodes are. Members that share a host get ports of their own.
+// cluster writes the list of nodes. Members that share a host get ports of their own.
 func (t *translation) cluster() {
 	var members []endpoint
 	for _, e := range t.endpoints("initial-cluster") {
@@ -260,7 +260,7 @@ func (t *translation) limits() {
 	}
 }
 
-// advertise writes the addresses that etcd told its clients for the port main, one of the listeners.
+// advertise writes the client addresses that etcd advertised for main, which is one of the listeners.
 func (t *translation) advertise(main endpoint, listeners []endpoint) {
 	var all []string
 	for _, e := range t.endpoints("advertise-client-urls") {

@@ -20,7 +20,7 @@ func (s *Settings) note(format string, args ...any) {
 	}
 }
 
-// doubt says why the data's place on this host is not certain. No command for the import is printed then.
+// doubt says why the data's location on this host is not certain. No command for the import is printed then.
 func (s *Settings) doubt(format string, args ...any) {
 	s.note(format, args...)
 	s.guess = true
@@ -47,7 +47,7 @@ func (s *Settings) certificatesAt(onHost func(string) (string, error)) {
 // harmless are the programs that start another one without a change of its paths, ports or flags.
 var harmless = []string{"exec", "env", "nice", "ionice", "nohup", "chrt", "taskset"}
 
-// checkStart doubts a command in which the words before lead to etcd's program, unless it runs that directly.
+// checkStart records a doubt unless the command runs etcd directly. before holds the words in front of etcd's program.
 func (r *reader) checkStart(where string, before []string, program string, flags []string) {
 	before = slices.DeleteFunc(slices.Clone(before), assignment.MatchString)
 	if len(before) > 0 && !slices.Contains(harmless, path.Base(before[0])) {
@@ -63,15 +63,15 @@ func (r *reader) checkStart(where string, before []string, program string, flags
 	}
 }
 
-// checkStatement doubts a line of a script that only running it would explain.
+// checkStatement records a doubt about a script line whose effect is known only by running it.
 func (r *reader) checkStatement(where string, words []string) {
 	if len(words) > 0 && slices.Contains([]string{".", "source", "eval", "if", "case", "for", "while"}, words[0]) {
 		r.env.doubt("%s: this wrapper is not run, so what %s changes cannot be seen", where, strings.Join(words[:min(2, len(words))], " "))
 	}
 }
 
-// checkUnit doubts a unit whose etcd sees other paths than the host, or for which systemd has files that were not
-// read. text is what was read: systemctl cat names each of its files there.
+// checkUnit records a doubt if the unit's etcd sees other paths than the host, or if systemd has files for the unit
+// that were not read. text is what was read; the output of systemctl cat names each of the unit's files.
 func (r *reader) checkUnit(name, file, text string, all []directive) {
 	for _, d := range all {
 		if d.value != "" && slices.Contains([]string{"RootDirectory", "RootImage", "BindPaths", "MountImages", "TemporaryFileSystem", "NetworkNamespacePath", "Image"}, d.key) {

@@ -6,13 +6,12 @@ import (
 	"strings"
 )
 
-// unsetMark stands around something in a value that could not be expanded. Such a value is refused only if it
-// is needed.
+// unsetMark encloses a part of a value that could not be expanded. Such a value is refused only if it is needed.
 const unsetMark = "\x00"
 
 func unset(name string) string { return unsetMark + name + unsetMark }
 
-// known refuses a value that has something in it which could not be expanded.
+// known refuses a value with a part that could not be expanded.
 func (s Setting) known() error {
 	_, rest, found := strings.Cut(s.Value, unsetMark)
 	name, _, _ := strings.Cut(rest, unsetMark)

@@ -13,8 +13,8 @@ import (
 // somebody else. Large answers therefore go only to addresses that the internet does not route. HAProxy
 // needs them, since it never asks again over TCP.
 const (
-	farDatagram  = 1232
-	nearDatagram = 16 << 10
+	publicDatagram  = 1232
+	privateDatagram = 16 << 10
 )
 
 var sharedRange = netip.MustParsePrefix("100.64.0.0/10") // not routed either; VPNs use it
@@ -33,9 +33,9 @@ func askerOf(from net.Addr, r *dns.Msg) asker {
 	}
 	a := asker{addr: udp.AddrPort().Addr().Unmap(), udp: true, room: dns.MinMsgSize}
 	if opt := r.IsEdns0(); opt != nil {
-		most := farDatagram
+		most := publicDatagram
 		if a.addr.IsLoopback() || a.addr.IsPrivate() || a.addr.IsLinkLocalUnicast() || sharedRange.Contains(a.addr) {
-			most = nearDatagram
+			most = privateDatagram
 		}
 		a.room = max(a.room, min(int(opt.UDPSize()), most))
 	}
@@ -80,7 +80,7 @@ func facing(ip netip.Addr) netip.Addr {
 //
 // Debian's /etc/hosts gives a machine's own name the address 127.0.1.1. Such a name means the machine. But an
 // instance that is registered as 127.0.0.1 or localhost listens only there.
-func (v viewpoint) tell(e endpoint, ip netip.Addr) (netip.Addr, bool) {
+func (v viewpoint) translate(e endpoint, ip netip.Addr) (netip.Addr, bool) {
 	if !ip.IsLoopback() {
 		return ip, true
 	}

@@ -32,7 +32,7 @@ func (c client) pretend(addrs ...string) {
 	s := c.zone.cluster.copyOf("web", "web")
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.service, s.turn = fixed(all), 0
+	s.service, s.epoch = fixed(all), 0
 }
 
 type fixed []recipes.Instance
@@ -100,10 +100,10 @@ func TestDatagramSizes(t *testing.T) {
 				t.Errorf("%d instances, by name %t: a truncated answer has other instances each time", n, byName)
 			}
 			for _, kind := range []uint16{dns.TypeA, dns.TypeSRV} {
-				if r, bytes := c.from("192.0.2.1", kind, 65535); bytes > farDatagram || r.Truncated != (len(r.Answer) < told) {
+				if r, bytes := c.from("192.0.2.1", kind, 65535); bytes > publicDatagram || r.Truncated != (len(r.Answer) < told) {
 					t.Errorf("%d instances: %d records in %d bytes for a public address, truncated %t", n, len(r.Answer), bytes, r.Truncated)
 				}
-				if _, bytes := c.from("::1", kind, 65535); bytes > nearDatagram {
+				if _, bytes := c.from("::1", kind, 65535); bytes > privateDatagram {
 					t.Errorf("%d instances: %d bytes", n, bytes)
 				}
 				if r := c.exchange("tcp", question("web.service.peer", kind)); len(r.Answer) != told || told == mostTold && len(r.Extra) > 0 {

@@ -49,18 +49,18 @@ type serviceCopy struct {
 	read    time.Time // guarded by cluster.mu
 
 	mu    sync.Mutex
-	turn  uint64 // the state of the service that found shows; 0 before the first query
+	epoch uint64 // the epoch of the service that found reflects; 0 before the first query
 	found found
 }
 
 // look returns the instances. It reads them only if they have changed, since a service may have thousands.
 func (s *serviceCopy) look() found {
-	turn := s.service.Turn() // before List, so that a change in between is read again
+	epoch := s.service.Turn() // before List, so that a change in between is read again
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if turn != s.turn || turn == 0 {
+	if epoch != s.epoch || epoch == 0 {
 		all, fresh := s.service.List()
-		s.turn, s.found = turn, found{table: tableOf(all), exists: len(all) > 0, stale: !fresh.StaleSince.IsZero()}
+		s.epoch, s.found = epoch, found{table: tableOf(all), exists: len(all) > 0, stale: !fresh.StaleSince.IsZero()}
 	}
 	return s.found
 }
@@ -135,11 +135,11 @@ func (c *cluster) leader(ctx context.Context, _, name string) (f found) {
 	return f
 }
 
-// cutOff reports whether the node has lost its proof of a majority. Asking also renews that proof, so a node that
-// is otherwise idle notices a cut sooner.
+// cutOff reports whether the node's quorum check has lapsed. The call also renews that check, so an otherwise idle node
+// notices a partition sooner.
 func (c *cluster) cutOff() bool {
 	m := c.node.Recipes().Majority()
-	return m.Err != nil && !m.Proven.IsZero() // before the first proof, reads wait for it
+	return m.Err != nil && !m.Proven.IsZero() // until the first quorum check succeeds, reads wait for it
 }
 
 // ask runs a read that needs a majority. Such reads block while there is no majority. So ask limits

@@ -23,7 +23,7 @@ type endpoint struct {
 	machine bool   // ip stands for a node's machine, at whatever address the asker reaches it
 }
 
-// addresses returns the IP addresses of e. named has those of host names.
+// addresses returns the IP addresses of e. named holds the addresses of host names.
 func (e endpoint) addresses(named map[string][]netip.Addr) []netip.Addr {
 	if e.host == "" {
 		return []netip.Addr{e.ip}

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	hostLasts      = 5 * time.Second // how long the result of a lookup is cached
-	hostSpare      = time.Minute     // how long that result stands in for later lookups that are slow, or fail
-	hostTimeout    = 5 * time.Second
-	hostPatience   = time.Second            // how long a query for addresses waits for lookups
-	targetPatience = 200 * time.Millisecond // how long a query for SRV records does
-	mostHosts      = 4096                   // how many host names may be cached or being looked up
-	mostLookups    = 64                     // how many lookups may ask the resolver at once; more wait
+	hostLasts     = 5 * time.Second // how long the result of a lookup is cached
+	hostFallback  = time.Minute     // how long that result is the fallback for later lookups that are slow, or fail
+	hostTimeout   = 5 * time.Second
+	hostMaxWait   = time.Second            // how long a query for addresses waits for lookups
+	targetMaxWait = 200 * time.Millisecond // the same, for a query for SRV records
+	mostHosts     = 4096                   // how many host names may be cached or being looked up
+	mostLookups   = 64                     // how many lookups may ask the resolver at once; more wait
 )
 
 // hosts resolves the host names with which instances are registered. Answering with a CNAME would
@@ -45,8 +45,8 @@ type host struct {
 	failed bool // the resolver did not say whether the name exists
 	ended  time.Time
 
-	spare   []netip.Addr // the last result before this lookup; never changes
-	spareAt time.Time
+	fallback   []netip.Addr // the last result before this lookup; never changes
+	fallbackAt time.Time
 }
 
 func newHosts(ctx context.Context, r *net.Resolver, running *sync.WaitGroup) *hosts {
@@ -64,9 +64,9 @@ func (h *host) isDone() bool {
 
 func (h *host) outdated() bool { return h.isDone() && time.Since(h.ended) > hostLasts }
 
-// addresses returns the IP addresses of the endpoints' host names. The result whole is false if
-// a lookup has failed, or has not ended within patience.
-func (hs *hosts) addresses(ctx context.Context, es []endpoint, patience time.Duration) (named map[string][]netip.Addr, whole bool) {
+// addresses returns the IP addresses of the endpoints' host names. The result whole is false if a lookup has failed, or
+// has not ended within maxWait.
+func (hs *hosts) addresses(ctx context.Context, es []endpoint, maxWait time.Duration) (named map[string][]netip.Addr, whole bool) {
 	lookups := map[string]*host{}
 	for _, e := range es {
 		if e.host != "" {
@@ -76,7 +76,7 @@ func (hs *hosts) addresses(ctx context.Context, es []endpoint, patience time.Dur
 	if len(lookups) == 0 {
 		return nil, true
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	named, whole = make(map[string][]netip.Addr, len(lookups)), true
 	for name, h := range lookups {
@@ -91,8 +91,8 @@ func (hs *hosts) addresses(ctx context.Context, es []endpoint, patience time.Dur
 		switch {
 		case h.isDone() && !h.failed:
 			named[name] = h.ips
-		case time.Since(h.spareAt) < hostSpare:
-			named[name] = h.spare
+		case time.Since(h.fallbackAt) < hostFallback:
+			named[name] = h.fallback
 		default:
 			whole = false
 		}
@@ -120,9 +120,9 @@ func (hs *hosts) lookUp(name string) *host {
 	}
 	h := &host{done: make(chan struct{})}
 	if was != nil && was.failed {
-		h.spare, h.spareAt = was.spare, was.spareAt
+		h.fallback, h.fallbackAt = was.fallback, was.fallbackAt
 	} else if was != nil {
-		h.spare, h.spareAt = was.ips, was.ended
+		h.fallback, h.fallbackAt = was.ips, was.ended
 	}
 	hs.known[name] = h
 	hs.running.Go(func() {

@@ -49,13 +49,13 @@ func (z *zone) addressAnswer(ctx context.Context, q dns.Question, from asker, t 
 		n = from.enough()
 	}
 	es := draw(t.hosts(q.Qtype), n)
-	named, whole := z.hosts.addresses(ctx, es, hostPatience)
+	named, whole := z.hosts.addresses(ctx, es, hostMaxWait)
 	view := z.viewpointOf(from)
 	var ips []netip.Addr
 	hidden := false
 	for _, e := range es {
 		for _, ip := range e.addresses(named) {
-			if told, ok := view.tell(e, ip); ok {
+			if told, ok := view.translate(e, ip); ok {
 				ips = append(ips, told)
 			} else {
 				hidden = true
@@ -97,22 +97,22 @@ func addressRecord(name string, ip netip.Addr) dns.RR {
 	return &dns.AAAA{Hdr: header(name, dns.TypeAAAA), AAAA: ip.AsSlice()}
 }
 
-// serviceAnswer returns SRV records, with the addresses of their targets. The addresses of host names must
-// fit too: HAProxy would ask this server for them, which answers only for its zone.
+// serviceAnswer returns SRV records, with the addresses of their targets. The addresses of host names must fit too.
+// Otherwise HAProxy would ask this server for them, and this server answers only for its own zone.
 func (z *zone) serviceAnswer(ctx context.Context, q dns.Question, from asker, es []endpoint) answer {
 	view := z.viewpointOf(from)
-	named, _ := z.hosts.addresses(ctx, es, targetPatience)
+	named, _ := z.hosts.addresses(ctx, es, targetMaxWait)
 	reached := es[:0]
 	targets := map[string][]netip.Addr{}
 	for _, e := range es {
 		if e.host == "" {
 			var ok bool
-			if e.ip, ok = view.tell(e, e.ip); !ok {
+			if e.ip, ok = view.translate(e, e.ip); !ok {
 				continue
 			}
 		} else if targets[e.host] == nil {
 			for _, ip := range named[e.host] {
-				if ip, ok := view.tell(e, ip); ok {
+				if ip, ok := view.translate(e, ip); ok {
 					targets[e.host] = append(targets[e.host], ip)
 				}
 			}
@@ -158,7 +158,7 @@ func (a answer) fits(q dns.Question, room int) bool {
 	return m.Len()+edns <= room
 }
 
-// serviceRecords returns SRV records, and the addresses of their targets. targets has those of host names.
+// serviceRecords returns SRV records, and the addresses of their targets. targets holds the addresses of host names.
 func serviceRecords(q dns.Question, es []endpoint, targets map[string][]netip.Addr) (a answer) {
 	// An SRV weight has 16 bits. If a weight is larger, all weights are scaled down proportionally.
 	scale := 1.0

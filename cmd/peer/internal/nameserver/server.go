@@ -26,7 +26,7 @@ const (
 	mostQuestions   = 2048 // how many queries may be in progress at once; further queries get SERVFAIL immediately
 	mostConnections = 512
 	largestQuestion = 1232                    // bytes over UDP
-	patience        = 1500 * time.Millisecond // the timeout for one answer; resolvers give up after two seconds or more
+	answerTimeout   = 1500 * time.Millisecond // the timeout for one answer; resolvers give up after two seconds or more
 	writeTimeout    = 2 * time.Second
 )
 
@@ -71,7 +71,7 @@ func Start(n Node, cfg Config) (*Server, error) {
 	s.zone = newZone(s.ctx, n, reachable(s.addr).Addr(), cmp.Or(cfg.Resolver, net.DefaultResolver), &s.running)
 	bounded := &listener{
 		Listener: listen.Steady{Listener: tcp, Log: s.log, Says: "DNS questions over TCP are not answered"},
-		places:   listen.Capacity{Total: mostConnections, PerHost: mostConnections / 2},
+		permits:  listen.Capacity{Total: mostConnections, PerHost: mostConnections / 2},
 	}
 	for _, d := range []*dns.Server{{PacketConn: udp, UDPSize: largestQuestion}, {Listener: bounded}} {
 		if err := s.serve(d); err != nil {
@@ -132,8 +132,8 @@ func (s *Server) reply(r *dns.Msg, from asker) *dns.Msg {
 		}
 	}
 	m.Truncate(from.room)
-	// A retry over TCP must bring more than addresses that the asker can also get by their names. After
-	// TCP a retry would get no more records, and the records are a random sample.
+	// Ask for a retry over TCP only if more is missing than addresses, which the asker can look up by name. An answer
+	// over TCP is never marked: a retry would get no more records, and the records are a random sample.
 	m.Truncated = from.udp && (a.cut || len(m.Answer) < len(a.records))
 	return m
 }
@@ -153,7 +153,7 @@ func (s *Server) answer(r *dns.Msg, from asker) answer {
 	default:
 		return cannotKnow("too many questions are under way")
 	}
-	ctx, cancel := context.WithTimeout(s.ctx, patience)
+	ctx, cancel := context.WithTimeout(s.ctx, answerTimeout)
 	defer cancel()
 	a := s.zone.answer(ctx, r.Question[0], from)
 	if a.code == dns.RcodeServerFailure {
@@ -165,7 +165,7 @@ func (s *Server) answer(r *dns.Msg, from asker) answer {
 // A listener immediately closes new connections that exceed its limits.
 type listener struct {
 	net.Listener
-	places listen.Capacity
+	permits listen.Capacity
 }
 
 func (l *listener) Accept() (net.Conn, error) {
@@ -174,7 +174,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if leave, ok := l.places.Take(c); ok {
+		if leave, ok := l.permits.Take(c); ok {
 			return &conn{c, leave}, nil
 		}
 		c.Close()

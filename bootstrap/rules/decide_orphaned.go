@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// A node without data has nothing to lose. If its cluster is gone and another one of the same name and
-// secret has taken its place, the node follows that one.
+// A node without data has nothing to lose. If its cluster is gone and another one of the same name and secret has
+// replaced it, the node joins the new cluster.
 
 const (
-	// adriftListed is how long the node's cluster must have been without a leader, if the other cluster runs
-	// on a majority of the join list. Otherwise SilentFor applies, so that a restart sends nobody away.
-	adriftListed = 10 * time.Second
+	// orphanedListed is how long the node's cluster must have been without a leader, if the other cluster runs on a
+	// majority of the join list. Otherwise SilentFor applies, so that a restart makes no node change its cluster.
+	orphanedListed = 10 * time.Second
 	// AppliesFor is how long an admission may take before the node says why it waits.
 	AppliesFor = 30 * time.Second
 )
 
-// adrift decides for a node that has a cluster but no data, and that hears no leader of that cluster.
-// It returns an empty Kind if no other cluster answers.
-func (d *decision) adrift() (Kind, []Reason) {
+// orphaned decides for a node that has a cluster but no data, and that hears no leader of that cluster. It returns an
+// empty Kind if no other cluster answers.
+func (d *decision) orphaned() (Kind, []Reason) {
 	if d.s.Started || d.v.Unled == 0 {
 		return "", nil
 	}
@@ -45,18 +45,18 @@ func (d *decision) adrift() (Kind, []Reason) {
 		return "", nil
 	case len(homes) > 1:
 		return Join, []Reason{{Code: "two-clusters", Roster: homes[0], Nodes: by}}
-	case !led || d.v.Unled < adriftListed || d.v.Unled < SilentFor && listed <= len(d.v.Seeds)/2:
+	case !led || d.v.Unled < orphanedListed || d.v.Unled < SilentFor && listed <= len(d.v.Seeds)/2:
 		return Join, []Reason{{Code: "cluster-replaced", Roster: homes[0], Nodes: by}}
 	}
 	d.plan.Home, d.plan.Overtaken = homes[0], true
 	return Expel, []Reason{{Code: "cluster-replaced", Roster: homes[0], Nodes: by}}
 }
 
-// hearsay reports whether the answer comes from a machine that has no data and is not on the join list.
-// Such a machine remembers its cluster for ever. If that counted as evidence, one served machine would
-// keep the machines of the list from forming a cluster after all data was lost. Safety does not rest on
-// it: two rosters share a machine of the list. An open list has no such machines, so all evidence counts.
-func (d *decision) hearsay(a *Answer) bool {
+// unlistedWithoutData reports whether the answer comes from a machine that has no data and is not on the join list.
+// Such a machine remembers its cluster for ever. If that counted as evidence, one served machine would keep the
+// machines of the list from forming a cluster after all data was lost. Safety does not depend on that evidence: two
+// rosters share a machine of the list. An open list has no such machines, so all evidence counts.
+func (d *decision) unlistedWithoutData(a *Answer) bool {
 	listed := a.Is != "" || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Addr == a.Advertise.Gossip })
 	return !d.v.Open() && !listed && a.Home != (Hash{}) && !a.Started
 }

@@ -13,8 +13,8 @@ type waiting struct {
 	applies time.Time // since when the node has waited to be admitted
 }
 
-// seeWaiting puts the durations of that wait into the view.
-func (d *Driver) seeWaiting(now time.Time) {
+// observeWaiting puts the durations of that wait into the view.
+func (d *Driver) observeWaiting(now time.Time) {
 	led := slices.ContainsFunc(d.view.Nodes, func(n rules.Seen) bool { return n.Fresh && n.Answer.Member == d.state.Home && n.Answer.Led() })
 	applies := slices.ContainsFunc(d.plan.Waiting, func(r rules.Reason) bool {
 		return r.Code == "applies" || r.Code == "applies-long" || r.Code == "copy-silent"

@@ -1,0 +1,195 @@
+package bootstrap
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// A served node has no member, because its cluster needs no more members. It uses the members of other nodes. If all
+// nodes asked each other, a thousand served nodes would send a million requests in each round. So members and machines
+// of the join list ask only each other and a few served nodes. One of those can then become a member when the cluster
+// needs one. A served node asks only the leader's node.
+
+// servedAsked is how many served nodes a node asks in each round. That is enough to replace any lost member soon.
+const servedAsked = 6
+
+// splitPeers splits the peers in gossip into those that this node asks, and the IDs of the served nodes that it does
+// not ask.
+func (d *Driver) splitPeers() (asked []Peer, others map[string]bool) {
+	var spare []Peer
+	others = map[string]bool{}
+	for _, p := range d.peers() {
+		switch {
+		case !p.Alive && !p.Foreign:
+		case d.spare(p):
+			spare = append(spare, p)
+		default:
+			asked = append(asked, p)
+		}
+	}
+	// Sort, so that all nodes choose the same served nodes.
+	slices.SortFunc(spare, func(a, b Peer) int {
+		return cmp.Or(cmp.Compare(d.candidateRank(a), d.candidateRank(b)), strings.Compare(a.ID, b.ID))
+	})
+	few := min(len(spare), servedAsked)
+	if !d.bound() && few == servedAsked && spare[few-1].ID < d.state.ID {
+		few = 0 // this node is not one of the chosen served nodes
+	}
+	for _, p := range spare[few:] {
+		others[p.ID] = true
+	}
+	return append(asked, spare[:few]...), others
+}
+
+// unaskedCount returns the number of unasked nodes if this node is one of them, and 0 otherwise. An unasked node is
+// neither a member nor on the join list, and is not among the few served nodes that are asked. No decision of the
+// cluster waits for such a node.
+func (d *Driver) unaskedCount() int {
+	if d.bound() || d.state.Pledge != nil {
+		return 0
+	}
+	asked, others := d.splitPeers()
+	if slices.ContainsFunc(asked, d.spare) || len(others) == 0 {
+		return 0
+	}
+	return len(others) + 1
+}
+
+// spare reports whether the node is not a member, not a founder, and not on the join list.
+func (d *Driver) spare(p Peer) bool {
+	return !p.Foreign && p.Member == "" && !slices.Contains(d.cfg.Seeds, p.Gossip) && !d.founder(p.ID) && !d.listedByName(p.ID)
+}
+
+// candidateRank ranks served nodes as candidates for membership; lower is better. A served node that was admitted
+// before and lost its member may fail again. A served node that has left or is blocked cannot join.
+func (d *Driver) candidateRank(p Peer) int {
+	n := d.nodes[p.ID]
+	switch {
+	case p.Phase == "left" || p.Phase == "blocked":
+		return 2
+	case n != nil && n.answer != nil && n.answer.RaftID != 0:
+		return 1
+	}
+	return 0
+}
+
+func (d *Driver) founder(id string) bool {
+	if d.state.Pledge == nil {
+		return false
+	}
+	_, on := d.state.Pledge.Founder(id)
+	return on
+}
+
+// listedByName reports whether the node claims one of the host names on the join list.
+func (d *Driver) listedByName(id string) bool {
+	n := d.nodes[id]
+	return n != nil && n.answer != nil && n.answer.Is != ""
+}
+
+// bound tells whether this node is a member, or a machine of the join list.
+func (d *Driver) bound() bool {
+	return d.state.Member || d.state.Started || d.cfg.Own.Is != "" || slices.Contains(d.cfg.Seeds, d.cfg.Own.Advertise.Gossip)
+}
+
+// isServed reports whether the cluster needs no member on this node, according to the last answer of the leader's node.
+func (d *Driver) isServed() bool {
+	return d.plan.Kind == Join && !d.state.Started && len(d.plan.Waiting) > 0 && d.plan.Waiting[0].Code == "copy-taken"
+}
+
+func (d *Driver) phase() string {
+	if d.isServed() {
+		return Served
+	}
+	return phaseOf(d.state, d.plan.Kind)
+}
+
+// leaderAddr returns the address of the leader's node, which is the only node that a served node asks. If the leader's
+// node does not answer or no longer leads, the served node asks like any other node.
+func (d *Driver) leaderAddr() (netip.AddrPort, bool) {
+	if !d.isServed() {
+		return netip.AddrPort{}, false
+	}
+	var best *nodeMemory
+	for _, n := range d.nodes {
+		if a := n.answer; a != nil && a.Runs != 0 && a.Leader == a.Runs && (best == nil || a.Term > best.answer.Term) {
+			best = n
+		}
+	}
+	if best == nil {
+		return netip.AddrPort{}, false
+	}
+	m := d.addrs[best.addr]
+	return best.addr, m != nil && m.bad == 0
+}
+
+// nextLeaderAddr is leaderAddr at the start of a round. If the last leader has failed, it returns the next leader's
+// node once, so that a thousand served nodes need not ask all members.
+func (d *Driver) nextLeaderAddr() (netip.AddrPort, bool) {
+	was := d.lastLeaderAddr
+	d.lastLeaderAddr = netip.AddrPort{}
+	if at, ok := d.leaderAddr(); ok {
+		d.lastLeaderAddr = at
+		return at, true
+	}
+	if !was.IsValid() || d.cfg.NextLeader == nil {
+		return netip.AddrPort{}, false
+	}
+	return d.cfg.NextLeader(d.ctx, was)
+}
+
+// from returns how this node identifies itself in requests. A served node stays anonymous if gossip shows that the
+// leader's node is alive. An unasked node (see unaskedCount) also stays anonymous while it looks for the leader.
+// Otherwise each of a thousand served nodes would wake the members and make them send a request back.
+func (d *Driver) from() Caller {
+	if a, ok := d.leaderAddr(); ok && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.RPC == a }) {
+		return Caller{}
+	}
+	if d.unaskedCount() > 0 && slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.Alive && p.Member != "" }) {
+		return Caller{}
+	}
+	return Caller{ID: d.state.ID, Boot: d.state.Boot, RPC: d.cfg.Own.Advertise.RPC, News: d.news.Load()}
+}
+
+// gossipSummary returns a summary of what gossip says about the nodes that are asked. News from gossip starts a round
+// only if this summary changes. On a served node the summary is empty, so that news does not make a thousand served
+// nodes send requests at the same moment.
+func (d *Driver) gossipSummary() string {
+	if _, ok := d.leaderAddr(); ok {
+		return ""
+	}
+	asked, _ := d.splitPeers()
+	var b strings.Builder
+	for _, p := range asked {
+		fmt.Fprintln(&b, p.ID, p.Boot, p.RPC, p.Alive, p.Phase, p.Member)
+	}
+	return b.String()
+}
+
+// Served is the phase of a node that has no member because the cluster needs no more members. The members
+// of other nodes serve such a node.
+const Served = "served"
+
+// phaseOf returns the name of a node's phase, for gossip and for operators.
+func phaseOf(s State, k rules.Kind) string {
+	switch {
+	case k == Blocked:
+		return "blocked"
+	case s.Member:
+		return "member"
+	case s.Left && !s.Started:
+		return "left"
+	case k == Join, s.Home != (Hash{}):
+		return "joining"
+	case s.Started:
+		return "started"
+	case s.Pledge != nil:
+		return "pledged"
+	}
+	return "waiting"
+}
